@@ -8,6 +8,7 @@ mod certificates;
 mod storage;
 mod threads;
 
+use futures_util::future::BoxFuture;
 use log::LogError;
 use log::data_dir::{DataDir, DataDirError};
 use log::storage::Storage;
@@ -223,8 +224,13 @@ fn advertised(configured: Option<&Endpoint>, bound: SocketAddr) -> Endpoint {
 impl Broker {
     /// Starts a broker. The calling runtime becomes its control runtime; shards get threads of their own. Returns once
     /// it listens; registration goes on in the background.
-    pub async fn start(config: Config, storage: Arc<dyn Storage>, render: Render) -> Result<RunningBroker, StartError> {
-        Self::start_with(config, storage, render, Halt::process()).await
+    pub fn start(
+        config: Config,
+        storage: Arc<dyn Storage>,
+        render: Render,
+    ) -> BoxFuture<'static, Result<RunningBroker, StartError>> {
+        // Boxed, so that the gRPC services are compiled in this crate and not in the program's.
+        Box::pin(Self::start_with(config, storage, render, Halt::process()))
     }
 
     /// The same with another reaction to fatal errors.

@@ -140,9 +140,9 @@ impl Controller {
         let acceptor = tls.clone().map(|tls| Acceptor::new(tls, Admits::Others));
         let incoming = server::incoming(listener, limits).secured(acceptor);
         let (reporter, health) = tonic_health::server::health_reporter();
-        let stop = || context.stopping.clone().cancelled_owned();
+        let stop = || Box::pin(context.stopping.clone().cancelled_owned());
         let (mut listeners, mut loops) = (JoinSet::new(), JoinSet::new());
-        listeners.spawn(server::serve(incoming, options, routes(&context, health), stop()));
+        listeners.spawn(server::serve(Box::pin(incoming), options, routes(&context, health), stop()));
         listeners.spawn(http::serve(http, router(&context, render), stop()));
         loops.spawn(decider.run());
         loops.spawn(report_health(Arc::clone(&context), reporter));

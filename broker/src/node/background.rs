@@ -67,7 +67,7 @@ pub(super) fn start(
         patience_ms: timers.session_timeout_ms.saturating_sub(timers.lease_ms),
         findings: parts.findings.subscribe(),
     };
-    tokio::spawn(serve(http, router(pages), shared.stop.cancelled_owned()));
+    tokio::spawn(serve(http, router(pages), Box::pin(shared.stop.cancelled_owned())));
     Ok(Tasks { lifecycle: tokio::spawn(LifecycleTask::new(parts).run()), registered, phase })
 }
 

@@ -2,6 +2,7 @@
 //! serves them itself; a request for another shard's partition goes through that shard's queue. The one for applications
 //! takes gRPC and Kafka clients.
 
+use futures_util::StreamExt;
 use protocol::identity::NodeRole;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -99,18 +100,14 @@ impl RpcListener {
     pub(crate) fn start(self) -> std::io::Result<()> {
         let Self { socket, options, limits, acceptor, routes, kafka, stop } = self;
         let incoming = server::incoming(socket.listen()?, limits).secured(acceptor);
-        let stopped = stop.cancelled_owned();
-        match kafka {
+        let incoming = match kafka {
             Some((service, entrance)) => {
-                let incoming = incoming.by_protocol(move |connection| {
-                    tokio::spawn(service.clone().serve(entrance.clone(), connection));
-                });
-                tokio::spawn(server::serve(incoming, options, routes, stopped));
+                let serve = move |connection| drop(tokio::spawn(service.clone().serve(entrance.clone(), connection)));
+                incoming.by_protocol(serve).boxed()
             }
-            None => {
-                tokio::spawn(server::serve(incoming, options, routes, stopped));
-            }
-        }
+            None => incoming.boxed(),
+        };
+        tokio::spawn(server::serve(incoming, options, routes, Box::pin(stop.cancelled_owned())));
         Ok(())
     }
 }

@@ -6,17 +6,22 @@ use crate::socket::Listener;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
 /// Renders all metrics of the process. Whoever installed the recorder provides it.
 pub type Render = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Serves these pages until `stop`, and `/healthz`, which answers as long as the process runs.
-pub async fn serve(listener: Listener, pages: Router, stop: impl Future<Output = ()> + Send + 'static) {
-    let incoming = Incoming::new(listener, ConnectionLimits::pages("metrics", HTTP_CONNECTIONS_MAX));
-    let pages = pages.route("/healthz", get(|| async { "ok\n" }));
-    // It handles every error itself.
-    axum::serve(incoming, pages).with_graceful_shutdown(stop).await.ok();
+///
+/// Boxed, so that the HTTP server is compiled once and not for each kind of node.
+pub fn serve(listener: Listener, pages: Router, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let incoming = Incoming::new(listener, ConnectionLimits::pages("metrics", HTTP_CONNECTIONS_MAX));
+        let pages = pages.route("/healthz", get(|| async { "ok\n" }));
+        // It handles every error itself.
+        axum::serve(incoming, pages).with_graceful_shutdown(stop).await.ok();
+    })
 }
 
 /// A page that says `yes`, or with status 503 the reasons why not. `notes` follow in either case.

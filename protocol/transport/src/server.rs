@@ -9,10 +9,11 @@ use super::metered::Metered;
 use super::request_body::{FROM_APPLICATIONS, FROM_NODES};
 use super::socket::Listener;
 use crate::limits as l;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use protocol::rpc::pb;
 use std::io;
 use std::time::Duration;
-use tonic::codegen::tokio_stream::Stream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tower::layer::util::{Identity, Stack};
@@ -94,15 +95,19 @@ pub fn incoming(listener: impl Into<Listener>, limits: ConnectionLimits) -> Inco
 }
 
 /// Serves these routes until `stop`, on [`incoming`] connections or on those of them that speak gRPC ([`crate::recognition`]).
-pub async fn serve(
-    incoming: impl Stream<Item = io::Result<Connection>>,
+///
+/// Everything is boxed, so that the HTTP/2 server is compiled once and not for each listener.
+pub fn serve(
+    incoming: BoxStream<'static, io::Result<Connection>>,
     options: ServerOptions,
     routes: Routes,
-    stop: impl Future<Output = ()>,
-) {
-    if let Err(error) = server(&options).add_routes(routes).serve_with_incoming_shutdown(incoming, stop).await {
-        tracing::error!(%error, "a listener ended");
-    }
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        if let Err(error) = server(&options).add_routes(routes).serve_with_incoming_shutdown(incoming, stop).await {
+            tracing::error!(%error, "a listener ended");
+        }
+    })
 }
 
 /// Each service with its memory budget and its size limits for requests and responses.
