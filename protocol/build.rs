@@ -10,13 +10,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 mod rpc {
     use std::path::PathBuf;
 
-    const FILES: [&str; 11] = [
+    const FILES: [&str; 12] = [
         "common",
         "raft",
         "metadata",
         "lifecycle",
         "replication",
         "transactions",
+        "audit",
         "data",
         "groups",
         "txn",

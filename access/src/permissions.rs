@@ -134,7 +134,7 @@ const TABLE: &[Row] = &[
     // The image that these read has the credentials of all users.
     row(&["recovery.Survey", "recovery.CopyImage"], &[to(All, Cluster)]),
     // Between nodes.
-    node(&["replication.Replicate", "metadata.Follow", "transactions.Ask"]),
+    node(&["replication.Replicate", "metadata.Follow", "transactions.Ask", "audit.Append"]),
     node(&["lifecycle.Register", "lifecycle.ProveRestart", "lifecycle.Heartbeat"]),
     node(&["lifecycle.AlterPartitions", "lifecycle.ReportLogEnds"]),
     node(&["raft.Append", "raft.AppendOnce", "raft.Vote", "raft.PreVote", "raft.TransferLeader", "raft.WouldLead"]),

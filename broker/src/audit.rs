@@ -1,31 +1,30 @@
 //! The audit log: administrative changes, refused requests and failed logins, one JSON object in each line.
 //!
-//! A request never waits for it. If its disk is slower than the events come, lines are left out and counted. The same
-//! refusal again is written once a minute, since clients ask again and again.
+//! A request never waits for it. If its file or its topic is slower than the events come, lines are left out and counted. The
+//! same refusal again is written once a minute, since clients ask again and again.
+
+mod file;
+mod queue;
+mod topic;
+
+pub(crate) use file::File;
+pub(crate) use queue::Queue;
+pub(crate) use topic::Topic;
 
 use access::ResourceType;
 use parking_lot::Mutex;
+use protocol::error::{ApiError, Effect};
 use protocol::ids::{BrokerId, Millis};
-use protocol::rpc::commands::AdminCommand;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio_util::sync::CancellationToken;
 use transport::clock;
-use transport::machine::{NoThread, Worker};
 
 use crate::limits;
+use crate::metrics::REQUESTS_DENIED;
 use crate::requests::Caller;
-
-/// Lines that were left out.
-const LOST: &str = "seawall_audit_lines_lost_total";
-/// Requests that no ACL permits, whether they are written or not.
-const DENIED: &str = "seawall_requests_denied_total";
 
 /// Writes down who has changed what. Cheap to clone; the default writes nothing.
 #[derive(Debug, Clone, Default)]
@@ -34,7 +33,7 @@ pub(crate) struct Audit(Option<Arc<Log>>);
 #[derive(Debug)]
 struct Log {
     broker: BrokerId,
-    lines: Sender<String>,
+    queues: Vec<Queue>,
     repeats: Mutex<Repeats>,
 }
 
@@ -89,7 +88,7 @@ impl Repeats {
         if has_room {
             self.written.insert(what, now);
         } else {
-            metrics::counter!(LOST).increment(1);
+            queue::count_lost(1);
         }
         has_room
     }
@@ -103,9 +102,7 @@ fn short(name: &str) -> &str {
 impl Log {
     fn write(&self, line: &Line<'_>) {
         let text = serde_json::to_string(line).expect("texts and numbers can always be written");
-        if self.lines.try_send(text).is_err() {
-            metrics::counter!(LOST).increment(1);
-        }
+        self.queues.iter().for_each(|queue| queue.push(text.clone()));
     }
 
     fn line<'a>(&self, caller: &'a Caller, event: &'static str) -> Line<'a> {
@@ -126,33 +123,19 @@ impl Log {
 }
 
 impl Audit {
-    /// Begins to write to this file, until `stop`. Whoever moves it away finds the next lines in a new one.
-    pub(crate) fn start(broker: BrokerId, path: &Path, stop: CancellationToken) -> Result<(Self, Worker), NoThread> {
-        let (lines, queue) = channel(limits::AUDIT_QUEUE_LINES);
-        let path = path.to_path_buf();
-        let worker = Worker::start("audit", move || Ok::<_, NoThread>(write_all(path, queue, stop)))?;
-        Ok((Self(Some(Arc::new(Log { broker, lines, repeats: Mutex::default() }))), worker))
+    /// A log with these destinations.
+    pub(crate) fn new(broker: BrokerId, queues: Vec<Queue>) -> Self {
+        Self((!queues.is_empty()).then(|| Arc::new(Log { broker, queues, repeats: Mutex::default() })))
     }
 
-    /// What an admin command does, if that is written down. Secrets do not show themselves.
-    pub(crate) fn describe(&self, command: &AdminCommand) -> Option<String> {
-        let is_question = matches!(command, AdminCommand::DescribeAccess(_));
-        (self.0.is_some() && !is_question).then(|| format!("{command:?}"))
-    }
-
-    /// Somebody has changed something, or has tried to. `details` must have no secrets.
-    pub(crate) fn changed(&self, caller: &Caller, details: &str, error: Option<&str>) {
-        let Some(log) = &self.0 else { return };
-        let details = &details[..details.floor_char_boundary(limits::AUDIT_DETAILS_BYTES_MAX)];
-        match error {
-            None => log.write(&Line { details, ..log.line(caller, "changed") }),
-            Some(error) => log.write(&Line { details: &format!("{error}: {details}"), ..log.line(caller, "failed") }),
-        }
+    /// Whether anything is written.
+    pub(crate) fn is_on(&self) -> bool {
+        self.0.is_some()
     }
 
     /// Somebody may not do something.
     pub(crate) fn denied(&self, denial: &Denial<'_>) {
-        metrics::counter!(DENIED).increment(1);
+        metrics::counter!(REQUESTS_DENIED).increment(1);
         self.note(denial, "denied");
     }
 
@@ -165,7 +148,7 @@ impl Audit {
         let Some(log) = &self.0 else { return };
         let Denial { caller, resource, name } = *denial;
         let name = short(name);
-        let what = format!("{} {} {} {name}", caller.session.principal, caller.method.name, resource.name());
+        let what = format!("{event} {} {} {} {name}", caller.session.principal, caller.method.name, resource.name());
         if log.repeats.lock().is_new(what, clock::now()) {
             log.write(&Line { resource: Some(resource.name()), name: Some(name), ..log.line(caller, event) });
         }
@@ -182,36 +165,111 @@ impl Audit {
     }
 }
 
-async fn write_all(path: PathBuf, mut queue: Receiver<String>, stop: CancellationToken) {
-    let mut some = Vec::new();
-    loop {
-        tokio::select! {
-            biased;
-            count = queue.recv_many(&mut some, limits::AUDIT_QUEUE_LINES) => if count == 0 { return },
-            // What has come by now is still written.
-            () = stop.cancelled(), if !queue.is_closed() => {
-                queue.close();
-                continue;
-            }
-        }
-        let count = some.len() as u64;
-        let text: String = some.drain(..).map(|line| line + "\n").collect();
-        if let Err(error) = append(&path, &text) {
-            metrics::counter!(LOST).increment(count);
-            tracing::error!(%error, path = %path.display(), "the audit log cannot be written");
+/// An administrative change that is under way. It gets its line even if the client hangs up before the outcome is known.
+pub(crate) struct Change<'a> {
+    caller: &'a Caller,
+    event: &'static str,
+    details: String,
+}
+
+const OUTCOME_UNKNOWN: &str = "outcome unknown";
+
+impl<'a> Change<'a> {
+    /// Somebody asks for a change. Requests do not show their secrets.
+    pub(crate) fn begin(caller: &'a Caller, request: &dyn Debug) -> Self {
+        let mut details = if caller.audit.is_on() { format!("{request:?}") } else { String::new() };
+        details.truncate(details.floor_char_boundary(limits::AUDIT_DETAILS_BYTES_MAX));
+        Self { caller, event: OUTCOME_UNKNOWN, details }
+    }
+
+    /// It is done, was refused, or nobody will say.
+    pub(crate) fn end(mut self, error: Option<&ApiError>) {
+        self.event = match error.map(|error| error.code.effect()) {
+            None => "changed",
+            Some(Effect::Unknown) => OUTCOME_UNKNOWN,
+            Some(_) => "failed",
+        };
+        if let Some(error) = error {
+            let why = error.to_string();
+            let why = &why[..why.floor_char_boundary(limits::AUDIT_DETAILS_BYTES_MAX)];
+            self.details = format!("{why}: {}", self.details);
         }
     }
 }
 
-/// Opens the file each time, since it may have been moved away.
-fn append(path: &Path, text: &str) -> io::Result<()> {
-    OpenOptions::new().create(true).append(true).open(path)?.write_all(text.as_bytes())
+impl Drop for Change<'_> {
+    fn drop(&mut self) {
+        if let Some(log) = &self.caller.audit.0 {
+            log.write(&Line { details: &self.details, ..log.line(self.caller, self.event) });
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::reconcile::tests::image;
     use crate::requests::caller::{Listener, Method};
+    use access::Principal;
+    use protocol::error::ErrorCode;
+    use serde_json::Value;
+    use std::path::Path;
+    use tokio_util::sync::CancellationToken;
+    use transport::machine::Worker;
+
+    /// A client whose audit log is this file. The thread ends with the client.
+    fn writing_to(path: &Path) -> (Caller, Worker) {
+        let (file, worker) = Queue::start(File(path.to_owned()), CancellationToken::new()).expect("a thread");
+        let (audit, method) = (Audit::new(BrokerId(3), vec![file]), Method::of("CreateTopics"));
+        (Caller { listener: Listener::Client, method, audit, ..Caller::own() }, worker)
+    }
+
+    fn read(path: &Path) -> Vec<Value> {
+        let text = std::fs::read_to_string(path).expect("it was written");
+        text.lines().map(|line| serde_json::from_str(line).expect("one object in each line")).collect()
+    }
+
+    fn events(lines: &[Value]) -> Vec<&str> {
+        lines.iter().map(|line| line["event"].as_str().expect("a text")).collect()
+    }
+
+    /// The lines that are written while a client does something.
+    async fn written(act: impl FnOnce(&Caller)) -> Vec<Value> {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("audit.jsonl");
+        let (caller, worker) = writing_to(&path);
+        act(&caller);
+        drop(caller);
+        assert!(worker.join().await);
+        read(&path)
+    }
+
+    #[tokio::test]
+    async fn a_change_that_may_have_been_made_is_written_even_if_its_client_has_hung_up() {
+        let lines = written(|caller| {
+            drop(Change::begin(caller, &"orders"));
+            for code in [ErrorCode::Timeout, ErrorCode::TopicExists] {
+                Change::begin(caller, &"orders").end(Some(&ApiError::new(code, "why")));
+            }
+        });
+        let lines = lines.await;
+        assert_eq!(events(&lines), ["outcome unknown", "outcome unknown", "failed"]);
+        assert!(lines.iter().all(|line| line["details"].as_str().is_some_and(|text| text.contains("orders"))));
+    }
+
+    #[tokio::test]
+    async fn what_would_be_denied_is_written_once_there_are_super_users() {
+        let lines = written(|caller| {
+            let mut image = image();
+            for (topic, super_users) in [("nobody", &[][..]), ("others", &["admin"]), ("itself", &["ANONYMOUS"])] {
+                image.access.authority.super_users =
+                    Arc::new(super_users.iter().copied().map(Principal::user).collect());
+                assert_eq!(caller.check(&image, ResourceType::Topic, topic), Ok(()));
+            }
+        });
+        let lines = lines.await;
+        assert_eq!((events(&lines), &lines[0]["name"]), (vec!["would be denied"], &"others".into()));
+    }
 
     #[test]
     fn the_same_refusal_is_written_once_a_minute() {
@@ -227,10 +285,9 @@ mod tests {
     async fn lines_have_who_and_what_and_go_to_a_new_file_when_the_old_one_was_moved() {
         let folder = tempfile::tempdir().expect("a folder");
         let (path, moved) = (folder.path().join("audit.jsonl"), folder.path().join("audit.1"));
-        let (audit, worker) = Audit::start(BrokerId(3), &path, CancellationToken::new()).expect("a thread");
-        let method = Method::of("CreateTopics");
-        let caller = Caller { listener: Listener::Client, method, ..Caller::own() };
-        audit.changed(&caller, "orders \"x\"\n", None);
+        let (caller, worker) = writing_to(&path);
+        let audit = caller.audit.clone();
+        Change::begin(&caller, &format_args!("orders \"x\"\n")).end(None);
         while !path.exists() {
             tokio::task::yield_now().await;
         }
@@ -241,13 +298,8 @@ mod tests {
         audit.login_failed(None, "a wrong password");
         drop((audit, caller));
         assert!(worker.join().await);
-        let read = |path: &Path| -> Vec<serde_json::Value> {
-            let text = std::fs::read_to_string(path).expect("it was written");
-            text.lines().map(|line| serde_json::from_str(line).expect("one object in each line")).collect()
-        };
         let lines = [read(&moved), read(&path)].concat();
-        let events: Vec<_> = lines.iter().map(|line| line["event"].as_str().expect("a text")).collect();
-        assert_eq!(events, ["changed", "denied", "login failed"]);
+        assert_eq!(events(&lines), ["changed", "denied", "login failed"]);
         assert_eq!(lines[0]["details"], "orders \"x\"\n");
         assert_eq!((&lines[1]["user"], &lines[1]["name"]), (&"User:ANONYMOUS".into(), &"payments".into()));
     }

@@ -47,6 +47,7 @@ pub const KEYS: &[&str] = &[
     "oauth.keys.ca",
     "oauth.user.claim",
     "audit.log",
+    "audit.topic.enable",
     "shards",
     "max.inter.dc.rtt.ms",
     "storage",
@@ -99,6 +100,8 @@ pub struct Config {
     pub login_lifetime_ms: Option<u64>,
     /// The file of the audit log; None = there is none.
     pub audit_log: Option<PathBuf>,
+    /// Whether the audit log is written to its topic.
+    pub audit_topic: bool,
     /// Threads that own partitions.
     pub shards: usize,
     /// Declared longest round trip between data centres, ms: timers derive from it.
@@ -123,6 +126,7 @@ impl Config {
             tokens: tokens(&values, &clients)?,
             login_lifetime_ms: Some(values.number("login.lifetime.max.ms", 0..=DAY_MS, 0)?).filter(|ms| *ms > 0),
             audit_log: values.get("audit.log").map(PathBuf::from),
+            audit_topic: values.switch("audit.topic.enable")?,
             clients,
             internal_listen: values.listen("internal.listen")?,
             internal_advertise: values.advertised("internal.advertise")?,
@@ -305,6 +309,7 @@ mod tests {
             ("client.authentication", "plain"),
             ("client.tls.principal.rules", "RULE:x"),
             ("login.lifetime.max.ms", "-1"),
+            ("audit.topic.enable", "audit"),
         ] {
             let error = config(&[(key, value)]).expect_err("the value is out of range");
             assert!(matches!(error, ConfigError::Invalid { key: found, .. } if found == key), "{error}");

@@ -253,8 +253,22 @@ pub const GROUP_LAG_PAUSE_MS: u64 = 2_000;
 pub const GROUP_LAG_AGE_MS_MAX: u64 = 120_000;
 /// Time for the answer of another broker about the ends of its partitions, ms: then their groups are left out.
 pub const GROUP_LAG_PATIENCE_MS: u64 = 2_000;
-/// Lines of the audit log that wait for its disk: some seconds of steady changes.
+/// Lines of the audit log that wait for its file, or for its topic, while as many are being written: some seconds of steady changes.
 pub const AUDIT_QUEUE_LINES: usize = 10_000;
+/// Bytes of lines in one batch of the audit log's topic: well within a message between brokers.
+pub const AUDIT_BATCH_BYTES_MAX: usize = 512 * 1024;
+/// `retention.ms` with which that topic begins: 90 days, since abuse is often noticed late.
+pub const AUDIT_RETENTION_MS: u64 = 90 * 86_400_000;
+/// Least `retention.ms` that clients can give it: for a week, a line says who has shortened it.
+pub const AUDIT_RETENTION_MS_MIN: i64 = 7 * 86_400_000;
+/// Time for the replicas of that topic to take a batch, ms: more than a silent follower stays in the ISR.
+pub const AUDIT_APPEND_MS: u64 = 10_000;
+/// Pause before that batch is sent again, ms: about as long as a failover takes.
+pub const AUDIT_RETRY_MS: u64 = 500;
+/// Time between two log lines that say why that topic cannot be written, and before the first one, ms.
+pub const AUDIT_COMPLAINT_MS: u64 = 10_000;
+/// Time for which a stopping broker still tries to write its audit log, ms.
+pub const AUDIT_STOP_MS: u64 = 3_000;
 /// Bytes of one change that the audit log keeps.
 pub const AUDIT_DETAILS_BYTES_MAX: usize = 4_096;
 /// Time after which the same refusal is written to the audit log again, ms.

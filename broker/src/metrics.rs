@@ -52,6 +52,10 @@ pub(crate) const GROUP_LAG: &str = "seawall_broker_group_lag_records";
 pub(crate) const GROUP_COMMITTED: &str = "seawall_broker_group_committed_records";
 /// Groups coordinated here that are missing in both, because there are too many.
 pub(crate) const GROUPS_UNMEASURED: &str = "seawall_broker_groups_unmeasured";
+/// Requests that no ACL permits, or that would change the cluster's own topics. Not of one shard.
+pub(crate) const REQUESTS_DENIED: &str = "seawall_requests_denied_total";
+/// Lines that the audit log has left out of its file or its topic. Not of one shard.
+pub(crate) const AUDIT_LINES_LOST: &str = "seawall_audit_lines_lost_total";
 
 /// Metrics of one shard that change with every batch, looked up once.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 //! Start: data directory, recovery of every partition, sockets, shards, metadata feed, registration. Stop: leaders move
 //! away, listeners close, logs are closed, and only then the clean-shutdown marker is written.
 
+mod audit;
 mod background;
 mod certificates;
 mod storage;
@@ -56,6 +57,7 @@ use crate::shard::core::CoreParts;
 use crate::shard::{self, Services, ShardParts, ShardQueues, ShardSender, Shards};
 use crate::shared::Shared;
 use crate::transaction_cluster::TransactionCluster;
+use audit::AuditThreads;
 use background::Tasks;
 use certificates::Certificates;
 use storage::Opening;
@@ -103,6 +105,7 @@ pub struct RunningBroker {
     shared: Shared,
     tasks: Tasks,
     workers: Vec<Worker>,
+    audit: AuditThreads,
     data: Arc<DataDir>,
     /// Has the certificates' files read at once.
     reload_certificates: Arc<Notify>,
@@ -171,6 +174,7 @@ impl RunningBroker {
         for worker in self.workers {
             joined &= worker.join().await;
         }
+        joined &= self.audit.stop().await;
         let finished = machine::blocking(move || {
             if let Some(Err(error)) = next_incarnation.map(|next| data.store_incarnation(next)) {
                 tracing::warn!(%error, "the new incarnation could not be stored: the next start may follow the old one for a while");
@@ -201,13 +205,6 @@ impl Bound {
         let addresses = Addresses { client: clients_at[0], internal: internal_at, metrics: metrics_at };
         Ok(Self { sockets: (clients, internal), metrics, clients_at, addresses })
     }
-}
-
-fn audit(config: &Config, shared: &Shared, workers: &mut Vec<Worker>) -> Result<Audit, StartError> {
-    let Some(path) = &config.audit_log else { return Ok(Audit::default()) };
-    let (audit, worker) = Audit::start(config.node_id, path, shared.stop.clone())?;
-    workers.push(worker);
-    Ok(audit)
 }
 
 fn bind(key: &'static str, address: &str) -> Result<(Socket, SocketAddr), StartError> {
@@ -275,7 +272,8 @@ impl Broker {
         let registered = watch::Sender::new(None);
         let data_service = data_service(&config, &shared, cluster_id, ProducerIds::new(registered.subscribe()));
         let recovery = recovery(&config, &shared, cluster_id);
-        let logins = logins(&config, &shared, audit(&config, &shared, &mut workers)?);
+        let (audit, audit_threads) = audit::start(&config, &shared, &data_service, certificates.dialer())?;
+        let logins = logins(&config, &shared, audit);
         let (kafka, coordinators) = kafka_service(&config, &shared, &data_service, certificates.dialer(), logins)?;
         workers.push(coordinators);
         let render = with_group_lag(render, &kafka, certificates.dialer(), &shared);
@@ -300,7 +298,7 @@ impl Broker {
         certificates.watch(shared.stop.clone());
         tracing::info!(broker = %config.node_id, client = %addresses.client, internal = %addresses.internal, "listening");
         let (id, reload_certificates) = (config.node_id, certificates.reload);
-        Ok(RunningBroker { id, addresses, shared, tasks, workers, data, reload_certificates })
+        Ok(RunningBroker { id, addresses, shared, tasks, workers, audit: audit_threads, data, reload_certificates })
     }
 }
 

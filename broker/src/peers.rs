@@ -1,4 +1,4 @@
-//! Questions to other brokers about transactions, in Kafka's messages. Never repeats one.
+//! Requests to other brokers: about transactions, in Kafka's messages, and lines of the audit log. Never repeats one.
 
 use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
@@ -7,16 +7,19 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, Millis};
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::convert::from_status;
+use protocol::rpc::pb::audit::v1::AppendRequest;
 use protocol::rpc::pb::transactions::v1::KafkaMessage;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime;
 use tokio::time::timeout;
-use transport::channel::{Channel, Dialer, Traffic, transactions_client};
+use tonic::{Response, Status};
+use transport::channel::{Channel, Dialer, Traffic, audit_client, transactions_client};
 use transport::tls::Whom;
 
 use crate::kafka::LENGTH_BYTES;
+use crate::limits::AUDIT_APPEND_MS;
 use crate::metadata::follower::Images;
 
 /// Connections by address and, as for controllers, by runtime.
@@ -48,14 +51,30 @@ impl Peers {
         // gRPC has lengths of its own.
         let frame = Bytes::from(frame::request(&header, request).concat()).slice(LENGTH_BYTES..);
         let mut client = transactions_client(channel);
-        let answer = tokio::select! {
-            answer = timeout(Duration::from_millis(within_ms), client.ask(KafkaMessage { frame })) => answer.ok(),
-            () = self.ended(to, epoch) => None,
-        };
-        let silent = || ApiError::new(ErrorCode::Timeout, format!("broker {to} has not answered"));
-        let answer = answer.ok_or_else(silent)?.map_err(|status| from_status(&status))?.into_inner();
+        let answer = self.answer((to, epoch), within_ms, client.ask(KafkaMessage { frame })).await?;
         let unreadable = |error| ApiError::new(ErrorCode::Internal, format!("the answer of broker {to}: {error}"));
         frame::read_response::<R>(version, answer.frame).map(|(_, response)| response).map_err(unreadable)
+    }
+
+    /// Hands lines of the audit log to the leader of their partition.
+    pub(crate) async fn append_audit(&self, to: BrokerId, request: AppendRequest) -> Result<(), ApiError> {
+        let (channel, epoch) = self.channel(to)?;
+        // The leader gives up first, and says why.
+        self.answer((to, epoch), 2 * AUDIT_APPEND_MS, audit_client(channel).append(request)).await.map(drop)
+    }
+
+    async fn answer<T>(
+        &self,
+        (from, epoch): (BrokerId, BrokerEpoch),
+        within_ms: Millis,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, ApiError> {
+        let answer = tokio::select! {
+            answer = timeout(Duration::from_millis(within_ms), call) => answer.ok(),
+            () = self.ended(from, epoch) => None,
+        };
+        let silent = || ApiError::new(ErrorCode::Timeout, format!("broker {from} has not answered"));
+        Ok(answer.ok_or_else(silent)?.map_err(|status| from_status(&status))?.into_inner())
     }
 
     /// A connection to a broker, and its registration.

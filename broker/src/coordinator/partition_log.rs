@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use groups::Now;
-use protocol::error::{ApiError, ErrorCode};
+use protocol::error::ApiError;
 use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use transport::clock;
 
@@ -15,7 +15,7 @@ use crate::replica::lease::Guard;
 use crate::replica::read::FetchQuery;
 use crate::requests::fetch::{self, Fetch, FetchPartition};
 use crate::requests::offsets::{self, DeleteRecords};
-use crate::requests::produce::{self, Acks, Produce, ProduceReply};
+use crate::requests::produce::{self, Acks, Produce};
 use crate::requests::{Caller, Context};
 use crate::shard::room::Exceeding;
 
@@ -59,12 +59,9 @@ impl PartitionLog {
 
 impl CoordinatorLog for PartitionLog {
     async fn append(&self, batch: Bytes) -> Result<Appended, ApiError> {
-        let (reply, answered) = ProduceReply::single();
         let (at, leader_epoch, timeout_ms) = (self.at, Some(self.epoch), limits::APPEND_TIMEOUT_MS);
         let request = Produce { at, acks: Acks::All, timeout_ms, leader_epoch, batch };
-        produce::produce(&self.context, &self.caller, request, reply).await;
-        let unknown = |_| ApiError::new(ErrorCode::OutcomeUnknown, "the partition was closed before it answered");
-        let produced = answered.await.map_err(unknown)?;
+        let produced = produce::produce_own(&self.context, request).await?;
         let log_start = produced.state.map_or(0, |state| state.log_start);
         Ok(Appended { base: produced.base_offset?, log_start })
     }

@@ -10,6 +10,7 @@ use kafka::messages::{
 use protocol::error::ApiError;
 
 use super::{Asked, Service, error, partition_of, topic_id};
+use crate::audit::Change;
 use crate::replica::transactions::Marker;
 use crate::requests::transactions::{self, TransactionCoordinators};
 use crate::requests::{Caller, Context, check_count};
@@ -40,8 +41,14 @@ pub(crate) async fn write_all(
     }
     let outcomes: Vec<Result<(), ApiError>> =
         match check_count(wanted.len()).and_then(|()| caller.check_cluster(&context.images.load())) {
-            // Each waits for the replicas of its partition.
-            Ok(()) => join_all(wanted.into_iter().map(|wanted| write(context, coordinators, wanted))).await,
+            Ok(()) => {
+                let change = Change::begin(caller, &request);
+                // Each waits for the replicas of its partition.
+                let outcomes = join_all(wanted.into_iter().map(|wanted| write(context, coordinators, wanted))).await;
+                let is_changed = outcomes.iter().any(Result::is_ok);
+                change.end(outcomes.iter().find_map(|outcome| outcome.as_ref().err()).filter(|_| !is_changed));
+                outcomes
+            }
             Err(error) => wanted.iter().map(|_| Err(error.clone())).collect(),
         };
     let mut outcomes = outcomes.into_iter();

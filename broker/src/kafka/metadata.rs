@@ -103,7 +103,7 @@ fn described(caller: &Caller, image: &MetadataImage, topic: &Topic, operations: 
         error_code: KafkaError::None.code(),
         name: Some(topic.name.clone()),
         topic_id: topic.id.0,
-        is_internal: names::is_internal(&topic.name),
+        is_internal: names::is_written_by_brokers(&topic.name),
         partitions: (0..).zip(topic.partitions.iter()).map(partition).collect(),
         topic_authorized_operations: if operations { topic_operations(caller, image, topic) } else { i32::MIN },
     }
@@ -126,7 +126,7 @@ fn wanted<'i>(image: &'i MetadataImage, asked: &Asked, topic: &MetadataRequestTo
 /// `_schemas`, belong to tools, which create their topics with configs that matter.
 fn may_create(name: &str) -> bool {
     let is_for_a_tool = name.starts_with('_') && !name.starts_with("__");
-    names::is_internal(name) || (!is_for_a_tool && names::check(name).is_ok())
+    names::is_internal(name) || (!is_for_a_tool && name != names::AUDIT_TOPIC && names::check(name).is_ok())
 }
 
 /// Whether a client should learn why a topic was not created. Otherwise it is told that there is no such topic, after
@@ -309,7 +309,7 @@ impl Page {
             error_code: KafkaError::None.code(),
             name: Some(topic.name.clone()),
             topic_id: topic.id.0,
-            is_internal: names::is_internal(&topic.name),
+            is_internal: names::is_written_by_brokers(&topic.name),
             partitions,
             topic_authorized_operations: topic_operations(caller, image, topic),
         });

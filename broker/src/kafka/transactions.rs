@@ -4,7 +4,7 @@
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::{OFFSETS_TOPIC, is_internal};
+use protocol::metadata::names::{OFFSETS_TOPIC, is_written_by_brokers};
 use protocol::metadata::topics::Topic;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,9 +80,15 @@ async fn add(service: &Service, asked: &Asked, transaction: AddPartitionsToTxnTr
         let topic_results = topics.iter().map(|topic| topic_result(topic, error)).collect();
         AddPartitionsToTxnResult { transactional_id: id.clone(), topic_results }
     };
-    // The coordinator takes a partition that its image lacks for a deleted one, which needs no marker.
-    let image = image_once(service, |image| has_all(image, &transaction.topics)).await;
-    let refusal = |topic: &str, partition| match group_access::permits(&asked.caller, &image, topic, Uuid::nil()) {
+    if let Err(error) = transaction_coordinators::check_id(&asked.caller, &service.context.images.load(), &id) {
+        return refused(&transaction.topics, &|_, _| error);
+    }
+    let may_use = |image: &MetadataImage, topic: &str| group_access::permits(&asked.caller, image, topic, Uuid::nil());
+    // The coordinator takes a partition that its image lacks for a deleted one, which needs no marker. Whoever may not use a
+    // topic is refused without this wait, which would tell whether it exists.
+    let is_barred = |image: &MetadataImage| transaction.topics.iter().any(|topic| !may_use(image, &topic.name));
+    let image = image_once(service, |image| has_all(image, &transaction.topics) || is_barred(image)).await;
+    let refusal = |topic: &str, partition| match may_use(&image, topic) {
         true => refusal(&image, asked.version, topic, partition),
         false => Some(KafkaError::TopicAuthorizationFailed),
     };
@@ -113,7 +119,7 @@ fn topic_result(
 /// others of internal topics. Kafka has the same error for that.
 fn refusal(image: &MetadataImage, version: i16, topic: &str, partition: i32) -> Option<KafkaError> {
     let is_of_groups = version >= SEVERAL_TRANSACTIONS_SINCE && topic == OFFSETS_TOPIC;
-    if is_internal(topic) && !is_of_groups {
+    if is_written_by_brokers(topic) && !is_of_groups {
         return Some(KafkaError::TopicAuthorizationFailed);
     }
     (!has(image.topics.by_name(topic), partition)).then_some(KafkaError::UnknownTopicOrPartition)

@@ -16,6 +16,7 @@ use transport::channel::admin_client;
 use transport::commands::Calls;
 
 use super::{Caller, commands};
+use crate::audit::Change;
 use crate::disk_room::DiskRoom;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX};
 use crate::link::{CallOptions, Controllers, Repeat};
@@ -55,15 +56,15 @@ pub(crate) async fn execute(
     command: AdminCommand,
 ) -> Result<AdminOutcome, ApiError> {
     commands::check(caller, &images.load(), &command)?;
-    let (caller, details) = (caller.calling(commands::method(&command)), caller.audit.describe(&command));
+    if commands::changes_nothing(&command) {
+        return forward(controllers, command).await;
+    }
+    let caller = caller.calling(commands::method(&command));
+    let change = Change::begin(&caller, &command);
     let outcome = forward(controllers, command).await;
-    if let Some(details) = details {
-        let error = match &outcome {
-            Ok(AdminOutcome::Refused(error)) => Some(error.message.clone()),
-            Ok(_) => None,
-            Err(error) => Some(error.to_string()),
-        };
-        caller.audit.changed(&caller, &details, error.as_deref());
+    match &outcome {
+        Ok(AdminOutcome::Refused(error)) => change.end(Some(&error.clone().into())),
+        outcome => change.end(outcome.as_ref().err()),
     }
     outcome
 }

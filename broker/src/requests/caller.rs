@@ -9,6 +9,7 @@ use protocol::ids::TopicId;
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::is_written_by_brokers;
 use protocol::metadata::record::Endpoint;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -124,7 +125,8 @@ impl Caller {
         let authority = &image.access.authority;
         let denial = Denial { caller: self, resource, name };
         if self.is_permitted(authority, resource, name) {
-            if authority.is_rehearsed() && !self.is_permitted(&authority.closed(), resource, name) {
+            if self.audit.is_on() && authority.is_rehearsed() && !self.is_permitted(&authority.closed(), resource, name)
+            {
                 self.audit.would_deny(&denial);
             }
             return Ok(());
@@ -183,13 +185,19 @@ impl Caller {
 
     /// Refuses to write to a topic, or to delete its records, if only the broker itself may.
     pub(super) fn expect_writable(&self, image: &MetadataImage, topic: TopicId) -> Result<(), ApiError> {
-        match image.topics.get(topic).filter(|topic| topic.is_internal()) {
-            Some(topic) if self.listener != Listener::Own => {
-                let limit = "a topic that is not the cluster's own";
-                Err(ApiError::bad(ErrorCode::InvalidName, "topic", &topic.name, limit))
-            }
-            _ => Ok(()),
+        match image.topics.get(topic).filter(|topic| is_written_by_brokers(&topic.name)) {
+            Some(topic) => self.expect_own(&topic.name, "topic", &topic.name, "a topic that is not the cluster's own"),
+            None => Ok(()),
         }
+    }
+
+    /// Refuses what only the broker itself may do with one of its topics, whatever ACLs say.
+    pub(super) fn expect_own(&self, topic: &str, field: &str, value: &str, limit: &str) -> Result<(), ApiError> {
+        if self.listener == Listener::Own {
+            return Ok(());
+        }
+        self.audit.denied(&Denial { caller: self, resource: ResourceType::Topic, name: topic });
+        Err(ApiError::bad(ErrorCode::InvalidName, field, value, limit))
     }
 
     pub(crate) fn expect_client(&self) -> Result<(), ApiError> {

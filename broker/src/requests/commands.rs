@@ -4,12 +4,15 @@ use access::{CLUSTER, ResourceType};
 use protocol::error::ApiError;
 use protocol::ids::TopicId;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::AUDIT_TOPIC;
 use protocol::rpc::commands::AdminCommand;
 use protocol::rpc::pb::admin::v1::{AlterConfigsRequest, ResourceKind, RestoreTopicRequest};
 use uuid::Uuid;
 
 use super::Caller;
+use super::audit::FIXED_CONFIGS;
 use super::caller::Method;
+use crate::limits::AUDIT_RETENTION_MS_MIN;
 
 macro_rules! methods {
     ($($name:ident($request:ident) -> $response:ident;)*) => {
@@ -55,5 +58,59 @@ pub(crate) fn check(caller: &Caller, image: &MetadataImage, command: &AdminComma
         AdminCommand::AlterConfigs(AlterConfigsRequest { kind, name, .. }) => config_resource(*kind, name),
         _ => (ResourceType::Cluster, CLUSTER),
     };
-    caller.check(image, resource, name)
+    caller.check(image, resource, name)?;
+    protect_audit_topic(&caller, image, command)
+}
+
+/// Refuses what would silence the audit log's topic, take away the line that says so, or put somebody's records in its place.
+fn protect_audit_topic(caller: &Caller, image: &MetadataImage, command: &AdminCommand) -> Result<(), ApiError> {
+    let other = || "a topic that is not the cluster's own".to_owned();
+    let (field, value, limit) = match command {
+        AdminCommand::CreateTopic(request) if request.name == AUDIT_TOPIC => ("name", AUDIT_TOPIC, other()),
+        AdminCommand::DeleteTopic(request) if request.name == AUDIT_TOPIC => ("name", AUDIT_TOPIC, other()),
+        AdminCommand::RestoreTopic(request) => match restored(image, request) {
+            (former, AUDIT_TOPIC) if former != AUDIT_TOPIC => ("new_name", AUDIT_TOPIC, other()),
+            _ => return Ok(()),
+        },
+        AdminCommand::AlterConfigs(request)
+            if config_resource(request.kind, &request.name) == (ResourceType::Topic, AUDIT_TOPIC) =>
+        {
+            let set = request.set.iter().map(|entry| (entry.key.as_str(), Some(entry.value.as_str())));
+            let mut changes = set.chain(request.unset.iter().map(|key| (key.as_str(), None)));
+            let Some(refused) = changes.find_map(|(key, value)| refused_config(key, value)) else { return Ok(()) };
+            refused
+        }
+        _ => return Ok(()),
+    };
+    caller.expect_own(AUDIT_TOPIC, field, value, &limit)
+}
+
+/// Field, value and limit, if the audit log's topic must not get this value for a config. No value: the cluster's default.
+fn refused_config<'a>(key: &'a str, value: Option<&'a str>) -> Option<(&'a str, &'a str, String)> {
+    let (is_fine, limit) = if key == "retention.ms" {
+        let ms = value.and_then(|value| value.trim().parse::<i64>().ok());
+        let is_long = ms.is_some_and(|ms| ms == -1 || ms >= AUDIT_RETENTION_MS_MIN);
+        (is_long, format!("-1, or at least {AUDIT_RETENTION_MS_MIN}"))
+    } else {
+        let (_, fixed) = FIXED_CONFIGS.into_iter().find(|(fixed, _)| *fixed == key)?;
+        (value == Some(fixed), fixed.to_owned())
+    };
+    (!is_fine).then(|| (key, value.unwrap_or("the default"), format!("{limit} for {AUDIT_TOPIC}")))
+}
+
+/// Whether a command only asks something, or what would happen.
+pub(crate) fn changes_nothing(command: &AdminCommand) -> bool {
+    match command {
+        AdminCommand::DescribeAccess(_) => true,
+        AdminCommand::CreateTopic(request) => request.validate_only,
+        AdminCommand::CreatePartitions(request) => request.validate_only,
+        AdminCommand::AlterConfigs(request) => request.validate_only,
+        AdminCommand::ElectLeaders(request) => request.dry_run,
+        AdminCommand::Reassign(request) => request.validate_only,
+        AdminCommand::AlterReplication(request) => request.validate_only,
+        AdminCommand::UpgradeCluster(request) => request.dry_run,
+        AdminCommand::AlterAcls(request) => request.validate_only,
+        AdminCommand::AlterQuotas(request) => request.validate_only,
+        _ => false,
+    }
 }

@@ -5,12 +5,14 @@ use access::ResourceType;
 use groups::{Request, Response};
 use kafka::error::KafkaError;
 use kafka::messages::*;
+use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
 use protocol::metadata::image::MetadataImage;
 use uuid::Uuid;
 
 use super::Caller;
-use super::groups::client;
+use super::groups::{client, refusal};
+use crate::audit::Change;
 use crate::coordinator::Coordinators;
 
 const REFUSED: KafkaError = KafkaError::TopicAuthorizationFailed;
@@ -33,7 +35,15 @@ pub(super) fn take_refused<T>(items: &mut Vec<T>, is_permitted: impl Fn(&T) -> b
 
 /// Refuses what the client may not do with the group itself.
 pub(crate) fn check_group(caller: &Caller, image: &MetadataImage, group: &str) -> Result<(), KafkaError> {
-    caller.check(image, ResourceType::Group, group).map_err(|_| KafkaError::GroupAuthorizationFailed)
+    caller
+        .check(image, ResourceType::Group, group)
+        .map_err(|error| denied_as(KafkaError::GroupAuthorizationFailed, &error))
+}
+
+/// The error of a check as coordinators have it. Clients give up at a denial, so it is not for a broker without metadata or a login
+/// that has ended.
+pub(super) fn denied_as(denial: KafkaError, error: &ApiError) -> KafkaError {
+    if error.code == ErrorCode::NotAuthorized { denial } else { KafkaError::CoordinatorNotAvailable }
 }
 
 /// As [`Coordinators::ask`]. `patiently`: as [`Coordinators::ask_patiently`].
@@ -77,7 +87,10 @@ pub(crate) async fn ask(
         }
         Request::DeleteOffsets(mut request) => {
             let refused = take_refused(&mut request.topics, |t| permits(caller, &image, &t.name, Uuid::nil()));
-            let Response::DeleteOffsets(mut answer) = ask(Request::DeleteOffsets(request)).await? else {
+            let change = (!request.topics.is_empty()).then(|| Change::begin(caller, &request));
+            let answer = ask(Request::DeleteOffsets(request)).await;
+            end(change, group, &answer);
+            let Response::DeleteOffsets(mut answer) = answer? else {
                 return Err(KafkaError::UnknownServerError);
             };
             answer.topics.extend(refused.into_iter().map(refused_deletion));
@@ -88,15 +101,14 @@ pub(crate) async fn ask(
             if named.any(|name| !permits(caller, &image, name, Uuid::nil())) {
                 return Err(REFUSED);
             }
-            let mut answer = ask(Request::ConsumerHeartbeat(request)).await?;
-            // A pattern may find topics that the client must not know of.
-            if let Response::ConsumerHeartbeat(ConsumerGroupHeartbeatResponse { assignment: Some(assigned), .. }) =
-                &mut answer
-            {
-                let image = groups.images.load();
-                assigned.topic_partitions.retain(|part| permits(caller, &image, "", part.topic_id));
-            }
-            Ok(answer)
+            let answer = ask(Request::ConsumerHeartbeat(request)).await?;
+            check_assigned(caller, &groups.images.load(), &answer).map(|()| answer)
+        }
+        Request::Delete(group_id) => {
+            let change = Change::begin(caller, &format_args!("group {group:?}"));
+            let answer = ask(Request::Delete(group_id)).await;
+            end(Some(change), group, &answer);
+            answer
         }
         Request::DescribeConsumer(group_id) => match ask(Request::DescribeConsumer(group_id)).await? {
             Response::DescribeConsumer(answer) => Ok(Response::DescribeConsumer(described(caller, &image, answer))),
@@ -104,6 +116,30 @@ pub(crate) async fn ask(
         },
         other => ask(other).await,
     }
+}
+
+/// Refuses to tell an assignment with topics that the client may not see. The member may have named them in an earlier request,
+/// with a permission that this client does not have. After an error, clients ask for their whole assignment again.
+fn check_assigned(caller: &Caller, image: &MetadataImage, answer: &Response) -> Result<(), KafkaError> {
+    let Response::ConsumerHeartbeat(answer) = answer else { return Ok(()) };
+    let mut assigned = answer.assignment.iter().flat_map(|assignment| &assignment.topic_partitions);
+    if assigned.all(|part| permits(caller, image, "", part.topic_id)) { Ok(()) } else { Err(REFUSED) }
+}
+
+/// Tells the audit log what has become of a deletion, if there was one.
+fn end(change: Option<Change<'_>>, group: &str, answer: &Result<Response, KafkaError>) {
+    let Some(change) = change else { return };
+    let outcome = match answer {
+        Ok(Response::Delete(error)) | Err(error) => *error,
+        Ok(Response::DeleteOffsets(answer)) => {
+            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            // If some partitions' offsets are gone, that is a change.
+            let code = partitions.map(|partition| partition.error_code).min_by_key(|code| *code != 0);
+            KafkaError::from_code(code.unwrap_or(answer.error_code)).unwrap_or(KafkaError::UnknownServerError)
+        }
+        Ok(_) => KafkaError::UnknownServerError,
+    };
+    change.end((outcome != KafkaError::None).then(|| refusal(outcome, group)).as_ref());
 }
 
 fn refused_commit(topic: OffsetCommitRequestTopic) -> OffsetCommitResponseTopic {
@@ -152,5 +188,18 @@ fn described(
         error_message: Some("the group reads topics that the client may not describe".to_owned()),
         group_id: group.group_id,
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::requests::transaction_coordinators::check_id;
+
+    #[test]
+    fn a_broker_without_metadata_lets_clients_of_coordinators_ask_again() {
+        let (client, image) = (Caller::client(), MetadataImage::default());
+        assert_eq!(check_group(&client, &image, "g"), Err(KafkaError::CoordinatorNotAvailable));
+        assert_eq!(check_id(&client, &image, "t"), Err(KafkaError::CoordinatorNotAvailable));
     }
 }

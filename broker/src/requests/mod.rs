@@ -4,6 +4,7 @@
 //! the shard that owns the partition; its answer is checked against the lease when it is sent.
 
 pub(crate) mod admin;
+pub(crate) mod audit;
 pub mod caller;
 pub(crate) mod commands;
 pub mod coordinators;

@@ -9,6 +9,7 @@ use transport::clock;
 
 use super::admin::each;
 use super::{Caller, Context, exists, stopping, unknown_topics_deadline};
+use crate::audit::Change;
 use crate::limits;
 use crate::partition::OffsetQuestion;
 use crate::shard::answer::{PartitionAnswer, ReplicaState};
@@ -131,11 +132,16 @@ pub(crate) async fn delete_records(
     let (reply, answer) = oneshot::channel();
     let patience = timeout_ms.clamp(1, limits::PRODUCE_TIMEOUT_MS_MAX);
     let delete = message::DeleteRecords { at, before, deadline: clock::now() + patience, reply };
+    let topic = image.topics.get(at.topic).map_or("", |topic| &topic.name);
+    let limit = before.map_or("the end".to_owned(), |offset| offset.to_string());
+    let change = Change::begin(caller, &format_args!("records of {topic}/{} before {limit}", at.partition));
     context.shards.of(at).request(Request::DeleteRecords(delete)).await;
-    match tokio::time::timeout(Duration::from_millis(patience), answer).await {
+    let outcome = match tokio::time::timeout(Duration::from_millis(patience), answer).await {
         Ok(answer) => answer.map_err(|_| stopping())?,
         Err(_) => Err(ApiError::new(ErrorCode::Timeout, "the records may be deleted later")),
-    }
+    };
+    change.end(outcome.as_ref().err());
+    outcome
 }
 
 /// Refuses to delete the oldest records of a topic that is to keep the latest one of each key.

@@ -54,6 +54,13 @@ pub(crate) async fn produce(context: &Context, caller: &Caller, mut request: Pro
     }
 }
 
+/// Writes a batch of the broker's own, and waits for the outcome.
+pub(crate) async fn produce_own(context: &Context, request: Produce) -> Result<Produced, ApiError> {
+    let (reply, answered) = ProduceReply::single();
+    produce(context, &Caller::own(), request, reply).await;
+    answered.await.map_err(|_| ApiError::new(ErrorCode::OutcomeUnknown, "the partition was closed before it answered"))
+}
+
 /// What so many bytes take of a budget for batches.
 pub(super) fn budget_units(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(limits::BUDGET_UNIT_BYTES)).unwrap_or(u32::MAX)
@@ -146,7 +153,7 @@ fn check_times(info: &BatchInfo, config: &TopicConfig, now: WallTime) -> Result<
     Ok(())
 }
 
-fn refusal(error: &BatchError) -> ApiError {
+pub(super) fn refusal(error: &BatchError) -> ApiError {
     let code = match error {
         // Clients then send fewer records at a time, which helps in both cases.
         BatchError::TooLarge { .. } | BatchError::Bomb { .. } => ErrorCode::MessageTooLarge,

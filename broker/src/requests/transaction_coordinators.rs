@@ -15,10 +15,11 @@ use transactions::{Coordinator, Partition, Request, Response};
 
 use super::admin::Admin;
 use super::coordinators::{partition_of, refer};
-use super::group_access::check_group;
+use super::group_access::{check_group, denied_as};
 use super::groups::client;
 use super::transactions::{TransactionCoordinators, expect_transactions};
 use super::{Caller, has_metadata};
+use crate::audit::Change;
 use crate::coordinator::{Coordinators, passes};
 use crate::limits::{CONFIRMATION_MS, RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN, TRANSACTIONS_LISTED_BYTES_MAX};
 use crate::peers::Peers;
@@ -57,7 +58,7 @@ pub(crate) async fn ask(
     if begins {
         expect_transactions(&image)?;
     } else if image.topics.by_name(TRANSACTIONS_TOPIC).is_none() {
-        return Err(refusal(KafkaError::TransactionalIdNotFound, id));
+        return Err(refusal(check_id(caller, &image, id).err().unwrap_or(KafkaError::TransactionalIdNotFound), id));
     }
     match ask_own(transactions, caller, version, id, request).await {
         Ok(response) => Ok(response),
@@ -81,7 +82,12 @@ pub(crate) async fn ask_own(
     if let Request::AddOffsets(request, _) = &request {
         check_group(caller, &image, &request.group_id)?;
     }
-    let mut answer = transactions.coordinators.ask(id, client(caller, version), request).await?;
+    let abort = matches!(request, Request::Abort(_)).then(|| Change::begin(caller, &request));
+    let answer = transactions.coordinators.ask(id, client(caller, version), request).await;
+    if let (Some(change), Ok(Response::Abort(outcome)) | Err(outcome)) = (abort, &answer) {
+        change.end((*outcome != KafkaError::None).then(|| refusal(*outcome, id)).as_ref());
+    }
+    let mut answer = answer?;
     if let Response::Describe(described) = &mut answer {
         described.topics.retain(|topic| caller.may_see(&image, ResourceType::Topic, &topic.topic));
     }
@@ -90,7 +96,7 @@ pub(crate) async fn ask_own(
 
 /// Refuses what the client may not do with a transactional id.
 pub(crate) fn check_id(caller: &Caller, image: &MetadataImage, id: &str) -> Result<(), KafkaError> {
-    let refused = |_| KafkaError::TransactionalIdAuthorizationFailed;
+    let refused = |error| denied_as(KafkaError::TransactionalIdAuthorizationFailed, &error);
     caller.check(image, ResourceType::TransactionalId, id).map_err(refused)
 }
 

@@ -9,7 +9,7 @@ use protocol::batch::{self, BatchInfo, Limits, Origin};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::{OFFSETS_TOPIC, refuse_internal};
+use protocol::metadata::names::{OFFSETS_TOPIC, is_written_by_brokers};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
@@ -260,7 +260,9 @@ pub(crate) async fn end(
     if topic == OFFSETS_TOPIC {
         return coordinators.end_offsets(at, marker, epoch_rises).await;
     }
-    refuse_internal("topic", &topic)?;
+    if is_written_by_brokers(&topic) {
+        return Err(ApiError::bad(ErrorCode::InvalidName, "topic", topic, "a topic that is not the cluster's own"));
+    }
     write_marker(context, at, marker, epoch_rises, limits::MARKER_MS).await
 }
 

@@ -15,6 +15,7 @@ use transport::channel::admin_client;
 use transport::commands::{Answers, Calls, Executor, Performing};
 
 use super::data::caller;
+use crate::audit::Change;
 use crate::link::Controllers;
 use crate::logins::login_ends;
 use crate::metadata::follower::Images;
@@ -113,9 +114,11 @@ macro_rules! methods {
                     let (mut client, message) = (admin_client(calls.channel()), message.clone());
                     async move { client.change_voters(message).await }
                 };
+                let audited = (!message.dry_run).then(|| Change::begin(&caller, &message));
                 let changed = self.controllers.call(change(), operation).await;
-                let error = changed.as_ref().err().map(ToString::to_string);
-                caller.audit.changed(&caller, &format!("{message:?}"), error.as_deref());
+                if let Some(audited) = audited {
+                    audited.end(changed.as_ref().err());
+                }
                 changed.map(Response::new).map_err(status)
             }
 

@@ -15,6 +15,7 @@ use transport::socket::Socket;
 use transport::tls::Acceptor;
 
 use super::admin::AdminForward;
+use super::audit::AuditService;
 use super::data::{DataService, FetchMethod, ProduceMethod};
 use super::gate::Gate;
 use super::groups::GroupsService;
@@ -77,8 +78,9 @@ pub(crate) fn internal_routes(
     let produce = ProduceMethod { data: data.clone(), transactions: transactions.kafka.transactions.clone() };
     let replication = guard.only(Some(NodeRole::Broker), server::replication(replication));
     let transactions = guard.only(Some(NodeRole::Broker), server::transactions(transactions));
+    let audit = guard.only(Some(NodeRole::Broker), server::audit(AuditService(data.context.clone())));
     let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data));
-    Routes::new(replication).add_service(transactions).add_service(guard.only(None, data))
+    Routes::new(replication).add_service(transactions).add_service(audit).add_service(guard.only(None, data))
 }
 
 /// A listener, on whose socket each shard's thread accepts connections.

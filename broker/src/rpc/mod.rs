@@ -1,6 +1,7 @@
 //! The broker's gRPC services. They turn messages into calls of [`crate::requests`] and back, and decide nothing.
 
 pub(crate) mod admin;
+mod audit;
 pub(crate) mod data;
 pub(crate) mod gate;
 mod group_messages;

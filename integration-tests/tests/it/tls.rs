@@ -172,6 +172,10 @@ fn a_node_cannot_pretend_to_be_another() {
         let mut follower = channel::replication_client(to_broker.await.expect("a node of ours"));
         let outcome = ask(follower.replicate(futures_util::stream::iter([first]))).await;
         refused("replication", outcome, &["/broker/2", "broker 3"]);
+        let to_broker = voter.connect(&internal, Whom::Broker(protocol::ids::BrokerId(1)), Traffic::Control);
+        let mut audit = channel::audit_client(to_broker.await.expect("a node of ours"));
+        let lines = protocol::rpc::pb::audit::v1::AppendRequest::default();
+        refused("audit lines of a controller", ask(audit.append(lines)).await, &["/controller/2"]);
         let to_other = broker.connect(&internal, Whom::Broker(protocol::ids::BrokerId(3)), Traffic::Data).await;
         let error = to_other.expect_err("broker 1 listens there");
         assert!(error.message.contains("/broker/1"), "{error}");

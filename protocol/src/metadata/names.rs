@@ -11,6 +11,9 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic in which the coordinators of transactions keep their producers.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
+/// The topic to which brokers write their audit logs. No coordinator needs it, so it is none of the [`INTERNAL_TOPICS`].
+pub const AUDIT_TOPIC: &str = "__audit_log";
+
 /// The topics that belong to the cluster itself.
 pub const INTERNAL_TOPICS: [&str; 2] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC];
 
@@ -27,6 +30,11 @@ const RESERVED: [&str; 2] = ["__cluster_metadata", "__share_group_state"];
 /// Whether a topic with this name belongs to the cluster itself.
 pub fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
+}
+
+/// Whether only brokers write to a topic with this name. Patterns do not find such a one.
+pub fn is_written_by_brokers(name: &str) -> bool {
+    is_internal(name) || name == AUDIT_TOPIC
 }
 
 /// Checks the name of a new topic. Errors: `InvalidName`.

@@ -69,6 +69,12 @@ impl Values {
         }
     }
 
+    /// `true` or `false`, which is the default.
+    pub fn switch(&self, key: &'static str) -> Result<bool, ConfigError> {
+        let text = self.get(key).unwrap_or("false");
+        text.parse().map_err(|_| ConfigError::invalid(key, text, "true or false"))
+    }
+
     /// `node.id`. `what`: see [`Values::required`].
     pub fn node_id(&self, what: &'static str) -> Result<u32, ConfigError> {
         let text = self.required("node.id", what)?;

@@ -223,8 +223,8 @@ pub const FEED_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Largest message between broker and controller, bytes. A restart proof or ISR change of many partitions takes several.
 pub const LIFECYCLE_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Largest question about transactions between brokers, bytes: it names partitions of one request, or as many as have markers written
-/// together.
+/// Largest request between brokers apart from replication, bytes: it names partitions of one request, or as many as have markers
+/// written together, or has one batch of the audit log.
 pub const BROKER_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Largest produce request or push between replicas, bytes: one batch at the highest `max.message.bytes` and its head.

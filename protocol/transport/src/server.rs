@@ -144,6 +144,7 @@ pub fn data_zero_copy<T: pb::data::v1::data_server::Data, P: Method, F: Method>(
 }
 
 use pb::admin::v1::admin_server::AdminServer;
+use pb::audit::v1::audit_server::AuditServer;
 use pb::data::v1::data_server::DataServer;
 use pb::groups::v1::groups_server::GroupsServer;
 use pb::lifecycle::v1::lifecycle_server::LifecycleServer;
@@ -162,6 +163,8 @@ services! {
     lifecycle: pb::lifecycle::v1::lifecycle_server::Lifecycle => LifecycleServer, FROM_NODES, l::LIFECYCLE_MESSAGE_BYTES_MAX, l::LIFECYCLE_MESSAGE_BYTES_MAX;
     /// Broker to broker.
     transactions: pb::transactions::v1::transactions_server::Transactions => TransactionsServer, FROM_NODES, l::BROKER_MESSAGE_BYTES_MAX, l::BROKER_MESSAGE_BYTES_MAX;
+    /// Lines of the audit log, to the leader of its topic.
+    audit: pb::audit::v1::audit_server::Audit => AuditServer, FROM_NODES, l::BROKER_MESSAGE_BYTES_MAX, l::BROKER_MESSAGE_BYTES_MAX;
     /// Application to broker.
     data: pb::data::v1::data_server::Data => DataServer, FROM_APPLICATIONS, l::PRODUCE_MESSAGE_BYTES_MAX, l::FETCH_MESSAGE_BYTES_MAX;
     /// Consumer groups.

@@ -1,5 +1,6 @@
 //! Logins, and what the table of permissions says for every method of both protocols.
 
+mod audit;
 mod grants;
 mod grpc;
 mod kafka;

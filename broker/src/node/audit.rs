@@ -1,0 +1,48 @@
+//! The threads of the audit log. They stop last, so that requests which a stop cuts short get their lines in the file, and in the
+//! topic if another broker leads it.
+
+use tokio_util::sync::CancellationToken;
+use transport::channel::Dialer;
+use transport::machine::{NoThread, Worker};
+
+use crate::audit::{Audit, File, Queue, Topic};
+use crate::config::Config;
+use crate::peers::Peers;
+use crate::requests::admin::Admin;
+use crate::rpc::data::DataService;
+use crate::shared::Shared;
+
+/// One thread for each destination.
+pub(super) struct AuditThreads {
+    threads: Vec<Worker>,
+    stop: CancellationToken,
+}
+
+/// Begins the audit log that the configuration asks for.
+pub(super) fn start(
+    config: &Config,
+    shared: &Shared,
+    data: &DataService,
+    dialer: Dialer,
+) -> Result<(Audit, AuditThreads), NoThread> {
+    let stop = CancellationToken::new();
+    let file = config.audit_log.clone().map(|path| Queue::start(File(path), stop.clone()));
+    let topic = config.audit_topic.then(|| {
+        let (admin, peers) = (Admin::new(shared), Peers::new(shared.images.clone(), dialer));
+        Queue::start(Topic { me: data.me, context: data.context.clone(), admin, peers }, stop.clone())
+    });
+    let (queues, threads) = file.into_iter().chain(topic).collect::<Result<_, _>>()?;
+    Ok((Audit::new(data.me, queues), AuditThreads { threads, stop }))
+}
+
+impl AuditThreads {
+    /// Waits for the last lines. False if a thread has panicked.
+    pub(super) async fn stop(self) -> bool {
+        self.stop.cancel();
+        let mut joined = true;
+        for thread in self.threads {
+            joined &= thread.join().await;
+        }
+        joined
+    }
+}

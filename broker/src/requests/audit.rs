@@ -1,0 +1,33 @@
+//! Appends lines of the audit log to a partition of its topic that this broker leads. Only brokers ask for it.
+
+use bytes::Bytes;
+use protocol::batch::{BatchBuilder, Compression};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicPartition;
+use protocol::metadata::names::AUDIT_TOPIC;
+
+use super::Context;
+use super::produce::{Acks, Produce, produce_own, refusal};
+use crate::limits::AUDIT_APPEND_MS;
+
+/// Configs with which the topic takes every line, and keeps it for its time. Clients cannot change them.
+pub(crate) const FIXED_CONFIGS: [(&str, &str); 4] = [
+    ("cleanup.policy", "delete"),
+    ("retention.bytes", "-1"),
+    ("max.message.bytes", "1048588"),
+    ("message.timestamp.type", "LogAppendTime"),
+];
+
+/// Returns once all in-sync replicas have the lines. After an error they may be in the log all the same.
+pub(crate) async fn append(context: &Context, partition: u32, lines: &[String]) -> Result<(), ApiError> {
+    let unknown = || ApiError::bad(ErrorCode::UnknownTopic, "topic", AUDIT_TOPIC, "a topic that exists");
+    let topic = context.images.load().topics.by_name(AUDIT_TOPIC).ok_or_else(unknown)?.id;
+    let (mut builder, now_ms) = (BatchBuilder::new(Compression::None), context.wall.time().ms);
+    for line in lines {
+        builder.push(now_ms, None, Some(line.as_bytes()), &[]).map_err(|error| refusal(&error))?;
+    }
+    let batch = Bytes::from(builder.build().map_err(|error| refusal(&error))?);
+    let at = TopicPartition { topic, partition };
+    let request = Produce { at, acks: Acks::All, timeout_ms: AUDIT_APPEND_MS, leader_epoch: None, batch };
+    produce_own(context, request).await?.base_offset.map(drop)
+}

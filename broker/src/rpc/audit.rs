@@ -1,0 +1,21 @@
+//! Takes the lines of other brokers' audit logs for the topic.
+
+use protocol::rpc::convert::status;
+use protocol::rpc::pb::audit::v1::audit_server::Audit;
+use protocol::rpc::pb::audit::v1::{AppendRequest, AppendResponse};
+use tonic::{Request, Response, Status};
+
+use crate::requests::{Context, audit};
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct AuditService(pub(super) Context);
+
+#[tonic::async_trait]
+impl Audit for AuditService {
+    async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
+        let AppendRequest { partition, lines } = request.into_inner();
+        audit::append(&self.0, partition, &lines).await.map_err(status)?;
+        Ok(Response::new(AppendResponse {}))
+    }
+}
