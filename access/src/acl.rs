@@ -13,7 +13,7 @@ macro_rules! numbered {
         $(#[$doc])*
         ///
         /// The metadata log has them by their place in this list: new ones come last.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[repr(i8)]
         pub enum $name {
             $($(#[$about])* $variant = $code,)*
@@ -127,7 +127,7 @@ pub const WILDCARD: &str = "*";
 pub const CLUSTER: &str = "kafka-cluster";
 
 /// Which resources an ACL is about.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Pattern {
     /// Of which type.
     pub resource: ResourceType,
@@ -138,7 +138,7 @@ pub struct Pattern {
 }
 
 /// From where a client may connect for an ACL to count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Host {
     /// From everywhere.
     Any,
@@ -204,7 +204,7 @@ impl FromStr for Host {
 }
 
 /// A rule about a user and some resources.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Acl {
     /// The resources.
     pub pattern: Pattern,

@@ -4,6 +4,7 @@ use crate::acl::{Acl, Effect, Host, Operation, Operations, Pattern, PatternType,
 use crate::principal::Principal;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::IpAddr;
 use std::ops::Bound;
 
@@ -12,6 +13,10 @@ use std::ops::Bound;
 pub struct Acls {
     resources: BTreeMap<ResourceType, Patterns>,
     count: usize,
+    /// The hosts that they name, with how many do.
+    hosts: RedBlackTreeMapSync<Host, usize>,
+    /// The hashes of all of them, combined without regard to their order.
+    pub(crate) fingerprint: u64,
 }
 
 /// The rules of each pattern, by its name.
@@ -68,7 +73,11 @@ impl Acls {
     pub fn insert(&mut self, acl: &Acl) -> bool {
         let patterns = self.resources.entry(acl.pattern.resource).or_default();
         let is_new = entry(patterns.of_kind_mut(acl.pattern.kind), &acl.pattern.name).change(acl, true);
-        self.count += usize::from(is_new);
+        if is_new {
+            self.count += 1;
+            *entry(&mut self.hosts, &acl.host) += 1;
+            self.fingerprint ^= hash(acl);
+        }
         is_new
     }
 
@@ -84,13 +93,26 @@ impl Acls {
         if patterns.literal.is_empty() && patterns.prefixed.is_empty() {
             self.resources.remove(&acl.pattern.resource);
         }
-        self.count -= usize::from(was_there);
+        if was_there {
+            self.count -= 1;
+            let naming = entry(&mut self.hosts, &acl.host);
+            *naming -= 1;
+            if *naming == 0 {
+                self.hosts.remove_mut(&acl.host);
+            }
+            self.fingerprint ^= hash(acl);
+        }
         was_there
     }
 
     /// Whether this one is there.
     pub fn contains(&self, acl: &Acl) -> bool {
         self.clone().remove(acl)
+    }
+
+    /// Whether one is for this address alone. If not, clients from there are treated like those from anywhere.
+    pub fn names_host(&self, address: IpAddr) -> bool {
+        self.hosts.contains_key(&Host::Address(address.to_canonical()))
     }
 
     /// How many there are.
@@ -144,6 +166,11 @@ impl Acls {
         };
         patterns.literal.iter().any(permits) || patterns.prefixed.iter().any(permits)
     }
+}
+
+/// A hash that is the same throughout a process. It is never stored.
+pub(crate) fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
 /// The value of a key, which is added if it is missing.

@@ -1,7 +1,7 @@
 //! Decides who may do what: super users may do everything, for all others the ACLs decide.
 
 use crate::acl::{CLUSTER, Operation, ResourceType};
-use crate::acls::{Acls, Asker, Decision};
+use crate::acls::{Acls, Asker, Decision, hash};
 use crate::permissions::Permission;
 use crate::principal::{Principal, PrincipalError};
 use std::collections::BTreeSet;
@@ -74,6 +74,11 @@ impl Authority {
             _ => self.allows_some(who, operation, resource),
         };
         if !decision.is_allowed() && need.or.is_some_and(suffices) { Decision::Allowed } else { decision }
+    }
+
+    /// Changes whenever a decision may: with the ACLs, the super users, or when authorisation is switched on or off.
+    pub fn fingerprint(&self) -> u64 {
+        hash((self.acls.fingerprint, &self.super_users, self.is_open))
     }
 
     /// Whether super users are known, but nothing is refused yet: the operator tries ACLs out.

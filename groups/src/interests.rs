@@ -7,7 +7,7 @@ use uuid::Uuid;
 /// What a group has to know of topics.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Interest {
-    /// Their names: it reads all that match a pattern.
+    /// Their names, and who may see them: it reads all that match a pattern.
     Names,
     /// The topic with this name: it reads it, or has committed offsets.
     Topic(String),
@@ -24,7 +24,7 @@ impl Interest {
             Self::Names => {
                 let bytes = topics.names().flat_map(|name| name.bytes().chain([0]));
                 let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-                (Uuid::nil(), bytes.fold(0xcbf2_9ce4_8422_2325, mix))
+                (Uuid::from_u64_pair(0, topics.visibility_version()), bytes.fold(0xcbf2_9ce4_8422_2325, mix))
             }
             Self::Topic(name) => {
                 topics.by_name(name).map_or((Uuid::nil(), 0), |topic| (topic.id, topic.partitions.into()))

@@ -31,4 +31,4 @@ pub use coordinator::Coordinator;
 pub use pending::{Confirmation, Marker};
 pub use requests::{Client, Effect, Now, Record, Request, RequestId, Response};
 pub use settings::Settings;
-pub use topics::{Topic, Topics};
+pub use topics::{Topic, Topics, Viewer};

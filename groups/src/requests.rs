@@ -1,6 +1,7 @@
 //! What the coordinator is asked, and what it wants done.
 
 use crate::pending::{Confirmation, Marker};
+use crate::topics::Viewer;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 pub use kafka::records::Record;
@@ -25,6 +26,8 @@ pub struct Client {
     pub id: String,
     /// Its address, as groups show it.
     pub host: String,
+    /// Who it is to ACLs.
+    pub viewer: Viewer,
     /// The version of the request. Older clients know fewer error codes.
     pub version: i16,
 }

@@ -1,5 +1,7 @@
 //! What the coordinator has to know about topics.
 
+use access::Principal;
+use std::net::IpAddr;
 use uuid::Uuid;
 
 /// Topics as the metadata has them.
@@ -15,11 +17,32 @@ pub trait Topics {
     fn is_restorable(&self, id: Uuid) -> bool;
     /// The names of all topics.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
-    /// Changes whenever a topic is created, deleted or gets partitions. It may change more often, but each change costs a look at every
-    /// topic that groups use.
+    /// Whether a client may know of the topic with this name. Its regular expression finds no others.
+    fn is_visible(&self, name: &str, viewer: &Viewer) -> bool;
+    /// Whether an answer of [`Self::is_visible`] can depend on this address.
+    fn is_address_relevant(&self, address: IpAddr) -> bool;
+    /// Changes whenever the answers of these two may.
+    fn visibility_version(&self) -> u64;
+    /// Changes whenever a topic is created, deleted or gets partitions, and with [`Self::visibility_version`]. It may change more often,
+    /// but each change costs a look at every topic that groups use.
     fn version(&self) -> u64;
     /// The racks in which a partition has replicas. Only asked for groups whose members name theirs.
     fn racks(&self, topic: Uuid, partition: i32) -> Vec<String>;
+}
+
+/// A client as ACLs know it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Viewer {
+    /// Its user.
+    pub principal: Principal,
+    /// Where it connects from, if that is known.
+    pub address: Option<IpAddr>,
+}
+
+impl Default for Viewer {
+    fn default() -> Self {
+        Self { principal: Principal::anonymous(), address: None }
+    }
 }
 
 /// A topic.

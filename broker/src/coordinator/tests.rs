@@ -53,7 +53,7 @@ pub(crate) fn deposed(image: &MetadataImage, next: BrokerId) -> MetadataImage {
 }
 
 fn client() -> Client {
-    Client { id: "test".into(), host: "/127.0.0.1".into(), version: 9 }
+    Client { id: "test".into(), host: "/127.0.0.1".into(), viewer: groups::Viewer::default(), version: 9 }
 }
 
 /// A commit as tools make it, for a group without members.

@@ -1,9 +1,13 @@
 //! Topics as coordinators see them.
 
-use groups::{Topic, Topics};
+use access::permissions::{Permission, of};
+use access::{Asker, ResourceType};
+use groups::{Topic, Topics, Viewer};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::is_written_by_brokers;
 use protocol::metadata::topics;
+use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -33,8 +37,22 @@ impl Topics for ImageTopics {
 
     /// Those that applications may read by a pattern.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        let topics = self.0.topics.iter().filter(|topic| topic.is_live() && !topic.is_internal());
+        let topics = self.0.topics.iter().filter(|topic| topic.is_live() && !is_written_by_brokers(&topic.name));
         Box::new(topics.map(|topic| topic.name.as_str()))
+    }
+
+    fn is_visible(&self, name: &str, viewer: &Viewer) -> bool {
+        const SUBSCRIBING: Permission = of("ConsumerGroupHeartbeat");
+        let asker = Asker { principal: &viewer.principal, address: viewer.address };
+        self.0.access.authority.permits(asker, SUBSCRIBING, ResourceType::Topic, name).is_allowed()
+    }
+
+    fn is_address_relevant(&self, address: IpAddr) -> bool {
+        self.0.access.authority.acls.names_host(address)
+    }
+
+    fn visibility_version(&self) -> u64 {
+        self.0.access.authority.fingerprint()
     }
 
     fn version(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! What all protocols share when they ask coordinators of consumer groups.
 
 use access::ResourceType;
-use groups::{Client, Request, Response};
+use groups::{Client, Request, Response, Viewer};
 use kafka::error::KafkaError;
 use kafka::messages::{ListGroupsRequest, ListedGroup};
 use protocol::error::{ApiError, ErrorCode};
@@ -15,7 +15,8 @@ use crate::coordinator::Coordinators;
 /// What a coordinator is told of a client. `version`: of the request under Kafka's protocol.
 pub(crate) fn client(caller: &Caller, version: i16) -> Client {
     let host = caller.address.map_or_else(String::new, |address| format!("/{}", address.ip()));
-    Client { id: caller.client_id.clone().unwrap_or_default(), host, version }
+    let viewer = Viewer { principal: caller.session.principal.clone(), address: caller.address.map(|from| from.ip()) };
+    Client { id: caller.client_id.clone().unwrap_or_default(), host, viewer, version }
 }
 
 /// Asks the coordinator of a group. If that is another broker, the error's hint names it.
@@ -29,10 +30,10 @@ pub(crate) async fn ask(
     caller.expect_client()?;
     let image = groups.images.load();
     has_metadata(&image)?;
-    group_access::check_group(caller, &image, group).map_err(|error| refusal(error, group))?;
     let begins = matches!(request, Request::ConsumerHeartbeat(_) | Request::Commit(_));
     if !begins && image.topics.by_name(OFFSETS_TOPIC).is_none() {
-        return Err(refusal(KafkaError::GroupIdNotFound, group));
+        let denied = group_access::check_group(caller, &image, group).err();
+        return Err(refusal(denied.unwrap_or(KafkaError::GroupIdNotFound), group));
     }
     match group_access::ask(groups, caller, version, group, request, false).await {
         Ok(response) => Ok(response),

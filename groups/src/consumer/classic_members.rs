@@ -152,7 +152,7 @@ impl Consumer {
         if is_new || before != metadata {
             self.write(step, Change::Member(id.to_owned(), Some(metadata)));
         }
-        self.drop_expressions(step);
+        self.trim_expressions(step);
         if is_new || has_changed_topics {
             self.advance(step);
         }

@@ -238,18 +238,25 @@ impl Consumer {
             classic_member_metadata: None,
         };
         if known.is_some() && before == metadata {
-            return false;
+            let has_changed_topics = self.identify(step, &id, &client.viewer);
+            if has_changed_topics {
+                self.advance(step);
+            }
+            return has_changed_topics;
         }
         let assignor = self.assignor().to_owned();
-        let has_changed_topics = before.subscribed_topic_names != metadata.subscribed_topic_names
+        let mut has_changed_topics = before.subscribed_topic_names != metadata.subscribed_topic_names
             || before.subscribed_topic_regex != metadata.subscribed_topic_regex;
         let is_new = known.is_none();
         let text = metadata.subscribed_topic_regex.clone();
-        self.write(step, Change::Member(id, Some(metadata)));
-        if let (Some(text), Some(expression)) = (text, expression) {
-            self.resolve(step, &text, &expression);
-        }
-        self.drop_expressions(step);
+        self.write(step, Change::Member(id.clone(), Some(metadata)));
+        has_changed_topics |= match (text, expression) {
+            (Some(text), Some(expression)) if has_changed_topics => {
+                self.subscribe_to(step, &id, &client.viewer, (&text, &expression))
+            }
+            _ => self.identify(step, &id, &client.viewer),
+        };
+        self.trim_expressions(step);
         if is_new || has_changed_topics || assignor != self.assignor() {
             self.advance(step);
         }

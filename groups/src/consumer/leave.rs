@@ -54,7 +54,7 @@ pub(crate) fn remove(group: &mut Group, step: &mut Step<'_>, ids: &BTreeSet<Stri
     for change in ids.iter().flat_map(|id| member_tombstones(id)) {
         consumer.write(step, change);
     }
-    consumer.drop_expressions(step);
+    consumer.trim_expressions(step);
     if consumer.has_only_classic_members() {
         migration::downgrade(group, step);
     } else {

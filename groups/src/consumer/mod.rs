@@ -20,7 +20,7 @@ use crate::limits::MEMBER_BYTES;
 use crate::requests::Now;
 use crate::settings::Settings;
 use crate::step::{Step, millis};
-use crate::topics::Partition;
+use crate::topics::{Partition, Viewer};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +37,8 @@ pub(crate) struct Member {
     /// What it shall hold.
     pub(crate) target: BTreeSet<Partition>,
     pub(crate) timers: Timers,
+    /// Who has sent its last heartbeat with an expression. The log does not say, so a new coordinator knows only after the next one.
+    pub(crate) viewer: Option<Viewer>,
 }
 
 /// When a member is removed. Nothing of this is in the log.

@@ -1,11 +1,14 @@
 //! Which topics a group and its members read.
+//!
+//! A regular expression stands for the topics that match it and that at least one of its members may see. Each member reads only those
+//! that it may see itself.
 
 use super::{Consumer, Member};
 use crate::change::Change;
 use crate::expression::Expression;
 use crate::limits::EXPRESSION_TOPICS_MAX;
 use crate::step::Step;
-use crate::topics::Topics;
+use crate::topics::{Topics, Viewer};
 use kafka::messages::ConsumerGroupRegularExpressionValue;
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -18,16 +21,41 @@ pub(super) fn expression_of(member: &Member) -> Option<&String> {
     member.metadata.subscribed_topic_regex.as_ref().filter(|expression| !expression.is_empty())
 }
 
+/// Whether a member goes on reading a topic that its expression has found. One that has not called since a failover does.
+fn keeps(viewer: Option<&Viewer>, name: &str, topics: &dyn Topics) -> bool {
+    viewer.is_none_or(|viewer| topics.is_visible(name, viewer))
+}
+
+/// The same viewer for all members that see the same: a user's many machines then cost as little as one.
+fn simplified(viewer: &Viewer, topics: &dyn Topics) -> Viewer {
+    Viewer { address: viewer.address.filter(|address| topics.is_address_relevant(*address)), ..viewer.clone() }
+}
+
+/// The half of a fingerprint that does not depend on who may see what.
+const OF_TOPICS_ALONE: i64 = 0xffff_ffff;
+
+fn mix(hash: &mut u64, bytes: &[u8]) {
+    for byte in bytes {
+        *hash = (*hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    }
+}
+
 impl Consumer {
-    /// The names of the topics that a member reads.
-    fn topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a String> {
+    /// The existing topics that a member reads.
+    pub(super) fn topic_ids_of(&self, member: &Member, topics: &dyn Topics) -> BTreeSet<Uuid> {
         let resolved = expression_of(member).and_then(|expression| self.expressions.get(expression));
-        member.metadata.subscribed_topic_names.iter().chain(resolved.into_iter().flat_map(|resolved| &resolved.topics))
+        let found = resolved.into_iter().flat_map(|resolved| &resolved.topics);
+        let visible = found.filter(|name| keeps(member.viewer.as_ref(), name, topics));
+        let names = member.metadata.subscribed_topic_names.iter().chain(visible);
+        names.filter_map(|name| topics.by_name(name)).map(|topic| topic.id).collect()
     }
 
-    /// Those of them that exist.
-    pub(super) fn topic_ids_of(&self, member: &Member, topics: &dyn Topics) -> BTreeSet<Uuid> {
-        self.topics_of(member).filter_map(|name| topics.by_name(name)).map(|topic| topic.id).collect()
+    /// Who the members with this expression are. None: some have not called since a failover.
+    fn viewers(&self, text: &str, topics: &dyn Topics) -> BTreeSet<Option<Viewer>> {
+        let members = self.members.values().filter(|member| expression_of(member).is_some_and(|own| own == text));
+        let mut viewers = BTreeSet::new();
+        viewers.extend(members.map(|member| member.viewer.as_ref().map(|viewer| simplified(viewer, topics))));
+        viewers
     }
 
     /// The names of all topics that somebody reads.
@@ -50,26 +78,58 @@ impl Consumer {
         }
     }
 
-    /// A fingerprint of what an assignment depends on: the ids and the partitions of these topics.
+    /// A fingerprint of what an assignment depends on: the ids and the partitions of these topics, and who may not see them.
     pub(super) fn fingerprint(&self, topics: &dyn Topics) -> i64 {
-        let mut hash = 0_u64;
-        let mut add = |bytes: &[u8]| {
-            for byte in bytes {
-                hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-            }
-        };
+        let (mut of_topics, mut of_hidden) = (0, 0);
         for topic in self.subscribed_topics().into_iter().filter_map(|name| topics.by_name(name)) {
-            add(topic.id.as_bytes());
-            add(&topic.partitions.to_be_bytes());
+            mix(&mut of_topics, topic.id.as_bytes());
+            mix(&mut of_topics, &topic.partitions.to_be_bytes());
         }
-        hash.cast_signed()
+        for (text, resolved) in &self.expressions {
+            for viewer in self.viewers(text, topics).into_iter().flatten() {
+                for hidden in resolved.topics.iter().filter(|name| !topics.is_visible(name, &viewer)) {
+                    mix(&mut of_hidden, format!("{} {:?} {hidden}", viewer.principal, viewer.address).as_bytes());
+                }
+            }
+        }
+        of_topics.cast_signed() ^ (of_hidden.cast_signed() & !OF_TOPICS_ALONE)
+    }
+
+    /// Whether the last epoch began with other topics or permissions. Those can be compared only once all members are known.
+    fn is_outdated(&self, topics: &dyn Topics) -> bool {
+        let compared = if self.has_unknown_viewers() { OF_TOPICS_ALONE } else { !0 };
+        (self.fingerprint(topics) ^ self.topics_hash) & compared != 0
+    }
+
+    fn has_unknown_viewers(&self) -> bool {
+        self.members.values().any(|member| member.viewer.is_none() && expression_of(member).is_some())
+    }
+
+    /// Whether a member shall hold partitions of a topic that it does not read.
+    fn has_wrong_target(&self, member: &Member, topics: &dyn Topics) -> bool {
+        let reads = self.topic_ids_of(member, topics);
+        member.target.iter().any(|(topic, _)| !reads.contains(topic))
     }
 
     /// Finds the topics that an expression stands for. Returns whether they have changed.
-    pub(super) fn resolve(&mut self, step: &mut Step<'_>, text: &str, expression: &Expression) -> bool {
+    fn resolve(&mut self, step: &mut Step<'_>, text: &str, expression: &Expression) -> bool {
+        let viewers = self.viewers(text, step.topics);
+        let known = self.expressions.get(text).into_iter().flat_map(|known| &known.topics);
+        let known = known.map(String::as_str).collect::<BTreeSet<_>>();
+        let is_visible = |name: &&str| {
+            viewers.iter().any(|viewer| match viewer {
+                Some(viewer) => step.topics.is_visible(name, viewer),
+                None => known.contains(name),
+            })
+        };
         let found = step.topics.names().filter(|name| !INTERNAL_TOPICS.contains(name) && expression.matches(name));
-        let found = found.map(str::to_owned).collect::<BTreeSet<_>>();
-        let topics = found.into_iter().take(EXPRESSION_TOPICS_MAX).collect::<Vec<_>>();
+        let found = found.filter(is_visible).collect::<BTreeSet<_>>();
+        let topics = found.into_iter().take(EXPRESSION_TOPICS_MAX).map(str::to_owned).collect();
+        self.stand_for(step, text, topics)
+    }
+
+    /// Notes the topics of an expression. Returns whether they have changed.
+    fn stand_for(&mut self, step: &mut Step<'_>, text: &str, topics: Vec<String>) -> bool {
         if self.expressions.get(text).is_some_and(|known| known.topics == topics) {
             return false;
         }
@@ -79,17 +139,59 @@ impl Consumer {
         true
     }
 
-    /// Forgets expressions that no member has any more.
-    pub(super) fn drop_expressions(&mut self, step: &mut Step<'_>) {
-        let used = self.members.values().filter_map(expression_of).collect::<BTreeSet<_>>();
-        let unused =
-            self.expressions.keys().filter(|expression| !used.contains(expression)).cloned().collect::<Vec<_>>();
-        for expression in unused {
-            self.write(step, Change::Expression(expression, None));
+    /// A member has sent an expression: notes who it is, and finds the topics. Returns whether they have changed.
+    pub(super) fn subscribe_to(
+        &mut self,
+        step: &mut Step<'_>,
+        id: &str,
+        viewer: &Viewer,
+        (text, expression): (&str, &Expression),
+    ) -> bool {
+        self.members.entry(id.to_owned()).or_default().viewer = Some(viewer.clone());
+        self.resolve(step, text, expression)
+    }
+
+    /// Notes who a member with an expression is. That is news after a failover, or if it has logged in as somebody else. Returns
+    /// whether the group needs another assignment because of it.
+    pub(super) fn identify(&mut self, step: &mut Step<'_>, id: &str, viewer: &Viewer) -> bool {
+        let Some(member) = self.members.get(id) else { return false };
+        if member.viewer.as_ref() == Some(viewer) {
+            return false;
+        }
+        let Some(text) = expression_of(member).cloned() else { return false };
+        let read_before = member.viewer.is_some().then(|| self.topic_ids_of(member, step.topics));
+        let has_looked = self.viewers(&text, step.topics).contains(&Some(simplified(viewer, step.topics)));
+        self.members.entry(id.to_owned()).or_default().viewer = Some(viewer.clone());
+        // Only expressions that could be read are in the log.
+        if !has_looked && let Ok(expression) = Expression::new(&text) {
+            self.resolve(step, &text, &expression);
+        }
+        // Most members tell nothing new about the group as a whole.
+        let is_news = !has_looked || !self.has_unknown_viewers();
+        if is_news {
+            self.trim_expressions(step);
+        }
+        let member = &self.members[id];
+        self.has_wrong_target(member, step.topics)
+            || read_before.is_some_and(|before| before != self.topic_ids_of(member, step.topics))
+            || is_news && self.is_outdated(step.topics)
+    }
+
+    /// Forgets expressions that no member has any more, and topics that none of their members may see.
+    pub(super) fn trim_expressions(&mut self, step: &mut Step<'_>) {
+        for text in self.expressions.keys().cloned().collect::<Vec<_>>() {
+            let viewers = self.viewers(&text, step.topics);
+            if viewers.is_empty() {
+                self.write(step, Change::Expression(text, None));
+                continue;
+            }
+            let is_kept = |name: &&String| viewers.iter().any(|viewer| keeps(viewer.as_ref(), name, step.topics));
+            let kept = self.expressions[&text].topics.iter().filter(is_kept).cloned().collect();
+            self.stand_for(step, &text, kept);
         }
     }
 
-    /// Topics have changed: assigns anew if that concerns the group.
+    /// Topics have changed, or who may see them: assigns anew if that concerns the group.
     pub(crate) fn refresh(&mut self, step: &mut Step<'_>) {
         if self.members.is_empty() {
             return;
@@ -100,7 +202,9 @@ impl Consumer {
                 self.resolve(step, &text, &expression);
             }
         }
-        if self.fingerprint(step.topics) != self.topics_hash {
+        // Members that are known lose a permission at once, whoever else has yet to call.
+        let has_lost = |member: &Member| member.viewer.is_some() && self.has_wrong_target(member, step.topics);
+        if self.is_outdated(step.topics) || self.has_unknown_viewers() && self.members.values().any(has_lost) {
             self.advance(step);
         }
     }

@@ -4,6 +4,7 @@ mod classic;
 mod consumer;
 mod migration;
 mod offsets;
+mod patterns;
 mod simulation;
 mod snapshot;
 mod support;

@@ -1,14 +1,17 @@
 //! The coordinator's surroundings: a log that commits at once, topics, and time that passes on request.
 
+use access::Principal;
 use bytes::Bytes;
 use groups::{
     Client, Confirmation, Coordinator, Effect, Now, Record, Request, RequestId, Response, Settings, Topic, Topics,
+    Viewer,
 };
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use kafka::records::write_subscription;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use uuid::Uuid;
 
 /// Topics by name.
@@ -18,10 +21,15 @@ pub(crate) struct Metadata {
     /// Deleted topics that can be restored, with their partitions.
     restorable: BTreeMap<Uuid, u32>,
     racks: BTreeMap<i32, String>,
+    /// Users, and topics that they may not see.
+    denied: BTreeSet<(String, String)>,
     version: u64,
+    visibility_version: u64,
     created: u64,
     /// How often a topic was looked up by its name.
     pub(crate) looks: Cell<usize>,
+    /// How often it was asked whether somebody may see a topic.
+    pub(crate) checks: Cell<usize>,
 }
 
 impl Metadata {
@@ -59,6 +67,14 @@ impl Metadata {
         self.version += 1;
     }
 
+    /// Says whether a user may see a topic. At first everybody sees all of them.
+    pub(crate) fn show(&mut self, name: &str, user: &str, is_visible: bool) {
+        let pair = (user.to_owned(), name.to_owned());
+        let is_changed = if is_visible { self.denied.remove(&pair) } else { self.denied.insert(pair) };
+        self.visibility_version += u64::from(is_changed);
+        self.version += 1;
+    }
+
     /// Says in which rack the replicas of a partition are, in every topic.
     pub(crate) fn set_rack(&mut self, partition: i32, rack: &str) {
         self.racks.insert(partition, rack.to_owned());
@@ -87,6 +103,19 @@ impl Topics for Metadata {
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
         Box::new(self.topics.keys().map(String::as_str))
+    }
+
+    fn is_visible(&self, name: &str, viewer: &Viewer) -> bool {
+        self.checks.set(self.checks.get() + 1);
+        !self.denied.contains(&(viewer.principal.name().to_owned(), name.to_owned()))
+    }
+
+    fn is_address_relevant(&self, _: IpAddr) -> bool {
+        false
+    }
+
+    fn visibility_version(&self) -> u64 {
+        self.visibility_version
     }
 
     fn version(&self) -> u64 {
@@ -162,6 +191,10 @@ pub(crate) struct World {
     pub(crate) log: Vec<Record>,
     pub(crate) topics: Metadata,
     pub(crate) ms: u64,
+    /// Who sends the next requests.
+    pub(crate) user: &'static str,
+    /// From where.
+    pub(crate) address: Option<IpAddr>,
     requests: u64,
     answers: BTreeMap<RequestId, Response>,
 }
@@ -180,6 +213,8 @@ impl World {
             log: Vec::new(),
             topics,
             ms: 0,
+            user: "app",
+            address: None,
             requests: 0,
             answers: BTreeMap::new(),
         };
@@ -209,7 +244,8 @@ impl World {
     pub(crate) fn send(&mut self, version: i16, request: Request) -> RequestId {
         self.requests += 1;
         let id = RequestId(self.requests);
-        let client = Client { id: "app".to_owned(), host: "/10.0.0.1".to_owned(), version };
+        let viewer = Viewer { principal: Principal::user(self.user), address: self.address };
+        let client = Client { id: "app".to_owned(), host: "/10.0.0.1".to_owned(), viewer, version };
         let effects = self.coordinator.handle(id, &client, request, &self.topics, self.now());
         self.carry_out(effects);
         id

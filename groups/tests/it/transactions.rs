@@ -198,7 +198,7 @@ fn offsets_of_a_topic_that_is_deleted_before_its_transaction_ends_come_back_with
 fn a_marker_is_answered_once_its_offsets_count() {
     let mut world = World::new();
     world.transact(0, 5);
-    let client = Client { id: "b".into(), host: String::new(), version: 0 };
+    let client = Client { id: "b".into(), host: String::new(), viewer: groups::Viewer::default(), version: 0 };
     let (request, now) = (Request::EndTransaction(marker(0, 1, true)), world.now());
     let effects = world.coordinator.handle(RequestId(u64::MAX), &client, request, &world.topics, now);
     let [Effect::Append(records), Effect::Reply(RequestId(u64::MAX), _)] = &effects[..] else { panic!("{effects:?}") };

@@ -41,6 +41,18 @@ impl Topics for OneTopic {
         Box::new([TOPIC.name].into_iter())
     }
 
+    fn is_visible(&self, _: &str, _: &groups::Viewer) -> bool {
+        true
+    }
+
+    fn is_address_relevant(&self, _: std::net::IpAddr) -> bool {
+        false
+    }
+
+    fn visibility_version(&self) -> u64 {
+        1
+    }
+
     fn version(&self) -> u64 {
         1
     }
@@ -123,6 +135,7 @@ impl Attacked {
         let client = Client {
             id: header.client_id.clone().unwrap_or_default(),
             host: "/::1".to_owned(),
+            viewer: groups::Viewer::default(),
             version: header.version,
         };
         let effects = self.coordinator.handle(RequestId(0), &client, request, &OneTopic, self.now);

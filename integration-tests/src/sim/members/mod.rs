@@ -140,7 +140,12 @@ impl World {
         if let Some((id, life)) = to.filter(|_| !lost) {
             let slow = if Point::SlowClients.is_on(self.plan.buggify) { 60 } else { 6 };
             let delay = self.rng.between(1, slow);
-            let client = groups::Client { id: format!("m{number}"), host: "/10.0.0.1".to_owned(), version };
+            let client = groups::Client {
+                id: format!("m{number}"),
+                host: "/10.0.0.1".to_owned(),
+                viewer: groups::Viewer::default(),
+                version,
+            };
             let name = self.plan.groups[group].name.clone();
             let question = Question { asks, call, name, client, request };
             self.to_broker(id, life, delay, ToBroker::AskGroup(Box::new(question)));

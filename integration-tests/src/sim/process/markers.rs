@@ -159,7 +159,8 @@ impl Process {
     fn end_offsets(&mut self, id: u64, at: TopicPartition, marker: Marker, epoch_rises: bool, now: Millis) {
         let Marker { producer, epoch, coordinator_epoch, commit } = marker;
         let marker = groups::Marker { producer, epoch, coordinator_epoch, commit, epoch_rises };
-        let client = groups::Client { id: String::new(), host: String::new(), version: 0 };
+        let client =
+            groups::Client { id: String::new(), host: String::new(), viewer: groups::Viewer::default(), version: 0 };
         let caller = Caller { asks: Asks::Marker, call: id, taken_at: now };
         self.ask_partition::<groups::Coordinator>(caller, at, &client, groups::Request::EndTransaction(marker), now);
     }

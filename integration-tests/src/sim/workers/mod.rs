@@ -147,7 +147,12 @@ impl World {
         let slow = if Point::SlowClients.is_on(self.plan.buggify) { 60 } else { 6 };
         let delay = if is_late { self.rng.between(500, 5_000) } else { self.rng.between(1, slow) };
         let asks = if is_late { Asks::Nobody } else { Asks::Worker(number) };
-        let client = |version| groups::Client { id: format!("w{number}"), host: "/10.0.0.2".to_owned(), version };
+        let client = |version| groups::Client {
+            id: format!("w{number}"),
+            host: "/10.0.0.2".to_owned(),
+            viewer: groups::Viewer::default(),
+            version,
+        };
         let message = match says {
             Says::Leader(at, ask) => {
                 self.work.asked.insert(call, number);
