@@ -31,13 +31,11 @@ mod transaction_offsets;
 mod transactions;
 mod versions;
 
-use ::access::ResourceType;
 use bytes::Bytes;
 use kafka::frame::{Request, RequestHeader};
 use kafka::messages::{AddPartitionsToTxnRequest, WriteTxnMarkersRequest};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use protocol::limits::TOPIC_NAME_MAX;
 use protocol::metadata::image::MetadataImage;
 use tokio_util::sync::CancellationToken;
 use transport::connections::Connection;
@@ -47,7 +45,7 @@ use crate::coordinator::Coordinators;
 use crate::logins::{Entrance, Logins};
 use crate::requests::admin::Admin;
 use crate::requests::transaction_coordinators::Transactions;
-use crate::requests::{Caller, Context, exists};
+use crate::requests::{Caller, Context, known_partition, topic_id};
 use client::{Client, Muted};
 use connection::Closed;
 pub(crate) use frames::LENGTH_BYTES;
@@ -111,35 +109,14 @@ impl Service {
     }
 }
 
-/// The id of a topic that a request names. Whoever may not use a topic does not learn whether it exists.
-pub(crate) fn topic_id(caller: &Caller, image: &MetadataImage, name: &str) -> Result<TopicId, ApiError> {
-    caller.check(image, ResourceType::Topic, name)?;
-    if let Some(topic) = image.topics.by_name(name) {
-        return Ok(topic.id);
-    }
-    if !image.cluster.is_formed() {
-        let text = "this broker has no metadata yet: ask again or ask another";
-        return Err(ApiError::new(ErrorCode::LeaderNotAvailable, text));
-    }
-    // The error is repeated for every partition that the request names.
-    let shown = &name[..name.floor_char_boundary(TOPIC_NAME_MAX)];
-    Err(ApiError::bad(ErrorCode::UnknownTopic, "topic", shown, "a topic that exists"))
-}
-
-/// A partition by the number that a request gives. If this broker does not know it, it is refused at once: the client
-/// refreshes its metadata and asks again, and everything else on its connection need not wait.
+/// [`known_partition`] of a topic that may have been named by its id. Whoever may not use it does not learn which partitions it has.
 pub(crate) fn partition_of(
     caller: &Caller,
     image: &MetadataImage,
     topic: TopicId,
     number: i32,
 ) -> Result<TopicPartition, ApiError> {
-    let known = match u32::try_from(number) {
-        Ok(partition) => exists(image, TopicPartition { topic, partition }).map(|()| partition),
-        Err(_) => Err(ApiError::bad(ErrorCode::UnknownPartition, "partition", number, "0 or more")),
-    };
-    let partition = known.map_err(|error| caller.hide(image, topic, error))?;
-    Ok(TopicPartition { topic, partition })
+    known_partition(image, topic, number).map_err(|error| caller.hide(image, topic, error))
 }
 
 /// A leader epoch of a request. None: any.

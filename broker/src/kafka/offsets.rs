@@ -9,7 +9,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::known_or_minus_one;
 
 use super::fetch::READ_COMMITTED;
-use super::{Asked, Service, epoch, error, partition_of, topic_id};
+use super::{Asked, Service, epoch, error, known_partition, topic_id};
 use crate::limits::DELETE_RECORDS_MS_MIN;
 use crate::partition::OffsetQuestion;
 use crate::requests::offsets::{self, DeleteRecords, EpochQuery, FoundOffset, OffsetQuery};
@@ -27,7 +27,7 @@ const LATEST_TIERED: i64 = -5;
 const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
 
 fn locate(caller: &Caller, image: &MetadataImage, topic: &str, partition: i32) -> Result<TopicPartition, ApiError> {
-    partition_of(caller, image, topic_id(caller, image, topic)?, partition)
+    known_partition(image, topic_id(caller, image, topic)?, partition)
 }
 
 fn epoch_or_minus_one(epoch: Option<LeaderEpoch>) -> i32 {

@@ -5,12 +5,10 @@ use kafka::messages::{
     DescribeProducersRequest, DescribeProducersRequestTopicRequest, DescribeProducersResponse, InitProducerIdRequest,
     InitProducerIdResponse, PartitionResponse, ProducerState, TopicResponse,
 };
-use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{TopicId, TopicPartition};
 use protocol::rpc::convert::known_or_minus_one;
 
 use super::error::code;
-use super::{Asked, Service, topic_id, transactions};
+use super::{Asked, Service, transactions};
 use crate::replica::describe::ProducerDescription;
 use crate::requests::producers;
 
@@ -48,29 +46,17 @@ pub(crate) async fn describe_producers(
 ) -> DescribeProducersResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     for DescribeProducersRequestTopicRequest { name, partition_indexes } in request.topics {
-        let topic = topic_id(&asked.caller, &service.context.images.load(), &name);
         let mut partitions = Vec::with_capacity(partition_indexes.len());
         for index in partition_indexes {
-            partitions.push(describe_partition(service, asked, topic.clone(), index).await);
+            partitions.push(describe_partition(service, asked, &name, index).await);
         }
         topics.push(TopicResponse { name, partitions });
     }
     DescribeProducersResponse { topics, ..Default::default() }
 }
 
-async fn describe_partition(
-    service: &Service,
-    asked: &Asked,
-    topic: Result<TopicId, ApiError>,
-    partition_index: i32,
-) -> PartitionResponse {
-    let unknown = |_| ApiError::new(ErrorCode::UnknownTopic, "there is no such partition");
-    let partition = u32::try_from(partition_index).map_err(unknown);
-    let described = match topic.and_then(|topic| Ok(TopicPartition { topic, partition: partition? })) {
-        Ok(at) => producers::describe_producers(&service.context, &asked.caller, at).await,
-        Err(error) => Err(error),
-    };
-    match described {
+async fn describe_partition(service: &Service, asked: &Asked, topic: &str, partition_index: i32) -> PartitionResponse {
+    match producers::describe_producers(&service.context, &asked.caller, topic, partition_index).await {
         Ok(producers) => {
             let active_producers = producers.into_iter().map(state).collect();
             PartitionResponse { partition_index, active_producers, ..Default::default() }

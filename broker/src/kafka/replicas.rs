@@ -184,10 +184,12 @@ async fn reassign(
     moves: Vec<admin::Move>,
     recounts: bool,
 ) -> Vec<Result<(), ApiError>> {
-    if let Err(error) = service.context.cluster_image(&asked.caller) {
-        return moves.iter().map(|_| Err(error.clone())).collect();
-    }
-    let commands = if recounts { recounted(&service.context.images.load(), &moves) } else { Vec::new() };
+    // The commands are checked, too, but which of them is refused would tell how many partitions and replicas a topic has.
+    let image = match service.context.cluster_image(&asked.caller) {
+        Ok(image) => image,
+        Err(error) => return moves.iter().map(|_| Err(error.clone())).collect(),
+    };
+    let commands = if recounts { recounted(&image, &moves) } else { Vec::new() };
     let (mut altered, mut last) = (BTreeMap::new(), 0);
     for command in commands {
         let topic = command.topic.clone();

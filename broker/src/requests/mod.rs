@@ -19,8 +19,10 @@ pub(crate) mod transaction_coordinators;
 pub(crate) mod transaction_offsets;
 pub(crate) mod transactions;
 
+use access::ResourceType;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::TopicPartition;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::limits::TOPIC_NAME_MAX;
 use protocol::metadata::image::MetadataImage;
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,6 +145,26 @@ pub(crate) fn exists(image: &MetadataImage, at: TopicPartition) -> Result<(), Ap
         return Err(ApiError::bad(ErrorCode::UnknownPartition, "partition", at.partition, limit));
     }
     Ok(())
+}
+
+/// The id of a topic that a request names. Whoever may not use a topic does not learn whether it exists.
+pub(crate) fn topic_id(caller: &Caller, image: &MetadataImage, name: &str) -> Result<TopicId, ApiError> {
+    caller.check(image, ResourceType::Topic, name)?;
+    if let Some(topic) = image.topics.by_name(name) {
+        return Ok(topic.id);
+    }
+    has_metadata(image)?;
+    // The error is repeated for every partition that the request names.
+    let shown = &name[..name.floor_char_boundary(TOPIC_NAME_MAX)];
+    Err(ApiError::bad(ErrorCode::UnknownTopic, "topic", shown, "a topic that exists"))
+}
+
+/// A partition by the number that a request gives. If this broker does not know it, it is refused at once: the client
+/// refreshes its metadata and asks again, and everything else on its connection need not wait.
+pub(crate) fn known_partition(image: &MetadataImage, topic: TopicId, number: i32) -> Result<TopicPartition, ApiError> {
+    let negative = |_| ApiError::bad(ErrorCode::UnknownPartition, "partition", number, "0 or more");
+    let at = TopicPartition { topic, partition: u32::try_from(number).map_err(negative)? };
+    exists(image, at).map(|()| at)
 }
 
 fn stopping() -> ApiError {

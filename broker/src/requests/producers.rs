@@ -4,14 +4,14 @@
 //! id is given out twice, and nothing has to be stored.
 
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerEpoch, TopicPartition};
+use protocol::ids::BrokerEpoch;
 use protocol::metadata::image::MetadataImage;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::{oneshot, watch};
 
-use super::{Caller, Context, exists, stopping};
+use super::{Caller, Context, known_partition, stopping, topic_id};
 use crate::replica::describe::ProducerDescription;
 use crate::shard::message::Request;
 
@@ -75,12 +75,11 @@ pub(crate) fn expect_order(image: &MetadataImage) -> Result<(), ApiError> {
 pub(crate) async fn describe_producers(
     context: &Context,
     caller: &Caller,
-    at: TopicPartition,
+    topic: &str,
+    partition: i32,
 ) -> Result<Vec<ProducerDescription>, ApiError> {
-    caller.expect_client()?;
-    let image = context.images.load();
-    caller.check_topic(&image, at.topic)?;
-    exists(&image, at)?;
+    let image = context.image(caller)?;
+    let at = known_partition(&image, topic_id(caller, &image, topic)?, partition)?;
     let (reply, answer) = oneshot::channel();
     context.shards.of(at).request(Request::Producers { at, reply }).await;
     answer.await.map_err(|_| stopping())?

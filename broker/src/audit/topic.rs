@@ -1,0 +1,97 @@
+//! Appends the lines of the audit log to the topic `__audit_log`, one record each, and creates it if it is missing.
+//!
+//! A broker writes to one partition, so its lines keep their order. It tries until they are acknowledged: after a failover some may
+//! be there twice.
+
+use protocol::batch::{BatchBuilder, Header};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::BrokerId;
+use protocol::metadata::names::AUDIT_TOPIC;
+use protocol::rpc::pb::admin::v1::{ConfigEntry, CreateTopicRequest};
+use protocol::rpc::pb::audit::v1::AppendRequest;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+use super::queue::Destination;
+use crate::limits::{AUDIT_BATCH_BYTES_MAX, AUDIT_COMPLAINT_MS, AUDIT_RETENTION_MS, AUDIT_RETRY_MS};
+use crate::peers::Peers;
+use crate::requests::admin::Admin;
+use crate::requests::{Caller, Context, audit};
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Topic {
+    pub(crate) me: BrokerId,
+    pub(crate) context: Context,
+    pub(crate) admin: Admin,
+    pub(crate) peers: Peers,
+}
+
+impl Destination for Topic {
+    const NAME: &'static str = "topic";
+
+    async fn write(&mut self, lines: &mut Vec<String>) {
+        let patience = Duration::from_millis(AUDIT_COMPLAINT_MS);
+        let mut complain_at = Instant::now() + patience;
+        while !lines.is_empty() {
+            let count = fitting(lines, AUDIT_BATCH_BYTES_MAX);
+            let Err(error) = self.append(&lines[..count]).await else {
+                lines.drain(..count);
+                continue;
+            };
+            if Instant::now() >= complain_at {
+                tracing::error!(%error, topic = AUDIT_TOPIC, "the audit log cannot be written");
+                complain_at = Instant::now() + patience;
+            }
+            sleep(Duration::from_millis(AUDIT_RETRY_MS)).await;
+        }
+    }
+}
+
+impl Topic {
+    /// Tries once to append lines.
+    async fn append(&self, lines: &[String]) -> Result<(), ApiError> {
+        let image = self.context.images.load();
+        let Some(topic) = image.topics.by_name(AUDIT_TOPIC) else { return Err(self.create().await) };
+        let partition = self.me.0 % u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
+        match topic.partition(partition).and_then(|partition| partition.leader) {
+            Some(leader) if leader == self.me => audit::append(&self.context, partition, lines).await,
+            Some(leader) => self.peers.append_audit(leader, AppendRequest { partition, lines: lines.to_vec() }).await,
+            None => Err(ApiError::new(ErrorCode::LeaderNotAvailable, format!("partition {partition} has no leader"))),
+        }
+    }
+
+    /// Asks for the topic. Returns why it cannot be written to yet. Controllers refuse its configs until the cluster
+    /// is upgraded.
+    async fn create(&self) -> ApiError {
+        // Not the cluster's defaults: whoever changes those may not think of this topic.
+        let retention = [("retention.ms", AUDIT_RETENTION_MS.to_string())];
+        let configs = audit::FIXED_CONFIGS.map(|(key, value)| (key, value.to_owned())).into_iter().chain(retention);
+        let configs = configs.map(|(key, value)| ConfigEntry { key: key.to_owned(), value }).collect();
+        let request = CreateTopicRequest { name: AUDIT_TOPIC.to_owned(), partitions: 1, configs, ..Default::default() };
+        let created = self.admin.execute(&Caller::own(), request).await;
+        created.err().unwrap_or_else(|| ApiError::new(ErrorCode::LeaderNotAvailable, "the topic is being created"))
+    }
+}
+
+/// How many of the first lines fit into a batch. At least one is tried.
+fn fitting(lines: &[String], bytes_max: usize) -> usize {
+    let sizes = lines.iter().scan(Header::LEN, |bytes, line| {
+        *bytes += BatchBuilder::record_len_bound(None, Some(line.as_bytes()), &[]);
+        Some(*bytes)
+    });
+    sizes.take_while(|bytes| *bytes <= bytes_max).count().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_the_lines_that_fit_and_a_long_line_goes_alone() {
+        let lines = |lengths: &[usize]| lengths.iter().map(|length| "x".repeat(*length)).collect::<Vec<_>>();
+        assert_eq!(fitting(&lines(&[400, 400, 400]), 1024), 2);
+        assert_eq!(fitting(&lines(&[400, 2000, 10]), 1024), 1);
+        assert_eq!(fitting(&lines(&[2000, 10]), 1024), 1);
+    }
+}
