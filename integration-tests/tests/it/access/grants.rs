@@ -1,9 +1,12 @@
 //! Resources and users of which each has exactly what one need of the table of permissions asks for, or everything else.
 
+use access::limits::ITERATIONS_MIN;
 use access::permissions::{Need, Permission, methods};
+use access::scram::{Credential, ScramMechanism};
 use access::{CLUSTER, Operation, ResourceType};
-use client::admin::wire::{Acl, AlterAclsRequest, ResourceKind};
+use client::admin::wire::{Acl, AlterAclsRequest, AlterUsersRequest, ResourceKind};
 use client::{Admin, NewTopic};
+use protocol::rpc::access::credential_wire;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -136,18 +139,24 @@ pub(super) fn groups(topics: &Topics) -> Vec<Case> {
 /// The topics that exist, with their ids.
 pub(super) type Topics = BTreeMap<String, Uuid>;
 
+/// Creates these users and [`ROOT`], all with the same password. The user of the command line stays a super user.
+pub(super) async fn create_users(admin: &Admin, users: &[&str]) {
+    let credential =
+        Credential::of_password(ScramMechanism::Sha256, ITERATIONS_MIN.into(), b"some salt".to_vec(), PASSWORD);
+    let credential = credential.expect("a legal password");
+    let set = users.iter().chain([&ROOT]).map(|user| credential_wire(user, &credential)).collect();
+    admin.alter_users(AlterUsersRequest { set, ..Default::default() }).await.expect("legal users");
+    let super_users = ("super.users".to_owned(), format!("User:{ROOT};User:admin"));
+    admin.alter_configs(ResourceKind::ResourceCluster, "", &[super_users], &[], false).await.expect("a legal user");
+}
+
 /// Creates the users with their ACLs, and the topics.
 pub(super) async fn create(admin: &Admin) -> Topics {
     let acls = acls();
     let mut users: Vec<&str> = acls.iter().filter_map(|acl| acl.principal.strip_prefix("User:")).collect();
     users.sort_unstable();
     users.dedup();
-    for user in users {
-        admin.set_password(user, PASSWORD, &[access::scram::ScramMechanism::Sha256]).await.expect("a legal user");
-    }
-    admin.set_password(ROOT, PASSWORD, &[access::scram::ScramMechanism::Sha256]).await.expect("a legal user");
-    let super_users = ("super.users".to_owned(), format!("User:{ROOT}"));
-    admin.alter_configs(ResourceKind::ResourceCluster, "", &[super_users], &[], false).await.expect("a legal user");
+    create_users(admin, &users).await;
     let mut topics = Topics::new();
     for (number, need) in needs().into_iter().enumerate() {
         for name in ["needed", "others"].map(|what| format!("{what}-{number}")) {

@@ -98,9 +98,13 @@ impl Clients {
         self.channels.entry(user.to_owned()).or_insert_with(open).clone()
     }
 
+    /// Sends a request of one's own. Returns whether it was refused, and what was said.
+    pub(super) async fn ask(&mut self, user: &str, method: &str, request: &impl Message) -> (bool, String) {
+        self.send(user, path(method).expect("there is such a method"), request.encode_to_vec().into()).await
+    }
+
     /// Makes a call, and once more as a command if it is one. Returns whether each was refused, and what was said.
     pub(super) async fn call(&mut self, case: &Case) -> Vec<(bool, String)> {
-        let path = |method: &str| METHODS.iter().find(|(_, name)| *name == method).map(|(path, _)| *path);
         let method = path(case.method);
         // Some commands are no methods of their own.
         let input = match method {
@@ -113,20 +117,20 @@ impl Clients {
         let message = self.example(&input, &case.names);
         let mut outcomes = Vec::new();
         if let Some(path) = method {
-            outcomes.push(self.send(case, path, message.clone()).await);
+            outcomes.push(self.send(&case.user, path, message.clone()).await);
         }
         let commands = path("admin.Commands").expect("there are commands");
         let as_command = self.messages[&self.requests[commands]].field.iter().find(|field| field.type_name() == input);
         if let Some(field) = as_command {
             let mut command = vec![];
             put(&mut command, field.number(), &message);
-            outcomes.push(self.send(case, commands, command.into()).await);
+            outcomes.push(self.send(&case.user, commands, command.into()).await);
         }
         outcomes
     }
 
-    async fn send(&mut self, case: &Case, path: &'static str, message: Bytes) -> (bool, String) {
-        let mut client = tonic::client::Grpc::new(self.channel(&case.user));
+    async fn send(&mut self, user: &str, path: &'static str, message: Bytes) -> (bool, String) {
+        let mut client = tonic::client::Grpc::new(self.channel(user));
         let outcome = async {
             client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
             let request = Request::new(stream::iter([message]));
@@ -176,6 +180,10 @@ impl Clients {
         }
         encoded.into()
     }
+}
+
+fn path(method: &str) -> Option<&'static str> {
+    METHODS.iter().find(|(_, name)| *name == method).map(|(path, _)| *path)
 }
 
 fn put(encoded: &mut Vec<u8>, number: i32, value: &[u8]) {

@@ -10,6 +10,7 @@ use kafka::messages::{ApiVersionsResponse, SaslAuthenticateRequest, SaslHandshak
 use kafka::value::{Api, Value, Valued, apis};
 use kafka::wire::Secret;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -27,15 +28,47 @@ pub(super) struct Clients {
     door: Door,
     apis: Vec<Api>,
     connections: BTreeMap<String, Connection>,
-    /// The latest version of each request that the broker offers.
-    versions: BTreeMap<i16, i16>,
+    /// The versions of each request that the broker offers.
+    versions: BTreeMap<i16, RangeInclusive<i16>>,
 }
 
-/// The latest versions that name topics by their names. All others are called in the latest one.
+/// The latest versions that name topics by their names. Later ones have ids.
 const BY_NAME: [(&str, i16); 6] =
-    [("Produce", 12), ("Fetch", 12), ("Metadata", 9), ("OffsetCommit", 9), ("OffsetFetch", 9), ("DeleteTopics", 5)];
-/// Brokers send a later one to each other.
-const ADD_PARTITIONS: (&str, i16) = ("AddPartitionsToTxn", 3);
+    [("Produce", 12), ("Fetch", 12), ("Metadata", 11), ("OffsetCommit", 9), ("OffsetFetch", 9), ("DeleteTopics", 5)];
+
+/// How a request is made, apart from the names in it.
+#[derive(Debug, Clone, Copy)]
+struct Variant {
+    version: i16,
+    by_id: bool,
+    /// Topics have only partition 0, which only those may learn who may use them.
+    partition: i64,
+}
+
+/// The first version in which a request can be about a resource of this type.
+fn first_version(method: &str, about: ResourceType) -> i16 {
+    match (method, about) {
+        // Older ones are offered only because librdkafka looks for them.
+        ("Produce", _) => 3,
+        // Older ones have no error: they list nothing.
+        ("DescribeLogDirs", _) => 3,
+        ("FindCoordinator", ResourceType::TransactionalId) => 1,
+        _ => 0,
+    }
+}
+
+/// Whatever must be refused is tried in every version, the rest in the latest one with names and with ids.
+fn variants(case: &Case, offered: &RangeInclusive<i16>) -> Vec<Variant> {
+    let first = first_version(case.method, case.names.about).max(*offered.start());
+    let last = *offered.end();
+    let by_name = BY_NAME.iter().find(|(name, _)| *name == case.method).map_or(last, |(_, version)| *version);
+    let is_wanted = |version: &i16| case.is_refused() || [by_name, last].contains(version);
+    let versions = (first..=last).filter(|version| *version <= by_name || case.names.topic_id.is_some());
+    let partitions: &[i64] = if case.is_refused() { &[0, 1] } else { &[0] };
+    let of_version =
+        |version| partitions.iter().map(move |&partition| Variant { version, by_id: version > by_name, partition });
+    versions.filter(is_wanted).flat_map(of_version).collect()
+}
 
 fn api(apis: &[Api], name: &str) -> Api {
     *apis.iter().find(|api| api.name == name).unwrap_or_else(|| panic!("{name} is no request"))
@@ -44,6 +77,7 @@ fn api(apis: &[Api], name: &str) -> Api {
 impl Connection {
     async fn open(door: &Door, apis: &[Api], user: &str) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", door.port)).await.expect("the broker listens");
+        stream.set_nodelay(true).expect("it is open");
         let stream = secured(stream, "127.0.0.1", &door.ca).await.expect("the broker speaks TLS");
         let mut connection = Self(Box::new(stream));
         let handshake = SaslHandshakeRequest { mechanism: "PLAIN".to_owned() };
@@ -55,13 +89,18 @@ impl Connection {
         connection
     }
 
-    async fn versions(&mut self, apis: &[Api]) -> BTreeMap<i16, i16> {
+    async fn versions(&mut self, apis: &[Api]) -> BTreeMap<i16, RangeInclusive<i16>> {
         let api = api(apis, "ApiVersions");
         let offered = ApiVersionsResponse::from_value(&self.call(&api, 3, &(api.example)()).await);
-        offered.api_keys.iter().map(|offered| (offered.api_key, offered.max_version)).collect()
+        offered.api_keys.iter().map(|offered| (offered.api_key, offered.min_version..=offered.max_version)).collect()
     }
 
     async fn call(&mut self, api: &Api, version: i16, request: &Value) -> Value {
+        let answer = self.try_call(api, version, request).await;
+        answer.unwrap_or_else(|error| panic!("{} {version}: {error}: {request:?}", api.name))
+    }
+
+    async fn try_call(&mut self, api: &Api, version: i16, request: &Value) -> std::io::Result<Value> {
         let header = RequestHeader { key: api.key, version, correlation_id: 1, client_id: Some("matrix".to_owned()) };
         let frame = (api.write)(&header, request);
         let exchange = async {
@@ -73,32 +112,32 @@ impl Connection {
             std::io::Result::Ok(answer)
         };
         let answer = timeout(PATIENCE, exchange).await.unwrap_or_else(|_| panic!("{} is not answered", api.name));
-        let answer = answer.unwrap_or_else(|error| panic!("{} {version}: {error}: {request:?}", api.name));
-        (api.read_response)(version, answer.into()).expect("a response of that version")
+        Ok((api.read_response)(version, answer?.into()).expect("a response of that version"))
     }
 }
 
 /// Puts the names into a request. `within` is the field that has this value.
-fn fill(value: &mut Value, within: &str, names: &Names, by_id: bool) {
+fn fill(value: &mut Value, within: &str, names: &Names, variant: Variant) {
+    let by_id = variant.by_id;
     match value {
         Value::Fields(fields) => {
             let has_id = fields.iter().any(|(name, _)| *name == "topic_id");
             for (name, value) in fields {
                 match *name {
                     "name" | "topic" if has_id && by_id => *value = Value::Null,
-                    "name" if within.contains("topic") => fill(value, "topic", names, by_id),
-                    name => fill(value, name, names, by_id),
+                    "name" if within.contains("topic") => fill(value, "topic", names, variant),
+                    name => fill(value, name, names, variant),
                 }
             }
         }
-        Value::List(elements) => elements.iter_mut().for_each(|element| fill(element, within, names, by_id)),
+        Value::List(elements) => elements.iter_mut().for_each(|element| fill(element, within, names, variant)),
         Value::Text(text) => match within {
             "topic" | "topic_name" | "topic_names" | "subscribed_topic_names" => text.clone_from(&names.topic),
             "group_id" | "group_ids" | "groups" | "groups_names" => text.clone_from(&names.group),
             // One without it concerns the cluster.
             "transactional_id" if names.about == ResourceType::Cluster => *value = Value::Null,
             name if name.contains("transactional_id") => text.clone_from(&names.transactional_id),
-            "coordinator_keys" | "resource_name" => match names.about {
+            "key" | "coordinator_keys" | "resource_name" => match names.about {
                 ResourceType::Topic => text.clone_from(&names.topic),
                 ResourceType::Group => text.clone_from(&names.group),
                 ResourceType::TransactionalId => text.clone_from(&names.transactional_id),
@@ -118,11 +157,8 @@ fn fill(value: &mut Value, within: &str, names: &Names, by_id: bool) {
             "key_type" => *number = i64::from(names.about == ResourceType::TransactionalId),
             "session_id" => *number = 0,
             "session_epoch" => *number = -1,
-            // Partition 1 does not exist, which only those may learn who may use the topic.
-            "index" | "partition" | "partition_index" | "partitions" | "partition_indexes"
-                if names.about != ResourceType::Topic =>
-            {
-                *number = 0;
+            "index" | "partition" | "partition_index" | "partitions" | "partition_indexes" => {
+                *number = variant.partition
             }
             _ => {}
         },
@@ -177,33 +213,35 @@ impl Clients {
         version: i16,
         request: &R,
     ) -> R::Response {
-        self.open(user).await;
-        let connection = self.connections.get_mut(user).expect("it was opened");
-        R::Response::from_value(&connection.call(&api(&self.apis, R::NAME), version, &request.to_value()).await)
+        self.try_ask(user, version, request).await.unwrap_or_else(|error| panic!("{} {version}: {error}", R::NAME))
     }
 
-    /// Makes a call, and once more with the id of the topic if that is possible. Returns whether each was refused, and the
-    /// response.
+    /// The same for one at which the broker may close the connection.
+    pub(super) async fn try_ask<R: Request<Response: Valued> + Valued>(
+        &mut self,
+        user: &str,
+        version: i16,
+        request: &R,
+    ) -> std::io::Result<R::Response> {
+        self.open(user).await;
+        let connection = self.connections.get_mut(user).expect("it was opened");
+        let answer = connection.try_call(&api(&self.apis, R::NAME), version, &request.to_value()).await?;
+        Ok(R::Response::from_value(&answer))
+    }
+
+    /// Makes a call in all its variants. Returns whether each was refused, and the response.
     pub(super) async fn call(&mut self, case: &Case) -> Vec<(bool, String)> {
         let api = api(&self.apis, case.method);
         self.open(&case.user).await;
         let connection = self.connections.get_mut(&case.user).expect("it was opened");
-        let by_name = BY_NAME.iter().find(|(name, _)| *name == case.method).map(|(_, version)| *version);
-        let latest = match case.method {
-            method if method == ADD_PARTITIONS.0 => ADD_PARTITIONS.1,
-            _ => self.versions.get(&api.key).copied().expect("the broker offers it"),
-        };
-        let by_id = by_name.filter(|_| case.names.topic_id.is_some()).map(|_| latest);
         let mut outcomes = Vec::new();
-        for (version, by_id) in
-            [(by_name.unwrap_or(latest), false)].into_iter().chain(by_id.map(|version| (version, true)))
-        {
+        for variant in variants(case, &self.versions[&api.key]) {
             let mut request = (api.example)();
-            fill(&mut request, "", &case.names, by_id);
-            let answer = connection.call(&api, version, &request).await;
+            fill(&mut request, "", &case.names, variant);
+            let answer = connection.call(&api, variant.version, &request).await;
             let mut codes = Vec::new();
             error_codes(&answer, &mut codes);
-            outcomes.push((codes.contains(&refusal(case.names.about)), format!("version {version}: {answer:?}")));
+            outcomes.push((codes.contains(&refusal(case.names.about)), format!("{variant:?}: {answer:?}")));
         }
         outcomes
     }

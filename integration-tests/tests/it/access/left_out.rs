@@ -1,10 +1,11 @@
-//! What answers leave out because a client may not see it: groups, transactions, and what these have to do with topics.
+//! What answers leave out because a client may not see it: topics, groups, transactions, and what these have to do with topics.
 
-use super::Door;
 use super::grants::PASSWORD;
 use super::kafka::Clients;
+use super::{Door, grpc};
 use client::{Admin, ClientConfig};
 use kafka::messages::*;
+use protocol::rpc::pb::data::v1::RoutingRequest;
 use std::fmt::Debug;
 use transport::tls::Files;
 
@@ -92,7 +93,17 @@ pub(super) async fn told(kafka: &mut Clients, door: &Door, user: &str) -> Vec<(&
     let group = ConsumerGroupDescribeRequest { group_ids: vec![seen.to_owned()], ..Default::default() };
     let transaction = DescribeTransactionsRequest { transactional_ids: vec![seen.to_owned()] };
     let transactions = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
+    let offsets = OffsetFetchRequestGroup { group_id: seen.to_owned(), topics: None, ..Default::default() };
+    let offsets = OffsetFetchRequest { groups: vec![offsets], ..Default::default() };
+    let routing = RoutingRequest { topics: Vec::new(), all: true };
+    let (_, routing) = grpc::Clients::new(door).ask(user, "data.Routing", &routing).await;
+    let partitions = DescribeTopicPartitionsRequest { response_partition_limit: 1_000, ..Default::default() };
     vec![
+        ("Metadata", text(kafka.ask(user, 12, &MetadataRequest { topics: None, ..Default::default() }).await)),
+        ("data.Routing", text(routing.contains(TOPIC).then_some(TOPIC))),
+        ("DescribeTopicPartitions", text(kafka.ask(user, 0, &partitions).await)),
+        ("admin.DescribeTopics", text(admin.describe_topics(&[], false).await)),
+        ("OffsetFetch", text(kafka.ask(user, 9, &offsets).await)),
         ("ListGroups", text(kafka.ask(user, 5, &ListGroupsRequest::default()).await)),
         ("groups.ListGroups", text(admin.list_groups().await)),
         ("ListTransactions", text(kafka.ask(user, 1, &transactions).await)),

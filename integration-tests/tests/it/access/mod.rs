@@ -1,6 +1,7 @@
 //! Logins, and what the table of permissions says for every method of both protocols.
 
 mod audit;
+mod changes;
 mod grants;
 mod grpc;
 mod kafka;
@@ -8,9 +9,8 @@ mod left_out;
 
 use crate::{PROGRAM, runtime};
 use access::permissions::methods;
-use access::scram::ScramMechanism;
 use access::{Operation, ResourceType};
-use client::admin::wire::{AlterAclsRequest, ResourceKind};
+use client::admin::wire::AlterAclsRequest;
 use client::{Admin, ClientConfig, NewTopic};
 use deploy::dev::tls;
 use grants::Case;
@@ -55,23 +55,39 @@ fn complaint(case: &Case, is_refused: bool, said: &str) -> Option<String> {
 }
 
 #[test]
-fn every_method_needs_what_the_table_says() {
+fn every_method_is_refused_without_what_the_table_says() {
+    call_every_method(true);
+}
+
+#[test]
+fn every_method_is_permitted_with_what_the_table_says() {
+    call_every_method(false);
+}
+
+/// Makes either the calls that are to be refused, or the others, which may delete what those need.
+fn call_every_method(refused: bool) {
     let cluster = secured(1);
     let complaints = runtime().block_on(async {
         let topics = grants::create(&administrator(&cluster)).await;
         let door = Door::of(&cluster);
         let (mut complaints, mut calls) = (Vec::new(), 0);
         let (mut over_kafka, mut over_grpc) = (kafka::Clients::new(&door), grpc::Clients::new(&door));
+        let cases = methods().flat_map(|(method, permission)| grants::cases(method, permission, &topics));
+        let cases: Vec<_> = cases.filter(|case| case.is_refused() == refused).collect();
+        // Before there are coordinators, brokers take a shorter way.
+        let is_coordinated =
+            |case: &&Case| [ResourceType::Group, ResourceType::TransactionalId].contains(&case.names.about);
+        for case in cases.iter().filter(is_coordinated).filter(|case| refused && case.method.contains('.')) {
+            let outcome = over_grpc.call(case).await;
+            complaints.extend(outcome.iter().filter_map(|(is_refused, said)| complaint(case, *is_refused, said)));
+        }
         for group in grants::groups(&topics) {
             // Its coordinator may still begin.
             while over_grpc.call(&group).await.iter().any(|(_, said)| !said.is_empty()) {
                 tokio::task::yield_now().await;
             }
         }
-        let cases = methods().flat_map(|(method, permission)| grants::cases(method, permission, &topics));
-        // Whatever is permitted may delete what others need.
-        let (refused, permitted): (Vec<_>, Vec<_>) = cases.partition(Case::is_refused);
-        for case in refused.iter().chain(&permitted) {
+        for case in &cases {
             let outcome = match case.method.contains('.') {
                 true => over_grpc.call(case).await,
                 false => over_kafka.call(case).await,
@@ -79,7 +95,7 @@ fn every_method_needs_what_the_table_says() {
             calls += outcome.len();
             complaints.extend(outcome.iter().filter_map(|(is_refused, said)| complaint(case, *is_refused, said)));
         }
-        assert!(calls > 300, "{calls}");
+        assert!(calls > if refused { 1_000 } else { 100 }, "{calls}");
         complaints
     });
     assert!(complaints.is_empty(), "{}:\n{}", complaints.len(), complaints.join("\n"));
@@ -92,11 +108,7 @@ fn answers_leave_out_what_a_client_may_not_see() {
         let (admin, door) = (administrator(&cluster), Door::of(&cluster));
         let topic = NewTopic { name: left_out::TOPIC.to_owned(), partitions: 1, replicas: 1, configs: Vec::new() };
         admin.create_topic(&topic, false).await.expect("a legal topic");
-        for user in [grants::ROOT, left_out::VIEWER] {
-            admin.set_password(user, grants::PASSWORD, &[ScramMechanism::Sha256]).await.expect("a legal user");
-        }
-        let super_users = [("super.users".to_owned(), format!("User:{}", grants::ROOT))];
-        admin.alter_configs(ResourceKind::ResourceCluster, "", &super_users, &[], false).await.expect("a legal user");
+        grants::create_users(&admin, &[left_out::VIEWER]).await;
         let describe = |resource| grants::allow(left_out::VIEWER, Operation::Describe, resource, left_out::NAMES[0]);
         let add = vec![describe(ResourceType::Group), describe(ResourceType::TransactionalId)];
         admin.alter_acls(AlterAclsRequest { add, ..Default::default() }).await.expect("legal ACLs");
