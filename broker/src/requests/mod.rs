@@ -126,7 +126,7 @@ impl Context {
 }
 
 /// A broker that has just started has no metadata, and so no answer about a topic.
-fn has_metadata(image: &MetadataImage) -> Result<(), ApiError> {
+pub(crate) fn has_metadata(image: &MetadataImage) -> Result<(), ApiError> {
     if image.cluster.is_formed() {
         return Ok(());
     }

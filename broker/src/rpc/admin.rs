@@ -21,7 +21,7 @@ use crate::logins::login_ends;
 use crate::metadata::follower::Images;
 use crate::requests::admin::{change, execute, lookup, question};
 use crate::requests::commands::config_resource;
-use crate::requests::{Caller, Listener};
+use crate::requests::{Caller, Listener, has_metadata};
 
 #[derive(Debug, Clone)]
 pub(crate) struct AdminForward {
@@ -128,6 +128,8 @@ macro_rules! methods {
             ) -> Result<Response<DescribeTopicsResponse>, Status> {
                 let caller = caller(Listener::Client, request.extensions());
                 let (mut message, image) = (request.into_inner(), self.images.load());
+                // Every topic would look hidden. After this error the client asks again.
+                has_metadata(&image).map_err(status)?;
                 let mut unseen = Vec::new();
                 message.names.retain(|name| match hidden(&caller, &image, name) {
                     Some(topic) => {

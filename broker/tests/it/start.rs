@@ -7,12 +7,18 @@ use broker::node::{Broker, StartError};
 use log::data_dir::{DataDir, DataDirError, Identity, Role};
 use log::storage::Storage;
 use log::storage::file::FileStorage;
+use protocol::error::ErrorCode;
+use protocol::metadata::record::Endpoint;
+use protocol::rpc::convert::from_status;
+use protocol::rpc::pb::admin::v1::DescribeTopicsRequest;
 use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
+use transport::channel::{Dialer, Traffic, admin_client};
+use transport::tls::Whom;
 use uuid::Uuid;
 
 /// A directory for brokers. The test fails if one of them panics in the background.
@@ -142,6 +148,20 @@ async fn readyz_says_why_a_broker_is_not_ready() {
     let ready = get(address, "/readyz").await;
     assert!(ready.starts_with("HTTP/1.1 503") && ready.contains("broker is"), "{ready}");
     assert!(get(address, "/metrics").await.starts_with("HTTP/1.1 200"));
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_broker_without_metadata_lets_clients_ask_for_topics_again() {
+    let dir = Home::new();
+    format(dir.path(), 1, Role::Broker);
+    let broker = start(config(dir.path(), &[])).await.expect("it starts without controllers");
+    let address = Endpoint { host: "127.0.0.1".to_owned(), port: broker.addresses().client.port() };
+    let mut admin = admin_client(Dialer::plain().lazy(&address, Whom::Host, Traffic::Control).expect("an address"));
+    for names in [vec![], vec!["events".to_owned()]] {
+        let refused = admin.describe_topics(DescribeTopicsRequest { names, ..Default::default() }).await;
+        assert_eq!(from_status(&refused.expect_err("it knows no ACLs")).code, ErrorCode::LeaderNotAvailable);
+    }
     broker.stop().await;
 }
 
