@@ -15,8 +15,10 @@ use uuid::Uuid;
 pub const COMPACTION_VERSION: u16 = 3;
 /// The first `metadata.version` with users, ACLs and quotas, and with several listeners of a broker.
 pub const ACCESS_VERSION: u16 = 4;
+/// The first `metadata.version` with all of Kafka's configs, and with batches as large as Kafka takes them.
+pub const KAFKA_CONFIGS_VERSION: u16 = 5;
 /// Highest `metadata.version` that this build supports. docs/protocol.md lists which facts each version added.
-pub const METADATA_VERSION_MAX: u16 = ACCESS_VERSION;
+pub const METADATA_VERSION_MAX: u16 = KAFKA_CONFIGS_VERSION;
 /// Lowest `metadata.version` that this build supports.
 pub const METADATA_VERSION_MIN: u16 = 1;
 
