@@ -3,15 +3,18 @@
 //! A value enters the log only after [`check`], so readers may rely on it. A new key needs a line in [`SCHEMA`] and its row in
 //! docs/limits.md.
 
+pub mod throttles;
+
 pub use super::config_values::ConfigsImage;
 use super::image::MetadataImage;
-use super::record::{ACCESS_VERSION, COMPACTION_VERSION, ConfigResource, METADATA_VERSION_MIN};
+use super::record::{ACCESS_VERSION, COMPACTION_VERSION, ConfigResource, KAFKA_CONFIGS_VERSION, METADATA_VERSION_MIN};
 use super::topics::Topic;
 use crate::batch::Compression;
 use crate::error::{ApiError, ErrorCode};
 use crate::ids::{BrokerId, TopicId};
 use crate::limits::SUPER_USERS_BYTES_MAX;
 use std::str::FromStr;
+use throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIRS_RATE, REPLICA_LIST};
 
 /// Type and allowed values of a key.
 #[derive(Debug, Clone, Copy)]
@@ -39,25 +42,33 @@ pub struct Definition {
     pub cluster: bool,
     /// The lowest `metadata.version` at which it can be set. Builds that support only older ones do not know it.
     pub since: u16,
+    /// The smallest and the largest number that builds before [`KAFKA_CONFIGS_VERSION`] know, if they know fewer than `kind` allows.
+    pub older_range: Option<(i64, i64)>,
     /// Its meaning, in one sentence.
     pub doc: &'static str,
 }
 
-const fn topic(key: &'static str, kind: Kind, default: &'static str) -> Definition {
-    Definition { key, kind, default, topic: true, broker: false, cluster: true, since: METADATA_VERSION_MIN, doc: "" }
+const fn cluster(key: &'static str, kind: Kind, default: &'static str) -> Definition {
+    let since = METADATA_VERSION_MIN;
+    Definition { key, kind, default, topic: false, broker: false, cluster: true, since, older_range: None, doc: "" }
 }
 
-const fn cluster(key: &'static str, kind: Kind, default: &'static str) -> Definition {
-    Definition { key, kind, default, topic: false, broker: false, cluster: true, since: METADATA_VERSION_MIN, doc: "" }
+const fn topic(key: &'static str, kind: Kind, default: &'static str) -> Definition {
+    Definition { topic: true, ..cluster(key, kind, default) }
 }
 
 const fn broker(key: &'static str, kind: Kind, default: &'static str) -> Definition {
-    Definition { key, kind, default, topic: false, broker: true, cluster: true, since: METADATA_VERSION_MIN, doc: "" }
+    Definition { broker: true, ..cluster(key, kind, default) }
 }
 
 /// For single brokers only: a value for all of them would make no sense.
 const fn broker_only(key: &'static str, kind: Kind, default: &'static str) -> Definition {
-    Definition { key, kind, default, topic: false, broker: true, cluster: false, since: METADATA_VERSION_MIN, doc: "" }
+    broker(key, kind, default).without_cluster_default()
+}
+
+/// A key that has the same name in Kafka, and can be set from [`KAFKA_CONFIGS_VERSION`] on.
+const fn kafka(definition: Definition) -> Definition {
+    definition.since(KAFKA_CONFIGS_VERSION)
 }
 
 const fn range(min: i64, max: i64) -> Kind {
@@ -65,6 +76,18 @@ const fn range(min: i64, max: i64) -> Kind {
 }
 
 const DAY_MS: i64 = 86_400_000;
+
+/// The largest value of a config that has 32 bits in Kafka.
+const INT_MAX: i64 = i32::MAX as i64;
+
+const BOOLEAN: Kind = Kind::Word(&["false", "true"]);
+
+/// "Never" and "no limit", as Kafka writes them.
+pub const NEVER: &str = "9223372036854775807";
+
+const NO_LEVELS: &str = "No effect: brokers compress at a fixed level";
+const NO_INDEX: &str = "No effect: indexes size themselves";
+const NO_TIERS: &str = "No effect: there is no tiered storage";
 
 /// How long leaders without a lease answer acks=all.
 pub const LEASE_GRACE: &str = "lease.grace.ms";
@@ -79,8 +102,13 @@ pub const AUTO_CREATE_TOPICS: &str = "auto.create.topics.enable";
 pub const AUTHORIZATION: &str = "authorization.enable";
 /// Users who may do everything.
 pub const SUPER_USERS: &str = "super.users";
+/// Whether everybody may use a resource that no ACL names.
+pub const ALLOW_WITHOUT_ACL: &str = "allow.everyone.if.no.acl.found";
 /// Keys on which [`MetadataImage::access`] depends.
-pub const AUTHORIZATION_KEYS: [&str; 2] = [AUTHORIZATION, SUPER_USERS];
+pub const AUTHORIZATION_KEYS: [&str; 3] = [AUTHORIZATION, SUPER_USERS, ALLOW_WITHOUT_ACL];
+
+/// The longest timeout that a producer may choose for its transactions.
+pub const TRANSACTION_TIMEOUT_MAX: &str = "transaction.max.timeout.ms";
 
 /// Whether old segments are deleted, and whether logs are compacted.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -98,7 +126,8 @@ pub const PLACEMENT: &str = "placement";
 pub const REASSIGNMENT_RATE: &str = "reassignment.bytes.per.second";
 
 pub const SCHEMA: &[Definition] = &[
-    topic("min.insync.replicas", range(1, 32), "2")
+    topic("min.insync.replicas", range(1, INT_MAX), "2")
+        .older_range(1, 32)
         .doc("In-sync replicas (at most RF) that must hold a record before acks=all answers"),
     topic("min.insync.dcs", range(1, 16), "1").doc("Data centres that the in-sync replicas must cover for acks=all"),
     topic("flush.policy", Kind::Word(&["sync", "interval", "os"]), "sync")
@@ -107,11 +136,18 @@ pub const SCHEMA: &[Definition] = &[
         .doc("Longest time between syncs under flush.policy=interval"),
     topic("retention.ms", range(-1, i64::MAX), "604800000")
         .doc("Age at which whole segments are deleted; -1 keeps them"),
-    topic("retention.bytes", range(-1, i64::MAX), "-1")
-        .doc("Partition size above which the oldest segments are deleted; -1 keeps them"),
-    topic("segment.bytes", range(16_384, 1 << 30), "134217728").doc("Size at which a new segment begins"),
-    topic("segment.ms", range(1_000, i64::MAX), "604800000").doc("Age at which a new segment begins"),
-    topic("max.message.bytes", range(1_024, 16 << 20), "1048588").doc("Largest record batch, as sent"),
+    topic("retention.bytes", range(i64::MIN, i64::MAX), "-1")
+        .older_range(-1, i64::MAX)
+        .doc("Partition size above which the oldest segments are deleted; a negative number keeps them"),
+    topic("segment.bytes", range(16_384, INT_MAX), "134217728")
+        .older_range(16_384, SEGMENT_BYTES_MAX)
+        .doc("Size at which a new segment begins; more than 1 GiB counts as 1 GiB"),
+    topic("segment.ms", range(1, i64::MAX), "604800000")
+        .older_range(1_000, i64::MAX)
+        .doc("Age at which a new segment begins, checked at each retention run"),
+    topic("max.message.bytes", range(0, INT_MAX), "1048588")
+        .older_range(1_024, 16 << 20)
+        .doc("Largest record batch, as sent"),
     topic("message.timestamp.after.max.ms", range(0, i64::MAX), "3600000")
         .doc("How far a record's time may be ahead of the broker's clock"),
     topic("message.timestamp.before.max.ms", range(0, i64::MAX), "9223372036854775807")
@@ -158,14 +194,14 @@ pub const SCHEMA: &[Definition] = &[
     cluster("num.partitions", range(1, 10_000), "1")
         .doc("Partitions of a topic that a Kafka client creates without a number")
         .since(2),
-    cluster(AUTO_CREATE_TOPICS, Kind::Word(&["false", "true"]), "false")
+    cluster(AUTO_CREATE_TOPICS, BOOLEAN, "false")
         .doc("Whether Kafka clients that ask for a missing topic create it, unless its name begins with one underscore")
         .since(2),
     cluster(LEASE_GRACE, range(0, DAY_MS), "600000")
         .doc("How long leaders without a lease answer acks=all and reads below the high watermark"),
     cluster(LEASE_GRACE_LOWERED_FROM, range(0, DAY_MS), "0")
         .doc("Set by the controller alone: the old lease.grace.ms while a broker may still act on it"),
-    cluster(AUTHORIZATION, Kind::Word(&["false", "true"]), "false")
+    cluster(AUTHORIZATION, BOOLEAN, "false")
         .doc("Whether clients may do only what ACLs permit; otherwise everybody may do everything")
         .since(ACCESS_VERSION),
     cluster(
@@ -176,7 +212,89 @@ pub const SCHEMA: &[Definition] = &[
     .doc("Users whom no ACL restricts")
     .since(ACCESS_VERSION),
     cluster("delete.grace.ms", range(0, 365 * DAY_MS), "86400000").doc("How long a deleted topic can be restored"),
+    kafka(cluster(ALLOW_WITHOUT_ACL, BOOLEAN, "false"))
+        .doc("Whether everybody may use a resource for which there is no ACL at all"),
+    kafka(cluster(TRANSACTION_TIMEOUT_MAX, range(1, INT_MAX), "900000"))
+        .doc("Longest timeout that a producer may choose for its transactions"),
+    kafka(cluster("transactional.id.expiration.ms", range(1, INT_MAX), "604800000"))
+        .doc("How long a transactional id is remembered after its last use"),
+    kafka(cluster("transaction.remove.expired.transaction.cleanup.interval.ms", range(1, INT_MAX), "3600000"))
+        .doc("Time between searches for expired transactional ids"),
+    kafka(cluster("offsets.retention.minutes", range(1, INT_MAX), "10080"))
+        .doc("How long committed offsets are kept after their group has become empty"),
+    kafka(cluster("offsets.retention.check.interval.ms", range(1, i64::MAX), "600000"))
+        .doc("Time between searches for expired offsets"),
+    kafka(cluster("offset.metadata.max.bytes", range(0, INT_MAX), "4096"))
+        .doc("Longest text that may be committed with an offset; more than 32767 counts as 32767"),
+    kafka(cluster("group.initial.rebalance.delay.ms", range(0, INT_MAX), "3000"))
+        .doc("How long an empty classic group waits for more members before its first assignment"),
+    kafka(cluster("group.min.session.timeout.ms", range(0, INT_MAX), "1000"))
+        .doc("Shortest session timeout that a member of a classic group may choose"),
+    kafka(cluster("group.max.session.timeout.ms", range(1, INT_MAX), "1800000"))
+        .doc("Longest session timeout that a member of a classic group may choose"),
+    kafka(cluster("group.consumer.session.timeout.ms", range(1, INT_MAX), "45000"))
+        .doc("Silence after which a member is removed under the consumer protocol (KIP-848)"),
+    kafka(cluster("group.consumer.min.session.timeout.ms", range(1, INT_MAX), "45000"))
+        .doc("Lowest consumer.session.timeout.ms that a group may have"),
+    kafka(cluster("group.consumer.max.session.timeout.ms", range(1, INT_MAX), "60000"))
+        .doc("Highest consumer.session.timeout.ms that a group may have"),
+    kafka(cluster("group.consumer.heartbeat.interval.ms", range(1, INT_MAX), "5000"))
+        .doc("Time between a member's heartbeats under the consumer protocol (KIP-848)"),
+    kafka(cluster("group.consumer.min.heartbeat.interval.ms", range(1, INT_MAX), "5000"))
+        .doc("Lowest consumer.heartbeat.interval.ms that a group may have"),
+    kafka(cluster("group.consumer.max.heartbeat.interval.ms", range(1, INT_MAX), "15000"))
+        .doc("Highest consumer.heartbeat.interval.ms that a group may have"),
+    kafka(broker(LEADER_RATE, range(0, i64::MAX), NEVER))
+        .doc("Bytes a second that a broker sends to new replicas from its leader.replication.throttled.replicas"),
+    kafka(broker(FOLLOWER_RATE, range(0, i64::MAX), NEVER)).doc(
+        "Bytes a second that a broker receives for new replicas among its follower.replication.throttled.replicas",
+    ),
+    kafka(broker(LOG_DIRS_RATE, range(0, i64::MAX), NEVER)).doc("No effect: a broker has one data directory"),
+    kafka(topic(LEADER_REPLICAS, REPLICA_LIST, ""))
+        .without_cluster_default()
+        .doc("Replicas to which leader.replication.throttled.rate applies"),
+    kafka(topic(FOLLOWER_REPLICAS, REPLICA_LIST, ""))
+        .without_cluster_default()
+        .doc("Replicas to which follower.replication.throttled.rate applies"),
+    kafka(topic("flush.messages", range(1, i64::MAX), "1"))
+        .doc("Sets flush.policy=sync, unless it is 9223372036854775807"),
+    kafka(topic("flush.ms", range(0, i64::MAX), NEVER)).doc(
+        "Sets flush.policy=interval and flush.interval.ms, or sync if it is below 10; flush.messages takes precedence",
+    ),
+    kafka(topic("unclean.leader.election.enable", BOOLEAN, "false"))
+        .doc("Sets unclean.recovery.policy to manual (false) or longest (true)"),
+    kafka(topic("compression.gzip.level", Kind::Text { allowed: "-1, or 1 to 9", accepts: is_gzip_level }, "-1"))
+        .doc(NO_LEVELS),
+    kafka(topic("compression.lz4.level", range(1, 17), "9")).doc(NO_LEVELS),
+    kafka(topic("compression.zstd.level", range(-131_072, 22), "3")).doc(NO_LEVELS),
+    kafka(topic("errors.deadletterqueue.group.enable", BOOLEAN, "false"))
+        .without_cluster_default()
+        .doc("No effect: there are no share groups"),
+    kafka(topic("file.delete.delay.ms", range(0, i64::MAX), "60000"))
+        .doc("No effect: a deleted topic keeps its files for delete.grace.ms"),
+    kafka(topic("index.interval.bytes", range(0, INT_MAX), "4096")).doc(NO_INDEX),
+    kafka(topic("segment.index.bytes", range(4, INT_MAX), "10485760")).doc(NO_INDEX),
+    kafka(topic("segment.jitter.ms", range(0, i64::MAX), "0")).doc("No effect: segments begin by segment.ms alone"),
+    kafka(topic("preallocate", BOOLEAN, "false")).doc("No effect: brokers decide when to prepare files"),
+    kafka(topic("max.decompressed.message.bytes", range(1, INT_MAX), "1073741824"))
+        .doc("No effect: the records of a batch may decompress to 1 GiB in every topic"),
+    kafka(topic("local.retention.bytes", range(-2, i64::MAX), "-2")).doc(NO_TIERS),
+    kafka(topic("local.retention.ms", range(-2, i64::MAX), "-2")).doc(NO_TIERS),
+    kafka(topic("remote.copy.lag.bytes", range(-1, i64::MAX), "-1")).doc(NO_TIERS),
+    kafka(topic("remote.copy.lag.ms", range(-1, i64::MAX), "0")).doc(NO_TIERS),
+    kafka(topic("remote.log.copy.disable", BOOLEAN, "false")).without_cluster_default().doc(NO_TIERS),
+    kafka(topic("remote.log.delete.on.disable", BOOLEAN, "false")).without_cluster_default().doc(NO_TIERS),
+    kafka(topic("remote.storage.enable", Kind::Word(&["false"]), "false"))
+        .without_cluster_default()
+        .doc("Must be false, as in a Kafka cluster without tiered storage"),
 ];
+
+/// The largest size at which a new segment begins, whatever `segment.bytes` says.
+const SEGMENT_BYTES_MAX: i64 = 1 << 30;
+
+fn is_gzip_level(text: &str) -> bool {
+    text.len() <= 32 && text.parse::<i32>().is_ok_and(|level| level == -1 || (1..=9).contains(&level))
+}
 
 /// Whether a list has nothing but policies. Clients may repeat them.
 fn is_policy(list: &str) -> bool {
@@ -204,6 +322,22 @@ impl Definition {
     /// The same key, but it can be set only from this `metadata.version` on.
     pub const fn since(self, version: u16) -> Self {
         Self { since: version, ..self }
+    }
+
+    const fn older_range(self, min: i64, max: i64) -> Self {
+        Self { older_range: Some((min, max)), ..self }
+    }
+
+    const fn without_cluster_default(self) -> Self {
+        Self { cluster: false, ..self }
+    }
+
+    /// The lowest `metadata.version` at which the key can have this value.
+    pub fn version_for(&self, value: &str) -> u16 {
+        match (self.older_range, value.parse::<i64>()) {
+            (Some((min, max)), Ok(number)) if !(min..=max).contains(&number) => KAFKA_CONFIGS_VERSION,
+            _ => self.since,
+        }
     }
 
     /// Whether the key can be set for this kind of resource.
@@ -260,18 +394,20 @@ pub fn check_compaction_lags(image: &MetadataImage, resource: ConfigResource) ->
     }
 }
 
-/// Checks a value for a cluster at this `metadata.version`. Errors: as [`check`], and `UnsupportedVersion` for a key that some nodes may
-/// not know yet.
+/// Checks a value for a cluster at this `metadata.version`. Errors: as [`check`], and `UnsupportedVersion` for a key or value that some
+/// nodes may not know yet.
 pub fn check_at(version: u16, resource: ConfigResource, key: &str, value: &str) -> Result<(), ApiError> {
     check(resource, key, value)?;
-    let since = definition(key).map_or(METADATA_VERSION_MIN, |d| d.since);
+    let since = definition(key).map_or(METADATA_VERSION_MIN, |d| d.version_for(value));
     if since <= version {
         return Ok(());
     }
     let mut error =
         ApiError::bad(ErrorCode::UnsupportedVersion, key, value, format!("from metadata.version {since} on"));
+    let is_known_key = definition(key).is_some_and(|d| d.since <= version);
+    let what = if is_known_key { format!("{key}={value}") } else { key.to_owned() };
     error.message = format!(
-        "{key} needs metadata.version {since}, this cluster is at {version}: once every node runs a build that supports it, `seawall cluster upgrade` raises it"
+        "{what} needs metadata.version {since}, this cluster is at {version}: once every node runs a build that supports it, `seawall cluster upgrade` raises it"
     );
     Err(error)
 }
@@ -469,7 +605,7 @@ impl MetadataImage {
             compaction,
             retention_ms: optional("retention.ms").filter(|_| deletes),
             retention_bytes: optional("retention.bytes").filter(|_| deletes),
-            segment_bytes: positive("segment.bytes"),
+            segment_bytes: positive("segment.bytes").min(SEGMENT_BYTES_MAX.unsigned_abs()),
             segment_ms: compaction.map_or(u64::MAX, |compaction| compaction.lag_max_ms).min(positive("segment.ms")),
             max_message_bytes: u32::try_from(number("max.message.bytes")).unwrap_or(u32::MAX),
             timestamp_after_max_ms: positive("message.timestamp.after.max.ms"),

@@ -7,12 +7,14 @@ use uuid::Uuid;
 /// The row of a key in docs/limits.md.
 fn row(d: &Definition) -> String {
     let allowed = match d.kind {
+        Kind::Integer { min: i64::MIN, max: i64::MAX } => "any number".to_owned(),
         Kind::Integer { min, max: i64::MAX } => format!("{min} or more"),
         Kind::Integer { min, max } => format!("{min} to {max}"),
         Kind::Word(words) => words.join(", "),
         Kind::Text { allowed, .. } => allowed.to_owned(),
     };
     let on = match (d.topic, d.broker) {
+        (true, _) if !d.cluster => "topic only",
         (true, _) => "topic",
         (_, true) if !d.cluster => "broker only",
         (_, true) => "broker",
@@ -41,7 +43,11 @@ fn defaults_are_allowed_and_keys_are_unique() {
     for definition in SCHEMA {
         assert_eq!(check(resource(definition), definition.key, definition.default), Ok(()));
         assert_eq!(SCHEMA.iter().filter(|d| d.key == definition.key).count(), 1, "{}", definition.key);
-        assert!(definition.key.bytes().all(|b| b.is_ascii_lowercase() || b == b'.'), "{}", definition.key);
+        assert!(
+            definition.key.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'.'),
+            "{}",
+            definition.key
+        );
     }
 }
 
@@ -103,6 +109,24 @@ fn topics_can_be_compacted_only_once_every_node_takes_gaps() {
     let set = |version| check_at(version, topic, "cleanup.policy", "compact").map_err(|error| error.code);
     assert_eq!(set(COMPACTION_VERSION - 1), Err(ErrorCode::UnsupportedVersion));
     assert_eq!(set(COMPACTION_VERSION), Ok(()));
+}
+
+#[test]
+fn values_that_older_nodes_refuse_wait_until_the_cluster_is_upgraded() {
+    let topic = ConfigResource::Topic(TopicId::default());
+    for (key, known, new) in [
+        ("segment.ms", "1000", "100"),
+        ("segment.bytes", "1073741824", "2147483647"),
+        ("max.message.bytes", "16777216", "25000000"),
+        ("max.message.bytes", "1024", "0"),
+        ("min.insync.replicas", "32", "33"),
+        ("retention.bytes", "-1", "-2"),
+    ] {
+        let set = |version, value| check_at(version, topic, key, value).map_err(|error| error.code);
+        assert_eq!(set(KAFKA_CONFIGS_VERSION - 1, known), Ok(()), "{key}");
+        assert_eq!(set(KAFKA_CONFIGS_VERSION - 1, new), Err(ErrorCode::UnsupportedVersion), "{key}");
+        assert_eq!(set(KAFKA_CONFIGS_VERSION, new), Ok(()), "{key}");
+    }
 }
 
 #[test]
