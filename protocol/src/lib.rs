@@ -3,6 +3,7 @@
 //! Everything except `rpc` is pure: no async, files, sockets, clocks or randomness. The crate `transport` opens connections.
 
 pub mod batch;
+pub mod cluster_id;
 pub mod error;
 pub mod identity;
 pub mod ids;

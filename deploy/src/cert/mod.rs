@@ -74,8 +74,9 @@ struct NodeArgs {
     /// Data directory of the node, instead of --cluster-id, --role and --id
     #[arg(long, value_name = "DIR", conflicts_with_all = ["cluster_id", "role", "id"])]
     data_dir: Option<PathBuf>,
-    /// Id of the cluster
+    /// Id of the cluster: a UUID, or Kafka's 22 characters
     #[arg(long, required_unless_present = "data_dir")]
+    #[arg(value_parser = protocol::cluster_id::parse, allow_hyphen_values = true)]
     cluster_id: Option<Uuid>,
     /// Role of the node: controller or broker
     #[arg(long, required_unless_present = "data_dir", hide_possible_values = true)]

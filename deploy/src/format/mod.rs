@@ -33,8 +33,9 @@ pub(crate) struct FormatArgs {
     /// Set or override a configuration key; can be repeated
     #[arg(short = 'X', value_name = "KEY=VALUE")]
     overrides: Vec<String>,
-    /// Id of the cluster, the same for all its nodes
+    /// Id of the cluster, the same for all its nodes: a UUID, or Kafka's 22 characters
     #[arg(long, value_name = "ID", required_unless_present = "new_id")]
+    #[arg(value_parser = protocol::cluster_id::parse, allow_hyphen_values = true)]
     cluster_id: Option<Uuid>,
     /// Id of the data directory [default: the one in voters, else a new one]
     #[arg(long, value_name = "ID")]
