@@ -4,6 +4,7 @@ use crate::classic::{self, Joining};
 use crate::consumer;
 use crate::describe;
 use crate::group::Group;
+use crate::limits::ID_BYTES_MAX;
 use crate::offsets;
 use crate::pending;
 use crate::requests::{Client, Request, RequestId, Response};
@@ -37,13 +38,20 @@ pub(crate) fn group_of(request: &Request) -> &str {
     }
 }
 
-/// Whether the request may have an empty group id. Old clients without a group commit under it.
-pub(crate) fn may_be_nameless(request: &Request) -> bool {
-    matches!(request, Request::Commit(_) | Request::FetchOffsets(..) | Request::Describe(_) | Request::Delete(_))
+/// Whether the group id of a request is too long, or empty where it must not be. Any broker can tell that, not only the coordinator.
+pub fn has_invalid_group_id(request: &Request) -> bool {
+    match request {
+        Request::List(_) | Request::EndTransaction(_) => false,
+        // Old clients without a group commit their offsets under the empty id.
+        Request::Commit(_) | Request::FetchOffsets(..) | Request::Describe(_) | Request::Delete(_) => {
+            group_of(request).len() > ID_BYTES_MAX
+        }
+        _ => !(1..=ID_BYTES_MAX).contains(&group_of(request).len()),
+    }
 }
 
-/// Refuses a request whose group id is no id.
-pub(crate) fn without_group(request: Request) -> Response {
+/// The answer to a request for which [`has_invalid_group_id`] holds.
+pub fn refuse_group_id(request: Request) -> Response {
     let error = KafkaError::InvalidGroupId;
     let error_code = error.code();
     match request {

@@ -7,7 +7,7 @@ use crate::describe;
 use crate::group::Group;
 use crate::ids::Ids;
 use crate::interests::Interests;
-use crate::limits::{EXPIRY_STEP, GROUPS_MAX, ID_BYTES_MAX, STATE_BYTES_MAX};
+use crate::limits::{EXPIRY_STEP, GROUPS_MAX, STATE_BYTES_MAX};
 use crate::pending::{Marker, Transactions};
 use crate::requests::{Client, Effect, Now, Record, Request, RequestId, Response};
 use crate::settings::Settings;
@@ -114,10 +114,10 @@ impl Coordinator {
         if let Request::EndTransaction(marker) = &request {
             return self.end_transaction(id, marker, topics, now);
         }
-        let name = answer::group_of(&request).to_owned();
-        if name.len() > ID_BYTES_MAX || name.is_empty() && !answer::may_be_nameless(&request) {
-            return vec![Effect::ReplyNow(id, answer::without_group(request))];
+        if answer::has_invalid_group_id(&request) {
+            return vec![Effect::ReplyNow(id, answer::refuse_group_id(request))];
         }
+        let name = answer::group_of(&request).to_owned();
         if let Request::CommitInTransaction(request, confirmation) = &request {
             let (producer, epoch) = (request.producer_id, request.producer_epoch);
             let is_open = self.groups.get(&name).is_some_and(|group| group.is_in_transaction(producer, epoch));

@@ -26,6 +26,7 @@ mod settings;
 mod step;
 mod topics;
 
+pub use answer::{has_invalid_group_id, refuse_group_id};
 pub use change::ReplayError;
 pub use coordinator::Coordinator;
 pub use pending::{Confirmation, Marker};

@@ -58,6 +58,8 @@ pub(crate) async fn ask(
     let image = groups.images.load();
     check_group(caller, &image, group)?;
     let ask = async |request| match patiently {
+        // Told that it has asked the wrong broker, a client would look for the coordinator of a group that cannot exist.
+        _ if groups::has_invalid_group_id(&request) => Ok(groups::refuse_group_id(request)),
         true => groups.ask_patiently(group, client(caller, version), request).await,
         false => groups.ask(group, client(caller, version), request).await,
     };
@@ -194,7 +196,26 @@ fn described(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::coordinator::tests::led_by;
     use crate::requests::transaction_coordinators::check_id;
+    use protocol::ids::BrokerId;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn every_broker_refuses_an_empty_group_id() {
+        let groups = Coordinators::new(BrokerId(1), Arc::default());
+        groups.images.publish(Arc::new(led_by(BrokerId(2), 3)));
+        let heartbeat = async |group: &str| {
+            let request = Request::Heartbeat(HeartbeatRequest { group_id: group.to_owned(), ..Default::default() });
+            match ask(&groups, &Caller::client(), 4, group, request, false).await {
+                Ok(Response::Heartbeat(response)) => response.error_code,
+                Ok(other) => panic!("{other:?} is no answer to a heartbeat"),
+                Err(error) => error.code(),
+            }
+        };
+        assert_eq!(heartbeat("").await, KafkaError::InvalidGroupId.code());
+        assert_eq!(heartbeat("billing").await, KafkaError::NotCoordinator.code());
+    }
 
     #[test]
     fn a_broker_without_metadata_lets_clients_of_coordinators_ask_again() {

@@ -76,6 +76,9 @@ async fn commit_confirmed(
     let mut confirmation = None;
     loop {
         let question = Request::CommitInTransaction(request.clone(), confirmation);
+        if groups::has_invalid_group_id(&question) {
+            return Err(KafkaError::InvalidGroupId);
+        }
         match groups.ask(&request.group_id, client.clone(), question).await? {
             Response::CommitInTransaction(Ok(response)) => return Ok(response),
             // Also after a confirmation that a marker has overtaken.
