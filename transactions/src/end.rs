@@ -44,7 +44,7 @@ impl Transaction {
             return match outcome {
                 _ if outcome == asked => Ok(saved.current()),
                 // Its time was over. Once the client aborts, too, it hears its new epoch.
-                Outcome::Abort if epoch_rises => Err(KafkaError::TransactionAbortable),
+                Outcome::Abort if epoch_rises && !self.is_ended_by_client => Err(KafkaError::TransactionAbortable),
                 _ => Err(KafkaError::InvalidTxnState),
             };
         }
@@ -56,7 +56,9 @@ impl Transaction {
             _ if epoch_rises && asked == Outcome::Abort => {}
             _ => return Err(KafkaError::InvalidTxnState),
         }
-        self.close(step, asked, if epoch_rises { Epoch::Rises } else { Epoch::Stays })
+        let next = self.close(step, asked, if epoch_rises { Epoch::Rises } else { Epoch::Stays })?;
+        self.is_ended_by_client = true;
+        Ok(next)
     }
 
     /// Aborts the open transaction without its client. That may go on if its epoch rises with each transaction: it hears the new one when
@@ -91,7 +93,7 @@ impl Transaction {
         }
         (saved.phase, saved.updated) = (Phase::Ending(outcome), step.changed());
         let current = saved.current();
-        self.ends_at = None;
+        (self.ends_at, self.is_ended_by_client) = (None, false);
         self.mark(step);
         Ok(current)
     }

@@ -121,6 +121,8 @@ pub(crate) struct Transaction {
     pub(crate) marking: Option<Marking>,
     /// When the open transaction is aborted.
     pub(crate) ends_at: Option<u64>,
+    /// Whether the last transaction was ended by its client, and not by a timeout or an operator. A new coordinator does not know that.
+    pub(crate) is_ended_by_client: bool,
     /// Requests that wait until the transaction has ended.
     pub(crate) waiting: Vec<Question>,
     /// When it gets a step by itself.

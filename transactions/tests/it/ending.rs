@@ -59,7 +59,7 @@ fn the_same_end_gets_the_same_answer_when_the_epochs_are_used_up() {
 
 #[test]
 fn an_outcome_never_changes() {
-    for (version, committed) in [(4, true), (4, false), (5, true)] {
+    for (version, committed) in [(4, true), (4, false), (5, true), (5, false)] {
         let mut world = World::new();
         let client = world.init(None).expect("it is the first");
         assert_eq!(world.add(3, client, 0), 0);
@@ -69,11 +69,12 @@ fn an_outcome_never_changes() {
         assert_eq!(world.end(version, client, !committed), Err(48));
         assert_eq!(world.state(), if committed { "CompleteCommit" } else { "CompleteAbort" });
     }
-    // Under version 2, a client that hears of an abort can go on after one of its own.
+    // A new coordinator does not know who has aborted. It refuses the commit as it does after a timeout.
     let mut world = World::new();
     let client = world.init(None).expect("it is the first");
     assert_eq!(world.add(5, client, 0), 0);
     assert!(world.end(5, client, false).is_ok());
+    world.fail_over();
     assert_eq!(world.end(5, client, true), Err(120));
 }
 
