@@ -85,5 +85,15 @@ pub const QUOTA_WINDOW_MS: u64 = 1_000;
 /// Windows over which a rate is measured: Kafka's `quota.window.num`.
 pub const QUOTA_WINDOWS: u64 = 11;
 
+/// For how long a client that has been quiet can go beyond its quota of produced bytes, connections or partitions, as the time that the
+/// burst is worth, ms. As in Kafka.
+pub const QUOTA_BURST_MS: u64 = 10_000;
+
+/// The same for fetched bytes, and what one fetch may be worth, ms. Records can wait in the log, so consumers get an even flow.
+pub const QUOTA_FETCH_BURST_MS: u64 = 1_000;
+
+/// Longest delay that a client can run up, ms. What it uses beyond that is forgotten, so that it recovers soon once it slows down.
+pub const QUOTA_DEBT_MS_MAX: u64 = 300_000;
+
 /// Clients whose rates are measured by themselves. Each takes about 500 bytes.
 pub const SHARES_MAX: usize = 20_000;

@@ -1,8 +1,10 @@
 //! How much of this broker its clients have used, and for how long to delay those that use too much. The rules are in the
 //! crate `access`.
 
-use access::quotas::{QuotaKind, Usage, thread_percent};
+use access::limits::QUOTA_FETCH_BURST_MS;
+use access::quotas::{Quota, QuotaKind, Usage, thread_percent};
 use parking_lot::Mutex;
+use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
 use std::future::{Future, poll_fn};
@@ -23,6 +25,30 @@ pub(crate) async fn hold(delay_ms: Millis) {
     }
 }
 
+/// The quota of this kind that counts for a caller.
+fn quota_of(image: &MetadataImage, caller: &Caller, kind: QuotaKind) -> Option<Quota> {
+    let quotas = &image.access.quotas;
+    if quotas.is_empty() || caller.listener != Listener::Client {
+        return None;
+    }
+    quotas.of_client(kind, caller.session.principal.name(), caller.client_id.as_deref().unwrap_or_default())
+}
+
+/// How many bytes one fetch may bring if its client has a quota, so that records flow evenly. A larger batch is still sent whole.
+pub(crate) fn fetch_bytes_max(image: &MetadataImage, caller: &Caller) -> Option<usize> {
+    let quota = quota_of(image, caller, QuotaKind::BytesOut)?;
+    Some((quota.per_second() * QUOTA_FETCH_BURST_MS as f64 / 1_000.0) as usize)
+}
+
+/// The refusal of a client that has to wait. Its field is the name of the quota.
+fn exceeded(kind: QuotaKind, debt_ms: Millis) -> ApiError {
+    let message = format!("the quota {} is used up: try again in {debt_ms} ms", kind.name());
+    ApiError {
+        message,
+        ..ApiError::bad(ErrorCode::Overloaded, kind.name(), format!("{debt_ms} ms ahead"), "the quota")
+    }
+}
+
 /// Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Consumption(Arc<Mutex<Usage>>);
@@ -30,13 +56,7 @@ pub(crate) struct Consumption(Arc<Mutex<Usage>>);
 impl Consumption {
     /// Adds what a client has used. Returns for how long to delay it, ms. Clients without a quota are not counted.
     pub(crate) fn charge(&self, image: &MetadataImage, caller: &Caller, kind: QuotaKind, amount: f64) -> Millis {
-        let quotas = &image.access.quotas;
-        if quotas.is_empty() || caller.listener != Listener::Client {
-            return 0;
-        }
-        let client_id = caller.client_id.as_deref().unwrap_or_default();
-        let quota = quotas.of_client(kind, caller.session.principal.name(), client_id);
-        quota.map_or(0, |quota| self.0.lock().add(&quota, amount, clock::now()))
+        quota_of(image, caller, kind).map_or(0, |quota| self.0.lock().add(&quota, amount, clock::now()))
     }
 
     /// For how long a client has to wait before it may use more, ms.
@@ -44,10 +64,16 @@ impl Consumption {
         self.charge(image, caller, kind, 0.0)
     }
 
-    /// For how long to delay a new connection from an address.
-    pub(crate) fn new_connection(&self, image: &MetadataImage, from: IpAddr) -> Duration {
-        let quota = image.access.quotas.of_address(from);
-        quota.map_or(Duration::ZERO, |quota| Duration::from_millis(self.0.lock().add(&quota, 1.0, clock::now())))
+    /// Refuses the records of a gRPC client that is further beyond its quota than holding it up can make good.
+    pub(crate) fn admit_records(&self, image: &MetadataImage, caller: &Caller) -> Result<(), ApiError> {
+        let debt_ms = self.debt(image, caller, QuotaKind::BytesIn);
+        if debt_ms > QUOTA_HOLD_MS_MAX { Err(exceeded(QuotaKind::BytesIn, debt_ms)) } else { Ok(()) }
+    }
+
+    /// For how long to delay a new connection from an address. None: close it.
+    pub(crate) fn new_connection(&self, image: &MetadataImage, from: IpAddr) -> Option<Duration> {
+        let Some(quota) = image.access.quotas.of_address(from) else { return Some(Duration::ZERO) };
+        self.0.lock().connect(&quota, clock::now()).map(Duration::from_millis)
     }
 
     /// Runs a request, and returns for how long the time that it has taken delays its client, ms.

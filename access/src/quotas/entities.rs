@@ -17,11 +17,13 @@ pub enum QuotaKind {
     RequestTime,
     /// New connections a second from one address.
     Connections,
+    /// Partitions a second that are created or deleted.
+    Mutations,
 }
 
 impl QuotaKind {
     /// All of them.
-    pub const EVERY: [Self; 4] = [Self::BytesIn, Self::BytesOut, Self::RequestTime, Self::Connections];
+    pub const EVERY: [Self; 5] = [Self::BytesIn, Self::BytesOut, Self::RequestTime, Self::Connections, Self::Mutations];
 
     /// Its name in Kafka's messages and tools.
     pub fn name(self) -> &'static str {
@@ -30,6 +32,7 @@ impl QuotaKind {
             Self::BytesOut => "consumer_byte_rate",
             Self::RequestTime => "request_percentage",
             Self::Connections => "connection_creation_rate",
+            Self::Mutations => "controller_mutation_rate",
         }
     }
 
@@ -42,8 +45,12 @@ impl QuotaKind {
         if self == Self::Connections { "addresses" } else { "users and client ids" }
     }
 
+    fn takes_fractions(self) -> bool {
+        matches!(self, Self::RequestTime | Self::Mutations)
+    }
+
     fn values(self) -> &'static str {
-        if self == Self::RequestTime { "numbers above 0" } else { "whole numbers above 0" }
+        if self.takes_fractions() { "numbers above 0" } else { "whole numbers above 0" }
     }
 }
 
@@ -126,7 +133,7 @@ impl Entity {
         if let Some(Name::Only(name)) = self.user.iter().chain(&self.client_id).find(wrong) {
             return Err(QuotaError::Name { bytes: name.len() });
         }
-        let is_whole = kind == QuotaKind::RequestTime || value.fract() == 0.0;
+        let is_whole = kind.takes_fractions() || value.fract() == 0.0;
         if value.is_finite() && value > 0.0 && is_whole {
             return Ok(());
         }
@@ -156,6 +163,13 @@ pub struct Quota {
     pub(super) share: Share,
     /// How much a second.
     pub(super) bound: f64,
+}
+
+impl Quota {
+    /// How much of it may be used in a second.
+    pub fn per_second(&self) -> f64 {
+        self.bound
+    }
 }
 
 impl Quotas {

@@ -15,15 +15,17 @@ struct Window {
     sum: f64,
 }
 
+/// What was used in the last seconds.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Rate {
+pub struct Rate {
     /// One more than count in full, in a ring.
     windows: Vec<Window>,
     current: usize,
 }
 
 impl Rate {
-    pub(crate) fn add(&mut self, amount: f64, now: u64) {
+    /// Counts an amount. `now`: ms of a clock that never goes back.
+    pub fn add(&mut self, amount: f64, now: u64) {
         let new = Window { begin: now, last: now, sum: 0.0 };
         match self.windows.get(self.current) {
             Some(current) if now.saturating_sub(current.begin) >= QUOTA_WINDOW_MS => {
@@ -42,7 +44,7 @@ impl Rate {
     }
 
     /// How long everything has to wait so that the rate is not above this many a second, ms.
-    pub(crate) fn excess_ms(&mut self, bound: f64, now: u64) -> u64 {
+    pub fn excess_ms(&mut self, bound: f64, now: u64) -> u64 {
         for window in &mut self.windows {
             if now.saturating_sub(window.last) >= PERIOD_MS {
                 *window = Window { begin: now, last: now, sum: 0.0 };

@@ -1,7 +1,9 @@
 //! Clients that use more than their quota.
 
-use access::limits::{QUOTA_WINDOW_MS, SHARES_MAX};
-use access::quotas::{Entity, EntityFilter, Name, NameFilter, QuotaError, QuotaKind, Quotas, Usage, thread_percent};
+use access::limits::{QUOTA_DEBT_MS_MAX, QUOTA_WINDOW_MS, SHARES_MAX};
+use access::quotas::{
+    Entity, EntityFilter, Name, NameFilter, QuotaError, QuotaKind, Quotas, Rate, Usage, thread_percent,
+};
 use std::net::IpAddr;
 
 /// Each line has a quota and what a client uses: when, how much, and how long Kafka delays it after that. A negative amount is taken back.
@@ -25,20 +27,18 @@ fn quotas(kind: QuotaKind, set: &[(Entity, f64)]) -> Quotas {
 }
 
 #[test]
-fn delays_are_those_of_kafka() {
+fn a_rate_over_the_last_seconds_is_measured_as_in_kafka() {
     let (mut delayed, mut count) = (0, 0);
     for line in RATES.lines() {
         let mut parts = line.split(' ');
         let bound: f64 = parts.next().expect("a quota").parse().expect("a number");
-        let mut quotas = Quotas::default();
-        quotas.set(entity(only("ann"), None), QuotaKind::BytesIn, Some(bound));
-        let quota = quotas.of_client(QuotaKind::BytesIn, "ann", "c").expect("it is set");
-        let mut usage = Usage::default();
+        let mut rate = Rate::default();
         for part in parts {
             let mut numbers = part.split(':').map(|number| number.parse::<i64>().expect("a number"));
             let mut next = || numbers.next().expect("three numbers");
             let (now, amount, expected) = (next() as u64 + 1_000_000, next(), next() as u64);
-            let delay = usage.add(&quota, amount as f64, now);
+            rate.add(amount as f64, now);
+            let delay = rate.excess_ms(bound, now);
             if !part.contains(":-") {
                 assert_eq!(delay, expected, "{part} of {line}");
                 (delayed, count) = (delayed + usize::from(expected > 0), count + 1);
@@ -107,12 +107,40 @@ fn new_connections_are_limited_for_each_address() {
     assert_eq!(short, Name::Only("::1".to_owned()));
     let quotas = quotas(QuotaKind::Connections, &[(address(Name::Default), 10.0), (address(short), 1_000.0)]);
     let mut usage = Usage::default();
-    let mut refused = |from: &str| {
+    let mut served = |from: &str, now| {
         let quota = quotas.of_address(from.parse::<IpAddr>().expect("an address")).expect("there is a default");
-        (0..200).filter(|_| usage.add(&quota, 1.0, 0) > 0).count()
+        let delays: Vec<u64> = (0..200).filter_map(|_| usage.connect(&quota, now)).collect();
+        assert!(delays.iter().all(|delay| *delay <= QUOTA_WINDOW_MS));
+        (delays.iter().filter(|delay| **delay == 0).count(), delays.len())
     };
-    assert_eq!([refused("192.0.2.1"), refused("::ffff:192.0.2.1"), refused("192.0.2.2")], [100, 200, 100]);
-    assert_eq!(refused("::1"), 0);
+    assert_eq!(served("192.0.2.1", 0), (100, 110), "a burst at once, a second's worth late, and no more");
+    assert_eq!(served("::ffff:192.0.2.1", 0), (0, 0), "the same address");
+    assert_eq!([served("192.0.2.2", 0), served("::1", 0)], [(100, 110), (200, 200)]);
+    assert_eq!(served("192.0.2.1", 3_000), (20, 30), "connections that were closed do not count");
+}
+
+#[test]
+fn a_consumer_gets_its_rate_in_every_second() {
+    let quotas = quotas(QuotaKind::BytesOut, &[(entity(only("ann"), None), 20_000.0)]);
+    let quota = quotas.of_client(QuotaKind::BytesOut, "ann", "c").expect("it is set");
+    let (mut usage, mut now, mut seconds) = (Usage::default(), 0, [0; 60]);
+    while let Some(second) = seconds.get_mut(now as usize / 1_000) {
+        *second += 5_000;
+        now += usage.add(&quota, 5_000.0, now);
+    }
+    assert!(seconds[0] <= 40_000 && seconds[1..].iter().all(|bytes| *bytes == 20_000), "{seconds:?}");
+}
+
+#[test]
+fn a_batch_that_is_worth_many_seconds_is_paid_for_in_full() {
+    for (kind, burst_ms) in [(QuotaKind::BytesIn, 10_000), (QuotaKind::BytesOut, 1_000)] {
+        let of = |bound| quotas(kind, &[(entity(only("ann"), None), bound)]).of_client(kind, "ann", "c");
+        let (quota, mut usage) = (of(20_000.0).expect("it is set"), Usage::default());
+        assert_eq!(usage.add(&quota, 1_000_000.0, 0), 50_000 - burst_ms);
+        assert_eq!(usage.add(&quota, 0.0, 30_000), 20_000 - burst_ms, "a client that comes back early still waits");
+        assert_eq!(usage.add(&quota, 1e12, 30_000), QUOTA_DEBT_MS_MAX);
+        assert_eq!(usage.add(&of(1e9).expect("it is set"), 0.0, 30_000), 0, "a higher quota helps at once");
+    }
 }
 
 #[test]
@@ -149,6 +177,7 @@ fn quotas_that_nobody_could_keep_to_are_refused() {
         assert!(matches!(ann.check(bytes, value), Err(QuotaError::Value { .. })), "{value}");
     }
     assert_eq!(ann.check(QuotaKind::RequestTime, 1.5), Ok(()));
+    assert_eq!(ann.check(QuotaKind::Mutations, 0.5), Ok(()));
     let error = ann.check(bytes, 1.5).expect_err("half a byte").to_string();
     assert_eq!(error, "producer_byte_rate is 1.5, allowed are whole numbers above 0");
 }

@@ -2,16 +2,19 @@
 //! way, and logins are answered here.
 
 use access::quotas::QuotaKind;
+use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::{
-    ApiVersionsRequest, FetchRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    ApiVersionsRequest, FetchRequest, FetchResponse, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use parking_lot::Mutex;
 use protocol::ids::Millis;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
+use transport::budget::Held;
 use transport::peer::Peer;
 
 use super::connection::{Closed, Expected, Requests};
@@ -37,7 +40,7 @@ impl Muted {
         if delay_ms == 0 {
             return;
         }
-        let until = Instant::now() + Duration::from_millis(delay_ms.min(limits::MUTED_MS_MAX));
+        let until = Instant::now() + Duration::from_millis(delay_ms);
         let mut muted = self.0.lock();
         *muted = (*muted).max(Some(until));
     }
@@ -86,6 +89,23 @@ impl Client {
         Ok(caller)
     }
 
+    /// Answers a fetch, and delays a client that has used too many bytes or too much time.
+    async fn fetch(
+        &self,
+        row: &Row,
+        frame: Bytes,
+        remembered: &mut Remembered,
+    ) -> Result<(FetchResponse, Option<Held>), Closed> {
+        let (header, request) = table::read::<FetchRequest>(frame)?;
+        let (asked, context) = (Asked::new(&self.enter(row)?, header), &self.service.context);
+        let image = context.images.load();
+        let fetching = pin!(fetch::fetch(context, self.service.me, &asked, request, remembered));
+        let ((mut response, held), busy_ms) = context.consumption.timed(&image, &asked.caller, fetching).await;
+        response.throttle_time_ms = response.throttle_time_ms.max(i32::try_from(busy_ms).unwrap_or(i32::MAX));
+        self.muted.delay(u64::try_from(response.throttle_time_ms).unwrap_or(0).min(limits::MUTED_MS_MAX));
+        Ok((response, held))
+    }
+
     /// Answers a login.
     async fn log_in(&self, key: i16, frame: Frame) -> Result<Answer, Closed> {
         if key == SaslHandshakeRequest::KEY {
@@ -125,17 +145,12 @@ impl Requests for Client {
         if debt_ms > 0 {
             sleep(Duration::from_millis(debt_ms)).await;
         }
-        let delay_ms = quotas.charge(&image, &caller, QuotaKind::BytesIn, request_bytes as f64);
-        let producing = produce::begin(
-            context,
-            transactions,
-            &caller,
-            &self.slots,
-            &header,
-            request,
-            Received { bytes: request_bytes, delay_ms },
-        )
-        .await?;
+        // The response is begun before the time of this request is known, so it tells of the time of those before it.
+        let busy_ms = quotas.debt(&image, &caller, QuotaKind::RequestTime);
+        let delay_ms = quotas.charge(&image, &caller, QuotaKind::BytesIn, request_bytes as f64).max(busy_ms);
+        let received = Received { bytes: request_bytes, delay_ms };
+        let beginning = pin!(produce::begin(context, transactions, &caller, &self.slots, &header, request, received));
+        let producing = quotas.timed(&image, &caller, beginning).await.0?;
         self.muted.delay(delay_ms);
         // Some clients ask for nothing else on the connection to a leader.
         self.peer.answered();
@@ -159,10 +174,7 @@ impl Requests for Client {
                 self.log_in(key, frame).await?
             }
             Some(row) if key == FetchRequest::KEY => {
-                let (header, request) = table::read::<FetchRequest>(frame.bytes)?;
-                let (asked, service) = (Asked::new(&self.enter(row)?, header), &self.service);
-                let (response, held) = fetch::fetch(&service.context, service.me, &asked, request, remembered).await;
-                self.muted.delay(u64::try_from(response.throttle_time_ms).unwrap_or(0));
+                let (response, held) = self.fetch(row, frame.bytes, remembered).await?;
                 Answer::within(budget, frame::response::<FetchRequest>(version, correlation_id, &response), held)
                     .await?
             }

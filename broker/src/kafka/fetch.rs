@@ -20,6 +20,7 @@ use transport::machine;
 use super::sessions::{Begun, FetchSession, TopicKey, WITHOUT_SESSION, Wanted};
 use super::{Asked, epoch, error, partition_of, topic_id};
 use crate::limits;
+use crate::quotas::fetch_bytes_max;
 use crate::replica;
 use crate::replica::read::FetchQuery;
 use crate::requests::fetch::{self, Fetch, FetchPartition, Fetched};
@@ -83,9 +84,13 @@ pub(super) async fn fetch(
     let is_alone = request.session_epoch == WITHOUT_SESSION;
     let session_id = if is_alone { 0 } else { remembered.session.id() };
     // Its client gets no records before it may use more.
-    let debt_ms = context.consumption.debt(&context.images.load(), &asked.caller, QuotaKind::BytesOut);
+    let (quotas, image) = (&context.consumption, context.images.load());
+    let debt_ms = quotas.debt(&image, &asked.caller, QuotaKind::BytesOut);
     if debt_ms > 0 {
         return (FetchResponse { session_id, throttle_time_ms: delay(debt_ms), ..Default::default() }, None);
+    }
+    if let Some(bytes) = fetch_bytes_max(&image, &asked.caller) {
+        request.max_bytes = request.max_bytes.min(i32::try_from(bytes).unwrap_or(i32::MAX));
     }
     // Before they are looked up: what is wrong with each of them would take memory.
     if let Err(error) = check_count(wanted.len()) {
@@ -97,7 +102,6 @@ pub(super) async fn fetch(
         Err(error) => return (FetchResponse { session_id, ..refused(&error) }, None),
     };
     let bytes: usize = partitions.iter().map(PartitionAnswer::record_bytes).sum();
-    let (quotas, image) = (&context.consumption, context.images.load());
     let delay_ms = quotas.charge(&image, &asked.caller, QuotaKind::BytesOut, bytes as f64);
     let mut response = FetchResponse { session_id, throttle_time_ms: delay(delay_ms), ..Default::default() };
     for (Located { wanted, nearer, .. }, answer) in located.into_iter().zip(partitions) {

@@ -2,6 +2,7 @@
 
 use access::quotas::QuotaKind;
 use futures_util::{FutureExt, Stream, StreamExt};
+use protocol::error::ApiError;
 use protocol::ids::BrokerId;
 use protocol::rpc::convert::status;
 use protocol::rpc::pb::data::v1::data_server::{Data, SERVICE_NAME};
@@ -14,6 +15,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 use transport::bulk::{FETCH, Messages, Method, PRODUCE};
 use transport::limits::{FETCH_MESSAGE_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
+use transport::machine;
 use transport::peer::Peer;
 use transport::response_body::ResponseBudget;
 use uuid::Uuid;
@@ -22,7 +24,7 @@ use super::gate::Entered;
 use super::translate;
 use crate::limits;
 use crate::logins::login_has_ended;
-use crate::quotas::hold;
+use crate::quotas::{fetch_bytes_max, hold};
 use crate::requests::produce::{Produce, ProduceReplies, ProduceReply, Produced};
 use crate::requests::transaction_coordinators::Transactions;
 use crate::requests::transactions::{self, Transaction};
@@ -124,7 +126,7 @@ impl ProduceMethod {
                         }
                         let Ok(in_flight) = Arc::clone(&slots).acquire_owned().await else { return };
                         let reply = ProduceReply { to: Arc::clone(&replies), tag: message.correlation, in_flight };
-                        match translate::produce(message, self.data.cluster_id) {
+                        match self.admit(&caller, message).await {
                             Ok(request) if transactional_id.is_empty() => {
                                 let bytes = request.batch.len();
                                 let producing = produce::produce(&self.data.context, &caller, request, reply);
@@ -151,6 +153,17 @@ impl ProduceMethod {
         });
         let refusal = futures_util::stream::once(refusal).filter_map(async |refused| refused.ok().map(Err));
         Box::pin(answers.chain(refusal))
+    }
+
+    /// Reads a request, unless its client is far beyond its quota.
+    async fn admit(&self, caller: &Caller, message: ProduceRequest) -> Result<Produce, ApiError> {
+        let Context { consumption, images, .. } = &self.data.context;
+        if let Err(exceeded) = consumption.admit_records(&images.load(), caller) {
+            // The client sends the records again as soon as it hears of this.
+            hold(limits::PRODUCE_HOLD_MS_MAX).await;
+            return Err(exceeded);
+        }
+        translate::produce(message, self.data.cluster_id)
     }
 
     async fn produce_together(&self, caller: &Caller, together: Together) {
@@ -240,7 +253,15 @@ impl Method for FetchMethod {
         if debt_ms() > 0 {
             request.look_only();
         }
-        let fetched = fetch::fetch(&self.0.context, &caller, request).await.map_err(status)?;
+        let mut first = 0;
+        if let Some(bytes) = fetch_bytes_max(&self.0.context.images.load(), &caller) {
+            request.max_bytes = request.max_bytes.min(bytes);
+            // One partition may fill so small an answer, and clients name theirs in the same order each time.
+            first = (machine::random() as usize).checked_rem(request.partitions.len()).unwrap_or(0);
+        }
+        request.partitions.rotate_left(first);
+        let mut fetched = fetch::fetch(&self.0.context, &caller, request).await.map_err(status)?;
+        fetched.partitions.rotate_right(first);
         let bytes: usize = fetched.partitions.iter().map(PartitionAnswer::record_bytes).sum();
         quotas.charge(&self.0.context.images.load(), &caller, QuotaKind::BytesOut, bytes as f64);
         let load = (fetched.held.bytes() > 0).then(|| ResponseBudget::new(fetched.held));

@@ -21,7 +21,7 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -125,12 +125,14 @@ pub struct ConnectionLimits {
     reputations: Arc<Mutex<Reputations>>,
     /// The last connection was refused: this is logged once, not for each.
     refusing: Arc<AtomicBool>,
+    /// When a connection that came too soon was last logged, in whole seconds of the clock.
+    pace_logged: Arc<AtomicU64>,
     pace: Option<Pace>,
 }
 
-/// For how long to delay a new connection from an address.
+/// For how long to delay a new connection from an address. None: close it.
 #[derive(Clone)]
-struct Pace(Arc<dyn Fn(IpAddr) -> Duration + Send + Sync>);
+struct Pace(Arc<dyn Fn(IpAddr) -> Option<Duration> + Send + Sync>);
 
 impl fmt::Debug for Pace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -173,6 +175,7 @@ impl ConnectionLimits {
             process: Arc::clone(process),
             reputations: Arc::new(Mutex::new(Reputations::new(listener, audience))),
             refusing: Arc::default(),
+            pace_logged: Arc::default(),
             pace: None,
         }
     }
@@ -182,8 +185,8 @@ impl ConnectionLimits {
         Self { ping_interval, ..self }
     }
 
-    /// Delays each new connection for as long as `pace` says.
-    pub fn paced(self, pace: impl Fn(IpAddr) -> Duration + Send + Sync + 'static) -> Self {
+    /// Delays each new connection for as long as `pace` says, or closes it if that says None.
+    pub fn paced(self, pace: impl Fn(IpAddr) -> Option<Duration> + Send + Sync + 'static) -> Self {
         Self { pace: Some(Pace(Arc::new(pace))), ..self }
     }
 
@@ -206,6 +209,20 @@ impl ConnectionLimits {
         let share = if self.audience == Audience::Everybody { share(self.limit) } else { self.limit };
         let counted = [self.process.acquire(from, self.audience)?, Counted::new(&self.open, from, self.limit, share)?];
         Some(ConnectionPermit { outcome: ConnectionOutcome::new(&self.reputations, from), _counted: counted })
+    }
+
+    /// For how long the quota of its address delays a new connection. None: it is to be closed.
+    fn pace(&self, address: IpAddr) -> Option<Duration> {
+        let delay = self.pace.as_ref().map_or(Some(Duration::ZERO), |pace| pace.0(address));
+        if delay.is_none() {
+            self.count_refused();
+            let second = crate::clock::boot().as_secs();
+            if self.pace_logged.swap(second, Ordering::Relaxed) != second {
+                let listener = self.listener;
+                tracing::warn!(listener, %address, "the quota connection_creation_rate is used up: closing new connections");
+            }
+        }
+        delay
     }
 
     fn count_refused(&self) {
@@ -331,8 +348,11 @@ impl Incoming {
                 return None;
             }
         };
-        let pace = self.limits.pace.as_ref().map(|pace| pace.0(address.ip())).filter(|pace| !pace.is_zero());
-        let delay = delay.max(pace);
+        let Some(pace) = self.limits.pace(address.ip()) else {
+            permit.outcome.handle.record(Progress::NotServed);
+            return None;
+        };
+        let delay = delay.max(Some(pace).filter(|pace| !pace.is_zero()));
         if delay.is_none() && self.handshakes.is_none() && !self.recognises {
             return Some(self.limits.connection((Box::new(stream), protocol, peer, permit)));
         }
@@ -397,6 +417,12 @@ mod tests {
         let fourth = connect(address).await;
         let (_accepted, peer) = incoming.accept().await;
         assert_eq!(peer, fourth.local_addr().expect("connected"));
+    }
+
+    #[tokio::test]
+    async fn a_connection_beyond_the_quota_of_its_address_is_closed() {
+        let (mut incoming, address) = listen(ConnectionLimits::new("test", 10).paced(|_| None)).await;
+        expect_closed(&mut incoming, connect(address).await).await;
     }
 
     fn limits(process: &Arc<ProcessLimit>, limit: usize, audience: Audience) -> ConnectionLimits {

@@ -1,0 +1,34 @@
+//! A token bucket: what a client has used beyond its rate, which passes at that rate.
+//!
+//! Unlike a sum over the last seconds, it forgets nothing early. So a client keeps to its rate even if one batch is worth a minute of it,
+//! and is slowed down evenly instead of in bursts.
+
+use crate::limits::QUOTA_DEBT_MS_MAX;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Bucket {
+    /// What had not passed yet at the time `at`.
+    level: f64,
+    at: u64,
+    /// How much passes in a second.
+    bound: f64,
+}
+
+impl Bucket {
+    fn level_at(&self, now: u64) -> f64 {
+        (self.level - self.bound * now.saturating_sub(self.at) as f64 / 1_000.0).max(0.0)
+    }
+
+    /// Adds an amount, or takes it back if it is negative. Returns how long it takes until no more is left than `burst_ms` are worth.
+    pub(crate) fn add(&mut self, amount: f64, bound: f64, burst_ms: u64, now: u64) -> u64 {
+        let most = bound * (burst_ms + QUOTA_DEBT_MS_MAX) as f64 / 1_000.0;
+        let level = (self.level_at(now) + amount).min(most).max(0.0);
+        *self = Self { level, at: now.max(self.at), bound };
+        ((level * 1_000.0 / bound) as u64).saturating_sub(burst_ms)
+    }
+
+    /// Whether it makes no difference if this is forgotten.
+    pub(crate) fn is_idle(&self, now: u64) -> bool {
+        self.level_at(now) <= 0.0
+    }
+}
