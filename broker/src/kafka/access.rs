@@ -16,12 +16,13 @@ use ::kafka::messages::{
     ScramCredentialUpsertion,
 };
 use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 use protocol::rpc::access as convert;
 use protocol::rpc::pb::admin::v1 as admin;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::topics::outcome;
+use super::topics::{outcome, repeated};
 use super::{Asked, Service};
 use crate::limits::APPLIED_EVERYWHERE_MS_MAX;
 
@@ -365,14 +366,29 @@ pub(crate) async fn describe_quotas(
 }
 
 /// The command for one entity. It is for the controller to refuse values that make no sense.
-fn quota_command(entry: &AlterClientQuotasEntry, validate_only: bool) -> Result<admin::AlterQuotasRequest, ApiError> {
+fn quota_command(
+    entry: &AlterClientQuotasEntry,
+    validate_only: bool,
+    metadata_version: u16,
+) -> Result<admin::AlterQuotasRequest, ApiError> {
     let entity = read_entity(&entry.entity)?;
+    // In the command, an empty name would stand for everybody.
+    if let Some(part) = entry.entity.iter().find(|part| part.entity_name.as_deref() == Some("")) {
+        return Err(invalid(&part.entity_type, "empty", "a name, or null for the default"));
+    }
+    if let Some(key) = repeated(entry.ops.iter().map(|op| &op.key)).first() {
+        return Err(invalid("quota", key, "each once"));
+    }
     let mut command = admin::AlterQuotasRequest { validate_only, ..Default::default() };
     for op in &entry.ops {
-        let kinds = QuotaKind::EVERY.map(QuotaKind::name).join(", ");
-        let kind = QuotaKind::from_name(&op.key).ok_or_else(|| invalid("quota", &op.key, kinds))?;
-        let changed = if op.remove { &mut command.remove } else { &mut command.set };
-        changed.push(convert::quota_wire(&entity, kind, op.value));
+        match (QuotaKind::from_name(&op.key), op.remove) {
+            // Nobody has these, so there is nothing to remove. A controller that is not upgraded yet would refuse the name.
+            (None, true) => {}
+            (Some(QuotaKind::Mutations), true) if metadata_version < KAFKA_CONFIGS_VERSION => {}
+            (Some(kind), true) => command.remove.push(convert::quota_wire(&entity, kind, op.value)),
+            (Some(kind), false) => command.set.push(convert::quota_wire(&entity, kind, op.value)),
+            (None, false) => return Err(invalid("quota", &op.key, QuotaKind::EVERY.map(QuotaKind::name).join(", "))),
+        }
     }
     Ok(command)
 }
@@ -382,10 +398,10 @@ pub(crate) async fn alter_quotas(
     asked: &Asked,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
-    let may_alter = service.context.cluster_image(&asked.caller).map(|_| ());
+    let version = service.context.cluster_image(&asked.caller).map(|image| image.cluster.metadata_version);
     let (mut entries, mut last) = (Vec::with_capacity(request.entries.len()), 0);
     for entry in request.entries {
-        let altered = match may_alter.clone().and_then(|()| quota_command(&entry, request.validate_only)) {
+        let altered = match version.clone().and_then(|version| quota_command(&entry, request.validate_only, version)) {
             Ok(command) => service.admin.execute(&asked.caller, command).await,
             Err(error) => Err(error),
         };
@@ -397,4 +413,35 @@ pub(crate) async fn alter_quotas(
         service.admin.applied_everywhere(last, patience()).await;
     }
     AlterClientQuotasResponse { entries, ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ::kafka::messages::QuotaOpData;
+
+    /// The names of the quotas that are set and removed, or the field that is refused.
+    fn command(user: &str, ops: &[(&str, bool)], metadata_version: u16) -> Result<[Vec<String>; 2], String> {
+        let entity = vec![QuotaEntityData { entity_type: USER.to_owned(), entity_name: Some(user.to_owned()) }];
+        let op = |(key, remove): &(&str, bool)| QuotaOpData { key: (*key).to_owned(), value: 5.0, remove: *remove };
+        let entry = AlterClientQuotasEntry { entity, ops: ops.iter().map(op).collect() };
+        let command = quota_command(&entry, false, metadata_version).map_err(|error| error.field)?;
+        Ok([command.set, command.remove].map(|quotas| quotas.into_iter().map(|quota| quota.kind).collect()))
+    }
+
+    #[test]
+    fn quotas_that_nobody_has_can_be_removed_beside_those_that_are_set() {
+        let (bytes, mutations) = ("producer_byte_rate", "controller_mutation_rate");
+        let ops = [(bytes, false), (mutations, true), ("of_a_plugin", true)];
+        assert_eq!(command("shop", &ops, KAFKA_CONFIGS_VERSION), Ok([vec![bytes.into()], vec![mutations.into()]]));
+        assert_eq!(command("shop", &ops, KAFKA_CONFIGS_VERSION - 1), Ok([vec![bytes.into()], vec![]]));
+    }
+
+    #[test]
+    fn unknown_and_repeated_quotas_and_empty_names_are_refused() {
+        let refused = |user, ops: &[(&str, bool)]| command(user, ops, KAFKA_CONFIGS_VERSION).expect_err("it is wrong");
+        assert_eq!(refused("shop", &[("of_a_plugin", false)]), "quota");
+        assert_eq!(refused("shop", &[("request_percentage", false), ("request_percentage", true)]), "quota");
+        assert_eq!(refused("", &[("request_percentage", false)]), USER);
+    }
 }

@@ -2,13 +2,13 @@
 
 use super::{Decide, Deciding, position, trial, upgrade};
 use access::limits::{ACLS_MAX, PRINCIPAL_BYTES_MAX, QUOTAS_MAX, USERS_MAX};
-use access::quotas::EntityFilter;
+use access::quotas::{EntityFilter, QuotaKind};
 use access::{Access, Acl, AclFilter, Change};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::SUPER_USERS;
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{ACCESS_VERSION, Fact};
+use protocol::metadata::record::{ACCESS_VERSION, Fact, KAFKA_CONFIGS_VERSION};
 use protocol::rpc::access as convert;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -108,6 +108,9 @@ fn alter_quotas(draft: &mut Draft<MetadataImage>, request: &wire::AlterQuotasReq
     }
     for quota in &request.set {
         let ((entity, kind), value) = (convert::quota_key(quota)?, quota.value);
+        if kind == QuotaKind::Mutations {
+            upgrade::require(draft.state(), KAFKA_CONFIGS_VERSION, kind.name())?;
+        }
         entity.check(kind, value).map_err(|error| {
             ApiError::bad(ErrorCode::InvalidRequest, "quota", format!("{} {value}", kind.name()), error)
         })?;

@@ -13,6 +13,7 @@ Each broker measures by itself. Quotas:
   producer_byte_rate        bytes a second that are produced
   consumer_byte_rate        bytes a second that are fetched
   request_percentage        time of requests, in percent of one thread
+  controller_mutation_rate  partitions a second that are created or deleted
   connection_creation_rate  new connections a second, for an --address only
 
 An empty name stands for all that have no quota of their own:

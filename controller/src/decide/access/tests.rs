@@ -128,6 +128,24 @@ fn quotas_are_set_and_removed() {
 }
 
 #[test]
+fn a_quota_of_mutations_waits_until_every_node_knows_it() {
+    let quota = wire::Quota {
+        entity: Some(wire::QuotaEntity { user: Some("ann".to_owned()), ..Default::default() }),
+        kind: "controller_mutation_rate".to_owned(),
+        value: 0.5,
+    };
+    let set = || wire::AlterQuotasRequest { set: vec![quota.clone()], ..Default::default() };
+    let mut old = world();
+    assert_eq!(done(&mut old, set()).expect_err("some nodes do not know it").code, ErrorCode::UnsupportedVersion);
+    let remove = wire::AlterQuotasRequest { remove: vec![quota.clone()], ..Default::default() };
+    done(&mut old, remove).expect("nobody has it");
+    let mut new = World::formed(KAFKA_CONFIGS_VERSION);
+    done(&mut new, set()).expect("it is sound");
+    let described = done(&mut new, wire::DescribeAccessRequest { quotas: true, ..Default::default() });
+    assert_eq!(described.expect("a description").quotas, [quota]);
+}
+
+#[test]
 fn authorisation_needs_somebody_who_can_repair_it() {
     let mut world = world();
     let refused = done(&mut world, configs(&[("authorization.enable", "true")], &[])).expect_err("nobody is left");
