@@ -77,7 +77,7 @@ pub enum StartError {
     #[error("{key} {address}: {source}")]
     Listen {
         /// Config key.
-        key: &'static str,
+        key: String,
         /// As configured.
         address: String,
         /// The operating system's error.
@@ -198,7 +198,10 @@ struct Bound {
 
 impl Bound {
     fn open(config: &Config) -> Result<Self, StartError> {
-        let bound = config.clients.iter().map(|listener| bind("client.listen", &listener.listen));
+        let bound = config.clients.iter().map(|listener| match &listener.name {
+            None => bind("client.listen", &listener.listen),
+            Some(name) => bind(&format!("listener.{name}.listen"), &listener.listen),
+        });
         let (clients, clients_at): (Vec<_>, Vec<_>) = bound.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
         let (internal, internal_at) = bind("internal.listen", &config.internal_listen)?;
         let (metrics, metrics_at) = bind("metrics.listen", &config.metrics_listen)?;
@@ -207,8 +210,8 @@ impl Bound {
     }
 }
 
-fn bind(key: &'static str, address: &str) -> Result<(Socket, SocketAddr), StartError> {
-    let failed = |source| StartError::Listen { key, address: address.to_owned(), source };
+fn bind(key: &str, address: &str) -> Result<(Socket, SocketAddr), StartError> {
+    let failed = |source| StartError::Listen { key: key.to_owned(), address: address.to_owned(), source };
     let socket = Socket::bind(address).map_err(failed)?;
     let bound = socket.local_addr().map_err(failed)?;
     Ok((socket, bound))
@@ -243,7 +246,7 @@ impl Broker {
         let certificates = Certificates::load(&config, cluster_id)?;
         let Bound { sockets, metrics, clients_at, addresses } = Bound::open(&config)?;
         let (senders, queues): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| ShardSender::new()).unzip();
-        let shared = Shared::new(&config, certificates.dialer(), senders, disk, history);
+        let shared = Shared::new(&config, certificates.dialer(), certificates.sets(), senders, disk, history);
         let (flush_pool, mut workers) = FlushPool::start(data.journal().clone())?;
         let (registry, registry_thread) = RegistryWriter::start(data.clone(), registry, halt.clone())?;
         let (remover, removals) = Remover::start(data.clone(), halt.clone())?;

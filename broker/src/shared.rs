@@ -1,10 +1,12 @@
 //! What many parts of a running broker use.
 
+use arc_swap::ArcSwapOption;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio_util::sync::CancellationToken;
 use transport::channel::Dialer;
+use transport::tls::Credentials;
 
 use crate::config::Config;
 use crate::disk_room::DiskRoom;
@@ -26,6 +28,10 @@ pub(crate) struct Shared {
     pub(crate) disk: Arc<DiskRoom>,
     /// Partitions led here that have a stalled transaction.
     pub(crate) stalled: Arc<AtomicU64>,
+    /// The certificates between nodes and those of each listener, whose expiry heartbeats report.
+    pub(crate) certificates: Arc<[Arc<Credentials>]>,
+    /// Why this broker has no keys for tokens. None: it has some, or needs none. Heartbeats report it.
+    pub(crate) token_keys_error: Arc<ArcSwapOption<String>>,
     pub(crate) data_dir: Arc<Path>,
     /// Ends all tasks and listeners. Leaderships have moved by then.
     pub(crate) stop: CancellationToken,
@@ -37,6 +43,7 @@ impl Shared {
     pub(crate) fn new(
         config: &Config,
         dialer: Dialer,
+        certificates: Vec<Arc<Credentials>>,
         senders: Vec<ShardSender>,
         disk: Arc<DiskRoom>,
         history: History,
@@ -49,6 +56,8 @@ impl Shared {
             shards: Shards::new(senders),
             disk,
             stalled: Arc::default(),
+            certificates: certificates.into(),
+            token_keys_error: Arc::default(),
             data_dir: config.data_dir.as_path().into(),
             stop: CancellationToken::new(),
             stop_asked: CancellationToken::new(),

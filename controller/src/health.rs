@@ -4,7 +4,8 @@
 use crate::clock;
 use crate::decide::brokers::why_fenced;
 use crate::decide::health::{
-    BrokerReport, Condition, ControllerReport, Descriptors, Disk, Finding, Reports, Trouble, trouble, verdict,
+    BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Finding, Reports, Trouble, trouble,
+    verdict,
 };
 use crate::decide::sessions::ClockOwner;
 use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBERS_ASKED};
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerEpoch, BrokerId, ControllerId, Millis};
 use protocol::metadata::image::MetadataImage;
-use protocol::rpc::pb::common::v1::NodeReport;
+use protocol::rpc::pb::common::v1::{ExpiringCertificate, NodeReport};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,14 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
     let known = |number: u64| (number > 0).then_some(number);
     let signed = |ms: Millis| i64::try_from(ms).unwrap_or(i64::MAX);
     let disk = Disk { free: report.disk_free_bytes, total: report.disk_total_bytes, full: report.disk_full };
+    let certificate = |reported: &ExpiringCertificate| Certificate {
+        set: reported.set.clone(),
+        is_trusted_ca: reported.is_trusted_ca,
+        subject: reported.subject.clone(),
+        expiry: transport::tls::date(reported.not_after),
+        seconds_left: reported.not_after.saturating_sub(signed(report.wall_clock_ms) / 1_000),
+        lifetime_seconds: reported.not_after.saturating_sub(reported.not_before),
+    };
     Condition {
         clock_ahead_ms: known(report.wall_clock_ms).map(|theirs| signed(theirs).saturating_sub(signed(arrived))),
         disk: (disk != Disk::default()).then_some(disk),
@@ -41,6 +50,8 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
             .map(|allowed| Descriptors { used: report.descriptors_used, allowed }),
         rtt_ms: known(report.max_inter_dc_rtt_ms),
         stalled_transactions: report.stalled_transactions,
+        certificates: report.certificates.iter().map(certificate).collect(),
+        token_keys_error: Some(report.token_keys_error.clone()).filter(|error| !error.is_empty()),
     }
 }
 
@@ -100,14 +111,14 @@ fn reports(context: &Context, image: &MetadataImage, trouble: Arc<Trouble>, now:
         active: voter.voter == context.quorum.me(),
         heard: voter.silent.map(|silent| now.saturating_sub(ago(silent))),
         lag: voter.matched.map(|matched| status.committed.unwrap_or(0).saturating_sub(matched)),
-        condition: others.get(&voter.voter).copied().unwrap_or_default(),
+        condition: others.get(&voter.voter).cloned().unwrap_or_default(),
     });
     // Others have not sent a heartbeat to this controller yet.
     let known = image.brokers.iter().filter(|b| b.is_fenced() || sessions.contact(b.id, b.epoch).is_some());
     let brokers = known.map(|broker| {
         let why = if broker.is_fenced() { why_fenced(image, &sessions, broker, now) } else { Vec::new() };
         let condition = own.get(&broker.id).filter(|(epoch, _)| *epoch == broker.epoch);
-        let condition = condition.map(|(_, condition)| *condition).unwrap_or_default();
+        let condition = condition.map(|(_, condition)| condition.clone()).unwrap_or_default();
         (broker.id, BrokerReport { why, lags: sessions.is_lagging(broker, now), condition })
     });
     let fatal = status.verdicts.iter().filter(|v| !v.continues && status.verdicts.len() > 1);

@@ -149,6 +149,7 @@ impl Controller {
         loops.spawn(health::watch(Arc::clone(&context)));
         let reload = Arc::new(Notify::new());
         if let Some(tls) = tls {
+            context.quorum.report_expiry_of(&tls);
             loops.spawn(watch(vec![tls], Arc::clone(&reload)));
         }
         tracing::info!(%me, %address, %metrics_address, now = clock::wall(), "controller started");

@@ -100,7 +100,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "a certificate of {{ $labels.node }} ends in {{ $value | humanizeDuration }}"
+          summary: "a certificate or CA of {{ $labels.node }} ({{ $labels.set }}) ends in {{ $value | humanizeDuration }}"
       - alert: SeawallConnectionsRefused
         expr: sum by (node, listener) (increase(seawall_connections_refused_total{job="seawall"}[5m])) > 0
         labels: {severity: warning}

@@ -24,6 +24,9 @@ use crate::metrics;
 use crate::replica::lease::Lease;
 use crate::shard::message::Control;
 
+/// The most characters of an error that are reported: every heartbeat repeats it.
+const REPORTED_ERROR_CHARS_MAX: usize = 500;
+
 pub(crate) struct LifecycleTask {
     parts: Arc<LifecycleParts>,
     state: Lifecycle,
@@ -219,6 +222,7 @@ impl LifecycleTask {
     fn report(&self) -> NodeReport {
         let ((disk_free_bytes, disk_total_bytes), open) =
             (self.parts.resource_usage.disk(), self.parts.resource_usage.descriptors());
+        let token_keys_error = self.parts.shared.token_keys_error.load_full().unwrap_or_default();
         NodeReport {
             wall_clock_ms: u64::try_from(clock::wall_ms()).unwrap_or(0),
             disk_free_bytes,
@@ -228,6 +232,8 @@ impl LifecycleTask {
             descriptors_allowed: open.1,
             max_inter_dc_rtt_ms: self.parts.timers.rtt_ms,
             stalled_transactions: self.parts.shared.stalled.load(Ordering::Relaxed),
+            certificates: self.parts.shared.certificates.iter().flat_map(|set| set.expiry_report()).collect(),
+            token_keys_error: token_keys_error.chars().take(REPORTED_ERROR_CHARS_MAX).collect(),
         }
     }
 

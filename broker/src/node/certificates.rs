@@ -1,5 +1,5 @@
-//! The certificates of a broker: one set for connections between nodes, one for its client listener. Without a set
-//! these connections are plain text.
+//! The certificates of a broker: one set for connections between nodes, one for each client listener. Without a
+//! set these connections are plain text.
 
 use protocol::identity::{NodeIdentity, NodeRole};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use transport::peer::Guard;
 use transport::tls::{Acceptor, Admits, Credentials, TlsError, Use, watch};
 use uuid::Uuid;
 
-use crate::config::Config;
+use crate::config::{ClientListener, Config};
 
 #[derive(Debug, Clone)]
 pub(super) struct Certificates {
@@ -25,11 +25,12 @@ impl Certificates {
     /// Loads what the configuration names. A broker does not start with the certificate of another node.
     pub(super) fn load(config: &Config, cluster: Uuid) -> Result<Self, TlsError> {
         let me = NodeIdentity { cluster, role: NodeRole::Broker, id: config.node_id.0 };
-        let load =
-            |files: &Option<_>, purpose| files.clone().map(|files| Credentials::load(files, purpose)).transpose();
-        let node = load(&config.tls, Use::Node(me))?;
-        let clients =
-            config.clients.iter().map(|listener| load(&listener.tls, Use::Listener)).collect::<Result<_, _>>()?;
+        let node = config.tls.clone().map(|files| Credentials::load(files, Use::Node(me))).transpose()?;
+        let load = |listener: &ClientListener| {
+            let set = listener.name.as_ref().map_or("client".to_owned(), |name| format!("listener.{name}"));
+            listener.tls.clone().map(|files| Credentials::load_named(files, Use::Listener, &set)).transpose()
+        };
+        let clients = config.clients.iter().map(load).collect::<Result<_, _>>()?;
         Ok(Self { node, clients, cluster, reload: Arc::default() })
     }
 
@@ -51,9 +52,14 @@ impl Certificates {
         Guard::with(self.node.as_deref(), self.cluster)
     }
 
+    /// Every set that is configured.
+    pub(super) fn sets(&self) -> Vec<Arc<Credentials>> {
+        self.node.iter().chain(self.clients.iter().flatten()).cloned().collect()
+    }
+
     /// Reads the files again when they change, until stopped.
     pub(super) fn watch(&self, stop: CancellationToken) {
-        let sets: Vec<_> = self.node.iter().chain(self.clients.iter().flatten()).cloned().collect();
+        let sets = self.sets();
         if sets.is_empty() {
             return;
         }

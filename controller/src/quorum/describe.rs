@@ -13,8 +13,10 @@ use protocol::metadata::record::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
 use protocol::rpc::convert;
 use protocol::rpc::pb::common::v1::NodeReport;
 use protocol::rpc::pb::raft::v1::{MemberDescription, MemberStage};
+use std::sync::Arc;
 use std::time::Duration;
 use transport::machine;
+use transport::tls::Credentials;
 
 /// One member and its answer.
 #[derive(Debug, Clone, PartialEq)]
@@ -49,6 +51,11 @@ fn wire(stage: Stage) -> MemberStage {
 }
 
 impl Quorum {
+    /// From here on this member's description says which of these certificates expire soon.
+    pub(crate) fn report_expiry_of(&self, certificates: &Arc<Credentials>) {
+        self.certificates.get_or_init(|| Arc::clone(certificates));
+    }
+
     pub(super) fn description(&self) -> MemberDescription {
         if machine::simulated().is_none() {
             self.resource_usage.count_descriptors();
@@ -63,7 +70,8 @@ impl Quorum {
             descriptors_used: open.0,
             descriptors_allowed: open.1,
             max_inter_dc_rtt_ms: self.timers.rtt_ms,
-            stalled_transactions: 0,
+            certificates: self.certificates.get().map(|set| set.expiry_report()).unwrap_or_default(),
+            ..NodeReport::default()
         };
         // A member with entries belongs to a cluster that has begun.
         let begun = self.raft.metrics().borrow_watched().last_log_index.is_some();

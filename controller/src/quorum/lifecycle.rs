@@ -115,6 +115,7 @@ impl Quorum {
             stopping: CancellationToken::new(),
             disk_full: AtomicBool::new(false),
             resource_usage: ResourceUsage::default(),
+            certificates: std::sync::OnceLock::new(),
             freshness: Freshness::new(),
             peers,
             tasks: Mutex::default(),

@@ -15,14 +15,15 @@ use parking_lot::Mutex;
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
 use protocol::timers::Timers;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use transport::machine::Worker;
+use transport::tls::Credentials;
 
 /// A member as seen from here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +84,8 @@ pub struct Quorum {
     pub(super) stopping: CancellationToken,
     pub(super) disk_full: AtomicBool,
     pub(super) resource_usage: ResourceUsage,
+    /// See [`Quorum::report_expiry_of`].
+    pub(super) certificates: OnceLock<Arc<Credentials>>,
     pub(super) freshness: Freshness,
     pub(super) peers: Factory,
     pub(super) tasks: Mutex<JoinSet<()>>,

@@ -3,6 +3,7 @@
 
 pub(crate) mod check;
 mod environment;
+mod listeners;
 mod text;
 
 pub(crate) use environment::ENV_PREFIX;

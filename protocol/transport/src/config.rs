@@ -4,6 +4,7 @@ use crate::tls::{Files, KeyPair, MinVersion, Mode};
 use protocol::identity::NodeRole;
 use protocol::locality::Locality;
 use protocol::metadata::record::Endpoint;
+use protocol::rpc::pb::common::v1 as wire;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -145,8 +146,12 @@ impl Values {
     }
 }
 
-/// Reads `host:port`.
+/// Reads `host:port`. The host has to be one that controllers accept in a registration.
 pub fn endpoint(key: &'static str, text: &str, least_port: u16) -> Result<Endpoint, ConfigError> {
+    if let Some((scheme, _)) = text.split_once("://") {
+        let limit = format!("host:port without {scheme}:// in front; TLS and logins have settings of their own");
+        return Err(ConfigError::invalid(key, text, limit));
+    }
     let wrong = || ConfigError::invalid(key, text, format!("host:port with a port from {least_port} to 65535"));
     let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
     let port: u16 = port.parse().map_err(|_| wrong())?;
@@ -154,7 +159,10 @@ pub fn endpoint(key: &'static str, text: &str, least_port: u16) -> Result<Endpoi
     if host.is_empty() || port < least_port {
         return Err(wrong());
     }
-    Ok(Endpoint { host: host.to_owned(), port })
+    match Endpoint::try_from(wire::Endpoint { host: host.to_owned(), port: 1 }) {
+        Ok(checked) => Ok(Endpoint { port, ..checked }),
+        Err(_) => Err(ConfigError::invalid(key, text, "one host:port, where host is a host name or an IP address")),
+    }
 }
 
 #[cfg(test)]
@@ -189,6 +197,24 @@ mod tests {
         for ((key, value), error) in wrong.into_iter().zip(errors) {
             let error = error.expect("the value is wrong").to_string();
             assert!(error.starts_with(&format!("config {key} is {value:?}, allowed: ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_address_is_one_host_and_one_port_without_a_scheme() {
+        for (text, said) in [
+            ("PLAINTEXT://b1:9092", "without PLAINTEXT:// in front"),
+            ("SASL_SSL://:9092", "without SASL_SSL:// in front"),
+            ("https://b1", "without https:// in front"),
+            ("b1:9092,b2:9092", "one host:port"),
+            ("1@c1:9093", "one host:port"),
+            ("${HOST}:9092", "one host:port"),
+        ] {
+            let error = endpoint("advertise", text, 0).expect_err(text).to_string();
+            assert!(error.contains(said), "{error}");
+        }
+        for (text, host) in [("b_1.example:0", "b_1.example"), ("[::1]:0", "::1"), ("[fe80::1%2]:0", "fe80::1%2")] {
+            assert_eq!(endpoint("listen", text, 0), Ok(Endpoint { host: host.to_owned(), port: 0 }));
         }
     }
 

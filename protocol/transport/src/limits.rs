@@ -79,6 +79,12 @@ pub const TLS_HANDSHAKES_MAX: usize = 1_024;
 /// Time between two checks of the certificate files, ms.
 pub const TLS_RELOAD_MS: u64 = 2_000;
 
+/// How long before a certificate or a CA expires nodes begin to warn of it, ms: two weeks, as in the shipped alert rule.
+pub const TLS_EXPIRY_WARNING_MS: i64 = 14 * 24 * 60 * 60 * 1_000;
+
+/// Certificates of one file whose expiry is reported, the first to expire first: every heartbeat repeats them.
+pub const TLS_EXPIRIES_REPORTED_MAX: usize = 4;
+
 /// Largest file of certificates or keys that is read, bytes: some five hundred certificates.
 pub const TLS_FILE_BYTES_MAX: u64 = 1024 * 1024;
 

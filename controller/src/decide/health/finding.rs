@@ -57,6 +57,9 @@ kinds! {
     PartitionsUnderMinIsr = "partitions-under-min-isr", Broken;
     BrokerDiskFull = "broker-disk-full", Broken;
     AddressUnreachable = "address-unreachable", Broken;
+    AddressShared = "address-shared", Broken;
+    CertificateExpired = "certificate-expired", Broken;
+    TokenKeysMissing = "token-keys-missing", Broken;
     ControllerDown = "controller-down", Weak;
     ControllerBehind = "controller-behind", Weak;
     ControllerDiskFull = "controller-disk-full", Weak;
@@ -71,11 +74,14 @@ kinds! {
     DiskLow = "disk-low", Weak;
     DescriptorsLow = "descriptors-low", Weak;
     TransactionsStalled = "transactions-stalled", Weak;
+    CaExpired = "ca-expired", Weak;
+    CertificateExpires = "certificate-expires", Weak;
     NotHeardYet = "not-heard-yet", Unknown;
     EmptyBrokerDown = "empty-broker-down", Note;
     BrokerDraining = "broker-draining", Note;
     NoSpareController = "no-spare-controller", Note;
     VotersInOneCentre = "voters-in-one-data-centre", Note;
+    CertificateShortLived = "certificate-short-lived", Note;
 }
 
 /// One thing that is wrong.

@@ -3,7 +3,9 @@
 //!
 //! What is not known yet is a finding, too. So if there are none, or only notes, nothing is wrong.
 
+mod addresses;
 mod brokers;
+mod certificates;
 mod controllers;
 mod finding;
 mod nodes;
@@ -13,7 +15,7 @@ mod reports;
 pub(crate) use finding::{Finding, Kind};
 pub(crate) use partitions::lacks_a_copy;
 pub(crate) use partitions::{Trouble, trouble};
-pub(crate) use reports::{BrokerReport, Condition, ControllerReport, Descriptors, Disk, Reports};
+pub(crate) use reports::{BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Reports};
 
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
@@ -24,6 +26,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     controllers::findings(image, reports, now, &mut found);
     brokers::findings(image, reports, now, &mut found);
     nodes::findings(image, reports, &mut found);
+    addresses::findings(image, reports, &mut found);
     partitions::findings(&reports.trouble, &mut found);
     found.sort_by_key(|finding| (finding.kind.severity(), finding.kind));
     found

@@ -1,29 +1,31 @@
-//! Findings from what nodes report about themselves: disks, file descriptors, clocks, settings and addresses.
+//! Findings from what nodes report about themselves: disks, file descriptors, clocks, settings, certificates and keys.
 
+use super::certificates;
 use super::finding::{Finding, Kind};
 use super::reports::{Condition, Reports};
 use crate::decide::limits::{
     CLOCK_AHEAD_MS_MAX, DESCRIPTORS_USED_PERCENT, DISK_LOW_BYTES, DISK_LOW_PERCENT, HEALTH_NAMED_MAX,
 };
 use crate::decide::text::some_of;
-use core::net::IpAddr;
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
 use protocol::timers::Timers;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec<Finding>) {
-    let controllers = reports.controllers.iter().map(|c| (format!("controller {}", c.id), true, c.condition));
+    let controllers = reports.controllers.iter().map(|c| (format!("controller {}", c.id), true, &c.condition));
     let is_member = |id| image.brokers.get(id).is_some_and(|b| !b.is_fenced());
     let brokers = reports.brokers.iter().filter(|(id, _)| is_member(**id));
     let nodes: Vec<_> =
-        controllers.chain(brokers.map(|(id, b)| (format!("broker {id}"), false, b.condition))).collect();
+        controllers.chain(brokers.map(|(id, b)| (format!("broker {id}"), false, &b.condition))).collect();
     found.extend(nodes.iter().filter_map(|(name, is_controller, condition)| disk(name, *is_controller, condition)));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| descriptors(name, condition)));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| transactions(name, condition)));
-    clocks(nodes.iter().map(|(name, _, condition)| (name, condition)), found);
-    found.extend(round_trips(nodes.iter().map(|(name, _, condition)| (name, condition))));
-    addresses(image, reports, found);
+    found.extend(nodes.iter().filter_map(|(name, _, condition)| token_keys(name, condition)));
+    let conditions = || nodes.iter().map(|(name, _, condition)| (name, *condition));
+    clocks(conditions(), found);
+    found.extend(round_trips(conditions()));
+    certificates::findings(conditions(), found);
 }
 
 fn disk(name: &str, is_controller: bool, condition: &Condition) -> Option<Finding> {
@@ -70,6 +72,16 @@ fn transactions(name: &str, condition: &Condition) -> Option<Finding> {
         cost: "consumers of committed records wait there".to_owned(),
         next: "`kafka-transactions find-hanging` names them, and `kafka-transactions abort` ends them".to_owned(),
         ..Finding::of(Kind::TransactionsStalled, name, "leads partitions with transactions that do not end")
+    })
+}
+
+fn token_keys(name: &str, condition: &Condition) -> Option<Finding> {
+    Some(Finding {
+        why: condition.token_keys_error.clone()?,
+        cost: "nobody can log in there with a token".to_owned(),
+        next: "check `oauth.keys` and `oauth.keys.ca`, and that the broker can reach the issuer; it keeps trying"
+            .to_owned(),
+        ..Finding::of(Kind::TokenKeysMissing, name, "has no keys for tokens (oauth.keys)")
     })
 }
 
@@ -127,51 +139,4 @@ fn round_trips<'a>(nodes: impl Iterator<Item = (&'a String, &'a Condition)>) -> 
         nodes: by_setting.into_values().flatten().collect(),
         ..Finding::new(Kind::SettingsDiffer, "nodes have different max.inter.dc.rtt.ms")
     })
-}
-
-/// From where an address can be reached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reach {
-    Nowhere,
-    OwnMachine,
-    OtherMachines,
-}
-
-fn reach(host: &str) -> Reach {
-    match host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
-        Ok(address) if address.to_canonical().is_unspecified() => Reach::Nowhere,
-        Ok(address) if address.to_canonical().is_loopback() => Reach::OwnMachine,
-        Err(_) if host.eq_ignore_ascii_case("localhost") => Reach::OwnMachine,
-        _ => Reach::OtherMachines,
-    }
-}
-
-/// How to correct an address.
-const CLIENT_ADDRESS: &str = "set `client.advertise` there to an address that other machines can reach, and restart it";
-const INTERNAL_ADDRESS: &str =
-    "set `internal.advertise` there to an address that other machines can reach, and restart it";
-const VOTER_ADDRESS: &str = "give it an address that other machines can reach: `seawall quorum add ID@HOST:PORT@REGION/DC/RACK#DIRECTORY-ID` with its present ids";
-
-/// Loopback addresses are correct if every node has one, because the cluster runs on one machine. Addresses for
-/// applications are checked separately from those for nodes: they may all be forwarded ports.
-fn addresses(image: &MetadataImage, reports: &Reports, found: &mut Vec<Finding>) {
-    let broker = |id| format!("broker {id}");
-    let clients = image.brokers.iter().map(|b| (broker(b.id), CLIENT_ADDRESS, &b.client.host));
-    let internal = image.brokers.iter().map(|b| (broker(b.id), INTERNAL_ADDRESS, &b.internal.host));
-    let voters = reports.controllers.iter().map(|c| (format!("controller {}", c.id), VOTER_ADDRESS, &c.host));
-    for group in [clients.collect::<Vec<_>>(), internal.chain(voters).collect()] {
-        let reaches: BTreeSet<bool> = group.iter().map(|(.., host)| reach(host) == Reach::OtherMachines).collect();
-        let spread = reaches.contains(&true);
-        let wrong = group.into_iter().filter(|(.., host)| match reach(host) {
-            Reach::Nowhere => true,
-            Reach::OwnMachine => spread,
-            Reach::OtherMachines => false,
-        });
-        found.extend(wrong.map(|(name, next, host)| Finding {
-            why: "on any other machine, this address leads to that machine itself".to_owned(),
-            cost: format!("{name} can be reached from its own machine only"),
-            next: next.to_owned(),
-            ..Finding::of(Kind::AddressUnreachable, &name, &format!("advertises {host}"))
-        }));
-    }
 }

@@ -49,7 +49,7 @@ pub(crate) struct BrokerReport {
 }
 
 /// What only the node itself knows. None: it does not report it, such as older releases.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
     /// Its wall clock minus that of the active controller, in ms, when its report arrived.
     pub(crate) clock_ahead_ms: Option<i64>,
@@ -60,6 +60,24 @@ pub(crate) struct Condition {
     pub(crate) rtt_ms: Option<Millis>,
     /// Partitions that a broker leads in which a transaction is open for longer than any may be.
     pub(crate) stalled_transactions: u64,
+    /// Its certificates and CAs that have expired, or expire soon.
+    pub(crate) certificates: Vec<Certificate>,
+    /// Why a broker that accepts tokens has no keys to check them with.
+    pub(crate) token_keys_error: Option<String>,
+}
+
+/// A certificate that a node presents, or a CA that it trusts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Certificate {
+    /// Where it is used: `node`, `client` or `listener.NAME`.
+    pub(crate) set: String,
+    pub(crate) is_trusted_ca: bool,
+    pub(crate) subject: String,
+    /// The date at which it expires, as messages show it.
+    pub(crate) expiry: String,
+    /// By the node's clock; negative once it has expired.
+    pub(crate) seconds_left: i64,
+    pub(crate) lifetime_seconds: i64,
 }
 
 /// Disk space, in bytes.

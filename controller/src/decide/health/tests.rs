@@ -4,7 +4,9 @@ use super::*;
 use crate::decide::tests::world::{World, b};
 use protocol::ids::BrokerEpoch;
 use protocol::metadata::draft::Fold;
-use protocol::metadata::record::{BrokerRef, BrokerRegistered, Endpoint, Fact, TopicReplicationChanged};
+use protocol::metadata::record::{
+    BrokerRef, BrokerRegistered, Endpoint, Fact, ListenersAnnounced, NamedListener, TopicReplicationChanged,
+};
 use std::sync::Arc;
 
 const NOW: Millis = 1_000_000;
@@ -21,7 +23,7 @@ fn well() -> Condition {
         disk: Some(Disk { free: 50 << 30, total: 100 << 30, full: false }),
         descriptors: Some(Descriptors { used: 100, allowed: 1_024 }),
         rtt_ms: Some(20),
-        stalled_transactions: 0,
+        ..Condition::default()
     }
 }
 
@@ -80,8 +82,31 @@ impl Case {
         }
     }
 
+    /// These brokers advertise such a host on a further listener, all with the port of their first listener.
+    fn advertise_outside(&mut self, hosts: &[(u32, &str)]) {
+        for (id, host) in hosts {
+            let known = self.world.broker(*id).clone();
+            let endpoint = Endpoint { host: (*host).to_owned(), port: known.client.port };
+            let listeners = vec![NamedListener { name: "outside".to_owned(), endpoint }];
+            let at = BrokerRef { broker: known.id, epoch: known.epoch };
+            self.world.image.fold(&Fact::ListenersAnnounced(ListenersAnnounced { at, listeners }));
+        }
+    }
+
     fn condition(&mut self, broker: u32) -> &mut Condition {
         &mut self.reports.brokers.get_mut(&b(broker)).expect("it reported").condition
+    }
+}
+
+/// A certificate of a further listener that is valid for `lifetime` hours, of which `left` are left.
+fn certificate(left: i64, lifetime: i64) -> Certificate {
+    Certificate {
+        set: "listener.outside".to_owned(),
+        is_trusted_ca: false,
+        subject: "CN=b".to_owned(),
+        expiry: "2030-01-31 12:00:00 UTC".to_owned(),
+        seconds_left: left * 3_600,
+        lifetime_seconds: lifetime * 3_600,
     }
 }
 
@@ -254,6 +279,73 @@ const TABLE: &[(&str, Change, &[Expected])] = &[
         &[(Kind::AddressUnreachable, &["broker 1"])],
     ),
     ("all are on one machine", |case| case.advertise(&[(1, "127.0.0.1"), (2, "localhost"), (3, "::1")]), &[]),
+    (
+        "further listeners advertise every address",
+        |case| case.advertise_outside(&[(1, "0.0.0.0"), (2, "0.0.0.0"), (3, "::")]),
+        &[
+            (Kind::AddressUnreachable, &["broker 1"]),
+            (Kind::AddressUnreachable, &["broker 2"]),
+            (Kind::AddressUnreachable, &["broker 3"]),
+        ],
+    ),
+    (
+        "one further listener advertises its own machine among others",
+        |case| case.advertise_outside(&[(1, "b1.example"), (2, "localhost")]),
+        &[(Kind::AddressUnreachable, &["broker 2"])],
+    ),
+    (
+        "a further listener is for each broker's own machine",
+        |case| case.advertise_outside(&[(1, "127.0.0.1"), (2, "127.0.0.2")]),
+        &[],
+    ),
+    (
+        "two brokers advertise a load balancer",
+        |case| case.advertise(&[(1, "lb.example"), (3, "LB.example.")]),
+        &[(Kind::AddressShared, &["broker 1", "broker 3"])],
+    ),
+    (
+        "two further listeners have one address in different spellings",
+        |case| case.advertise_outside(&[(1, "2001:db8::1"), (2, "2001:DB8:0::1")]),
+        &[(Kind::AddressShared, &["broker 1", "broker 2"])],
+    ),
+    (
+        "a further listener has the address of the first one",
+        |case| case.advertise_outside(&[(2, "b2")]),
+        &[(Kind::AddressShared, &["broker 2"])],
+    ),
+    (
+        "a broker has taken over the address of one that is gone",
+        |case| {
+            case.advertise(&[(1, "b.example"), (2, "b.example")]);
+            case.world.kill(&[1]);
+        },
+        &[(Kind::EmptyBrokerDown, &["broker 1"])],
+    ),
+    (
+        "a certificate has expired",
+        |case| case.condition(2).certificates = vec![certificate(-1, 8_760)],
+        &[(Kind::CertificateExpired, &["broker 2"])],
+    ),
+    (
+        "a controller's certificate for a year has ten days left",
+        |case| case.reports.controllers[1].condition.certificates = vec![certificate(240, 8_760)],
+        &[(Kind::CertificateExpires, &["controller 2"])],
+    ),
+    (
+        "a certificate for a day is half used",
+        |case| case.condition(2).certificates = vec![certificate(12, 24)],
+        &[(Kind::CertificateShortLived, &["broker 2"])],
+    ),
+    (
+        "a certificate for a day was not renewed in time",
+        |case| case.condition(2).certificates = vec![certificate(5, 24)],
+        &[(Kind::CertificateExpires, &["broker 2"])],
+    ),
+    (
+        "a broker has no keys for tokens",
+        |case| case.condition(3).token_keys_error = Some("the answer has status 403".to_owned()),
+        &[(Kind::TokenKeysMissing, &["broker 3"])],
+    ),
 ];
 
 #[test]
@@ -291,6 +383,25 @@ fn a_finding_about_missing_replicas_says_what_the_next_failure_would_cost() {
     let found = case.found();
     let missing = found.iter().find(|f| f.kind == Kind::PartitionsUnderReplicated).expect("broker 3 had replicas");
     assert_eq!((missing.what.as_str(), missing.next_loss.as_str()), ("t/0, t/1", "2 of them would refuse acks=all"));
+}
+
+#[test]
+fn a_ca_has_one_finding_that_names_every_setting_with_it() {
+    let mut case = Case::new();
+    let ca = |set: &str| Certificate { set: set.to_owned(), is_trusted_ca: true, ..certificate(-1, 8_760) };
+    case.reports.controllers[0].condition.certificates = vec![ca("node")];
+    case.condition(2).certificates = vec![ca("client"), ca("listener.outside")];
+    let found = case.found();
+    let [finding] = &found[..] else { panic!("{found:?}") };
+    assert_eq!(
+        (finding.kind, finding.what.as_str()),
+        (Kind::CaExpired, "the CA \"CN=b\" expired at 2030-01-31 12:00:00 UTC")
+    );
+    assert_eq!(
+        finding.why,
+        "it is in tls.ca of controller 1, client.tls.ca of broker 2, listener.outside.tls.ca of broker 2"
+    );
+    assert_eq!(finding.nodes, ["controller 1", "broker 2"]);
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! The certificates that a process uses, read from files, and again while it runs. Whatever is used has passed all checks: a bad new set
 //! never replaces a good old one.
 
+use super::expiry::Expiry;
 use super::files::{self, Bytes, CertificateInfo, Files, MinVersion, Mode, TlsError};
 use super::verify::{ConnectingPeer, DialledNode, Whom, identity_fault};
 use crate::limits::TLS_RELOAD_MS;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use protocol::identity::NodeIdentity;
+use protocol::rpc::pb::common::v1::ExpiringCertificate;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::UnixTime;
@@ -19,7 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Seconds until the certificate expires, negative once it has. Label `set`.
+/// Seconds until the first certificate of a file expires, negative once it has. Label `set`: `node`, `client` or `listener.NAME` for the
+/// chain that is presented, and the same followed by `.ca` for the CAs that peers are checked against.
 pub const CERTIFICATE_EXPIRY: &str = "seawall_tls_certificate_expiry_seconds";
 /// New sets that were put into use. Label `set`.
 pub const RELOADS: &str = "seawall_tls_reloads_total";
@@ -51,6 +54,8 @@ impl Use {
 pub struct Credentials {
     files: Files,
     purpose: Use,
+    /// Its name in metrics, in the log and in reports.
+    set: String,
     loaded: ArcSwap<Loaded>,
     /// The last error that was logged about the files: each is logged once.
     logged_error: Mutex<Option<String>>,
@@ -66,6 +71,8 @@ impl fmt::Debug for Credentials {
 struct Loaded {
     bytes: Bytes,
     info: Option<CertificateInfo>,
+    /// Those of its own chain, then those of its CAs; of each, the first to expire first.
+    expiries: Vec<Expiry>,
     roots: Option<Arc<RootCertStore>>,
     /// The certificate that this side presents.
     own: Option<Arc<CertifiedKey>>,
@@ -91,10 +98,16 @@ fn any_client(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>,
 impl Credentials {
     /// Reads and checks the files.
     pub fn load(files: Files, purpose: Use) -> Result<Arc<Self>, TlsError> {
+        Self::load_named(files, purpose, purpose.name())
+    }
+
+    /// The same for one of several sets with one purpose. `set` names it in metrics and reports.
+    pub fn load_named(files: Files, purpose: Use, set: &str) -> Result<Arc<Self>, TlsError> {
         files.warn_of_open_keys();
         let loaded = ArcSwap::from_pointee(Loaded::new(&files, purpose, files.read()?)?);
-        let credentials = Self { files, purpose, loaded, logged_error: Mutex::default() };
+        let credentials = Self { files, purpose, set: set.to_owned(), loaded, logged_error: Mutex::default() };
         credentials.report_expiry();
+        credentials.warn_of_expiry();
         Ok(Arc::new(credentials))
     }
 
@@ -102,7 +115,7 @@ impl Credentials {
     #[cfg(test)]
     pub(super) fn unchecked(files: Files, purpose: Use) -> Result<Arc<Self>, TlsError> {
         let loaded = ArcSwap::from_pointee(Loaded::build(&files, purpose, files.read()?)?);
-        Ok(Arc::new(Self { files, purpose, loaded, logged_error: Mutex::default() }))
+        Ok(Arc::new(Self { files, purpose, set: purpose.name().to_owned(), loaded, logged_error: Mutex::default() }))
     }
 
     /// Whether nodes still speak without TLS.
@@ -118,18 +131,18 @@ impl Credentials {
     /// Reads the files again. True if a new set is used from now on; open connections keep theirs.
     /// After an error the old set stays in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let set = self.purpose.name();
+        let set = self.set.as_str();
         let outcome = self.renew();
         match &outcome {
             Ok(renewed) => {
                 *self.logged_error.lock() = None;
                 if *renewed {
-                    metrics::counter!(RELOADS, "set" => set).increment(1);
+                    metrics::counter!(RELOADS, "set" => self.set.clone()).increment(1);
                     tracing::info!(set, "new certificates are in use for new connections");
                 }
             }
             Err(error) => {
-                metrics::counter!(RELOAD_FAILURES, "set" => set).increment(1);
+                metrics::counter!(RELOAD_FAILURES, "set" => self.set.clone()).increment(1);
                 let text = Some(error.to_string());
                 if std::mem::replace(&mut *self.logged_error.lock(), text.clone()) != text {
                     tracing::error!(set, %error, "the certificate files cannot be used: the old ones stay in use");
@@ -147,13 +160,35 @@ impl Credentials {
         }
         self.loaded.store(Arc::new(Loaded::new(&self.files, self.purpose, bytes)?));
         self.files.warn_of_open_keys();
+        self.warn_of_expiry();
         Ok(true)
     }
 
+    /// The certificates and CAs in use that have expired, or expire soon.
+    pub fn expiring(&self) -> Vec<Expiry> {
+        let now = files::now();
+        self.loaded.load().expiries.iter().filter(|expiry| expiry.is_near(now)).cloned().collect()
+    }
+
+    /// The same, as a node reports them to the active controller.
+    pub fn expiry_report(&self) -> Vec<ExpiringCertificate> {
+        self.expiring().iter().map(|expiry| expiry.report(&self.set)).collect()
+    }
+
+    /// Applications often trust a collection of many CAs, of which some have always expired, so only nodes warn.
+    fn warn_of_expiry(&self) {
+        if self.purpose != Use::Application {
+            self.expiring().iter().for_each(|expiry| tracing::warn!(set = self.set.as_str(), "{expiry}"));
+        }
+    }
+
     fn report_expiry(&self) {
-        if let Some(info) = &self.loaded.load().info {
-            let left = (info.not_after - files::now()) as f64;
-            metrics::gauge!(CERTIFICATE_EXPIRY, "set" => self.purpose.name()).set(left);
+        let loaded = self.loaded.load();
+        for (is_trusted_ca, suffix) in [(false, ""), (true, ".ca")] {
+            if let Some(first) = loaded.expiries.iter().find(|expiry| expiry.is_trusted_ca == is_trusted_ca) {
+                let left = (first.not_after - files::now()) as f64;
+                metrics::gauge!(CERTIFICATE_EXPIRY, "set" => format!("{}{suffix}", self.set)).set(left);
+            }
         }
     }
 
@@ -219,7 +254,14 @@ impl Loaded {
     fn build(files: &Files, purpose: Use, bytes: Bytes) -> Result<Self, TlsError> {
         let roots = roots(files, &bytes)?;
         let (own, info) = own(files, &bytes)?.unzip();
-        let mut loaded = Self { bytes, info, roots, own, nodes: None, others: None };
+        let mut expiries = Vec::new();
+        if let (Some(pair), Some(own)) = (&files.pair, &own) {
+            expiries.extend(Expiry::of_file(&pair.cert, false, &own.cert));
+        }
+        if let (Some(path), Some(pem)) = (&files.ca, &bytes.ca) {
+            expiries.extend(Expiry::of_file(path, true, &files::certificates(path, pem)?));
+        }
+        let mut loaded = Self { bytes, info, expiries, roots, own, nodes: None, others: None };
         let clients = loaded.roots.as_ref().map(any_client).transpose()?;
         match (purpose, clients) {
             (Use::Listener, clients) => {

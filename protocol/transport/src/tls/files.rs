@@ -1,5 +1,6 @@
 //! Certificates, keys and CAs in PEM files. Never writes a file and never prints a key.
 
+use super::expiry::date;
 use crate::limits::TLS_FILE_BYTES_MAX;
 use protocol::identity::{IdentityError, NodeIdentity};
 use rustls::RootCertStore;
@@ -71,9 +72,9 @@ pub enum TlsError {
     Content { path: PathBuf, what: &'static str, reason: String },
     #[error("the key in {} is not that of the certificate in {}", key.display(), cert.display())]
     KeyMismatch { key: PathBuf, cert: PathBuf },
-    #[error("the certificate in {} expired at {at} (seconds since 1970)", path.display())]
+    #[error("the certificate in {} expired at {}", path.display(), date(*at))]
     Expired { path: PathBuf, at: i64 },
-    #[error("the certificate in {} is not valid before {at} (seconds since 1970)", path.display())]
+    #[error("the certificate in {} is not valid before {}", path.display(), date(*at))]
     NotYetValid { path: PathBuf, at: i64 },
     #[error("the certificate in {}: {source}", path.display())]
     Identity { path: PathBuf, source: IdentityError },

@@ -4,11 +4,13 @@
 //! one could outlive its certificate. There are no revocation lists: certificates are short-lived, or the CA is replaced.
 
 mod credentials;
+mod expiry;
 mod files;
 mod handshake;
 mod verify;
 
 pub use credentials::{CERTIFICATE_EXPIRY, Credentials, RELOAD_FAILURES, RELOADS, Use, watch};
+pub use expiry::{Expiry, date};
 pub(super) use files::read_roots;
 pub use files::{CertificateInfo, Files, KeyPair, MinVersion, Mode, TlsError, read_certificate, read_chain};
 pub use handshake::{Acceptor, Admits, HANDSHAKES_FAILED};

@@ -1,6 +1,7 @@
 //! Tests of TLS that need its private parts: certificates that are refused at start, short deadlines, reasons of refusals.
 
 mod certificates;
+mod expiry;
 mod matrix;
 mod scenarios;
 mod setup;

@@ -25,7 +25,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::server::NamedService;
 
-/// Records counters by name and labels, for the current thread.
+/// Records counters and gauges by name and labels, for the current thread.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Counts(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
 
@@ -45,6 +45,17 @@ impl Counts {
         tokio::time::timeout(std::time::Duration::from_secs(10), counting).await.expect("a refusal is counted");
     }
 
+    /// The value of a gauge, such as `name label=value`.
+    pub(super) fn gauge(&self, name: &str) -> Option<f64> {
+        self.0.lock().expect("no panic while held").get(name).map(|bits| f64::from_bits(bits.load(Ordering::SeqCst)))
+    }
+
+    fn cell(&self, key: &Key) -> Arc<AtomicU64> {
+        let labels = key.labels().map(|label| format!("{}={}", label.key(), label.value()));
+        let name = std::iter::once(key.name().to_owned()).chain(labels).collect::<Vec<_>>().join(" ");
+        Arc::clone(self.0.lock().expect("no panic while held").entry(name).or_default())
+    }
+
     pub(super) fn named(&self, name: &str) -> Vec<String> {
         let counted = self.0.lock().expect("no panic while held");
         let of = counted.iter().filter(|(key, count)| key.starts_with(name) && count.load(Ordering::SeqCst) > 0);
@@ -58,13 +69,11 @@ impl metrics::Recorder for Counts {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        let labels = key.labels().map(|label| format!("{}={}", label.key(), label.value()));
-        let name = std::iter::once(key.name().to_owned()).chain(labels).collect::<Vec<_>>().join(" ");
-        Counter::from_arc(Arc::clone(self.0.lock().expect("no panic while held").entry(name).or_default()))
+        Counter::from_arc(self.cell(key))
     }
 
-    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::noop()
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::from_arc(self.cell(key))
     }
 
     fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
