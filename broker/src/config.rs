@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use transport::config::{ConfigError, Values, endpoint};
 use transport::https::Source;
-use transport::tls::{Files, KeyPair};
+use transport::tls::{Files, KeyPair, MinVersion};
 
 use crate::limits;
 use crate::logins::Authentication;
@@ -37,6 +37,7 @@ pub const KEYS: &[&str] = &[
     "client.tls.cert",
     "client.tls.key",
     "client.tls.ca",
+    "client.tls.min.version",
     "client.tls.client.auth",
     "client.tls.principal.rules",
     "client.authentication",
@@ -244,6 +245,9 @@ fn controllers(values: &Values) -> Result<Vec<Endpoint>, ConfigError> {
 
 /// For applications: certificate and key or neither; a CA exactly where they must show a certificate.
 fn client_tls(values: &Values) -> Result<Option<Files>, ConfigError> {
+    // Kafka takes TLS 1.2, and many of its clients offer nothing newer.
+    let of_node = values.min_version("tls.min.version")?.unwrap_or(MinVersion::Tls12);
+    let min_version = values.min_version("client.tls.min.version")?.unwrap_or(of_node);
     let ca = match (values.get("client.tls.client.auth").unwrap_or("none"), values.get("client.tls.ca")) {
         ("none", None) => None,
         ("none", Some(ca)) => {
@@ -262,13 +266,12 @@ fn client_tls(values: &Values) -> Result<Option<Files>, ConfigError> {
     let what = "a PEM file; client.tls.cert and client.tls.key belong together";
     let file = |key| values.required(key, what).map(PathBuf::from);
     let pair = KeyPair { cert: file("client.tls.cert")?, key: file("client.tls.key")? };
-    Ok(Some(Files { ca, pair: Some(pair), min_version: values.min_version()?, ..Files::default() }))
+    Ok(Some(Files { ca, pair: Some(pair), min_version, ..Files::default() }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use transport::tls::MinVersion;
 
     fn config(extra: &[(&str, &str)]) -> Result<Config, ConfigError> {
         let base = [
@@ -330,6 +333,33 @@ mod tests {
         ] {
             let error = config(given).expect_err("half a set");
             assert!(matches!(error, ConfigError::Missing { key, .. } if key == missing), "{error}");
+        }
+    }
+
+    #[test]
+    fn listeners_for_applications_take_tls_1_2_unless_a_setting_says_otherwise() {
+        use MinVersion::{Tls12, Tls13};
+        let files = [
+            ("tls.ca", "a"),
+            ("tls.cert", "b"),
+            ("tls.key", "c"),
+            ("client.tls.cert", "b"),
+            ("client.tls.key", "c"),
+            ("listener.old.listen", "127.0.0.1:1"),
+            ("listener.old.tls.cert", "b"),
+            ("listener.old.tls.key", "c"),
+        ];
+        // Between nodes, on the first listener, and on the further one.
+        for (set, expected) in [
+            (&[][..], [Tls13, Tls12, Tls12]),
+            (&[("tls.min.version", "1.2")], [Tls12, Tls12, Tls12]),
+            (&[("tls.min.version", "1.3")], [Tls13, Tls13, Tls13]),
+            (&[("client.tls.min.version", "1.3")], [Tls13, Tls13, Tls12]),
+            (&[("tls.min.version", "1.3"), ("listener.old.tls.min.version", "1.2")], [Tls13, Tls13, Tls12]),
+        ] {
+            let config = config(&[&files[..], set].concat()).expect("it is complete");
+            let sets = [&config.tls, &config.clients[0].tls, &config.clients[1].tls];
+            assert_eq!(sets.map(|files| files.as_ref().expect("it has TLS").min_version), expected, "{set:?}");
         }
     }
 

@@ -107,20 +107,19 @@ impl Values {
         self.get(key).map(|text| endpoint(key, text, 1)).transpose()
     }
 
-    /// `tls.min.version`.
-    pub fn min_version(&self) -> Result<MinVersion, ConfigError> {
-        match self.get("tls.min.version").unwrap_or("1.3") {
-            "1.3" => Ok(MinVersion::Tls13),
-            "1.2" => Ok(MinVersion::Tls12),
-            other => {
-                Err(ConfigError::invalid("tls.min.version", other, "1.3, or 1.2 for peers that know nothing newer"))
-            }
+    /// The oldest TLS version that a key allows, if it is set.
+    pub fn min_version(&self, key: &'static str) -> Result<Option<MinVersion>, ConfigError> {
+        match self.get(key) {
+            None => Ok(None),
+            Some("1.3") => Ok(Some(MinVersion::Tls13)),
+            Some("1.2") => Ok(Some(MinVersion::Tls12)),
+            Some(other) => Err(ConfigError::invalid(key, other, "1.2 or 1.3")),
         }
     }
 
     /// The certificates for connections between nodes: either all three files are configured or none.
     pub fn node_tls(&self) -> Result<Option<Files>, ConfigError> {
-        let min_version = self.min_version()?;
+        let min_version = self.min_version("tls.min.version")?.unwrap_or(MinVersion::Tls13);
         if ["tls.ca", "tls.cert", "tls.key", "tls.mode"].iter().all(|key| self.get(key).is_none()) {
             return Ok(None);
         }
