@@ -19,6 +19,7 @@ mod fold;
 pub mod image;
 mod legality;
 pub mod names;
+pub mod properties;
 mod reassignment;
 pub mod record;
 pub mod recovery;
