@@ -152,6 +152,16 @@ impl Acls {
         decision
     }
 
+    /// Whether any ACL is about the resource of this name, for whichever user and operation.
+    pub(crate) fn covers(&self, resource: ResourceType, name: &str) -> bool {
+        self.resources.get(&resource).is_some_and(|patterns| patterns.matching(name).next().is_some())
+    }
+
+    /// Whether an ACL is about every resource of this type.
+    pub(crate) fn covers_all(&self, resource: ResourceType) -> bool {
+        self.resources.get(&resource).is_some_and(|patterns| patterns.literal.contains_key(WILDCARD))
+    }
+
     /// Whether there can be a resource of this type with which somebody may do this. Looks at every pattern of the type.
     pub fn allows_some(&self, who: Asker<'_>, operation: Operation, resource: ResourceType) -> bool {
         let Some(patterns) = self.resources.get(&resource) else { return false };

@@ -16,6 +16,8 @@ pub struct Authority {
     pub super_users: Arc<BTreeSet<Principal>>,
     /// Everybody may do everything: the operator has not switched authorisation on.
     pub is_open: bool,
+    /// Everybody may use a resource that no ACL is about (`allow.everyone.if.no.acl.found`).
+    pub allows_without_acl: bool,
 }
 
 /// Reads the users in a setting: `User:a;User:b`.
@@ -41,7 +43,7 @@ fn described(resource: ResourceType) -> &'static [Operation] {
 impl Authority {
     /// Whether somebody may do this with the resource of this name.
     pub fn decide(&self, who: Asker<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
-        if self.is_free(who) {
+        if self.is_free(who) || self.allows_without_acl && !self.acls.covers(resource, name) {
             return Decision::Allowed;
         }
         self.acls.decide(who, operation, resource, name)
@@ -49,7 +51,8 @@ impl Authority {
 
     /// Whether there can be a resource of this type with which somebody may do this.
     pub fn allows_some(&self, who: Asker<'_>, operation: Operation, resource: ResourceType) -> bool {
-        self.is_free(who) || self.acls.allows_some(who, operation, resource)
+        let is_some_uncovered = self.allows_without_acl && !self.acls.covers_all(resource);
+        self.is_free(who) || is_some_uncovered || self.acls.allows_some(who, operation, resource)
     }
 
     /// Whether no ACL restricts somebody.
@@ -76,9 +79,9 @@ impl Authority {
         if !decision.is_allowed() && need.or.is_some_and(suffices) { Decision::Allowed } else { decision }
     }
 
-    /// Changes whenever a decision may: with the ACLs, the super users, or when authorisation is switched on or off.
+    /// Changes whenever a decision may: with the ACLs, the super users, and the two switches.
     pub fn fingerprint(&self) -> u64 {
-        hash((self.acls.fingerprint, &self.super_users, self.is_open))
+        hash((self.acls.fingerprint, &self.super_users, self.is_open, self.allows_without_acl))
     }
 
     /// Whether super users are known, but nothing is refused yet: the operator tries ACLs out.

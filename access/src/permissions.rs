@@ -1,6 +1,7 @@
 //! The table of permissions: every method that clients can call, over either protocol, and what they must be allowed to do.
 //!
-//! Whatever serves a method looks it up with [`of`] in a constant. So a method that is not listed here does not compile.
+//! Whatever serves a method looks it up with [`of`] in a constant. So a method that is not listed here does not compile. A few
+//! commands need more than their row says, so that no permission leads to a higher one: see `broker/src/requests/commands/escalation.rs`.
 
 use crate::acl::{Operation, ResourceType};
 use Operation::{
@@ -83,11 +84,12 @@ const TABLE: &[Row] = &[
     row(&["admin.DeleteTopic", "DeleteTopics"], &[to(Delete, Topic).or(Delete, Cluster)]),
     row(&["admin.CreatePartitions", "CreatePartitions"], &[to(Alter, Topic)]),
     // Configs and quotas. Those of brokers belong to the cluster.
-    row(&["admin.DescribeConfigs"], &[to(DescribeConfigs, Topic), to(DescribeConfigs, Cluster)]),
-    row(&["DescribeConfigs"], &[to(DescribeConfigs, Topic), to(DescribeConfigs, Group), to(DescribeConfigs, Cluster)]),
-    row(&["admin.AlterConfigs"], &[to(AlterConfigs, Topic), to(AlterConfigs, Cluster)]),
     row(
-        &["AlterConfigs", "IncrementalAlterConfigs"],
+        &["admin.DescribeConfigs", "DescribeConfigs"],
+        &[to(DescribeConfigs, Topic), to(DescribeConfigs, Group), to(DescribeConfigs, Cluster)],
+    ),
+    row(
+        &["admin.AlterConfigs", "AlterConfigs", "IncrementalAlterConfigs"],
         &[to(AlterConfigs, Topic), to(AlterConfigs, Group), to(AlterConfigs, Cluster)],
     ),
     row(&["ListConfigResources", "DescribeClientQuotas"], &[to(DescribeConfigs, Cluster)]),

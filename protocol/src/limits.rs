@@ -9,6 +9,12 @@ pub const HOST_BYTES_MAX: usize = 255;
 /// Length of a topic name in bytes, as in Kafka: with a partition number it still fits a file name.
 pub const TOPIC_NAME_MAX: usize = 249;
 
+/// Longest id of a group that can have configs, bytes. Coordinators take no longer ones.
+pub const GROUP_ID_BYTES_MAX: usize = 4_096;
+
+/// Groups that have configs of their own. Every node keeps them in memory, also for groups that do not exist.
+pub const CONFIGURED_GROUPS_MAX: usize = 10_000;
+
 /// Longest list of super users, bytes: a hundred names of the length that certificates have.
 pub const SUPER_USERS_BYTES_MAX: usize = 8 * 1024;
 

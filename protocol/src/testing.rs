@@ -334,8 +334,13 @@ impl FactGen {
         }
     }
 
-    /// Something about a broker's listeners, or about access.
+    /// Something about a group's configs, a broker's listeners, or access.
     fn access(&mut self, image: &MetadataImage) -> Option<Fact> {
+        if self.rng.one_in(5) {
+            let (group, key) = (format!("g{}", self.rng.below(2)), "consumer.session.timeout.ms".to_owned());
+            let value = (!self.rng.one_in(3)).then(|| self.rng.below(60_000).to_string());
+            return Some(Fact::GroupConfigChanged(GroupConfigChanged { group, key, value }));
+        }
         if self.rng.one_in(4) {
             let fenced: Vec<&Broker> = image.brokers.iter().filter(|broker| broker.is_fenced()).collect();
             let broker = self.rng.pick(&fenced)?;

@@ -129,7 +129,7 @@ fn super_users_may_do_everything_whatever_the_acls_say() {
     let authority = Authority {
         acls: acls("-2t=*@*@*"),
         super_users: Arc::new(super_users("User:root; User:CN=admin,O=Example").expect("two users")),
-        is_open: false,
+        ..Authority::default()
     };
     let may = |user: &str, operation| {
         let principal = Principal::user(user);
@@ -259,4 +259,32 @@ fn an_acl_that_could_never_count_is_refused() {
     let value = "seawall".to_owned();
     assert_eq!(checked(ResourceType::Cluster, &value), Err(AclError::Cluster { value }));
     assert_eq!([checked(ResourceType::Cluster, CLUSTER), checked(ResourceType::Cluster, "*")], [Ok(()), Ok(())]);
+}
+
+#[test]
+fn without_an_acl_for_a_resource_everybody_may_use_it_if_the_operator_says_so() {
+    use access::{Acl, Effect, Pattern, PatternType};
+    let for_bob = |kind, name: &str| Acl {
+        pattern: Pattern { resource: ResourceType::Topic, kind, name: name.to_owned() },
+        principal: Principal::user("bob"),
+        host: Host::Any,
+        operation: Operation::Describe,
+        effect: Effect::Allow,
+    };
+    let ann = Principal::user("ann");
+    let who = Asker { principal: &ann, address: None };
+    let may =
+        |authority: &Authority, name| authority.decide(who, Operation::Write, ResourceType::Topic, name).is_allowed();
+    let may_some = |authority: &Authority| authority.allows_some(who, Operation::Write, ResourceType::Topic);
+    let mut authority = Authority::default();
+    authority.acls.insert(&for_bob(PatternType::Literal, "orders"));
+    authority.acls.insert(&for_bob(PatternType::Prefixed, "pay"));
+    assert!(!may(&authority, "other") && !may_some(&authority));
+    let before = authority.fingerprint();
+    authority.allows_without_acl = true;
+    assert_ne!(authority.fingerprint(), before);
+    assert_eq!(["other", "orders", "payments"].map(|name| may(&authority, name)), [true, false, false]);
+    assert!(may_some(&authority));
+    authority.acls.insert(&for_bob(PatternType::Literal, "*"));
+    assert!(!may(&authority, "other") && !may_some(&authority));
 }

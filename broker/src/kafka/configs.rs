@@ -1,7 +1,8 @@
-//! Describes and changes configs of topics and brokers, under the names that Kafka's clients know ([`names`]). The
+//! Describes and changes configs of topics, brokers and groups, under the names that Kafka's clients know ([`names`]). The
 //! broker without a name stands for the whole cluster.
 
 mod changes;
+mod groups;
 mod names;
 mod values;
 
@@ -19,8 +20,10 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::definition;
+use protocol::metadata::configs::groups::check_group_id;
+use protocol::metadata::configs::synonyms::{Changes, resolve};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::ConfigResource;
+use protocol::metadata::record::{ConfigResource, KAFKA_CONFIGS_VERSION};
 use protocol::rpc::pb::admin::v1 as admin;
 use std::time::Duration;
 
@@ -29,9 +32,9 @@ use super::{Asked, Service};
 use crate::limits::APPLIED_EVERYWHERE_MS_MAX;
 use crate::requests::Caller;
 use crate::requests::admin::each;
-use changes::{Change, Changes, replace, translate};
+use changes::{Change, replace, translate};
 use names::{Entry, Type, of_broker, of_brokers, of_topic, of_topics};
-use values::{Settings, Source};
+use values::{NEW_TOPIC, Settings, Source};
 
 /// Kinds of resources, as messages number them.
 const TOPIC: i8 = 2;
@@ -40,7 +43,7 @@ const GROUP: i8 = 32;
 /// Loggers of brokers and metrics of clients: they have no configs here.
 const OTHERS: [i8; 2] = [8, 16];
 
-/// What a request about configs names.
+/// The topic or broker that a request about configs names.
 #[derive(Debug, Clone, Copy)]
 struct Target {
     kind: i8,
@@ -52,9 +55,6 @@ impl Target {
         if kind == BROKER {
             caller.check_cluster(image)?;
         }
-        if kind == GROUP {
-            caller.check(image, ResourceType::Group, name)?;
-        }
         let resource = match kind {
             TOPIC => ConfigResource::Topic(find_for(caller, image, name)?.id),
             BROKER if name.is_empty() => ConfigResource::Cluster,
@@ -65,7 +65,8 @@ impl Target {
                 ConfigResource::Broker(known.ok_or_else(unknown)?.id)
             }
             _ => {
-                let limit = format!("{TOPIC} (topic) or {BROKER} (broker); configs of others cannot be changed here");
+                let limit =
+                    format!("{TOPIC} (topic), {BROKER} (broker) or {GROUP} (group); others have no configs here");
                 return Err(ApiError::bad(ErrorCode::InvalidRequest, "resource type", kind, limit));
             }
         };
@@ -82,7 +83,7 @@ impl Target {
 
     /// Whether the config can be set for this resource. Most configs of brokers are the same for all.
     fn has(self, entry: &Entry) -> bool {
-        entry.keys().iter().all(|key| definition(key).is_some_and(|definition| definition.allowed_on(self.resource)))
+        entry.key().is_none_or(|key| definition(key).is_some_and(|definition| definition.allowed_on(self.resource)))
     }
 }
 
@@ -111,14 +112,10 @@ fn facts_of_broker(broker: &Broker) -> Vec<DescribeConfigsResourceResult> {
     ]
 }
 
-/// What holds for members of every group under the consumer protocol.
-fn facts_of_groups() -> Vec<DescribeConfigsResourceResult> {
-    let ::groups::Settings { consumer_session_timeout_ms: session, consumer_heartbeat_interval_ms: heartbeat, .. } =
-        ::groups::Settings::default();
-    vec![
-        fact("consumer.heartbeat.interval.ms", Type::Int, heartbeat, Source::Default, "Time between heartbeats"),
-        fact("consumer.session.timeout.ms", Type::Int, session, Source::Default, "Silence that ends a membership"),
-    ]
+/// Refuses a group that the caller may not use, or that cannot exist.
+fn check_group(caller: &Caller, image: &MetadataImage, group: &str) -> Result<(), ApiError> {
+    caller.check(image, ResourceType::Group, group)?;
+    check_group_id(group)
 }
 
 fn describe(
@@ -127,8 +124,8 @@ fn describe(
     wanted: &DescribeConfigsResource,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
     let mut configs = if wanted.resource_type == GROUP {
-        caller.check(image, ResourceType::Group, &wanted.resource_name)?;
-        facts_of_groups()
+        check_group(caller, image, &wanted.resource_name)?;
+        groups::describe(image, &wanted.resource_name)
     } else {
         let target = Target::find(caller, image, wanted.resource_type, &wanted.resource_name)?;
         let settings = Settings::of(image, target.resource);
@@ -156,8 +153,8 @@ pub(super) fn of_new_topic(
         let value = config.value.as_deref().ok_or_else(|| entry.refuse("null", "a value"))?;
         wanted.push((entry, Change::Set(value)));
     }
-    let changes = translate(&Settings::of_new_topic(image, topic, []), wanted)?;
-    Ok(changes.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
+    let changes = resolve(image, NEW_TOPIC, translate(&Settings::of_new_topic(image, topic), wanted)?)?;
+    Ok(changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
 }
 
 /// Every config of a topic that was created with these settings.
@@ -166,7 +163,8 @@ pub(super) fn describe_new_topic(
     topic: &str,
     settings: Vec<(String, String)>,
 ) -> Vec<CreatableTopicConfigs> {
-    let settings = Settings::of_new_topic(image, topic, settings);
+    let image = image.with_configs(NEW_TOPIC, &settings.into_iter().map(|(key, value)| (key, Some(value))).collect());
+    let settings = Settings::of_new_topic(&image, topic);
     let config = |described: DescribeConfigsResourceResult| CreatableTopicConfigs {
         name: described.name,
         value: described.value,
@@ -224,8 +222,8 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 impl Alteration {
-    /// What to change in the cluster's settings.
-    fn translate(&self, image: &MetadataImage, target: Target) -> Result<Changes, ApiError> {
+    /// What the request wants of each config.
+    fn wanted(&self) -> Result<Vec<(&str, Change<'_>)>, ApiError> {
         let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidRequest, text));
         if self.is_repeated {
             return invalid("the request names this resource more than once".to_owned());
@@ -243,6 +241,21 @@ impl Alteration {
                 (SET..=SUBTRACT, None) => return invalid(format!("the config {name} has no value")),
                 _ => return invalid(format!("{operation} is no operation on configs: there are {SET} to {SUBTRACT}")),
             };
+            wanted.push((name.as_str(), change));
+        }
+        Ok(wanted)
+    }
+
+    /// Whose settings to change, and how.
+    fn translate(&self, caller: &Caller, image: &MetadataImage) -> Result<(admin::ResourceKind, Changes), ApiError> {
+        if self.kind == GROUP {
+            check_group(caller, image, &self.name)?;
+            let changes = groups::translate(image, &self.name, self.wanted()?, self.replaces)?;
+            return Ok((admin::ResourceKind::ResourceGroup, changes));
+        }
+        let target = Target::find(caller, image, self.kind, &self.name)?;
+        let mut wanted = Vec::with_capacity(self.configs.len());
+        for (name, change) in self.wanted()? {
             let entry = match target.entry(name) {
                 // It is not set. Tools that mirror a newer cluster make sure of that.
                 Err(_) if change == Change::Unset => continue,
@@ -259,30 +272,32 @@ impl Alteration {
             }
         }
         let settings = Settings::of(image, target.resource);
-        if !self.replaces {
-            return translate(&settings, wanted);
+        let mut changes =
+            if self.replaces { replace(&settings, target.entries(), wanted)? } else { translate(&settings, wanted)? };
+        if image.cluster.metadata_version < KAFKA_CONFIGS_VERSION {
+            // The active controller may be too old to know Kafka's names.
+            changes = resolve(image, target.resource, changes)?;
         }
-        replace(&settings, target.entries(), wanted)
+        let kind = match target.resource {
+            ConfigResource::Topic(_) => admin::ResourceKind::ResourceTopic,
+            ConfigResource::Broker(_) => admin::ResourceKind::ResourceBroker,
+            ConfigResource::Cluster => admin::ResourceKind::ResourceCluster,
+        };
+        Ok((kind, changes))
     }
 }
 
 async fn alter(service: &Service, asked: &Asked, alteration: Alteration) -> Result<(), ApiError> {
     let image = service.context.image(&asked.caller)?;
-    let target = Target::find(&asked.caller, &image, alteration.kind, &alteration.name)?;
-    let changes = alteration.translate(&image, target)?;
+    let (kind, changes) = alteration.translate(&asked.caller, &image)?;
     if changes.is_empty() {
         return Ok(());
     }
-    let kind = match target.resource {
-        ConfigResource::Topic(_) => admin::ResourceKind::ResourceTopic,
-        ConfigResource::Broker(_) => admin::ResourceKind::ResourceBroker,
-        ConfigResource::Cluster => admin::ResourceKind::ResourceCluster,
-    };
     let (mut set, mut unset) = (Vec::new(), Vec::new());
     for (key, value) in changes {
         match value {
-            Some(value) => set.push(admin::ConfigEntry { key: key.to_owned(), value }),
-            None => unset.push(key.to_owned()),
+            Some(value) => set.push(admin::ConfigEntry { key, value }),
+            None => unset.push(key),
         }
     }
     let (name, validate_only) = (alteration.name, alteration.validate_only);
@@ -367,7 +382,9 @@ pub(crate) async fn list_config_resources(
     let topics = image.topics.iter().filter(|topic| is_wanted(TOPIC) && topic.is_live());
     let brokers = image.brokers.iter().filter(|broker| is_wanted(BROKER) && !broker.is_fenced());
     let topics = topics.map(|topic| listed(TOPIC, topic.name.clone()));
-    let config_resources = topics.chain(brokers.map(|broker| listed(BROKER, broker.id.to_string()))).collect();
+    let groups = image.group_configs.groups().filter(|_| is_wanted(GROUP)).map(|group| listed(GROUP, group.to_owned()));
+    let config_resources =
+        topics.chain(brokers.map(|broker| listed(BROKER, broker.id.to_string()))).chain(groups).collect();
     ListConfigResourcesResponse { config_resources, ..Default::default() }
 }
 
@@ -377,8 +394,9 @@ mod tests {
     use crate::metadata::reconcile::tests::image;
 
     /// The code for a request about one resource, or what it changes.
-    fn altered(kind: i8, name: &str, configs: &[(&str, i8, Option<&str>)]) -> Result<Vec<&'static str>, ErrorCode> {
-        let image = image();
+    fn altered(kind: i8, name: &str, configs: &[(&str, i8, Option<&str>)]) -> Result<String, ErrorCode> {
+        let mut image = image();
+        image.cluster.metadata_version = KAFKA_CONFIGS_VERSION;
         let config = |(name, operation, value): &(&str, i8, Option<&str>)| {
             ((*name).to_owned(), *operation, value.map(str::to_owned))
         };
@@ -390,20 +408,20 @@ mod tests {
             validate_only: false,
             is_repeated: false,
         };
-        let changes =
-            Target::find(&Caller::own(), &image, kind, name).and_then(|target| alteration.translate(&image, target));
-        changes.map(|changes| changes.into_keys().collect()).map_err(|error| error.code)
+        let changes = alteration.translate(&Caller::own(), &image);
+        changes.map(|(_, changes)| changes.into_keys().collect()).map_err(|error| error.code)
     }
 
     #[test]
     fn what_holds_for_all_brokers_cannot_be_set_for_one() {
         let retention = [("log.retention.ms", SET, Some("5000"))];
-        assert_eq!(altered(BROKER, "", &retention), Ok(vec!["retention.ms"]));
+        assert_eq!(altered(BROKER, "", &retention), Ok("retention.ms".to_owned()));
         assert_eq!(altered(BROKER, "1", &retention), Err(ErrorCode::InvalidConfig));
-        assert_eq!(altered(BROKER, "1", &[("log.retention.ms", DELETE, None)]), Ok(vec![]));
+        assert_eq!(altered(BROKER, "1", &[("log.retention.ms", DELETE, None)]), Ok(String::new()));
         let lag = [("replica.lag.time.max.ms", SET, Some("900"))];
-        assert_eq!(altered(BROKER, "1", &lag), Ok(vec!["replica.lag.max.ms"]));
-        assert_eq!(altered(BROKER, "1", &[("leader.replication.throttled.rate", DELETE, None)]), Ok(vec![]));
+        assert_eq!(altered(BROKER, "1", &lag), Ok("replica.lag.max.ms".to_owned()));
+        let rate = "leader.replication.throttled.rate";
+        assert_eq!(altered(BROKER, "1", &[(rate, SET, Some("1000"))]), Ok(rate.to_owned()));
     }
 
     #[test]
@@ -414,7 +432,7 @@ mod tests {
             (BROKER, "9", ErrorCode::InvalidRequest),
             (BROKER, "one", ErrorCode::InvalidRequest),
             (OTHERS[0], "1", ErrorCode::InvalidRequest),
-            (GROUP, "g", ErrorCode::InvalidRequest),
+            (GROUP, "", ErrorCode::InvalidRequest),
         ] {
             assert_eq!(altered(kind, name, &[]), Err(code), "{kind} {name}");
         }
@@ -423,7 +441,7 @@ mod tests {
         assert_eq!(altered(BROKER, "", &[("num.partitions", SET, None)]), Err(ErrorCode::InvalidRequest));
         assert_eq!(altered(BROKER, "", &[("num.partitions", 4, Some("1"))]), Err(ErrorCode::InvalidRequest));
         assert_eq!(altered(BROKER, "", &[("no.such.config", SET, Some("1"))]), Err(ErrorCode::InvalidConfig));
-        assert_eq!(altered(BROKER, "", &[("no.such.config", DELETE, None)]), Ok(vec![]));
+        assert_eq!(altered(BROKER, "", &[("no.such.config", DELETE, None)]), Ok(String::new()));
     }
 
     #[test]
@@ -431,9 +449,11 @@ mod tests {
         let wanted =
             DescribeConfigsResource { resource_type: GROUP, resource_name: "g".to_owned(), configuration_keys: None };
         let configs = describe(&Caller::own(), &image(), &wanted).expect("groups need not exist");
-        let shown: Vec<_> = configs.iter().map(|c| (c.name.as_str(), c.value.as_deref(), c.read_only)).collect();
-        let session = ("consumer.session.timeout.ms", Some("45000"), true);
-        assert_eq!(shown, [("consumer.heartbeat.interval.ms", Some("5000"), true), session]);
+        let shown: Vec<_> = configs.iter().map(|c| (c.name.as_str(), c.value.as_deref(), c.config_source)).collect();
+        let heartbeat = ("consumer.heartbeat.interval.ms", Some("5000"), Source::Default as i8);
+        assert_eq!(shown[..2], [("consumer.session.timeout.ms", Some("45000"), Source::Default as i8), heartbeat]);
+        assert_eq!(altered(GROUP, "g", &[(heartbeat.0, SET, Some("6000"))]), Ok(heartbeat.0.to_owned()));
+        assert_eq!(altered(GROUP, "g", &[("retention.ms", SET, Some("1"))]), Err(ErrorCode::InvalidConfig));
     }
 
     #[test]

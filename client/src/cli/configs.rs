@@ -1,4 +1,4 @@
-//! `seawall config`: configs of the cluster, a broker or a topic, which are kept in the metadata log.
+//! `seawall config`: configs of the cluster, a broker, a topic or a consumer group, which are kept in the metadata log.
 
 use super::arguments::pair;
 use super::context::Context;
@@ -41,7 +41,7 @@ pub enum Verb {
     },
 }
 
-/// Whose configs: the cluster's if neither is given.
+/// Whose configs: the cluster's if nothing is given.
 #[derive(Debug, Args)]
 pub struct Of {
     /// Configs of this broker instead of the cluster
@@ -50,11 +50,17 @@ pub struct Of {
     /// Configs of this topic instead of the cluster
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
+    /// Configs of this consumer group instead of the cluster
+    #[arg(long, value_name = "ID", conflicts_with_all = ["broker", "topic"])]
+    group: Option<String>,
 }
 
 impl Of {
     /// The resource, and how people call it.
     fn resource(&self) -> (wire::ResourceKind, String, String) {
+        if let Some(id) = &self.group {
+            return (wire::ResourceKind::ResourceGroup, id.clone(), format!("group {id}"));
+        }
         match (self.broker, &self.topic) {
             (Some(id), _) => (wire::ResourceKind::ResourceBroker, id.to_string(), format!("broker {id}")),
             (None, Some(name)) => (wire::ResourceKind::ResourceTopic, name.clone(), format!("topic {name}")),

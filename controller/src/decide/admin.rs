@@ -2,6 +2,7 @@
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
+use protocol::metadata::configs::groups::check_group_id;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::RecoveryState;
 use protocol::metadata::topics::{Partition, Topic};
@@ -15,6 +16,7 @@ pub(crate) enum ConfigTarget<'a> {
     Cluster,
     Broker(BrokerId),
     Topic(&'a str),
+    Group(&'a str),
 }
 
 /// What a request about configs names.
@@ -26,7 +28,13 @@ pub(crate) fn config_target(kind: i32, name: &str) -> Result<ConfigTarget<'_>, A
             _ => Err(ApiError::bad(ErrorCode::InvalidRequest, "name", name, "a broker id, 1 or more")),
         },
         Ok(wire::ResourceKind::ResourceCluster) => Ok(ConfigTarget::Cluster),
-        _ => Err(ApiError::bad(ErrorCode::InvalidRequest, "kind", kind, "topic (1), broker (2) or cluster (3)")),
+        Ok(wire::ResourceKind::ResourceGroup) => check_group_id(name).map(|()| ConfigTarget::Group(name)),
+        _ => Err(ApiError::bad(
+            ErrorCode::InvalidRequest,
+            "kind",
+            kind,
+            "topic (1), broker (2), cluster (3) or group (4)",
+        )),
     }
 }
 

@@ -3,6 +3,8 @@
 use super::admin::{ConfigTarget, config_target};
 use super::{Decide, Deciding, access, grace, lookup, placement, position, trial};
 use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::configs::groups::check_group_settings;
+use protocol::metadata::configs::synonyms::{Changes, resolve};
 use protocol::metadata::configs::{CLEANUP_POLICY, COMPACTION_LAG_KEYS, LEASE_GRACE, check_compaction_lags};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::durability::RULE_KEYS;
@@ -12,6 +14,8 @@ use protocol::metadata::record::{ConfigResource, ConfigSet, ConfigUnset, Fact};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::BTreeSet;
+
+mod groups;
 
 /// Sets and unsets configs of one resource, all or none.
 impl Decide for wire::AlterConfigsRequest {
@@ -32,32 +36,44 @@ fn keys(request: &wire::AlterConfigsRequest) -> impl Iterator<Item = &String> {
     request.set.iter().map(|entry| &entry.key).chain(&request.unset)
 }
 
+/// The changes that a request asks for. Errors: `InvalidConfig` for a key that is named twice.
+pub(super) fn asked(set: &[wire::ConfigEntry], unset: &[String]) -> Result<Changes, ApiError> {
+    check_distinct(set.iter().map(|entry| &entry.key).chain(unset))?;
+    let set = set.iter().map(|entry| (entry.key.clone(), Some(entry.value.clone())));
+    Ok(set.chain(unset.iter().map(|key| (key.clone(), None))).collect())
+}
+
+/// Writes those of the checked changes that make a difference.
+pub(super) fn push(draft: &mut Draft<MetadataImage>, resource: ConfigResource, changes: Changes) {
+    for (key, value) in changes {
+        if draft.state().configs.get(resource, &key) != value.as_deref() {
+            draft.push(match value {
+                Some(value) => Fact::ConfigSet(ConfigSet { resource, key, value }),
+                None => Fact::ConfigUnset(ConfigUnset { resource, key }),
+            });
+        }
+    }
+}
+
 fn alter(draft: &mut Draft<MetadataImage>, request: &wire::AlterConfigsRequest) -> Result<(), ApiError> {
     let image = draft.state();
     let resource = match config_target(request.kind, &request.name)? {
         ConfigTarget::Cluster => ConfigResource::Cluster,
         ConfigTarget::Topic(name) => ConfigResource::Topic(lookup::topic(image, name)?.id),
         ConfigTarget::Broker(id) => ConfigResource::Broker(lookup::broker(image, id)?.id),
+        ConfigTarget::Group(group) => return groups::alter(draft, group, asked(&request.set, &request.unset)?),
     };
-    check_distinct(keys(request))?;
+    let changes = asked(&request.set, &request.unset)?;
     check_internal(&request.name, &request.set, &request.unset)?;
     keys(request).try_for_each(|key| grace::check_key(key))?;
-    let (grace_before, version) = (grace::current(image), image.cluster.metadata_version);
-    for wire::ConfigEntry { key, value } in request.set.clone() {
-        protocol::metadata::configs::check_at(version, resource, &key, &value)?;
-        if draft.state().configs.get(resource, &key) != Some(value.as_str()) {
-            draft.push(Fact::ConfigSet(ConfigSet { resource, key, value }));
-        }
-    }
-    for key in &request.unset {
-        check_key(resource, key)?;
-        if draft.state().configs.get(resource, key).is_some() {
-            draft.push(Fact::ConfigUnset(ConfigUnset { resource, key: key.clone() }));
-        }
-    }
+    let (grace_before, changes) = (grace::current(image), resolve(image, resource, changes)?);
+    push(draft, resource, changes);
     grace::keep_larger(draft, grace_before);
     if keys(request).any(|key| COMPACTION_LAG_KEYS.contains(&key.as_str())) {
         check_compaction_lags(draft.state(), resource)?;
+    }
+    if resource == ConfigResource::Cluster {
+        check_group_settings(draft.state())?;
     }
     access::check_super_users(draft.state())?;
     if !keys(request).any(|key| RULE_KEYS.contains(&key.as_str())) {
@@ -66,11 +82,11 @@ fn alter(draft: &mut Draft<MetadataImage>, request: &wire::AlterConfigsRequest) 
     let image = draft.state();
     let concerned = |t: &&Topic| resource == ConfigResource::Cluster || resource == ConfigResource::Topic(t.id);
     let mut topics = image.topics.iter().filter(|t| t.is_live()).filter(concerned);
-    topics.try_for_each(|topic| check_rule(image, topic))
+    topics.try_for_each(|topic| check_data_centres(image, topic))
 }
 
 /// Refuses a key that is named twice.
-pub(super) fn check_distinct<'k>(keys: impl Iterator<Item = &'k String>) -> Result<(), ApiError> {
+fn check_distinct<'k>(keys: impl Iterator<Item = &'k String>) -> Result<(), ApiError> {
     let mut seen = BTreeSet::new();
     for key in keys {
         if !seen.insert(key) {
@@ -95,15 +111,8 @@ pub(super) fn check_internal(topic: &str, set: &[wire::ConfigEntry], unset: &[St
     Ok(())
 }
 
-/// Refuses a key that does not exist or does not apply to the resource.
-fn check_key(resource: ConfigResource, key: &str) -> Result<(), ApiError> {
-    let default = protocol::metadata::configs::definition(key).map_or("", |d| d.default);
-    protocol::metadata::configs::check(resource, key, default)
-}
-
-/// Refuses a topic whose config asks for more in-sync replicas than it has, or whose durability rule asks for more data
-/// centres than the replicas of some partition are in. The cluster's default for in-sync replicas may be larger: it
-/// counts as all replicas.
+/// Refuses a number of replicas below the topic's own `min.insync.replicas`, and what [`check_data_centres`] refuses. The
+/// cluster's default for in-sync replicas may be larger: it counts as all replicas.
 pub(super) fn check_rule(image: &MetadataImage, topic: &Topic) -> Result<(), ApiError> {
     let own = image.configs.get(ConfigResource::Topic(topic.id), "min.insync.replicas");
     let asked = own.and_then(|v| v.parse::<u16>().ok());
@@ -111,6 +120,11 @@ pub(super) fn check_rule(image: &MetadataImage, topic: &Topic) -> Result<(), Api
         let limit = format!("at most {}, the replicas of topic {}", topic.replication_factor, topic.name);
         return Err(ApiError::bad(ErrorCode::InvalidConfig, "min.insync.replicas", asked, limit));
     }
+    check_data_centres(image, topic)
+}
+
+/// Refuses a topic whose durability rule asks for more data centres than the replicas of some partition are in.
+pub(super) fn check_data_centres(image: &MetadataImage, topic: &Topic) -> Result<(), ApiError> {
     let min_dcs = image.rule_of(topic).min_dcs;
     if min_dcs <= 1 {
         return Ok(());

@@ -12,6 +12,7 @@ use super::{Decide, Deciding, configs, lookup, position, trial};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicId};
 use protocol::metadata::brokers::Broker;
+use protocol::metadata::configs::synonyms::resolve;
 use protocol::metadata::configs::{Placement, check_compaction_lags};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
@@ -50,17 +51,13 @@ fn create(
     let (partitions, replicas) = counts(request, named.as_deref())?;
     check_count(image, partitions, 0)?;
     let replication_factor = replication(image, (replicas != 0).then_some(replicas))?;
-    configs::check_distinct(request.configs.iter().map(|entry| &entry.key))?;
+    let asked_configs = configs::asked(&request.configs, &[])?;
     configs::check_internal(&request.name, &request.configs, &[])?;
     let resource = ConfigResource::Topic(id);
-    for wire::ConfigEntry { key, value } in &request.configs {
-        protocol::metadata::configs::check_at(image.cluster.metadata_version, resource, key, value)?;
-    }
+    let changes = resolve(image, resource, asked_configs)?;
     let (name, created_ms) = (request.name.clone(), asked.at_ms);
     draft.push(Fact::TopicCreated(TopicCreated { topic: id, name, replication_factor, created_ms }));
-    for wire::ConfigEntry { key, value } in request.configs.clone() {
-        draft.push(Fact::ConfigSet(ConfigSet { resource, key, value }));
-    }
+    configs::push(draft, resource, changes);
     check_compaction_lags(draft.state(), resource)?;
     for (key, value) in names::INTERNAL_CONFIGS.into_iter().filter(|_| names::is_internal(&request.name)) {
         if draft.state().configs.get(resource, key).is_none() {
@@ -199,7 +196,7 @@ fn add(
     let assignments = placed.into_iter().map(assignment).collect();
     draft.push(Fact::PartitionsCreated(PartitionsCreated { topic: id, first, assignments }));
     let topic = draft.state().topics.get(id).expect("it was there before partitions were added");
-    configs::check_rule(draft.state(), topic)?;
+    configs::check_data_centres(draft.state(), topic)?;
     check_writable(draft.state(), topic, first)
 }
 

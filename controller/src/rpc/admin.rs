@@ -145,6 +145,10 @@ impl Admin for AdminService {
             ConfigTarget::Cluster => ConfigResource::Cluster,
             ConfigTarget::Broker(id) => ConfigResource::Broker(id),
             ConfigTarget::Topic(name) => ConfigResource::Topic(lookup::topic(&image, name)?.id),
+            ConfigTarget::Group(group) => {
+                let entries = admin_wire::group_config_values(&image, group);
+                return Ok(Response::new(DescribeConfigsResponse { entries }));
+            }
         };
         let entries = admin_wire::config_values(&image, resource);
         Ok(Response::new(DescribeConfigsResponse { entries }))

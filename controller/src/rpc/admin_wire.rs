@@ -10,6 +10,7 @@ use crate::quorum::{Lead, QuorumStatus, VoterId, VoterNode, VoterSpec, VoterStat
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::brokers::{Broker, BrokerState};
+use protocol::metadata::configs::groups::{GROUP_SCHEMA, cluster_key};
 use protocol::metadata::configs::{self, CLEANUP_POLICY, Definition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
@@ -21,7 +22,7 @@ use protocol::rpc::pb::common::v1::Endpoint;
 
 pub(super) fn topic(image: &MetadataImage, topic: &Topic, with_partitions: bool) -> wire::TopicDescription {
     let config = image.topic_config(topic.id);
-    let set = image.configs.of(ConfigResource::Topic(topic.id));
+    let set = image.configs_as_set(ConfigResource::Topic(topic.id));
     let set = set.map(|(key, value)| wire::ConfigEntry { key: key.to_owned(), value: value.to_owned() });
     wire::TopicDescription {
         name: topic.name.clone(),
@@ -68,7 +69,7 @@ pub(super) fn config_values(image: &MetadataImage, resource: ConfigResource) -> 
     let of_internal_topic =
         matches!(resource, ConfigResource::Topic(topic) if image.topics.get(topic).is_some_and(Topic::is_internal));
     let value = |d: &Definition| {
-        let is_set = |resource| image.configs.get(resource, d.key).is_some();
+        let is_set = |resource| image.own_config(resource, d.key).is_some();
         let source = match resource {
             ConfigResource::Broker(_) if is_set(resource) => "broker",
             ConfigResource::Topic(_) if is_set(resource) => "topic",
@@ -79,7 +80,7 @@ pub(super) fn config_values(image: &MetadataImage, resource: ConfigResource) -> 
             key: d.key.to_owned(),
             value: match d.key {
                 CLEANUP_POLICY if of_internal_topic => INTERNAL_CLEANUP_POLICY,
-                key => image.config_value(resource, key).unwrap_or_default(),
+                key => image.shown_config(resource, key).unwrap_or_default(),
             }
             .to_owned(),
             source: source.to_owned(),
@@ -87,6 +88,22 @@ pub(super) fn config_values(image: &MetadataImage, resource: ConfigResource) -> 
         }
     };
     configs::SCHEMA.iter().filter(|d| d.allowed_on(resource)).map(value).collect()
+}
+
+/// The same for a consumer group.
+pub(super) fn group_config_values(image: &MetadataImage, group: &str) -> Vec<wire::ConfigValue> {
+    let value = |d: &Definition| {
+        let own = image.group_configs.get(group, d.key).map(|value| (value, "group"));
+        let of_cluster = cluster_key(d.key).and_then(|key| image.configs.get(ConfigResource::Cluster, key));
+        let (value, source) = own.or(of_cluster.map(|value| (value, "cluster"))).unwrap_or((d.default, "default"));
+        wire::ConfigValue {
+            key: d.key.to_owned(),
+            value: value.to_owned(),
+            source: source.to_owned(),
+            doc: d.doc.to_owned(),
+        }
+    };
+    GROUP_SCHEMA.iter().map(value).collect()
 }
 
 /// Counts over the whole image.

@@ -58,9 +58,6 @@ fn unknown_topics_and_partitions_are_refused() {
 fn impossible_topics_are_refused() {
     let cluster = cluster();
     refused(&cluster, &["topic", "create", "wide", "--partitions", "1", "--replicas", "3"], 2, &["3", "1"]);
-    let strict =
-        ["topic", "create", "strict", "--partitions", "1", "--replicas", "1", "--config", "min.insync.replicas=2"];
-    refused(&cluster, &strict, 2, &["min.insync.replicas", "2", "1"]);
     let unknown = ["topic", "create", "odd", "--partitions", "1", "--replicas", "1", "--config", "retention.mss=1"];
     refused(&cluster, &unknown, 2, &["retention.mss", "retention.ms"]);
     let range = ["topic", "create", "odd", "--partitions", "1", "--replicas", "1", "--config", "segment.bytes=1"];

@@ -1,6 +1,6 @@
 //! Config values in the image: those that were set. `configs` has the defaults and the allowed values.
 
-use super::record::ConfigResource;
+use super::record::{ConfigResource, GroupConfigChanged};
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeSet;
 
@@ -52,5 +52,57 @@ impl ConfigsImage {
     /// Removes all values of a resource. Returns whether there were any.
     pub(super) fn forget(&mut self, resource: ConfigResource) -> bool {
         self.values.remove_mut(&resource)
+    }
+}
+
+/// Config values that were set for consumer groups. A group without values has no entry.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct GroupConfigsImage {
+    values: RedBlackTreeMapSync<String, RedBlackTreeMapSync<String, String>>,
+}
+
+impl GroupConfigsImage {
+    /// The value that was set for this group, if one was.
+    pub fn get(&self, group: &str, key: &str) -> Option<&str> {
+        self.values.get(group).and_then(|values| values.get(key)).map(String::as_str)
+    }
+
+    /// Whether any value was set for this group.
+    pub fn contains(&self, group: &str) -> bool {
+        self.values.contains_key(group)
+    }
+
+    /// The groups that have values, in order.
+    pub fn groups(&self) -> impl Iterator<Item = &str> {
+        self.values.keys().map(String::as_str)
+    }
+
+    /// How many groups have values.
+    pub fn group_count(&self) -> usize {
+        self.values.size()
+    }
+
+    /// Facts that set all values, ordered by group and key.
+    pub(super) fn facts(&self) -> impl Iterator<Item = GroupConfigChanged> {
+        self.values.iter().flat_map(|(group, values)| {
+            values.iter().map(|(key, value)| GroupConfigChanged {
+                group: group.clone(),
+                key: key.clone(),
+                value: Some(value.clone()),
+            })
+        })
+    }
+
+    pub(super) fn change(&mut self, fact: &GroupConfigChanged) {
+        let mut values = self.values.get(&fact.group).cloned().unwrap_or_default();
+        match &fact.value {
+            Some(value) => values.insert_mut(fact.key.clone(), value.clone()),
+            None => _ = values.remove_mut(&fact.key),
+        }
+        if values.is_empty() {
+            self.values.remove_mut(&fact.group);
+        } else {
+            self.values.insert_mut(fact.group.clone(), values);
+        }
     }
 }

@@ -3,9 +3,11 @@
 //! A value enters the log only after [`check`], so readers may rely on it. A new key needs a line in [`SCHEMA`] and its row in
 //! docs/limits.md.
 
+pub mod groups;
+pub mod synonyms;
 pub mod throttles;
 
-pub use super::config_values::ConfigsImage;
+pub use super::config_values::{ConfigsImage, GroupConfigsImage};
 use super::image::MetadataImage;
 use super::record::{ACCESS_VERSION, COMPACTION_VERSION, ConfigResource, KAFKA_CONFIGS_VERSION, METADATA_VERSION_MIN};
 use super::topics::Topic;
@@ -85,6 +87,9 @@ const BOOLEAN: Kind = Kind::Word(&["false", "true"]);
 /// "Never" and "no limit", as Kafka writes them.
 pub const NEVER: &str = "9223372036854775807";
 
+/// A config that Kafka takes but does not list.
+pub const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
+
 const NO_LEVELS: &str = "No effect: brokers compress at a fixed level";
 const NO_INDEX: &str = "No effect: indexes size themselves";
 const NO_TIERS: &str = "No effect: there is no tiered storage";
@@ -132,7 +137,7 @@ pub const SCHEMA: &[Definition] = &[
     topic("min.insync.dcs", range(1, 16), "1").doc("Data centres that the in-sync replicas must cover for acks=all"),
     topic("flush.policy", Kind::Word(&["sync", "interval", "os"]), "sync")
         .doc("A replica holds a record once it is on disk (sync) or in the page cache (interval, os)"),
-    topic("flush.interval.ms", range(10, 3_600_000), "1000")
+    topic("flush.interval.ms", range(synonyms::FLUSH_INTERVAL_MS.0, synonyms::FLUSH_INTERVAL_MS.1), "1000")
         .doc("Longest time between syncs under flush.policy=interval"),
     topic("retention.ms", range(-1, i64::MAX), "604800000")
         .doc("Age at which whole segments are deleted; -1 keeps them"),
@@ -140,8 +145,8 @@ pub const SCHEMA: &[Definition] = &[
         .older_range(-1, i64::MAX)
         .doc("Partition size above which the oldest segments are deleted; a negative number keeps them"),
     topic("segment.bytes", range(16_384, INT_MAX), "134217728")
-        .older_range(16_384, SEGMENT_BYTES_MAX)
-        .doc("Size at which a new segment begins; more than 1 GiB counts as 1 GiB"),
+        .older_range(16_384, 1 << 30)
+        .doc("Size at which a new segment begins"),
     topic("segment.ms", range(1, i64::MAX), "604800000")
         .older_range(1_000, i64::MAX)
         .doc("Age at which a new segment begins, checked at each retention run"),
@@ -276,8 +281,11 @@ pub const SCHEMA: &[Definition] = &[
     kafka(topic("segment.index.bytes", range(4, INT_MAX), "10485760")).doc(NO_INDEX),
     kafka(topic("segment.jitter.ms", range(0, i64::MAX), "0")).doc("No effect: segments begin by segment.ms alone"),
     kafka(topic("preallocate", BOOLEAN, "false")).doc("No effect: brokers decide when to prepare files"),
-    kafka(topic("max.decompressed.message.bytes", range(1, INT_MAX), "1073741824"))
+    kafka(topic("max.decompressed.message.bytes", range(1, INT_MAX - 8), "1073741824"))
         .doc("No effect: the records of a batch may decompress to 1 GiB in every topic"),
+    kafka(topic(INTERNAL_SEGMENT_BYTES, range(-INT_MAX - 1, INT_MAX), "0"))
+        .without_cluster_default()
+        .doc("No effect: Kafka has it for its own tests"),
     kafka(topic("local.retention.bytes", range(-2, i64::MAX), "-2")).doc(NO_TIERS),
     kafka(topic("local.retention.ms", range(-2, i64::MAX), "-2")).doc(NO_TIERS),
     kafka(topic("remote.copy.lag.bytes", range(-1, i64::MAX), "-1")).doc(NO_TIERS),
@@ -288,9 +296,6 @@ pub const SCHEMA: &[Definition] = &[
         .without_cluster_default()
         .doc("Must be false, as in a Kafka cluster without tiered storage"),
 ];
-
-/// The largest size at which a new segment begins, whatever `segment.bytes` says.
-const SEGMENT_BYTES_MAX: i64 = 1 << 30;
 
 fn is_gzip_level(text: &str) -> bool {
     text.len() <= 32 && text.parse::<i32>().is_ok_and(|level| level == -1 || (1..=9).contains(&level))
@@ -358,6 +363,25 @@ impl Definition {
         }
     }
 
+    /// A value without what Kafka ignores in it: spaces around numbers, words and the items of lists, and the case of `true` and `false`.
+    pub fn normalized(&self, value: &str) -> String {
+        let value = value.trim();
+        match self.kind {
+            Kind::Word(words) if words.contains(&"false") => value.to_ascii_lowercase(),
+            _ if [CLEANUP_POLICY, LEADER_REPLICAS, FOLLOWER_REPLICAS].contains(&self.key) => {
+                value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect::<Vec<_>>().join(",")
+            }
+            _ => value.to_owned(),
+        }
+    }
+
+    fn check(&self, value: &str) -> Result<(), ApiError> {
+        if self.accepts(value) {
+            return Ok(());
+        }
+        Err(ApiError::bad(ErrorCode::InvalidConfig, self.key, value, self.limit()))
+    }
+
     fn accepts(&self, value: &str) -> bool {
         match self.kind {
             Kind::Integer { min, max } => value.parse::<i64>().is_ok_and(|v| (min..=max).contains(&v)),
@@ -374,11 +398,7 @@ pub fn check(resource: ConfigResource, key: &str, value: &str) -> Result<(), Api
         let keys: Vec<_> = SCHEMA.iter().filter(|d| d.allowed_on(resource)).map(|d| d.key).collect();
         return Err(ApiError::bad(ErrorCode::InvalidConfig, "config key", key, format!("one of {}", keys.join(", "))));
     };
-    if definition.accepts(value) {
-        Ok(())
-    } else {
-        Err(ApiError::bad(ErrorCode::InvalidConfig, key, value, definition.limit()))
-    }
+    definition.check(value)
 }
 
 /// Refuses a least age for compaction above the greatest one. Errors: `InvalidConfig`.
@@ -513,6 +533,8 @@ pub struct TopicConfig {
     /// `compression.type`. None: as the producer sent it.
     pub compression: Option<Compression>,
     pub unclean_recovery_policy: UncleanRecoveryPolicy,
+    /// The cluster's `transaction.max.timeout.ms`.
+    pub transaction_timeout_max_ms: u64,
 }
 
 impl MetadataImage {
@@ -525,9 +547,21 @@ impl MetadataImage {
             .or(Some(definition.default))
     }
 
-    /// The same as a number.
+    /// This image with configs for a resource that it does not have yet, to describe a topic that is being created.
+    #[must_use]
+    pub fn with_configs(&self, resource: ConfigResource, changes: &synonyms::Changes) -> Self {
+        let mut image = self.clone();
+        for (key, value) in changes.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))) {
+            image.configs.set(resource, key, value);
+        }
+        image
+    }
+
+    /// The value in force as a number.
     pub fn config_number<T: FromStr>(&self, resource: ConfigResource, key: &str) -> Option<T> {
-        self.config_value(resource, key).and_then(|v| v.parse().ok())
+        // The schema takes "-0", which unsigned types do not parse.
+        let parse = |value: &str| value.parse().ok().or_else(|| value.parse::<i64>().ok()?.to_string().parse().ok());
+        self.config_value(resource, key).and_then(parse)
     }
 
     /// Whether a broker gets replicas.
@@ -567,10 +601,12 @@ impl MetadataImage {
     pub(super) fn follow_authorization(&mut self) {
         let value = |key| self.config_value(ConfigResource::Cluster, key).unwrap_or_default();
         let is_open = value(AUTHORIZATION) != "true";
+        let allows_without_acl = value(ALLOW_WITHOUT_ACL) == "true";
         let super_users =
             access::super_users(value(SUPER_USERS)).expect("the users were checked before they entered the log");
         let authority = &mut self.access.authority;
         (authority.is_open, authority.super_users) = (is_open, super_users.into());
+        authority.allows_without_acl = allows_without_acl;
     }
 
     /// Bytes a second that a broker reads to compact logs.
@@ -605,7 +641,7 @@ impl MetadataImage {
             compaction,
             retention_ms: optional("retention.ms").filter(|_| deletes),
             retention_bytes: optional("retention.bytes").filter(|_| deletes),
-            segment_bytes: positive("segment.bytes").min(SEGMENT_BYTES_MAX.unsigned_abs()),
+            segment_bytes: positive("segment.bytes"),
             segment_ms: compaction.map_or(u64::MAX, |compaction| compaction.lag_max_ms).min(positive("segment.ms")),
             max_message_bytes: u32::try_from(number("max.message.bytes")).unwrap_or(u32::MAX),
             timestamp_after_max_ms: positive("message.timestamp.after.max.ms"),
@@ -619,6 +655,7 @@ impl MetadataImage {
                 "longest" => UncleanRecoveryPolicy::Longest,
                 _ => UncleanRecoveryPolicy::Manual,
             },
+            transaction_timeout_max_ms: positive(TRANSACTION_TIMEOUT_MAX),
         }
     }
 }

@@ -12,6 +12,8 @@ pub struct Delta {
     pub cluster: bool,
     /// Users, ACLs or quotas.
     pub access: bool,
+    /// Configs of consumer groups.
+    pub group_configs: bool,
     /// Brokers.
     pub brokers: BTreeSet<BrokerId>,
     /// Topics, apart from their partitions and configs.
@@ -32,6 +34,7 @@ impl Delta {
     pub fn merge(&mut self, other: Self) {
         self.cluster |= other.cluster;
         self.access |= other.access;
+        self.group_configs |= other.group_configs;
         self.configs.extend(other.configs);
         self.brokers.extend(other.brokers);
         self.topics.extend(other.topics);

@@ -80,6 +80,10 @@ impl MetadataImage {
                 self.brokers.announce(f);
                 delta.brokers.insert(f.at.broker);
             }
+            Fact::GroupConfigChanged(f) => {
+                self.group_configs.change(f);
+                delta.group_configs = true;
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use super::batch::MetadataBatch;
 use super::brokers::BrokersImage;
 use super::cluster::ClusterImage;
-use super::config_values::ConfigsImage;
+use super::config_values::{ConfigsImage, GroupConfigsImage};
 use super::delta::Delta;
 use super::draft::Fold;
 use super::record::Fact;
@@ -27,6 +27,8 @@ pub struct MetadataImage {
     pub topics: TopicsImage,
     /// Config values that were set.
     pub configs: ConfigsImage,
+    /// Config values of consumer groups.
+    pub group_configs: GroupConfigsImage,
     /// Users, ACLs and quotas.
     pub access: Access,
 }
@@ -82,7 +84,8 @@ impl Delta {
     pub fn between(old: &MetadataImage, new: &MetadataImage) -> Self {
         let configs = old.configs.differing(&new.configs);
         let (cluster, access) = (old.cluster != new.cluster, old.access != new.access);
-        let mut delta = Self { cluster, access, configs, ..Self::default() };
+        let group_configs = old.group_configs != new.group_configs;
+        let mut delta = Self { cluster, access, group_configs, configs, ..Self::default() };
         let ids: BTreeSet<_> = old.brokers.iter().chain(new.brokers.iter()).map(|b| b.id).collect();
         delta.brokers = ids.into_iter().filter(|id| old.brokers.get(*id) != new.brokers.get(*id)).collect();
         let topics: BTreeSet<_> = old.topics.iter().chain(new.topics.iter()).map(|t| t.id).collect();

@@ -5,11 +5,12 @@
 //! prefer.
 
 use super::brokers::Broker;
+use super::configs::groups::{check_group_id, check_group_value};
 use super::image::MetadataImage;
 use super::record::{
-    Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, ConfigSet, Fact, LeaderChange,
-    METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionChange, PartitionsChanged, PartitionsCreated, RecoveryState,
-    TopicUndeleted,
+    Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, ConfigSet, Fact, GroupConfigChanged,
+    LeaderChange, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionChange, PartitionsChanged, PartitionsCreated,
+    RecoveryState, TopicUndeleted,
 };
 use super::topics::{Partition, Topic, changed};
 use crate::ids::{BrokerId, TopicId};
@@ -78,6 +79,7 @@ impl MetadataImage {
                 let partition = topic.partition(f.partition).ok_or_else(|| format!("no partition {}", f.partition))?;
                 ensure(partition.replicas.contains(&f.leader), || format!("leader {} is no replica", f.leader))
             }
+            Fact::GroupConfigChanged(f) => self.check_group_config(f),
             Fact::AccessChanged(f) => self.access.check(f),
             Fact::ListenersAnnounced(f) => {
                 self.registered(&f.at, Broker::is_fenced)?;
@@ -133,6 +135,14 @@ impl MetadataImage {
         }
         let version = self.cluster.metadata_version;
         super::configs::check_at(version, fact.resource, &fact.key, &fact.value).map_err(|e| e.message)
+    }
+
+    pub(super) fn check_group_config(&self, fact: &GroupConfigChanged) -> Verdict {
+        let GroupConfigChanged { group, key, value } = fact;
+        match value {
+            Some(value) => check_group_id(group).and_then(|()| check_group_value(key, value)).map_err(|e| e.message),
+            None => ensure(self.group_configs.get(group, key).is_some(), || format!("{key} is not set")),
+        }
     }
 
     fn registered(&self, at: &BrokerRef, holds: impl FnOnce(&Broker) -> bool) -> Verdict {

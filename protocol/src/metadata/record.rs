@@ -67,6 +67,8 @@ pub enum Fact {
     AccessChanged(Change),
     /// A broker that has just registered has these listeners, besides the one of its registration.
     ListenersAnnounced(ListenersAnnounced),
+    /// A config value of a consumer group was set or removed.
+    GroupConfigChanged(GroupConfigChanged),
 }
 
 impl Fact {
@@ -78,6 +80,7 @@ impl Fact {
             | Self::TopicDiscarded(_)
             | Self::TopicReplicationChanged(_) => 2,
             Self::AccessChanged(_) | Self::ListenersAnnounced(_) => ACCESS_VERSION,
+            Self::GroupConfigChanged(_) => KAFKA_CONFIGS_VERSION,
             _ => METADATA_VERSION_MIN,
         }
     }
@@ -301,6 +304,16 @@ pub struct ConfigUnset {
     pub key: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupConfigChanged {
+    /// Id of the group, which need not exist.
+    pub group: String,
+    /// A key of `configs::groups::GROUP_SCHEMA`.
+    pub key: String,
+    /// The value, which was checked. None: it was removed.
+    pub value: Option<String>,
+}
+
 /// See [`Fact::UncleanElection`]. The partition's new state follows in a `PartitionsChanged` of the same batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UncleanElection {
@@ -340,4 +353,5 @@ kinds! { Fact
     19 TopicReplicationChanged;
     20 AccessChanged;
     21 ListenersAnnounced;
+    22 GroupConfigChanged;
 }

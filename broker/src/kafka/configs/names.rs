@@ -1,21 +1,15 @@
 //! The table of configs as Kafka's clients know them, and what each of them means here. Every config that Kafka has for
 //! topics is in it, because tools look for those that they need and stop if one is missing.
 //!
-//! Configs that have no meaning here are taken with the value that describes what happens anyway. Another one is
-//! refused, so that nobody relies on it.
+//! Allowed values, defaults and meanings are those of the cluster's settings. A few configs of brokers describe something
+//! that cannot be changed, and refuse other values.
 
 use protocol::error::{ApiError, ErrorCode};
-use protocol::metadata::configs::{CLEANUP_POLICY, Definition, Kind, SCHEMA, definition};
+use protocol::metadata::configs::synonyms::stands_for;
+use protocol::metadata::configs::throttles::{FOLLOWER_RATE, LEADER_RATE, LOG_DIRS_RATE};
+use protocol::metadata::configs::{CLEANUP_POLICY, Definition, INTERNAL_SEGMENT_BYTES, Kind, SCHEMA, definition};
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
-
-/// "Never", as Kafka writes it.
-pub(super) const NEVER: &str = "9223372036854775807";
-
-const NO_LEVELS: &str = "the level of compression cannot be chosen";
-const NO_TIERS: &str = "there is no tiered storage";
-const NO_INDEX: &str = "indexes have no settings";
-const COPY_RATE: &str = "copies for new replicas are always limited: leave out --throttle, and set \
-                         reassignment.bytes.per.second with `seawall config set` for another limit";
+use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 
 /// The type of a value, as responses number it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,12 +29,6 @@ pub(super) enum Type {
 pub(super) enum Meaning {
     /// The setting with this key. It takes the same values.
     Key(&'static str),
-    /// The setting with this key. It has one word for `false` and one for `true`.
-    Switch(&'static str, [&'static str; 2]),
-    /// After how many records a log is synced: part of `flush.policy`.
-    FlushMessages,
-    /// After how long a log is synced: part of `flush.policy`, and `flush.interval.ms`.
-    FlushMs,
     /// Nothing that can be changed. The text says why, or what to do instead.
     Fixed(&'static str, &'static str),
 }
@@ -63,47 +51,30 @@ const fn same(name: &'static str, on_brokers: &'static str, kind: Type) -> Entry
     entry(name, on_brokers, kind, Meaning::Key(name))
 }
 
-const fn fixed(
-    name: &'static str,
-    on_brokers: &'static str,
-    kind: Type,
-    value: &'static str,
-    why: &'static str,
-) -> Entry {
-    entry(name, on_brokers, kind, Meaning::Fixed(value, why))
+const fn fixed(name: &'static str, kind: Type, value: &'static str, why: &'static str) -> Entry {
+    entry(name, "", kind, Meaning::Fixed(value, why))
 }
 
 /// Configs of topics.
 const TOPIC: &[Entry] = &[
     same(CLEANUP_POLICY, "log.cleanup.policy", Type::List),
-    fixed("compression.gzip.level", "compression.gzip.level", Type::Int, "-1", NO_LEVELS),
-    fixed("compression.lz4.level", "compression.lz4.level", Type::Int, "9", NO_LEVELS),
+    same("compression.gzip.level", "compression.gzip.level", Type::Int),
+    same("compression.lz4.level", "compression.lz4.level", Type::Int),
     same("compression.type", "compression.type", Type::Text),
-    fixed("compression.zstd.level", "compression.zstd.level", Type::Int, "3", NO_LEVELS),
+    same("compression.zstd.level", "compression.zstd.level", Type::Int),
     same("delete.retention.ms", "log.cleaner.delete.retention.ms", Type::Long),
-    fixed("errors.deadletterqueue.group.enable", "", Type::Boolean, "false", "there are no share groups"),
-    fixed(
-        "file.delete.delay.ms",
-        "log.segment.delete.delay.ms",
-        Type::Long,
-        "60000",
-        "a deleted topic keeps its files for delete.grace.ms, so that it can be restored",
-    ),
-    entry("flush.messages", "log.flush.interval.messages", Type::Long, Meaning::FlushMessages),
-    entry("flush.ms", "log.flush.interval.ms", Type::Long, Meaning::FlushMs),
-    fixed("follower.replication.throttled.replicas", "", Type::List, "", COPY_RATE),
-    fixed("index.interval.bytes", "log.index.interval.bytes", Type::Int, "4096", NO_INDEX),
-    fixed("leader.replication.throttled.replicas", "", Type::List, "", COPY_RATE),
-    fixed("local.retention.bytes", "log.local.retention.bytes", Type::Long, "-2", NO_TIERS),
-    fixed("local.retention.ms", "log.local.retention.ms", Type::Long, "-2", NO_TIERS),
+    same("errors.deadletterqueue.group.enable", "", Type::Boolean),
+    same("file.delete.delay.ms", "log.segment.delete.delay.ms", Type::Long),
+    same("flush.messages", "log.flush.interval.messages", Type::Long),
+    same("flush.ms", "log.flush.interval.ms", Type::Long),
+    same("follower.replication.throttled.replicas", "", Type::List),
+    same("index.interval.bytes", "log.index.interval.bytes", Type::Int),
+    same(INTERNAL_SEGMENT_BYTES, "", Type::Int),
+    same("leader.replication.throttled.replicas", "", Type::List),
+    same("local.retention.bytes", "log.local.retention.bytes", Type::Long),
+    same("local.retention.ms", "log.local.retention.ms", Type::Long),
     same("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Type::Long),
-    fixed(
-        "max.decompressed.message.bytes",
-        "max.decompressed.message.bytes",
-        Type::Int,
-        "1073741824",
-        "this limit is the same for all topics",
-    ),
+    same("max.decompressed.message.bytes", "max.decompressed.message.bytes", Type::Int),
     same("max.message.bytes", "message.max.bytes", Type::Int),
     same("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms", Type::Long),
     same("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", Type::Long),
@@ -111,53 +82,42 @@ const TOPIC: &[Entry] = &[
     same("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Type::Double),
     same("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Type::Long),
     same("min.insync.replicas", "min.insync.replicas", Type::Int),
-    fixed("preallocate", "log.preallocate", Type::Boolean, "false", "brokers prepare files as they see fit"),
-    fixed("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Type::Long, "-1", NO_TIERS),
-    fixed("remote.copy.lag.ms", "log.remote.copy.lag.ms", Type::Long, "0", NO_TIERS),
-    fixed("remote.log.copy.disable", "", Type::Boolean, "false", NO_TIERS),
-    fixed("remote.log.delete.on.disable", "", Type::Boolean, "false", NO_TIERS),
-    fixed("remote.storage.enable", "", Type::Boolean, "false", NO_TIERS),
+    same("preallocate", "log.preallocate", Type::Boolean),
+    same("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Type::Long),
+    same("remote.copy.lag.ms", "log.remote.copy.lag.ms", Type::Long),
+    same("remote.log.copy.disable", "", Type::Boolean),
+    same("remote.log.delete.on.disable", "", Type::Boolean),
+    same("remote.storage.enable", "", Type::Boolean),
     same("retention.bytes", "log.retention.bytes", Type::Long),
     same("retention.ms", "log.retention.ms", Type::Long),
     same("segment.bytes", "log.segment.bytes", Type::Int),
-    fixed("segment.index.bytes", "log.index.size.max.bytes", Type::Int, "10485760", NO_INDEX),
-    fixed("segment.jitter.ms", "log.roll.jitter.ms", Type::Long, "0", "segments begin by segment.ms alone"),
+    same("segment.index.bytes", "log.index.size.max.bytes", Type::Int),
+    same("segment.jitter.ms", "log.roll.jitter.ms", Type::Long),
     same("segment.ms", "log.roll.ms", Type::Long),
-    entry(
-        "unclean.leader.election.enable",
-        "unclean.leader.election.enable",
-        Type::Boolean,
-        Meaning::Switch("unclean.recovery.policy", ["manual", "longest"]),
-    ),
+    same("unclean.leader.election.enable", "unclean.leader.election.enable", Type::Boolean),
 ];
 
-/// Configs of brokers that tools look for or change, beside the defaults of topics.
+/// Configs of brokers that tools look for or change, beside the defaults of topics and the settings that
+/// [`KAFKA_CONFIGS_VERSION`] has added under Kafka's names.
 const BROKER: &[Entry] = &[
     same("auto.create.topics.enable", "", Type::Boolean),
     same("default.replication.factor", "", Type::Int),
-    fixed("delete.topic.enable", "", Type::Boolean, "true", "topics can always be deleted"),
-    fixed("follower.replication.throttled.rate", "", Type::Long, NEVER, COPY_RATE),
-    fixed("leader.replication.throttled.rate", "", Type::Long, NEVER, COPY_RATE),
+    fixed("delete.topic.enable", Type::Boolean, "true", "topics can always be deleted"),
     entry("log.retention.check.interval.ms", "", Type::Long, Meaning::Key("retention.check.interval.ms")),
     same("num.partitions", "", Type::Int),
-    fixed("offsets.topic.num.partitions", "", Type::Int, "50", "this number cannot be changed"),
-    fixed("offsets.topic.replication.factor", "", Type::Short, "3", "use `seawall topic alter --replicas`"),
-    fixed("replica.alter.log.dirs.io.max.bytes.per.second", "", Type::Long, NEVER, "a broker has one data directory"),
+    fixed("offsets.topic.num.partitions", Type::Int, "50", "this number cannot be changed"),
+    fixed("offsets.topic.replication.factor", Type::Short, "3", "use `seawall topic alter --replicas`"),
     entry("replica.lag.time.max.ms", "", Type::Long, Meaning::Key("replica.lag.max.ms")),
-    fixed("transaction.max.timeout.ms", "", Type::Int, "900000", "this limit cannot be changed"),
-    fixed("transaction.state.log.num.partitions", "", Type::Int, "50", "this number cannot be changed"),
-    fixed("transaction.state.log.replication.factor", "", Type::Short, "3", "use `seawall topic alter --replicas`"),
-    fixed("transactional.id.expiration.ms", "", Type::Int, "604800000", "this time cannot be changed"),
+    fixed("transaction.state.log.num.partitions", Type::Int, "50", "this number cannot be changed"),
+    fixed("transaction.state.log.replication.factor", Type::Short, "3", "use `seawall topic alter --replicas`"),
 ];
 
 impl Entry {
-    /// The settings that it stands for, all or in part.
-    pub(super) fn keys(&self) -> &[&'static str] {
-        match &self.meaning {
-            Meaning::Key(key) | Meaning::Switch(key, _) => std::slice::from_ref(key),
-            Meaning::FlushMessages => &["flush.policy"],
-            Meaning::FlushMs => &["flush.policy", "flush.interval.ms"],
-            Meaning::Fixed(..) => &[],
+    /// The key of its setting, unless it is fixed.
+    pub(super) fn key(&self) -> Option<&'static str> {
+        match self.meaning {
+            Meaning::Key(key) => Some(key),
+            Meaning::Fixed(..) => None,
         }
     }
 
@@ -166,34 +126,20 @@ impl Entry {
         match self.meaning {
             _ if of_internal_topic && self.name == CLEANUP_POLICY => Some(INTERNAL_CLEANUP_POLICY),
             Meaning::Fixed(value, _) => Some(value),
-            _ => None,
+            Meaning::Key(_) => None,
         }
     }
 
-    /// Its value where the settings have those that `get` returns.
-    pub(super) fn value<'v>(&self, of_internal_topic: bool, get: impl Fn(&str) -> &'v str) -> &'v str {
-        if let Some(value) = self.fixed(of_internal_topic) {
-            return value;
-        }
-        match self.meaning {
-            Meaning::Key(key) => get(key),
-            Meaning::Switch(key, [off, _]) if get(key) == off => "false",
-            Meaning::Switch(..) => "true",
-            Meaning::FlushMessages if get("flush.policy") == "sync" => "1",
-            Meaning::FlushMs if get("flush.policy") == "interval" => get("flush.interval.ms"),
-            Meaning::FlushMessages | Meaning::FlushMs => NEVER,
-            Meaning::Fixed(value, _) => value,
-        }
+    /// Whether it is described only while it is set, as in Kafka. Cruise Control waits until a throttle that it has
+    /// removed is gone from the description.
+    pub(super) fn is_listed_only_if_set(&self) -> bool {
+        [LEADER_RATE, FOLLOWER_RATE, LOG_DIRS_RATE, INTERNAL_SEGMENT_BYTES].contains(&self.name)
     }
 
     /// Its meaning, in one sentence.
     pub(super) fn documentation(&self) -> &'static str {
         match self.meaning {
-            Meaning::Key(key) | Meaning::Switch(key, _) => definition(key).map_or("", |definition| definition.doc),
-            Meaning::FlushMessages => {
-                "1: a replica holds a record once it is on disk; otherwise flush.ms or flush.policy decide"
-            }
-            Meaning::FlushMs => "Longest time between syncs, at most an hour, unless flush.messages is 1",
+            Meaning::Key(key) => definition(key).map_or("", |definition| definition.doc),
             Meaning::Fixed(_, why) => why,
         }
     }
@@ -204,28 +150,34 @@ impl Entry {
     }
 }
 
-/// A setting of topics that has no other name in Kafka.
-fn of_setting(definition: &Definition) -> Entry {
-    let kind = if matches!(definition.kind, Kind::Integer { .. }) { Type::Long } else { Type::Text };
+/// A setting under its own name.
+pub(super) fn of_setting(definition: &Definition) -> Entry {
+    let kind = match definition.kind {
+        Kind::Integer { max, .. } if max == i64::from(i32::MAX) => Type::Int,
+        Kind::Integer { .. } => Type::Long,
+        Kind::Word(["false", "true"]) => Type::Boolean,
+        Kind::Word(_) | Kind::Text { .. } => Type::Text,
+    };
     same(definition.key, "", kind)
 }
 
-/// Every config of a topic.
+/// Every config of a topic: Kafka's, and the settings that none of them stands for.
 pub(super) fn of_topics() -> impl Iterator<Item = Entry> {
-    let is_new = |d: &&Definition| d.topic && !TOPIC.iter().any(|entry| entry.keys().contains(&d.key));
-    TOPIC.iter().copied().chain(SCHEMA.iter().filter(is_new).map(of_setting))
+    let has_name = |key| TOPIC.iter().any(|entry| entry.name == key || stands_for(entry.name).contains(&key));
+    TOPIC.iter().copied().chain(SCHEMA.iter().filter(move |d| d.topic && !has_name(d.key)).map(of_setting))
 }
 
 /// Every config of a broker. Among them are the defaults of topics, under their names on brokers.
 pub(super) fn of_brokers() -> impl Iterator<Item = Entry> {
     let defaults = TOPIC.iter().filter(|entry| !entry.on_brokers.is_empty());
-    defaults.map(|entry| Entry { name: entry.on_brokers, ..*entry }).chain(BROKER.iter().copied())
+    let settings = SCHEMA.iter().filter(|d| !d.topic && d.since == KAFKA_CONFIGS_VERSION).map(of_setting);
+    defaults.map(|entry| Entry { name: entry.on_brokers, ..*entry }).chain(BROKER.iter().copied()).chain(settings)
 }
 
 /// A topic's config by its name in Kafka or here.
 pub(super) fn of_topic(name: &str) -> Result<Entry, ApiError> {
     let setting = || definition(name).filter(|definition| definition.topic).map(of_setting);
-    of_topics().find(|entry| entry.name == name).or_else(setting).ok_or_else(|| unknown("topics", name))
+    TOPIC.iter().copied().find(|entry| entry.name == name).or_else(setting).ok_or_else(|| unknown("topics", name))
 }
 
 /// A broker's config by its name in Kafka.
@@ -248,21 +200,17 @@ mod tests {
         let names: Vec<_> = of_topics().map(|entry| entry.name).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         assert!(TOPIC.is_sorted_by_key(|entry| entry.name) && BROKER.is_sorted_by_key(|entry| entry.name));
-        for definition in SCHEMA.iter().filter(|definition| definition.topic) {
-            assert!(of_topics().any(|entry| entry.keys().contains(&definition.key)), "{}", definition.key);
-        }
+        assert_eq!(names[TOPIC.len()..], ["min.insync.dcs"], "all others have a name in Kafka");
         let on_brokers: Vec<_> = of_brokers().map(|entry| entry.name).collect();
         assert_eq!(on_brokers.iter().collect::<BTreeSet<_>>().len(), on_brokers.len());
     }
 
     #[test]
     fn configs_stand_for_settings_that_exist() {
-        for entry in of_topics().chain(of_brokers()) {
-            assert!(entry.keys().iter().all(|key| definition(key).is_some()), "{}", entry.name);
+        assert!(of_topics().all(|entry| entry.key().and_then(definition).is_some_and(|d| d.topic)));
+        for entry in of_brokers() {
+            assert!(entry.key().is_none_or(|key| definition(key).is_some_and(|d| d.cluster)), "{}", entry.name);
             assert!(!entry.documentation().is_empty(), "{}", entry.name);
-            let Meaning::Switch(key, words) = entry.meaning else { continue };
-            let known = definition(key).map(|definition| definition.kind);
-            assert!(matches!(known, Some(Kind::Word(known)) if known == words), "{key}: {known:?}");
         }
     }
 
@@ -270,17 +218,12 @@ mod tests {
     fn limits_are_shown_as_they_are() {
         use crate::coordinator::limits::{PARTITIONS, REPLICAS_MAX};
         use crate::limits::DECOMPRESSED_BYTES_MAX;
-        let shown =
-            |entry: Result<Entry, ApiError>| entry.expect("known").fixed(false).expect("fixed").parse::<usize>();
-        assert_eq!(shown(of_topic("max.decompressed.message.bytes")), Ok(DECOMPRESSED_BYTES_MAX));
+        let decompressed = definition("max.decompressed.message.bytes").expect("known").default;
+        assert_eq!(decompressed.parse(), Ok(DECOMPRESSED_BYTES_MAX));
+        let shown = |name: String| of_broker(&name).expect("known").fixed(false).expect("fixed").parse::<usize>();
         for topic in ["offsets.topic", "transaction.state.log"] {
-            assert_eq!(shown(of_broker(&format!("{topic}.num.partitions"))), Ok(PARTITIONS as usize));
-            assert_eq!(shown(of_broker(&format!("{topic}.replication.factor"))), Ok(REPLICAS_MAX as usize));
+            assert_eq!(shown(format!("{topic}.num.partitions")), Ok(PARTITIONS as usize));
+            assert_eq!(shown(format!("{topic}.replication.factor")), Ok(REPLICAS_MAX as usize));
         }
-        let transactions = transactions::Settings::default();
-        assert_eq!(
-            [shown(of_broker("transaction.max.timeout.ms")), shown(of_broker("transactional.id.expiration.ms"))],
-            [Ok(transactions.transaction_timeout_max_ms as usize), Ok(transactions.id_expiration_ms as usize)]
-        );
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::decide::command::Command;
 use crate::decide::tests::world::{World, assert_names, b, configs, create, execute};
-use protocol::rpc::pb::admin::v1::ResourceKind::{self, ResourceBroker, ResourceCluster, ResourceTopic};
+use protocol::rpc::pb::admin::v1::ResourceKind::{self, ResourceBroker, ResourceCluster, ResourceGroup, ResourceTopic};
 
 fn change(kind: ResourceKind, name: &str, set: &[(&str, &str)], unset: &[&str]) -> Command {
     execute(configs(kind, name, set, unset))
@@ -78,7 +78,6 @@ fn a_durability_rule_that_could_never_hold_is_refused() {
     let refuse = |world: &mut World, command, field, value| {
         assert_names(&world.refused(command), ErrorCode::InvalidConfig, field, value);
     };
-    refuse(&mut world, change(ResourceTopic, "two", &[("min.insync.replicas", "3")], &[]), "min.insync.replicas", "3");
     refuse(&mut world, change(ResourceTopic, "all", &[("min.insync.dcs", "3")], &[]), "min.insync.dcs", "3");
     refuse(&mut world, change(ResourceCluster, "", &[("min.insync.dcs", "3")], &[]), "min.insync.dcs", "3");
     world.run(change(ResourceTopic, "all", &[("min.insync.dcs", "2")], &[])).expect("it covers two");
@@ -114,4 +113,54 @@ fn a_dry_run_changes_nothing() {
     let request = configs(ResourceCluster, "", &[("delete.grace.ms", "0")], &[]);
     world.execute(wire::AlterConfigsRequest { validate_only: true, ..request }).expect("fine");
     assert_eq!(world.image, before);
+}
+
+#[test]
+fn more_in_sync_replicas_than_a_topic_has_count_as_all_of_them() {
+    let mut world = World::of(3);
+    let at = world.topic("t", 1, 1, &[("min.insync.replicas", "2")]);
+    world.run(change(ResourceTopic, "t", &[("min.insync.replicas", "3")], &[])).expect("Kafka takes it, too");
+    assert_eq!(world.image.durability_rule(at.topic).map(|rule| rule.min_replicas), Some(1));
+}
+
+#[test]
+fn kafkas_names_change_the_settings_that_they_stand_for() {
+    let mut world = World::of(1);
+    let topic = ConfigResource::Topic(world.topic("t", 1, 1, &[("flush.ms", "700")]).topic);
+    assert_eq!(world.image.config_value(topic, "flush.policy"), Some("interval"));
+    world.run(change(ResourceTopic, "t", &[], &["flush.ms"])).expect("unset");
+    assert_eq!(world.image.configs.of(topic).count(), 0);
+}
+
+#[test]
+fn configs_of_a_group_stay_within_the_bounds_of_the_cluster() {
+    const SESSION: &str = "consumer.session.timeout.ms";
+    const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
+    let mut world = World::of(1);
+    let short = || change(ResourceGroup, "g", &[(SESSION, "6000")], &[]);
+    assert_names(&world.refused(short()), ErrorCode::InvalidConfig, SESSION, "6000");
+    let bound = "group.consumer.min.session.timeout.ms";
+    world.run(change(ResourceCluster, "", &[(bound, "1000")], &[])).expect("set");
+    world.run(short()).expect("it is within the bounds");
+    assert_eq!(["g", "other"].map(|group| world.image.consumer_timing(group).session_timeout_ms), [6_000, 45_000]);
+    let late = change(ResourceGroup, "g", &[(HEARTBEAT, "6000")], &[]);
+    assert_names(&world.refused(late), ErrorCode::InvalidConfig, HEARTBEAT, "6000");
+    let unknown = change(ResourceGroup, "g", &[("retention.ms", "1")], &[]);
+    assert_names(&world.refused(unknown), ErrorCode::InvalidConfig, "config key", "retention.ms");
+    world.run(change(ResourceCluster, "", &[(bound, "10000")], &[])).expect("set");
+    assert_eq!(world.image.consumer_timing("g").session_timeout_ms, 10_000, "the new bound applies");
+    world.run(change(ResourceGroup, "g", &[], &[SESSION, HEARTBEAT])).expect("unset");
+    assert_eq!(world.image.group_configs.group_count(), 0);
+    world.image.cluster.metadata_version -= 1;
+    assert_eq!(world.refused(short()).code, ErrorCode::UnsupportedVersion);
+}
+
+#[test]
+fn settings_under_which_no_member_could_stay_in_a_group_are_refused() {
+    let mut world = World::of(1);
+    for (key, value) in [("group.consumer.heartbeat.interval.ms", "45000"), ("group.min.session.timeout.ms", "1800001")]
+    {
+        let error = world.refused(change(ResourceCluster, "", &[(key, value)], &[]));
+        assert_names(&error, ErrorCode::InvalidConfig, key, value);
+    }
 }

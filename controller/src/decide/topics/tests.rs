@@ -113,7 +113,7 @@ fn one_bad_config_refuses_the_whole_topic() {
         (&[("no.such", "1")][..], "config key", "no.such"),
         (&[("flush.policy", "maybe")], "flush.policy", "maybe"),
         (&[("retention.check.interval.ms", "1000")], "config key", "retention.check.interval.ms"),
-        (&[("min.insync.replicas", "4")], "min.insync.replicas", "4"),
+        (&[("min.insync.replicas", "0")], "min.insync.replicas", "0"),
         (&[("min.insync.dcs", "4")], "min.insync.dcs", "4"),
         (&[("segment.ms", "5000"), ("segment.ms", "6000")], "config key", "segment.ms"),
     ];

@@ -10,7 +10,7 @@ use super::super::envelope::{Envelope, FactError, kinds};
 use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
 use super::super::record::{
-    BrokerRef, ConfigResource, ConfigSet, ListenersAnnounced, METADATA_VERSION_MAX, UncleanElection,
+    BrokerRef, ConfigResource, ConfigSet, GroupConfigChanged, ListenersAnnounced, METADATA_VERSION_MAX, UncleanElection,
 };
 use super::super::topics::{Partition, Topic, number};
 use crate::ids::{BatchNo, TopicId, TopicPartition};
@@ -43,6 +43,8 @@ pub enum Restored {
     AccessRestored(Change),
     /// The listeners of a broker, if it has several for applications.
     ListenersRestored(ListenersAnnounced),
+    /// A config value of a consumer group.
+    GroupConfigRestored(GroupConfigChanged),
 }
 
 kinds! { Restored
@@ -57,6 +59,7 @@ kinds! { Restored
     1009 RecoveryRestored;
     1010 AccessRestored;
     1011 ListenersRestored;
+    1012 GroupConfigRestored;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,8 +110,9 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         let at = BrokerRef { broker: broker.id, epoch: broker.epoch };
         Restored::ListenersRestored(ListenersAnnounced { at, listeners: broker.listeners.clone() })
     });
+    let of_groups = image.group_configs.facts().map(Restored::GroupConfigRestored);
     let cluster = std::iter::once(cluster).chain(recovery).chain(brokers);
-    cluster.chain(topics).chain(configs).chain(unclean).chain(access).chain(listeners)
+    cluster.chain(topics).chain(configs).chain(unclean).chain(access).chain(listeners).chain(of_groups)
 }
 
 fn head(topic: &Topic) -> Restored {
@@ -178,6 +182,12 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             let broker = image.brokers.get(f.at.broker).filter(|broker| broker.epoch == f.at.epoch);
             ensure(broker.is_some_and(|b| b.listeners.is_empty()), || format!("listeners of broker {}", f.at.broker))?;
             image.brokers.announce(&f);
+            Ok(())
+        }
+        Restored::GroupConfigRestored(f) => {
+            ensure(f.value.is_some(), || format!("no value for {} of a group", f.key))?;
+            image.check_group_config(&f)?;
+            image.group_configs.change(&f);
             Ok(())
         }
         Restored::SnapshotBegan(_) | Restored::SnapshotEnded(_) => Err("it is not where it belongs".to_owned()),

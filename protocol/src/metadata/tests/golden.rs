@@ -117,6 +117,7 @@ fn facts() -> Vec<Fact> {
         Fact::TopicReplicationChanged(TopicReplicationChanged { topic: topic(), replication_factor: 5 }),
         Fact::AccessChanged(credential()),
         Fact::ListenersAnnounced(listeners()),
+        Fact::GroupConfigChanged(group_config()),
     ]
 }
 
@@ -130,6 +131,11 @@ fn listeners() -> ListenersAnnounced {
     let at = BrokerRef { broker: BrokerId(300), epoch: BrokerEpoch(70_000) };
     let listener = NamedListener { name: "partners".to_owned(), endpoint: endpoint("broker-300.example.org", 9_094) };
     ListenersAnnounced { at, listeners: vec![listener] }
+}
+
+fn group_config() -> GroupConfigChanged {
+    let (group, key) = ("billing".to_owned(), "consumer.session.timeout.ms".to_owned());
+    GroupConfigChanged { group, key, value: Some("50000".to_owned()) }
 }
 
 fn restored() -> Vec<Restored> {
@@ -194,6 +200,7 @@ fn restored() -> Vec<Restored> {
         Restored::RecoveryRestored(RecoveryRestored { former_voters: 300 }),
         Restored::AccessRestored(credential()),
         Restored::ListenersRestored(listeners()),
+        Restored::GroupConfigRestored(group_config()),
     ]
 }
 
@@ -266,7 +273,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_011, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_012, .. })), "{error:?}");
 }
 
 #[test]

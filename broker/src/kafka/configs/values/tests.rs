@@ -49,7 +49,7 @@ fn a_policy_is_shown_under_the_names_that_kafka_has_for_it() {
         settings.value(&of_topic(name).expect("known")).to_owned()
     };
     let syncs = |image: &MetadataImage| ["flush.messages", "flush.ms"].map(|name| value(image, name));
-    let never = super::super::names::NEVER;
+    let never = protocol::metadata::configs::NEVER;
     assert_eq!(syncs(&image), ["1", never]);
     set(&mut image, topic, "flush.policy", "interval");
     assert_eq!(syncs(&image), [never, "1000"]);
@@ -64,7 +64,8 @@ fn a_policy_is_shown_under_the_names_that_kafka_has_for_it() {
 fn every_config_is_described_and_the_cluster_lists_those_that_are_set() {
     let mut image = image();
     let topic = Settings::of(&image, ConfigResource::Topic(at(10, 0).topic));
-    assert!(of_topics().all(|entry| topic.describe(&entry).is_some_and(|config| config.config_source == 5)));
+    let mut listed = of_topics().filter(|entry| !entry.is_listed_only_if_set());
+    assert!(listed.all(|entry| topic.describe(&entry).is_some_and(|config| config.config_source == 5)));
     let cluster = |image: &MetadataImage| -> Vec<_> {
         let settings = Settings::of(image, ConfigResource::Cluster);
         let described = of_brokers().filter_map(|entry| shown(&settings, &entry).map(|shown| (entry.name, shown)));
@@ -90,9 +91,19 @@ fn a_brokers_own_value_goes_before_that_of_the_cluster() {
 fn the_internal_topic_is_shown_as_compacted() {
     let image = image();
     let policy = of_topic("cleanup.policy").expect("known");
-    let of = |topic: &str| {
-        shown(&Settings::of_new_topic(&image, topic, []), &policy).map(|(value, source, _)| (value, source))
-    };
+    let of =
+        |topic: &str| shown(&Settings::of_new_topic(&image, topic), &policy).map(|(value, source, _)| (value, source));
     assert_eq!(of("t"), Some(("delete".to_owned(), Source::Default as i8)));
     assert_eq!(of(OFFSETS_TOPIC), Some(("compact".to_owned(), Source::Topic as i8)));
+}
+
+#[test]
+fn a_throttle_is_described_only_while_it_is_set() {
+    let (mut image, broker) = (image(), ConfigResource::Broker(protocol::ids::BrokerId(1)));
+    image.cluster.metadata_version = protocol::metadata::record::KAFKA_CONFIGS_VERSION;
+    let rate = of_broker("leader.replication.throttled.rate").expect("known");
+    assert_eq!(shown(&Settings::of(&image, broker), &rate), None);
+    set(&mut image, broker, rate.name, "1000");
+    let expected = ("1000".to_owned(), Source::Broker as i8, vec![synonym(rate.name, "1000", Source::Broker)]);
+    assert_eq!(shown(&Settings::of(&image, broker), &rate), Some(expected));
 }

@@ -21,7 +21,8 @@ fn partitions(image: &MetadataImage) -> BTreeSet<TopicPartition> {
 /// What differs between two images, found by comparing everything.
 fn differences(old: &MetadataImage, new: &MetadataImage) -> Delta {
     let (cluster, access) = (old.cluster != new.cluster, old.access != new.access);
-    let mut delta = Delta { cluster, access, ..Delta::default() };
+    let mut delta =
+        Delta { cluster, access, group_configs: old.group_configs != new.group_configs, ..Delta::default() };
     for (resource, key, value) in old.configs.iter().chain(new.configs.iter()) {
         if [old, new].iter().any(|image| image.configs.get(resource, key) != Some(value)) {
             delta.configs.insert(resource);
