@@ -62,6 +62,8 @@ pub const PUSH_BYTES: usize = 1 << 20;
 /// Copying that an idle throttle of reassignments allows at once, in ms at its rate: enough to bridge turns of the
 /// loop.
 pub const COPY_BURST_MS: u64 = 100;
+/// Longest time until a throttled copy asks again, ms, so that a higher rate takes effect soon.
+pub const COPY_RECHECK_MS: u64 = 1_000;
 /// Bytes that a compaction reads at a time, in some ms: in between, others get the core, and the disk rests as the rate
 /// asks.
 pub const COMPACTION_STEP_BYTES: u64 = 256 * 1024;
@@ -153,9 +155,9 @@ pub const BUDGET_UNIT_BYTES: usize = 1_024;
 /// Bytes of batches that a broker works on at once; streams wait beyond it. Small against memory, large against a
 /// second of one disk's syncs.
 pub const PRODUCE_BUDGET_BYTES: usize = 256 << 20;
-/// Time after which an open transaction is reported, ms: its coordinator ends it within 15 minutes, and may be away for a
-/// while.
-pub const TRANSACTION_STALLED_MS: u64 = 30 * 60_000;
+/// How long a transaction is open beyond `transaction.max.timeout.ms` before it is reported, ms: its coordinator may be
+/// away for a while.
+pub const TRANSACTION_OVERDUE_MS: u64 = 15 * 60_000;
 /// Requests of one produce stream that wait for their answers: small batches at a round trip of 100 ms.
 pub const PRODUCE_IN_FLIGHT_PER_STREAM: usize = 4_096;
 /// Bytes of a transaction's batches for which its coordinator is asked together. They are outside the budget until it has

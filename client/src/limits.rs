@@ -44,8 +44,8 @@ pub const IDEMPOTENT_IN_FLIGHT: usize = 5;
 /// Default of `transaction.timeout.ms`: Kafka's.
 pub const TRANSACTION_TIMEOUT_MS: u64 = 60_000;
 
-/// Largest `transaction.timeout.ms`: brokers permit no more.
-pub const TRANSACTION_TIMEOUT_MS_MAX: u64 = 900_000;
+/// Largest `transaction.timeout.ms` that a cluster can permit. Brokers refuse more than their `transaction.max.timeout.ms`.
+pub const TRANSACTION_TIMEOUT_MS_MAX: u64 = i32::MAX as u64;
 
 /// Largest `max.in.flight`: beyond it a partition's leader is the bottleneck, not the round trip.
 pub const MAX_IN_FLIGHT_CEILING: usize = 64;

@@ -37,6 +37,8 @@ pub struct Coordinator {
     /// When expired offsets are looked for, and the last group that was.
     retire_at: u64,
     retired: Option<String>,
+    /// Sessions were begun with the usual timeout, although groups may have their own.
+    lacks_own_timeouts: bool,
 }
 
 impl Coordinator {
@@ -53,7 +55,14 @@ impl Coordinator {
             transactions: Transactions::new(seed),
             retire_at: u64::MAX,
             retired: None,
+            lacks_own_timeouts: false,
         }
+    }
+
+    /// Takes new settings. Timers that are running keep their time, but the search for expired offsets is brought forward if need be.
+    pub fn configure(&mut self, settings: Settings, now: Now) {
+        self.retire_at = self.retire_at.min(now.mono.saturating_add(settings.retention_check_interval_ms));
+        self.settings = settings;
     }
 
     /// Replays one record of the log. One that cannot be read is kept as it is, and changes nothing; the error is for the operator.
@@ -92,6 +101,7 @@ impl Coordinator {
         }
         self.bytes = self.groups.values().map(Group::bytes).sum();
         self.retire_at = now.mono + self.settings.retention_check_interval_ms;
+        self.lacks_own_timeouts = true;
         let deadlines = self.groups.iter().map(|(id, group)| (id.clone(), group.next_deadline())).collect::<Vec<_>>();
         deadlines.into_iter().for_each(|(id, deadline)| self.schedule(&id, deadline));
     }
@@ -154,6 +164,9 @@ impl Coordinator {
 
     /// Does what is due. Call it at `next_deadline`, and whenever `topics` changed.
     pub fn tick(&mut self, topics: &dyn Topics, now: Now) -> Vec<Effect> {
+        if std::mem::take(&mut self.lacks_own_timeouts) {
+            self.begin_own_timeouts(topics, now);
+        }
         let mut effects = self.see_topics(topics, now);
         let due =
             self.wakes.iter().take_while(|(time, _)| *time <= now.mono).map(|(_, id)| id.clone()).collect::<Vec<_>>();
@@ -210,6 +223,18 @@ impl Coordinator {
         known.chain(strange).take_while(fits).collect()
     }
 
+    /// Begins the sessions anew in groups that have a timeout of their own.
+    fn begin_own_timeouts(&mut self, topics: &dyn Topics, now: Now) {
+        let timed: Vec<_> = self.groups.keys().filter_map(|id| Some((topics.timing_of(id)?, id.clone()))).collect();
+        for (timing, id) in timed {
+            if let Some(consumer) = self.groups.get_mut(&id).and_then(|group| group.consumer.as_mut()) {
+                consumer.begin(&self.settings.with(timing), now);
+            }
+            let deadline = self.groups.get(&id).and_then(Group::next_deadline);
+            self.schedule(&id, deadline);
+        }
+    }
+
     /// Gives a group its turn.
     fn on_group(
         &mut self,
@@ -218,7 +243,8 @@ impl Coordinator {
         now: Now,
         turn: impl FnOnce(&mut Group, &mut Step<'_>),
     ) -> Vec<Effect> {
-        let mut step = Step::new(&self.settings, topics, now, &mut self.ids);
+        let own = topics.timing_of(id).map(|timing| self.settings.with(timing));
+        let mut step = Step::new(own.as_ref().unwrap_or(&self.settings), topics, now, &mut self.ids);
         step.group = id.to_owned();
         let group = self.groups.entry(id.to_owned()).or_default();
         let before = group.bytes();

@@ -31,5 +31,5 @@ pub use change::ReplayError;
 pub use coordinator::Coordinator;
 pub use pending::{Confirmation, Marker};
 pub use requests::{Client, Effect, Now, Record, Request, RequestId, Response};
-pub use settings::Settings;
+pub use settings::{Settings, Timing};
 pub use topics::{Topic, Topics, Viewer};

@@ -22,6 +22,26 @@ pub struct Settings {
     pub offset_metadata_bytes_max: usize,
 }
 
+/// What a single group can have of its own, for members of the consumer protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Timing {
+    /// `consumer.session.timeout.ms`.
+    pub session_timeout_ms: u64,
+    /// `consumer.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: i32,
+}
+
+impl Settings {
+    /// The settings of a group with these timers.
+    pub(crate) fn with(&self, timing: Timing) -> Self {
+        Self {
+            consumer_session_timeout_ms: timing.session_timeout_ms,
+            consumer_heartbeat_interval_ms: timing.heartbeat_interval_ms,
+            ..self.clone()
+        }
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {

@@ -1,5 +1,6 @@
 //! What the coordinator has to know about topics.
 
+use crate::settings::Timing;
 use access::Principal;
 use std::net::IpAddr;
 use uuid::Uuid;
@@ -28,6 +29,10 @@ pub trait Topics {
     fn version(&self) -> u64;
     /// The racks in which a partition has replicas. Only asked for groups whose members name theirs.
     fn racks(&self, topic: Uuid, partition: i32) -> Vec<String>;
+    /// The timers of a group that has configs of its own. None: those of the coordinator's settings hold.
+    fn timing_of(&self, _group: &str) -> Option<Timing> {
+        None
+    }
 }
 
 /// A client as ACLs know it.

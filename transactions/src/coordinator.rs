@@ -70,6 +70,12 @@ impl Coordinator {
         Ok(())
     }
 
+    /// Takes new settings. Producers keep the timeouts that they have.
+    pub fn configure(&mut self, settings: Settings, now: Now) {
+        self.retire_at = self.retire_at.min(now.mono.saturating_add(settings.expiry_check_interval_ms));
+        self.settings = settings;
+    }
+
     /// The whole log was replayed: transactions go on to their timeouts, and markers are sent again.
     pub fn begin(&mut self, now: Now) -> Vec<Effect> {
         self.retire_at = now.mono.saturating_add(self.settings.expiry_check_interval_ms);

@@ -24,7 +24,7 @@ use crate::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
 /// What a client is told. Errors are the coordinator's own; others are in the response.
 pub type Answer<D = Coordinator> = Result<<D as Decider>::Response, KafkaError>;
 
-/// Settings of a coordinator. Brokers use the default.
+/// Settings of a coordinator.
 #[derive(Debug, Clone, Default)]
 pub struct Config<S> {
     /// Of what it coordinates.
@@ -121,6 +121,14 @@ impl<W, D: Decider> Core<W, D> {
             deletion: None,
             effects: Vec::new(),
         }
+    }
+
+    /// Takes new settings, whatever it is doing.
+    pub fn configure(&mut self, settings: D::Settings, now: Now) {
+        if let Stage::Serving(session) = &mut self.stage {
+            session.configure(settings.clone(), now);
+        }
+        self.config.settings = settings;
     }
 
     /// A client asks. While the log is being read, it is refused.
@@ -227,7 +235,10 @@ impl<W, D: Decider> Core<W, D> {
     fn serve(&mut self, now: Now) {
         if let Stage::Loaded(load) = std::mem::replace(&mut self.stage, Stage::Loading) {
             (self.failures, self.pause) = (0, RETRY_PAUSE_MS_MIN);
-            self.stage = Stage::Serving(Box::new(Session::new(load.finish(), now)));
+            let (mut decider, compaction) = load.finish();
+            // They may have changed while the log was read.
+            decider.configure(self.config.settings.clone(), now);
+            self.stage = Stage::Serving(Box::new(Session::new((decider, compaction), now)));
         }
     }
 

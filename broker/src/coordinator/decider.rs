@@ -2,10 +2,13 @@
 //! shell around it is the same.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod settings;
+
 use groups::{Client, Now, Record, RequestId, Topics};
 use kafka::messages::{OffsetCommitKey, TransactionLogKey};
 use kafka::records::write_key;
 use protocol::ids::Millis;
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use std::convert::Infallible;
 use std::fmt::Debug;
@@ -43,6 +46,12 @@ pub trait Decider: Debug + Send + Sized + 'static {
 
     /// Knows nothing yet. The seed must be random.
     fn new(settings: Self::Settings, seed: u64) -> Self;
+
+    /// The settings that the cluster has.
+    fn settings_in(image: &MetadataImage) -> Self::Settings;
+
+    /// Takes new settings.
+    fn configure(&mut self, settings: Self::Settings, now: Now);
 
     /// A record that says nothing, and that tools skip. It is appended to learn whether the ISR still follows this leader.
     fn nothing() -> Record;
@@ -87,6 +96,14 @@ impl Decider for groups::Coordinator {
 
     fn new(settings: Self::Settings, seed: u64) -> Self {
         Self::new(settings, seed)
+    }
+
+    fn settings_in(image: &MetadataImage) -> Self::Settings {
+        settings::of_groups(image)
+    }
+
+    fn configure(&mut self, settings: Self::Settings, now: Now) {
+        self.configure(settings, now);
     }
 
     /// Deletes the offset of a topic that cannot exist.
@@ -180,6 +197,14 @@ impl Decider for transactions::Coordinator {
 
     fn new(settings: Self::Settings, _: u64) -> Self {
         Self::new(settings)
+    }
+
+    fn settings_in(image: &MetadataImage) -> Self::Settings {
+        settings::of_transactions(image)
+    }
+
+    fn configure(&mut self, settings: Self::Settings, now: Now) {
+        self.configure(settings, time(now));
     }
 
     /// Deletes a transactional id that nobody can have.

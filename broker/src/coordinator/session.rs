@@ -98,6 +98,10 @@ impl<W, D: Decider> Session<W, D> {
         (self.is_committed, self.patience_until) = (true, None);
     }
 
+    pub(super) fn configure(&mut self, settings: D::Settings, now: Now) {
+        self.decider.configure(settings, now);
+    }
+
     pub(super) fn wants_topics(&self) -> bool {
         self.topics_due.is_none()
     }

@@ -38,8 +38,19 @@ pub(super) async fn run<D: Decider, L: CoordinatorLog, J: Jobs<D>>(
     let mut core = Core::<Waiting<D>, D>::new(Config::default(), machine::random(), answers_from);
     let mut work = Work { append: None, read: None, deletion: None };
     let mut images = log.images().subscribe();
+    let mut configured_at = None;
+    // The latest metadata. The coordinator gets its settings from there whenever they may have changed.
+    let mut latest = |core: &mut Core<Waiting<D>, D>| {
+        let image = log.images().load();
+        if configured_at.replace(image.batch_no) != Some(image.batch_no) {
+            core.configure(D::settings_in(&image), log.now());
+        }
+        ImageTopics(image)
+    };
     loop {
-        core.tick(&topics(&*log), log.now());
+        let topics = latest(&mut core);
+        core.tick(&topics, log.now());
+        drop(topics);
         for effect in core.finish_turn(log.now(), log.is_leased()) {
             work.begin(&log, &mut jobs, effect);
         }
@@ -53,15 +64,12 @@ pub(super) async fn run<D: Decider, L: CoordinatorLog, J: Jobs<D>>(
             Ok(()) = images.changed(), if core.wants_topics() => core.topics_changed(log.now()),
             question = questions.recv() => {
                 let Some(Question { client, request, answer }) = question else { return };
-                core.ask(answer, &client, request, &topics(&*log), log.now());
+                let topics = latest(&mut core);
+                core.ask(answer, &client, request, &topics, log.now());
             }
             () = sleep(Duration::from_millis(pause.min(limits::SLEEP_MS_MAX))) => {}
         }
     }
-}
-
-fn topics<L: CoordinatorLog>(log: &L) -> ImageTopics {
-    ImageTopics(log.images().load())
 }
 
 impl<D: Decider> Work<D> {

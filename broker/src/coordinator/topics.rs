@@ -2,7 +2,7 @@
 
 use access::permissions::{Permission, of};
 use access::{Asker, ResourceType};
-use groups::{Topic, Topics, Viewer};
+use groups::{Timing, Topic, Topics, Viewer};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::is_written_by_brokers;
@@ -57,6 +57,12 @@ impl Topics for ImageTopics {
 
     fn version(&self) -> u64 {
         self.0.batch_no.0
+    }
+
+    fn timing_of(&self, group: &str) -> Option<Timing> {
+        let timing = self.0.group_configs.contains(group).then(|| self.0.consumer_timing(group))?;
+        let session_timeout_ms = u64::from(timing.session_timeout_ms.unsigned_abs());
+        Some(Timing { session_timeout_ms, heartbeat_interval_ms: timing.heartbeat_interval_ms })
     }
 
     fn racks(&self, topic: Uuid, partition: i32) -> Vec<String> {

@@ -212,7 +212,7 @@ impl Partition {
             return;
         }
         self.replica.forget_idle_producers(now);
-        self.watch_transactions(now);
+        self.watch_transactions(config.transaction_timeout_max_ms, now);
         if let Err(error) = self.renew_copy() {
             return self.fail("save of transactions", &error, out);
         }

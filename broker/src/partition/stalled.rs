@@ -4,7 +4,7 @@
 use protocol::ids::Millis;
 
 use super::Partition;
-use crate::limits::TRANSACTION_STALLED_MS;
+use crate::limits::TRANSACTION_OVERDUE_MS;
 use crate::replica::lease::Now;
 
 /// The oldest open transaction of a partition that is led here.
@@ -18,13 +18,14 @@ pub(super) struct OpenTransaction {
 }
 
 impl Partition {
-    /// To be called about once a minute.
-    pub(super) fn watch_transactions(&mut self, now: Now) {
+    /// To be called about once a minute. `timeout_max_ms`: the longest that a transaction may be open.
+    pub(super) fn watch_transactions(&mut self, timeout_max_ms: Millis, now: Now) {
         let (first, open) = (self.replica.first_open_transaction(), &mut self.open_transaction);
         if first != open.first {
             *open = OpenTransaction { first, since: now.at, is_stalled: false };
         }
-        let is_stalled = first.is_some() && now.at.saturating_sub(open.since) >= TRANSACTION_STALLED_MS;
+        let is_stalled =
+            first.is_some() && now.at.saturating_sub(open.since) >= timeout_max_ms + TRANSACTION_OVERDUE_MS;
         if is_stalled && !std::mem::replace(&mut open.is_stalled, is_stalled) {
             tracing::warn!(partition = %self.at, offset = first, "a transaction does not end, and readers of committed records wait: `kafka-transactions find-hanging` names it, and `abort` ends it");
         }

@@ -161,7 +161,9 @@ pub(crate) fn refusal(error: KafkaError, id: &str) -> ApiError {
         }
         K::InvalidTxnState | K::TransactionAbortable => (ErrorCode::NotInTransaction, "it has no open transaction"),
         K::TransactionalIdNotFound => (ErrorCode::UnknownTransactionalId, "nobody has used it lately"),
-        K::InvalidTransactionTimeout => (ErrorCode::InvalidRequest, "brokers do not permit so long a timeout, or 0"),
+        K::InvalidTransactionTimeout => {
+            (ErrorCode::InvalidRequest, "the timeout is 0, or above the cluster's transaction.max.timeout.ms")
+        }
         K::InvalidRequest => (ErrorCode::InvalidRequest, "that is no transactional id"),
         K::TransactionalIdAuthorizationFailed | K::GroupAuthorizationFailed => {
             (ErrorCode::NotAuthorized, "no ACL permits this")

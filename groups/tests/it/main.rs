@@ -5,6 +5,7 @@ mod consumer;
 mod migration;
 mod offsets;
 mod patterns;
+mod settings;
 mod simulation;
 mod snapshot;
 mod support;

@@ -26,6 +26,8 @@ pub(crate) struct Metadata {
     version: u64,
     visibility_version: u64,
     created: u64,
+    /// The configs of every group, if groups have their own.
+    pub(crate) timing: Option<groups::Timing>,
     /// How often a topic was looked up by its name.
     pub(crate) looks: Cell<usize>,
     /// How often it was asked whether somebody may see a topic.
@@ -86,6 +88,10 @@ impl Metadata {
 }
 
 impl Topics for Metadata {
+    fn timing_of(&self, _: &str) -> Option<groups::Timing> {
+        self.timing
+    }
+
     fn by_name(&self, name: &str) -> Option<Topic<'_>> {
         self.looks.set(self.looks.get() + 1);
         let (name, (id, partitions)) = self.topics.get_key_value(name)?;

@@ -4,7 +4,7 @@
 use super::super::markers::{batch_of, step_of};
 use super::super::producers::recover;
 use super::*;
-use crate::limits::TRANSACTION_STALLED_MS;
+use crate::limits::TRANSACTION_OVERDUE_MS;
 use crate::replica::aborted::AbortedTransaction;
 use crate::replica::transactions::{Marker, TransactionStep};
 use protocol::batch::{batches, set_transactional};
@@ -146,8 +146,9 @@ fn a_transaction_that_nobody_ends_is_reported() {
     let mut trio = Trio::new();
     trio.write(1, 7, "left");
     trio.settle();
+    let mut config = MetadataImage::default().topic_config(AT.topic);
+    config.transaction_timeout_max_ms = 3_600_000;
     let stalled = |trio: &mut Trio| {
-        let config = MetadataImage::default().topic_config(AT.topic);
         [1, 2].map(|id| {
             trio.with(id, |p, now, out| {
                 p.retain(&config, 0, now, out);
@@ -156,7 +157,9 @@ fn a_transaction_that_nobody_ends_is_reported() {
         })
     };
     assert_eq!(stalled(&mut trio), [0, 0]);
-    trio.now.at += TRANSACTION_STALLED_MS;
+    trio.now.at += config.transaction_timeout_max_ms;
+    assert_eq!(stalled(&mut trio), [0, 0], "its producer may have chosen the longest timeout");
+    trio.now.at += TRANSACTION_OVERDUE_MS;
     assert_eq!(stalled(&mut trio), [1, 0], "only its leader counts it");
     trio.mark(1, 7, false);
     trio.settle();
