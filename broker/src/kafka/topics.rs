@@ -31,6 +31,7 @@ use crate::requests::caller::Method;
 const ASSIGNED_SINCE: u16 = 2;
 
 const CREATE: Method = Method::of("CreateTopics");
+const DESCRIBE_CONFIGS: Method = Method::of("DescribeConfigs");
 
 /// Code and text of one item in a response.
 pub(super) fn outcome<T>(result: &Result<T, ApiError>) -> (i16, Option<String>) {
@@ -114,7 +115,8 @@ pub(super) struct Created {
     pub(super) batch_no: u64,
     partitions: usize,
     replicas: usize,
-    configs: Vec<CreatableTopicConfigs>,
+    /// None: the client may not describe them.
+    configs: Option<Vec<CreatableTopicConfigs>>,
 }
 
 /// The command that creates a topic as a client asks.
@@ -176,12 +178,13 @@ pub(super) async fn create(
     let request = admin::CreateTopicRequest { validate_only, ..command(&image, topic)? };
     let settings = request.configs.iter().map(|entry| (entry.key.clone(), entry.value.clone())).collect();
     let created = service.admin.execute(&caller, request).await?;
+    let may_describe = caller.calling(DESCRIBE_CONFIGS).may_see(&image, ResourceType::Topic, &topic.name);
     Ok(Created {
         id: topic_id(&created.topic_id)?.0,
         batch_no: created.batch_no,
         partitions: created.partitions.len(),
         replicas: created.partitions.first().map_or(0, |partition| partition.replicas.len()),
-        configs: configs::describe_new_topic(&image, &topic.name, settings),
+        configs: may_describe.then(|| configs::describe_new_topic(&image, &topic.name, settings)),
     })
 }
 
@@ -193,7 +196,8 @@ fn created(name: String, result: Result<Created, ApiError>) -> CreatableTopicRes
         topic_id: created.id,
         num_partitions: i32::try_from(created.partitions).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(created.replicas).unwrap_or(i16::MAX),
-        configs: Some(created.configs),
+        topic_config_error_code: created.configs.as_ref().map_or(KafkaError::TopicAuthorizationFailed.code(), |_| 0),
+        configs: Some(created.configs.unwrap_or_default()),
         ..failed
     }
 }

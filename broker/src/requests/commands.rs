@@ -1,5 +1,7 @@
 //! What admin commands need, whichever protocol brings them, and what the audit log says of them.
 
+mod escalation;
+
 use access::{CLUSTER, ResourceType};
 use protocol::error::ApiError;
 use protocol::ids::TopicId;
@@ -31,6 +33,7 @@ protocol::admin_commands!(methods);
 pub(crate) fn config_resource(kind: i32, name: &str) -> (ResourceType, &str) {
     match ResourceKind::try_from(kind) {
         Ok(ResourceKind::ResourceTopic) => (ResourceType::Topic, name),
+        Ok(ResourceKind::ResourceGroup) => (ResourceType::Group, name),
         _ => (ResourceType::Cluster, CLUSTER),
     }
 }
@@ -59,7 +62,8 @@ pub(crate) fn check(caller: &Caller, image: &MetadataImage, command: &AdminComma
         _ => (ResourceType::Cluster, CLUSTER),
     };
     caller.check(image, resource, name)?;
-    protect_audit_topic(&caller, image, command)
+    protect_audit_topic(&caller, image, command)?;
+    escalation::check(&caller, image, command)
 }
 
 /// Refuses what would silence the audit log's topic, take away the line that says so, or put somebody's records in its place.

@@ -20,6 +20,7 @@ use crate::link::Controllers;
 use crate::logins::login_ends;
 use crate::metadata::follower::Images;
 use crate::requests::admin::{change, execute, lookup, question};
+use crate::requests::caller::Method;
 use crate::requests::commands::config_resource;
 use crate::requests::{Caller, Listener, has_metadata};
 
@@ -147,6 +148,12 @@ macro_rules! methods {
                 };
                 let mut answer = self.controllers.call(lookup(), operation).await.map_err(status)?;
                 answer.topics.retain(|topic| caller.may_see(&image, ResourceType::Topic, &topic.name));
+                let describing = caller.calling(const { Method::of("admin.DescribeConfigs") });
+                for topic in &mut answer.topics {
+                    if !describing.may_see(&image, ResourceType::Topic, &topic.name) {
+                        topic.configs.clear();
+                    }
+                }
                 answer.topics.extend(unseen);
                 Ok(Response::new(answer))
             }

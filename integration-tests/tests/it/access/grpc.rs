@@ -165,7 +165,11 @@ impl Clients {
                 }
                 Type::String => Bytes::from(text(field, message, names).to_owned()),
                 Type::Enum if field.name() == "kind" => {
-                    let kind = if names.about == ResourceType::Topic { 1 } else { 3 };
+                    let kind = match names.about {
+                        ResourceType::Topic => 1,
+                        ResourceType::Group => 4,
+                        _ => 3,
+                    };
                     encode_key(field.number() as u32, WireType::Varint, &mut encoded);
                     encode_varint(kind, &mut encoded);
                     continue;
@@ -196,6 +200,7 @@ fn put(encoded: &mut Vec<u8>, number: i32, value: &[u8]) {
 fn text<'n>(field: &FieldDescriptorProto, message: &str, names: &'n Names) -> &'n str {
     match field.name() {
         "topic" | "topics" => &names.topic,
+        "name" if message.contains("Configs") && names.about == ResourceType::Group => &names.group,
         "name" | "names" if message.contains("Topic") || message.contains("Configs") => &names.topic,
         "group" => &names.group,
         "transactional_id" => &names.transactional_id,

@@ -1,0 +1,79 @@
+//! What some commands need besides their row in the table of permissions, so that no permission leads to a higher one.
+//! docs/operations/security.md has the same rules for operators.
+
+use access::permissions::of;
+use access::{CLUSTER, Principal, ResourceType};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::configs::{AUTHORIZATION_KEYS, PLACEMENT};
+use protocol::metadata::image::MetadataImage;
+use protocol::rpc::commands::AdminCommand;
+use protocol::rpc::pb::admin::v1::AlterConfigsRequest;
+
+use super::{config_resource, restored};
+use crate::audit::Denial;
+use crate::requests::Caller;
+use crate::requests::caller::{Listener, Method};
+
+/// A topic that is restored under another name is read by whoever may read that name, and fills it with records.
+const READING_RESTORED: Method = Method { name: "admin.RestoreTopic (read)", permission: of("data.Fetch") };
+const WRITING_RESTORED: Method = Method { name: "admin.RestoreTopic (write)", permission: of("data.Produce") };
+/// A broker's placement moves replicas, as a reassignment does.
+const PLACING: Method = Method { name: "admin.AlterConfigs (placement)", permission: of("admin.Reassign") };
+
+/// Refuses a command that would give the caller, or anybody else, more than the caller's own permissions.
+pub(super) fn check(caller: &Caller, image: &MetadataImage, command: &AdminCommand) -> Result<(), ApiError> {
+    match command {
+        AdminCommand::AlterConfigs(request) => check_settings(caller, image, request),
+        AdminCommand::AlterUsers(request) => {
+            let super_users = &image.access.authority.super_users;
+            let mut users = request.set.iter().chain(&request.remove).map(|credential| &credential.user);
+            match users.find(|user| super_users.contains(&Principal::user(user.as_str()))) {
+                Some(user) => expect_super_user(caller, image, &format!("the password of the super user {user}")),
+                None => Ok(()),
+            }
+        }
+        AdminCommand::RestoreTopic(request) => match restored(image, request) {
+            (former, name) if former == name => Ok(()),
+            (former, name) => {
+                caller.calling(READING_RESTORED).check(image, ResourceType::Topic, former)?;
+                caller.calling(WRITING_RESTORED).check(image, ResourceType::Topic, name)
+            }
+        },
+        _ => Ok(()),
+    }
+}
+
+fn check_settings(caller: &Caller, image: &MetadataImage, request: &AlterConfigsRequest) -> Result<(), ApiError> {
+    if config_resource(request.kind, &request.name).0 != ResourceType::Cluster {
+        return Ok(());
+    }
+    // Values are not looked at: one that is the same in this broker's image may undo a change that it has not seen yet.
+    for key in request.set.iter().map(|entry| &entry.key).chain(&request.unset) {
+        if AUTHORIZATION_KEYS.contains(&key.as_str()) {
+            expect_super_user(caller, image, key)?;
+        } else if key == PLACEMENT {
+            caller.calling(PLACING).check_cluster(image)?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a change to everybody but super users, whatever ACLs say, unless authorization is switched off.
+fn expect_super_user(caller: &Caller, image: &MetadataImage, what: &str) -> Result<(), ApiError> {
+    let (authority, principal) = (&image.access.authority, &caller.session.principal);
+    if caller.listener != Listener::Client || authority.super_users.contains(principal) {
+        return Ok(());
+    }
+    let denial = Denial { caller, resource: ResourceType::Cluster, name: CLUSTER };
+    if authority.is_open {
+        if authority.is_rehearsed() {
+            caller.audit.would_deny(&denial);
+        }
+        return Ok(());
+    }
+    caller.audit.denied(&denial);
+    let message = format!("{principal} may not change {what}: only super users may, whatever ACLs permit");
+    let error =
+        ApiError::bad(ErrorCode::NotAuthorized, ResourceType::Cluster.name(), CLUSTER, "a user among super.users");
+    Err(ApiError { message, ..error })
+}
