@@ -86,9 +86,9 @@ pub trait PartitionIo {
     fn may_push(&self, to: Subscription) -> bool;
     /// Whether the limit on copying allows another push to a replica that a reassignment adds. False:
     /// [`super::Partition::flush_and_push`] is called again once it does.
-    fn may_copy(&mut self, at: TopicPartition, now: Millis) -> bool;
+    fn may_copy(&mut self, to: Subscription, now: Millis) -> bool;
     /// Counts bytes pushed to such a replica.
-    fn copied(&mut self, bytes: usize);
+    fn copied(&mut self, to: Subscription, bytes: usize);
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
     /// Whether the disk has room for records that a leader pushes. For produced ones room was taken before.

@@ -136,12 +136,12 @@ impl Partition {
         for ((follower, number), pump) in self.pumps.pumps.iter_mut() {
             let to = Subscription { at: self.at, follower: *follower, number: *number };
             let copying = self.replica.is_copying(*follower);
-            if pump.next == base && out.may_push(to) && (!copying || out.may_copy(self.at, now.at)) {
+            if pump.next == base && out.may_push(to) && (!copying || out.may_copy(to, now.at)) {
                 pump.next = end;
                 pump.positions = Some((push.high_watermark, push.log_start));
                 out.push(to, push.clone());
                 if copying {
-                    out.copied(batch.len());
+                    out.copied(to, batch.len());
                 }
             }
         }
@@ -173,7 +173,7 @@ impl Partition {
                 return;
             }
             let copying = self.replica.is_copying(follower);
-            if !out.may_push(to) || (copying && !out.may_copy(self.at, now.at)) {
+            if !out.may_push(to) || (copying && !out.may_copy(to, now.at)) {
                 return;
             }
             let (end, batches) = match self.batches_from(pump.next) {
@@ -198,7 +198,7 @@ impl Partition {
             let positions = Some((push.high_watermark, push.log_start));
             self.pumps.pumps.insert(key, Pump { next: end, positions, flow: Flow::Free });
             if copying {
-                out.copied(push.batches.len());
+                out.copied(to, push.batches.len());
             }
             out.push(to, push);
         }

@@ -73,10 +73,10 @@ impl PartitionIo for Queue {
     fn arrival(&self) -> Arrival {
         Arrival { earliest: self.wall_ms, latest: self.wall_ms + self.ahead_ms }
     }
-    fn may_copy(&mut self, _: TopicPartition, _: Millis) -> bool {
+    fn may_copy(&mut self, _: Subscription, _: Millis) -> bool {
         true
     }
-    fn copied(&mut self, _: usize) {}
+    fn copied(&mut self, _: Subscription, _: usize) {}
     fn push(&mut self, to: Subscription, push: PushedBatches) {
         self.sent.push_back(Sent::Push(to, push));
     }

@@ -7,9 +7,7 @@ use log::registry::Event;
 use log::retention::Arrival;
 use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
-use protocol::metadata::configs::REASSIGNMENT_RATE;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::ConfigResource;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +25,7 @@ use super::waiters::Waiters;
 use crate::checkpoints::CheckpointWriter;
 use crate::compaction::Compactor;
 use crate::controller_queue::ControllerQueue;
-use crate::copy_throttle::{CopyThrottle, CopyTurns};
+use crate::copy_throttle::{CopyLanes, CopyRates, CopyThrottle};
 use crate::disk_room::DiskRoom;
 use crate::fatal::{Fatal, Halt};
 use crate::flush_pool::FlushPool;
@@ -67,9 +65,8 @@ pub(super) struct ShardIo {
     pub(super) stable_waiters: Waiters,
     checkpoints: BTreeMap<TopicPartition, Checkpoint>,
     checkpoint_at: Millis,
-    /// Bytes a second that copies may take of this broker.
-    copy_rate: u64,
-    pub(super) copy_turns: CopyTurns,
+    copy_rates: CopyRates,
+    pub(super) copy_turns: CopyLanes,
     /// Streams with positions that wait for a batch to take them along.
     advancing: BTreeMap<u64, Arc<FollowerStream>>,
     advances_due: Option<Millis>,
@@ -112,8 +109,8 @@ impl ShardIo {
             stable_waiters: Waiters::default(),
             checkpoints: BTreeMap::new(),
             checkpoint_at: 0,
-            copy_rate: 0,
-            copy_turns: CopyTurns::default(),
+            copy_rates: CopyRates::default(),
+            copy_turns: CopyLanes::default(),
             advancing: BTreeMap::new(),
             advances_due: None,
             metrics: ShardMetrics::default(),
@@ -122,9 +119,7 @@ impl ShardIo {
     }
 
     pub(super) fn take_image(&mut self, image: Arc<MetadataImage>) {
-        self.copy_rate = image
-            .config_number(ConfigResource::Broker(self.services.me), REASSIGNMENT_RATE)
-            .expect("values were checked against the schema before they entered the log");
+        self.copy_rates = CopyRates::default();
         self.services.compactor.set_rate(image.compaction_rate(self.services.me));
         self.image = image;
     }
@@ -249,21 +244,19 @@ impl PartitionIo for ShardIo {
         self.followers.stream(&to).is_some_and(|stream| stream.has_credit())
     }
 
-    fn may_copy(&mut self, at: TopicPartition, now: Millis) -> bool {
-        if !self.copy_turns.may_ask(at) {
+    fn may_copy(&mut self, to: Subscription, now: Millis) -> bool {
+        let limits = self.copy_rates.limits(&self.image, self.services.me, to.at, to.follower);
+        let turns = self.copy_turns.of(limits.lane());
+        if !turns.may_ask(to.at) {
             return false;
         }
-        match self.services.copy_throttle.may_copy(self.copy_rate, now) {
-            Ok(()) => true,
-            Err(again) => {
-                self.copy_turns.held_back(at, again);
-                false
-            }
-        }
+        self.services.copy_throttle.may_copy(limits, now).map_err(|again| turns.held_back(to.at, again)).is_ok()
     }
 
-    fn copied(&mut self, bytes: usize) {
-        self.services.copy_throttle.copied(bytes);
+    fn copied(&mut self, to: Subscription, bytes: usize) {
+        let lane = self.copy_rates.limits(&self.image, self.services.me, to.at, to.follower).lane();
+        self.services.copy_throttle.copied(lane, bytes);
+        self.copy_turns.served(lane);
         metrics::counter!(REASSIGNMENT_BYTES_OUT).increment(bytes as u64);
     }
 

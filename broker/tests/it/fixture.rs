@@ -76,10 +76,10 @@ impl PartitionIo for RecordingIo {
     fn wall_ms(&self) -> i64 {
         1_700_000_000_000
     }
-    fn may_copy(&mut self, _: TopicPartition, _: Millis) -> bool {
+    fn may_copy(&mut self, _: Subscription, _: Millis) -> bool {
         true
     }
-    fn copied(&mut self, _: usize) {}
+    fn copied(&mut self, _: Subscription, _: usize) {}
     fn push(&mut self, _: Subscription, push: PushedBatches) {
         if !push.batches.is_empty() {
             self.credit = self.credit.saturating_sub(1);

@@ -54,10 +54,10 @@ impl PartitionIo for Around {
     fn may_push(&self, _: Subscription) -> bool {
         true
     }
-    fn may_copy(&mut self, _: TopicPartition, _: Millis) -> bool {
+    fn may_copy(&mut self, _: Subscription, _: Millis) -> bool {
         true
     }
-    fn copied(&mut self, _: usize) {}
+    fn copied(&mut self, _: Subscription, _: usize) {}
     fn push(&mut self, _: Subscription, push: PushedBatches) {
         assert!(push.high_watermark.is_none_or(|hw| hw >= push.log_start), "a high watermark below the log start");
     }

@@ -79,11 +79,11 @@ impl PartitionIo for Outbox {
         self.wall.arrival()
     }
 
-    fn may_copy(&mut self, _: TopicPartition, _: Millis) -> bool {
+    fn may_copy(&mut self, _: Subscription, _: Millis) -> bool {
         true
     }
 
-    fn copied(&mut self, _: usize) {}
+    fn copied(&mut self, _: Subscription, _: usize) {}
 
     fn push(&mut self, to: Subscription, push: PushedBatches) {
         self.out.push(Out::Push(to, push));

@@ -43,10 +43,10 @@ impl PartitionIo for TestIo {
     fn may_push(&self, _: Subscription) -> bool {
         true
     }
-    fn may_copy(&mut self, _: TopicPartition, _: Millis) -> bool {
+    fn may_copy(&mut self, _: Subscription, _: Millis) -> bool {
         true
     }
-    fn copied(&mut self, _: usize) {}
+    fn copied(&mut self, _: Subscription, _: usize) {}
     fn push(&mut self, _: Subscription, _: PushedBatches) {}
     fn has_room(&self) -> bool {
         true
