@@ -283,7 +283,7 @@ pub const LOGINS_REMEMBERED_MAX: usize = 10_000;
 pub const LOGIN_REQUEST_BYTES_MAX: usize = 66 * 1024;
 /// Longest time between two looks at the login of an open stream of commands, ms. Changes of users are seen at once.
 pub const LOGIN_CHECK_MS: u64 = 60_000;
-/// Longest time for which a client is not read because it has used too much, ms. It is told the whole time, and waits by itself.
+/// Longest time for which a consumer is not read because it has used too much, ms. If it then comes too early, it gets no records.
 pub const MUTED_MS_MAX: u64 = 30_000;
 /// Time within which a Kafka client has to log in, ms: a password may have to wait for guesses of others.
 pub const LOGIN_MS_MAX: u64 = 60_000;
@@ -293,6 +293,18 @@ pub const AUDIT_NAME_BYTES_MAX: usize = 256;
 pub const LAST_ANSWER_MS: u64 = 1_000;
 /// Time between two looks at the keys of whoever signs tokens, ms: new ones are published some time before they are used.
 pub const KEYS_REFRESH_MS: u64 = 60_000;
+/// Shortest time between two attempts to read those keys, ms: after a failure, or when a token has a key that is not known.
+pub const KEYS_PAUSE_MS: u64 = 3_000;
+/// Longest time that a login waits for the keys to be read again, ms. Some clients give up after 10 s.
+pub const KEYS_WAIT_MS_MAX: u64 = 8_000;
+/// Logins that may wait for the next attempt. Anybody can make up a key id, and a waiting gRPC call keeps a place of its listener.
+pub const KEYS_WAITERS_MAX: usize = 512;
+/// Shortest time between two writes of the addresses from which users have logged in, ms: the whole file is written each time.
+pub const KNOWN_LOGINS_STORE_MS: u64 = 5_000;
+/// Period in which the same refusal of a login from the same address is logged once, ms.
+pub const LOGIN_REFUSALS_PERIOD_MS: u64 = 60_000;
+/// Different refusals of logins that are logged in that period, so that strangers cannot fill the disk.
+pub const LOGIN_REFUSALS_LOGGED_MAX: usize = 100;
 /// Longest time that a gRPC client is held up at once because it has used too much, ms: well below its request timeout.
 pub const QUOTA_HOLD_MS_MAX: u64 = 10_000;
 /// Longest time that records wait because their producer's quota is used up, ms: well below the time after which clients
