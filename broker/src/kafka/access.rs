@@ -20,6 +20,7 @@ use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 use protocol::rpc::access as convert;
 use protocol::rpc::pb::admin::v1 as admin;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::topics::{outcome, repeated};
@@ -44,6 +45,14 @@ fn optional<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<
 
 fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(field: &str, text: &str) -> Result<T, ApiError> {
     text.parse().map_err(|error: T::Err| invalid(field, text, error))
+}
+
+/// A host as Java writes it. On Kafka only that form of an IPv6 address has an effect, so tools set it and expect it back.
+fn host_text(host: access::Host) -> String {
+    match host {
+        access::Host::Address(IpAddr::V6(address)) => address.segments().map(|group| format!("{group:x}")).join(":"),
+        other => other.to_string(),
+    }
 }
 
 /// None: the filter names a principal or host that no ACL can have, so it finds nothing, as in Kafka.
@@ -85,7 +94,7 @@ pub(crate) async fn describe_acls(
         for acl in image.access.authority.acls.iter().filter(is_meant) {
             resources.entry(acl.pattern).or_default().push(AclDescription {
                 principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
+                host: host_text(acl.host),
                 operation: acl.operation.code(),
                 permission_type: acl.effect.code(),
             });
@@ -153,7 +162,7 @@ fn removed_acl(acl: &admin::Acl) -> DeleteAclsMatchingAcl {
         resource_name: acl.pattern.name,
         pattern_type: acl.pattern.kind.code(),
         principal: acl.principal.to_string(),
-        host: acl.host.to_string(),
+        host: host_text(acl.host),
         operation: acl.operation.code(),
         permission_type: acl.effect.code(),
         ..Default::default()
@@ -443,5 +452,12 @@ mod tests {
         assert_eq!(refused("shop", &[("of_a_plugin", false)]), "quota");
         assert_eq!(refused("shop", &[("request_percentage", false), ("request_percentage", true)]), "quota");
         assert_eq!(refused("", &[("request_percentage", false)]), USER);
+    }
+
+    #[test]
+    fn the_host_of_an_acl_reads_back_as_kafkas_tools_set_it() {
+        for text in ["*", "10.0.0.1", "0:0:0:0:0:0:0:1", "2001:db8:0:0:0:0:0:ff"] {
+            assert_eq!(host_text(text.parse().expect("it is a host")), text);
+        }
     }
 }
