@@ -80,7 +80,10 @@ pub const HEADERS_READ_BYTES: usize = 16 * 1024;
 
 /// Most bytes of a compressed batch that a search by time decompresses. A small batch can contain gigabytes. Where the
 /// search stops, it returns the first record that it did not see.
-pub const SEARCH_DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub const SEARCH_DECOMPRESSED_BYTES_MAX: usize = 100 * 1024 * 1024;
+
+/// What opening a segment counts for while timestamps are checked, in bytes of records that could be read in that time.
+pub const TIMES_CHECK_OPENING_BYTES: u64 = 64 * 1024;
 
 /// Indexes of older segments that a log keeps in memory. A lagging consumer reads one or two segments at a time.
 pub const MAX_LOADED_INDEXES: usize = 4;
@@ -109,7 +112,7 @@ pub const COMPACTION_FREE_SHARE: usize = 8;
 
 /// Most bytes of decompressed records in a batch that is compacted; a larger one stays as it is. A compaction holds up
 /// to four copies of one batch besides the keys.
-pub const COMPACTION_RECORDS_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub const COMPACTION_RECORDS_BYTES_MAX: usize = 100 * 1024 * 1024;
 
 /// Most aborted transactions that a compaction remembers, with about 50 bytes each. What follows them waits for the
 /// next one.

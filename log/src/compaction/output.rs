@@ -12,7 +12,7 @@ use super::judge::Fate;
 use super::reader::Source;
 use crate::error::LogError;
 use crate::limits::{COMPACTION_SYNC_BYTES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
-use crate::segment::{Compacted, Dates, EndMark, Identity, Salt, SegmentIndex, chain_seed, mix, segment_path};
+use crate::segment::{Compacted, Dates, EndMark, Identity, Salt, SegmentIndex, Times, chain_seed, mix, segment_path};
 use crate::storage::{Storage, StorageFile, remove_if_exists};
 
 /// Ending of the names of unfinished files. Starts and later compactions delete them.
@@ -116,13 +116,16 @@ impl Output {
         Ok(())
     }
 
-    /// Completes the file and makes it durable.
-    pub(super) fn finish(mut self, dates: Option<Dates>) -> Result<Finished, LogError> {
+    /// Completes the file and makes it durable. `had_right_times`: all headers of the old segments were right.
+    pub(super) fn finish(mut self, dates: Option<Dates>, had_right_times: bool) -> Result<Finished, LogError> {
         if let Some(last) = self.gone.take() {
             self.add_gap(&last)?;
         }
         self.write()?;
         self.index.dates = dates;
+        if had_right_times {
+            self.index.times = Times::InHeaders;
+        }
         let Output { path, file, identity, upto, index, .. } = self;
         let mark = index.mark(true);
         let identity = Identity { compacted: Some(Compacted { upto, chain: mark.chain }), ..identity };

@@ -15,7 +15,7 @@ use crate::engine::config::LogConfig;
 use crate::engine::shared::Shared;
 use crate::error::LogError;
 use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
-use crate::segment::{Dates, SegmentIndex};
+use crate::segment::{Dates, SegmentIndex, Times};
 use crate::storage::{Shortage, StorageFile, remove_if_exists};
 
 /// A compaction under way. `Send`. Dropping it ends it; what it has finished stays.
@@ -363,8 +363,9 @@ impl Compaction {
     fn finish(&mut self, group: Group) -> Result<Progress, LogError> {
         let Group { output, sources, before, first_file, .. } = group;
         let path = output.path().to_owned();
-        let dates = sources.iter().map(|source| source.mark.dates).reduce(join_dates).flatten();
-        match output.finish(dates).and_then(|segment| self.note_forgotten().map(|()| segment)) {
+        let dates = sources.iter().map(|source| source.mark.believed_dates()).reduce(join_dates).flatten();
+        let had_right_times = sources.iter().all(|source| source.mark.times == Times::InHeaders);
+        match output.finish(dates, had_right_times).and_then(|segment| self.note_forgotten().map(|()| segment)) {
             Ok(segment) => {
                 let (markers, forgotten) = (self.judge.take_markers(), self.judge.forgotten());
                 let unreadable = self.judge.unreadable();

@@ -11,7 +11,7 @@ use crate::error::LogError;
 use crate::limits::{FIRST_PREALLOCATION_BYTES, MAX_PREALLOCATION_STEP_BYTES, PAGE_BYTES, SEGMENT_HEADER_BYTES};
 use crate::retention::{Arrival, is_older};
 use crate::segment::walk::does_not_continue;
-use crate::segment::{Dates, Identity, Salt, SegmentFile, SegmentIndex, chain_seed};
+use crate::segment::{Dates, Identity, Salt, SegmentFile, SegmentIndex, Times, chain_seed};
 use crate::storage::ensure_dir;
 
 impl Log {
@@ -74,6 +74,10 @@ impl Log {
         }
         active.old_bytes.cleared = active.old_bytes.cleared.max(end + zeros as u64);
         let index = Arc::make_mut(&mut active.index);
+        if index.entries.is_empty() {
+            // Leaders correct the headers of producers. Adding a batch notices one that was stored without that.
+            index.times = Times::InHeaders;
+        }
         if let Some(now) = now {
             index.note_arrival(header, now, self.config.retention_ms);
         }
@@ -205,7 +209,8 @@ impl Log {
     /// `now_ms`, or all of its records have exceeded their retention.
     pub fn roll_if_old(&mut self, now_ms: i64, segment_ms: u64) -> Result<bool, LogError> {
         let Some(active) = self.active.as_ref().filter(|active| !active.is_empty()) else { return Ok(false) };
-        let Dates { began, newest } = active.index.dates(Arrival::at(now_ms), self.config.retention_ms);
+        let dates = active.index.dates(Arrival::at(now_ms), self.config.retention_ms);
+        let Dates { began, newest } = dates.believed(active.index.times);
         let expired = self.config.retention_ms.is_some_and(|most| is_older(newest, now_ms, most));
         if expired || is_older(began, now_ms, segment_ms) { self.roll() } else { Ok(false) }
     }

@@ -14,10 +14,11 @@ pub(crate) mod head;
 mod newest;
 mod note;
 mod open;
-mod read;
+pub(crate) mod read;
 pub(crate) mod recovery;
 mod segments;
 pub(crate) mod shared;
+pub(crate) mod times;
 mod truncate;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ use self::compact::CleanPart;
 use self::config::LogConfig;
 use self::segments::{Active, Frozen};
 use self::shared::Shared;
+use self::times::TimesCheck;
 use crate::epochs::EpochTable;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::retention::SegmentMeta;
@@ -79,6 +81,8 @@ pub struct Log {
     clean_part: Option<CleanPart>,
     /// Shared with each [`head::HeadJob`] whose outcome is not applied yet.
     head_jobs: Arc<()>,
+    /// How far [`Log::check_times`] has come in a segment.
+    times_check: Option<TimesCheck>,
     /// Indexes of frozen segments, most recently used last.
     loaded: Mutex<Vec<(u64, Arc<SegmentIndex>)>>,
 }
@@ -144,9 +148,9 @@ impl Log {
             base: identity.base,
             next: mark.next,
             bytes: mark.end - SEGMENT_HEADER_BYTES,
-            max_timestamp: mark.max_timestamp,
+            max_timestamp: mark.times.newest(mark.max_timestamp),
             began: mark.dates.map(|dates| dates.began),
-            newest: mark.dates.map(|dates| dates.newest),
+            newest: mark.believed_dates().map(|dates| dates.newest),
             compacted: identity.compacted_upto(&mark),
             sealed,
         };

@@ -44,6 +44,17 @@ impl Log {
     /// The same for one segment that has such records.
     fn newest_time_in(&self, segment: &Opened, upto: u64) -> Result<i64, Damage> {
         let index = &segment.index;
+        if self.has_times_in_records(index.base) {
+            let mut newest = i64::MIN;
+            self.walk_readable(segment, |header, bytes| {
+                if header.base_offset >= upto {
+                    return Some(());
+                }
+                newest = newest.max(self.newest_time_of_records(header, bytes));
+                None
+            })?;
+            return Ok(newest);
+        }
         let (mut newest, mut from) = (index.newest_between(self.start, upto), self.start);
         while let Some((entry, end)) = index.next_by_time(from, newest.saturating_add(1))
             && entry.offset < upto
@@ -64,11 +75,14 @@ impl Log {
 
     /// The same for one batch. Records are read only if some of them were dropped.
     fn newest_time_of(&self, header: &Header, batch: &[u8]) -> i64 {
+        let is_whole = header.record_count > 0 && header.base_offset >= self.start;
+        if is_whole { header.max_timestamp } else { self.newest_time_of_records(header, batch) }
+    }
+
+    /// The same by the records from the log start on.
+    fn newest_time_of_records(&self, header: &Header, batch: &[u8]) -> i64 {
         if header.record_count == 0 {
             return i64::MIN;
-        }
-        if header.base_offset >= self.start {
-            return header.max_timestamp;
         }
         let limits = Limits { max_decompressed_bytes: SEARCH_DECOMPRESSED_BYTES_MAX, ..Limits::default() };
         let Ok(records) = batch::records(&Bytes::copy_from_slice(batch), &limits) else { return header.max_timestamp };

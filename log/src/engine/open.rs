@@ -64,6 +64,7 @@ impl Log {
             compactions: Arc::default(),
             clean_part: None,
             head_jobs: Arc::default(),
+            times_check: None,
             loaded: Mutex::new(Vec::new()),
         };
         log.remove_garbage(names_unsynced, &garbage, &of_former)?;

@@ -15,18 +15,30 @@ use protocol::batch::{self, Header, Limits, Origin};
 
 use super::Log;
 use super::segments::Frozen;
+use super::times::newest_time;
 use crate::error::{Damage, LogError};
 use crate::limits::{HEADERS_READ_BYTES, MAX_LOADED_INDEXES, SEARCH_DECOMPRESSED_BYTES_MAX};
 use crate::segment::walk::{Stop, Walker};
-use crate::segment::{ChainPoint, Entry, Identity, SegmentFile, SegmentIndex, chain_next, read_index, segment_path};
+use crate::segment::{
+    ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, read_index, segment_path,
+};
 use crate::storage::{StorageFile, if_exists, read_up_to};
+
+/// What [`Log::read_limited`] has found.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LimitedRead {
+    /// Whole batches.
+    pub batches: Bytes,
+    /// Size in bytes of the first batch if it is too large to be returned, otherwise 0.
+    pub withheld: usize,
+}
 
 /// A segment that is open for reading.
 pub(super) struct Opened {
     pub(super) index: Arc<SegmentIndex>,
     file: Arc<dyn StorageFile>,
     path: PathBuf,
-    identity: Identity,
+    pub(super) identity: Identity,
 }
 
 impl Opened {
@@ -74,12 +86,14 @@ pub(super) struct Cursor {
     confirmed: u64,
     /// Position of the first batch to be returned, once it is found.
     first: Option<u64>,
+    /// Size of that batch, if it is too large.
+    withheld: usize,
 }
 
 impl Cursor {
     pub(super) fn new(index: &SegmentIndex, entry: &Entry) -> Cursor {
         let (goal, position) = (index.chain_point_after(entry.offset), entry.position);
-        Cursor { position, next: entry.offset, chain: entry.chain, goal, confirmed: position, first: None }
+        Cursor { position, next: entry.offset, chain: entry.chain, goal, confirmed: position, first: None, withheld: 0 }
     }
 
     /// Moves past a batch. Compares the chain hash if it is known there.
@@ -113,7 +127,8 @@ struct Bounds {
     from: u64,
     upto: u64,
     max_bytes: usize,
-    min_one: bool,
+    /// The first batch may be so large, whatever `max_bytes` is.
+    first_max: usize,
 }
 
 /// A part of the bytes that were read. A small part is copied: readers keep it until it is sent, and are charged for
@@ -128,6 +143,19 @@ impl Log {
     /// They come from one segment, so there may be more behind them. Empty if `from` is the log end, or not below
     /// `upto`. Errors: `from` is outside of the log; damage that a second read finds, too.
     pub fn read(&self, from: u64, max_bytes: usize, upto: u64, min_one: bool) -> Result<Bytes, LogError> {
+        let first_max = if min_one { usize::MAX } else { 0 };
+        self.read_limited(from, max_bytes, upto, first_max).map(|read| read.batches)
+    }
+
+    /// As [`Log::read`], but the first batch exceeds `max_bytes` only if it has at most `first_max` bytes. Of a larger one
+    /// only the size is found out, so that the caller can wait until it has the memory for it.
+    pub fn read_limited(
+        &self,
+        from: u64,
+        max_bytes: usize,
+        upto: u64,
+        first_max: usize,
+    ) -> Result<LimitedRead, LogError> {
         self.shared.check()?;
         if from < self.start {
             return Err(LogError::BelowStart { offset: from, start: self.start });
@@ -137,12 +165,12 @@ impl Log {
         }
         let upto = upto.min(self.end);
         if from >= upto {
-            return Ok(Bytes::new());
+            return Ok(LimitedRead::default());
         }
-        retry_read(|| self.read_segment(&self.segment_at(from)?, &Bounds { from, upto, max_bytes, min_one }))
+        retry_read(|| self.read_segment(&self.segment_at(from)?, &Bounds { from, upto, max_bytes, first_max }))
     }
 
-    fn read_segment(&self, segment: &Opened, bounds: &Bounds) -> Result<Bytes, LogError> {
+    fn read_segment(&self, segment: &Opened, bounds: &Bounds) -> Result<LimitedRead, LogError> {
         let entry = segment.index.floor(bounds.from);
         let entry = entry.expect("an offset below the log end lies in a segment with batches");
         let mut cursor = Cursor::new(&segment.index, entry);
@@ -164,12 +192,15 @@ impl Log {
                 Ok(pass)
             });
             match passed {
-                Ok(Pass::Found(start, end)) => return Ok(part(bytes, start..end)),
+                Ok(Pass::Found(start, end)) => {
+                    return Ok(LimitedRead { batches: part(bytes, start..end), withheld: cursor.withheld });
+                }
                 Ok(Pass::More(more)) => want = more.max(Header::LEN),
                 Err(damage) => match cursor.first.filter(|first| *first < cursor.confirmed) {
                     // The next read meets the damage.
                     Some(first) => {
-                        return Ok(part(bytes, (first - at) as usize..(cursor.confirmed - at) as usize));
+                        let batches = part(bytes, (first - at) as usize..(cursor.confirmed - at) as usize);
+                        return Ok(LimitedRead { batches, withheld: 0 });
                     }
                     None => return Err(damage.into()),
                 },
@@ -203,7 +234,10 @@ impl Log {
             let len = header.total_len();
             if header.next_offset() > bounds.from {
                 let taken = first.map_or(0, |start| here - start);
-                let fits = taken + len <= bounds.max_bytes || (first.is_none() && bounds.min_one);
+                let fits = taken + len <= bounds.max_bytes || (first.is_none() && len <= bounds.first_max);
+                if first.is_none() && !fits && header.next_offset() <= bounds.upto {
+                    cursor.withheld = len;
+                }
                 let wanted = header.next_offset() <= bounds.upto && fits;
                 if first.is_some() && (!wanted || rest.len() < len) {
                     return Ok(found(first));
@@ -391,16 +425,18 @@ impl Log {
     }
 
     /// Offset and timestamp of the first record with a timestamp of at least `timestamp` (ms); `None` if there is none.
-    /// It may be an earlier record, see [`batch::find_time`]. Errors: damage that a second read finds, too.
+    /// It may be an earlier record, see [`batch::find_time`]. Call [`Log::check_times`] first.
+    /// Errors: damage that a second read finds, too.
     pub fn offset_for_time(&self, timestamp: i64) -> Result<Option<(u64, i64)>, LogError> {
         self.shared.check()?;
         retry_read(|| self.search_segments(timestamp))
     }
 
     pub(super) fn search_segments(&self, timestamp: i64) -> Result<Option<(u64, i64)>, LogError> {
-        let frozen = self.frozen.iter().filter(|(_, f)| f.mark.max_timestamp >= timestamp).map(|(base, _)| *base);
-        let active = self.active.iter().map(|a| &a.index).filter(|i| i.max_timestamp >= timestamp).map(|i| i.base);
-        for base in frozen.chain(active) {
+        let frozen = self.frozen.iter().map(|(base, frozen)| (*base, frozen.mark));
+        let active = self.active.iter().map(|active| (active.index.base, active.index.mark(false)));
+        let may_have = |(_, mark): &(u64, EndMark)| mark.times.newest(mark.max_timestamp) >= timestamp;
+        for (base, _) in frozen.chain(active).filter(may_have) {
             if let Some(found) = self.search_time(&self.segment_at(base)?, timestamp)? {
                 return Ok(Some(found));
             }
@@ -409,14 +445,19 @@ impl Log {
     }
 
     fn search_time(&self, segment: &Opened, timestamp: i64) -> Result<Option<(u64, i64)>, Damage> {
+        let limits = Limits { max_decompressed_bytes: SEARCH_DECOMPRESSED_BYTES_MAX, ..Limits::default() };
+        let find = |bytes: &[u8]| batch::find_time(&Bytes::copy_from_slice(bytes), self.start, timestamp, &limits);
+        if self.has_times_in_records(segment.index.base) {
+            let has_it = |header: &Header, bytes: &[u8]| newest_time(header, bytes).0 >= timestamp;
+            return self.walk_readable(segment, |header, bytes| if has_it(header, bytes) { find(bytes) } else { None });
+        }
         let mut from = self.start;
         while let Some((entry, end)) = segment.index.next_by_time(from, timestamp) {
             let found = self.walk(segment, entry, end, |header, bytes| {
                 if header.max_timestamp < timestamp || header.next_offset() <= self.start {
                     return None;
                 }
-                let limits = Limits { max_decompressed_bytes: SEARCH_DECOMPRESSED_BYTES_MAX, ..Limits::default() };
-                batch::find_time(&Bytes::copy_from_slice(bytes), self.start, timestamp, &limits)
+                find(bytes)
             })?;
             if found.is_some() {
                 return Ok(found);

@@ -28,7 +28,7 @@ use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::segment::tail::{behind, in_dropped};
 use crate::segment::walk::{Stop, Walker};
 use crate::segment::{
-    EndMark, SegmentEnd, SegmentFile, SegmentIndex, index_path, read_index, segment_base, segment_path,
+    EndMark, SegmentEnd, SegmentFile, SegmentIndex, Times, index_path, read_index, segment_base, segment_path,
 };
 use crate::storage::{Storage, if_exists};
 
@@ -372,6 +372,9 @@ impl Scan<'_> {
             Some(index) => index,
             None => self.walk_to_mark(&file, mark, SegmentIndex::new(&file.identity))?,
         };
+        if mark.times != Times::Unchecked {
+            index.times = mark.times;
+        }
         let stop = walk(&file, len, &mut index, self.config)?;
         self.recovery.kept_bytes += index.end - mark.end;
         if stop != Stop::Limit {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::chain::mix;
 use super::salt::Salt;
+use super::times::Times;
 use crate::limits::{
     COMPACTED_SEGMENT_VERSION, FORMAT_VERSION, REUSED_SEGMENT_VERSION, SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT,
 };
@@ -15,7 +16,11 @@ const IDENTITY_MAGIC: u64 = u64::from_le_bytes(*b"SEAWSEGM");
 const SLOT_MAGIC: u64 = u64::from_le_bytes(*b"SEAWMARK");
 const SPARE_MAGIC: u64 = u64::from_le_bytes(*b"SEAWSPAR");
 const DATES_MAGIC: u64 = u64::from_le_bytes(*b"SEAWDATE");
+/// The digit is the version of what follows.
+const TIMES_MAGIC: u64 = u64::from_le_bytes(*b"SEAWTIM1");
 const SLOT_BYTES: usize = 8 * 9 + 4;
+/// Where a mark's [`Times`] are, from the beginning of its slot: behind its dates.
+const TIMES_AT: usize = SLOT_BYTES + 8 * 5 + 4;
 const FLAG_SEALED: u64 = 1;
 const FLAG_CLOSED: u64 = 2;
 
@@ -66,6 +71,15 @@ pub(crate) struct EndMark {
     pub(crate) closed: bool,
     /// `None` if unknown.
     pub(crate) dates: Option<Dates>,
+    /// Whether `max_timestamp` can be believed. Stored behind the dates; c2f7606 and 54e2009 do not write it.
+    pub(crate) times: Times,
+}
+
+impl EndMark {
+    /// The dates by which retention and compaction go.
+    pub(crate) fn believed_dates(&self) -> Option<Dates> {
+        self.dates.map(|dates| dates.believed(self.times))
+    }
 }
 
 /// What the age of a segment counts from, as wall times in ms. Stored behind the slot of an end mark; c2f7606 does not
@@ -76,6 +90,14 @@ pub(crate) struct Dates {
     pub(crate) began: i64,
     /// The latest time from which one of its records counts, see [`crate::retention::counts_from`].
     pub(crate) newest: i64,
+}
+
+impl Dates {
+    /// `newest` comes from the headers of batches. If these may be wrong, they do not make a segment older than the
+    /// arrival of its first record.
+    pub(crate) fn believed(self, times: Times) -> Dates {
+        if times == Times::InHeaders { self } else { Dates { newest: self.newest.max(self.began), ..self } }
+    }
 }
 
 /// An end mark together with its segment. Stored in a log's state while it is truncated, and in the flush journal.
@@ -97,7 +119,8 @@ impl SegmentEnd {
 
     pub(crate) fn mark(&self) -> EndMark {
         let SegmentEnd { end, next, chain, epoch, max_timestamp, .. } = *self;
-        EndMark { end, next, chain, epoch, max_timestamp, sealed: false, closed: false, dates: None }
+        let (dates, times) = (None, Times::Unchecked);
+        EndMark { end, next, chain, epoch, max_timestamp, sealed: false, closed: false, dates, times }
     }
 }
 
@@ -183,6 +206,7 @@ impl Identity {
             sealed: false,
             closed: false,
             dates: None,
+            times: Times::Unchecked,
         }
     }
 
@@ -251,7 +275,21 @@ pub(super) fn encode_slot(identity: &Identity, seq: u64, mark: &EndMark) -> Vec<
     if let Some(Dates { began, newest }) = mark.dates {
         slot.extend(encode(&[DATES_MAGIC, seq, identity.word(), began as u64, newest as u64]));
     }
+    if let Some([kind, newest]) = mark.times.to_words() {
+        slot.resize(TIMES_AT, 0);
+        slot.extend(encode(&[TIMES_MAGIC, seq, identity.word(), kind, newest]));
+    }
     slot
+}
+
+/// The times behind a slot. Those that were left there when the slot was overwritten have another sequence number.
+fn times_behind(slot: &[u8], seq: u64, identity: &Identity) -> Times {
+    match slot.get(TIMES_AT..).and_then(decode::<5>) {
+        Some([TIMES_MAGIC, of, segment, kind, newest]) if (of, segment) == (seq, identity.word()) => {
+            Times::from_words([kind, newest])
+        }
+        _ => Times::Unchecked,
+    }
 }
 
 /// The dates behind a slot. Those that c2f7606 left there when it overwrote the slot have another sequence number.
@@ -274,8 +312,8 @@ pub(crate) fn marks_of(page: &[u8], identity: &Identity) -> Vec<(u64, EndMark)> 
         };
         let max_timestamp = max_timestamp as i64;
         let (sealed, closed) = (flags & FLAG_SEALED != 0, flags & FLAG_CLOSED != 0);
-        let dates = dates_behind(slot, seq, identity);
-        found.push((seq, EndMark { end, next, chain, epoch, max_timestamp, sealed, closed, dates }));
+        let (dates, times) = (dates_behind(slot, seq, identity), times_behind(slot, seq, identity));
+        found.push((seq, EndMark { end, next, chain, epoch, max_timestamp, sealed, closed, dates, times }));
     }
     found.sort_by_key(|(seq, _)| std::cmp::Reverse(*seq));
     found
@@ -326,6 +364,23 @@ mod tests {
             for chain in [0, checksum(&identity(upto, 0).encode()[..7 * 8])] {
                 assert_eq!(identity_of(&identity(upto, chain).encode()), Ok(identity(upto, chain)), "{upto}, {chain}");
             }
+        }
+    }
+
+    #[test]
+    fn times_are_stored_as_in_the_golden_file_and_read_only_with_their_mark() {
+        let identity =
+            Identity { reset_count: 3, base: 70, chain: 5, epoch: Some(2), salt: Salt::NONE, compacted: None };
+        let in_records = Times::InRecords { newest: 1_700_000_000_000 };
+        let slot = encode_slot(&identity, 2, &EndMark { times: in_records, ..identity.initial_mark() });
+        let hex: String = slot[TIMES_AT..].iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, include_str!("../../tests/golden/mark-times-1.hex").trim());
+        let mut page = identity.first_page();
+        for (seq, times) in [(2, in_records), (4, Times::Doubtful), (6, Times::InHeaders), (8, Times::Unchecked)] {
+            let (at, mark) = (slot_at(seq) as usize, EndMark { times, ..identity.initial_mark() });
+            let slot = encode_slot(&identity, seq, &mark);
+            page[at..at + slot.len()].copy_from_slice(&slot);
+            assert_eq!(marks_of(&page, &identity).first(), Some(&(seq, mark)));
         }
     }
 }

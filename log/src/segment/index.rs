@@ -13,6 +13,7 @@ use super::chain::chain_next;
 use super::file::index_path;
 use super::header::{Dates, EndMark, Identity};
 use super::salt::Salt;
+use super::times::Times;
 use crate::error::LogError;
 use crate::limits::{FORMAT_VERSION, SEGMENT_HEADER_BYTES};
 use crate::retention::{Arrival, counts_from};
@@ -71,6 +72,9 @@ pub(crate) struct SegmentIndex {
     /// `None` if unknown. Stored with the end mark instead.
     #[serde(skip)]
     pub(crate) dates: Option<Dates>,
+    /// Whether the timestamps here can be believed. Stored with the end mark instead.
+    #[serde(skip)]
+    pub(crate) times: Times,
 }
 
 impl SegmentIndex {
@@ -89,6 +93,7 @@ impl SegmentIndex {
             entries: Vec::new(),
             epochs: Vec::new(),
             dates: None,
+            times: Times::Unchecked,
         }
     }
 
@@ -140,6 +145,7 @@ impl SegmentIndex {
         {
             self.epochs.push((epoch, header.base_offset));
         }
+        self.times = self.times.with_batch(header);
         self.chain = chain_next(self.chain, header);
         self.end += header.total_len() as u64;
         self.next = header.next_offset();
@@ -147,6 +153,11 @@ impl SegmentIndex {
             self.max_timestamp = self.max_timestamp.max(newest);
             self.first_timestamp.get_or_insert(header.max_timestamp);
         }
+    }
+
+    /// Whether the headers between two entries all lack their largest timestamp.
+    pub(crate) fn has_stretch_without_times(&self) -> bool {
+        self.entries.iter().any(|entry| entry.newest == -1)
     }
 
     /// The last entry at or before `offset`; `None` in an empty segment.
@@ -209,6 +220,7 @@ impl SegmentIndex {
         out.max_timestamp = at.max_timestamp;
         // They may be those of batches that go, which only makes the others stay a little longer.
         out.dates = self.dates;
+        out.times = self.times.truncated();
         out
     }
 
@@ -228,6 +240,7 @@ impl SegmentIndex {
             sealed,
             closed: false,
             dates: self.dates,
+            times: self.times,
         }
     }
 

@@ -18,6 +18,7 @@ mod header;
 mod index;
 mod salt;
 pub(crate) mod tail;
+mod times;
 pub(crate) mod walk;
 
 pub(crate) use chain::{chain_next, chain_seed, mix};
@@ -27,3 +28,4 @@ pub(crate) use header::{
 };
 pub(crate) use index::{ChainPoint, Entry, SegmentIndex, read_index, write_index};
 pub(crate) use salt::Salt;
+pub(crate) use times::Times;

@@ -1,10 +1,10 @@
 //! Checks of whole batches, the fields that a leader writes into them, and splitting of concatenated batches.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 
 use super::contents::check_contents;
-use super::header::{CONTROL, Header, LOG_APPEND_TIME, TRANSACTIONAL};
+use super::header::{CONTROL, Header, KNOWN_ATTRIBUTES, LOG_APPEND_TIME, TRANSACTIONAL};
 use super::{BatchError, Limits};
 
 /// Where a batch comes from. It decides what the batch may contain.
@@ -96,6 +96,33 @@ pub(super) fn set_append_time(head: &mut [u8], len: usize, time_ms: i64) {
         head[Header::CRC_FROM + 1] |= LOG_APPEND_TIME as u8;
         head[Header::MAX_TIMESTAMP_END - 8..Header::MAX_TIMESTAMP_END].copy_from_slice(&time_ms.to_be_bytes());
     });
+}
+
+/// Writes the largest timestamp of a batch's records into its header, and says that they have their producer's times. Panics if `batch`
+/// has no whole header.
+pub fn set_max_timestamp(batch: &mut [u8], time_ms: i64) {
+    assert!(batch.len() >= Header::LEN, "a batch whose records were read has a header");
+    let len = batch.len();
+    rewrite(batch, len, Header::CRC_FROM..Header::MAX_TIMESTAMP_END, |head| {
+        head[Header::CRC_FROM + 1] &= !(LOG_APPEND_TIME as u8);
+        head[Header::MAX_TIMESTAMP_END - 8..Header::MAX_TIMESTAMP_END].copy_from_slice(&time_ms.to_be_bytes());
+    });
+}
+
+/// A producer's batch without what Kafka never looks at, and [`check`] would refuse: attribute bits without a meaning, and an impossible
+/// leader epoch, which the leader overwrites. Any other bytes are returned as they are, and a wrong checksum stays wrong.
+pub fn clear_ignored_fields(batch: Bytes) -> Bytes {
+    let Some(head) = batch.get(..Header::LEN).filter(|head| head[Header::MAGIC_AT] == 2) else { return batch };
+    let epoch = i32::from_be_bytes([head[12], head[13], head[14], head[15]]);
+    let attributes = u16::from_be_bytes([head[Header::CRC_FROM], head[Header::CRC_FROM + 1]]);
+    if epoch >= -1 && attributes & !KNOWN_ATTRIBUTES == 0 {
+        return batch;
+    }
+    let (len, mut batch) = (batch.len(), BytesMut::from(batch));
+    batch[12..16].copy_from_slice(&(-1_i32).to_be_bytes());
+    let (field, known) = (Header::CRC_FROM..Header::CRC_FROM + 2, attributes & KNOWN_ATTRIBUTES);
+    rewrite(&mut batch, len, field.clone(), |head| head[field].copy_from_slice(&known.to_be_bytes()));
+    batch.freeze()
 }
 
 /// Writes into a batch which idempotent producer it is of, and the sequence number of its first record. Panics if `batch` has no whole

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::body::record_at;
+use super::check::set_max_timestamp;
 use super::header::{Attributes, CODEC, DELETE_HORIZON, Header};
 use super::recompress::{assemble, decompress};
 use super::varint::{len_i64, put_i64, take_i32, take_i64, take_nullable_len};
@@ -140,7 +141,13 @@ pub fn compact(
     let is_possible = |to: &i64| oldest.checked_sub(*to).is_some() && newest.checked_sub(*to).is_some();
     let horizon = horizon.filter(|_| expires && !header.attributes.has_delete_horizon()).filter(is_possible);
     if count == header.record_count && horizon.is_none() {
-        return Ok(Compacted::Whole);
+        if header.attributes.is_log_append_time() || header.max_timestamp == newest {
+            return Ok(Compacted::Whole);
+        }
+        // An older release has stored the header as its producer sent it.
+        let mut corrected = batch.to_vec();
+        set_max_timestamp(&mut corrected, newest);
+        return Ok(Compacted::Part(corrected));
     }
     let mut body = Vec::new();
     let mut walk = Walk::new(&header, &records);

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 const MAX_OFFSET: u64 = i64::MAX as u64 - 1;
 
 /// The attribute bits that have a meaning.
-const KNOWN_ATTRIBUTES: u16 = 0x7f;
+pub(super) const KNOWN_ATTRIBUTES: u16 = 0x7f;
 
 /// The attribute bits that name the compression.
 pub(super) const CODEC: u16 = 0x07;
@@ -170,6 +170,13 @@ impl Header {
             Ordering::Equal => Ok(()),
             Ordering::Greater => Err(BatchError::TrailingBytes { of: "batch", extra: have - need }),
         }
+    }
+
+    /// Whether the header alone suggests that its largest timestamp is wrong: that is earlier than the first record's. Some producers
+    /// leave it at -1.
+    pub fn has_doubtful_max_timestamp(&self) -> bool {
+        let base_is_a_record = !self.attributes.is_log_append_time() && !self.attributes.has_delete_horizon();
+        self.max_timestamp < self.base_timestamp && base_is_a_record && self.record_count > 0
     }
 
     /// Offset of the last record.

@@ -4,8 +4,12 @@
 /// size that costs the least CPU.
 pub const DEFAULT_MAX_BATCH_BYTES: usize = 1024 * 1024 + 4096;
 
-/// Largest batch size that can be configured, bytes: every node that a batch passes holds all of it in memory.
-pub const MAX_BATCH_BYTES_CEILING: usize = 64 * 1024 * 1024;
+/// Largest batch, bytes, whatever its topic permits: what fits Kafka's largest request. Every node that a batch passes holds all of it in
+/// memory.
+pub const MAX_BATCH_BYTES_CEILING: usize = 100 * 1024 * 1024;
+
+/// Records that the refusal of a batch names. A compressed batch of a few bytes can have millions that break a rule.
+pub const VIOLATIONS_NAMED_MAX: usize = 32;
 
 /// Largest zstd window of a producer's batch, bytes: the most that Kafka's Java clients decode.
 pub const ZSTD_WINDOW_BYTES_MAX: u64 = 128 * 1024 * 1024;

@@ -30,7 +30,10 @@ mod tests;
 mod varint;
 
 pub use builder::BatchBuilder;
-pub use check::{BatchInfo, Origin, batches, check, check_parts, set_producer, set_transactional, stamp};
+pub use check::{
+    BatchInfo, Origin, batches, check, check_parts, clear_ignored_fields, set_max_timestamp, set_producer,
+    set_transactional, stamp,
+};
 pub use compact::{Compacted, RecordKey, compact, gap, keys, without_records};
 pub use compression::Compression;
 pub use contents::{check_compressed, check_keyed};
@@ -39,4 +42,4 @@ pub use header::{Attributes, Header};
 pub use limits::Limits;
 pub use parts::Parts;
 pub use recompress::recompress;
-pub use records::{Record, RecordHeader, Records, StoredRecord, find_time, records};
+pub use records::{Record, RecordHeader, Records, StoredRecord, find_time, newest_time, records};

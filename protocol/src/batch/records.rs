@@ -77,6 +77,21 @@ pub fn find_time(batch: &Bytes, from: u64, timestamp: i64, limits: &Limits) -> O
     None
 }
 
+/// The largest timestamp of the records in a batch, whatever its header says; `None` if there are none, or if they cannot be decoded
+/// within `limits`. Also how many bytes of records were decoded for it.
+pub fn newest_time(batch: &Bytes, limits: &Limits) -> (Option<i64>, usize) {
+    let Ok(mut records) = records(batch, limits) else { return (None, 0) };
+    let (mut newest, mut decoded) = (None, 0);
+    while let Some(next) = records.take_next(|_, _, time, record, _| Ok((time, record.len()))) {
+        match next {
+            Ok((time, bytes)) => (newest, decoded) = (newest.max(Some(time)), decoded + bytes),
+            Err(BatchError::Bomb { limit, .. }) => return (None, limit),
+            Err(_) => return (None, decoded),
+        }
+    }
+    (newest, decoded)
+}
+
 impl Records {
     /// The header of the batch being read.
     pub fn header(&self) -> &Header {

@@ -1,0 +1,27 @@
+//! The largest batches, in segments that are much smaller.
+
+use log::LogConfig;
+use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
+use protocol::batch::{BatchBuilder, Compression, Limits, stamp};
+
+use crate::common::{batch, disk, open, tiny};
+
+#[test]
+fn the_largest_batch_is_recovered_and_read_only_by_whoever_has_room_for_it() {
+    let mut builder = BatchBuilder::with_limits(Compression::None, Limits::with_max_batch_bytes(usize::MAX));
+    builder.push(1_000_010, Some(b"k"), Some(&vec![7; 99 << 20]), &[]).expect("a legal record");
+    let mut large = builder.build().expect("a legal batch");
+    stamp(&mut large, 1, 1);
+    let (disk, config) = (disk(), LogConfig { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..tiny() });
+    let (mut log, _) = open(&disk, config.clone());
+    log.append(0, &batch(0, 1, 1, 10, 0)).expect("a small batch");
+    log.append(1, &large).expect("it gets a segment of its own");
+    log.append(2, &batch(2, 1, 1, 10, 0)).expect("a small batch");
+    drop(log);
+    let (log, recovery) = open(&disk, config);
+    assert_eq!((log.end_offset(), log.segments().len(), recovery.cut), (3, 3, None));
+    let read = |first_max| log.read_limited(1, 1_000, u64::MAX, first_max).expect("a healthy log reads");
+    let (refused, allowed) = (read(large.len() - 1), read(large.len()));
+    assert_eq!((refused.batches.len(), refused.withheld), (0, large.len()));
+    assert!(allowed.batches == large && allowed.withheld == 0);
+}
