@@ -121,9 +121,9 @@ pub const CHECKPOINT_MS: u64 = 5_000;
 /// Bytes appended to a partition after which its idempotent producers are saved again: a start reads the headers of as
 /// many, which takes some milliseconds.
 pub const PRODUCERS_SAVED_EVERY_BYTES: u64 = 16 << 20;
-/// Bytes at the end of a log whose headers a start reads at most to find idempotent producers: what is usually behind
-/// the saved ones, with room. A client repeats what it sent within the last seconds.
-pub const PRODUCERS_READ_BYTES: u64 = 64 << 20;
+/// Bytes at the end of a log whose headers a start reads at most to find idempotent producers: what can be behind the
+/// saved ones, with three of the largest batches. A client repeats what it sent within the last seconds.
+pub const PRODUCERS_READ_BYTES: u64 = 320 << 20;
 /// Partition directories opened at a time at start: reading is quick, the syncs of recovery overlap.
 pub const RECOVERY_THREADS: usize = 8;
 /// Events waiting for the lifecycle task at most: a few heartbeats of every controller.
@@ -140,6 +140,8 @@ pub const UNKNOWN_TOPIC_PATIENCE_MS: u64 = 500;
 /// Stored bytes of a compressed batch up to which it is checked on the shard's thread: handing it to another one costs
 /// as much.
 pub const CHECKED_IN_PLACE_BYTES_MAX: usize = 16 * 1024;
+/// The same for a batch that is not compressed: with the smallest records, this takes the shard some milliseconds.
+pub const PLAIN_CHECKED_IN_PLACE_BYTES_MAX: usize = 4 << 20;
 /// Decompressed bytes after which such a check goes on elsewhere, from the start: about 0.1 ms of the shard's time.
 pub const DECOMPRESSED_IN_PLACE_BYTES_MAX: usize = 128 * 1024;
 /// Largest size of a compressed batch's records once decompressed, bytes, as large as our own client builds them: a
@@ -149,7 +151,7 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 pub const COMPRESSED_IN_PLACE_BYTES_MAX: usize = 4 * 1024;
 /// Largest size of a batch's records once decompressed, if they have to be compressed anew, bytes: they are in memory
 /// as a whole, one batch for each core. Producers answer the refusal with smaller batches.
-pub const RECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+pub const RECOMPRESSED_BYTES_MAX: usize = 100 << 20;
 /// Unit of the produce budget, bytes: a semaphore counts in it.
 pub const BUDGET_UNIT_BYTES: usize = 1_024;
 /// Bytes of batches that a broker works on at once; streams wait beyond it. Small against memory, large against a
@@ -185,8 +187,24 @@ pub const TRANSACTION_QUESTIONS_MAX: usize = 2_048;
 pub const MARKER_MS: u64 = 20_000;
 /// Longest time a produce or delete-records waits, ms.
 pub const PRODUCE_TIMEOUT_MS_MAX: u64 = 120_000;
+/// Partitions in one request: as many as a Kafka request can name, and more than a cluster has.
+pub const REQUEST_PARTITIONS_MAX: usize = 500_000;
+/// Partitions that a request can name without being charged for them. Brokers ask each other for no more at a time, which
+/// is also the most that c2f7606 and 54e2009 answer.
+pub const REQUEST_PARTITIONS_FREE: usize = 10_000;
 /// Partitions in one fetch or list-offsets request.
 pub const FETCH_PARTITIONS_MAX: usize = 10_000;
+/// Memory for each further partition of a request while it is answered, bytes, roughly.
+pub const REQUEST_PARTITION_BYTES: usize = 512;
+/// Memory for these in all requests together, bytes: enough for all partitions of the largest cluster.
+pub const PARTITION_LISTS_BYTES: usize = 128 << 20;
+/// Bytes of stored records whose timestamps a shard checks at a time before a search by time: some milliseconds' work.
+pub const TIMES_CHECK_STEP_BYTES: u64 = 4 << 20;
+/// Longest time that one request waits for such checks, ms: well below the time after which clients give up.
+pub const TIMES_CHECK_MS: u64 = 2_000;
+/// Largest batch that a fetch reads before it has the batch's part of the budget, bytes. A shard answers many fetches
+/// in one turn, so a larger one is only measured at first.
+pub const FETCH_UNBUDGETED_BATCH_BYTES: usize = 2 << 20;
 /// Partitions of one shard that a fetch reads with one message: enough for most consumers, and the shard soon gets to
 /// other requests.
 pub const READ_TOGETHER: usize = 128;
@@ -209,9 +227,11 @@ pub const FETCH_PAUSE_MS: i32 = 100;
 /// Memory for the fetch sessions of all Kafka clients, bytes: a thousand consumers of two hundred partitions. Without
 /// room for a session, a client names its partitions in every request.
 pub const FETCH_SESSIONS_BYTES: usize = 64 << 20;
-/// Largest request of a Kafka client that brings no records, bytes: the leader of a group sends the assignments of all
-/// its members in one.
-pub const KAFKA_REQUEST_BYTES_MAX: usize = 8 << 20;
+/// Largest request of a Kafka client, bytes: Kafka's default for `socket.request.max.bytes`, up to which some clients
+/// fill their produce requests.
+pub const KAFKA_REQUEST_BYTES_MAX: usize = 100 << 20;
+/// Bytes of its request that a batch may keep in memory besides itself. Otherwise it is copied.
+pub const KAFKA_KEPT_BESIDE_BYTES_MAX: usize = 16 << 20;
 /// Memory that the length of a Kafka request alone can claim, bytes: most fit. Once so much has come, a larger one gets
 /// the rest at once, which costs nothing until it is used: a copy of many MiB would hold up the others of its thread.
 pub const KAFKA_REQUEST_RESERVED_BYTES: usize = 1 << 20;

@@ -101,7 +101,7 @@ pub const QUEUED_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// Concurrent fetch requests to one broker. Further partitions wait for the next request.
 pub const FETCHES_PER_BROKER: usize = 4;
 
-/// Largest `fetch.max.bytes`: together with one batch of the highest `max.message.bytes`, an answer fits
+/// Largest `fetch.max.bytes`: together with the largest batch, an answer fits
 /// `transport::limits::FETCH_MESSAGE_BYTES_MAX`.
 pub const FETCH_MAX_BYTES_CEILING: usize = 16 * 1024 * 1024;
 
@@ -157,7 +157,10 @@ pub const MEMBERS_NAMED_MAX: usize = 10;
 pub const POLL_PAUSE_MS: u64 = 50;
 
 /// Longest line that `seawall produce` takes, in bytes; a longer one is an error, not a split record.
-pub const LINE_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const LINE_BYTES_MAX: usize = 100 * 1024 * 1024;
+
+/// `buffer.memory` of `seawall produce`, in bytes, unless an option sets it: the longest line fits.
+pub const CLI_BUFFER_MEMORY_BYTES: usize = LINE_BYTES_MAX + 1024 * 1024;
 
 /// Pause before a partition without a leader is tried again, in ms: a failover takes a few hundred.
 pub const LEADERLESS_PAUSE_MS: u64 = 50;

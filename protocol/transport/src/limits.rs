@@ -65,8 +65,8 @@ pub const ACCEPT_PAUSE_MS: u64 = 100;
 /// Length of the HTTP/2 connection preface (RFC 9113, 3.4), bytes.
 pub const PREFACE_BYTES: usize = 24;
 
-/// Time for the bytes that tell gRPC from Kafka, for the HTTP/2 preface, or for a whole request for a page, ms: a silent connection uses up
-/// a place.
+/// Time for the HTTP/2 preface, or for a whole request for a page, ms: a silent connection uses up a place. On a listener that also serves
+/// Kafka clients, it begins with the first byte, which may take [`KAFKA_IDLE_MS`].
 pub const PREFACE_MS: u64 = 10_000;
 
 /// Longest TLS handshake of an accepted connection, ms: ten times as long as a dialler waits for a connection.
@@ -161,8 +161,18 @@ pub const HEADER_LIST_BYTES_MAX: u32 = 16 * 1024;
 /// Calls that a listener works on at once, and as many commands on streams. The next one is refused as overloaded and not queued.
 pub const CALLS_IN_FLIGHT_MAX: usize = 4_096;
 
-/// Bytes of incomplete large messages from applications that a process holds at once: fifteen of the largest. Kafka clients may make it one
-/// more.
+/// Messages above this size, bytes, are huge. They take their whole length from a budget of their own before they are read, so that they
+/// cannot hold up ordinary producers, nor each other with parts that are half received.
+pub const HUGE_MESSAGE_BYTES: usize = 17 * 1024 * 1024;
+
+/// Bytes of huge messages that a process receives at once: two of the largest, or a dozen of the smallest.
+pub const HUGE_RECEIVE_BUDGET_BYTES: usize = 208 * 1024 * 1024;
+
+/// Time between two log lines about connections that are closed for the same reason, ms: a client may connect again at once.
+pub const CLOSURES_REPORTED_EVERY_MS: u64 = 10_000;
+
+/// Bytes of incomplete large messages from applications that a process holds at once: fifteen of the largest that are not huge. Kafka
+/// clients may make it one more.
 pub const RECEIVE_BUDGET_BYTES: usize = 256 * 1024 * 1024;
 
 /// The same for messages from nodes: sixteen of the largest Raft messages. Apart, so that applications cannot hold up votes.
@@ -177,7 +187,8 @@ pub const BUDGET_WAITERS_MAX: usize = 8;
 /// Longest wait for a part of a budget, ms. By then, those that make no progress have lost theirs.
 pub const BUDGET_PATIENCE_MS: u64 = 5_000;
 
-/// Longest time from a message's first byte to its last, ms: the largest at 300 KB/s, or 1 MiB at 18 KB/s.
+/// Longest time from a message's first byte to its last, ms, for each [`HUGE_MESSAGE_BYTES`] of its length or part of that: 300 KB/s, or
+/// 1 MiB at 18 KB/s.
 pub const MESSAGE_ARRIVAL_MS: u64 = 60_000;
 
 /// Time in which a peer takes nothing of a response, after which its connection is closed, ms.
@@ -233,11 +244,14 @@ pub const LIFECYCLE_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// written together, or has one batch of the audit log.
 pub const BROKER_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Largest produce request or push between replicas, bytes: one batch at the highest `max.message.bytes` and its head.
-pub const PRODUCE_MESSAGE_BYTES_MAX: usize = 17 * 1024 * 1024;
+/// Largest produce request or push between replicas, bytes: the largest batch and its head.
+pub const PRODUCE_MESSAGE_BYTES_MAX: usize = 101 * 1024 * 1024;
 
-/// Largest fetch response, bytes: a full one plus one batch at the highest `max.message.bytes`.
-pub const FETCH_MESSAGE_BYTES_MAX: usize = 33 * 1024 * 1024;
+/// Largest request of the data and replication services that has no records, bytes.
+pub const DATA_REQUEST_BYTES_MAX: usize = 17 * 1024 * 1024;
+
+/// Largest fetch response, bytes: a full one, the largest batch, and the heads of many partitions.
+pub const FETCH_MESSAGE_BYTES_MAX: usize = 133 * 1024 * 1024;
 
 /// Largest administrative request, bytes.
 pub const ADMIN_REQUEST_BYTES_MAX: usize = 1024 * 1024;
