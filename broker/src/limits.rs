@@ -126,6 +126,8 @@ pub const PRODUCERS_SAVED_EVERY_BYTES: u64 = 16 << 20;
 pub const PRODUCERS_READ_BYTES: u64 = 320 << 20;
 /// Partition directories opened at a time at start: reading is quick, the syncs of recovery overlap.
 pub const RECOVERY_THREADS: usize = 8;
+/// Recovered logs keep one in so many of the allowed file descriptors. The files of further logs are closed.
+pub const RECOVERY_DESCRIPTOR_SHARE: u64 = 4;
 /// Events waiting for the lifecycle task at most: a few heartbeats of every controller.
 pub const LIFECYCLE_QUEUE: usize = 256;
 /// Longest sleep of the lifecycle task, ms: it wakes for heartbeats anyway, this bounds how late a stop is seen.
@@ -241,9 +243,15 @@ pub const KAFKA_REQUEST_STEP_BYTES: usize = 256 << 10;
 /// Bytes that a connection of a Kafka client may receive, or cause as answers, before the others of its thread have their
 /// turn: a tenth of a millisecond's work.
 pub const KAFKA_TURN_BYTES: usize = 128 << 10;
-/// Free bytes below which records are refused, produced or replicated; with twice as many they are taken again. Leaves
+/// Free bytes below which produced records are refused; with twice as many they are taken again. Leaves
 /// room for writes under way and for metadata.
 pub const DISK_FLOOR_BYTES: u64 = 128 << 20;
+/// Free bytes below which followers refuse records. When all disks fill up together, they can still copy what their
+/// leaders have accepted, so that it gets committed. Above the floor of controllers, which may share the disk.
+pub const DISK_REPLICATION_FLOOR_BYTES: u64 = 96 << 20;
+/// Free bytes below which the records of groups and transactions are refused, too. Less than a compaction leaves, and
+/// in addition to the reserve.
+pub const DISK_COORDINATION_FLOOR_BYTES: u64 = 16 << 20;
 /// Free bytes that a compaction leaves on a full disk, where it may be the only way to get room: enough for metadata.
 pub const COMPACTION_LEAVES_BYTES: u64 = 32 << 20;
 /// Checks of the free space for each count of open file descriptors: with many descriptors counting takes long.
