@@ -1,5 +1,8 @@
 //! `seawall config`: configs of the cluster, a broker, a topic or a consumer group, which are kept in the metadata log.
 
+mod import;
+mod kafka_names;
+
 use super::arguments::pair;
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
@@ -19,7 +22,7 @@ pub enum Verb {
     },
     /// Set configs, all or none
     Set {
-        /// Keys and their new values
+        /// Keys and their new values; for the cluster and for brokers, Kafka's names such as log.retention.hours work too
         #[arg(value_parser = pair, value_name = "KEY=VALUE", required = true)]
         pairs: Vec<(String, String)>,
         #[command(flatten)]
@@ -39,6 +42,8 @@ pub enum Verb {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Show what the properties in a server.properties of Kafka come to here, and set them for the cluster, all or none
+    Import(import::Arguments),
 }
 
 /// Whose configs: the cluster's if nothing is given.
@@ -56,6 +61,11 @@ pub struct Of {
 }
 
 impl Of {
+    /// Whether these are configs that Kafka has among the properties of its brokers.
+    fn is_of_brokers(&self) -> bool {
+        matches!(self.resource().0, wire::ResourceKind::ResourceCluster | wire::ResourceKind::ResourceBroker)
+    }
+
     /// The resource, and how people call it.
     fn resource(&self) -> (wire::ResourceKind, String, String) {
         if let Some(id) = &self.group {
@@ -72,6 +82,16 @@ impl Of {
 pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> {
     match verb {
         Verb::List { of } => list(&of, context).await,
+        Verb::Set { pairs, of, dry_run } if of.is_of_brokers() => {
+            let (pairs, notes) = kafka_names::translate(&pairs)?;
+            notes.iter().for_each(|note| eprintln!("{note}"));
+            alter(&of, &pairs, &[], dry_run, context).await
+        }
+        Verb::Unset { keys, of, dry_run } if of.is_of_brokers() => {
+            let keys: Vec<String> = keys.iter().map(|name| kafka_names::key(name)).collect();
+            alter(&of, &[], &keys, dry_run, context).await
+        }
+        Verb::Import(arguments) => import::run(&arguments, context).await,
         Verb::Set { pairs, of, dry_run } => alter(&of, &pairs, &[], dry_run, context).await,
         Verb::Unset { keys, of, dry_run } => alter(&of, &[], &keys, dry_run, context).await,
     }

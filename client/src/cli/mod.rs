@@ -25,6 +25,7 @@ mod produce;
 mod quorum;
 pub mod recover;
 mod status_line;
+pub mod text;
 mod topic;
 mod transaction;
 mod upgrade;

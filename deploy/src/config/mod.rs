@@ -4,10 +4,10 @@
 pub(crate) mod check;
 mod environment;
 mod listeners;
-mod text;
 
 pub(crate) use environment::ENV_PREFIX;
 
+use client::cli::text;
 use std::collections::BTreeMap;
 use std::path::Path;
 

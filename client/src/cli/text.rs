@@ -1,8 +1,31 @@
 //! Decodes the bytes of a text file. Editors on Windows may save UTF-8 with a byte order mark, UTF-16, or a code page. The last is refused,
 //! because the bytes do not say which code page it is.
 
-/// Reads UTF-8 and UTF-16, each with or without a byte order mark.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
+use protocol::metadata::properties::{self, Properties};
+use std::io::Read;
+use std::path::Path;
+
+/// Size of the largest properties file, in bytes. Kafka's own example, which is mostly comments, has 7 kB.
+const PROPERTIES_BYTES_MAX: u64 = 1 << 20;
+
+/// Reads a Java properties file. Errors: the path, and what is wrong with the file.
+pub fn read_properties(path: &Path) -> Result<Properties, String> {
+    let wrong = |error: String| format!("{}: {error}", path.display());
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(PROPERTIES_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| wrong(format!("cannot read the file: {error}")))? as u64 > PROPERTIES_BYTES_MAX {
+        return Err(wrong(format!("the file is too large, allowed: at most {PROPERTIES_BYTES_MAX} bytes")));
+    }
+    let text = match decode(&bytes) {
+        // Unlike other files, these have an encoding by definition: ISO 8859-1.
+        Err(_) if !bytes.contains(&0) => bytes.iter().copied().map(char::from).collect(),
+        decoded => decoded.map_err(wrong)?,
+    };
+    properties::file::parse(&text).map_err(|error| wrong(error.to_string()))
+}
+
+/// Reads UTF-8 and UTF-16, each with or without a byte order mark. Errors: what is wrong with the bytes.
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
     match bytes {
         [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(broken("UTF-32")),
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
@@ -58,6 +81,11 @@ mod tests {
             assert_eq!(decode(&saved), Ok(TEXT.to_owned()), "{saved:x?}");
         }
         assert_eq!(decode(b""), Ok(String::new()));
+    }
+
+    #[test]
+    fn a_device_without_an_end_is_not_a_properties_file() {
+        assert!(read_properties(Path::new("/dev/zero")).is_err_and(|error| error.contains("too large")));
     }
 
     #[test]
