@@ -4,7 +4,7 @@
 use crate::config::check::CheckArgs;
 use crate::node::Role;
 use crate::role::RoleArgs;
-use crate::{bench, cert, dev, format, healthcheck, log_tool, role};
+use crate::{bench, cert, dev, format, healthcheck, log_tool, role, standalone};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use client::cli::{EXIT_CODES, Exit, Failure, Globals};
 use std::ffi::OsString;
@@ -15,7 +15,7 @@ use std::process::ExitCode;
 const NODE_CODES: &str = "A broker that stops itself to protect its data exits with 65 (bad metadata), 69 (replaced by another \
 process), 70 (internal error) or 74 (disk failure). A controller that does so ends with SIGABRT.";
 
-/// A replicated, partitioned log. `seawall dev` starts a cluster on this machine to try it out
+/// A replicated, partitioned log. To try it out, `seawall standalone` runs a single node and `seawall dev` a whole cluster
 #[derive(Debug, Parser)]
 #[command(name = "seawall", version, about, after_help = format!("{EXIT_CODES}.\n{NODE_CODES}"))]
 #[command(arg_required_else_help = true)]
@@ -28,6 +28,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Run a single node for tests and laptops: a controller and a broker in one process
+    Standalone(standalone::StandaloneArgs),
     /// Run a cluster on this machine, and stop, kill or freeze its nodes
     Dev(dev::DevArgs),
     #[command(flatten)]
@@ -117,6 +119,7 @@ pub(crate) fn main() -> ExitCode {
         Action::Check(args) => crate::config::check::run(&args),
         Action::Command(globals, command) => match command {
             Command::Controller(args) => role::run(Role::Controller, &args),
+            Command::Standalone(args) => standalone::run(&args),
             Command::Format(args) => format::run(&args),
             Command::Healthcheck(args) => healthcheck::run(&args),
             Command::Dev(args) => dev::run(&args, globals.output),
@@ -152,6 +155,10 @@ mod tests {
         for line in [
             "seawall dev --data-dir D --controllers 3 --brokers 3 --dcs 3 --port-base 19090 --detach",
             "seawall dev --tls",
+            "seawall dev --brokers 1 --no-kafka-port",
+            "seawall standalone",
+            "seawall standalone --data-dir D --listen 0.0.0.0:9092 --advertise h:9092 -X retention.ms=-1",
+            "seawall config import server.properties --dry-run --skip log.segment.bytes --with-authorization -o json",
             "seawall topic list --tls-ca CA --tls-cert C --tls-key K",
             "seawall dev status -o json --data-dir D",
             "seawall dev stop --data-dir D",

@@ -8,6 +8,7 @@ pub mod cert;
 mod cli;
 pub mod config;
 pub mod dev;
+mod few_brokers;
 mod format;
 mod healthcheck;
 pub mod http;
@@ -20,6 +21,7 @@ mod output;
 mod recover;
 mod role;
 mod signals;
+mod standalone;
 
 /// Runs the program with the arguments of this process.
 pub fn main() -> std::process::ExitCode {

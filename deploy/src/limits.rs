@@ -22,6 +22,12 @@ pub const DEV_READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// leaders, which the last ones cannot do.
 pub const DEV_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// `max.inter.dc.rtt.ms` of a single node: the largest value with the shortest election timeout, which each start waits for once.
+pub const STANDALONE_RTT_MS: u64 = 8;
+
+/// How long the controller of a single node may take to become active. It usually takes a quarter of a second.
+pub const STANDALONE_READY_TIMEOUT: Duration = Duration::from_secs(90);
+
 /// Pause between two checks of a process or of a node's readiness.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -27,11 +27,11 @@ pub(crate) struct RoleArgs {
     overrides: Vec<String>,
 }
 
-fn wrong(error: impl Display) -> Failure {
+pub(crate) fn wrong(error: impl Display) -> Failure {
     Failure::new(Exit::Usage, error.to_string())
 }
 
-fn failed(error: impl Display) -> Failure {
+pub(crate) fn failed(error: impl Display) -> Failure {
     Failure::new(Exit::Other, error.to_string())
 }
 
@@ -48,6 +48,17 @@ pub(crate) fn run(role: Role, args: &RoleArgs) -> Result<Exit, Failure> {
 }
 
 fn start_and_serve(role: Role, settings: &Settings) -> Result<(), Failure> {
+    let render = prepare_process(role, settings)?;
+    block_on(async {
+        match role {
+            Role::Controller => controller(settings, render).await,
+            Role::Broker => broker(settings, render).await,
+        }
+    })
+}
+
+/// Sets up logging, metrics and limits for a process that runs a node.
+pub(crate) fn prepare_process(role: Role, settings: &Settings) -> Result<Render, Failure> {
     let get = |key: &str| settings.values.get(key).map(String::as_str);
     let (format, filter) = logging::settings(get("log.format"), get("log.level")).map_err(wrong)?;
     logging::install(format, filter);
@@ -61,15 +72,15 @@ fn start_and_serve(role: Role, settings: &Settings) -> Result<(), Failure> {
     if matches!(role, Role::Broker) {
         keep_freed_memory();
     }
+    Ok(render)
+}
+
+/// Runs nodes on a new runtime.
+pub(crate) fn block_on(nodes: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     // One thread is enough for heartbeats, Raft, metadata and admin requests; the shards of a broker have their own threads. With a second
     // one, threads would wake each other for almost every event, and answers would be sent one by one instead of together.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-    let outcome = runtime.block_on(async {
-        match role {
-            Role::Controller => controller(settings, render).await,
-            Role::Broker => broker(settings, render).await,
-        }
-    });
+    let outcome = runtime.block_on(nodes);
     runtime.shutdown_timeout(limits::RUNTIME_STOP);
     outcome
 }
@@ -98,7 +109,7 @@ fn limit_connections() {
 }
 
 /// The data directory as an absolute path, and its storage. `power_loss`: a storage for tests that can lose unsynced data.
-fn storage(dir: &Path, power_loss: bool) -> Result<(PathBuf, Arc<dyn Storage>), Failure> {
+pub(crate) fn storage(dir: &Path, power_loss: bool) -> Result<(PathBuf, Arc<dyn Storage>), Failure> {
     let dir = std::path::absolute(dir).map_err(failed)?;
     if !power_loss {
         let storage = Arc::new(FileStorage::new(dir.clone()));
@@ -161,7 +172,7 @@ async fn broker(settings: &Settings, render: Render) -> Result<(), Failure> {
 
 /// How a clean stop ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stop {
+pub(crate) enum Stop {
     Clean,
     /// Ended by a second signal.
     Signalled,
@@ -192,7 +203,7 @@ fn replace_process() -> Failure {
 }
 
 /// Waits for SIGTERM or SIGINT, which stop the node. SIGHUP reloads its certificates.
-async fn stop_wanted(signals: &mut Signals, reload: impl Fn()) {
+pub(crate) async fn stop_wanted(signals: &mut Signals, reload: impl Fn()) {
     loop {
         match signals.next().await {
             "SIGHUP" => reload(),
@@ -202,7 +213,7 @@ async fn stop_wanted(signals: &mut Signals, reload: impl Fn()) {
 }
 
 /// Waits until the node has stopped, there is another signal, or the deadline has passed. Ending the process early is safe, as a crash is.
-async fn wait_for_stop(signals: &mut Signals, what: Role, stopping: impl Future<Output = ()>) -> Stop {
+pub(crate) async fn wait_for_stop(signals: &mut Signals, what: Role, stopping: impl Future<Output = ()>) -> Stop {
     tokio::select! {
         () = stopping => {
             tracing::info!("{what} stopped");

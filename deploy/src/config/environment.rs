@@ -5,8 +5,12 @@ use std::ffi::OsString;
 /// Prefix of the environment variables that set configuration keys.
 pub(crate) const ENV_PREFIX: &str = "SEAWALL_";
 
-/// Variables with this prefix that belong to the client commands.
-const CLIENT_VARIABLES: [&str; 9] = [
+/// The image sets this variable, so that `seawall standalone` has the defaults for containers.
+pub(crate) const CONTAINER_VARIABLE: &str = "SEAWALL_CONTAINER";
+
+/// Variables with this prefix that stand for options of commands, not for keys.
+const OPTION_VARIABLES: [&str; 10] = [
+    CONTAINER_VARIABLE,
     "SEAWALL_BOOTSTRAP",
     "SEAWALL_BOOTSTRAP_TLS_CA",
     "SEAWALL_BOOTSTRAP_TLS_CERT",
@@ -20,7 +24,7 @@ const CLIENT_VARIABLES: [&str; 9] = [
 
 /// The key that a variable sets, if it is one for nodes: `SEAWALL_DATA_DIR` sets `data.dir`.
 pub(super) fn key(name: &str) -> Option<String> {
-    let key = name.strip_prefix(ENV_PREFIX).filter(|_| !CLIENT_VARIABLES.contains(&name));
+    let key = name.strip_prefix(ENV_PREFIX).filter(|_| !OPTION_VARIABLES.contains(&name));
     key.map(|key| key.to_lowercase().replace('_', "."))
 }
 

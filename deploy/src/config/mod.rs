@@ -5,7 +5,7 @@ pub(crate) mod check;
 mod environment;
 mod listeners;
 
-pub(crate) use environment::ENV_PREFIX;
+pub(crate) use environment::{CONTAINER_VARIABLE, ENV_PREFIX};
 
 use client::cli::text;
 use std::collections::BTreeMap;
@@ -23,9 +23,17 @@ pub struct Settings {
 }
 
 impl Settings {
-    fn set(&mut self, key: String, value: String, source: String) {
+    /// Sets a key. `source` says where the value comes from.
+    pub(crate) fn set(&mut self, key: String, value: String, source: String) {
         self.sources.insert(key.clone(), source);
         self.values.insert(key, value);
+    }
+
+    /// Takes over all values of `other`, which win.
+    pub(crate) fn extend(&mut self, other: Self) {
+        self.values.extend(other.values);
+        self.sources.extend(other.sources);
+        self.ignored.extend(other.ignored);
     }
 
     /// Where the first key in an error message was set, as ` (KEY is set by ...)`; empty if the message names no key.

@@ -30,6 +30,13 @@ pub(super) fn offer(root: &Path, port: u16) -> Result<(), DevError> {
     }
 }
 
+/// Gives each node its usual port, also one that had Kafka's port before. No node may run.
+pub(super) fn withdraw(root: &Path) -> Result<(), DevError> {
+    let state = State::load(root)?;
+    let mut moved = state.nodes.iter().filter(|node| node.port != node.usual_port());
+    moved.try_for_each(|node| State::set_port(root, node.name, node.usual_port()))
+}
+
 /// The nodes to start. One whose port for clients was taken by another program gets its usual port back.
 pub(super) fn without_taken(root: &Path, nodes: Vec<Node>) -> Result<Vec<Node>, DevError> {
     let replaced = |node: Node| {
@@ -94,6 +101,15 @@ mod tests {
         assert_eq!(without_taken(dir.path(), nodes()).expect("writable"), usual);
         assert_eq!(nodes(), usual);
         drop(other);
+    }
+
+    #[test]
+    fn a_port_that_was_offered_before_can_be_given_back() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let usual = saved(dir.path(), vec![]).nodes;
+        State::set_port(dir.path(), NodeName::broker(2), limits::KAFKA_PORT).expect("writable");
+        withdraw(dir.path()).expect("writable");
+        assert_eq!(State::load(dir.path()).expect("readable").nodes, usual);
     }
 
     #[test]

@@ -25,6 +25,9 @@ pub struct State {
     /// Whether its users were created. What became of them since is up to its owner.
     #[serde(default)]
     pub has_users: bool,
+    /// Whether it still lacks the settings that fit its number of brokers. It gets them once, so that later changes stay.
+    #[serde(default)]
+    pub lacks_settings: bool,
     /// The last process of each node, by the name of the node.
     pub processes: BTreeMap<String, ProcessId>,
 }
@@ -38,6 +41,7 @@ impl State {
             nodes,
             formatted: false,
             has_users: false,
+            lacks_settings: true,
             processes: BTreeMap::new(),
         }
     }
@@ -92,6 +96,11 @@ impl State {
     /// Notes that the users were created.
     pub(super) fn add_users(root: &Path) -> Result<(), DevError> {
         Self::change(root, |state| state.has_users = true)
+    }
+
+    /// Notes that the cluster has the settings that fit its number of brokers.
+    pub(super) fn add_settings(root: &Path) -> Result<(), DevError> {
+        Self::change(root, |state| state.lacks_settings = false)
     }
 
     /// Changes a node's port for clients, which it uses from its next start on.

@@ -4,12 +4,15 @@
 use super::cluster::Cluster;
 use super::discovery::{self, ClusterDir};
 use super::error::DevError;
-use super::layout::{HOST, NodeName, Setting, Spec, bootstrap};
-use super::secure;
+use super::layout::{HOST, Node, NodeName, Role, Setting, Spec, bootstrap};
 use super::state::State;
-use crate::limits;
+use super::{ports, secure};
 use crate::signals::Signals;
+use crate::{few_brokers, limits};
 use clap::Args;
+use client::ClientConfig;
+use client::admin::Admin;
+use client::admin::wire::ResourceKind;
 use client::cli::Exit;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,7 +24,7 @@ pub(super) struct UpArgs {
     /// Number of controllers [default: 3]
     #[arg(long, value_name = "N")]
     controllers: Option<u32>,
-    /// Number of brokers [default: 3]
+    /// Number of brokers; with 1 or 2, topics get as many replicas and are created on use [default: 3]
     #[arg(long, value_name = "N")]
     brokers: Option<u32>,
     /// Number of simulated data centres, over which the nodes are spread [default: 3]
@@ -30,6 +33,9 @@ pub(super) struct UpArgs {
     /// First port P: controller i uses P+10*i, broker i uses P+100+10*i, the last one 9092 if that is free [default: 19090]
     #[arg(long, value_name = "PORT")]
     port_base: Option<u16>,
+    /// Leave port 9092 alone, even if it is free
+    #[arg(long)]
+    no_kafka_port: bool,
     /// Return once the cluster is ready, and leave it running
     #[arg(long)]
     detach: bool,
@@ -85,12 +91,8 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
         // Installed before the first node starts, so that a signal always stops all of them.
         let mut signals = Signals::install().map_err(cannot_wait)?;
         prepare(&cluster, args)?;
-        let starting = cluster.clone();
         let outcome = tokio::select! {
-            joined = tokio::task::spawn_blocking(move || {
-                starting.start_and_wait(&starting.names()?, |name| eprintln!("{name} is ready"))?;
-                starting.state()
-            }) => joined.unwrap_or_else(|error| Err(cannot_wait(std::io::Error::other(error)))),
+            outcome = start(&cluster) => outcome,
             _ = signals.next() => {
                 stop(&cluster)?;
                 return Ok(Exit::Other);
@@ -128,6 +130,36 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
     })
 }
 
+/// Starts all nodes. A new cluster with few brokers gets its settings before they start, so that no client comes too early.
+async fn start(cluster: &Cluster) -> Result<State, DevError> {
+    let (state, mut names) = (cluster.state()?, cluster.names()?);
+    let settings = few_brokers::settings(state.spec.brokers);
+    if state.lacks_settings && !settings.is_empty() {
+        start_nodes(cluster, names.extract_if(.., |name| name.role == Role::Controller).collect()).await?;
+        let admin = admin_of_controllers(cluster.root(), &state)?;
+        let set = admin.alter_configs(ResourceKind::ResourceCluster, "", &settings, &[], false).await;
+        set.map_err(|error| DevError::Other(format!("cannot give the cluster its settings: {error}")))?;
+        State::add_settings(cluster.root())?;
+    }
+    start_nodes(cluster, names).await?;
+    cluster.state()
+}
+
+async fn start_nodes(cluster: &Cluster, names: Vec<NodeName>) -> Result<(), DevError> {
+    let cluster = cluster.clone();
+    let start = move || cluster.start_and_wait(&names, |name| eprintln!("{name} is ready"));
+    tokio::task::spawn_blocking(start).await.unwrap_or_else(|error| Err(cannot_wait(std::io::Error::other(error))))
+}
+
+fn admin_of_controllers(root: &Path, state: &State) -> Result<Admin, DevError> {
+    let controllers = state.nodes.iter().filter(|node| node.name.role == Role::Controller);
+    let mut config = ClientConfig::new(&controllers.map(Node::address).collect::<Vec<_>>().join(","));
+    if state.spec.tls {
+        config = config.and_then(|config| config.tls(super::tls::client(root).into()));
+    }
+    config.map(Admin::new).map_err(|error| DevError::Other(error.to_string()))
+}
+
 fn cannot_wait(error: std::io::Error) -> DevError {
     DevError::io("cannot wait for signals")(error)
 }
@@ -145,13 +177,13 @@ pub(super) fn print_killed(names: &[NodeName]) {
     }
 }
 
-/// Creates a cluster, or checks that the existing one fits the arguments, and offers it Kafka's port.
+/// Creates a cluster, or checks that the existing one fits the arguments, and offers it Kafka's port unless they forbid that.
 fn prepare(cluster: &Cluster, args: &UpArgs) -> Result<(), DevError> {
     match cluster.existing()? {
         Some(state) => check_existing(cluster, &state, args)?,
         None => drop(cluster.create(args.spec())?),
     }
-    cluster.offer_port(limits::KAFKA_PORT)
+    if args.no_kafka_port { ports::withdraw(cluster.root()) } else { cluster.offer_port(limits::KAFKA_PORT) }
 }
 
 fn check_existing(cluster: &Cluster, state: &State, args: &UpArgs) -> Result<(), DevError> {
