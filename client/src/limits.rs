@@ -203,3 +203,6 @@ pub const RECOVERY_NODES_MAX: usize = 1_000;
 /// `quorum recover` refuses if a node has heard from an active controller within this many ms: it may still be running. An
 /// election takes less.
 pub const RECOVERY_QUIET_MS: u64 = 5_000;
+
+/// Size of the largest `server.properties`, in bytes. Kafka's own example, which is mostly comments, has 7 kB.
+pub const PROPERTIES_BYTES_MAX: u64 = 1 << 20;

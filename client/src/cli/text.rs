@@ -1,12 +1,10 @@
-//! Decodes the bytes of a text file. Editors on Windows may save UTF-8 with a byte order mark, UTF-16, or a code page. The last is refused,
-//! because the bytes do not say which code page it is.
+//! Reads text files that people have edited. Editors on Windows may save UTF-8 with a byte order mark, UTF-16, or a code page. The last
+//! is refused, because the bytes do not say which code page it is, except in Java's properties files.
 
+use crate::limits::PROPERTIES_BYTES_MAX;
 use protocol::metadata::properties::{self, Properties};
 use std::io::Read;
 use std::path::Path;
-
-/// Size of the largest properties file, in bytes. Kafka's own example, which is mostly comments, has 7 kB.
-const PROPERTIES_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads a Java properties file. Errors: the path, and what is wrong with the file.
 pub fn read_properties(path: &Path) -> Result<Properties, String> {

@@ -16,7 +16,7 @@ import threading
 import processes
 import systems
 from confluent_kafka import Consumer, Producer
-from confluent_kafka.admin import NewTopic
+from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 GUIDE = pathlib.Path(__file__).parents[3] / "docs/migrate-from-kafka.md"
 TOPICS = {"orders": 4, "payments": 2}  # with their numbers of partitions
@@ -44,11 +44,14 @@ class Guide:
             command = place.java(jars, main)
             script = place.file(f"bin/{name}.sh", f'#!/bin/sh\nexec {command[0]} {JMX_OPTIONS} {shlex.join(command[1:])} "$@"\n')
             script.chmod(0o755)
+        (place.folder / "bin/seawall").symlink_to(place.program.resolve())
+        # The file that Kafka runs with, and a retention that differs from the default of both systems.
+        place.file("server.properties", (place.folder / "kafka.properties").read_text() + "log.retention.hours=-1\n")
 
     def run(self, heading, group=""):
         [block] = self.blocks[heading]
         [addresses] = self.blocks["What you need"]
-        commands = addresses + block.replace("GROUP", group)
+        commands = 'PATH="$PWD/bin:$PATH"\n' + addresses + block.replace("GROUP", group)
         for written, real in self.addresses.items():
             commands = commands.replace(written, real)
         with open(self.place.folder / "guide.log", "a") as log:
@@ -173,6 +176,13 @@ class Group:
         return self.count() == written and (not self.needs_pause or (again == 0 and in_order))
 
 
+def check_retention(admin: AdminClient) -> None:
+    """The copies of topics keep their records for ever, as server.properties says."""
+    for topic, configs in admin.describe_configs([ConfigResource("topic", name) for name in TOPICS]).items():
+        if (retention := configs.result()["retention.ms"].value) != "-1":
+            raise SystemExit(f"migration: {topic.name} has retention.ms={retention} on Seawall")
+
+
 def test(place, options):
     kafka = place.kafka()
     processes.create_topics(place.admin(kafka), *(NewTopic(name, partitions) for name, partitions in TOPICS.items()))
@@ -184,6 +194,7 @@ def test(place, options):
         guide = Guide(place, kafka, cluster.bootstrap)
         groups = [Group("billing", kafka), Group("audit", kafka, needs_pause=True), Group("reports", kafka, limit=options.records // 3)]
         try:
+            guide.run("Import the settings")
             guide.run("Start mirroring")
             for brokers in (cluster.bootstrap, kafka):
                 # A producer's records of one second may be under way.
@@ -195,6 +206,7 @@ def test(place, options):
                 writer = Writer(brokers, written)
                 place.wait_until("all groups go on", lambda: all(group.count() > written for group in groups))
                 print(f"three groups and a producer work with {'Kafka again' if brokers == kafka else 'Seawall'}")
+            check_retention(place.admin(cluster.bootstrap))
             written = writer.end()
             place.wait_until("all is read", lambda: all(group.count() == written for group in groups))
         finally:
