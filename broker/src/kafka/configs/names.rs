@@ -9,6 +9,7 @@ use protocol::metadata::configs::synonyms::stands_for;
 use protocol::metadata::configs::throttles::{FOLLOWER_RATE, LEADER_RATE, LOG_DIRS_RATE};
 use protocol::metadata::configs::{CLEANUP_POLICY, Definition, INTERNAL_SEGMENT_BYTES, Kind, SCHEMA, definition};
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
+use protocol::metadata::properties::broker_name;
 use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 
 /// The type of a value, as responses number it.
@@ -37,77 +38,75 @@ pub(super) enum Meaning {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) name: &'static str,
-    /// What brokers call the default of a topic's config. Empty: there is none.
-    pub(super) on_brokers: &'static str,
     pub(super) kind: Type,
     pub(super) meaning: Meaning,
 }
 
-const fn entry(name: &'static str, on_brokers: &'static str, kind: Type, meaning: Meaning) -> Entry {
-    Entry { name, on_brokers, kind, meaning }
+const fn entry(name: &'static str, kind: Type, meaning: Meaning) -> Entry {
+    Entry { name, kind, meaning }
 }
 
-const fn same(name: &'static str, on_brokers: &'static str, kind: Type) -> Entry {
-    entry(name, on_brokers, kind, Meaning::Key(name))
+const fn same(name: &'static str, kind: Type) -> Entry {
+    entry(name, kind, Meaning::Key(name))
 }
 
 const fn fixed(name: &'static str, kind: Type, value: &'static str, why: &'static str) -> Entry {
-    entry(name, "", kind, Meaning::Fixed(value, why))
+    entry(name, kind, Meaning::Fixed(value, why))
 }
 
 /// Configs of topics.
 const TOPIC: &[Entry] = &[
-    same(CLEANUP_POLICY, "log.cleanup.policy", Type::List),
-    same("compression.gzip.level", "compression.gzip.level", Type::Int),
-    same("compression.lz4.level", "compression.lz4.level", Type::Int),
-    same("compression.type", "compression.type", Type::Text),
-    same("compression.zstd.level", "compression.zstd.level", Type::Int),
-    same("delete.retention.ms", "log.cleaner.delete.retention.ms", Type::Long),
-    same("errors.deadletterqueue.group.enable", "", Type::Boolean),
-    same("file.delete.delay.ms", "log.segment.delete.delay.ms", Type::Long),
-    same("flush.messages", "log.flush.interval.messages", Type::Long),
-    same("flush.ms", "log.flush.interval.ms", Type::Long),
-    same("follower.replication.throttled.replicas", "", Type::List),
-    same("index.interval.bytes", "log.index.interval.bytes", Type::Int),
-    same(INTERNAL_SEGMENT_BYTES, "", Type::Int),
-    same("leader.replication.throttled.replicas", "", Type::List),
-    same("local.retention.bytes", "log.local.retention.bytes", Type::Long),
-    same("local.retention.ms", "log.local.retention.ms", Type::Long),
-    same("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Type::Long),
-    same("max.decompressed.message.bytes", "max.decompressed.message.bytes", Type::Int),
-    same("max.message.bytes", "message.max.bytes", Type::Int),
-    same("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms", Type::Long),
-    same("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", Type::Long),
-    same("message.timestamp.type", "log.message.timestamp.type", Type::Text),
-    same("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Type::Double),
-    same("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Type::Long),
-    same("min.insync.replicas", "min.insync.replicas", Type::Int),
-    same("preallocate", "log.preallocate", Type::Boolean),
-    same("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Type::Long),
-    same("remote.copy.lag.ms", "log.remote.copy.lag.ms", Type::Long),
-    same("remote.log.copy.disable", "", Type::Boolean),
-    same("remote.log.delete.on.disable", "", Type::Boolean),
-    same("remote.storage.enable", "", Type::Boolean),
-    same("retention.bytes", "log.retention.bytes", Type::Long),
-    same("retention.ms", "log.retention.ms", Type::Long),
-    same("segment.bytes", "log.segment.bytes", Type::Int),
-    same("segment.index.bytes", "log.index.size.max.bytes", Type::Int),
-    same("segment.jitter.ms", "log.roll.jitter.ms", Type::Long),
-    same("segment.ms", "log.roll.ms", Type::Long),
-    same("unclean.leader.election.enable", "unclean.leader.election.enable", Type::Boolean),
+    same(CLEANUP_POLICY, Type::List),
+    same("compression.gzip.level", Type::Int),
+    same("compression.lz4.level", Type::Int),
+    same("compression.type", Type::Text),
+    same("compression.zstd.level", Type::Int),
+    same("delete.retention.ms", Type::Long),
+    same("errors.deadletterqueue.group.enable", Type::Boolean),
+    same("file.delete.delay.ms", Type::Long),
+    same("flush.messages", Type::Long),
+    same("flush.ms", Type::Long),
+    same("follower.replication.throttled.replicas", Type::List),
+    same("index.interval.bytes", Type::Int),
+    same(INTERNAL_SEGMENT_BYTES, Type::Int),
+    same("leader.replication.throttled.replicas", Type::List),
+    same("local.retention.bytes", Type::Long),
+    same("local.retention.ms", Type::Long),
+    same("max.compaction.lag.ms", Type::Long),
+    same("max.decompressed.message.bytes", Type::Int),
+    same("max.message.bytes", Type::Int),
+    same("message.timestamp.after.max.ms", Type::Long),
+    same("message.timestamp.before.max.ms", Type::Long),
+    same("message.timestamp.type", Type::Text),
+    same("min.cleanable.dirty.ratio", Type::Double),
+    same("min.compaction.lag.ms", Type::Long),
+    same("min.insync.replicas", Type::Int),
+    same("preallocate", Type::Boolean),
+    same("remote.copy.lag.bytes", Type::Long),
+    same("remote.copy.lag.ms", Type::Long),
+    same("remote.log.copy.disable", Type::Boolean),
+    same("remote.log.delete.on.disable", Type::Boolean),
+    same("remote.storage.enable", Type::Boolean),
+    same("retention.bytes", Type::Long),
+    same("retention.ms", Type::Long),
+    same("segment.bytes", Type::Int),
+    same("segment.index.bytes", Type::Int),
+    same("segment.jitter.ms", Type::Long),
+    same("segment.ms", Type::Long),
+    same("unclean.leader.election.enable", Type::Boolean),
 ];
 
 /// Configs of brokers that tools look for or change, beside the defaults of topics and the settings that
 /// [`KAFKA_CONFIGS_VERSION`] has added under Kafka's names.
 const BROKER: &[Entry] = &[
-    same("auto.create.topics.enable", "", Type::Boolean),
-    same("default.replication.factor", "", Type::Int),
+    same("auto.create.topics.enable", Type::Boolean),
+    same("default.replication.factor", Type::Int),
     fixed("delete.topic.enable", Type::Boolean, "true", "topics can always be deleted"),
-    entry("log.retention.check.interval.ms", "", Type::Long, Meaning::Key("retention.check.interval.ms")),
-    same("num.partitions", "", Type::Int),
+    entry("log.retention.check.interval.ms", Type::Long, Meaning::Key("retention.check.interval.ms")),
+    same("num.partitions", Type::Int),
     fixed("offsets.topic.num.partitions", Type::Int, "50", "this number cannot be changed"),
     fixed("offsets.topic.replication.factor", Type::Short, "3", "use `seawall topic alter --replicas`"),
-    entry("replica.lag.time.max.ms", "", Type::Long, Meaning::Key("replica.lag.max.ms")),
+    entry("replica.lag.time.max.ms", Type::Long, Meaning::Key("replica.lag.max.ms")),
     fixed("transaction.state.log.num.partitions", Type::Int, "50", "this number cannot be changed"),
     fixed("transaction.state.log.replication.factor", Type::Short, "3", "use `seawall topic alter --replicas`"),
 ];
@@ -119,6 +118,11 @@ impl Entry {
             Meaning::Key(key) => Some(key),
             Meaning::Fixed(..) => None,
         }
+    }
+
+    /// What brokers call it, or its default if it is a topic's.
+    pub(super) fn on_brokers(&self) -> &'static str {
+        broker_name(self.name).unwrap_or(self.name)
     }
 
     /// Its value, if that cannot be changed.
@@ -158,7 +162,7 @@ pub(super) fn of_setting(definition: &Definition) -> Entry {
         Kind::Word(["false", "true"]) => Type::Boolean,
         Kind::Word(_) | Kind::Text { .. } => Type::Text,
     };
-    same(definition.key, "", kind)
+    same(definition.key, kind)
 }
 
 /// Every config of a topic: Kafka's, and the settings that none of them stands for.
@@ -169,9 +173,9 @@ pub(super) fn of_topics() -> impl Iterator<Item = Entry> {
 
 /// Every config of a broker. Among them are the defaults of topics, under their names on brokers.
 pub(super) fn of_brokers() -> impl Iterator<Item = Entry> {
-    let defaults = TOPIC.iter().filter(|entry| !entry.on_brokers.is_empty());
+    let defaults = TOPIC.iter().filter(|entry| definition(entry.name).is_some_and(|d| d.cluster));
     let settings = SCHEMA.iter().filter(|d| !d.topic && d.since == KAFKA_CONFIGS_VERSION).map(of_setting);
-    defaults.map(|entry| Entry { name: entry.on_brokers, ..*entry }).chain(BROKER.iter().copied()).chain(settings)
+    defaults.map(|entry| Entry { name: entry.on_brokers(), ..*entry }).chain(BROKER.iter().copied()).chain(settings)
 }
 
 /// A topic's config by its name in Kafka or here.

@@ -68,7 +68,7 @@ impl<'i> Settings<'i> {
 
     /// The values that a config has for the resource, for the cluster and by default, as far as they are set.
     fn synonyms(&self, entry: &Entry) -> Vec<DescribeConfigsSynonym> {
-        let on_brokers = if entry.on_brokers.is_empty() { entry.name } else { entry.on_brokers };
+        let on_brokers = entry.on_brokers();
         let set_for = |resource| entry.key().and_then(|key| self.image.own_config(resource, key));
         let (own, of_cluster) = (set_for(self.resource), set_for(ConfigResource::Cluster));
         let default = entry.fixed(false).or_else(|| Some(definition(entry.key()?)?.default));
