@@ -166,8 +166,8 @@ def acls(cluster, seconds):
         for is_on in (turn % 2 == 0, turn % 2 == 1):
             if is_on:
                 cluster.command("config", "set", "super.users=User:admin", "authorization.enable=true")
-            else:  # With super users, ACLs would be tried out.
-                cluster.command("config", "unset", "super.users", "authorization.enable")
+            else:  # With super users, ACLs would be tried out. Brokers would let only a super user remove them.
+                cluster.command("config", "unset", "super.users", "authorization.enable", at=cluster.controllers)
             (records, elapsed), cpu, _ = metered(cluster, librdkafka.write, cluster.bootstrap, topic, LARGE, seconds)
             found[is_on] = records / elapsed, cpu / records
         ratios.append(found[True][0] / found[False][0])

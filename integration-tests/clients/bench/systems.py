@@ -198,6 +198,7 @@ class Seawall(Cluster):
         brokers = [node for node in nodes if node["role"] == "broker"]
         self.brokers = {node["id"]: node["pid"] for node in brokers}
         self.bootstrap = ",".join(node["address"] for node in brokers)
+        self.controllers = ",".join(node["address"] for node in nodes if node["role"] == "controller")
 
     def dev(self, *arguments):
         # Other commands of the user must not find this cluster.
@@ -209,8 +210,8 @@ class Seawall(Cluster):
         if (self.folder / "cluster").exists():
             self.dev("purge")
 
-    def command(self, *arguments):
-        subprocess.run([self.program, "-b", self.bootstrap, *arguments], stdout=subprocess.DEVNULL, check=True)
+    def command(self, *arguments, at=None):
+        subprocess.run([self.program, "-b", at or self.bootstrap, *arguments], stdout=subprocess.DEVNULL, check=True)
 
     def active_controller(self):
         return None  # Controllers are processes of their own.
