@@ -2,6 +2,7 @@
 
 mod audit;
 mod changes;
+mod configs;
 mod grants;
 mod grpc;
 mod kafka;

@@ -55,7 +55,9 @@ fn defaults_are_allowed_and_keys_are_unique() {
 fn numbers_out_of_range_are_refused_with_key_value_and_limit() {
     for definition in SCHEMA {
         let Kind::Integer { min, max } = definition.kind else { continue };
-        let given = |value: i128| check(ConfigResource::Cluster, definition.key, &value.to_string());
+        let resource =
+            if definition.cluster { ConfigResource::Cluster } else { ConfigResource::Topic(TopicId::default()) };
+        let given = |value: i128| check(resource, definition.key, &value.to_string());
         assert_eq!((given(min.into()), given(max.into())), (Ok(()), Ok(())), "{}", definition.key);
         for out in [i128::from(min) - 1, i128::from(max) + 1] {
             let error = given(out).expect_err("out of range");
