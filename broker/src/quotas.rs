@@ -1,6 +1,8 @@
 //! How much of this broker its clients have used, and for how long to delay those that use too much. The rules are in the
 //! crate `access`.
 
+mod mutations;
+
 use access::limits::QUOTA_FETCH_BURST_MS;
 use access::quotas::{Quota, QuotaKind, Usage, thread_percent};
 use parking_lot::Mutex;

@@ -54,6 +54,7 @@ macro_rules! table {
                         let (consumption, image) = (&service.context.consumption, service.context.images.load());
                         let answering = $handler(service, &asked, request);
                         let (mut response, delay_ms) = consumption.timed(&image, &asked.caller, answering).await;
+                        let delay_ms = delay_ms.max(topics::mutations::pause_ms(service, &asked));
                         if delay_ms > 0 {
                             muted.delay(delay_ms);
                             response.throttle(i32::try_from(delay_ms).unwrap_or(i32::MAX));

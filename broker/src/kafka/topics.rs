@@ -2,7 +2,10 @@
 //!
 //! An answer waits until every broker has applied the change, so that a client may go on with any of them.
 
+pub(super) mod mutations;
+
 use ::access::ResourceType;
+use ::access::quotas::QuotaKind;
 use ::kafka::error::KafkaError;
 use ::kafka::messages::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
@@ -36,8 +39,11 @@ const DESCRIBE_CONFIGS: Method = Method::of("DescribeConfigs");
 /// Code and text of one item in a response.
 pub(super) fn outcome<T>(result: &Result<T, ApiError>) -> (i16, Option<String>) {
     let Err(error) = result else { return (KafkaError::None.code(), None) };
-    let is_about_chosen_replicas = error.field == "assignments";
-    let code = if is_about_chosen_replicas { KafkaError::InvalidReplicaAssignment } else { code(error) };
+    let code = match error.field.as_str() {
+        "assignments" => KafkaError::InvalidReplicaAssignment,
+        field if field == QuotaKind::Mutations.name() => KafkaError::ThrottlingQuotaExceeded,
+        _ => code(error),
+    };
     (code.code(), Some(error.message.clone()))
 }
 
@@ -177,7 +183,7 @@ pub(super) async fn create(
     caller.check(&image, ResourceType::Topic, &topic.name)?;
     let request = admin::CreateTopicRequest { validate_only, ..command(&image, topic)? };
     let settings = request.configs.iter().map(|entry| (entry.key.clone(), entry.value.clone())).collect();
-    let created = service.admin.execute(&caller, request).await?;
+    let created = mutations::execute(service, asked, &caller, request).await?;
     let may_describe = caller.calling(DESCRIBE_CONFIGS).may_see(&image, ResourceType::Topic, &topic.name);
     Ok(Created {
         id: topic_id(&created.topic_id)?.0,
@@ -221,8 +227,9 @@ pub(crate) async fn create_topics(
     if let Some(batch_no) = last.filter(|_| !validate_only) {
         service.admin.applied_everywhere(batch_no, patience(timeout_ms)).await;
     }
-    let topics = results.into_iter().map(|(name, result)| created(name, result)).collect();
-    CreateTopicsResponse { topics, ..Default::default() }
+    let topics: Vec<_> = results.into_iter().map(|(name, result)| created(name, result)).collect();
+    let throttle_time_ms = mutations::retry_after_ms(service, asked, topics.iter().map(|topic| topic.error_code));
+    CreateTopicsResponse { throttle_time_ms, topics }
 }
 
 /// Deletes a topic that is named by its name or its id. Returns both, as far as they are known, and the number of the
@@ -248,7 +255,7 @@ async fn delete(
         Err(error) => return (wanted.name, wanted.topic_id, Err(error)),
     };
     let request = admin::DeleteTopicRequest { name: name.clone() };
-    let deleted = service.admin.execute(&asked.caller, request).await;
+    let deleted = mutations::execute(service, asked, &asked.caller, request).await;
     // Whoever may not use a topic learns nothing but the id that it has sent.
     let is_refused = deleted.as_ref().is_err_and(|error| error.code == ErrorCode::NotAuthorized);
     (if is_refused { wanted.name } else { Some(name) }, id.0, deleted.map(|deleted| deleted.batch_no))
@@ -278,7 +285,8 @@ pub(crate) async fn delete_topics(
     if let Some(batch_no) = batches.into_iter().flatten().max() {
         service.admin.applied_everywhere(batch_no, patience(request.timeout_ms)).await;
     }
-    DeleteTopicsResponse { responses, ..Default::default() }
+    let throttle_time_ms = mutations::retry_after_ms(service, asked, responses.iter().map(|topic| topic.error_code));
+    DeleteTopicsResponse { throttle_time_ms, responses }
 }
 
 async fn grow(
@@ -293,7 +301,7 @@ async fn grow(
     let lists = wanted.assignments.iter().flatten().map(|assignment| &assignment.broker_ids);
     let assignments = assignments(&image, lists)?;
     let request = admin::CreatePartitionsRequest { topic, total, validate_only, assignments };
-    Ok(service.admin.execute(&asked.caller, request).await?.batch_no)
+    Ok(mutations::execute(service, asked, &asked.caller, request).await?.batch_no)
 }
 
 pub(crate) async fn create_partitions(
@@ -315,7 +323,8 @@ pub(crate) async fn create_partitions(
     if let Some(batch_no) = batches.into_iter().flatten().max().filter(|_| !validate_only) {
         service.admin.applied_everywhere(batch_no, patience(timeout_ms)).await;
     }
-    CreatePartitionsResponse { results, ..Default::default() }
+    let throttle_time_ms = mutations::retry_after_ms(service, asked, results.iter().map(|topic| topic.error_code));
+    CreatePartitionsResponse { throttle_time_ms, results }
 }
 
 #[cfg(test)]

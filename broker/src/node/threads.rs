@@ -37,7 +37,8 @@ pub(super) fn listeners<H: Health>(
     kafka: &kafka::Service,
 ) -> Vec<RpcListener> {
     let (guard, stop) = (certificates.guard(), shared.stop.clone());
-    let admin = AdminForward::new(shared.controllers.clone(), shared.images.clone(), stop.clone());
+    let consumption = data.context.consumption.clone();
+    let admin = AdminForward::new(shared.controllers.clone(), shared.images.clone(), consumption, stop.clone());
     let replication = ReplicationService::new(data.me, shared.images.clone(), shared.shards.clone(), guard);
     let groups = GroupsService { me: kafka.me, admin: kafka.admin.clone(), coordinators: kafka.groups.clone() };
     let txn = TxnService { groups: groups.clone(), transactions: kafka.transactions.clone() };

@@ -19,6 +19,7 @@ use crate::audit::Change;
 use crate::link::Controllers;
 use crate::logins::login_ends;
 use crate::metadata::follower::Images;
+use crate::quotas::Consumption;
 use crate::requests::admin::{change, execute, lookup, question};
 use crate::requests::caller::Method;
 use crate::requests::commands::config_resource;
@@ -28,6 +29,7 @@ use crate::requests::{Caller, Listener, has_metadata};
 pub(crate) struct AdminForward {
     controllers: Controllers,
     images: Arc<Images>,
+    consumption: Consumption,
     performing: Performing,
     stop: CancellationToken,
 }
@@ -41,8 +43,13 @@ struct ForClient {
 
 impl AdminForward {
     /// Forwards to whichever controller is active. `stop`: the broker is stopping, so clients are asked to end their streams.
-    pub(crate) fn new(controllers: Controllers, images: Arc<Images>, stop: CancellationToken) -> Self {
-        Self { controllers, images, performing: Performing::default(), stop }
+    pub(crate) fn new(
+        controllers: Controllers,
+        images: Arc<Images>,
+        consumption: Consumption,
+        stop: CancellationToken,
+    ) -> Self {
+        Self { controllers, images, consumption, performing: Performing::default(), stop }
     }
 
     fn for_client<T>(&self, request: &Request<T>) -> ForClient {
@@ -52,8 +59,15 @@ impl AdminForward {
 
 impl Executor for ForClient {
     async fn execute(&self, command: AdminCommand) -> Result<AdminOutcome, Status> {
-        let AdminForward { controllers, images, .. } = &self.forward;
-        execute(controllers, images, &self.caller, command).await.map_err(status)
+        let AdminForward { controllers, images, consumption, .. } = &self.forward;
+        let charged = consumption.begin_mutations(&images.load(), &self.caller, &command, true).map_err(status)?;
+        let outcome = execute(controllers, images, &self.caller, command).await;
+        match &outcome {
+            Ok(AdminOutcome::Refused(error)) => consumption.mutations_failed(charged, &error.clone().into()),
+            Err(error) => consumption.mutations_failed(charged, error),
+            Ok(_) => {}
+        }
+        outcome.map_err(status)
     }
 }
 

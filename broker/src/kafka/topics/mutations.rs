@@ -1,0 +1,49 @@
+//! How Kafka's clients learn that they create or delete too many partitions (KIP-599).
+//!
+//! Newer versions of the requests are refused with a time after which to try again. Older ones know no such error: they are carried out,
+//! and their connection pauses afterwards.
+
+use access::quotas::QuotaKind;
+use kafka::error::KafkaError;
+use protocol::error::ApiError;
+use protocol::ids::Millis;
+use protocol::rpc::commands::AdminRequest;
+
+use crate::kafka::{Asked, Service};
+use crate::requests::Caller;
+
+/// The first version of each request that can be refused for the quota.
+const REFUSED_SINCE: [(&str, i16); 3] = [("CreateTopics", 6), ("CreatePartitions", 3), ("DeleteTopics", 5)];
+
+fn is_too_old(asked: &Asked) -> bool {
+    REFUSED_SINCE.iter().any(|(name, since)| asked.version < *since && asked.caller.method.name == *name)
+}
+
+fn debt_ms(service: &Service, asked: &Asked) -> Millis {
+    service.context.consumption.debt(&service.context.images.load(), &asked.caller, QuotaKind::Mutations)
+}
+
+/// Has the active controller carry out a command that creates or deletes partitions, if the caller's quota permits it.
+pub(super) async fn execute<R: AdminRequest + Clone>(
+    service: &Service,
+    asked: &Asked,
+    caller: &Caller,
+    request: R,
+) -> Result<R::Response, ApiError> {
+    let (quotas, image) = (&service.context.consumption, service.context.images.load());
+    let charged = quotas.begin_mutations(&image, caller, &request.clone().into(), !is_too_old(asked))?;
+    service.admin.execute(caller, request).await.inspect_err(|error| quotas.mutations_failed(charged, error))
+}
+
+/// After what time a client may try again if one of these error codes is a refusal for the quota, ms.
+pub(super) fn retry_after_ms(service: &Service, asked: &Asked, mut codes: impl Iterator<Item = i16>) -> i32 {
+    if !codes.any(|code| code == KafkaError::ThrottlingQuotaExceeded.code()) {
+        return 0;
+    }
+    i32::try_from(debt_ms(service, asked)).unwrap_or(i32::MAX)
+}
+
+/// For how long a connection pauses after a request that could not be refused.
+pub(in crate::kafka) fn pause_ms(service: &Service, asked: &Asked) -> Millis {
+    if is_too_old(asked) { debt_ms(service, asked) } else { 0 }
+}
