@@ -1,5 +1,7 @@
 //! How gRPC clients say who they are: the `authorization` metadata of every call, as in HTTP. Only for connections that nobody can read.
 
+use crate::credentials::Credentials;
+use crate::guesses::Guess;
 use crate::limits::LOGIN_BYTES_MAX;
 use crate::login::{Mechanism, Refused, Session, Verifiers};
 use crate::plain;
@@ -7,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::digest;
 use std::fmt;
+use std::net::IpAddr;
 
 /// What a client has sent.
 #[derive(Clone, PartialEq, Eq)]
@@ -67,10 +70,10 @@ impl Authorization {
         }
     }
 
-    /// Whose password is about to be checked. Ask [`crate::guesses`] before [`Self::check`] is called.
-    pub fn guesses(&self) -> Option<&str> {
+    /// The attempt at a password that this is. Ask [`crate::guesses`] before [`Self::check`] is called.
+    pub fn guess(&self, from: Option<IpAddr>, credentials: &Credentials) -> Option<Guess> {
         match self {
-            Self::Password { user, .. } => Some(user),
+            Self::Password { user, password } => Some(Guess::new(user, Some(password), from, credentials)),
             Self::Token(_) => None,
         }
     }

@@ -31,6 +31,11 @@ impl<K: Ord + Clone, V> Bounded<K, V> {
         }
     }
 
+    /// All entries, from the lowest rank to the highest.
+    pub(crate) fn by_rank(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.ranks.iter().filter_map(|(_, key)| Some((key, self.get(key)?)))
+    }
+
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.entries.len()

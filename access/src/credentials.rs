@@ -159,6 +159,17 @@ impl Credentials {
         self.of(user).iter().any(|credential| stamp.is_of(credential))
     }
 
+    /// A short hash of a text, which changes with the user's credentials and says nothing to somebody without the cluster's secret.
+    pub(crate) fn fingerprint<const N: usize>(&self, user: &str, text: &str) -> [u8; N] {
+        let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA512, &self.secret.0));
+        let keys = self.of(user).iter().map(|credential| credential.keys()[0]);
+        for part in [b"fingerprint".as_slice(), user.as_bytes(), text.as_bytes()].into_iter().chain(keys) {
+            context.update(&(part.len() as u64).to_be_bytes());
+            context.update(part);
+        }
+        context.sign().as_ref()[..N].try_into().expect("the slice has this length")
+    }
+
     /// What decides a login with SCRAM.
     pub(crate) fn for_scram(&self, user: &str, mechanism: ScramMechanism) -> Found {
         self.known_or_decoy(user, Some(mechanism))

@@ -54,27 +54,31 @@ pub const CLOCK_SKEW_MS: i64 = 30_000;
 /// Characters of a token's claim that an error shows.
 pub const SHOWN_CHARS_MAX: usize = 200;
 
-/// Wrong passwords that cost no time: people mistype, and clients try an old password again for a while.
-pub const FAILURES_ALLOWED: u64 = 10;
+/// What a wrong password costs, ms: the time between two guesses once the allowance is used up.
+pub const GUESS_PAUSE_MS: u64 = 2_000;
 
-/// Time after which one wrong password is forgotten, ms.
-pub const FAILURE_FORGOTTEN_MS: u64 = 60_000;
+/// The same for SCRAM from an address from which the user has logged in, ms. Retries of one wrong password cannot be told from guesses
+/// there. With [`SCRAM_REFUSAL_MS_MAX`] it leaves room for 50 clients that retry.
+pub const SCRAM_PAUSE_KNOWN_MS: u64 = 500;
 
-/// Wrong passwords that are remembered. So many connections can guess at once before the first answer, and then wait for an hour until
-/// they can do it again: less than one guess in a second for each address.
-pub const FAILURES_REMEMBERED_MAX: u64 = 100;
+/// The same after the user's password was changed, ms. It leaves room for 250 clients that retry.
+pub const SCRAM_PAUSE_AFTER_CHANGE_MS: u64 = 100;
 
-/// By how much each further wrong password prolongs the pause between two guesses, ms.
-pub const GUESS_PAUSE_STEP_MS: u64 = 100;
+/// For how long after a change of a password clients are expected to retry the old one, ms: a week.
+pub const PASSWORD_CHANGE_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Longest pause between two guesses, ms. Somebody who mistypes has to wait for no longer.
-pub const GUESS_PAUSE_MS_MAX: u64 = 2_000;
+/// What wrong passwords may cost before any login has to wait, ms: 20 of them at the usual price, since people mistype.
+pub const GUESS_ALLOWANCE_MS: u64 = 40_000;
 
-/// Longest time that a guess waits until it is checked, ms. Clients give up after some more.
-pub const GUESS_WAIT_MS_MAX: u64 = 10_000;
+/// Longest time that a login waits until it is checked, ms. Some clients give up after 10 s.
+pub const GUESS_WAIT_MS_MAX: u64 = 5_000;
 
-/// Addresses, users, and pairs of both whose wrong passwords are remembered. Each takes some hundred bytes.
-pub const GUESSED_MAX: usize = 10_000;
+/// Longest time until a wrong SCRAM proof is answered, ms. Most clients wait for 30 s.
+pub const SCRAM_REFUSAL_MS_MAX: u64 = 25_000;
+
+/// Debts for wrong passwords, addresses that have failed, and wrong passwords that are remembered: so many of each kind. Each takes some
+/// hundred bytes.
+pub const GUESSED_MAX: usize = 30_000;
 
 /// Pairs of a user and an address from which it has logged in that are remembered. Each takes some hundred bytes.
 pub const KNOWN_LOGINS_MAX: usize = 100_000;

@@ -1,11 +1,13 @@
 //! One login with SASL: what the client sends goes in, what to answer comes out, until the client is known or refused.
 
 use crate::credentials::Credentials;
+use crate::guesses::Guess;
 use crate::limits::{CLOCK_SKEW_MS, LOGIN_BYTES_MAX};
 use crate::plain::{self, Plain};
 use crate::principal::Principal;
 use crate::scram::{Nonce, ScramMechanism, Server, Stamp};
 use crate::tokens::{TokenError, TokenRules, bearer};
+use std::net::IpAddr;
 
 /// How a client logs in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,15 +64,25 @@ pub enum Refused {
     /// The token is no good.
     #[error("the token is refused: {0}")]
     Token(#[from] TokenError),
-    /// Nobody has said whose tokens are good.
-    #[error("no issuer of tokens is configured")]
+    /// There are no keys to check a token with.
+    #[error("the keys of the issuer of tokens (oauth.keys) could not be read")]
     NoIssuer,
-    /// Nothing was checked: too many logins are waiting, or this broker does not know the users yet.
+    /// Nothing was checked: too many logins are waiting for their turn.
+    #[error("too many wrong passwords have come from this address or for this user, so this one was not checked")]
+    TooManyGuesses,
+    /// Nothing was checked: this broker does not know the users yet, or is stopping.
     #[error("the login cannot be checked now")]
     NotNow,
     /// The client goes on after its login has ended.
     #[error("the login is over")]
     Over,
+}
+
+impl Refused {
+    /// Whether the client's credentials may be good. It should try again, and must not be told that they are wrong.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::NoIssuer | Self::TooManyGuesses | Self::NotNow)
+    }
 }
 
 /// What logins are checked against.
@@ -153,24 +165,29 @@ impl Login {
         Self(State::Begins(mechanism))
     }
 
-    /// One that takes no further message.
-    pub fn over() -> Self {
-        Self(State::Over)
-    }
-
-    /// Whether the next step hashes a password, which takes some milliseconds.
-    pub fn is_slow(&self) -> bool {
-        matches!(self.0, State::Begins(Mechanism::Plain))
-    }
-
-    /// Whose password this message is about to be checked against. Ask [`crate::guesses`] before [`Self::step`] is called. None: the
-    /// message decides nothing about a password.
-    pub fn guesses(&self, message: &[u8]) -> Option<String> {
+    /// The attempt at a password that this message makes. Ask [`crate::guesses`] before [`Self::step`] is called. None: the message
+    /// decides nothing about a password.
+    pub fn guess(&self, message: &[u8], from: Option<IpAddr>, credentials: &Credentials) -> Option<Guess> {
         match &self.0 {
-            State::Begins(Mechanism::Plain) => Plain::read(message).ok().map(|plain| plain.user.to_owned()),
-            State::Proves(server) => Some(server.user().to_owned()),
+            State::Begins(Mechanism::Plain) => {
+                Plain::read(message).ok().map(|plain| Guess::new(plain.user, Some(plain.password), from, credentials))
+            }
+            State::Proves(server) => Some(Guess::new(server.user(), None, from, credentials)),
             _ => None,
         }
+    }
+
+    /// Why the client's token was refused, while the client has yet to confirm that.
+    pub fn token_error(&self) -> Option<&TokenError> {
+        match &self.0 {
+            State::Confirms(error) => Some(error),
+            _ => None,
+        }
+    }
+
+    /// Whether the next message has a token.
+    pub fn expects_token(&self) -> bool {
+        matches!(self.0, State::Begins(Mechanism::OAuthBearer))
     }
 
     /// Takes a message of the client. One with a plain password takes some milliseconds: not on a thread that others wait for. `nonce`:

@@ -217,20 +217,26 @@ fn tokens(values: &Values, clients: &[ClientListener]) -> Result<Option<TokenCon
         return Ok(None);
     }
     let text = values.required("oauth.keys", "a file with the issuer's keys (JWKS), or their https address")?;
-    let ca = values.get("oauth.keys.ca").unwrap_or("/etc/ssl/certs/ca-certificates.crt");
     let keys = match text.contains("://") {
         true => {
-            let source = Source::new(text, ca.into());
+            let source = Source::new(text, values.get("oauth.keys.ca").map(PathBuf::from));
             KeySource::Address(source.map_err(|error| ConfigError::invalid("oauth.keys", text, error.to_string()))?)
         }
         false => KeySource::File(text.into()),
     };
     Ok(Some(TokenConfig {
         issuer: values.required("oauth.issuer", "who issues tokens, as their claim iss says it")?.to_owned(),
-        audience: values.get("oauth.audience").map(str::to_owned),
+        audiences: values.get("oauth.audience").map(audiences).unwrap_or_default(),
         user_claim: values.get("oauth.user.claim").unwrap_or("sub").to_owned(),
         keys,
     }))
+}
+
+/// The names in a list of audiences. The whole text is one, too, since an audience may have a comma in it.
+fn audiences(list: &str) -> Vec<String> {
+    let mut names: Vec<_> = list.split(',').map(str::trim).chain([list]).filter(|name| !name.is_empty()).collect();
+    names.dedup();
+    names.into_iter().map(str::to_owned).collect()
 }
 
 fn controllers(values: &Values) -> Result<Vec<Endpoint>, ConfigError> {
@@ -381,6 +387,13 @@ mod tests {
         assert_eq!((partners.name.as_deref(), partners.tls.is_some()), (Some("partners"), true));
         assert!(!partners.authentication.anonymous);
         assert_eq!(config.tokens.expect("they are taken").user_claim, "sub");
+    }
+
+    #[test]
+    fn there_may_be_several_audiences_or_one_with_a_comma() {
+        assert_eq!(audiences("kafka"), ["kafka"]);
+        assert_eq!(audiences("kafka, api://seawall"), ["kafka", "api://seawall", "kafka, api://seawall"]);
+        assert!(audiences("").is_empty());
     }
 
     #[test]

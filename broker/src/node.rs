@@ -42,6 +42,8 @@ use crate::lifecycle::state::Phase;
 use crate::lifecycle::task::{LifecycleParts, Registrant};
 use crate::limits;
 use crate::logins::Logins;
+use crate::logins::keys::TokenConfig;
+use crate::logins::known::Memory;
 use crate::partition::Opened;
 use crate::peers::Peers;
 use crate::quotas::Consumption;
@@ -276,7 +278,7 @@ impl Broker {
         let data_service = data_service(&config, &shared, cluster_id, ProducerIds::new(registered.subscribe()));
         let recovery = recovery(&config, &shared, cluster_id);
         let (audit, audit_threads) = audit::start(&config, &shared, &data_service, certificates.dialer())?;
-        let logins = logins(&config, &shared, audit);
+        let logins = logins(&config, &shared, &data, audit);
         let (kafka, coordinators) = kafka_service(&config, &shared, &data_service, certificates.dialer(), logins)?;
         workers.push(coordinators);
         let render = with_group_lag(render, &kafka, certificates.dialer(), &shared);
@@ -379,13 +381,12 @@ fn with_group_lag(render: Render, kafka: &kafka::Service, dialer: Dialer, shared
 }
 
 /// Logins of this broker's clients. Keys for tokens are read in the background.
-fn logins(config: &Config, shared: &Shared, audit: Audit) -> Logins {
-    let tokens = Arc::default();
-    if let Some(issuer) = config.tokens.clone() {
-        tokio::spawn(issuer.watch(Arc::clone(&tokens), shared.stop.clone()));
-    }
+fn logins(config: &Config, shared: &Shared, data: &DataDir, audit: Audit) -> Logins {
+    let watch = |tokens: TokenConfig| tokens.watch(shared.token_keys_error.clone(), shared.stop.clone());
+    let issuer = config.tokens.clone().map(watch).unwrap_or_default();
+    let memory = Memory::open(data.cache_dir().join("logins"), shared.stop.clone());
     let longest_ms = config.login_lifetime_ms.and_then(|ms| i64::try_from(ms).ok());
-    Logins::new(shared.images.clone(), tokens, longest_ms, audit)
+    Logins::new(shared.images.clone(), issuer, memory, longest_ms, audit)
 }
 
 /// What serves Kafka clients, and the thread that coordinates their groups and transactions.

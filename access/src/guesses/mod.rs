@@ -1,24 +1,34 @@
-//! Slows down whoever guesses passwords: by the address that the guesses come from, and by the user whose password is guessed.
+//! Slows down whoever guesses passwords, without locking out clients that have the right one.
 //!
-//! Others must not feel it. So a user who has logged in from an address before only waits there if somebody guesses this user's password
-//! from there. Names of users are kept as hashes, since people type passwords into the wrong field.
+//! What is limited is how often a password is *checked*. Delaying only the answers to wrong passwords would not help: a guesser with many
+//! connections would learn from the absence of a quick answer. Each wrong password adds some time to a debt that passes by itself. Once
+//! the debt exceeds [`GUESS_ALLOWANCE_MS`], further passwords wait for their turn, right or wrong. A right one adds nothing.
+//!
+//! Three things keep programs that retry an old password from using up the turns of others:
+//!
+//! * Debts are kept apart. An address from which a user has logged in has its own debt for that user. Among other addresses, the first
+//!   attempt for a user does not queue behind attempts from addresses that have failed already.
+//! * A wrong password that is sent again, by PLAIN or gRPC, is no new guess and adds nothing.
+//! * SCRAM hides whether two attempts used the same password, and a proof made with the new salt cannot be checked against the former
+//!   credential. So every wrong proof counts. Instead, its answer is held back, which slows down clients that wait for it, and an address
+//!   from which the user has logged in gets more turns, most of all after the password was changed.
+//!
+//! Names of users are kept as hashes, since people type passwords into the wrong field.
+
+mod known;
+
+pub use known::{KnownLogins, KnownLoginsError};
 
 use crate::bounded::Bounded;
+use crate::credentials::Credentials;
 use crate::limits::{
-    FAILURE_FORGOTTEN_MS, FAILURES_ALLOWED, FAILURES_REMEMBERED_MAX, GUESS_PAUSE_MS_MAX, GUESS_PAUSE_STEP_MS,
-    GUESS_WAIT_MS_MAX, GUESSED_MAX, KNOWN_LOGINS_MAX,
+    GUESS_ALLOWANCE_MS, GUESS_PAUSE_MS, GUESS_WAIT_MS_MAX, GUESSED_MAX, KNOWN_LOGINS_MAX, PASSWORD_CHANGE_MS,
+    SCRAM_PAUSE_AFTER_CHANGE_MS, SCRAM_PAUSE_KNOWN_MS, SCRAM_REFUSAL_MS_MAX,
 };
+use known::Known;
 use ring::digest;
+use std::fmt;
 use std::net::IpAddr;
-
-/// When the next guess may be checked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Admission {
-    /// After so many ms, 0 if nobody guesses.
-    After(u64),
-    /// Not at all: too many are waiting.
-    Refuse,
-}
 
 /// The hash of a user's name.
 type User = [u8; digest::SHA256_OUTPUT_LEN];
@@ -26,118 +36,239 @@ type User = [u8; digest::SHA256_OUTPUT_LEN];
 /// Where a connection comes from. None: not known.
 type Source = Option<IpAddr>;
 
-/// What is known of failed logins, on one broker.
-#[derive(Debug, Clone)]
-pub struct Guesses {
-    sources: Limiter<Source>,
-    users: Limiter<User>,
-    /// For users who have logged in from there before.
-    both: Limiter<(User, Source)>,
-    /// From where users have logged in.
-    known: Bounded<(User, Source), ()>,
+/// A hash of a password that is keyed with the cluster's secret, and differs between users and between their credentials.
+type Fingerprint = [u8; 16];
+
+/// An attempt to log in with a password.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Guess {
+    user: User,
+    from: Source,
+    /// Changes whenever the user's credentials do.
+    credentials: u64,
+    /// None: SCRAM, which does not show the password.
+    password: Option<Fingerprint>,
 }
 
-/// Counts failures by something, and spaces out the attempts after them.
-#[derive(Debug, Clone)]
-struct Limiter<K>(Bounded<K, Failures>);
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Failures {
-    /// When all of them are forgotten: one after the other.
-    clear_at: u64,
-    /// When the next attempt may be checked.
-    next_at: u64,
-}
-
-impl Failures {
-    /// The pause between two attempts.
-    fn pause(self, now: u64) -> u64 {
-        let failures = self.clear_at.saturating_sub(now).div_ceil(FAILURE_FORGOTTEN_MS);
-        (failures.saturating_sub(FAILURES_ALLOWED) * GUESS_PAUSE_STEP_MS).min(GUESS_PAUSE_MS_MAX)
+impl fmt::Debug for Guess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Guess").field("from", &self.from).finish_non_exhaustive()
     }
 }
 
-impl<K: Ord + Clone> Limiter<K> {
-    fn of(&self, key: &K) -> Failures {
-        self.0.get(key).copied().unwrap_or_default()
-    }
-
-    /// How long an attempt has to wait.
-    fn wait(&self, key: &K, now: u64) -> u64 {
-        let failures = self.of(key);
-        if failures.pause(now) == 0 { 0 } else { failures.next_at.saturating_sub(now) }
-    }
-
-    /// An attempt will be checked at this time. The next one has to wait for longer.
-    fn attempt(&mut self, key: &K, at: u64, now: u64) {
-        let failures = self.of(key);
-        let pause = failures.pause(now);
-        if pause > 0 {
-            self.0.set(key.clone(), failures.clear_at, Failures { next_at: at + pause, ..failures });
+impl Guess {
+    /// `password`: None for SCRAM. `from`: the address of the client, or its network where one machine usually has all of it, as under
+    /// IPv6.
+    pub fn new(user: &str, password: Option<&str>, from: Option<IpAddr>, credentials: &Credentials) -> Self {
+        let name = digest::digest(&digest::SHA256, user.as_bytes());
+        Self {
+            user: name.as_ref().try_into().expect("SHA-256 has 32 bytes"),
+            from,
+            credentials: u64::from_be_bytes(credentials.fingerprint(user, "")),
+            password: password.map(|password| credentials.fingerprint(user, password)),
         }
     }
 
-    fn failed(&mut self, key: &K, now: u64) {
-        let failures = self.of(key);
-        let latest = now + FAILURES_REMEMBERED_MAX * FAILURE_FORGOTTEN_MS;
-        let clear_at = (failures.clear_at.max(now) + FAILURE_FORGOTTEN_MS).min(latest);
-        self.0.set(key.clone(), clear_at, Failures { clear_at, ..failures });
+    fn pair(&self) -> (User, Source) {
+        (self.user, self.from)
     }
+}
+
+/// What to do with an attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Admission {
+    /// Check it when it is its turn, and then call [`Guesses::checked`].
+    Check(Turn),
+    /// This address has sent the same wrong password before. Refuse it without checking it again.
+    Wrong,
+    /// Too many are waiting. Tell the client nothing about its password.
+    Busy,
+}
+
+/// Permission to check one password.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Turn {
+    /// How long to wait before the check, ms. 0 while few passwords are wrong.
+    pub wait_ms: u64,
+    guess: Guess,
+    accounts: Vec<Account>,
+    /// What a wrong password adds to each of their debts, ms.
+    cost_ms: u64,
+    /// An attempt that has to wait pays in advance, so that the next one waits behind it.
+    is_paid: bool,
+}
+
+/// Who owes time for wrong passwords.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Account {
+    /// A user at an address from which it has logged in.
+    Known(User, Source),
+    /// A user at all other addresses.
+    User(User, Attempt),
+    /// An address, for all users that have not logged in from there.
+    Source(Source, Attempt),
+}
+
+/// Whether an address has sent a wrong password for a user before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Attempt {
+    First,
+    Further,
+}
+
+/// What one broker knows of logins with passwords. Times are ms since 1970, of a clock that never goes back while the broker runs.
+#[derive(Debug, Clone)]
+pub struct Guesses {
+    /// When each debt will have passed.
+    debts: Bounded<Account, u64>,
+    /// From where users have logged in.
+    known: Bounded<(User, Source), Known>,
+    /// From where users have failed to log in.
+    failed: Bounded<(User, Source), ()>,
+    /// Wrong passwords, and who has sent them.
+    wrong: Bounded<(Fingerprint, Source), ()>,
+    /// Whether [`Self::known_to_store`] has news.
+    is_changed: bool,
 }
 
 impl Default for Guesses {
     fn default() -> Self {
         Self {
-            sources: Limiter(Bounded::new(GUESSED_MAX)),
-            users: Limiter(Bounded::new(GUESSED_MAX)),
-            both: Limiter(Bounded::new(GUESSED_MAX)),
+            debts: Bounded::new(GUESSED_MAX),
             known: Bounded::new(KNOWN_LOGINS_MAX),
+            failed: Bounded::new(GUESSED_MAX),
+            wrong: Bounded::new(GUESSED_MAX),
+            is_changed: false,
         }
     }
-}
-
-fn hashed(user: &str) -> User {
-    digest::digest(&digest::SHA256, user.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 impl Guesses {
-    /// Says when a password may be checked. After that, call [`Self::checked`]. `from`: the address of the client, or its network where one
-    /// machine usually has all of it, as under IPv6. `now`: ms of a clock that never goes back.
-    pub fn admit(&mut self, user: &str, from: Option<IpAddr>, now: u64) -> Admission {
-        let (user, both) = (hashed(user), (hashed(user), from));
-        let is_known = self.known.get(&both).is_some();
-        let wait = if is_known {
-            self.both.wait(&both, now)
-        } else {
-            self.sources.wait(&from, now).max(self.users.wait(&user, now))
-        };
-        if wait > GUESS_WAIT_MS_MAX {
-            return Admission::Refuse;
+    /// Says whether and when a password may be checked.
+    ///
+    /// Checks that need not wait are charged only once they have failed, so that any number of right passwords pass at once. So begin
+    /// such a check without delay, and run only a few at a time: each that is under way is one guess beyond the allowance.
+    pub fn admit(&mut self, guess: Guess, now: u64) -> Admission {
+        let (accounts, cost_ms) = self.accounts(&guess, now);
+        let wait_ms = (self.debt_ms(&accounts, now) + cost_ms).saturating_sub(GUESS_ALLOWANCE_MS);
+        // This comes first. Otherwise a guesser could find out, without using a turn, which passwords others have tried.
+        if wait_ms > GUESS_WAIT_MS_MAX {
+            return Admission::Busy;
         }
-        if is_known {
-            self.both.attempt(&both, now + wait, now);
-        } else {
-            self.sources.attempt(&from, now + wait, now);
-            self.users.attempt(&user, now + wait, now);
+        if self.is_repeated(&guess, now) {
+            return Admission::Wrong;
         }
-        Admission::After(wait)
+        let turn = Turn { wait_ms, guess, accounts, cost_ms, is_paid: wait_ms > 0 };
+        if turn.is_paid {
+            self.charge(&turn, now);
+        }
+        Admission::Check(turn)
     }
 
-    /// Notes whether the password was right. A right one makes no failure forgotten: somebody who has a password may guess others.
-    pub fn checked(&mut self, user: &str, from: Option<IpAddr>, is_right: bool, now: u64) {
-        let (user, both) = (hashed(user), (hashed(user), from));
-        if is_right {
-            self.known.set(both, now, ());
-        } else if self.known.get(&both).is_some() {
-            self.both.failed(&both, now);
-        } else {
-            // Programs that keep an old password try it for ever. For their address, that counts once for each user.
-            let is_first = self.both.of(&both).clear_at <= now;
-            if is_first || self.sources.of(&from).pause(now) > 0 {
-                self.sources.failed(&from, now);
-            }
-            self.both.failed(&both, now);
-            self.users.failed(&user, now);
+    /// Notes whether the password was right. Returns for how long to hold the answer back, ms.
+    ///
+    /// A right password takes nothing off the debt of others: somebody who has one password may be guessing another.
+    pub fn checked(&mut self, turn: Turn, is_right: bool, now: u64) -> u64 {
+        let guess = turn.guess;
+        let is_new_guess = !is_right && !self.is_repeated(&guess, now);
+        match (is_new_guess, turn.is_paid) {
+            (true, false) => self.charge(&turn, now),
+            (false, true) => self.refund(&turn),
+            _ => {}
         }
+        if is_right {
+            self.logged_in(&guess, now);
+            return 0;
+        }
+        self.failed.set(guess.pair(), now, ());
+        if let Some(password) = guess.password {
+            self.wrong.set((password, guess.from), now, ());
+            return 0;
+        }
+        // The delay grows with the second half of the allowance. Clients that retry thus settle at the rate at which the debt passes,
+        // before the allowance is used up, and the rest of it lets right passwords in at once.
+        let half = GUESS_ALLOWANCE_MS / 2;
+        let beyond_half = self.debt_ms(&turn.accounts, now).saturating_sub(half).min(half);
+        (SCRAM_REFUSAL_MS_MAX * beyond_half / half).saturating_sub(turn.wait_ms)
+    }
+
+    /// Who pays if this attempt fails, and how much.
+    fn accounts(&mut self, guess: &Guess, now: u64) -> (Vec<Account>, u64) {
+        let Some(known) = self.known_at(guess, now) else {
+            let attempt = if self.failed.get(&guess.pair()).is_some() { Attempt::Further } else { Attempt::First };
+            return (vec![Account::User(guess.user, attempt), Account::Source(guess.from, attempt)], GUESS_PAUSE_MS);
+        };
+        let was_changed = known.changed_at.is_some_and(|at| now < at.saturating_add(PASSWORD_CHANGE_MS));
+        let cost_ms = match guess.password {
+            Some(_) => GUESS_PAUSE_MS,
+            None if was_changed => SCRAM_PAUSE_AFTER_CHANGE_MS,
+            None => SCRAM_PAUSE_KNOWN_MS,
+        };
+        (vec![Account::Known(guess.user, guess.from)], cost_ms)
+    }
+
+    /// What is known of a user at an address, if it has logged in from there. Notices a change of its password.
+    fn known_at(&mut self, guess: &Guess, now: u64) -> Option<Known> {
+        let mut known = *self.known.get(&guess.pair())?;
+        if known.credentials != guess.credentials {
+            known = Known { credentials: guess.credentials, changed_at: Some(now) };
+            self.known.set(guess.pair(), now, known);
+            self.is_changed = true;
+        }
+        Some(known)
+    }
+
+    fn logged_in(&mut self, guess: &Guess, now: u64) {
+        let known = self.known.get(&guess.pair()).copied();
+        self.is_changed |= known.is_none();
+        self.known.set(guess.pair(), now, known.unwrap_or(Known { credentials: guess.credentials, changed_at: None }));
+    }
+
+    /// Whether this password is known to be wrong. If so, it is remembered for longer.
+    fn is_repeated(&mut self, guess: &Guess, now: u64) -> bool {
+        let key = guess.password.map(|password| (password, guess.from));
+        let Some(key) = key.filter(|key| self.wrong.get(key).is_some()) else { return false };
+        self.wrong.set(key, now, ());
+        true
+    }
+
+    fn paid_at(&self, account: &Account) -> u64 {
+        self.debts.get(account).copied().unwrap_or(0)
+    }
+
+    /// The largest debt of these accounts.
+    fn debt_ms(&self, accounts: &[Account], now: u64) -> u64 {
+        accounts.iter().map(|account| self.paid_at(account).saturating_sub(now)).max().unwrap_or(0)
+    }
+
+    fn charge(&mut self, turn: &Turn, now: u64) {
+        for account in &turn.accounts {
+            let paid_at = self.paid_at(account).max(now) + turn.cost_ms;
+            self.debts.set(*account, paid_at, paid_at);
+        }
+    }
+
+    fn refund(&mut self, turn: &Turn) {
+        for account in &turn.accounts {
+            let paid_at = self.paid_at(account).saturating_sub(turn.cost_ms);
+            self.debts.set(*account, paid_at, paid_at);
+        }
+    }
+
+    /// From where users have logged in, if that has changed since the last call. Store it for [`Self::restored`].
+    pub fn known_to_store(&mut self) -> Option<KnownLogins> {
+        let entries = || self.known.by_rank().map(|(pair, known)| (*pair, *known)).collect();
+        let known = self.is_changed.then(|| KnownLogins(entries()));
+        self.is_changed = false;
+        known
+    }
+
+    /// The state of a broker that starts again. It has forgotten all wrong passwords.
+    pub fn restored(known: KnownLogins) -> Self {
+        let mut guesses = Self::default();
+        for (rank, (pair, known)) in (0..).zip(known.0) {
+            guesses.known.set(pair, rank, known);
+        }
+        guesses
     }
 }

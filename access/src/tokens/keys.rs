@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde::Deserialize;
+use serde_json::Value;
 
 /// How a token can be signed, by the names of RFC 7518 and RFC 8037.
 static RSA: [(&str, &RsaParameters); 6] = [
@@ -75,7 +76,8 @@ pub enum KeysError {
 
 #[derive(Deserialize)]
 struct KeySet {
-    keys: Vec<Published>,
+    /// Each is read by itself, so that one of an unknown form does not spoil the others.
+    keys: Vec<Value>,
 }
 
 /// A key as it is published. Fields of other kinds of keys are skipped.
@@ -97,24 +99,36 @@ pub(super) fn decoded(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }
 
+/// A field of a key. Some issuers pad it, or use the other alphabet of Base64.
+fn bytes(field: Option<&str>) -> Option<Vec<u8>> {
+    decoded(&field?.trim_end_matches('=').replace('+', "-").replace('/', "_"))
+}
+
+/// A number without zeros in front, which some issuers add as a sign.
+fn number(field: Option<&str>) -> Option<Vec<u8>> {
+    Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect())
+}
+
 impl Published {
+    /// The point of an elliptic curve whose coordinates have this many bytes. Some issuers leave out zeros in front.
+    fn point(&self, width: usize) -> Option<Vec<u8>> {
+        let coordinate = |field: Option<&str>| {
+            let number = number(field)?;
+            Some([vec![0; width.checked_sub(number.len())?], number].concat())
+        };
+        Some([vec![4], coordinate(self.x.as_deref())?, coordinate(self.y.as_deref())?].concat())
+    }
+
     /// None: it is not for signatures, or of a kind that is not known here.
     fn key(self) -> Option<Key> {
-        let bytes = |field: &Option<String>| field.as_deref().and_then(decoded);
-        let curve = self.crv.as_deref();
-        let material = match (self.kty.as_str(), curve) {
+        let material = match (self.kty.as_str(), self.crv.as_deref()) {
             ("RSA", _) => {
-                let modulus = bytes(&self.n)?;
-                let zeros = modulus.iter().take_while(|byte| **byte == 0).count();
-                let modulus = modulus[zeros..].to_vec();
-                if modulus.len() < RSA_BYTES_MIN {
-                    return None;
-                }
-                Material::Rsa { modulus, exponent: bytes(&self.e)? }
+                let modulus = number(self.n.as_deref()).filter(|modulus| modulus.len() >= RSA_BYTES_MIN)?;
+                Material::Rsa { modulus, exponent: number(self.e.as_deref())? }
             }
-            ("EC", Some("P-256")) => Material::P256([vec![4], bytes(&self.x)?, bytes(&self.y)?].concat()),
-            ("EC", Some("P-384")) => Material::P384([vec![4], bytes(&self.x)?, bytes(&self.y)?].concat()),
-            ("OKP", Some("Ed25519")) => Material::Ed25519(bytes(&self.x)?),
+            ("EC", Some("P-256")) => Material::P256(self.point(32)?),
+            ("EC", Some("P-384")) => Material::P384(self.point(48)?),
+            ("OKP", Some("Ed25519")) => Material::Ed25519(bytes(self.x.as_deref())?),
             _ => return None,
         };
         let is_for_signatures = self.purpose.is_none_or(|purpose| purpose == "sig");
@@ -146,13 +160,15 @@ impl Keys {
         if json.len() > KEY_SET_BYTES_MAX {
             return Err(KeysError::Length { bytes: json.len() });
         }
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let set: KeySet =
             serde_json::from_slice(json).map_err(|error| KeysError::Form { reason: error.to_string() })?;
         let count = set.keys.len();
         if count > KEYS_MAX {
             return Err(KeysError::Count { count });
         }
-        let keys: Vec<_> = set.keys.into_iter().filter_map(Published::key).collect();
+        let published = set.keys.into_iter().filter_map(|key| serde_json::from_value::<Published>(key).ok());
+        let keys: Vec<_> = published.filter_map(Published::key).collect();
         if keys.is_empty() { Err(KeysError::Useless { count }) } else { Ok(Self(keys)) }
     }
 

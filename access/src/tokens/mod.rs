@@ -19,8 +19,9 @@ use serde_json::{Map, Value};
 pub struct TokenRules {
     /// Who has to have issued a token: its claim `iss`.
     pub issuer: String,
-    /// For whom a token has to be made: its claim `aud`. None: for whomever, so tokens that were made for other services are good, too.
-    pub audience: Option<String>,
+    /// The names of this cluster, one of which has to be in a token's claim `aud`. Without any, only tokens without an audience are good
+    /// (RFC 7519, section 4.1.3).
+    pub audiences: Vec<String>,
     /// The claim that has the user's name, usually `sub`.
     pub user_claim: String,
     /// The issuer's keys.
@@ -86,12 +87,26 @@ impl Claims {
         }
     }
 
-    fn is_for(&self, audience: &str) -> bool {
-        match self.0.get("aud") {
-            Some(Value::String(one)) => one == audience,
-            Some(Value::Array(several)) => several.iter().any(|one| one == audience),
-            _ => false,
+    fn check_audience(&self, ours: &[String]) -> Result<(), TokenError> {
+        let named = match self.0.get("aud") {
+            None | Some(Value::Null) => &[][..],
+            Some(Value::Array(several)) => several.as_slice(),
+            Some(one) => std::slice::from_ref(one),
+        };
+        let is_ours = |audience: &Value| ours.iter().any(|ours| audience.as_str() == Some(ours.as_str()));
+        match ours {
+            [] if named.is_empty() => Ok(()),
+            [] => Err(self.wrong("aud", "none, because oauth.audience is not set")),
+            _ if named.iter().any(is_ours) => Ok(()),
+            _ => Err(self.wrong("aud", format!("one of {ours:?} (oauth.audience)"))),
         }
+    }
+}
+
+impl TokenError {
+    /// Whether the token could be good if the issuer has changed its keys. Some issuers give a new key the id of the old one.
+    pub fn may_need_new_keys(&self) -> bool {
+        matches!(self, Self::NoKey | Self::Signature)
     }
 }
 
@@ -102,9 +117,7 @@ impl TokenRules {
         if claims.0.get("iss").is_none_or(|issuer| *issuer != self.issuer) {
             return Err(claims.wrong("iss", &self.issuer));
         }
-        if let Some(audience) = self.audience.as_ref().filter(|audience| !claims.is_for(audience)) {
-            return Err(claims.wrong("aud", audience));
-        }
+        claims.check_audience(&self.audiences)?;
         let expires = claims.check_times(now_ms)?;
         let user = claims.0.get(&self.user_claim).and_then(Value::as_str);
         let user = user.filter(|user| (1..=PRINCIPAL_BYTES_MAX).contains(&user.len()));

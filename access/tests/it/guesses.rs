@@ -1,142 +1,245 @@
-//! Somebody guesses passwords, and others log in meanwhile.
+//! Somebody guesses passwords or retries an old one, and others log in meanwhile.
 
-use access::guesses::{Admission, Guesses};
-use access::limits::{FAILURES_ALLOWED, GUESS_PAUSE_MS_MAX, GUESS_PAUSE_STEP_MS, GUESS_WAIT_MS_MAX, GUESSED_MAX};
-use std::net::{IpAddr, Ipv4Addr};
+use access::guesses::{Admission, Guess, Guesses, KnownLogins, KnownLoginsError};
+use access::limits::{GUESS_WAIT_MS_MAX, GUESSED_MAX, PASSWORD_CHANGE_MS, SCRAM_REFUSAL_MS_MAX};
+use access::scram::{Credential, ScramMechanism};
+use access::{Credentials, Secret};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::net::Ipv4Addr;
 
-const HOUR_MS: u64 = 3_600_000;
+const MINUTE_MS: u64 = 60_000;
 
-fn address(number: u32) -> Option<IpAddr> {
-    Some(Ipv4Addr::from_bits(number).into())
-}
-
-const GUESSER: u32 = 1;
+const SHARED: u32 = 1;
 const OTHER: u32 = 2;
 
-/// Guesses one password after the other until the time is up, and returns how many were checked.
-fn guess(guesses: &mut Guesses, from: impl Fn(u64) -> u32, user: impl Fn(u64) -> String, until: u64) -> u64 {
-    let (mut now, mut checked) = (0, 0);
-    while now < until {
-        let (from, user) = (address(from(checked)), user(checked));
-        match guesses.admit(&user, from, now) {
-            Admission::After(wait) => now += wait,
-            Admission::Refuse => panic!("it has waited for each answer"),
+/// A password that is sent as it is, or SCRAM.
+const PLAIN: Option<&str> = Some("the right one");
+const SCRAM: Option<&str> = None;
+
+struct Broker {
+    guesses: Guesses,
+    credentials: Credentials,
+    now: u64,
+}
+
+impl Broker {
+    fn new() -> Self {
+        let credentials = Credentials::new(Secret(b"secret".to_vec()));
+        let mut broker = Self { guesses: Guesses::default(), credentials, now: 1_800_000_000_000 };
+        broker.set_password(1);
+        broker
+    }
+
+    /// One at which `ann` has logged in from the shared address.
+    fn known() -> Self {
+        let mut broker = Self::new();
+        assert_eq!(broker.log_in("ann", SCRAM, SHARED), Some(0));
+        broker
+    }
+
+    /// The same after her password was changed.
+    fn rotated() -> Self {
+        let mut broker = Self::known();
+        broker.set_password(2);
+        broker
+    }
+
+    fn set_password(&mut self, number: u8) {
+        let credential = Credential::stored(ScramMechanism::Sha256, 4_096, vec![1], [vec![number; 32], vec![0; 32]]);
+        self.credentials.set("ann", credential.expect("it is sound"));
+    }
+
+    fn guess(&self, user: &str, password: Option<&str>, from: u32) -> Guess {
+        Guess::new(user, password, Some(Ipv4Addr::from_bits(from).into()), &self.credentials)
+    }
+
+    /// For how long the right password waits. None: it is turned away.
+    fn log_in(&mut self, user: &str, password: Option<&str>, from: u32) -> Option<u64> {
+        let Admission::Check(turn) = self.guesses.admit(self.guess(user, password, from), self.now) else {
+            return None;
+        };
+        let wait_ms = turn.wait_ms;
+        assert_eq!(self.guesses.checked(turn, true, self.now), 0, "a right password is answered at once");
+        Some(wait_ms)
+    }
+
+    /// Tries a wrong password. Returns when that is answered, ms. None: it was not checked.
+    fn fail(&mut self, guess: Guess) -> Option<u64> {
+        let Admission::Check(turn) = self.guesses.admit(guess, self.now) else { return None };
+        Some(turn.wait_ms + self.guesses.checked(turn, false, self.now))
+    }
+
+    /// Guesses for a minute on any number of connections, without waiting for an answer. Returns how many guesses were checked.
+    fn attack(&mut self, guess: impl Fn(&Self, u32) -> Guess) -> u32 {
+        let (end, mut checked) = (self.now + MINUTE_MS, 0);
+        while self.now < end {
+            match self.fail(guess(self, checked)) {
+                Some(_) => checked += 1,
+                None => self.now += 50,
+            }
         }
-        // The answer takes a moment, too.
-        now += 1;
-        guesses.checked(&user, from, false, now);
-        checked += 1;
+        checked
     }
-    checked
-}
 
-fn log_in(guesses: &mut Guesses, user: &str, from: u32, now: u64) -> Admission {
-    let admission = guesses.admit(user, address(from), now);
-    guesses.checked(user, address(from), true, now);
-    admission
-}
-
-const AT_ONCE: Admission = Admission::After(0);
-
-#[test]
-fn a_few_wrong_passwords_cost_no_time_and_further_ones_more_and_more() {
-    let mut guesses = Guesses::default();
-    for _ in 0..=FAILURES_ALLOWED {
-        assert_eq!(guesses.admit("ann", address(GUESSER), 0), AT_ONCE);
-        guesses.checked("ann", address(GUESSER), false, 0);
+    /// For three minutes, instances of `ann` retry a wrong password 100 ms after each answer. After the first minute, one with the right
+    /// password logs in every second. Returns the longest wait of those. None: one was turned away.
+    fn retry_beside_right_logins(&mut self, instances: u64, password: Option<&str>) -> Option<u64> {
+        let (old, begin) = (self.guess("ann", password.map(|_| "the old one"), SHARED), self.now);
+        let mut retries: BinaryHeap<_> = (0..instances).map(|_| Reverse(begin)).collect();
+        let mut longest = 0;
+        for second in 60..180 {
+            let until = begin + second * 1_000;
+            while retries.peek().is_some_and(|Reverse(at)| *at < until) {
+                self.now = retries.pop().expect("it was just seen").0;
+                let answered_ms = self.fail(old).unwrap_or(0);
+                assert!(answered_ms <= SCRAM_REFUSAL_MS_MAX);
+                retries.push(Reverse(self.now + answered_ms + 100));
+            }
+            self.now = until;
+            longest = longest.max(self.log_in("ann", password, SHARED)?);
+        }
+        Some(longest)
     }
-    assert_eq!(guesses.admit("ann", address(GUESSER), 0), AT_ONCE);
-    assert_eq!(guesses.admit("ann", address(GUESSER), 0), Admission::After(GUESS_PAUSE_STEP_MS));
-    guesses.checked("ann", address(GUESSER), false, 0);
-    assert_eq!(guesses.admit("ann", address(GUESSER), 0), Admission::After(2 * GUESS_PAUSE_STEP_MS));
+}
+
+fn plain(broker: &Broker, number: u32) -> Guess {
+    broker.guess("ann", Some(&number.to_string()), SHARED)
+}
+
+fn scram(broker: &Broker, _: u32) -> Guess {
+    broker.guess("ann", SCRAM, SHARED)
 }
 
 #[test]
-fn guesses_from_one_address_are_rare_whatever_users_they_try() {
-    let checked = guess(&mut Guesses::default(), |_| GUESSER, |number| format!("user{number}"), 10 * HOUR_MS);
-    assert!(checked <= 10 * HOUR_MS / GUESS_PAUSE_MS_MAX + 100, "{checked}");
+fn instances_that_retry_an_old_password_do_not_delay_those_with_the_new_one() {
+    for instances in [4, 20, 200] {
+        for password in [PLAIN, SCRAM] {
+            let longest = Broker::rotated().retry_beside_right_logins(instances, password);
+            assert_eq!(longest, Some(0), "{instances} instances, {password:?}");
+        }
+    }
 }
 
 #[test]
-fn guesses_at_one_user_are_rare_from_however_many_addresses_they_come() {
-    let from = |number| u32::try_from(number).expect("few") + OTHER;
-    let checked = guess(&mut Guesses::default(), from, |_| "ann".to_owned(), 10 * HOUR_MS);
-    assert!(checked <= 10 * HOUR_MS / GUESS_PAUSE_MS_MAX + 100, "{checked}");
+fn that_holds_after_a_restart() {
+    // The password changes before the broker stops, or while it is down.
+    for is_noticed in [true, false] {
+        let mut broker = Broker::rotated();
+        if is_noticed {
+            broker.fail(scram(&broker, 0));
+        }
+        let stored = broker.guesses.known_to_store().expect("ann has logged in").write();
+        assert_eq!(broker.guesses.known_to_store(), None, "nothing has changed since");
+        broker.guesses = Guesses::restored(KnownLogins::read(&stored).expect("as it was written"));
+        assert_eq!(broker.retry_beside_right_logins(200, SCRAM), Some(0));
+    }
+}
+
+#[test]
+fn without_a_change_of_the_password_there_is_room_for_fewer_scram_clients_and_for_any_number_of_others() {
+    assert_eq!(Broker::new().retry_beside_right_logins(200, PLAIN), Some(0));
+    assert_eq!(Broker::new().retry_beside_right_logins(10, SCRAM), Some(0));
+    assert_eq!(Broker::known().retry_beside_right_logins(40, SCRAM), Some(0));
+}
+
+/// The table in docs/operations/security.md: what can be guessed at once, and then in a minute.
+#[test]
+fn guesses_keep_to_the_documented_bounds() {
+    let within = |checked: u32, at_once: u32, in_a_minute: u32| {
+        // Those that wait for their turn when the minute ends are counted, too.
+        let waiting = in_a_minute.div_ceil((MINUTE_MS / GUESS_WAIT_MS_MAX) as u32);
+        assert!((in_a_minute..=at_once + in_a_minute + waiting).contains(&checked), "{checked} of {in_a_minute}");
+    };
+    within(Broker::new().attack(plain), 21, 30);
+    within(Broker::new().attack(scram), 21, 30);
+    within(Broker::known().attack(plain), 20, 30);
+    within(Broker::rotated().attack(plain), 20, 30);
+    within(Broker::known().attack(scram), 80, 120);
+    let mut broker = Broker::rotated();
+    within(broker.attack(scram), 400, 600);
+    broker.now += PASSWORD_CHANGE_MS;
+    within(broker.attack(scram), 80, 120);
+    within(Broker::rotated().attack(|broker, number| broker.guess("ann", SCRAM, OTHER + number)), 20, 30);
+    within(Broker::new().attack(|broker, number| broker.guess(&format!("user{number}"), SCRAM, SHARED)), 20, 30);
+    // First attempts from new addresses and further ones from an old address add up.
+    let mut broker = Broker::new();
+    let mut checked = 0;
+    for number in 0..1_200 {
+        broker.now += 50;
+        let both = [broker.guess("ann", SCRAM, OTHER + number), scram(&broker, 0)];
+        checked += both.into_iter().filter_map(|guess| broker.fail(guess)).count() as u32;
+    }
+    within(checked, 40, 60);
+}
+
+#[test]
+fn a_guesser_cannot_tell_the_right_password_from_others_without_a_turn() {
+    let mut broker = Broker::known();
+    assert_eq!(broker.log_in("ann", PLAIN, SHARED), Some(0));
+    assert_eq!((0..30).filter_map(|number| broker.fail(plain(&broker, number))).count(), 22);
+    for guess in [broker.guess("ann", PLAIN, SHARED), plain(&broker, 0), plain(&broker, 1_000)] {
+        assert_eq!(broker.guesses.admit(guess, broker.now), Admission::Busy);
+    }
+}
+
+#[test]
+fn a_password_that_was_wrong_is_checked_again_once_the_user_has_another() {
+    let mut broker = Broker::known();
+    assert_eq!(broker.fail(broker.guess("ann", PLAIN, SHARED)), Some(0));
+    assert_eq!(broker.guesses.admit(broker.guess("ann", PLAIN, SHARED), broker.now), Admission::Wrong);
+    broker.set_password(2);
+    assert_eq!(broker.log_in("ann", PLAIN, SHARED), Some(0));
+}
+
+#[test]
+fn ten_wrong_passwords_are_answered_at_once_and_further_proofs_later_and_later() {
+    let mut broker = Broker::known();
+    let answers: Vec<_> = (0..12).map(|_| broker.fail(broker.guess("bob", SCRAM, SHARED))).collect();
+    assert_eq!(answers[..11], [Some(0); 11]);
+    assert_eq!([answers[11], broker.fail(broker.guess("bob", SCRAM, SHARED))], [Some(2_500), Some(5_000)]);
+    broker.now += MINUTE_MS;
+    assert_eq!(broker.fail(broker.guess("bob", SCRAM, SHARED)), Some(0), "they are forgotten");
 }
 
 #[test]
 fn nobody_else_has_to_wait_while_somebody_guesses() {
-    let mut guesses = Guesses::default();
-    log_in(&mut guesses, "ann", OTHER, 0);
-    log_in(&mut guesses, "bob", GUESSER, 0);
-    guess(&mut guesses, |_| GUESSER, |_| "ann".to_owned(), HOUR_MS);
-    // The last guess may have waited beyond the hour.
-    let now = HOUR_MS + GUESS_PAUSE_MS_MAX;
-    assert_eq!(log_in(&mut guesses, "ann", OTHER, now), AT_ONCE, "the guessed user, from where it always comes");
-    assert_eq!(log_in(&mut guesses, "bob", GUESSER, now), AT_ONCE, "a user whose machine shares the address");
-    assert_eq!(log_in(&mut guesses, "eve", OTHER, now), AT_ONCE, "another user from another address");
-    let Admission::After(wait) = log_in(&mut guesses, "ann", 3, now) else { panic!("it is refused") };
-    assert!(wait <= GUESS_PAUSE_MS_MAX, "the guessed user, from a new address: {wait}");
-}
-
-#[test]
-fn programs_that_keep_an_old_password_hold_up_no_others_at_their_address() {
-    let mut guesses = Guesses::default();
-    guess(&mut guesses, |_| GUESSER, |number| format!("old{}", number % FAILURES_ALLOWED), HOUR_MS);
-    assert_eq!(log_in(&mut guesses, "ann", GUESSER, HOUR_MS), AT_ONCE);
-}
-
-#[test]
-fn a_user_is_also_protected_where_it_has_logged_in_before() {
-    let mut guesses = Guesses::default();
-    log_in(&mut guesses, "ann", GUESSER, 0);
-    let checked = guess(&mut guesses, |_| GUESSER, |_| "ann".to_owned(), 10 * HOUR_MS);
-    assert!(checked <= 10 * HOUR_MS / GUESS_PAUSE_MS_MAX + 100, "{checked}");
-}
-
-#[test]
-fn a_known_password_does_not_help_to_guess_others() {
-    let mut guesses = Guesses::default();
-    let mut checked = 0;
-    for now in (0..HOUR_MS).step_by(100) {
-        log_in(&mut guesses, "eve", GUESSER, now);
-        if guesses.admit("ann", address(GUESSER), now) == AT_ONCE {
-            guesses.checked("ann", address(GUESSER), false, now);
-            checked += 1;
-        }
+    let mut broker = Broker::new();
+    broker.log_in("ann", SCRAM, OTHER);
+    broker.log_in("bob", SCRAM, SHARED);
+    broker.attack(scram);
+    for (user, from) in [("ann", OTHER), ("ann", 3), ("bob", SHARED), ("eve", SHARED), ("eve", OTHER)] {
+        assert_eq!(broker.log_in(user, SCRAM, from), Some(0), "{user} from {from}");
     }
-    assert!(checked <= HOUR_MS / GUESS_PAUSE_MS_MAX + 200, "{checked}");
 }
 
 #[test]
-fn guesses_at_the_same_time_wait_one_behind_the_other_and_too_many_are_refused() {
-    let mut guesses = Guesses::default();
-    guess(&mut guesses, |_| GUESSER, |_| "ann".to_owned(), HOUR_MS);
-    let admissions = (0..100).map(|_| guesses.admit("ann", address(GUESSER), HOUR_MS)).collect::<Vec<_>>();
-    let waits = admissions.iter().map_while(|admission| match admission {
-        Admission::After(wait) => Some(*wait),
-        Admission::Refuse => None,
-    });
-    let waits = waits.collect::<Vec<_>>();
-    assert!(waits.is_sorted_by(|one, next| next - one == GUESS_PAUSE_MS_MAX), "{waits:?}");
-    assert!(waits.len() as u64 <= GUESS_WAIT_MS_MAX / GUESS_PAUSE_MS_MAX + 1, "{waits:?}");
-    assert!(admissions[waits.len()..].iter().all(|admission| *admission == Admission::Refuse));
-}
-
-#[test]
-fn wrong_passwords_are_forgotten() {
-    let mut guesses = Guesses::default();
-    guess(&mut guesses, |_| GUESSER, |_| "ann".to_owned(), HOUR_MS);
-    assert_eq!(log_in(&mut guesses, "ann", 3, 3 * HOUR_MS), AT_ONCE);
+fn right_passwords_cost_nothing_and_do_not_help_a_guesser() {
+    let mut broker = Broker::known();
+    assert!((0..1_000).all(|_| broker.log_in("ann", PLAIN, SHARED) == Some(0)));
+    let mut checked = 0;
+    for number in 0..600 {
+        broker.now += 100;
+        broker.log_in("ann", PLAIN, SHARED);
+        checked += u32::from(broker.fail(plain(&broker, number)).is_some());
+    }
+    assert!((50..=53).contains(&checked), "{checked}");
 }
 
 #[test]
 fn many_guessers_do_not_make_room_for_the_worst_one() {
-    let mut guesses = Guesses::default();
-    guess(&mut guesses, |_| GUESSER, |number| format!("user{number}"), HOUR_MS);
-    for number in 0..GUESSED_MAX as u32 * 2 {
-        guesses.checked(&format!("other{number}"), address(number + OTHER), false, HOUR_MS);
+    let mut broker = Broker::known();
+    while broker.fail(scram(&broker, 0)).is_some() {}
+    for number in 0..GUESSED_MAX as u32 / 2 + 1_000 {
+        broker.fail(broker.guess(&format!("other{number}"), SCRAM, OTHER + number));
     }
-    guesses.admit("ann", address(GUESSER), HOUR_MS);
-    assert_ne!(guesses.admit("ann", address(GUESSER), HOUR_MS), AT_ONCE);
+    assert_eq!(broker.fail(scram(&broker, 0)), None);
+}
+
+#[test]
+fn stored_logins_keep_their_format_and_damage_is_found() {
+    let golden = include_str!("data/known-logins-1.txt");
+    assert_eq!(KnownLogins::read(golden).expect("version 1").write(), golden);
+    assert_eq!(KnownLogins::read(&golden.replace("logins 1", "logins 2")), Err(KnownLoginsError { line: 1 }));
+    assert_eq!(KnownLogins::read(&golden[..golden.len() - 10]), Err(KnownLoginsError { line: 4 }));
 }

@@ -2,6 +2,7 @@
 
 use crate::random::Random;
 use access::authorization::Authorization;
+use access::guesses::Guess;
 use access::limits::{ITERATIONS_MIN, LOGIN_BYTES_MAX};
 use access::login::{Login, Mechanism, Refused, Session, Step, Verifiers};
 use access::scram::{Client, ClientError, Credential, CredentialError, ScramMechanism};
@@ -49,10 +50,10 @@ fn log_in(credentials: &Credentials, mechanism: Mechanism, user: &str, password:
         return Ok(session);
     };
     let (client, first) = Client::begin(hash, user, password, &[9; 24]);
-    assert_eq!(login.guesses(&first), None, "nothing is decided yet");
+    assert_eq!(login.guess(&first, None, credentials), None, "nothing is decided yet");
     let question = question(&mut login, &first, credentials);
     let (expecting, last) = client.prove(question.as_bytes()).expect("the server follows the protocol");
-    assert_eq!(login.guesses(&last).as_deref(), Some(user));
+    assert_eq!(login.guess(&last, None, credentials), Some(Guess::new(user, None, None, credentials)));
     let Step::Done(session, answer) = step(&mut login, &last, credentials)? else { panic!("it is proved") };
     assert_eq!(expecting.check(&answer), Ok(()));
     Ok(session)

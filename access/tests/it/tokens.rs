@@ -18,7 +18,7 @@ const NOW_MS: i64 = (ISSUED_S + 60) * 1_000;
 fn rules(keys: &str) -> TokenRules {
     TokenRules {
         issuer: "https://issuer.example".to_owned(),
-        audience: Some("seawall".to_owned()),
+        audiences: vec!["seawall".to_owned()],
         user_claim: "sub".to_owned(),
         keys: Keys::read(keys.as_bytes()).expect("a key set"),
     }
@@ -131,9 +131,9 @@ fn a_token_is_good_only_with_the_right_claims_and_in_its_time() {
 }
 
 #[test]
-fn the_operator_chooses_the_claim_with_the_name_and_may_accept_every_audience() {
+fn the_operator_chooses_the_claim_with_the_name_and_needs_no_audience() {
     let issuer = Issuer::new(1);
-    let rules = TokenRules { audience: None, user_claim: "azp".to_owned(), ..issuer.rules() };
+    let rules = TokenRules { audiences: Vec::new(), user_claim: "azp".to_owned(), ..issuer.rules() };
     let mut claims = with("aud", Value::Null);
     claims["azp"] = json!("billing");
     let session = rules.check(&issuer.token(&claims), NOW_MS).expect("it names a user");
@@ -179,4 +179,49 @@ fn a_key_set_without_a_useful_key_is_refused() {
     let encrypting = KEYS.replace(r#""use": "sig""#, r#""use": "enc""#);
     let rsa = TOKENS.lines().next().expect("signed with RSA");
     assert_eq!(rules(&encrypting).check(rsa, NOW_MS), Err(TokenError::NoKey));
+}
+
+#[test]
+fn a_token_with_an_audience_is_good_only_for_that_audience() {
+    let issuer = Issuer::new(1);
+    let check = |ours: &[&str], audience: Value| {
+        let rules = TokenRules { audiences: ours.iter().map(|name| (*name).to_owned()).collect(), ..issuer.rules() };
+        rules.check(&issuer.token(&with("aud", audience)), NOW_MS).map(drop).map_err(|error| error.to_string())
+    };
+    let expected = r#"its claim aud is "shop", expected none, because oauth.audience is not set"#;
+    assert_eq!(check(&[], json!("shop")), Err(expected.to_owned()));
+    for audience in [json!(["shop"]), json!(""), json!(7)] {
+        assert!(check(&[], audience.clone()).is_err(), "{audience}");
+    }
+    assert_eq!([check(&[], Value::Null), check(&[], json!([]))], [Ok(()), Ok(())]);
+    for audience in [json!("kafka"), json!("seawall"), json!(["shop", "seawall"])] {
+        assert_eq!(check(&["kafka", "seawall"], audience), Ok(()));
+    }
+    let expected = r#"its claim aud is "shop", expected one of ["kafka", "seawall"] (oauth.audience)"#;
+    assert_eq!(check(&["kafka", "seawall"], json!("shop")), Err(expected.to_owned()));
+}
+
+#[test]
+fn key_sets_are_read_as_issuers_write_them() {
+    let mut set: Value = serde_json::from_str(KEYS).expect("a key set");
+    let keys = set["keys"].as_array_mut().expect("a list");
+    for key in keys.iter_mut().filter_map(Value::as_object_mut) {
+        key.remove("alg");
+        let numbers: &[&str] = if key["kty"] == "OKP" { &[] } else { &["n", "e", "x", "y"] };
+        for (_, value) in key.iter_mut().filter(|(name, _)| numbers.contains(&name.as_str())) {
+            // With a zero in front as its sign, in the other alphabet, and padded.
+            let number = URL_SAFE_NO_PAD.decode(value.as_str().expect("a text")).expect("Base64");
+            *value = json!(base64::engine::general_purpose::STANDARD.encode([vec![0], number].concat()));
+        }
+    }
+    keys.extend([
+        json!({ "kty": "AKP", "alg": "ML-DSA-44" }),
+        json!({ "kty": "RSA", "kid": 7 }),
+        json!({}),
+        json!(null),
+    ]);
+    let rules = rules(&format!("\u{feff}{set}"));
+    for token in TOKENS.lines() {
+        assert_eq!(rules.check(token, NOW_MS).map(|session| session.principal), Ok(Principal::user("ann")));
+    }
 }

@@ -110,7 +110,7 @@ impl Door {
                 Ok((SaslAuthenticateResponse { auth_bytes, session_lifetime_ms, ..Default::default() }, true))
             }
             // An error would tell the client that its password is wrong.
-            Err(Refused::NotNow | Refused::NoIssuer) => Err(Closed::LoginFailed),
+            Err(refusal) if refusal.is_temporary() => Err(Closed::LoginFailed),
             Err(_) => Ok((refused(KafkaError::SaslAuthenticationFailed, REFUSAL), false)),
         }
     }
@@ -127,8 +127,8 @@ impl Door {
 
     /// What to send, and in what time the client has to log in again, ms.
     async fn step(&self, login: Login, token: Bytes) -> Result<(Vec<u8>, i64), Refused> {
-        let (login, outcome) = self.logins.step(login, token, self.address).await;
-        match outcome? {
+        let (login, step) = self.logins.step(login, token, self.address).await?;
+        match step {
             Step::Answer(answer) => {
                 self.state.lock().login = Some(login);
                 Ok((answer, 0))

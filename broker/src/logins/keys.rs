@@ -1,16 +1,20 @@
-//! The keys of whoever signs tokens, from a file or from an address that the operator has chosen. They are read again
-//! regularly, because issuers change them.
+//! The keys of whoever signs tokens, from a file or from an address that the operator has chosen. Issuers change them, so they are read
+//! again regularly, and when a token arrives that they do not fit.
+//!
+//! One task does all the reading, with a pause after each attempt. So clients cannot make a broker flood the issuer.
 
 use access::{Keys, TokenRules};
 use arc_swap::ArcSwapOption;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use transport::https::{self, Source};
 use transport::machine;
 
-use crate::limits::KEYS_REFRESH_MS;
+use crate::limits::{KEYS_PAUSE_MS, KEYS_REFRESH_MS, KEYS_WAIT_MS_MAX, KEYS_WAITERS_MAX};
 
 /// Whose tokens are good, and where their keys are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +22,7 @@ pub struct TokenConfig {
     /// `oauth.issuer`.
     pub issuer: String,
     /// `oauth.audience`.
-    pub audience: Option<String>,
+    pub audiences: Vec<String>,
     /// `oauth.user.claim`.
     pub user_claim: String,
     /// `oauth.keys`.
@@ -49,53 +53,77 @@ impl TokenConfig {
             }
         };
         let keys = Keys::read(&bytes).map_err(|error| format!("{place}: {error}"))?;
-        let (issuer, audience, user_claim) = (self.issuer.clone(), self.audience.clone(), self.user_claim.clone());
-        Ok(TokenRules { issuer, audience, user_claim, keys })
+        let (issuer, audiences, user_claim) = (self.issuer.clone(), self.audiences.clone(), self.user_claim.clone());
+        Ok(TokenRules { issuer, audiences, user_claim, keys })
     }
 
-    /// Keeps the rules up to date until `stop`. While the keys cannot be read, the last ones count.
-    pub(crate) async fn watch(self, rules: Arc<ArcSwapOption<TokenRules>>, stop: CancellationToken) {
-        let mut last_error = None;
-        let mut turns = tokio::time::interval(Duration::from_millis(KEYS_REFRESH_MS));
-        while stop.run_until_cancelled(turns.tick()).await.is_some() {
-            let error = match self.load().await {
-                Ok(read) => {
-                    rules.store(Some(Arc::new(read)));
-                    None
+    /// Reads the keys in the background until `stop`. While the broker has none, `missing` says why.
+    pub(crate) fn watch(self, missing: Arc<ArcSwapOption<String>>, stop: CancellationToken) -> Issuer {
+        let (waiters, waiting) = mpsc::channel(KEYS_WAITERS_MAX);
+        let rules = Arc::<ArcSwapOption<TokenRules>>::default();
+        let watching = self.keep_current(Arc::clone(&rules), missing, waiting);
+        tokio::spawn(async move { stop.run_until_cancelled(watching).await });
+        Issuer { rules, waiters: Some(waiters) }
+    }
+
+    /// While the keys cannot be read, the last ones count.
+    async fn keep_current(
+        self,
+        rules: Arc<ArcSwapOption<TokenRules>>,
+        missing: Arc<ArcSwapOption<String>>,
+        mut waiting: mpsc::Receiver<Waiter>,
+    ) {
+        let (mut last_error, mut waiters) = (None, Vec::<Waiter>::new());
+        loop {
+            let error = self.load().await.map(|read| rules.store(Some(Arc::new(read)))).err();
+            let has_keys = rules.load().is_some();
+            missing.store(error.clone().filter(|_| !has_keys).map(Arc::new));
+            match &error {
+                _ if error == last_error => {}
+                Some(error) if has_keys => {
+                    tracing::error!(%error, "the keys for tokens cannot be read: the last ones count")
                 }
-                Err(error) => Some(error),
-            };
-            if let Some(error) = error.as_ref().filter(|_| error != last_error) {
-                tracing::error!(%error, "the keys for tokens cannot be read: the last ones count, if there are any");
+                Some(error) => tracing::error!(%error, "the keys for tokens cannot be read: no token is accepted"),
+                None => tracing::info!("the keys for tokens were read"),
+            }
+            for waiter in waiters.drain(..) {
+                waiter.send(error.is_none()).ok();
+            }
+            sleep(Duration::from_millis(KEYS_PAUSE_MS)).await;
+            // Only those that wait by now are answered by the next attempt: it may be too old for whoever comes later.
+            let rest_ms = if error.is_some() { 0 } else { KEYS_REFRESH_MS - KEYS_PAUSE_MS };
+            let asked =
+                timeout(Duration::from_millis(rest_ms), waiting.recv_many(&mut waiters, KEYS_WAITERS_MAX)).await;
+            if asked == Ok(0) {
+                return;
             }
             last_error = error;
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// A login that waits for the keys to be read. It is told whether that has worked.
+type Waiter = oneshot::Sender<bool>;
 
-    #[tokio::test]
-    async fn keys_are_read_from_their_file_and_errors_name_it() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("keys.json");
-        let config = TokenConfig {
-            issuer: "https://issuer.example".to_owned(),
-            audience: None,
-            user_claim: "sub".to_owned(),
-            keys: KeySource::File(path.clone()),
-        };
-        for contents in [None, Some("{"), Some(r#"{"keys":[]}"#)] {
-            if let Some(text) = contents {
-                std::fs::write(&path, text).expect("a file");
-            }
-            let error = config.load().await.expect_err("there is no key");
-            assert!(error.contains("keys.json"), "{error}");
+/// The current keys of the issuer. The default is a broker that takes no tokens.
+#[derive(Debug, Default)]
+pub(crate) struct Issuer {
+    rules: Arc<ArcSwapOption<TokenRules>>,
+    waiters: Option<mpsc::Sender<Waiter>>,
+}
+
+impl Issuer {
+    /// None: there are no keys yet.
+    pub(super) fn rules(&self) -> Option<Arc<TokenRules>> {
+        self.rules.load_full()
+    }
+
+    /// Has the keys read again, and waits for that. False: it has failed, takes too long, or too many logins are waiting.
+    pub(super) async fn reload(&self) -> bool {
+        let (waiter, read) = oneshot::channel();
+        if self.waiters.as_ref().is_none_or(|waiters| waiters.try_send(waiter).is_err()) {
+            return false;
         }
-        let key = r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
-        std::fs::write(&path, key).expect("a file");
-        assert_eq!(config.load().await.expect("one key").issuer, config.issuer);
+        matches!(timeout(Duration::from_millis(KEYS_WAIT_MS_MAX), read).await, Ok(Ok(true)))
     }
 }

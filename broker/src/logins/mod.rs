@@ -2,30 +2,35 @@
 //! threads for hashes that take long.
 
 pub(crate) mod keys;
+pub(crate) mod known;
+#[cfg(test)]
+mod tests;
 
 use access::authorization::{Authorization, fingerprint};
-use access::guesses::{Admission, Guesses};
+use access::guesses::{Admission, Guess};
 use access::login::{Login, Mechanism, Refused, Session, Step, Verifiers};
 use access::names::{MappingRules, subject};
 use access::scram::Nonce;
-use access::{Principal, TokenRules};
-use arc_swap::ArcSwapOption;
+use access::{Principal, TokenError};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::collections::HashMap;
-use std::net::SocketAddr;
+use protocol::ids::Millis;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
 use transport::connections::source;
 use transport::peer::Peer;
 use transport::{clock, machine};
 
 use crate::audit::Audit;
-use crate::limits::{LOGIN_CHECK_MS, LOGINS_REMEMBERED_MAX};
+use crate::limits::{LOGIN_CHECK_MS, LOGIN_REFUSALS_LOGGED_MAX, LOGIN_REFUSALS_PERIOD_MS, LOGINS_REMEMBERED_MAX};
 use crate::metadata::follower::Images;
 use crate::requests::caller::ANONYMOUS;
+use keys::Issuer;
+use known::Memory;
 
 /// How clients of one listener may log in.
 #[derive(Debug, Clone, Default)]
@@ -53,15 +58,73 @@ pub(crate) struct Logins(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     images: Arc<Images>,
-    tokens: Arc<ArcSwapOption<TokenRules>>,
+    issuer: Issuer,
     /// The longest time until a client has to log in again, ms. None: as long as it likes.
     longest_ms: Option<i64>,
-    guesses: Mutex<Guesses>,
-    /// One permit for each password that may be hashed at a time.
-    places: Semaphore,
+    memory: Arc<Memory>,
+    /// When the broker started, in ms since 1970 and by a clock that never goes back.
+    started: (Millis, Instant),
+    /// One permit for each password that may be checked at a time.
+    places: Arc<Semaphore>,
     /// Sessions of gRPC clients, by what they send with each call.
     remembered: Mutex<HashMap<[u8; 32], Arc<Session>>>,
+    logged: Mutex<Logged>,
     audit: Audit,
+}
+
+/// The refusals that were logged in the current period.
+#[derive(Debug, Default)]
+struct Logged {
+    period: Millis,
+    refusals: HashSet<(Option<IpAddr>, String)>,
+}
+
+impl Logged {
+    /// Whether to log a refusal: each once in a period, and only so many.
+    fn is_new(&mut self, from: Option<IpAddr>, why: &str, now: Millis) -> bool {
+        if self.period != now / LOGIN_REFUSALS_PERIOD_MS {
+            *self = Self { period: now / LOGIN_REFUSALS_PERIOD_MS, refusals: HashSet::new() };
+        }
+        self.refusals.len() < LOGIN_REFUSALS_LOGGED_MAX && self.refusals.insert((from, why.to_owned()))
+    }
+}
+
+impl Inner {
+    /// The time by which guesses are counted.
+    fn now(&self) -> Millis {
+        self.started.0 + u64::try_from(self.started.1.elapsed().as_millis()).unwrap_or(0)
+    }
+
+    /// Calls `check` with the current users and keys.
+    fn verify<T>(&self, check: impl FnOnce(Verifiers<'_>, i64) -> T) -> T {
+        let (image, tokens) = (self.images.load(), self.issuer.rules());
+        check(Verifiers { credentials: &image.access.credentials, tokens: tokens.as_deref() }, clock::wall_ms())
+    }
+
+    fn step(&self, login: &mut Login, message: &[u8]) -> Result<Step, Refused> {
+        let nonce: Nonce = machine::secret_bytes();
+        self.verify(|with, now_ms| login.step(message, with, now_ms, &nonce))
+    }
+
+    /// The session of a gRPC client whose credentials have been checked before, if it is still valid.
+    fn remembered(&self, key: &[u8; 32]) -> Option<Arc<Session>> {
+        let session = self.remembered.lock().get(key).cloned()?;
+        session.is_valid(&self.images.load().access.credentials, clock::wall_ms()).then_some(session)
+    }
+
+    /// Checks the credentials of a gRPC client, unless that has been done before.
+    fn session(&self, key: [u8; 32], authorization: &Authorization) -> Result<Arc<Session>, Refused> {
+        if let Some(session) = self.remembered(&key) {
+            return Ok(session);
+        }
+        let session = Arc::new(self.verify(|with, now_ms| authorization.check(with, now_ms))?);
+        let mut remembered = self.remembered.lock();
+        if remembered.len() >= LOGINS_REMEMBERED_MAX {
+            remembered.clear();
+        }
+        remembered.insert(key, Arc::clone(&session));
+        Ok(session)
+    }
 }
 
 /// Whether a client has to log in again: its token has expired, or the user has another password. Its streams end then, so that the
@@ -89,13 +152,24 @@ pub(crate) const REFUSAL: &str = "authentication failed: the credentials are inv
 impl Logins {
     pub(crate) fn new(
         images: Arc<Images>,
-        tokens: Arc<ArcSwapOption<TokenRules>>,
+        issuer: Issuer,
+        memory: Arc<Memory>,
         longest_ms: Option<i64>,
         audit: Audit,
     ) -> Self {
-        let places = Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from));
-        let (guesses, remembered) = (Mutex::default(), Mutex::default());
-        Self(Arc::new(Inner { images, tokens, longest_ms, guesses, places, remembered, audit }))
+        let places = Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
+        let started = (u64::try_from(clock::wall_ms()).unwrap_or(0), Instant::now());
+        let (remembered, logged) = (Mutex::default(), Mutex::default());
+        Self(Arc::new(Inner { images, issuer, longest_ms, memory, started, places, remembered, logged, audit }))
+    }
+
+    /// Tells the operator why a login has failed. The client learns only that it has.
+    fn report(&self, from: Option<SocketAddr>, why: &str) {
+        let address = from.map(|from| from.ip());
+        if self.0.logged.lock().is_new(address, why, self.0.now()) {
+            tracing::warn!(client = address.map(tracing::field::display), reason = why, "a login is refused");
+        }
+        self.0.audit.login_failed(from, why);
     }
 
     pub(crate) fn audit(&self) -> &Audit {
@@ -109,7 +183,7 @@ impl Logins {
         match name {
             Some(Ok(user)) => Some(Arc::new(Session::without_login(user))),
             Some(Err(error)) => {
-                self.0.audit.login_failed(peer.address, &error);
+                self.report(peer.address, &error);
                 None
             }
             None => anonymous.then(|| Arc::clone(&ANONYMOUS)),
@@ -121,107 +195,127 @@ impl Logins {
         self.0.images.load().cluster.is_formed()
     }
 
-    /// Takes a message of a client that logs in by SASL. A wrong password is answered late if there have been others.
+    /// Takes a message of a client that logs in by SASL. A password may have to wait if others have been wrong.
     pub(crate) async fn step(
         &self,
-        login: Login,
+        mut login: Login,
         message: Bytes,
         from: Option<SocketAddr>,
-    ) -> (Login, Result<Step, Refused>) {
+    ) -> Result<(Login, Step), Refused> {
         if !self.is_ready() {
-            return (Login::over(), Err(Refused::NotNow));
+            return Err(Refused::NotNow);
         }
-        let (inner, user) = (Arc::clone(&self.0), login.guesses(&message));
-        let is_slow = login.is_slow();
-        let step = move |mut login: Login| {
-            let (image, tokens) = (inner.images.load(), inner.tokens.load());
-            let with = Verifiers { credentials: &image.access.credentials, tokens: tokens.as_deref() };
-            let nonce: Nonce = machine::secret_bytes();
-            let outcome = login.step(&message, with, clock::wall_ms(), &nonce);
-            (login, outcome)
-        };
-        let checked = self.guess(user.as_deref(), from, async {
-            match is_slow {
-                true => self.slowly(move || step(login)).await,
-                false => Some(step(login)),
+        let was_reported = login.token_error().is_some();
+        let guess = login.guess(&message, from.map(|from| source(from.ip())), &self.0.images.load().access.credentials);
+        let outcome = match guess {
+            Some(guess) => {
+                self.guess(guess, move |inner| inner.step(&mut login, &message).map(|step| (login, step))).await
             }
-        });
-        let Some((login, outcome)) = checked.await else { return (Login::over(), Err(Refused::NotNow)) };
-        if let Err(refused) = &outcome {
-            self.0.audit.login_failed(from, &refused.to_string());
+            None if login.expects_token() => self.token_step(&message).await,
+            None => self.0.step(&mut login, &message).map(|step| (login, step)),
+        };
+        let refused = match &outcome {
+            // Not every client confirms that its token was refused, so this does not wait for that.
+            Ok((login, _)) => login.token_error().cloned().map(Refused::Token),
+            Err(refused) => Some(refused.clone()),
+        };
+        if let Some(refused) = refused.filter(|_| !was_reported) {
+            self.report(from, &refused.to_string());
         }
-        (login, outcome)
+        outcome
+    }
+
+    /// The first message of OAUTHBEARER.
+    async fn token_step(&self, message: &[u8]) -> Result<(Login, Step), Refused> {
+        let attempt = || {
+            let mut login = Login::new(Mechanism::OAuthBearer);
+            self.0.step(&mut login, message).map(|step| (login, step))
+        };
+        let outcome = attempt();
+        let error = outcome.as_ref().ok().and_then(|(login, _)| login.token_error());
+        if self.has_new_keys_for(error).await? { attempt() } else { outcome }
+    }
+
+    /// Reads the issuer's keys again if a token could need that, and says whether to check it once more.
+    async fn has_new_keys_for(&self, error: Option<&TokenError>) -> Result<bool, Refused> {
+        if !error.is_some_and(TokenError::may_need_new_keys) {
+            return Ok(false);
+        }
+        match self.0.issuer.reload().await {
+            // The token may well be good, and many clients give up for good once they are told otherwise.
+            false if error == Some(&TokenError::NoKey) => Err(Refused::NoIssuer),
+            is_read => Ok(is_read),
+        }
     }
 
     /// Checks what a gRPC client sends with a call.
-    pub(crate) async fn check(&self, text: &str, from: Option<SocketAddr>) -> Result<Arc<Session>, Refused> {
+    pub(crate) async fn check(&self, text: &str, peer: &Peer) -> Result<Arc<Session>, Refused> {
         if !self.is_ready() {
             return Err(Refused::NotNow);
         }
         let key = fingerprint(text);
-        let (now, image) = (clock::wall_ms(), self.0.images.load());
-        let known = self.0.remembered.lock().get(&key).cloned();
-        if let Some(session) = known.filter(|session| session.is_valid(&image.access.credentials, now)) {
+        // Only on the connection that has logged in. On any other, a quick answer would let a guesser try passwords without limit.
+        if peer.has_logged_in_with(key)
+            && let Some(session) = self.0.remembered(&key)
+        {
             return Ok(session);
         }
-        let outcome = match Authorization::read(text) {
-            Ok(authorization) => self.check_new(authorization, from).await,
-            Err(refused) => Err(refused),
-        };
-        match outcome {
-            Ok(session) => {
-                let session = Arc::new(session);
-                let mut remembered = self.0.remembered.lock();
-                if remembered.len() >= LOGINS_REMEMBERED_MAX {
-                    remembered.clear();
-                }
-                remembered.insert(key, Arc::clone(&session));
-                Ok(session)
-            }
-            Err(refused) => {
-                self.0.remembered.lock().remove(&key);
-                self.0.audit.login_failed(from, &refused.to_string());
-                Err(refused)
-            }
+        let outcome = self.check_new(key, text, peer.address).await;
+        match &outcome {
+            Ok(_) => peer.logged_in_with(key),
+            Err(refused) => self.report(peer.address, &refused.to_string()),
         }
+        outcome
     }
 
-    async fn check_new(&self, authorization: Authorization, from: Option<SocketAddr>) -> Result<Session, Refused> {
-        let (inner, user) = (Arc::clone(&self.0), authorization.guesses().map(str::to_owned));
-        let check = move || {
-            let (image, tokens) = (inner.images.load(), inner.tokens.load());
-            let with = Verifiers { credentials: &image.access.credentials, tokens: tokens.as_deref() };
-            ((), authorization.check(with, clock::wall_ms()))
-        };
-        let checked = self.guess(user.as_deref(), from, self.slowly(check)).await;
-        checked.map_or(Err(Refused::NotNow), |((), outcome)| outcome)
+    async fn check_new(&self, key: [u8; 32], text: &str, from: Option<SocketAddr>) -> Result<Arc<Session>, Refused> {
+        let authorization = Authorization::read(text)?;
+        let guess = authorization.guess(from.map(|from| source(from.ip())), &self.0.images.load().access.credentials);
+        if let Some(guess) = guess {
+            return self.guess(guess, move |inner| inner.session(key, &authorization)).await;
+        }
+        let outcome = self.0.session(key, &authorization);
+        let error = if let Err(Refused::Token(error)) = &outcome { Some(error) } else { None };
+        if self.has_new_keys_for(error).await? { self.0.session(key, &authorization) } else { outcome }
     }
 
-    /// Has a password checked once that may be done, and notes whether it was right. None: too many wait, or the broker
-    /// stops.
-    async fn guess<L, T>(
+    /// Checks a password when it is its turn, on another thread, and notes whether it was right.
+    async fn guess<T: Send + 'static>(
         &self,
-        user: Option<&str>,
-        from: Option<SocketAddr>,
-        check: impl Future<Output = Option<(L, Result<T, Refused>)>>,
-    ) -> Option<(L, Result<T, Refused>)> {
-        let Some(user) = user else { return check.await };
-        let from = from.map(|address| source(address.ip()));
-        let admission = self.0.guesses.lock().admit(user, from, clock::now());
-        match admission {
-            Admission::After(0) => {}
-            Admission::After(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms)).await,
-            Admission::Refuse => return None,
+        guess: Guess,
+        check: impl FnOnce(&Inner) -> Result<T, Refused> + Send + 'static,
+    ) -> Result<T, Refused> {
+        // The place comes first. Otherwise any number of guesses could be admitted before the first one has failed.
+        let mut place = self.place().await?;
+        let admission = self.0.memory.guesses.lock().admit(guess, self.0.now());
+        let turn = match admission {
+            Admission::Check(turn) => turn,
+            Admission::Wrong => return Err(Refused::Password),
+            Admission::Busy => return Err(Refused::TooManyGuesses),
+        };
+        if turn.wait_ms > 0 {
+            drop(place);
+            sleep(Duration::from_millis(turn.wait_ms)).await;
+            place = self.place().await?;
         }
-        let checked = check.await?;
-        self.0.guesses.lock().checked(user, from, checked.1.is_ok(), clock::now());
-        Some(checked)
+        let inner = Arc::clone(&self.0);
+        // The outcome is noted on that thread, so that it counts even if the client hangs up.
+        let checking = machine::blocking(move || {
+            let outcome = check(&inner);
+            let delay_ms = inner.memory.guesses.lock().checked(turn, outcome.is_ok(), inner.now());
+            drop(place);
+            (outcome, delay_ms)
+        });
+        let (outcome, delay_ms) = checking.await.map_err(|_| Refused::NotNow)?;
+        self.0.memory.checked.notify_one();
+        if delay_ms > 0 {
+            sleep(Duration::from_millis(delay_ms)).await;
+        }
+        outcome
     }
 
-    /// Runs something that takes some ms on another thread.
-    async fn slowly<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let _place = self.0.places.acquire().await.ok()?;
-        machine::blocking(work).await.ok()
+    async fn place(&self) -> Result<OwnedSemaphorePermit, Refused> {
+        Arc::clone(&self.0.places).acquire_owned().await.map_err(|_| Refused::NotNow)
     }
 
     /// In what time a client has to log in again, ms. 0: never.

@@ -3,7 +3,6 @@
 //! is held back if its client has used more time than its quota.
 
 use access::authorization::Authorization;
-use access::login::Refused;
 use access::login::Session;
 use access::permissions::Permission;
 use access::quotas::QuotaKind;
@@ -139,12 +138,12 @@ where
             if !peer.is_private || !Authorization::is_taken(text, &gate.entrance.authentication.mechanisms) {
                 return Ok(refused("this listener takes no logins of this kind, or only over TLS"));
             }
-            match gate.logins.check(text, peer.address).await {
+            match gate.logins.check(text, &peer).await {
                 Ok(session) => {
                     request.extensions_mut().insert(entered(session));
                     gate.call(&mut service, request).await
                 }
-                Err(Refused::NotNow | Refused::NoIssuer) => {
+                Err(refusal) if refusal.is_temporary() => {
                     Ok(status(ApiError::new(ErrorCode::Overloaded, "the login cannot be checked now: try again"))
                         .into_http())
                 }

@@ -16,7 +16,14 @@ use tokio::sync::futures::OwnedNotified;
 #[derive(Debug, Clone, Default)]
 pub(super) struct ConnectionHandle {
     close: Arc<Notify>,
-    progress: Arc<Mutex<Progress>>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    progress: Progress,
+    /// A hash of the credentials that were last accepted on it.
+    login: Option<[u8; 32]>,
 }
 
 /// How a connection has gone so far. A later variant overrides an earlier one.
@@ -49,12 +56,20 @@ impl ConnectionHandle {
     }
 
     pub(super) fn record(&self, progress: Progress) {
-        let mut so_far = self.progress.lock();
-        *so_far = progress.max(*so_far);
+        let mut state = self.state.lock();
+        state.progress = progress.max(state.progress);
     }
 
     pub(super) fn progress(&self) -> Progress {
-        *self.progress.lock()
+        self.state.lock().progress
+    }
+
+    pub(super) fn login(&self) -> Option<[u8; 32]> {
+        self.state.lock().login
+    }
+
+    pub(super) fn set_login(&self, hash: [u8; 32]) {
+        self.state.lock().login = Some(hash);
     }
 
     /// For the connection itself: learns of [`Self::close`].

@@ -1,11 +1,17 @@
 //! Reads a small document from an address that the operator has configured, such as the public keys of an issuer of tokens.
 //!
-//! Redirects are not followed, so nobody else chooses where this process connects to.
+//! Everything but this machine is asked over TLS, through a proxy if the environment names one. A few redirects are followed, but none
+//! that would leave TLS.
+
+mod proxy;
+#[cfg(test)]
+mod tests;
 
 use crate::tls::read_roots;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use proxy::Proxy;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::fmt;
@@ -19,17 +25,35 @@ use tokio_rustls::client::TlsStream;
 use tonic::codegen::Bytes;
 use tonic::codegen::http::Request;
 use tonic::codegen::http::Uri;
-use tonic::codegen::http::header::HOST;
+use tonic::codegen::http::header;
 
 /// Time for the whole document.
 const DEADLINE: Duration = Duration::from_secs(10);
+
+/// Redirects that are followed for one document.
+const REDIRECTS_MAX: usize = 5;
+
+/// Firewalls in front of some issuers refuse requests without one.
+const USER_AGENT: &str = concat!("seawall/", env!("CARGO_PKG_VERSION"));
+
+/// Where systems keep the CAs that they trust: Debian, Fedora and RHEL, SUSE, Alpine and macOS.
+const SYSTEM_CAS: [&str; 5] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Looks up an environment variable.
+type Variables<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
 /// Where a document is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
     address: Uri,
-    /// CAs that the server is checked against.
-    ca: PathBuf,
+    /// CAs that the server is checked against. None: those of the system.
+    ca: Option<PathBuf>,
 }
 
 impl fmt::Display for Source {
@@ -51,41 +75,121 @@ pub enum GetError {
     Late,
     #[error("the answer has status {0}")]
     Status(u16),
+    #[error("the answer is longer than {limit} bytes")]
+    Length { limit: usize },
+    #[error("more than {REDIRECTS_MAX} redirects")]
+    Redirects,
+    #[error("a redirect to {location:?}, which is no https address")]
+    Redirect { location: String },
+    #[error(
+        "{variable} is no address of a proxy: expected http://, socks5:// or socks5h:// and [USER:PASSWORD@]HOST[:PORT]"
+    )]
+    ProxyAddress { variable: &'static str },
+    #[error("no CA certificates are configured, SSL_CERT_FILE is not set, and none of these exists: {SYSTEM_CAS:?}")]
+    NoCa,
     #[error("{0}")]
     Failed(String),
 }
 
-fn failed(error: impl fmt::Display) -> GetError {
-    GetError::Failed(error.to_string())
+/// An error with its causes, which say what the network has done.
+fn failed(error: impl std::error::Error) -> GetError {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    GetError::Failed(causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}")))
+}
+
+/// A host without the brackets around an IPv6 address.
+fn bare(host: &str) -> &str {
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+fn is_loopback(host: &str) -> bool {
+    ["localhost", "127.0.0.1", "[::1]"].contains(&host)
+}
+
+fn is_tls(address: &Uri) -> bool {
+    address.scheme_str() == Some("https")
+}
+
+/// Whether nobody on the way can change what comes from an address.
+fn is_safe(address: &Uri) -> bool {
+    address.host().is_some_and(|host| is_tls(address) || (address.scheme_str() == Some("http") && is_loopback(host)))
 }
 
 impl Source {
-    /// Checks an address.
-    pub fn new(address: &str, ca: PathBuf) -> Result<Self, SourceError> {
-        let address: Uri = address.parse().map_err(|_| SourceError)?;
-        let is_here = ["localhost", "127.0.0.1", "[::1]"].contains(&address.host().ok_or(SourceError)?);
-        match address.scheme_str() {
-            Some("https") => Ok(Self { address, ca }),
-            Some("http") if is_here => Ok(Self { address, ca }),
-            _ => Err(SourceError),
-        }
+    /// Checks an address. `ca`: a file with the CAs to trust, instead of those of the system.
+    pub fn new(address: &str, ca: Option<PathBuf>) -> Result<Self, SourceError> {
+        let address = address.parse().ok().filter(is_safe).ok_or(SourceError)?;
+        Ok(Self { address, ca })
     }
 }
 
 /// Reads a document of at most `limit` bytes.
 pub async fn get(source: &Source, limit: usize) -> Result<Vec<u8>, GetError> {
-    tokio::time::timeout(DEADLINE, read(source, limit)).await.unwrap_or(Err(GetError::Late))
+    get_with(source, limit, &|name| std::env::var(name).ok()).await
 }
 
-async fn read(Source { address, ca }: &Source, limit: usize) -> Result<Vec<u8>, GetError> {
-    let (host, is_tls) = (address.host().unwrap_or_default(), address.scheme_str() == Some("https"));
-    let port = address.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
-    if !is_tls {
+async fn get_with(source: &Source, limit: usize, variables: Variables<'_>) -> Result<Vec<u8>, GetError> {
+    let following = async {
+        let mut address = source.address.clone();
+        for _ in 0..=REDIRECTS_MAX {
+            match read(&address, source.ca.as_deref(), limit, variables).await? {
+                Answer::Document(bytes) => return Ok(bytes),
+                Answer::Moved(location) => address = redirected(&address, &location)?,
+            }
+        }
+        Err(GetError::Redirects)
+    };
+    tokio::time::timeout(DEADLINE, following).await.unwrap_or(Err(GetError::Late))
+}
+
+/// What a server says.
+enum Answer {
+    Document(Vec<u8>),
+    Moved(String),
+}
+
+/// Where a redirect leads.
+fn redirected(from: &Uri, location: &str) -> Result<Uri, GetError> {
+    let (scheme, authority) = (from.scheme_str().unwrap_or_default(), authority(from));
+    let has_scheme = location.split(['/', '?']).next().is_some_and(|first| first.ends_with(':'));
+    let whole = if has_scheme {
+        location.to_owned()
+    } else if location.starts_with("//") {
+        format!("{scheme}:{location}")
+    } else if location.starts_with('/') {
+        format!("{scheme}://{authority}{location}")
+    } else {
+        let folder = from.path().rsplit_once('/').map_or("", |(folder, _)| folder);
+        format!("{scheme}://{authority}{folder}/{location}")
+    };
+    let to = whole.parse().ok().filter(|to: &Uri| is_safe(to) && (is_tls(to) || !is_tls(from)));
+    to.ok_or_else(|| GetError::Redirect { location: location.to_owned() })
+}
+
+/// The host, and the port if the address has one.
+fn authority(address: &Uri) -> String {
+    let host = address.host().unwrap_or_default();
+    address.port_u16().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
+}
+
+/// The file with the CAs that the system trusts.
+fn system_ca(variables: Variables<'_>, exists: impl Fn(&Path) -> bool) -> Result<PathBuf, GetError> {
+    let named = variables("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
+    named.or_else(|| SYSTEM_CAS.iter().map(PathBuf::from).find(|path| exists(path))).ok_or(GetError::NoCa)
+}
+
+async fn read(address: &Uri, ca: Option<&Path>, limit: usize, variables: Variables<'_>) -> Result<Answer, GetError> {
+    let host = address.host().unwrap_or_default();
+    let port = address.port_u16().unwrap_or(if is_tls(address) { 443 } else { 80 });
+    let stream = match Proxy::for_server(host, port, variables)? {
+        Some(proxy) => proxy.connect(host, port).await?,
+        None => TcpStream::connect((bare(host), port)).await.map_err(failed)?,
+    };
+    if !is_tls(address) {
         return request(stream, address, limit).await;
     }
-    request(secured(stream, host, ca).await?, address, limit).await
+    let ca = ca.map_or_else(|| system_ca(variables, Path::exists), |ca| Ok(ca.to_owned()))?;
+    request(secured(stream, bare(host), &ca).await?, address, limit).await
 }
 
 /// Speaks TLS with a server, which needs a certificate of this CA for its name.
@@ -98,63 +202,32 @@ pub async fn secured(stream: TcpStream, host: &str, ca: &Path) -> Result<TlsStre
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(failed)
 }
 
-async fn request<S>(stream: S, address: &Uri, limit: usize) -> Result<Vec<u8>, GetError>
+async fn request<S>(stream: S, address: &Uri, limit: usize) -> Result<Answer, GetError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    let path = address.path_and_query().map_or("/", |path| path.as_str());
-    let authority = address.authority().map_or("", |authority| authority.as_str());
-    let request = Request::get(path).header(HOST, authority).body(Empty::<Bytes>::new()).map_err(failed)?;
+    let request = Request::get(address.path_and_query().map_or("/", |path| path.as_str()))
+        .header(header::HOST, authority(address))
+        .header(header::USER_AGENT, USER_AGENT)
+        .header(header::ACCEPT, "application/json, */*")
+        .header(header::ACCEPT_ENCODING, "identity")
+        .body(Empty::<Bytes>::new())
+        .map_err(failed)?;
     let answer = async move {
         let answer = sender.send_request(request).await.map_err(failed)?;
-        if answer.status().as_u16() != 200 {
-            return Err(GetError::Status(answer.status().as_u16()));
+        let location = answer.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
+        match (answer.status().as_u16(), location) {
+            (200, _) => {}
+            (301 | 302 | 303 | 307 | 308, Some(location)) => return Ok(Answer::Moved(location.to_owned())),
+            (status, _) => return Err(GetError::Status(status)),
         }
-        let body = Limited::new(answer.into_body(), limit).collect().await.map_err(failed)?;
-        Ok(body.to_bytes().to_vec())
+        match Limited::new(answer.into_body(), limit).collect().await {
+            Ok(body) => Ok(Answer::Document(body.to_bytes().to_vec())),
+            Err(error) if error.is::<LengthLimitError>() => Err(GetError::Length { limit }),
+            Err(error) => Err(failed(&*error)),
+        }
     };
     // The connection ends once nothing can be sent any more, or even before its answer is looked at.
     tokio::join!(answer, connection).0
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
-
-    #[test]
-    fn only_addresses_that_nobody_can_change_on_the_way_are_taken() {
-        let source = |address: &str| Source::new(address, PathBuf::new()).is_ok();
-        assert!(source("https://issuer.example/keys") && source("http://127.0.0.1:1/") && source("http://[::1]/"));
-        for address in ["http://issuer.example/keys", "ftp://127.0.0.1/", "keys.json", "", "https://"] {
-            assert!(!source(address), "{address}");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_document_is_read_up_to_its_limit_and_a_redirect_is_not_followed() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = format!("http://{}/keys?a=1", listener.local_addr().expect("it is bound"));
-        let source = Source::new(&address, PathBuf::new()).expect("it is on this machine");
-        let answers = [
-            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n",
-            "HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nabcdef",
-            "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:9/\r\nContent-Length: 0\r\n\r\n",
-        ];
-        let serves = async {
-            for answer in answers {
-                let (mut stream, _) = listener.accept().await.expect("a client");
-                let mut request = vec![0; 1_000];
-                let length = stream.read(&mut request).await.expect("a request");
-                assert!(request[..length].starts_with(b"GET /keys?a=1 HTTP/1.1\r\n"));
-                stream.write_all(answer.as_bytes()).await.expect("it is read");
-            }
-        };
-        let asks = async { [get(&source, 5).await, get(&source, 5).await, get(&source, 5).await] };
-        let ([whole, long, moved], ()) = tokio::join!(asks, serves);
-        assert_eq!(whole.expect("a document"), b"abcde");
-        assert!(matches!(long, Err(GetError::Failed(_))) && matches!(moved, Err(GetError::Status(302))));
-    }
 }

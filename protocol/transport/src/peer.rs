@@ -38,6 +38,16 @@ impl Peer {
     pub fn answered(&self) {
         self.handle.record(Progress::Answered);
     }
+
+    /// Records that the credentials with this hash were accepted on its connection.
+    pub fn logged_in_with(&self, hash: [u8; 32]) {
+        self.handle.set_login(hash);
+    }
+
+    /// Whether these are the credentials that were last accepted on its connection.
+    pub fn has_logged_in_with(&self, hash: [u8; 32]) -> bool {
+        self.handle.login() == Some(hash)
+    }
 }
 
 /// What a listener demands of callers.
