@@ -1,10 +1,12 @@
-//! A cluster with TLS works like one without, its certificates can be replaced while it runs, and no node can pretend
-//! to be another.
+//! A cluster with TLS works like one without, its certificates can be replaced while it runs, health says when they
+//! expire, and no node can pretend to be another.
 
+use crate::health::wait_for_health;
 use crate::{PROGRAM, runtime};
-use deploy::cert::issue::{Authority, Subject, Wanted};
+use deploy::cert::issue::{Authority, CA_CERT, Subject, Wanted};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::tls;
+use deploy::http;
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::command::seawall;
 use integration_tests::wait::eventually;
@@ -190,4 +192,43 @@ fn a_node_cannot_pretend_to_be_another() {
         let output = stranger.output().expect("the program runs");
         assert_eq!(output.status.code(), Some(7), "{}", String::from_utf8_lossy(&output.stderr));
     }
+}
+
+#[test]
+fn health_covers_the_cas_and_addresses_of_every_listener() {
+    let cluster =
+        TestCluster::start(PROGRAM, &Options { tls: true, controllers: 1, brokers: 1, dcs: 1, ..Options::default() });
+    let broker = NodeName::broker(1);
+    let (nodes_ca, cert, key) = tls::files(cluster.cluster.root(), broker);
+    wait_for_health(&cluster, "with new certificates", &[]);
+
+    // A CA that is valid for no days expires in the second in which it is made.
+    let (_, expired) = Authority::generate("Expired", 0).expect("a CA");
+    expired.write_ca(cluster.folder(), false).expect("the test's own folder");
+    let expired = cluster.folder().join(CA_CERT);
+    let read = |path: &std::path::Path| std::fs::read_to_string(path).expect("it was written");
+    let further = format!(
+        "listener.outside = {{ listen = \"127.0.0.1:0\", advertise = \"0.0.0.0:9\", \
+         tls = {{ cert = {cert:?}, key = {key:?}, ca = {expired:?}, client.auth = \"required\" }} }}\n"
+    );
+    let config = cluster.config_file(broker);
+    cluster.kill(broker);
+    std::fs::write(&config, read(config.as_ref()) + &further).expect("the test's own folder");
+    cluster.start_nodes(&[broker]);
+    wait_for_health(&cluster, "with a further listener", &["address-unreachable", "ca-expired"]);
+    let metrics = http::get(&cluster.node(broker).metrics(), "/metrics").expect("it answers").body;
+    let left = |set: &str| {
+        let name = format!("seawall_tls_certificate_expiry_seconds{{set=\"{set}\"}} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok()).expect("each file has a gauge")
+    };
+    assert!(left("listener.outside.ca") <= 0.0 && left("client.ca") > 0.0 && left("listener.outside") > 0.0);
+
+    let both = nodes_ca.with_extension("next");
+    std::fs::write(&both, read(&nodes_ca) + &read(&expired)).expect("the test's own folder");
+    std::fs::rename(&both, &nodes_ca).expect("the test's own folder");
+    eventually("health names every setting with the expired CA", || {
+        let said = cluster.cli_or(&["cluster", "health", "-o", "json"], &[3]);
+        let named = ["tls.ca of controller 1", " tls.ca of broker 1", "client.tls.ca of", "listener.outside.tls.ca of"];
+        if named.iter().all(|text| said.contains(text)) { Ok(()) } else { Err(said) }
+    });
 }

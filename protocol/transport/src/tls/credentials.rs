@@ -1,22 +1,25 @@
 //! The certificates that a process uses, read from files, and again while it runs. Whatever is used has passed all checks: a bad new set
 //! never replaces a good old one.
 
+use super::algorithms::{USABLE_KEYS, provider, signing_key};
 use super::expiry::Expiry;
 use super::files::{self, Bytes, CertificateInfo, Files, MinVersion, Mode, TlsError};
-use super::verify::{ConnectingPeer, DialledNode, Whom, identity_fault};
+use super::trust::{Purpose, Refusal, Trust};
+use super::verify::{ConnectingApplication, ConnectingPeer, DialledHost, DialledNode, Whom, identity_fault};
 use crate::limits::TLS_RELOAD_MS;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use protocol::identity::NodeIdentity;
 use protocol::rpc::pb::common::v1::ExpiringCertificate;
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::UnixTime;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -73,7 +76,7 @@ struct Loaded {
     info: Option<CertificateInfo>,
     /// Those of its own chain, then those of its CAs; of each, the first to expire first.
     expiries: Vec<Expiry>,
-    roots: Option<Arc<RootCertStore>>,
+    trust: Option<Arc<Trust>>,
     /// The certificate that this side presents.
     own: Option<Arc<CertifiedKey>>,
     /// For listeners that let only nodes in.
@@ -82,17 +85,16 @@ struct Loaded {
     others: Option<Arc<ServerConfig>>,
 }
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 fn library(error: impl fmt::Display) -> TlsError {
     TlsError::Library(error.to_string())
 }
 
-/// Lets in whoever has a certificate of these CAs.
-fn any_client(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider()).build().map_err(library)
+/// The settings for a connection to a web server, which needs a certificate of one of the CAs in a file.
+pub fn web_client(ca: &Path) -> Result<ClientConfig, TlsError> {
+    let verifier = Arc::new(DialledHost { trust: Arc::new(Trust::of_collection(ca)?) });
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(library)?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
 impl Credentials {
@@ -212,19 +214,19 @@ impl Credentials {
     /// The settings for one connection. A node checks the identity of the other side, an application its host name.
     pub(super) fn client(&self, whom: Whom) -> Result<Arc<ClientConfig>, TlsError> {
         let loaded = self.loaded.load();
-        let roots = loaded.roots.clone().ok_or(TlsError::Missing { what: "CA" })?;
-        let provider = provider();
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(versions(self.files.min_version))
-            .map_err(library)?;
-        let builder = match self.purpose {
+        let trust = loaded.trust.clone().ok_or(TlsError::Missing { what: "CA" })?;
+        let verifier: Arc<dyn ServerCertVerifier> = match self.purpose {
             Use::Node(me) => {
                 let (role, id) = whom.node().ok_or(TlsError::Missing { what: "node to expect" })?;
-                let verifier = DialledNode { roots, provider, cluster: me.cluster, role, id };
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+                Arc::new(DialledNode { trust, cluster: me.cluster, role, id })
             }
-            Use::Listener | Use::Application => builder.with_root_certificates(roots),
+            Use::Listener | Use::Application => Arc::new(DialledHost { trust }),
         };
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(versions(self.files.min_version))
+            .map_err(library)?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         let mut config = match &loaded.own {
             Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own)))),
             None => builder.with_no_client_auth(),
@@ -252,7 +254,8 @@ impl Loaded {
 
     /// Without the checks of [`Self::check`].
     fn build(files: &Files, purpose: Use, bytes: Bytes) -> Result<Self, TlsError> {
-        let roots = roots(files, &bytes)?;
+        let trust = files.ca.as_ref().zip(bytes.ca.as_ref()).map(|(path, pem)| Trust::new(path, pem));
+        let trust = trust.transpose()?.map(Arc::new);
         let (own, info) = own(files, &bytes)?.unzip();
         let mut expiries = Vec::new();
         if let (Some(pair), Some(own)) = (&files.pair, &own) {
@@ -261,19 +264,21 @@ impl Loaded {
         if let (Some(path), Some(pem)) = (&files.ca, &bytes.ca) {
             expiries.extend(Expiry::of_file(path, true, &files::certificates(path, pem)?));
         }
-        let mut loaded = Self { bytes, info, expiries, roots, own, nodes: None, others: None };
-        let clients = loaded.roots.as_ref().map(any_client).transpose()?;
-        match (purpose, clients) {
-            (Use::Listener, clients) => {
-                let clients = clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
+        let mut loaded = Self { bytes, info, expiries, trust, own, nodes: None, others: None };
+        match (purpose, loaded.trust.clone()) {
+            (Use::Listener, trust) => {
+                let clients: Arc<dyn ClientCertVerifier> = match trust {
+                    Some(trust) => Arc::new(ConnectingApplication { trust }),
+                    None => WebPkiClientVerifier::no_client_auth(),
+                };
                 loaded.others = Some(loaded.server(files, clients)?);
             }
             (_, None) => return Err(TlsError::Missing { what: "CA" }),
             (Use::Application, Some(_)) => {}
-            (Use::Node(me), Some(chain)) => {
+            (Use::Node(me), Some(trust)) => {
                 let server = |applications| {
-                    let (chain, provider, cluster) = (Arc::clone(&chain), provider(), me.cluster);
-                    loaded.server(files, Arc::new(ConnectingPeer { chain, provider, cluster, applications }))
+                    let (trust, cluster) = (Arc::clone(&trust), me.cluster);
+                    loaded.server(files, Arc::new(ConnectingPeer { trust, cluster, applications }))
                 };
                 let both = (server(false)?, server(true)?);
                 (loaded.nodes, loaded.others) = (Some(both.0), Some(both.1));
@@ -292,27 +297,29 @@ impl Loaded {
                 return Err(TlsError::NotYetValid { path: pair.cert.clone(), at: info.not_before });
             }
         }
-        match (purpose, &self.roots) {
-            (Use::Node(me), Some(roots)) => self.check_node(files, me, roots),
+        match (purpose, &self.trust) {
+            (Use::Node(me), Some(trust)) => self.check_node(files, me, trust),
             _ => Ok(()),
         }
     }
 
     /// Makes the checks that peers will make, so that a useless certificate is found here and with its file.
-    fn check_node(&self, files: &Files, me: NodeIdentity, roots: &Arc<RootCertStore>) -> Result<(), TlsError> {
+    fn check_node(&self, files: &Files, me: NodeIdentity, trust: &Arc<Trust>) -> Result<(), TlsError> {
         let (Some(own), Some(pair)) = (&self.own, &files.pair) else {
             return Err(TlsError::Missing { what: "certificate" });
         };
         let (leaf, chain) = own.cert.split_first().ok_or(TlsError::Missing { what: "certificate" })?;
         let refused = |role: &str, error: rustls::Error| match identity_fault(&error) {
             Some(source) => TlsError::Identity { path: pair.cert.clone(), source: source.clone() },
-            None => TlsError::Useless { path: pair.cert.clone(), reason: format!("as a {role}: {error}") },
+            None => {
+                let reason = Refusal::of(&error).map_or_else(|| error.to_string(), Refusal::to_string);
+                TlsError::Useless { path: pair.cert.clone(), reason: format!("as a {role}: {reason}") }
+            }
         };
         let (NodeIdentity { cluster, role, id }, now) = (me, UnixTime::now());
-        let dialled = DialledNode { roots: Arc::clone(roots), provider: provider(), cluster, role, id: Some(id) };
+        let dialled = DialledNode { trust: Arc::clone(trust), cluster, role, id: Some(id) };
         dialled.verify(leaf, chain, now).map_err(|error| refused("server", error))?;
-        any_client(roots)?.verify_client_cert(leaf, chain, now).map_err(|error| refused("client", error))?;
-        Ok(())
+        trust.verify(leaf, chain, Purpose::Client, now).map_err(|error| refused("client", error))
     }
 
     fn server(&self, files: &Files, verifier: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
@@ -329,26 +336,18 @@ impl Loaded {
     }
 }
 
-fn roots(files: &Files, bytes: &Bytes) -> Result<Option<Arc<RootCertStore>>, TlsError> {
-    let (Some(path), Some(pem)) = (&files.ca, &bytes.ca) else { return Ok(None) };
-    let mut roots = RootCertStore::empty();
-    for cert in files::certificates(path, pem)? {
-        roots.add(cert).map_err(TlsError::content(path, "CA certificate"))?;
-    }
-    Ok(Some(Arc::new(roots)))
-}
-
 fn own(files: &Files, bytes: &Bytes) -> Result<Option<(Arc<CertifiedKey>, CertificateInfo)>, TlsError> {
     let (Some(pair), Some((cert, key))) = (&files.pair, &bytes.pair) else { return Ok(None) };
+    // The key comes first: if one file has both and the key is encrypted, that is the error which helps.
+    let key = signing_key(&files::private_key(&pair.key, key)?).ok_or_else(|| {
+        TlsError::content(&pair.key, "usable private key")(format!("it is damaged, or not one of these: {USABLE_KEYS}"))
+    })?;
     let chain = files::certificates(&pair.cert, cert)?;
-    let key = files::private_key(&pair.key, key)?;
-    let key = provider().key_provider.load_private_key(key);
-    let key = key.map_err(TlsError::content(&pair.key, "usable private key"))?;
     let info = files::read_certificate(&chain[0]).map_err(TlsError::content(&pair.cert, "certificate"))?;
-    let certified = CertifiedKey::new(chain, key);
-    let mismatch = |_| TlsError::KeyMismatch { key: pair.key.clone(), cert: pair.cert.clone() };
-    certified.keys_match().map_err(mismatch)?;
-    Ok(Some((Arc::new(certified), info)))
+    if !key.public_key().is_some_and(|public_key| files::has_key(&chain[0], &public_key)) {
+        return Err(TlsError::KeyMismatch { key: pair.key.clone(), cert: pair.cert.clone() });
+    }
+    Ok(Some((Arc::new(CertifiedKey::new(chain, key)), info)))
 }
 
 /// Reads the files of each set again at intervals, and at once when `hurry` is notified. Never returns.

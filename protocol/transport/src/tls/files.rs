@@ -1,6 +1,7 @@
 //! Certificates, keys and CAs in PEM files. Never writes a file and never prints a key.
 
 use super::expiry::date;
+use super::formats::{Wanted, conversion};
 use crate::limits::TLS_FILE_BYTES_MAX;
 use protocol::identity::{IdentityError, NodeIdentity};
 use rustls::RootCertStore;
@@ -21,7 +22,7 @@ pub enum MinVersion {
     /// TLS 1.3 only.
     #[default]
     Tls13,
-    /// TLS 1.2 as well, for old peers.
+    /// TLS 1.2 as well.
     Tls12,
 }
 
@@ -70,6 +71,8 @@ pub enum TlsError {
     TooLarge { path: PathBuf },
     #[error("{} holds no {what}: {reason}", path.display())]
     Content { path: PathBuf, what: &'static str, reason: String },
+    #[error("{} is {format}, and Seawall reads only PEM files without a password; convert it with {command}", path.display())]
+    Format { path: PathBuf, format: &'static str, command: String },
     #[error("the key in {} is not that of the certificate in {}", key.display(), cert.display())]
     KeyMismatch { key: PathBuf, cert: PathBuf },
     #[error("the certificate in {} expired at {}", path.display(), date(*at))]
@@ -200,7 +203,7 @@ impl Files {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let unreadable = |source| TlsError::Unreadable { path: path.to_path_buf(), source };
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(unreadable)?;
@@ -211,17 +214,31 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     Ok(bytes)
 }
 
+/// The error for a file that does not hold what is wanted: the name of its format, if that is known, and otherwise `reason`.
+fn unusable(path: &Path, bytes: &[u8], wanted: Wanted, reason: impl ToString) -> TlsError {
+    match (conversion(path, bytes, wanted), wanted) {
+        (Some((format, command)), _) => TlsError::Format { path: path.to_path_buf(), format, command },
+        (None, Wanted::Certificates) => TlsError::content(path, "certificate")(reason),
+        (None, Wanted::Key) => TlsError::content(path, "private key")(reason),
+    }
+}
+
 pub(super) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(TlsError::content(path, "certificate"))?;
+    let found = found.map_err(|error| unusable(path, pem, Wanted::Certificates, error))?;
     if found.is_empty() {
-        return Err(TlsError::content::<&str>(path, "certificate")("there is no CERTIFICATE section"));
+        return Err(unusable(path, pem, Wanted::Certificates, "there is no CERTIFICATE section"));
     }
     Ok(found)
 }
 
 pub(super) fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(TlsError::content(path, "private key"))
+    PrivateKeyDer::from_pem_slice(pem).map_err(|error| unusable(path, pem, Wanted::Key, error))
+}
+
+/// Whether a certificate is for this public key, which is in the form of SubjectPublicKeyInfo.
+pub(super) fn has_key(der: &[u8], public_key: &[u8]) -> bool {
+    X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.public_key().raw == public_key)
 }
 
 /// Seconds since 1970.

@@ -3,6 +3,7 @@
 
 use super::credentials::Credentials;
 use super::files::{Mode, subject};
+use super::trust::Refusal;
 use super::verify::{Whom, identity, identity_fault};
 use crate::limits::{TLS_HANDSHAKE_MS, TLS_HANDSHAKES_MAX};
 use crate::recognition::Unread;
@@ -119,10 +120,19 @@ impl Failed {
     }
 }
 
-fn tls_reason(error: &Error) -> &'static str {
+pub(super) fn tls_reason(error: &Error) -> &'static str {
     use CertificateError as C;
     if identity_fault(error).is_some() {
         return "identity";
+    }
+    if let Some(refusal) = Refusal::of(error) {
+        return match refusal {
+            Refusal::Signature => "certificate_signature",
+            Refusal::Algorithm | Refusal::ShortKey(_) => "certificate_algorithm",
+            Refusal::Issuer => "certificate_issuer",
+            Refusal::Purpose(_) => "certificate_purpose",
+            Refusal::Invalid(_) => "certificate_invalid",
+        };
     }
     match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => "not_tls",
@@ -130,15 +140,20 @@ fn tls_reason(error: &Error) -> &'static str {
         Error::InvalidCertificate(C::Expired | C::ExpiredContext { .. }) => "certificate_expired",
         Error::InvalidCertificate(C::NotValidYet | C::NotValidYetContext { .. }) => "certificate_not_yet_valid",
         Error::InvalidCertificate(C::UnknownIssuer) => "unknown_ca",
-        Error::InvalidCertificate(C::InvalidPurpose | C::InvalidPurposeContext { .. }) => "certificate_purpose",
-        Error::InvalidCertificate(_) => "certificate",
+        // These two are about the signature of the handshake. Those in the chain end in a `Refusal`.
+        Error::InvalidCertificate(C::BadSignature) => "certificate",
+        Error::InvalidCertificate(C::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }) => "certificate_algorithm",
+        Error::InvalidCertificate(_) => "certificate_invalid",
         Error::PeerIncompatible(
             PeerIncompatible::Tls12NotOffered
             | PeerIncompatible::Tls12NotOfferedOrEnabled
+            // A hello of TLS 1.0 or 1.1 has no such extension.
+            | PeerIncompatible::SignatureAlgorithmsExtensionRequired
             | PeerIncompatible::Tls13RequiredForQuic
             | PeerIncompatible::SupportedVersionsExtensionRequired,
         )
         | Error::AlertReceived(AlertDescription::ProtocolVersion) => "version",
+        Error::PeerIncompatible(_) => "no_common_algorithm",
         Error::AlertReceived(_) => "peer_refused",
         _ => "protocol",
     }
@@ -184,9 +199,10 @@ fn explain(error: io::Error) -> BoxError {
         Some(Error::AlertReceived(alert)) => {
             format!("the listener refuses our certificate or version: {alert:?}").into()
         }
-        Some(tls) => match identity_fault(tls) {
-            Some(another_node) => another_node.clone().into(),
-            None => tls.clone().into(),
+        Some(tls) => match (identity_fault(tls), Refusal::of(tls)) {
+            (Some(another_node), _) => another_node.clone().into(),
+            (_, Some(refusal)) => refusal.clone().into(),
+            _ => tls.clone().into(),
         },
     }
 }

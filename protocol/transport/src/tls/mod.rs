@@ -3,13 +3,17 @@
 //! Certificates are read again every few seconds, and new ones are used for new connections. Sessions are never resumed, since a resumed
 //! one could outlive its certificate. There are no revocation lists: certificates are short-lived, or the CA is replaced.
 
+mod algorithms;
 mod credentials;
 mod expiry;
 mod files;
+mod formats;
 mod handshake;
+mod leaf;
+mod trust;
 mod verify;
 
-pub use credentials::{CERTIFICATE_EXPIRY, Credentials, RELOAD_FAILURES, RELOADS, Use, watch};
+pub use credentials::{CERTIFICATE_EXPIRY, Credentials, RELOAD_FAILURES, RELOADS, Use, watch, web_client};
 pub use expiry::{Expiry, date};
 pub(super) use files::read_roots;
 pub use files::{CertificateInfo, Files, KeyPair, MinVersion, Mode, TlsError, read_certificate, read_chain};

@@ -1,18 +1,17 @@
-//! The checks of the other side's certificate. rustls checks chain, time and purpose; this adds the node's identity, within the handshake,
-//! so that the refused side gets a TLS alert.
+//! The checks of the other side's certificate, as rustls calls them. [`Trust`] checks chain, time and purpose; this adds the signature of
+//! the handshake and the node's identity, within the handshake, so that the refused side gets a TLS alert.
 
+use super::algorithms::ALGORITHMS;
 use super::files::read_certificate;
+use super::leaf::Leaf;
+use super::trust::{Purpose, Trust};
 use protocol::identity::{IdentityError, NodeIdentity, NodeRole};
 use protocol::ids::{BrokerId, ControllerId};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore, SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -46,7 +45,7 @@ pub(super) fn identity(cert: &CertificateDer<'_>) -> Result<Option<NodeIdentity>
     read_certificate(cert).map_err(|_| IdentityError::Missing)?.identity()
 }
 
-/// Has signatures checked as rustls does.
+/// Has rustls check that the peer has signed the handshake with the key of its certificate.
 macro_rules! check_signatures {
     () => {
         fn verify_tls12_signature(
@@ -55,7 +54,7 @@ macro_rules! check_signatures {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+            verify_tls12_signature(message, &Leaf::new(cert).der, dss, &ALGORITHMS)
         }
 
         fn verify_tls13_signature(
@@ -64,11 +63,11 @@ macro_rules! check_signatures {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+            verify_tls13_signature(message, &Leaf::new(cert).der, dss, &ALGORITHMS)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.provider.signature_verification_algorithms.supported_schemes()
+            ALGORITHMS.supported_schemes()
         }
     };
 }
@@ -88,8 +87,7 @@ pub(super) fn identity_fault(error: &Error) -> Option<&IdentityError> {
 /// Checks the node that this side has dialled.
 #[derive(Debug)]
 pub(super) struct DialledNode {
-    pub(super) roots: Arc<RootCertStore>,
-    pub(super) provider: Arc<CryptoProvider>,
+    pub(super) trust: Arc<Trust>,
     pub(super) cluster: Uuid,
     pub(super) role: NodeRole,
     /// None: any node of that role.
@@ -104,9 +102,7 @@ impl DialledNode {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let parsed = ParsedCertificate::try_from(cert)?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
+        self.trust.verify(cert, intermediates, Purpose::Server(None), now)?;
         identity(cert).and_then(|found| self.check(found)).map_err(refuse)
     }
 
@@ -139,12 +135,55 @@ impl ServerCertVerifier for DialledNode {
     check_signatures!();
 }
 
-/// Checks whoever has connected to a node.
+/// Checks the server that an application has dialled by its host name.
+#[derive(Debug)]
+pub(super) struct DialledHost {
+    pub(super) trust: Arc<Trust>,
+}
+
+impl ServerCertVerifier for DialledHost {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.trust.verify(end_entity, intermediates, Purpose::Server(Some(server_name)), now)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    check_signatures!();
+}
+
+/// Checks an application that has connected to a broker's listener for applications.
+#[derive(Debug)]
+pub(super) struct ConnectingApplication {
+    pub(super) trust: Arc<Trust>,
+}
+
+impl ClientCertVerifier for ConnectingApplication {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.trust.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.trust.verify(end_entity, intermediates, Purpose::Client, now).map(|()| ClientCertVerified::assertion())
+    }
+
+    check_signatures!();
+}
+
+/// Checks whoever has connected to a listener with the node's own certificate.
 #[derive(Debug)]
 pub(super) struct ConnectingPeer {
-    /// The check of rustls.
-    pub(super) chain: Arc<dyn ClientCertVerifier>,
-    pub(super) provider: Arc<CryptoProvider>,
+    pub(super) trust: Arc<Trust>,
     pub(super) cluster: Uuid,
     /// Certificates that name no node are accepted, too: applications may connect to controllers.
     pub(super) applications: bool,
@@ -165,7 +204,7 @@ impl ConnectingPeer {
 
 impl ClientCertVerifier for ConnectingPeer {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chain.root_hint_subjects()
+        &self.trust.subjects
     }
 
     fn verify_client_cert(
@@ -174,9 +213,9 @@ impl ClientCertVerifier for ConnectingPeer {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.chain.verify_client_cert(end_entity, intermediates, now)?;
+        self.trust.verify(end_entity, intermediates, Purpose::Client, now)?;
         identity(end_entity).and_then(|found| self.check(found)).map_err(refuse)?;
-        Ok(verified)
+        Ok(ClientCertVerified::assertion())
     }
 
     check_signatures!();

@@ -311,6 +311,8 @@ fn the_documentation_explains_every_reason() {
     let explained: BTreeSet<&str> = items.flat_map(|reasons| reasons.split('`').skip(1).step_by(2)).collect();
     // Those that a listener counts when the dialler refuses, and those in other tests.
     let mut counted = BTreeSet::from(["certificate", "closed", "not_tls", "peer_refused", "timeout", "version"]);
+    counted.extend(["certificate_algorithm", "certificate_invalid", "certificate_issuer", "certificate_signature"]);
+    counted.extend(["busy", "no_common_algorithm", "protocol"]);
     counted.extend(cases().iter().filter_map(|case| match case.outcome {
         Outcome::Listener(reason) => Some(reason),
         _ => None,
@@ -357,4 +359,23 @@ async fn tls_1_2_is_accepted_only_if_configured() {
     assert!(counts.reasons().is_empty(), "{:?}", counts.reasons());
     version(&authorities, MinVersion::Tls13, old).await.expect_err("1.2 to 1.3");
     assert_eq!(counts.reasons(), ["version"]);
+}
+
+#[test]
+fn a_client_that_is_too_old_is_counted_by_what_it_lacks() {
+    let authorities = Authorities::new();
+    let mut files = authorities.files(Some(&broker(1)), None);
+    files.min_version = MinVersion::Tls12;
+    let config = Credentials::load(files, Use::Listener).expect("good").server(false).expect("a listener");
+    let signature_algorithms: &[u8] = &[0, 8, 0, 13, 0, 4, 0, 2, 4, 3];
+    for (minor, extensions, reason) in [(2, &[][..], "version"), (3, signature_algorithms, "no_common_algorithm")] {
+        // A hello of TLS 1.1 or 1.2 that offers only TLS_RSA_WITH_AES_128_CBC_SHA.
+        let hello = [&[3, minor][..], &[7; 32], &[0, 0, 2, 0, 0x2F, 1, 0], extensions].concat();
+        let length = hello.len() as u8;
+        let record = [&[22, 3, 1, 0, length + 4, 1, 0, 0, length][..], &hello].concat();
+        let mut server = rustls::ServerConnection::new(Arc::clone(&config)).expect("a connection");
+        server.read_tls(&mut record.as_slice()).expect("memory");
+        let error = server.process_new_packets().expect_err("nothing fits");
+        assert_eq!(crate::tls::handshake::tls_reason(&error), reason, "{error}");
+    }
 }

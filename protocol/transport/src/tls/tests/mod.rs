@@ -2,6 +2,8 @@
 
 mod certificates;
 mod expiry;
+mod issuing;
+mod kinds;
 mod matrix;
 mod scenarios;
 mod setup;
