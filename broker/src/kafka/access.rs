@@ -55,17 +55,26 @@ fn host_text(host: access::Host) -> String {
     }
 }
 
-/// None: the filter names a principal or host that no ACL can have, so it finds nothing, as in Kafka.
+/// None: the filter names a resource, principal or host that no ACL can have, so it finds nothing, as in Kafka.
 fn read_filter(filter: DeleteAclsFilter) -> Result<Option<AclFilter>, ApiError> {
     let principal = filter.principal_filter.map(|text| text.parse().ok());
     let host = filter.host_filter.map(|text| text.parse().ok());
     if principal == Some(None) || host == Some(None) {
         return Ok(None);
     }
+    let (matching, name) =
+        match (coded("pattern type", filter.pattern_type_filter, NameMatch::from_code)?, filter.resource_name_filter) {
+            // No ACL has an empty name, and the controller would take one for "any name". Only the wildcard stands for it.
+            (NameMatch::Resource, Some(name)) if name.is_empty() => {
+                (NameMatch::SamePatternOf(PatternType::Literal), Some(access::WILDCARD.to_owned()))
+            }
+            (_, Some(name)) if name.is_empty() => return Ok(None),
+            other => other,
+        };
     Ok(Some(AclFilter {
         resource: optional("resource type", filter.resource_type_filter, ResourceType::from_code)?,
-        matching: coded("pattern type", filter.pattern_type_filter, NameMatch::from_code)?,
-        name: filter.resource_name_filter,
+        matching,
+        name,
         principal: principal.flatten(),
         host: host.flatten(),
         operation: optional("operation", filter.operation, Operation::from_code)?,
@@ -452,6 +461,43 @@ mod tests {
         assert_eq!(refused("shop", &[("of_a_plugin", false)]), "quota");
         assert_eq!(refused("shop", &[("request_percentage", false), ("request_percentage", true)]), "quota");
         assert_eq!(refused("", &[("request_percentage", false)]), USER);
+    }
+
+    #[test]
+    fn a_filter_with_an_empty_name_does_not_match_every_name() {
+        let matched = |pattern_type_filter| {
+            let (resource_type_filter, operation, permission_type) = (ANY, ANY, ANY);
+            let resource_name_filter = Some(String::new());
+            let filter = DeleteAclsFilter {
+                resource_type_filter,
+                resource_name_filter,
+                pattern_type_filter,
+                principal_filter: None,
+                host_filter: None,
+                operation,
+                permission_type,
+            };
+            // As the controller reads it.
+            let filter = read_filter(filter)
+                .expect("it is legal")
+                .map(|filter| convert::acl_filter(&(&filter).into()).expect("it was written"));
+            let acl = |name: &str| {
+                let creation = AclCreation {
+                    resource_type: 2,
+                    resource_name: name.to_owned(),
+                    resource_pattern_type: 3,
+                    principal: "User:ann".to_owned(),
+                    host: "*".to_owned(),
+                    operation: 3,
+                    permission_type: 3,
+                };
+                read_acl(&creation).expect("it is an ACL")
+            };
+            ["orders", "*"].map(|name| filter.as_ref().is_some_and(|filter| filter.matches(&acl(name))))
+        };
+        let (any, matching, literal, prefixed) = (1, 2, 3, 4);
+        assert_eq!([any, literal, prefixed].map(matched), [[false; 2]; 3]);
+        assert_eq!(matched(matching), [false, true]);
     }
 
     #[test]

@@ -89,6 +89,14 @@ fn documented_commands_are_accepted() {
 }
 
 #[test]
+fn an_empty_name_does_not_remove_all_acls_of_a_user() {
+    for option in ["--topic", "--group", "--transactional-id", "--"] {
+        let parse = |value| Cli::try_parse_from(["seawall", "acl", "remove", "ann", option, value]);
+        assert!(parse("read").is_ok() && parse("").is_err(), "{option}");
+    }
+}
+
+#[test]
 fn invalid_commands_are_usage_errors() {
     for line in [
         "topic create",

@@ -5,6 +5,7 @@ use crate::cli::context::Context;
 use crate::cli::exit::{EXIT_CODES, Exit, Failure};
 use crate::cli::output::{cells, table};
 use access::{CLUSTER, WILDCARD};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -36,17 +37,18 @@ pub enum Verb {
     Remove(Remove),
 }
 
+// An empty name, as from a shell variable that is not set, would make a filter match everything.
 /// Which resources.
 #[derive(Debug, Args)]
 pub(super) struct Resources {
     /// Topics; * stands for all
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     topic: Vec<String>,
     /// Consumer groups
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     group: Vec<String>,
     /// Transactional ids
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     transactional_id: Vec<String>,
     /// The cluster as a whole
     #[arg(long)]
@@ -77,10 +79,10 @@ pub struct List {
     #[arg(long = "of", alias = "principal", value_name = "USER")]
     of: Option<String>,
     /// Only those that concern this topic
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     topic: Option<String>,
     /// Only those that concern this group
-    #[arg(long, value_name = "NAME", conflicts_with = "topic")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), conflicts_with = "topic")]
     group: Option<String>,
 }
 
@@ -90,7 +92,7 @@ pub struct Remove {
     #[arg(id = "principal", value_name = "USER")]
     user: String,
     /// Only these operations, separated by commas [default: all]
-    #[arg(value_name = "OPERATION,...", value_delimiter = ',')]
+    #[arg(value_name = "OPERATION,...", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     operations: Vec<String>,
     #[command(flatten)]
     resources: Resources,
