@@ -4,12 +4,14 @@ use crate::batches;
 use crate::known::{self, Uses};
 use crate::names::Names;
 use kafka::frame::Request as _;
-use kafka::messages::ProduceRequest;
+use kafka::messages::{AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest, ProduceRequest};
 use kafka::value::Value;
 use std::fmt::Write as _;
 
 /// Fields that say what an element of an array is about.
-const SUBJECTS: [&str; 18] = [
+const SUBJECTS: [&str; 20] = [
+    "user",
+    "transactional_id",
     "name",
     "topic",
     "topic_name",
@@ -28,6 +30,14 @@ const SUBJECTS: [&str; 18] = [
     "broker_id",
     "producer_id",
     "topic_id",
+];
+
+/// Requests that one server may carry out and the other refuse, after which they have different data.
+const STORING: [&str; 4] = [
+    ProduceRequest::NAME,
+    CreateAclsRequest::NAME,
+    AlterClientQuotasRequest::NAME,
+    AlterUserScramCredentialsRequest::NAME,
 ];
 
 /// Stands before the fields beside an error. Few clients read them.
@@ -69,8 +79,8 @@ impl Comparison<'_> {
     pub(crate) fn differ(&mut self, path: &str, kafka: Option<&Value>, seawall: Option<&Value>) {
         let succeeds = |value: Option<&Value>| value == Some(&Value::Number(0));
         let is_allowed = known::is_allowed(self.api, path, kafka, seawall, &mut self.uses);
-        // Of the differences that are wanted, only these leave the servers with other records.
-        let matters = !is_allowed || self.api == ProduceRequest::NAME;
+        // Of the differences that are wanted, only these leave the servers with other data.
+        let matters = !is_allowed || STORING.contains(&self.api);
         self.is_apart |=
             path.is_empty() || matters && path.ends_with("error_code") && succeeds(kafka) != succeeds(seawall);
         if !is_allowed {
@@ -157,12 +167,34 @@ fn is_named_anew(about: &str) -> bool {
 
 fn subject(element: &Value) -> String {
     let Value::Fields(fields) = element else { return text(element) };
+    if let Some(about) = compound_subject(fields) {
+        return about.replace('/', "|");
+    }
     let empty = [Value::Null, Value::Text(String::new()), Value::Id(uuid::Uuid::nil())];
     let about = SUBJECTS.into_iter().find_map(|subject| {
         fields.iter().find(|(field, value)| *field == subject && !empty.contains(value)).map(|(_, value)| text(value))
     });
     // A slash would part the path.
     about.unwrap_or_default().replace('/', "|")
+}
+
+/// What an ACL or a quota is about. No single field says that.
+fn compound_subject(fields: &[(&'static str, Value)]) -> Option<String> {
+    let field = |name: &str| fields.iter().find(|(field, _)| *field == name).map(|(_, value)| value);
+    let names: &[&str] = match () {
+        () if field("principal").is_some() || field("acls").is_some() => {
+            &["resource_name", "resource_type", "pattern_type", "principal", "host", "operation", "permission_type"]
+        }
+        () if field("entity_type").is_some() => &["entity_type"],
+        () if field("mechanism").is_some() => &["mechanism"],
+        () => {
+            let Value::List(parts) = field("entity")? else { return None };
+            let mut parts: Vec<_> = parts.iter().map(text).collect();
+            parts.sort();
+            return Some(parts.join(" "));
+        }
+    };
+    Some(names.iter().filter_map(|name| field(name)).map(text).collect::<Vec<_>>().join(" "))
 }
 
 /// A value for people. Fields with nothing in them are left out.

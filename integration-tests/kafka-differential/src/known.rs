@@ -2,7 +2,7 @@
 //! somebody has yet to write.
 
 use kafka::value::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What may differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,12 +19,14 @@ enum Allowed {
     Errors(&'static [i64]),
     /// Exactly these texts.
     Texts(&'static str, &'static str),
+    /// The same value in another spelling, such as `+7` for `7`.
+    Spelling,
     /// Only Seawall has this.
     More,
     /// Only Kafka has this.
     Less,
 }
-use Allowed::{Anything, Errors, Less, More, Names, Numbers, Something, Texts};
+use Allowed::{Anything, Errors, Less, More, Names, Numbers, Something, Spelling, Texts};
 
 /// A row of the table.
 #[derive(Debug)]
@@ -47,7 +49,6 @@ const MACHINE: &str = "it depends on the machine and on what runs there";
 const FEWER: &str = "Seawall has fewer of these, and clients use what both have";
 const EPOCHS: &str = "clients only compare epochs, and Seawall needs fewer";
 const DEFAULT: &str = "Seawall's default is another one; docs/limits.md says why";
-const ONE_VALUE: &str = "it can have one value only, so it is never set";
 const SYNONYMS: &str = "the settings behind a default are those of each server";
 const UNREAD: &str = "clients read nothing beside this error, or are better off with the true bounds";
 const SEVERAL: &str = "the request has several mistakes, and each server names the one that it finds first";
@@ -55,17 +56,21 @@ const NICER: &str = "Kafka's answer to this mistake is an unknown error, which t
 const TOGETHER: &str = "Kafka refuses all batches of a request if one has an unknown codec or format";
 const TWICE: &str = "the request names it twice, and one answer is enough";
 const GONE: &str = "a group that never had members is gone with its last offset, and in Kafka minutes later";
-const CONFIGS: &str = "only topics and brokers have configs";
+const CONFIGS: &str = "only topics, brokers and groups have configs";
 const WHOLE: &str =
     "partitions of one thread are read before those of the next, and the first batch of each answer may be too large";
 const LATE: &str = "Kafka's groups hear later of topics and of their partitions";
+const TESTED_KAFKA: &str = "the Kafka of this test has another default in its file";
+const HIDDEN: &str = "Kafka takes it, but does not list it";
+const NO_STREAMS: &str = "there are no streams groups, so it is only stored";
+const LATE_REQUEST: &str = "a request that arrives after its producer's abort is refused without fencing the producer";
 const SESSION: &str = "a fetch session ends with its connection";
 
 #[rustfmt::skip]
 static TABLE: &[Row] = &[
     row("", "throttle_time_ms", Anything, MACHINE),
     row("", "error_message", Anything, TEXT),
-    row("", "record_errors", Anything, TEXT),
+    row("", "batch_index_error_message", Anything, TEXT),
     row("", "documentation", Anything, TEXT),
     row("", "port", Anything, MACHINE),
     row("", "cluster_id", Names, OWN),
@@ -80,18 +85,32 @@ static TABLE: &[Row] = &[
     row("", "refused/authorized_operations", Anything, UNREAD),
     row("", "refused/topic_authorized_operations", Anything, UNREAD),
 
-    row("", "configs[file.delete.delay.ms]/config_source", Numbers(1, 5), ONE_VALUE),
-    row("", "configs[flush.messages]/config_source", Numbers(1, 5), "Kafka's default asks for no syncs, and so for nothing"),
+    row("", "configs/value", Spelling, "each server may show a value as it was set, or in its usual spelling"),
+    row("", "configs[consumer.assignment.interval.ms]/config_source", Numbers(4, 5), TESTED_KAFKA),
+    row("", "configs[consumer.assignment.interval.ms]/value", Texts("0", "1000"), TESTED_KAFKA),
+    row("", "configs[consumer.assignor.offload.enable]/config_source", Numbers(4, 5), TESTED_KAFKA),
+    row("", "configs[consumer.assignor.offload.enable]/value", Texts("false", "true"), TESTED_KAFKA),
+    row("", "configs[share.assignor.offload.enable]", More, HIDDEN),
+    row("", "configs[streams.acceptable.recovery.lag]", More, HIDDEN),
+    row("", "configs[streams.assignor.name]/value", Texts("sticky", ""), NO_STREAMS),
+    row("", "configs[streams.assignor.offload.enable]", More, HIDDEN),
+    row("", "configs[streams.num.warmup.replicas]", More, HIDDEN),
+    row("", "configs[streams.rack.aware.assignment.tags]/config_type", Numbers(7, 2), NO_STREAMS),
+    row("", "configs[streams.task.offset.interval.ms]", More, HIDDEN),
     row("", "configs[flush.messages]/value", Anything, DEFAULT),
-    row("", "configs[flush.ms]/config_source", Numbers(5, 1), "it is one setting with flush.messages"),
     row("", "configs[max.decompressed.message.bytes]/value", Anything, DEFAULT),
     row("", "configs[min.insync.dcs]", More, "only Seawall has it"),
-    row("", "configs[preallocate]/config_source", Numbers(1, 5), ONE_VALUE),
     row("", "configs[segment.bytes]/value", Anything, DEFAULT),
 
+    row("AddOffsetsToTxn", "error_code", Numbers(47, 48), LATE_REQUEST),
+    row("AddOffsetsToTxn", "error_code", Numbers(90, 48), LATE_REQUEST),
+    row("AddOffsetsToTxn", "error_code", Numbers(90, 120), LATE_REQUEST),
+    row("AlterClientQuotas", "error_code", Numbers(42, 0), "Seawall also takes rates that are too large for Kafka"),
     row("AlterConfigs", "error_code", Errors(&[3, 17, 40, 42]), SEVERAL),
     row("AlterConfigs", "responses", Less, TWICE),
     row("AlterPartitionReassignments", "error_code", Errors(&[3, 38, 39]), SEVERAL),
+    row("AlterUserScramCredentials", "error_code", Errors(&[33, 91, 92, 93]), SEVERAL),
+    row("AlterUserScramCredentials", "error_code", Numbers(92, 0), "Seawall changes both mechanisms of a user in one request"),
     row("ApiVersions", "api_keys", Less, FEWER),
     row("ApiVersions", "api_keys/max_version", Something, FEWER),
     row("ApiVersions", "error_code", Numbers(42, 0), "Seawall takes any name for the client's program"),
@@ -100,25 +119,24 @@ static TABLE: &[Row] = &[
     row("ApiVersions", "supported_features", Less, FEWER),
     row("ApiVersions", "supported_features", More, "in version 3, Kafka leaves out those that can be switched off"),
     row("ApiVersions", "supported_features/min_version", Numbers(0, 1), "it cannot be switched off"),
-    row("ConsumerGroupDescribe", "authorized_operations", Numbers(3_400, 328), CONFIGS),
     row("ConsumerGroupHeartbeat", "assignment", More, LATE),
     row("ConsumerGroupHeartbeat", "assignment/topic_partitions", More, LATE),
     row("ConsumerGroupHeartbeat", "assignment/topic_partitions/partitions", Something, LATE),
     row("ConsumerGroupHeartbeat", "error_code", Errors(&[25, 42, 69]), SEVERAL),
+    row("CreateAcls", "error_code", Numbers(-1, 42), NICER),
+    row("CreateAcls", "error_code", Numbers(42, 0), "Seawall also takes * as the name of the cluster"),
     row("CreatePartitions", "error_code", Errors(&[3, 17, 37, 39, 42]), SEVERAL),
     row("CreatePartitions", "results", Less, TWICE),
-    row("CreateTopics", "configs/value", Texts(" 604800000 ", "604800000"), "Kafka repeats what the client wrote"),
     row("CreateTopics", "error_code", Errors(&[17, 37, 38, 39, 40, 42]), SEVERAL),
     row("DeleteGroups", "error_code", Numbers(0, 69), GONE),
     row("DeleteRecords", "error_code", Errors(&[1, 3]), SEVERAL),
     row("DeleteRecords", "partitions", More, "the request names it twice, and each has its answer"),
     row("DeleteRecords", "topics", More, "the request names it twice, and each has its answer"),
+    row("DescribeClientQuotas", "error_code", Numbers(35, 42), "an unknown type of entity is a mistake, whatever the version"),
+    row("DescribeClientQuotas", "error_code", Numbers(42, 0), "no quota is for both an address and a user, so none is found"),
     row("DescribeCluster", "refused/cluster_id", Anything, UNREAD),
-    row("DescribeConfigs", "configs[consumer.session.timeout.ms]/read_only", Something, "groups cannot change it"),
-    row("DescribeConfigs", "error_code", Numbers(0, 42), CONFIGS),
     row("DescribeConfigs", "synonyms", Anything, SYNONYMS),
     row("DescribeConfigs", "synonyms/value", Anything, SYNONYMS),
-    row("DescribeGroups", "authorized_operations", Numbers(3_400, 328), CONFIGS),
     row("DescribeGroups", "error_code", Numbers(0, 69), GONE),
     row("DescribeGroups", "group_state", Texts("Empty", "Dead"), GONE),
     row("DescribeLogDirs", "log_dir", Something, MACHINE),
@@ -129,6 +147,10 @@ static TABLE: &[Row] = &[
     row("DescribeQuorum", "leader_epoch", Something, OWN),
     row("DescribeQuorum", "log_end_offset", Something, OWN),
     row("DescribeQuorum", "replica_directory_id", Anything, OWN),
+    row("DescribeTransactions", "transaction_start_time_ms", Less, "an abort without a transaction has no start"),
+    row("DescribeTransactions", "transaction_start_time_ms", Something, MACHINE),
+    row("DescribeUserScramCredentials", "error_code", Numbers(92, 0), TWICE),
+    row("DescribeUserScramCredentials", "error_code", Numbers(92, 91), TWICE),
     row("Fetch", "error_code", Errors(&[3, 100]), SEVERAL),
     row("Fetch", "error_code", Numbers(-1, 0), "there are no transactions, so a wrong isolation level changes nothing"),
     row("Fetch", "error_code", Numbers(-1, 1), NICER),
@@ -214,6 +236,16 @@ fn is_there(value: Option<&Value>) -> bool {
     value.is_some_and(|value| ![Value::Null, Value::Number(-1)].contains(value))
 }
 
+/// The items of a config's value, without spaces, plus signs, capitals and repetitions. Decimal numbers are written in one way.
+fn items(value: &str) -> BTreeSet<String> {
+    let plain = |item: &str| match (item.parse::<i64>(), item.parse::<f64>()) {
+        (Ok(whole), _) => whole.to_string(),
+        (_, Ok(decimal)) => decimal.to_string(),
+        _ => item.to_lowercase(),
+    };
+    value.split(',').map(str::trim).map(plain).collect()
+}
+
 /// Whether a difference is in the table. None: that server has nothing there.
 pub(crate) fn is_allowed(
     api: &str,
@@ -236,6 +268,7 @@ pub(crate) fn is_allowed(
         (Texts(ours, theirs), Some(Value::Text(kafka)), Some(Value::Text(seawall))) => {
             (ours, theirs) == (&**kafka, &**seawall)
         }
+        (Spelling, Some(Value::Text(kafka)), Some(Value::Text(seawall))) => items(kafka) == items(seawall),
         _ => false,
     });
     if let Some((at, _)) = found {

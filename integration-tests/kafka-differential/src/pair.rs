@@ -16,14 +16,15 @@ use std::marker::PhantomData;
 use std::time::{Duration, Instant};
 
 /// How long two answers may differ to a question that changes nothing: a broker learns of changes a moment after they were confirmed.
-const CATCH_UP: Duration = Duration::from_secs(60);
+const CATCH_UP: Duration = Duration::from_secs(2);
 /// How long a broker may be unable to answer.
 const RECOVERY: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Errors of a broker that does not lead at the moment, or not yet, and has done nothing: on a busy machine brokers lose their leases.
 /// Clients ask again, and so does this test.
-const PASSING: [KafkaError; 5] = [
+const PASSING: [KafkaError; 6] = [
+    KafkaError::ConcurrentTransactions,
     KafkaError::LeaderNotAvailable,
     KafkaError::NotLeaderOrFollower,
     KafkaError::CoordinatorLoadInProgress,
@@ -36,7 +37,11 @@ const DOUBTFUL: [KafkaError; 3] =
     [KafkaError::RequestTimedOut, KafkaError::NotEnoughReplicasAfterAppend, KafkaError::FencedLeaderEpoch];
 
 /// Requests that change nothing.
-const QUESTIONS: [i16; 17] = [
+const QUESTIONS: [i16; 21] = [
+    DescribeAclsRequest::KEY,
+    DescribeClientQuotasRequest::KEY,
+    DescribeUserScramCredentialsRequest::KEY,
+    DescribeTransactionsRequest::KEY,
     MetadataRequest::KEY,
     DescribeTopicPartitionsRequest::KEY,
     DescribeClusterRequest::KEY,
@@ -90,6 +95,8 @@ pub(crate) struct Pair<'a> {
     seed: u64,
     /// Begins every name of the story.
     pub(crate) prefix: String,
+    /// What the next requests try out, such as a config with its value. Usually empty.
+    pub(crate) case: String,
     pub(crate) random: Random,
     /// One has done what the other has refused or may have done, so nothing that follows could be compared.
     pub(crate) is_apart: bool,
@@ -115,7 +122,7 @@ impl<'a> Pair<'a> {
     pub(crate) fn new(ports: [u16; 2], versions: &'a BTreeMap<i16, (i16, i16)>, seed: u64, report: &'a Report) -> Self {
         let (connections, names, random) = (BTreeMap::new(), Names::default(), Random::new(seed));
         let prefix = format!("s{seed}-");
-        Self { ports, connections, versions, names, report, seed, prefix, random, is_apart: false }
+        Self { ports, connections, versions, names, report, seed, prefix, case: String::new(), random, is_apart: false }
     }
 
     /// One of the versions that both offer.
@@ -207,7 +214,7 @@ impl<'a> Pair<'a> {
         self.is_apart |= !is_question && verdict.is_apart;
         for difference in &verdict.differences {
             let (seed, request, shown) = (self.seed, text(&request), verdict.shown.clone());
-            self.report.add(Found { api: R::NAME, version, seed, request, shown }, difference);
+            self.report.add(Found { api: R::NAME, version, seed, case: self.case.clone(), request, shown }, difference);
         }
         self.names = verdict.names;
         verdict.kafka.map_or_else(R::Response::default, |kafka| R::Response::from_value(&kafka))
@@ -220,8 +227,10 @@ impl<'a> Pair<'a> {
         R::Response: Valued,
     {
         let (mut verdict, deadline) = (first, Instant::now() + CATCH_UP);
-        let is_new = |report: &Report, verdict: &Verdict| verdict.differences.iter().any(|d| report.is_new(R::NAME, d));
-        while is_new(self.report, &verdict) && verdict.kafka.is_some() && Instant::now() < deadline {
+        let is_new = |pair: &Self, verdict: &Verdict| {
+            verdict.differences.iter().any(|d| pair.report.is_new(R::NAME, &pair.case, d))
+        };
+        while is_new(self, &verdict) && verdict.kafka.is_some() && Instant::now() < deadline {
             wait_until(Instant::now() + POLL);
             self.send::<R>(client, version, request);
             verdict = self.judge::<R>(client, version, request);
@@ -312,7 +321,7 @@ fn was_elected_again<R: Request>(answer: &Value) -> bool {
 fn has_error(answer: &Value, errors: &[KafkaError]) -> bool {
     match answer {
         Value::Fields(fields) => fields.iter().any(|(field, value)| match value {
-            Value::Number(code) if *field == "error_code" => {
+            Value::Number(code) if field.ends_with("error_code") => {
                 errors.iter().any(|error| i64::from(error.code()) == *code)
             }
             _ => has_error(value, errors),

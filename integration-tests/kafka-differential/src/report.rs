@@ -16,6 +16,8 @@ pub(crate) struct Found {
     pub(crate) api: &'static str,
     pub(crate) version: i16,
     pub(crate) seed: u64,
+    /// What the request was trying out, or nothing. Differences in different cases are reported separately.
+    pub(crate) case: String,
     pub(crate) request: String,
     /// Both answers: Kafka's and Seawall's.
     pub(crate) shown: [String; 2],
@@ -77,15 +79,15 @@ impl Report {
     }
 
     /// Whether such a difference was not found before.
-    pub(crate) fn is_new(&self, api: &str, difference: &Difference) -> bool {
-        !self.noted().found.contains_key(&summary(api, difference))
+    pub(crate) fn is_new(&self, api: &str, case: &str, difference: &Difference) -> bool {
+        !self.noted().found.contains_key(&summary(api, case, difference))
     }
 
     pub(crate) fn add(&self, found: Found, difference: &Difference) {
-        let Found { api, version, seed, request, shown: [kafkas, seawalls] } = found;
+        let Found { api, version, seed, case, request, shown: [kafkas, seawalls] } = found;
         let [kafka, seawall] = said(difference);
         let mut noted = self.noted();
-        let count = noted.found.entry(summary(api, difference)).or_default();
+        let count = noted.found.entry(summary(api, &case, difference)).or_default();
         *count += 1;
         if *count == 1 {
             println!(
@@ -129,7 +131,8 @@ fn said(difference: &Difference) -> [String; 2] {
 }
 
 /// A difference without what only one request had.
-fn summary(api: &str, difference: &Difference) -> String {
+fn summary(api: &str, case: &str, difference: &Difference) -> String {
+    let api = if case.is_empty() { api } else { &format!("{api} ({case})") };
     let ([kafka, seawall], place) = (said(difference), without_names(&difference.path));
     let is_short = kafka.len().max(seawall.len()) <= SHORT_BYTES_MAX;
     if is_short { format!("{api} {place}: kafka {kafka}, seawall {seawall}") } else { format!("{api} {place}") }

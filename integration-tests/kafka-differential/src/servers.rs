@@ -3,9 +3,7 @@
 use crate::ask::ask;
 use crate::jars;
 use kafka::messages::{
-    FindCoordinatorRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterConfigsResource,
-    IncrementalAlterConfigsRequestAlterableConfig, InitProducerIdRequest, MetadataRequest, OffsetFetchRequest,
-    OffsetFetchRequestGroup,
+    FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest, OffsetFetchRequest, OffsetFetchRequestGroup,
 };
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -23,6 +21,16 @@ const PORT_BASES: std::ops::Range<u16> = 20_000..32_000;
 const PORT_STEP: usize = 300;
 /// Bytes of a log that an error shows.
 const LOG_SHOWN_BYTES: usize = 3_000;
+
+/// Settings that Seawall gets to be like the Kafka of [`kafka_config`].
+const ALIGNED: [&str; 6] = [
+    "default.replication.factor=1",
+    "min.insync.replicas=1",
+    "auto.create.topics.enable=false",
+    "group.initial.rebalance.delay.ms=0",
+    "super.users=User:ANONYMOUS",
+    "authorization.enable=true",
+];
 
 /// Why there is nothing to compare.
 #[derive(Debug)]
@@ -61,6 +69,7 @@ impl Servers {
         let (mut seawall, seawall_port) = Seawall::start(program, folder.path())?;
         kafka.wait("Apache Kafka answers", || is_ready(kafka_port))?;
         seawall.process.wait("Seawall answers", || is_ready(seawall_port))?;
+        align(program, seawall_port)?;
         Ok(Self { ports: [kafka_port, seawall_port], _seawall: seawall, _kafka: kafka, _folder: folder })
     }
 }
@@ -155,22 +164,14 @@ fn end_of(log: &Path) -> String {
     String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(LOG_SHOWN_BYTES)..]).into_owned()
 }
 
-/// Gives Seawall Kafka's defaults for a cluster of one broker, by Kafka's protocol. They hold for topics that are created later.
-pub(crate) fn align(seawall: u16) -> Result<(), String> {
-    let set = |(name, value): (&str, &str)| IncrementalAlterConfigsRequestAlterableConfig {
-        name: name.to_owned(),
-        config_operation: 0,
-        value: Some(value.to_owned()),
-    };
-    let configs = [("default.replication.factor", "1"), ("min.insync.replicas", "1")].map(set).to_vec();
-    let cluster =
-        IncrementalAlterConfigsRequestAlterConfigsResource { resource_type: 4, configs, ..Default::default() };
-    let request = IncrementalAlterConfigsRequest { resources: vec![cluster], ..Default::default() };
-    let response = ask(seawall, 1, &request).ok_or("Seawall does not answer")?;
-    match response.responses.iter().find(|response| response.error_code != 0) {
-        Some(refused) => Err(format!("Seawall keeps its defaults: {:?}", refused.error_message)),
-        None => Ok(()),
+/// Gives Seawall the settings of [`ALIGNED`].
+fn align(program: &Path, port: u16) -> Result<(), NotStarted> {
+    let done =
+        Command::new(program).args(["-b", &format!("127.0.0.1:{port}"), "config", "set"]).args(ALIGNED).output()?;
+    if done.status.success() {
+        return Ok(());
     }
+    Err(NotStarted::Failed(format!("Seawall keeps its defaults: {}", String::from_utf8_lossy(&done.stderr))))
 }
 
 /// Whether a server has brokers, coordinates groups and names producers.
@@ -219,8 +220,8 @@ fn start_kafka(jars: &Path, folder: &Path) -> Result<(Process, u16), NotStarted>
     Ok((Process { child: java(&log, &["kafka.Kafka"])?.arg(&config).spawn()?, log }, port))
 }
 
-/// One process as controller and broker. Settings that are not Kafka's own defaults are those of a single node, save time, or
-/// leave old records and empty groups where they are.
+/// One process as controller and broker. Settings that are not Kafka's own defaults are those of a single node, switch ACLs on,
+/// save time, or leave old records and empty groups where they are.
 fn kafka_config(port: u16, controller: u16, data: &Path) -> String {
     let data = data.display();
     format!(
@@ -232,6 +233,8 @@ controller.listener.names=CONTROLLER
 listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
 log.dirs={data}
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS
 auto.create.topics.enable=false
 offsets.topic.replication.factor=1
 transaction.state.log.replication.factor=1

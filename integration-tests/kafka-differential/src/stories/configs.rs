@@ -4,11 +4,11 @@ use super::World;
 use kafka::messages::*;
 use std::collections::BTreeMap;
 
-const TOPIC: i8 = 2;
+pub(super) const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
-const GROUP: i8 = 32;
+pub(super) const GROUP: i8 = 32;
 
-/// Configs of topics with values, of which some are wrong. None is legal in Kafka only.
+/// Configs of topics with values, of which some are wrong. These are for topics that have records; [`super::config_values`] tries all the others.
 const CONFIGS: [(&str, &[&str]); 16] = [
     ("cleanup.policy", &["delete", "delete", "nonsense"]),
     ("compression.type", &["producer", "gzip", "lz4", "zstd", "snappy", "uncompressed", "none", "GZIP"]),

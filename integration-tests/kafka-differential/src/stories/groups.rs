@@ -218,7 +218,7 @@ pub(super) fn guess(world: &mut World<'_>) {
 
 pub(super) fn look(world: &mut World<'_>) {
     let name = world.one_of(&["alone", "offsets-1", "missing", "consumers"]);
-    let group = format!("{}{name}", world.prefix);
+    let group = if world.chance(10) { String::new() } else { format!("{}{name}", world.prefix) };
     match world.below(4) {
         0 => {
             let (groups, include) = (vec![group], world.chance(30));
@@ -244,5 +244,6 @@ pub(super) fn look(world: &mut World<'_>) {
 
 pub(super) fn delete(world: &mut World<'_>) {
     let name = world.one_of(&["alone", "offsets-1", "offsets-2", "missing", "consumers"]);
-    world.pair.ask(&DeleteGroupsRequest { groups_names: vec![format!("{}{name}", world.prefix)] });
+    let group = if world.chance(10) { String::new() } else { format!("{}{name}", world.prefix) };
+    world.pair.ask(&DeleteGroupsRequest { groups_names: vec![group] });
 }

@@ -1,17 +1,21 @@
 //! Sequences of requests, each made from a seed: some topics, and then whatever clients do with them, right or wrong.
 
+mod acls;
 mod cluster;
+mod config_values;
 mod configs;
 mod consumers;
 mod groups;
 mod offsets;
+mod quotas;
 mod reading;
 mod topics;
+mod transactions;
+mod users;
 mod writing;
 
 use crate::pair::{Pair, versions};
 use crate::report::Report;
-use crate::servers;
 use kafka::messages::MetadataRequest;
 use kafka::value::{Value, Valued};
 use kafka::vary::vary;
@@ -55,6 +59,12 @@ const DEEDS: &[(u64, Deed)] = &[
     (2, cluster::look),
     (3, configs::describe),
     (3, configs::alter),
+    (4, config_values::of_topic),
+    (2, config_values::of_group),
+    (3, acls::change),
+    (3, quotas::change),
+    (2, users::change),
+    (3, transactions::live),
     (18, writing::produce),
     (2, writing::begin_producer),
     (1, writing::describe_producers),
@@ -92,6 +102,8 @@ pub struct World<'a> {
     prefix: String,
     topics: Vec<Topic>,
     producers: Vec<Producer>,
+    /// How many names [`World::new_name`] has made.
+    names_used: u32,
     /// The time at which the story began, in milliseconds.
     now: i64,
 }
@@ -101,7 +113,6 @@ pub struct World<'a> {
 /// # Errors
 /// A server does not answer.
 pub fn run(ports: [u16; 2], seeds: Range<u64>, report: &Report) -> Result<(), String> {
-    servers::align(ports[1])?;
     let (versions, next) = (versions(ports)?, AtomicU64::new(seeds.start));
     let tell = || {
         while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < seeds.end) {
@@ -116,7 +127,8 @@ pub fn run(ports: [u16; 2], seeds: Range<u64>, report: &Report) -> Result<(), St
 
 fn tell(pair: Pair<'_>) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as i64);
-    let mut world = World { prefix: pair.prefix.clone(), pair, topics: Vec::new(), producers: Vec::new(), now };
+    let mut world =
+        World { prefix: pair.prefix.clone(), pair, topics: Vec::new(), producers: Vec::new(), names_used: 0, now };
     topics::create_plain(&mut world);
     for _ in 0..STEPS {
         if world.pair.is_apart {
@@ -173,6 +185,20 @@ impl World<'_> {
         vary(&mut changed, &example, &mut |limit| self.pair.random.below(limit));
         let is_kept = touches_only_others(&before, &changed);
         if is_kept { T::from_value(&changed) } else { request }
+    }
+
+    /// Tries out a case on something that nothing else in the story uses, so that the story goes on whatever comes of it.
+    fn aside(&mut self, case: String, attempt: impl FnOnce(&mut Self)) {
+        let was_apart = self.pair.is_apart;
+        self.pair.case = case;
+        attempt(self);
+        (self.pair.case, self.pair.is_apart) = (String::new(), was_apart);
+    }
+
+    /// A name that has not been used before.
+    fn new_name(&mut self, kind: &str) -> String {
+        self.names_used += 1;
+        format!("{}{kind}{}", self.prefix, self.names_used)
     }
 
     /// Waits until both know the same topics.
