@@ -61,7 +61,7 @@ class Place:
         return path
 
     def java(self, jars, *arguments):
-        """The command that runs a class or a source file with the jars `kafka` or `connect`."""
+        """The command that runs a class or a source file with the jars of one pom.xml, such as `kafka`."""
         return [*JAVA, f"-Dlog4j2.configurationFile={self.logging}", "-cp", f"{self.jars / jars}/*", *map(str, arguments)]
 
     def start(self, name, *command):
