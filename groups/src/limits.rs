@@ -31,11 +31,11 @@ pub const ID_BYTES_MAX: usize = 4_096;
 /// Topic names that a member may subscribe to: more than a cluster has topics, and few enough to compare at each heartbeat that has them.
 pub const SUBSCRIBED_TOPICS_MAX: usize = 20_000;
 
-/// Bytes of a regular expression. People write some dozen.
-pub const EXPRESSION_BYTES_MAX: usize = 1_024;
+/// Bytes of a regular expression. As long as a string of Kafka's protocol can be: programs join lists of topics with `|`.
+pub const EXPRESSION_BYTES_MAX: usize = 32_767;
 
-/// Bytes of a regular expression once it is compiled: enough for `.{0,249}`, and quick to build.
-pub const EXPRESSION_PROGRAM_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes of a regular expression once it is compiled: enough for the longest list of names, and quick to build.
+pub const EXPRESSION_PROGRAM_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Different regular expressions of a group. Each is matched against every topic name when topics come and go.
 pub const EXPRESSIONS_MAX: usize = 100;

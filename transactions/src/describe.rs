@@ -5,10 +5,17 @@ use crate::requests::Now;
 use crate::transaction::{PHASES, Transaction};
 use kafka::error::KafkaError;
 use kafka::messages::*;
-use regex::bytes::{Regex, RegexBuilder};
+use kafka::pattern::{Alphabet, Options, Pattern};
 
 /// States that Kafka's tools know, and that no transaction is ever seen in here.
 const NEVER_SEEN: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
+/// Transactional ids can be any text.
+const ID_PATTERNS: Options = Options {
+    alphabet: Alphabet::Unicode,
+    text_bytes_max: PATTERN_BYTES_MAX,
+    program_bytes_max: PATTERN_PROGRAM_BYTES_MAX,
+};
 
 /// The state of one transactional id. While its transaction ends, it has the partitions without a marker.
 pub(crate) fn one(id: &str, transaction: &Transaction) -> DescribeTransactionsResponseTransactionState {
@@ -40,7 +47,7 @@ pub(crate) fn list<'a>(
     now: Now,
 ) -> ListTransactionsResponse {
     let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
-    let Ok(pattern) = pattern.map(compiled).transpose() else {
+    let Ok(pattern) = pattern.map(|text| Pattern::new(text, ID_PATTERNS)).transpose() else {
         let error_code = KafkaError::InvalidRegularExpression.code();
         return ListTransactionsResponse { error_code, ..Default::default() };
     };
@@ -54,7 +61,7 @@ pub(crate) fn list<'a>(
         let is_wanted = (states.is_empty() || states.iter().any(|wanted| wanted == state))
             && (producers.is_empty() || producers.contains(&saved.producer.id))
             && (request.duration_filter < 0 || lasts(transaction, saved.started))
-            && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id.as_bytes()));
+            && pattern.as_ref().is_none_or(|pattern| pattern.matches(id));
         is_wanted.then(|| ListTransactionsResponseTransactionState {
             transactional_id: id.clone(),
             producer_id: saved.producer.id,
@@ -67,14 +74,4 @@ pub(crate) fn list<'a>(
         unknown_state_filters: states.iter().filter(|state| !is_known(state)).cloned().collect(),
         ..Default::default()
     }
-}
-
-/// An expression that has to match the whole id.
-fn compiled(pattern: &str) -> Result<Regex, regex::Error> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(regex::Error::CompiledTooBig(PATTERN_BYTES_MAX));
-    }
-    let build = |text: &str| RegexBuilder::new(text).unicode(false).size_limit(PATTERN_PROGRAM_BYTES_MAX).build();
-    build(pattern)?;
-    build(&format!(r"\A(?:{pattern})\z"))
 }

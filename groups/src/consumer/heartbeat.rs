@@ -2,7 +2,7 @@
 
 use super::{AWAY, Consumer, Current, Member, State, by_topic, target, target_change};
 use crate::change::Change;
-use crate::expression::Expression;
+use crate::expression::compile;
 use crate::group::Group;
 use crate::limits::{EXPRESSIONS_MAX, ID_BYTES_MAX, MEMBERS_MAX, REMOVED_MS, SUBSCRIBED_TOPICS_MAX};
 use crate::migration;
@@ -11,6 +11,7 @@ use crate::step::{Step, millis};
 use crate::topics::Partition;
 use kafka::error::KafkaError;
 use kafka::messages::*;
+use kafka::pattern::Pattern;
 use std::collections::BTreeSet;
 
 /// Why a heartbeat is refused, with a text for people.
@@ -62,7 +63,7 @@ pub(crate) fn heartbeat(
 }
 
 /// Refuses what no member would send. Returns its regular expression, ready to use.
-fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<Option<Expression>, Refusal> {
+fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<Option<Pattern>, Refusal> {
     let invalid = |why: &str| refused(KafkaError::InvalidRequest, why);
     let is_empty = |text: &Option<String>| text.as_deref() == Some("");
     if request.member_id.is_empty() && (version >= 1 || request.member_epoch != 0) {
@@ -100,8 +101,8 @@ fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<Option
         return refused(KafkaError::UnsupportedAssignor, why);
     }
     let expression = request.subscribed_topic_regex.as_ref().filter(|expression| !expression.is_empty());
-    let expression = expression.map(|expression| Expression::new(expression)).transpose();
-    expression.map_err(|why| (KafkaError::InvalidRegularExpression, why))
+    let expression = expression.map(|expression| compile(expression)).transpose();
+    expression.map_err(|why| (KafkaError::InvalidRegularExpression, why.to_string()))
 }
 
 /// Makes it a group of this protocol, if it is none yet, and checks that it has room for one more member.
@@ -165,7 +166,7 @@ impl Consumer {
         step: &mut Step<'_>,
         client: &Client,
         request: ConsumerGroupHeartbeatRequest,
-        expression: Option<Expression>,
+        expression: Option<Pattern>,
     ) -> ConsumerGroupHeartbeatResponse {
         let id = request.member_id.clone();
         let owned = partitions(&request);
@@ -211,7 +212,7 @@ impl Consumer {
         step: &mut Step<'_>,
         client: &Client,
         request: ConsumerGroupHeartbeatRequest,
-        expression: Option<Expression>,
+        expression: Option<Pattern>,
     ) -> bool {
         let id = request.member_id;
         let known = self.members.get(&id);

@@ -5,16 +5,14 @@
 
 use super::{Consumer, Member};
 use crate::change::Change;
-use crate::expression::Expression;
+use crate::expression::compile;
 use crate::limits::EXPRESSION_TOPICS_MAX;
 use crate::step::Step;
 use crate::topics::{Topics, Viewer};
 use kafka::messages::ConsumerGroupRegularExpressionValue;
+use kafka::pattern::Pattern;
 use std::collections::BTreeSet;
 use uuid::Uuid;
-
-/// Topics that only Kafka's own parts read. Expressions do not find them: a group that read its own commits would never come to rest.
-const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// The regular expression of a member, if it has one.
 pub(super) fn expression_of(member: &Member) -> Option<&String> {
@@ -112,7 +110,7 @@ impl Consumer {
     }
 
     /// Finds the topics that an expression stands for. Returns whether they have changed.
-    fn resolve(&mut self, step: &mut Step<'_>, text: &str, expression: &Expression) -> bool {
+    fn resolve(&mut self, step: &mut Step<'_>, text: &str, expression: &Pattern) -> bool {
         let viewers = self.viewers(text, step.topics);
         let known = self.expressions.get(text).into_iter().flat_map(|known| &known.topics);
         let known = known.map(String::as_str).collect::<BTreeSet<_>>();
@@ -122,7 +120,7 @@ impl Consumer {
                 None => known.contains(name),
             })
         };
-        let found = step.topics.names().filter(|name| !INTERNAL_TOPICS.contains(name) && expression.matches(name));
+        let found = step.topics.names().filter(|name| expression.matches(name));
         let found = found.filter(is_visible).collect::<BTreeSet<_>>();
         let topics = found.into_iter().take(EXPRESSION_TOPICS_MAX).map(str::to_owned).collect();
         self.stand_for(step, text, topics)
@@ -145,7 +143,7 @@ impl Consumer {
         step: &mut Step<'_>,
         id: &str,
         viewer: &Viewer,
-        (text, expression): (&str, &Expression),
+        (text, expression): (&str, &Pattern),
     ) -> bool {
         self.members.entry(id.to_owned()).or_default().viewer = Some(viewer.clone());
         self.resolve(step, text, expression)
@@ -163,7 +161,7 @@ impl Consumer {
         let has_looked = self.viewers(&text, step.topics).contains(&Some(simplified(viewer, step.topics)));
         self.members.entry(id.to_owned()).or_default().viewer = Some(viewer.clone());
         // Only expressions that could be read are in the log.
-        if !has_looked && let Ok(expression) = Expression::new(&text) {
+        if !has_looked && let Ok(expression) = compile(&text) {
             self.resolve(step, &text, &expression);
         }
         // Most members tell nothing new about the group as a whole.
@@ -198,7 +196,7 @@ impl Consumer {
         }
         for text in self.expressions.keys().cloned().collect::<Vec<_>>() {
             // Only expressions that could be read are in the log.
-            if let Ok(expression) = Expression::new(&text) {
+            if let Ok(expression) = compile(&text) {
                 self.resolve(step, &text, &expression);
             }
         }

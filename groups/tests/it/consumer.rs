@@ -224,7 +224,7 @@ fn topics_that_grow_or_vanish_are_assigned_anew() {
 }
 
 #[test]
-fn a_regular_expression_finds_topics_of_the_future_but_no_internal_ones() {
+fn a_regular_expression_finds_topics_of_the_future_and_internal_ones() {
     let mut world = World::new();
     world.topics.set("__consumer_offsets", 50);
     let with = |expression: &str, epoch: i32| ConsumerGroupHeartbeatRequest {
@@ -239,11 +239,11 @@ fn a_regular_expression_finds_topics_of_the_future_but_no_internal_ones() {
         (response.member_epoch, response.assignment.expect("it said everything").topic_partitions.len())
     };
     let (epoch, count) = topics(&mut world, with(".*", 0));
-    assert_eq!(count, 1);
+    assert_eq!(count, 2);
     world.topics.set("events.dead", 1);
     world.tick();
     let (epoch, count) = topics(&mut world, with(".*", epoch));
-    assert_eq!(count, 2);
+    assert_eq!(count, 3);
     let (_, count) = topics(&mut world, with(r"\Qevents.\E(?i:DEAD)", epoch));
     assert_eq!(count, 1);
     let wrong: ConsumerGroupHeartbeatResponse = world.ask(1, Request::ConsumerHeartbeat(with("(?=lookahead)", 0)));

@@ -8,6 +8,7 @@ pub mod error;
 pub mod frame;
 #[expect(missing_docs, reason = "fields have the names and the meaning of Kafka's message definitions")]
 pub mod messages;
+pub mod pattern;
 pub mod records;
 #[cfg(feature = "testing")]
 pub mod value;

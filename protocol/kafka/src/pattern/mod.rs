@@ -1,0 +1,81 @@
+//! Regular expressions as Kafka's brokers read them: the syntax of RE2/J, matched against a whole name.
+//!
+//! The `regex` crate parses the structure and does the matching, but it cannot be given the text as it is. It refuses
+//! `\Q...\E`, octal escapes and a brace that begins no repetition, and it gives other meanings to `\<`, `\w`, `[a&&b]`
+//! and `[a[b]`. So each token is first rewritten in a form that has only one meaning.
+
+mod classes;
+mod translate;
+
+use regex::bytes::{Regex, RegexBuilder};
+
+/// The characters that names can consist of. Classes such as `\pL` are far smaller within ASCII.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Alphabet {
+    /// For names of topics.
+    Ascii,
+    /// For any text.
+    Unicode,
+}
+
+/// What a pattern is for, and what it may cost.
+#[derive(Debug, Clone, Copy)]
+pub struct Options {
+    /// The characters of the names that it is matched against.
+    pub alphabet: Alphabet,
+    /// The longest text of a pattern, in bytes.
+    pub text_bytes_max: usize,
+    /// The most memory for a compiled pattern, in bytes.
+    pub program_bytes_max: usize,
+}
+
+/// Why a text is no usable pattern.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PatternError {
+    /// The text is too long.
+    #[error("the expression has {bytes} bytes, at most {limit} are allowed")]
+    TooLong {
+        /// Its length.
+        bytes: usize,
+        /// [`Options::text_bytes_max`].
+        limit: usize,
+    },
+    /// It exceeds [`Options::program_bytes_max`].
+    #[error("the compiled expression would take more than {0} bytes")]
+    TooLarge(usize),
+    /// It is not in the syntax of RE2/J, or too deeply nested.
+    #[error("{0}")]
+    Syntax(String),
+}
+
+/// A pattern that is ready to match.
+#[derive(Debug)]
+pub struct Pattern(Regex);
+
+impl Pattern {
+    /// Compiles a pattern.
+    pub fn new(text: &str, options: Options) -> Result<Self, PatternError> {
+        if text.len() > options.text_bytes_max {
+            return Err(PatternError::TooLong { bytes: text.len(), limit: options.text_bytes_max });
+        }
+        let translated = translate::whole_name(text, options)?;
+        let built = RegexBuilder::new(&translated).size_limit(options.program_bytes_max).build();
+        built.map(Self).map_err(|error| match error {
+            regex::Error::CompiledTooBig(limit) => PatternError::TooLarge(limit),
+            // The last line gives the reason. The others quote the translation, which the client has never seen.
+            other => syntax(other.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ")),
+        })
+    }
+
+    /// Whether it matches the whole name.
+    pub fn matches(&self, name: &str) -> bool {
+        self.0.is_match(name.as_bytes())
+    }
+}
+
+fn syntax(reason: impl Into<String>) -> PatternError {
+    PatternError::Syntax(reason.into())
+}
+
+#[cfg(test)]
+mod tests;
