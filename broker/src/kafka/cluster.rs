@@ -16,7 +16,7 @@ use protocol::rpc::convert::uuid;
 use protocol::rpc::pb::admin::v1 as admin;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::metadata::{cluster_operations, controller, node_id};
+use super::metadata::{cluster_id, cluster_operations, controller, node_id};
 use super::topics::outcome;
 use super::{Asked, Service};
 use crate::requests::Caller;
@@ -40,7 +40,6 @@ pub(crate) async fn describe_cluster(
         error_code,
         error_message,
         endpoint_type: BROKERS,
-        cluster_id: service.cluster_id.to_string(),
         ..Default::default()
     };
     let error = match request.endpoint_type {
@@ -71,6 +70,7 @@ pub(crate) async fn describe_cluster(
     let wanted = image.brokers.iter().filter(|broker| request.include_fenced_brokers || !broker.is_fenced());
     let operations = request.include_cluster_authorized_operations;
     DescribeClusterResponse {
+        cluster_id: cluster_id(service.cluster_id, &image),
         controller_id: controller(&image, service.me),
         brokers: wanted.filter_map(broker).collect(),
         cluster_authorized_operations: cluster_operations(&asked.caller, &image, operations),

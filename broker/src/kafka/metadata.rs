@@ -9,6 +9,7 @@ use ::kafka::messages::{
     DescribeTopicPartitionsResponseTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
+use protocol::cluster_id::kafka_form;
 use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::ids::{BrokerId, TopicId};
 use protocol::metadata::brokers::Broker;
@@ -16,6 +17,7 @@ use protocol::metadata::configs::AUTO_CREATE_TOPICS;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
 use protocol::metadata::record::ConfigResource;
+use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 use protocol::metadata::topics::{Partition, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -187,7 +189,7 @@ pub(crate) async fn metadata(service: &Service, asked: &Asked, request: Metadata
     }
     let image = match service.context.image(&asked.caller) {
         Ok(image) => image,
-        Err(error) => return without_metadata(service, &error, topics.unwrap_or_default()),
+        Err(error) => return without_metadata(&error, topics.unwrap_or_default()),
     };
     let operations = request.include_topic_authorized_operations;
     let mut topics = match topics {
@@ -207,12 +209,18 @@ pub(crate) async fn metadata(service: &Service, asked: &Asked, request: Metadata
     let operations = request.include_cluster_authorized_operations;
     MetadataResponse {
         brokers: serving(&image).filter_map(broker).collect(),
-        cluster_id: Some(service.cluster_id.to_string()),
+        cluster_id: Some(cluster_id(service.cluster_id, &image)),
         controller_id: controller(&image, service.me),
         topics,
         cluster_authorized_operations: cluster_operations(&asked.caller, &image, operations),
         ..Default::default()
     }
+}
+
+/// The cluster's id for clients. Older brokers write it as a UUID, which Kafka's `Uuid` cannot parse. All brokers change
+/// to Kafka's form together, so that clients see one change instead of one for each broker that they ask.
+pub(super) fn cluster_id(id: uuid::Uuid, image: &MetadataImage) -> String {
+    if image.cluster.metadata_version >= KAFKA_CONFIGS_VERSION { kafka_form(id) } else { id.to_string() }
 }
 
 /// Says of the partitions of these leaders that they have none. Clients then ask again within a tenth of a second.
@@ -261,9 +269,10 @@ fn refused(topic: &MetadataRequestTopic, error: &ApiError) -> MetadataResponseTo
 }
 
 /// The response of a broker that has no metadata yet. Clients ask again, or ask another one.
-fn without_metadata(service: &Service, error: &ApiError, topics: Vec<MetadataRequestTopic>) -> MetadataResponse {
+fn without_metadata(error: &ApiError, topics: Vec<MetadataRequestTopic>) -> MetadataResponse {
     MetadataResponse {
-        cluster_id: Some(service.cluster_id.to_string()),
+        // Which form of the id the other brokers give out is not known yet.
+        cluster_id: None,
         topics: topics.iter().map(|topic| refused(topic, error)).collect(),
         ..Default::default()
     }
@@ -481,5 +490,16 @@ mod tests {
         request.cursor = Some(DescribeTopicPartitionsRequestCursor { topic_name: next.topic_name, partition_index: 2 });
         let last = page(&Caller::own(), &image, &request);
         assert_eq!((numbers(&last), last.next_cursor), (vec![(0, vec![2])], None));
+    }
+
+    #[test]
+    fn the_cluster_id_takes_kafkas_form_once_every_broker_writes_it_so() {
+        let mut image = MetadataImage::default();
+        let mut at_version = |version| {
+            image.cluster.metadata_version = version;
+            cluster_id(uuid::Uuid::from_u128(1), &image)
+        };
+        assert_eq!(at_version(KAFKA_CONFIGS_VERSION - 1), "00000000-0000-0000-0000-000000000001");
+        assert_eq!(at_version(KAFKA_CONFIGS_VERSION), "AAAAAAAAAAAAAAAAAAAAAQ");
     }
 }
