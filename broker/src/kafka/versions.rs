@@ -19,6 +19,10 @@ struct Feature {
     levels: RangeInclusive<i16>,
 }
 
+/// Tools take this for the version of Kafka, and choose their requests by it. 25 is 4.0-IV3: the first release with the
+/// two features below, and the last one without share groups and streams groups. It has nothing to do with Seawall's own
+/// `metadata.version`.
+const METADATA: Feature = Feature { name: "metadata.version", levels: 25..=25 };
 /// Groups can assign partitions to their consumers (KIP-848).
 const GROUPS: Feature = Feature { name: "group.version", levels: 1..=1 };
 /// From level 2 on, producers' epochs rise with each transaction, and brokers add partitions to it (KIP-890).
@@ -45,7 +49,7 @@ pub(crate) async fn api_versions(service: &Service, _: &Asked, _: ApiVersionsReq
 }
 
 fn told(image: &MetadataImage) -> ApiVersionsResponse {
-    let features = [Some(GROUPS), expect_transactions(image).is_ok().then_some(TRANSACTIONS)];
+    let features = [Some(METADATA), Some(GROUPS), expect_transactions(image).is_ok().then_some(TRANSACTIONS)];
     ApiVersionsResponse {
         api_keys: ROWS.iter().map(offered).collect(),
         supported_features: features.iter().flatten().map(Feature::supported).collect(),
@@ -80,6 +84,15 @@ mod tests {
             found.map(|feature| feature.max_version_level)
         };
         assert_eq!([level(2), level(3)], [None, Some(2)]);
+    }
+
+    #[test]
+    fn tools_find_the_metadata_version_of_kafka_4_0() {
+        let response = told(&image());
+        let supported = response.supported_features.iter().find(|feature| feature.name == "metadata.version");
+        let finalized = response.finalized_features.iter().find(|feature| feature.name == "metadata.version");
+        assert_eq!(supported.map(|feature| (feature.min_version, feature.max_version)), Some((25, 25)));
+        assert_eq!(finalized.map(|feature| feature.max_version_level), Some(25));
     }
 
     #[test]
