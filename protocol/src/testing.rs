@@ -4,7 +4,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use crate::ids::{BrokerEpoch, BrokerId, TopicId};
+use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use crate::locality::Locality;
 use crate::metadata::batch::MetadataBatch;
 use crate::metadata::brokers::Broker;
@@ -107,7 +107,13 @@ impl FactGen {
             30..38 if image.topics.iter().count() < TOPICS => Some(self.topic_created()),
             30..44 => self.partitions_changed(image),
             44..54 => self.partitions_created(image),
-            54..84 => self.partitions_changed(image),
+            54..82 => self.partitions_changed(image),
+            82..84 => {
+                let at =
+                    TopicPartition { topic: self.topic(image, true)?.id, partition: u32::from(self.rng.one_in(2)) };
+                let replication_factor = u16::try_from(self.rng.below(4)).ok().filter(|factor| *factor > 0);
+                Some(Fact::PartitionReplicationChanged(PartitionReplicationChanged { at, replication_factor }))
+            }
             84..86 => {
                 let topic = self.topic(image, true)?.id;
                 Some(Fact::TopicDeleted(TopicDeleted { topic, at_ms: self.rng.bits() >> 20 }))

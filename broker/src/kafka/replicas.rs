@@ -10,6 +10,7 @@ use ::kafka::messages::{
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as admin;
 use std::collections::{BTreeMap, BTreeSet};
@@ -147,8 +148,7 @@ fn move_outcome(result: Result<(), ApiError>) -> (i16, Option<String>) {
     let (code, message) = outcome(&result);
     match result {
         Err(error) if error.field == "to" && error.code == ErrorCode::InvalidReplication => {
-            let text = "to change the number of replicas, name all partitions of the topic, with equally many each";
-            (KafkaError::InvalidReplicationFactor.code(), Some(format!("{}; {text}", error.message)))
+            (KafkaError::InvalidReplicationFactor.code(), message)
         }
         Err(error) if error.field == "to" => (KafkaError::InvalidReplicaAssignment.code(), message),
         _ => (code, message),
@@ -156,6 +156,7 @@ fn move_outcome(result: Result<(), ApiError>) -> (i16, Option<String>) {
 }
 
 /// Moves that together give all partitions of a topic another number of replicas, as a command for each such topic.
+/// Before `metadata.version` 5 that is the only way to change the number.
 fn recounted(image: &MetadataImage, moves: &[admin::Move]) -> Vec<admin::AlterReplicationRequest> {
     let mut named: BTreeMap<&str, BTreeMap<u32, &[u32]>> = BTreeMap::new();
     for wanted in moves {
@@ -189,7 +190,8 @@ async fn reassign(
         Ok(image) => image,
         Err(error) => return moves.iter().map(|_| Err(error.clone())).collect(),
     };
-    let commands = if recounts { recounted(&image, &moves) } else { Vec::new() };
+    let by_topic = recounts && image.cluster.metadata_version < KAFKA_CONFIGS_VERSION;
+    let commands = if by_topic { recounted(&image, &moves) } else { Vec::new() };
     let (mut altered, mut last) = (BTreeMap::new(), 0);
     for command in commands {
         let topic = command.topic.clone();
@@ -200,7 +202,8 @@ async fn reassign(
     let others: Vec<_> = moves.iter().filter(|wanted| !altered.contains_key(&wanted.topic)).cloned().collect();
     let mut outcomes = Vec::with_capacity(others.len());
     for some in others.chunks(MOVES_PER_COMMAND) {
-        let request = admin::ReassignRequest { moves: some.to_vec(), ..Default::default() };
+        let request =
+            admin::ReassignRequest { moves: some.to_vec(), change_replica_count: recounts, ..Default::default() };
         match service.admin.execute(&asked.caller, request).await {
             Ok(response) => {
                 last = last.max(response.batch_no);

@@ -151,7 +151,7 @@ fn plan_one(
         (None, Some(_)) if purged.contains(&at.topic) => vec![Op::Purge(at)],
         (Some(topic), Some(_)) if !topic.is_live() && !topic.is_restorable() => vec![Op::Purge(at)],
         (Some(topic), Some(local @ (Local::Open | Local::Leaving))) if !placed && partition.is_some() => {
-            let suffices = |p: &Partition| p.leader.is_some() && image.satisfies(topic, &p.isr);
+            let suffices = |p: &Partition| p.leader.is_some() && image.satisfies(topic, p, &p.isr);
             match local {
                 _ if topic.is_live() && partition.is_some_and(suffices) => vec![Op::Remove(at)],
                 Local::Open => vec![Op::Leave(at)],

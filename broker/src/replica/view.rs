@@ -95,7 +95,7 @@ impl PartitionView {
             members: partition.replicas.iter().chain(&partition.observers).map(|id| (*id, member(id))).collect(),
             adding: partition.adding.iter().copied().collect(),
             recovering: partition.recovery == RecoveryState::Recovering,
-            rule: image.rule_of(topic),
+            rule: image.partition_rule(topic, partition),
             config: ReplicaConfig {
                 flush_policy: config.flush_policy,
                 flush_interval_ms: config.flush_interval_ms,

@@ -33,6 +33,9 @@ pub struct Move {
     /// Allow brokers in fewer data centres than now
     #[arg(long)]
     fewer_dcs: bool,
+    /// Allow more or fewer brokers than the partition has replicas now
+    #[arg(long)]
+    change_replica_count: bool,
     /// Only check whether the move is possible
     #[arg(long)]
     dry_run: bool,
@@ -52,12 +55,14 @@ pub struct Cancel {
 }
 
 pub(super) async fn begin(arguments: Move, context: &Context) -> Result<Exit, Failure> {
-    let Move { partition, to, fewer_dcs, dry_run, wait } = arguments;
+    let Move { partition, to, fewer_dcs, change_replica_count, dry_run, wait } = arguments;
     let admin = context.admin()?;
     let wanted = to.clone();
     let moves =
         vec![wire::Move { topic: partition.topic.clone(), partition: partition.partition, to, take_back: false }];
-    let answer = admin.reassign(wire::ReassignRequest { moves, fewer_dcs, validate_only: dry_run }).await?;
+    let answer = admin
+        .reassign(wire::ReassignRequest { moves, fewer_dcs, validate_only: dry_run, change_replica_count })
+        .await?;
     if let (Some(wait_ms), false, Exit::Ok) = (wait, dry_run, exit_of_results(&answer.results)) {
         let mine = |m: &wire::Moving| {
             m.topic == partition.topic && m.state.as_ref().is_some_and(|s| s.partition == partition.partition)
@@ -98,7 +103,7 @@ pub(super) async fn cancel(arguments: Cancel, context: &Context) -> Result<Exit,
         cancel_moves(&admin, |_| true).await?
     } else {
         let moves = arguments.partitions.into_iter().map(|p| cancelled(p.topic, p.partition)).collect();
-        admin.reassign(wire::ReassignRequest { moves, fewer_dcs: true, validate_only: false }).await?.results
+        admin.reassign(wire::ReassignRequest { moves, fewer_dcs: true, ..Default::default() }).await?.results
     };
     if results.is_empty() {
         return context.done(&json!({ "results": [] }), || "nothing is moving".to_owned());
@@ -121,7 +126,7 @@ pub(super) async fn cancel_moves(
         let cut = is_cut(&answer);
         let moves = unseen(answer.moving, &mine, &mut seen);
         if !moves.is_empty() {
-            let request = wire::ReassignRequest { moves, fewer_dcs: true, validate_only: false };
+            let request = wire::ReassignRequest { moves, fewer_dcs: true, ..Default::default() };
             results.extend(admin.reassign(request).await?.results);
         } else if cut {
             // A cancelled move stays in the list until enough of the old replicas are in sync, and can hide others.

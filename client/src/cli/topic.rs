@@ -231,13 +231,23 @@ async fn describe(arguments: Describe, context: &Context) -> Result<Exit, Failur
     Ok(exit)
 }
 
+/// The topic's replication factor, and how far its partitions differ from it.
+fn factor_text(topic: &wire::TopicDescription) -> String {
+    let factor = topic.replication_factor as usize;
+    let counts = topic.partitions.iter().map(|p| p.replicas.len().saturating_sub(p.removing.len()));
+    match counts.clone().min().zip(counts.max()) {
+        Some((least, most)) if least != most => format!("{factor}, but partitions have {least} to {most}"),
+        _ => factor.to_string(),
+    }
+}
+
 fn describe_text(topic: &wire::TopicDescription, configs: Option<&[wire::ConfigValue]>) -> String {
     let (replicas, dcs) = (topic.min_insync_replicas, topic.min_insync_dcs);
     let head = facts(&[
         ("topic", topic.name.clone()),
         ("id", uuid(&topic.topic_id)),
         ("partitions", topic.partition_count.to_string()),
-        ("replicas", topic.replication_factor.to_string()),
+        ("replicas", factor_text(topic)),
         ("durability", format!("acks=all needs at least {replicas} in-sync replicas in at least {dcs} data centre(s)")),
         ("configs", config_text(&topic.configs)),
     ]);

@@ -73,7 +73,7 @@ pub(super) fn partition_state(
         partition_epoch: partition.partition_epoch.0,
         adding: convert::brokers_wire(&partition.adding),
         removing: convert::brokers_wire(&partition.removing),
-        satisfies: image.satisfies(topic, &partition.isr),
+        satisfies: image.satisfies(topic, partition, &partition.isr),
         recovery: match partition.recovery {
             RecoveryState::Recovered => "recovered".to_owned(),
             RecoveryState::Recovering => "recovering".to_owned(),

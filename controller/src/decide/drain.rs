@@ -76,7 +76,8 @@ fn next_move(
     let (topic, old) = live(image, at)?;
     if old.is_moving() {
         // Other moves come first. The drain's own move goes to another broker if the new one stays away.
-        let is_own = old.adding.len() == 1 && old.removing.contains(&broker);
+        let keeps_count = old.before_move().len() == old.target().len();
+        let is_own = keeps_count && old.adding.len() == 1 && old.removing.contains(&broker);
         if !is_own || !old.adding.iter().all(|b| is_gone(image, sessions, now, *b)) {
             return None;
         }
@@ -129,7 +130,7 @@ impl<'i> Targets<'i> {
             return Err("every other active broker that takes replicas has one already".to_owned());
         };
         let to: Vec<_> = before.iter().map(|b| if *b == broker { new } else { *b }).collect();
-        if image.rule_of(topic).holds(image, &to) { Ok(to) } else { too_few_dcs() }
+        if image.satisfies(topic, old, &to) { Ok(to) } else { too_few_dcs() }
     }
 }
 

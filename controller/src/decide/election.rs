@@ -1,5 +1,6 @@
 //! Who leads a partition, and who is in its ISR and ELR. These three change together, and only here.
 
+use super::partition_factors::factor_after_move;
 use protocol::ids::BrokerId;
 use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::image::MetadataImage;
@@ -13,7 +14,9 @@ static NOBODY: BTreeSet<BrokerId> = BTreeSet::new();
 #[derive(Clone, Copy)]
 pub(super) struct Electorate<'a> {
     image: &'a MetadataImage,
-    rule: DurabilityRule,
+    /// What the configs ask for, and the factor of partitions that have none of their own.
+    configured: DurabilityRule,
+    topic_factor: u16,
     avoided: &'a BTreeSet<BrokerId>,
 }
 
@@ -26,7 +29,21 @@ struct NewState {
 
 impl<'a> Electorate<'a> {
     pub(super) fn new(image: &'a MetadataImage, topic: &Topic) -> Self {
-        Self { image, rule: image.rule_of(topic), avoided: &NOBODY }
+        Self {
+            image,
+            configured: image.configured_rule(topic),
+            topic_factor: topic.replication_factor,
+            avoided: &NOBODY,
+        }
+    }
+
+    fn rule(&self, partition: &Partition) -> DurabilityRule {
+        self.configured.for_factor(partition.own_factor.unwrap_or(self.topic_factor))
+    }
+
+    /// The rule that the partition will have once its move has ended.
+    pub(super) fn rule_after_move(&self, partition: &Partition) -> DurabilityRule {
+        self.configured.for_factor(factor_after_move(partition).unwrap_or(self.topic_factor))
     }
 
     /// These brokers become or stay leader only if nobody else can.
@@ -89,7 +106,7 @@ impl<'a> Electorate<'a> {
         let active = |b: &&BrokerId| self.image.brokers.is_active(**b);
         let isr: Vec<_> = target.iter().filter(|b| old.isr.contains(b)).filter(active).copied().collect();
         let arrived = old.adding.iter().all(|b| isr.contains(b));
-        let safe = self.rule.holds(self.image, &isr);
+        let safe = self.rule_after_move(old).holds(self.image, &isr);
         let leader = self.isr_candidate(old, &isr)?;
         if !arrived || !safe {
             return None;
@@ -127,7 +144,7 @@ impl<'a> Electorate<'a> {
     }
 
     fn elr(&self, old: &Partition, isr: &[BrokerId], lost: impl Fn(BrokerId) -> bool) -> Vec<BrokerId> {
-        if self.rule.holds(self.image, isr) {
+        if self.rule(old).holds(self.image, isr) {
             return Vec::new();
         }
         let safe = |b: &BrokerId| (old.elr.contains(b) || old.isr.contains(b)) && !isr.contains(b) && !lost(*b);
@@ -145,7 +162,7 @@ impl<'a> Electorate<'a> {
             (_, Some(broker)) => LeaderChange::Broker(broker),
             (_, None) => LeaderChange::Nobody,
         };
-        let recovered = old.recovery == RecoveryState::Recovering && self.rule.holds(self.image, &new.isr);
+        let recovered = old.recovery == RecoveryState::Recovering && self.rule(old).holds(self.image, &new.isr);
         let change = PartitionChange {
             partition: number,
             leader,

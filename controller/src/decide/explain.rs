@@ -69,7 +69,7 @@ fn leadership(image: &MetadataImage, state: &Partition) -> String {
 }
 
 fn durability(image: &MetadataImage, topic: &Topic, state: &Partition) -> String {
-    let rule = image.rule_of(topic);
+    let rule = image.partition_rule(topic, state);
     let dcs = placement::coverage(image, &state.isr);
     let verdict = if rule.holds(image, &state.isr) {
         "acks=all is accepted"
@@ -129,7 +129,7 @@ fn verdict(
         draft.push(Fact::BrokerFenced(BrokerRef { broker: broker.id, epoch: broker.epoch }));
     }
     let after = Electorate::new(draft.state(), topic).after_election(number, old);
-    let writes_continue = after.leader.is_some() && draft.state().satisfies(topic, &after.isr);
+    let writes_continue = after.leader.is_some() && draft.state().satisfies(topic, &after, &after.isr);
     let acked_records_safe = old.isr.iter().chain(&old.elr).any(|b| !gone.contains(b));
     let text = match (writes_continue, after.leader, acked_records_safe) {
         (true, Some(leader), _) => format!("writes go on under broker {leader}"),

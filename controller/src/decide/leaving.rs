@@ -58,7 +58,7 @@ fn interrupted(image: &MetadataImage, at: BrokerRef) -> Vec<String> {
     let interrupted = |at: TopicPartition| {
         let (topic, old) = live(after, at)?;
         let new = Electorate::new(after, topic).after_election(at.partition, old);
-        let writable = |p: &Partition| p.leader.is_some() && image.satisfies(topic, &p.isr);
+        let writable = |p: &Partition| p.leader.is_some() && image.satisfies(topic, p, &p.isr);
         let why = match (old.leader.is_some() && new.leader.is_none(), writable(old) && !writable(&new)) {
             (true, _) => "no other replica could lead it",
             (false, true) => "acks=all would be refused",

@@ -26,6 +26,7 @@ mod leaving;
 pub mod limits;
 pub(crate) mod lookup;
 pub(crate) mod moves;
+mod partition_factors;
 mod placement;
 mod progress;
 mod reassign;

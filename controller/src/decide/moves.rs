@@ -8,6 +8,7 @@ use super::changes::{Work, push_changes, scan};
 use super::election::Electorate;
 use super::limits::{DRAIN_MOVES_MAX, DRAIN_TURNED_MS, MOVES_LISTED_MAX};
 use super::lookup::live;
+use super::partition_factors;
 use super::sessions::Sessions;
 use super::text::broker_list;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
@@ -66,7 +67,9 @@ pub(super) fn finish(work: &mut Work<'_>) -> bool {
         let (topic, old) = live(image, at)?;
         Electorate::new(image, topic).avoiding(&lagging).finish_move(at.partition, old)
     });
+    let ended: Vec<_> = changes.iter().map(|(at, _)| *at).collect();
     push_changes(work.draft, changes);
+    ended.into_iter().for_each(|at| partition_factors::move_ended(work, at));
     work.sessions.progress.moving = position.last.filter(|_| !position.done);
     position.done
 }
@@ -132,7 +135,7 @@ pub(super) fn waits_for(image: &MetadataImage, topic: &Topic, state: &Partition)
         return format!("the copy to broker {}", broker_list(&active));
     }
     let stays: Vec<_> = state.target().into_iter().filter(|b| state.isr.contains(b)).collect();
-    if !image.satisfies(topic, &stays) {
+    if !Electorate::new(image, topic).rule_after_move(state).holds(image, &stays) {
         return format!("an ISR that satisfies the rule without those that leave: now {}", broker_list(&stays));
     }
     "the next check of the controller".to_owned()

@@ -1,13 +1,13 @@
-//! The command that moves replicas to other brokers, or cancels such moves. `replication` changes how many there are.
+//! The command that moves replicas to other brokers, or cancels such moves. A move may change how many replicas a partition
+//! has (`partition_factors`); `replication` does that for a whole topic.
 
 use super::admin::error_and_text;
-use super::changes::push_changes;
 use super::limits::MOVES_MAX;
 use super::moves::begin;
 use super::placement::coverage;
 use super::text::broker_list;
 use super::topics::takes_replicas;
-use super::{Decide, Deciding, lookup, position, replication, trial};
+use super::{Decide, Deciding, lookup, partition_factors, position, replication, trial};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::configs::Placement;
@@ -31,11 +31,13 @@ impl Decide for wire::ReassignRequest {
         }
         let results = trial(on.draft, self.validate_only, |draft| {
             let results = self.moves.iter().map(|wanted| {
-                let outcome = decide_move(draft, wanted, self.fewer_dcs);
+                let outcome = decide_move(draft, wanted, self);
                 result(draft.state(), wanted, outcome)
             });
             Ok(results.collect())
         })?;
+        let topics = self.moves.iter().filter_map(|wanted| on.draft.state().topics.by_name(&wanted.topic));
+        topics.for_each(|topic| on.sessions.progress.check_replication(topic.id));
         Ok(wire::ReassignResponse { results, batch_no: position(on.draft).0 })
     }
 }
@@ -49,15 +51,20 @@ fn check_move(wanted: &wire::Move) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn decide_move(draft: &mut Draft<MetadataImage>, wanted: &wire::Move, fewer_dcs: bool) -> Result<String, ApiError> {
+fn decide_move(
+    draft: &mut Draft<MetadataImage>,
+    wanted: &wire::Move,
+    request: &wire::ReassignRequest,
+) -> Result<String, ApiError> {
     let image = draft.state();
     let topic = lookup::topic(image, &wanted.topic)?;
     let old = lookup::partition(topic, wanted.partition)?;
     let at = TopicPartition { topic: topic.id, partition: wanted.partition };
     let to = if !wanted.take_back {
         let to: Vec<_> = wanted.to.iter().copied().map(BrokerId).collect();
-        check_count(old, &to)?;
-        check_target(image, topic, old, &to, fewer_dcs)?;
+        check_count(image, topic, old, &to, request.change_replica_count)?;
+        let has_fewer = to.len() < old.before_move().len();
+        check_target(image, topic, old, &to, request.fewer_dcs || has_fewer)?;
         to
     } else if old.is_moving() {
         old.before_move()
@@ -71,7 +78,7 @@ fn decide_move(draft: &mut Draft<MetadataImage>, wanted: &wire::Move, fewer_dcs:
     };
     // A drain would begin the move again.
     let draining = old.removing.iter().copied().find(|b| image.placement(*b) == Placement::Drain);
-    push_changes(draft, vec![(at, change)]);
+    partition_factors::push_move(draft, at, &to, change);
     let (topic, new) = lookup::live_partition(draft.state(), at)?;
     if wanted.take_back {
         return Ok(describe_cancelled(draft.state(), topic, new, draining));
@@ -83,7 +90,7 @@ fn describe_cancelled(image: &MetadataImage, topic: &Topic, new: &Partition, dra
     let mut text = "cancelled".to_owned();
     if new.is_moving() {
         text.push_str("; new replicas leave once the former ones satisfy the durability rule");
-        if !image.rule_of(topic).holds(image, &new.target()) {
+        if !image.satisfies(topic, new, &new.target()) {
             text.push_str(", which they cannot: it asks for more data centres than they are in");
         }
     }
@@ -101,14 +108,24 @@ fn describe_cancelled(image: &MetadataImage, topic: &Topic, new: &Partition, dra
     text
 }
 
-/// Refuses another number of replicas than the partition has, since all partitions of a topic have as many.
-fn check_count(old: &Partition, to: &[BrokerId]) -> Result<(), ApiError> {
-    let has = old.before_move().len();
+/// Refuses another number of replicas than the partition has or is getting, unless `may_change` and that is possible.
+fn check_count(
+    image: &MetadataImage,
+    topic: &Topic,
+    old: &Partition,
+    to: &[BrokerId],
+    may_change: bool,
+) -> Result<(), ApiError> {
+    let before = old.before_move().len();
+    let has = partition_factors::factor_after_move(old).map_or(before, |_| old.target().len());
     if to.len() == has {
         return Ok(());
     }
-    let limit = format!("{has} brokers, as many as the partition has replicas");
-    Err(ApiError::bad(ErrorCode::InvalidReplication, "to", broker_list(to), limit))
+    let limit = match may_change {
+        true => partition_factors::obstacle(image, topic, old, to.len()),
+        false => Some(format!("{has} brokers, as many as the partition has replicas")),
+    };
+    limit.map_or(Ok(()), |limit| Err(ApiError::bad(ErrorCode::InvalidReplication, "to", broker_list(to), limit)))
 }
 
 /// Refuses a target that breaks the topic's durability rule, or that the brokers cannot take.
@@ -135,8 +152,9 @@ pub(super) fn check_target(
         }
     }
     let (covers, covered) = (coverage(image, to), coverage(image, &before));
-    if !image.rule_of(topic).holds(image, to) {
-        let limit = format!("brokers that cover min.insync.dcs = {} data centres", image.rule_of(topic).min_dcs);
+    let min_dcs = image.configured_rule(topic).min_dcs;
+    if covers < min_dcs {
+        let limit = format!("brokers that cover min.insync.dcs = {min_dcs} data centres");
         return bad(ErrorCode::RefusedBySafetyRule, limit);
     }
     if covers < covered && !fewer_dcs {

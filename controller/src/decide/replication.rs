@@ -1,7 +1,7 @@
 //! Changes of a topic's replication factor. A command begins them, and the active controller carries them out.
 //!
 //! Partition 0 changes first, and the others get as many replicas as it has. So the image alone says what is left to
-//! do.
+//! do. Partitions with a factor of their own take no part in this (`partition_factors`).
 
 use super::admin::to_u32;
 use super::changes::{Work, push_changes};
@@ -13,7 +13,7 @@ use super::reassign::check_target;
 use super::sessions::Sessions;
 use super::text::{broker_list, counted};
 use super::topics::{self, is_open, takes_replicas};
-use super::{Decide, Deciding, configs, position, trial, upgrade};
+use super::{Decide, Deciding, configs, partition_factors, position, trial, upgrade};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::limits::INTERNAL_REPLICAS_MAX;
@@ -33,19 +33,29 @@ use std::collections::BTreeSet;
 const CHANGES_SINCE: u16 = 2;
 
 /// How many replicas the partition has once its present move is done.
-fn count(partition: &Partition) -> usize {
+pub(super) fn count(partition: &Partition) -> usize {
     partition.replicas.len().saturating_sub(partition.removing.len())
 }
 
 /// How many replicas every partition of the topic is to have. Fewer than the topic's factor are no goal: some are
 /// missing, because the topic was restored after brokers had been removed.
-fn goal(image: &MetadataImage, topic: &Topic) -> usize {
-    topic.partition(0).map_or(0, count).max(usize::from(topic.replication_factor)).max(least(image, topic))
+pub(super) fn goal(image: &MetadataImage, topic: &Topic) -> usize {
+    let first = topic.partition(0).filter(|first| first.own_factor.is_none());
+    first.map_or(0, count).max(usize::from(topic.replication_factor)).max(least(image, topic))
+}
+
+/// How many replicas this partition is to have, where the topic has this [`goal`].
+fn goal_of(image: &MetadataImage, topic: &Topic, partition: &Partition, goal: usize) -> usize {
+    match partition.own_factor {
+        None => goal,
+        Some(_) if partition.is_moving() => count(partition),
+        Some(own) => usize::from(own).max(least(image, topic)),
+    }
 }
 
 /// The fewest replicas that the topic may have. Internal topics are created when an application needs them, possibly
 /// before all brokers of a new cluster have registered.
-fn least(image: &MetadataImage, topic: &Topic) -> usize {
+pub(super) fn least(image: &MetadataImage, topic: &Topic) -> usize {
     if !topic.is_internal() {
         return 1;
     }
@@ -54,7 +64,7 @@ fn least(image: &MetadataImage, topic: &Topic) -> usize {
 
 /// How many replicas this partition is to have, if it does not have as many.
 pub(super) fn missing_goal(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<usize> {
-    Some(goal(image, topic)).filter(|goal| *goal != count(partition))
+    Some(goal_of(image, topic, partition, goal(image, topic))).filter(|goal| *goal != count(partition))
 }
 
 impl Decide for wire::AlterReplicationRequest {
@@ -80,6 +90,11 @@ fn alter(
     let mut planned = draft.clone();
     planned.push(changed.clone());
     check_rule(planned.state(), id, wanted)?;
+    if partition_factors::has_any(topic) {
+        let chosen = assigned(image, id, command)?;
+        sessions.progress.check_replication(id);
+        return partition_factors::alter_each(draft, id, command, chosen);
+    }
     let chosen = assigned(planned.state(), id, command)?;
     let (total, moves) = if chosen.is_empty() {
         plan(&mut planned, id, usize::from(wanted))
@@ -96,7 +111,7 @@ fn alter(
     let first = TopicPartition { topic: id, partition: 0 };
     if let Some((topic, old)) = live(draft.state(), first).filter(|(_, old)| count(old) != usize::from(wanted)) {
         let Some(change) = next(draft.state(), topic, first.partition, old, usize::from(wanted)) else {
-            return Err(ApiError::new(ErrorCode::RefusedBySafetyRule, waits_for_moves(&command.topic, old)));
+            return Err(ApiError::new(ErrorCode::RefusedBySafetyRule, waits_for_moves(&command.topic, 0, old)));
         };
         push_changes(draft, vec![(first, change)]);
     }
@@ -132,11 +147,11 @@ fn assigned(
 }
 
 /// Why a change of the factor has to wait. A move that only removes replicas cannot be cancelled.
-fn waits_for_moves(topic: &str, first: &Partition) -> String {
-    let wait = format!("replicas of {topic}/0 are moving: wait until that is done (`seawall partition status`)");
-    match first.adding.is_empty() {
+pub(super) fn waits_for_moves(topic: &str, number: u32, state: &Partition) -> String {
+    let wait = format!("replicas of {topic}/{number} are moving: wait until that is done (`seawall partition status`)");
+    match state.adding.is_empty() {
         true => wait,
-        false => format!("{wait}, or cancel it (`seawall partition cancel {topic}/0`)"),
+        false => format!("{wait}, or cancel it (`seawall partition cancel {topic}/{number}`)"),
     }
 }
 
@@ -173,7 +188,7 @@ fn plan(draft: &mut Draft<MetadataImage>, id: TopicId, wanted: usize) -> (usize,
 }
 
 /// What a partition will get. None: its present move has to end first.
-fn listed(topic: &Topic, partition: u32, change: Option<&PartitionChange>) -> wire::MoveResult {
+pub(super) fn listed(topic: &Topic, partition: u32, change: Option<&PartitionChange>) -> wire::MoveResult {
     let list = |of: fn(&PartitionChange) -> Option<&Vec<BrokerId>>| change.and_then(of).cloned().unwrap_or_default();
     let present = || topic.partition(partition).map(|old| old.replicas.clone()).unwrap_or_default();
     let replicas = if change.is_some() { list(|change| change.replicas.as_ref()) } else { present() };
@@ -214,7 +229,8 @@ fn unfinished(image: &MetadataImage) -> BTreeSet<TopicId> {
     let changes = |topic: &&Topic| {
         let goal = goal(image, topic);
         topic.is_live()
-            && (goal != usize::from(topic.replication_factor) || topic.partitions.iter().any(|p| count(p) != goal))
+            && (goal != usize::from(topic.replication_factor)
+                || topic.partitions.iter().any(|p| count(p) != goal || p.own_factor.is_some()))
     };
     image.topics.iter().filter(changes).map(|topic| topic.id).collect()
 }
@@ -224,14 +240,19 @@ fn unfinished(image: &MetadataImage) -> BTreeSet<TopicId> {
 fn change_topic(work: &mut Work<'_>, id: TopicId, moves_left: &mut usize) -> bool {
     let Some(topic) = work.draft.state().topics.get(id).filter(|t| t.is_live()).cloned() else { return true };
     let (goal, mut done) = (goal(work.draft.state(), &topic), true);
-    let too_few_brokers = work.draft.state().brokers.iter().count() < goal;
+    let brokers = work.draft.state().brokers.iter().count();
     for (partition, old) in (0_u32..).zip(topic.partitions.iter()) {
+        if old.own_factor.is_some() && old.is_moving() {
+            done = false;
+            continue;
+        }
+        let goal = goal_of(work.draft.state(), &topic, old, goal);
         let fits = count(old) == goal;
         if fits && !old.is_moving() {
             continue;
         }
         done = false;
-        if too_few_brokers && count(old) < goal {
+        if brokers < goal && count(old) < goal {
             continue;
         }
         if *moves_left == 0 || work.budget.is_spent() {
@@ -246,20 +267,20 @@ fn change_topic(work: &mut Work<'_>, id: TopicId, moves_left: &mut usize) -> boo
         }
     }
     if !done || usize::from(topic.replication_factor) == goal {
-        return done;
+        return done && partition_factors::settle(work, &topic);
     }
     let replication_factor = u16::try_from(goal).expect("limited by REPLICATION_MAX");
     let risen = Fact::TopicReplicationChanged(TopicReplicationChanged { topic: id, replication_factor });
     let mut after = work.draft.clone();
     after.push(risen.clone());
     let holds =
-        |isr: &[BrokerId]| after.state().topics.get(id).is_some_and(|topic| after.state().satisfies(topic, isr));
-    let refuses = |p: &Partition| p.leader.is_some() && !holds(&p.isr);
+        |p: &Partition| after.state().topics.get(id).is_some_and(|topic| after.state().satisfies(topic, p, &p.isr));
+    let refuses = |p: &Partition| p.leader.is_some() && !holds(p);
     if topic.partitions.iter().any(refuses) {
         return false;
     }
     work.push(risen);
-    true
+    !partition_factors::has_any(&topic)
 }
 
 /// Whether a replica is to be copied to a broker that has been away for long, and another broker could take it.
@@ -269,7 +290,13 @@ fn waits_for_gone_broker(image: &MetadataImage, sessions: &Sessions, now: Millis
 }
 
 /// The move that gives a partition this many replicas. None: another one has to end first, or no broker is left.
-fn next(image: &MetadataImage, topic: &Topic, number: u32, old: &Partition, wanted: usize) -> Option<PartitionChange> {
+pub(super) fn next(
+    image: &MetadataImage,
+    topic: &Topic,
+    number: u32,
+    old: &Partition,
+    wanted: usize,
+) -> Option<PartitionChange> {
     if !old.removing.is_empty() {
         return None;
     }
@@ -305,7 +332,7 @@ fn next_to_leave(
     old: &Partition,
     members: &[BrokerId],
 ) -> Option<BrokerId> {
-    let rule = image.rule_of(topic);
+    let rule = image.configured_rule(topic).for_factor(1);
     let without = |b: BrokerId| -> Vec<BrokerId> { members.iter().copied().filter(|other| *other != b).collect() };
     let cost = |b: &BrokerId| {
         let others = without(*b);

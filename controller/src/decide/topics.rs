@@ -8,9 +8,9 @@ use super::command::Execute;
 use super::limits::{CLUSTER_PARTITIONS_MAX, REPLICATION_MAX, TOPIC_PARTITIONS_MAX};
 use super::placement::{Candidate, place};
 use super::text::{broker_list, counted};
-use super::{Decide, Deciding, configs, lookup, position, trial};
+use super::{Decide, Deciding, configs, lookup, partition_factors, position, trial};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerId, TopicId};
+use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::synonyms::resolve;
 use protocol::metadata::configs::{Placement, check_compaction_lags};
@@ -97,13 +97,19 @@ fn grow(draft: &mut Draft<MetadataImage>, request: &wire::CreatePartitionsReques
         return Err(ApiError::bad(ErrorCode::InvalidPartitions, "partitions", request.total, limit));
     }
     check_count(image, request.total, has)?;
-    replication(image, Some(u32::from(topic.replication_factor)))?;
-    let named = named_replicas(image, &request.assignments, Some(usize::from(topic.replication_factor)))?;
+    let factor = new_partitions_factor(topic);
+    replication(image, Some(u32::from(factor)))?;
+    let named = named_replicas(image, &request.assignments, Some(usize::from(factor)))?;
     let (given, added) = (request.assignments.len(), (request.total - has) as usize);
     if named.is_some() && given != added {
         return Err(bad_assignment(counted(given, "partition"), format!("all {added} that are added")));
     }
     add(draft, id, request.total, named, seed)
+}
+
+/// How many replicas new partitions of a topic get: as many as its first one, as in Kafka.
+fn new_partitions_factor(topic: &Topic) -> u16 {
+    topic.partition(0).map_or(topic.replication_factor, |first| topic.factor_of(first))
 }
 
 /// How many partitions and replicas a new topic gets. 0 replicas stand for the default.
@@ -187,7 +193,8 @@ fn add(
     let image = draft.state();
     let topic = image.topics.get(id).expect("the caller created it in this draft or found it by name");
     let first = u32::try_from(topic.partitions.len()).expect("limited by TOPIC_PARTITIONS_MAX");
-    let replicas = usize::from(topic.replication_factor);
+    let factor = new_partitions_factor(topic);
+    let (replicas, is_own) = (usize::from(factor), factor != topic.replication_factor);
     let placed = named.unwrap_or_else(|| place(candidates(image, topic, replicas), first..total, replicas, seed));
     let assignment = |replicas: Vec<BrokerId>| {
         let isr: Vec<_> = replicas.iter().copied().filter(|b| image.brokers.is_active(*b)).collect();
@@ -195,6 +202,9 @@ fn add(
     };
     let assignments = placed.into_iter().map(assignment).collect();
     draft.push(Fact::PartitionsCreated(PartitionsCreated { topic: id, first, assignments }));
+    for partition in (first..total).filter(|_| is_own) {
+        draft.push(partition_factors::own_factor(TopicPartition { topic: id, partition }, Some(factor)));
+    }
     let topic = draft.state().topics.get(id).expect("it was there before partitions were added");
     configs::check_data_centres(draft.state(), topic)?;
     check_writable(draft.state(), topic, first)
@@ -202,7 +212,8 @@ fn add(
 
 /// Refuses partitions that could not be written to, since too few of their replicas are on active brokers.
 fn check_writable(image: &MetadataImage, topic: &Topic, first: u32) -> Result<(), ApiError> {
-    let rule = image.rule_of(topic);
+    let replicas = new_partitions_factor(topic);
+    let rule = image.configured_rule(topic).for_factor(replicas);
     let refused = |p: &&Partition| !rule.holds(image, &p.isr);
     let Some(partition) = topic.partitions.iter().skip(first as usize).find(refused) else { return Ok(()) };
     let away: Vec<_> =
@@ -217,7 +228,6 @@ fn check_writable(image: &MetadataImage, topic: &Topic, first: u32) -> Result<()
         partition.replicas.len(),
         away.join(", ")
     );
-    let replicas = topic.replication_factor;
     Err(ApiError { message, ..ApiError::bad(ErrorCode::InvalidReplication, "replicas", replicas, limit) })
 }
 

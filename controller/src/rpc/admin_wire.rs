@@ -125,7 +125,7 @@ pub(crate) fn census(image: &MetadataImage) -> Census {
             found.partitions += 1;
             found.offline += u32::from(partition.leader.is_none());
             found.under_replicated += u32::from(lacks_a_copy(topic, partition, brokers));
-            found.under_min_isr += u32::from(!image.satisfies(topic, &partition.isr));
+            found.under_min_isr += u32::from(!image.satisfies(topic, partition, &partition.isr));
             let preferred = partition.replicas.first().copied();
             found.not_preferred += u32::from(partition.leader.is_some() && partition.leader != preferred);
         }

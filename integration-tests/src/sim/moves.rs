@@ -10,7 +10,7 @@ use protocol::rpc::pb::admin::v1 as wire;
 
 impl World {
     fn reassign(&mut self, moves: Vec<wire::Move>) {
-        self.operate(wire::ReassignRequest { moves, fewer_dcs: true, validate_only: false });
+        self.operate(wire::ReassignRequest { moves, fewer_dcs: true, ..Default::default() });
     }
 
     /// A partition's replicas shall be elsewhere: some of them, all, or the same in another order.

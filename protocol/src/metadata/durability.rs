@@ -4,7 +4,7 @@
 
 use super::image::MetadataImage;
 use super::record::ConfigResource;
-use super::topics::Topic;
+use super::topics::{Partition, Topic};
 use crate::ids::{BrokerId, TopicId};
 use std::collections::BTreeSet;
 
@@ -21,6 +21,11 @@ pub struct DurabilityRule {
 }
 
 impl DurabilityRule {
+    /// The rule for a partition with this replication factor: it never asks for more replicas than that.
+    pub fn for_factor(self, replication_factor: u16) -> Self {
+        Self { min_replicas: self.min_replicas.min(usize::from(replication_factor)), ..self }
+    }
+
     /// Whether these members, each with its data centre where known, satisfy the rule. A member named twice counts once.
     pub fn satisfied_by<D: Ord>(&self, members: impl IntoIterator<Item = (BrokerId, Option<D>)>) -> bool {
         let (mut distinct, mut dcs) = (BTreeSet::new(), BTreeSet::new());
@@ -39,25 +44,35 @@ impl DurabilityRule {
 }
 
 impl MetadataImage {
-    /// The rule of a topic; None for an unknown topic.
+    /// [`Self::rule_of`] by id; None for an unknown topic.
     pub fn durability_rule(&self, topic: TopicId) -> Option<DurabilityRule> {
         let topic = self.topics.get(topic)?;
         Some(self.rule_of(topic))
     }
 
-    /// The rule of a topic at hand.
+    /// The rule of a topic's partitions that have no replication factor of their own.
     pub fn rule_of(&self, topic: &Topic) -> DurabilityRule {
+        self.configured_rule(topic).for_factor(topic.replication_factor)
+    }
+
+    /// The rule of one partition.
+    pub fn partition_rule(&self, topic: &Topic, partition: &Partition) -> DurabilityRule {
+        self.configured_rule(topic).for_factor(topic.factor_of(partition))
+    }
+
+    /// What a topic's configs ask for, whatever the number of replicas.
+    pub fn configured_rule(&self, topic: &Topic) -> DurabilityRule {
         let number = |key: &str| -> usize {
             self.config_number(ConfigResource::Topic(topic.id), key)
                 .expect("values were checked against the schema before they entered the log")
         };
         let [replicas, dcs] = RULE_KEYS.map(number);
-        DurabilityRule { min_replicas: replicas.min(usize::from(topic.replication_factor)), min_dcs: dcs }
+        DurabilityRule { min_replicas: replicas, min_dcs: dcs }
     }
 
-    /// Whether these members satisfy the topic's rule. Members this image does not know cover no data centre.
-    pub fn satisfies(&self, topic: &Topic, members: &[BrokerId]) -> bool {
-        self.rule_of(topic).holds(self, members)
+    /// Whether these members satisfy the partition's rule. Members this image does not know cover no data centre.
+    pub fn satisfies(&self, topic: &Topic, partition: &Partition, members: &[BrokerId]) -> bool {
+        self.partition_rule(topic, partition).holds(self, members)
     }
 }
 

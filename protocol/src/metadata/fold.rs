@@ -4,11 +4,11 @@ use super::brokers::{Broker, BrokerState};
 use super::config_values::ConfigsImage;
 use super::configs::AUTHORIZATION_KEYS;
 use super::delta::Delta;
-use super::durability::RULE_KEYS;
+use super::durability::{DurabilityRule, RULE_KEYS};
 use super::image::MetadataImage;
 use super::record::{
-    BrokerRef, BrokerRegistered, ConfigResource, Fact, LeaderChange, PartitionChange, TopicReplicationChanged,
-    UncleanElection,
+    BrokerRef, BrokerRegistered, ConfigResource, Fact, LeaderChange, PartitionChange, PartitionReplicationChanged,
+    TopicReplicationChanged, UncleanElection,
 };
 use super::topics::Topic;
 use crate::ids::{TopicId, TopicPartition};
@@ -52,6 +52,7 @@ impl MetadataImage {
                 self.topics.delete(f.topic, f.at_ms);
             }
             Fact::TopicReplicationChanged(f) => self.fold_replication(f, delta),
+            Fact::PartitionReplicationChanged(f) => self.fold_own_factor(f, delta),
             Fact::TopicUndeleted(f) => {
                 self.touch_topic(f.topic, delta);
                 self.topics.undelete(f.topic, &f.name, |broker| self.brokers.get(broker).is_some());
@@ -126,12 +127,22 @@ impl MetadataImage {
 
     /// The replication factor is a part of the durability rule: see [`Self::fold_config`].
     fn fold_replication(&mut self, fact: &TopicReplicationChanged, delta: &mut Delta) {
-        let before = self.durability_rule(fact.topic);
+        let before = self.rule_inputs(fact.topic);
         self.touch_topic(fact.topic, delta);
         self.topics.set_replication_factor(fact.topic, fact.replication_factor);
-        if self.durability_rule(fact.topic) != before {
-            self.clear_elr(fact.topic, delta);
-        }
+        self.clear_outdated_elr(fact.topic, before, delta);
+    }
+
+    /// The same for the factor of one partition.
+    fn fold_own_factor(&mut self, fact: &PartitionReplicationChanged, delta: &mut Delta) {
+        let at = fact.at;
+        let rule = |image: &Self| Some(image.partition_rule(image.topics.get(at.topic)?, image.topics.partition(at)?));
+        let before = rule(self);
+        self.topics.set_own_factor(at, fact.replication_factor);
+        let is_led = self.topics.partition(at).is_some_and(|partition| partition.leader.is_some());
+        let elr = (is_led && rule(self) != before).then(Vec::new);
+        // Like every change of a partition, this raises its epoch.
+        self.change(at.topic, &PartitionChange { partition: at.partition, elr, ..Default::default() }, delta);
     }
 
     fn forget_configs(&mut self, resource: ConfigResource, delta: &mut Delta) {
@@ -161,24 +172,42 @@ impl MetadataImage {
             ConfigResource::Cluster if is_rule => self.topics.iter().map(|t| t.id).collect(),
             _ => Vec::new(),
         };
-        let before: Vec<_> = topics.into_iter().map(|topic| (topic, self.durability_rule(topic))).collect();
+        let before: Vec<_> = topics.into_iter().map(|topic| (topic, self.rule_inputs(topic))).collect();
         change(&mut self.configs);
         if resource == ConfigResource::Cluster && AUTHORIZATION_KEYS.contains(&key) {
             self.follow_authorization();
             delta.access = true;
         }
-        for (topic, rule) in before {
-            if self.durability_rule(topic) != rule {
-                self.clear_elr(topic, delta);
+        for (topic, inputs) in before {
+            self.clear_outdated_elr(topic, inputs, delta);
+        }
+    }
+
+    /// What the rules of a topic's partitions follow from, besides their own factors: its configs and its factor.
+    fn rule_inputs(&self, topic: TopicId) -> Option<(DurabilityRule, u16)> {
+        self.topics.get(topic).map(|topic| (self.configured_rule(topic), topic.replication_factor))
+    }
+
+    /// Clears the ELR of each partition whose rule differs from what it was with these [`Self::rule_inputs`].
+    fn clear_outdated_elr(&mut self, topic: TopicId, before: Option<(DurabilityRule, u16)>, delta: &mut Delta) {
+        let Some((before, now)) = before.zip(self.rule_inputs(topic)).filter(|(before, now)| before != now) else {
+            return;
+        };
+        let Some(entry) = self.topics.get(topic).cloned() else { return };
+        for (at, partition) in entry.numbered() {
+            let rule = |(configured, factor): (DurabilityRule, u16)| {
+                configured.for_factor(partition.own_factor.unwrap_or(factor))
+            };
+            if rule(before) != rule(now) {
+                self.clear_elr(at, delta);
             }
         }
     }
 
-    fn clear_elr(&mut self, topic: TopicId, delta: &mut Delta) {
-        let Some(entry) = self.topics.get(topic).cloned() else { return };
-        let led = entry.numbered().filter(|(_, p)| p.leader.is_some() && !p.elr.is_empty());
-        for (TopicPartition { partition, .. }, _) in led {
-            self.change(topic, &PartitionChange { partition, elr: Some(Vec::new()), ..Default::default() }, delta);
+    fn clear_elr(&mut self, at: TopicPartition, delta: &mut Delta) {
+        if self.topics.partition(at).is_some_and(|p| p.leader.is_some() && !p.elr.is_empty()) {
+            let change = PartitionChange { partition: at.partition, elr: Some(Vec::new()), ..Default::default() };
+            self.change(at.topic, &change, delta);
         }
     }
 }

@@ -61,6 +61,10 @@ impl MetadataImage {
                 self.live_topic(f.topic)?;
                 ensure(f.replication_factor > 0, || "no replicas".to_owned())
             }
+            Fact::PartitionReplicationChanged(f) => {
+                let exists = self.live_topic(f.at.topic)?.partition(f.at.partition).is_some();
+                ensure(exists && f.replication_factor != Some(0), || format!("no partition {}, or no replicas", f.at))
+            }
             Fact::TopicUndeleted(f) => self.check_undeleted(f),
             Fact::TopicDiscarded(f) => {
                 let restorable = self.topics.get(f.topic).is_some_and(Topic::is_restorable);

@@ -3,6 +3,9 @@
 //! Meanwhile `replicas` has the new replicas in order of preference, then those that leave. `adding` are the new ones that were none
 //! before, `removing` those that leave. `removing` begins with the replicas that `adding` replaces, in the same order. What follows leaves
 //! in any case: new replicas of a cancelled reassignment, or more replicas than the topic's replication factor.
+//!
+//! If a reassignment changes the number of replicas, the partition's own factor says how many there were before. That tells the former
+//! replicas in `removing` from those that follow them.
 
 use super::topics::Partition;
 use crate::ids::BrokerId;
@@ -20,11 +23,16 @@ impl Partition {
 
     /// The replicas before the reassignment, in order of preference. Without one, the current ones.
     pub fn before_move(&self) -> Vec<BrokerId> {
+        let target = self.target();
+        let staying = target.len().saturating_sub(self.adding.len());
+        let count = self.own_factor.map_or(self.adding.len(), |factor| usize::from(factor).saturating_sub(staying));
+        let leaving = &self.removing[..count.min(self.removing.len())];
         let former = |b: BrokerId| match self.adding.iter().position(|a| *a == b) {
-            Some(pair) => self.removing.get(pair).copied(),
+            Some(pair) => leaving.get(pair).copied(),
             None => Some(b),
         };
-        self.target().into_iter().filter_map(former).collect()
+        let not_replaced = leaving.iter().skip(self.adding.len()).copied();
+        target.into_iter().filter_map(former).chain(not_replaced).collect()
     }
 
     /// Whether the broker is a new replica that is not in sync yet. Its copying is throttled.

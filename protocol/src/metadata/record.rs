@@ -5,7 +5,7 @@
 
 use super::envelope::kinds;
 pub use super::envelope::{Envelope, FactError};
-use crate::ids::{BrokerEpoch, BrokerId, TopicId};
+use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use crate::locality::Locality;
 use access::Change;
 use serde::{Deserialize, Serialize};
@@ -69,6 +69,8 @@ pub enum Fact {
     ListenersAnnounced(ListenersAnnounced),
     /// A config value of a consumer group was set or removed.
     GroupConfigChanged(GroupConfigChanged),
+    /// A partition got a replication factor of its own, or has that of its topic again.
+    PartitionReplicationChanged(PartitionReplicationChanged),
 }
 
 impl Fact {
@@ -80,7 +82,7 @@ impl Fact {
             | Self::TopicDiscarded(_)
             | Self::TopicReplicationChanged(_) => 2,
             Self::AccessChanged(_) | Self::ListenersAnnounced(_) => ACCESS_VERSION,
-            Self::GroupConfigChanged(_) => KAFKA_CONFIGS_VERSION,
+            Self::GroupConfigChanged(_) | Self::PartitionReplicationChanged(_) => KAFKA_CONFIGS_VERSION,
             _ => METADATA_VERSION_MIN,
         }
     }
@@ -254,6 +256,13 @@ pub struct TopicReplicationChanged {
     pub replication_factor: u16,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionReplicationChanged {
+    pub at: TopicPartition,
+    /// None: that of the topic.
+    pub replication_factor: Option<u16>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicUndeleted {
     pub topic: TopicId,
@@ -354,4 +363,5 @@ kinds! { Fact
     20 AccessChanged;
     21 ListenersAnnounced;
     22 GroupConfigChanged;
+    23 PartitionReplicationChanged;
 }

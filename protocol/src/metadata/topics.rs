@@ -33,6 +33,10 @@ pub struct Partition {
     /// The leader epoch that began with the latest unclean election, if there was one. To follow that epoch, and only then, a replica may
     /// have to truncate below its own high watermark.
     pub unclean_epoch: Option<LeaderEpoch>,
+    /// The replication factor that counts here instead of the topic's, from the beginning of a reassignment that changes the number of
+    /// replicas. During a reassignment it is the number before it. Snapshots have a fact of its own for it.
+    #[serde(skip)]
+    pub own_factor: Option<u16>,
 }
 
 impl From<Assignment> for Partition {
@@ -57,7 +61,7 @@ pub enum TopicState {
 pub struct Topic {
     pub id: TopicId,
     pub name: String,
-    /// Replicas that each partition should have.
+    /// Replicas that each partition should have, unless it has a factor of its own.
     pub replication_factor: u16,
     /// When it was created, ms since 1970.
     pub created_ms: u64,
@@ -93,6 +97,11 @@ impl Topic {
 
     pub fn partition(&self, number: u32) -> Option<&Partition> {
         self.partitions.get(number as usize)
+    }
+
+    /// The replication factor of one of its partitions.
+    pub fn factor_of(&self, partition: &Partition) -> u16 {
+        partition.own_factor.unwrap_or(self.replication_factor)
     }
 
     /// Its partitions, in order, with the numbers that they have.
@@ -341,6 +350,12 @@ impl TopicsImage {
     pub(super) fn set_replication_factor(&mut self, topic: TopicId, replication_factor: u16) {
         if let Some(entry) = self.topics.get_mut(&topic) {
             entry.replication_factor = replication_factor;
+        }
+    }
+
+    pub(super) fn set_own_factor(&mut self, at: TopicPartition, own_factor: Option<u16>) {
+        if let Some(new) = self.partition(at).map(|old| Partition { own_factor, ..old.clone() }) {
+            self.set_partition(at, new);
         }
     }
 

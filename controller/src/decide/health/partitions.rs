@@ -46,7 +46,7 @@ pub(crate) fn lacks_a_copy(topic: &Topic, partition: &Partition, brokers: usize)
     let missing = |b: &BrokerId| !partition.isr.contains(b) && !partition.adding.contains(b);
     // A restored topic may lack replicas that were on removed brokers.
     let placed = partition.replicas.len().saturating_sub(partition.adding.len());
-    placed < brokers.min(topic.replication_factor.into()) || partition.replicas.iter().any(missing)
+    placed < brokers.min(topic.factor_of(partition).into()) || partition.replicas.iter().any(missing)
 }
 
 /// Checks every partition.
@@ -57,7 +57,7 @@ pub(crate) fn trouble(image: &MetadataImage) -> Trouble {
             let name = || format!("{}/{number}", topic.name);
             if partition.leader.is_none() {
                 found.offline.add(name);
-            } else if !image.satisfies(topic, &partition.isr) {
+            } else if !image.satisfies(topic, partition, &partition.isr) {
                 found.under_min_isr.add(name);
             } else if lacks_a_copy(topic, partition, brokers) {
                 found.under_replicated.add(name);
@@ -79,7 +79,7 @@ pub(crate) fn trouble(image: &MetadataImage) -> Trouble {
 fn is_at_the_limit(image: &MetadataImage, topic: &Topic, partition: &Partition) -> bool {
     partition.isr.iter().any(|lost| {
         let rest: Vec<_> = partition.isr.iter().copied().filter(|b| b != lost).collect();
-        !image.satisfies(topic, &rest)
+        !image.satisfies(topic, partition, &rest)
     })
 }
 

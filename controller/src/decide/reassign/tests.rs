@@ -14,7 +14,7 @@ fn request(topic: &str, partition: u32, to: &[u32]) -> wire::Move {
 }
 
 fn results(world: &mut World, moves: Vec<wire::Move>, fewer_dcs: bool) -> Vec<wire::MoveResult> {
-    world.execute(wire::ReassignRequest { moves, fewer_dcs, validate_only: false }).expect("decided").results
+    world.execute(wire::ReassignRequest { moves, fewer_dcs, ..Default::default() }).expect("decided").results
 }
 
 fn moved(world: &mut World, to: &[u32]) -> wire::MoveResult {
@@ -205,7 +205,7 @@ fn a_dry_run_changes_nothing_and_moves_are_decided_separately() {
     let (mut world, at) = scene();
     let moves = vec![request("t", 0, &[4, 2, 3])];
     let before = world.image.clone();
-    world.execute(wire::ReassignRequest { moves, fewer_dcs: false, validate_only: true }).expect("validated");
+    world.execute(wire::ReassignRequest { moves, validate_only: true, ..Default::default() }).expect("validated");
     assert_eq!(world.image, before);
     let results = results(&mut world, vec![request("x", 0, &[]), request("t", 0, &[4, 2, 3])], false);
     assert!(results[0].error.is_some() && results[1].error.is_none());
@@ -326,7 +326,7 @@ fn a_move_never_takes_an_isr_below_the_rule() {
     for isr in [&[1, 2, 3, 4][..], &[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5, 6]] {
         world.set_isr_through(at, isr);
         let topic = world.image.topics.get(at.topic).expect("live");
-        assert!(world.image.satisfies(topic, &world.partition(at).isr));
+        assert!(world.image.satisfies(topic, world.partition(at), &world.partition(at).isr));
         assert!(world.last_facts.iter().all(|f| !matches!(f, Fact::UncleanElection(_))));
     }
     assert_eq!((lists(&world, at).0, world.roles(at).0), (vec![4, 5, 6], Some(4)));

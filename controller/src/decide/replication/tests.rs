@@ -35,7 +35,7 @@ fn arrive(world: &mut World, alive: &[u32]) {
             }
         }
         world.pass(REPLICATION_CHECK_MS, alive);
-        let refused = |p: &Partition| !world.image.satisfies(topic(world), &p.isr);
+        let refused = |p: &Partition| !world.image.satisfies(topic(world), p, &p.isr);
         assert!(!topic(world).partitions.iter().any(refused), "acks=all was refused");
         if world.image.topics.moving_count() == 0 && unfinished(&world.image).is_empty() {
             return;
@@ -215,9 +215,9 @@ fn cancelling_is_suggested_only_where_it_is_possible() {
     let at = world.topic("t", 1, 3, &[]);
     let mut moving = world.partition(at).clone();
     moving.removing = vec![moving.replicas[2]];
-    assert!(!waits_for_moves("t", &moving).contains("cancel"), "nothing is being added that could be cancelled");
+    assert!(!waits_for_moves("t", 0, &moving).contains("cancel"), "nothing is being added that could be cancelled");
     moving.adding = vec![moving.replicas[0]];
-    assert!(waits_for_moves("t", &moving).contains("`seawall partition cancel t/0`"));
+    assert!(waits_for_moves("t", 0, &moving).contains("`seawall partition cancel t/0`"));
 }
 
 #[test]

@@ -237,7 +237,7 @@ impl Model {
                 self.pending.get(&at).map(|(_, p)| p.isr.iter().map(|(b, _)| *b).collect()).unwrap_or_default();
             let maximal: BTreeSet<BrokerId> = state.isr.iter().copied().chain::<Vec<_>>(proposed).collect();
             let reachable = maximal.iter().all(|b| self.follows(*b));
-            if self.follows(leader) && reachable && self.image.satisfies(topic, &state.isr) {
+            if self.follows(leader) && reachable && self.image.satisfies(topic, state, &state.isr) {
                 let end = self.committed.entry(at).or_default();
                 *end += 1;
                 let end = *end;
@@ -559,7 +559,7 @@ impl Model {
             };
             let new = changed(old, change);
             check_shape(&new);
-            if image.satisfies(topic, &new.isr) {
+            if image.satisfies(topic, &new, &new.isr) {
                 assert!(new.elr.is_empty(), "{at}: ELR {:?} beside a satisfying ISR", new.elr);
                 assert!(new.recovery == RecoveryState::Recovered || change.recovery.is_some(), "{at}: {new:?}");
             }
@@ -615,7 +615,7 @@ impl Model {
                 assert!(state.isr.is_empty() && state.elr.is_empty(), "{at}: electable but not elected: {state:?}");
                 continue;
             }
-            assert!(self.image.satisfies(topic, &state.isr), "{at}: {state:?}");
+            assert!(self.image.satisfies(topic, state, &state.isr), "{at}: {state:?}");
             assert_eq!(state.leader, state.replicas.first().copied(), "{at}: leadership did not return");
         }
         self.queue.clear();

@@ -10,7 +10,8 @@ use super::super::envelope::{Envelope, FactError, kinds};
 use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
 use super::super::record::{
-    BrokerRef, ConfigResource, ConfigSet, GroupConfigChanged, ListenersAnnounced, METADATA_VERSION_MAX, UncleanElection,
+    BrokerRef, ConfigResource, ConfigSet, GroupConfigChanged, ListenersAnnounced, METADATA_VERSION_MAX,
+    PartitionReplicationChanged, UncleanElection,
 };
 use super::super::topics::{Partition, Topic, number};
 use crate::ids::{BatchNo, TopicId, TopicPartition};
@@ -45,6 +46,8 @@ pub enum Restored {
     ListenersRestored(ListenersAnnounced),
     /// A config value of a consumer group.
     GroupConfigRestored(GroupConfigChanged),
+    /// The replication factor of a partition that has its own.
+    FactorRestored(PartitionReplicationChanged),
 }
 
 kinds! { Restored
@@ -60,6 +63,7 @@ kinds! { Restored
     1010 AccessRestored;
     1011 ListenersRestored;
     1012 GroupConfigRestored;
+    1013 FactorRestored;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +103,10 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     let recovery = RecoveryRestored { former_voters: image.cluster.former_voters };
     let recovery = (recovery.former_voters > 0).then_some(Restored::RecoveryRestored(recovery));
     let brokers = image.brokers.iter().cloned().map(Restored::BrokerRestored);
-    let topics = image.topics.iter().flat_map(|topic| std::iter::once(head(topic)).chain(partitions(topic)));
+    let topics = image
+        .topics
+        .iter()
+        .flat_map(|topic| std::iter::once(head(topic)).chain(partitions(topic)).chain(own_factors(topic)));
     let configs = image.configs.iter().map(|(resource, key, value)| {
         Restored::ConfigRestored(ConfigSet { resource, key: key.to_owned(), value: value.to_owned() })
     });
@@ -125,9 +132,14 @@ fn partitions(topic: &Topic) -> impl Iterator<Item = Restored> {
         Restored::PartitionsRestored(PartitionsRestored {
             topic: topic.id,
             first: number(first),
-            partitions: group.cloned().collect(),
+            partitions: group.map(|partition| Partition { own_factor: None, ..partition.clone() }).collect(),
         })
     })
+}
+
+fn own_factors(topic: &Topic) -> impl Iterator<Item = Restored> {
+    let own = topic.numbered().filter(|(_, partition)| partition.own_factor.is_some());
+    own.map(|(at, p)| Restored::FactorRestored(PartitionReplicationChanged { at, replication_factor: p.own_factor }))
 }
 
 /// Adds what a fact restores to the image. Fails if no image can contain it.
@@ -156,6 +168,12 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             Ok(())
         }
         Restored::PartitionsRestored(f) => restore_partitions(image, f),
+        Restored::FactorRestored(f) => {
+            let is_first = image.topics.partition(f.at).is_some_and(|partition| partition.own_factor.is_none());
+            ensure(is_first && f.replication_factor > Some(0), || format!("the replication factor of {}", f.at))?;
+            image.topics.set_own_factor(f.at, f.replication_factor);
+            Ok(())
+        }
         Restored::ConfigRestored(f) => {
             configs::check(f.resource, &f.key, &f.value).map_err(|e| e.message)?;
             if let ConfigResource::Topic(topic) = f.resource {

@@ -64,6 +64,7 @@ fn the_largest_fact_fits_a_chunk() {
         partition_epoch: u32::MAX.into(),
         recovery: crate::metadata::record::RecoveryState::Recovering,
         unclean_epoch: Some(u32::MAX.into()),
+        own_factor: None,
     };
     let partitions = vec![partition; SNAPSHOT_PARTITIONS_PER_FACT];
     let fact = PartitionsRestored { topic: crate::ids::TopicId::default(), first: u32::MAX, partitions };
@@ -185,11 +186,11 @@ fn a_last_fact_with_another_count_or_hash_is_refused() {
 
 #[test]
 fn unknown_facts_and_facts_of_batches_are_refused() {
-    let unknown = Envelope { kind: 1_012, version: 1, bytes: vec![] };
-    let error = decode([forged(&[unknown])]).expect_err("kind 1012 does not exist");
+    let unknown = Envelope { kind: 1_014, version: 1, bytes: vec![] };
+    let error = decode([forged(&[unknown])]).expect_err("kind 1014 does not exist");
     assert_eq!(
         error,
-        SnapshotError::Fact(FactError::UnknownKind { kind: 1_012, version: 1, first: 1_001, known: 1_011 })
+        SnapshotError::Fact(FactError::UnknownKind { kind: 1_014, version: 1, first: 1_001, known: 1_013 })
     );
     assert!(error.to_string().contains("must be upgraded"), "{error}");
     let batch_fact = Fact::TopicPurged(TopicPurged { topic: crate::ids::TopicId::default() }).to_envelope();

@@ -1,7 +1,7 @@
 //! Golden files: `testdata/facts/v1/KIND.bin` holds one fact of every kind, as version 1 writes it. These bytes are on users' disks and
 //! never change. `SEAWALL_GOLDEN=write` makes files for new kinds and never overwrites one.
 
-use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId};
+use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
 use crate::locality::Locality;
 use crate::metadata::brokers::{Broker, BrokerState, BrokerView};
 use crate::metadata::cluster::ClusterImage;
@@ -118,6 +118,7 @@ fn facts() -> Vec<Fact> {
         Fact::AccessChanged(credential()),
         Fact::ListenersAnnounced(listeners()),
         Fact::GroupConfigChanged(group_config()),
+        Fact::PartitionReplicationChanged(own_factor()),
     ]
 }
 
@@ -125,6 +126,10 @@ fn credential() -> Change {
     let keys = [vec![0xa; 32], vec![0xb; 32]];
     let credential = Credential::stored(ScramMechanism::Sha256, 4_096, vec![1, 2, 3], keys).expect("it is sound");
     Change::CredentialSet { user: "ann".to_owned(), credential }
+}
+
+fn own_factor() -> PartitionReplicationChanged {
+    PartitionReplicationChanged { at: TopicPartition { topic: topic(), partition: 300 }, replication_factor: Some(5) }
 }
 
 fn listeners() -> ListenersAnnounced {
@@ -188,6 +193,7 @@ fn restored() -> Vec<Restored> {
                 partition_epoch: PartitionEpoch(70_000),
                 recovery: RecoveryState::Recovering,
                 unclean_epoch: Some(LeaderEpoch(300)),
+                own_factor: None,
             }],
         }),
         Restored::ConfigRestored(ConfigSet {
@@ -201,6 +207,7 @@ fn restored() -> Vec<Restored> {
         Restored::AccessRestored(credential()),
         Restored::ListenersRestored(listeners()),
         Restored::GroupConfigRestored(group_config()),
+        Restored::FactorRestored(own_factor()),
     ]
 }
 
@@ -273,7 +280,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_012, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_013, .. })), "{error:?}");
 }
 
 #[test]

@@ -146,7 +146,9 @@ fn a_change_of_the_rule_clears_the_elr_of_led_partitions_and_of_no_other() {
             let (old, new) = (&pair[0], &pair[1]);
             for (at, before) in live(old) {
                 let after = new.topics.partition(at).expect("configs remove no partition");
-                let altered = old.durability_rule(at.topic) != new.durability_rule(at.topic);
+                let rule =
+                    |image: &MetadataImage| image.topics.get(at.topic).map(|topic| image.partition_rule(topic, before));
+                let altered = rule(old) != rule(new);
                 if altered && before.leader.is_some() && !before.elr.is_empty() {
                     assert!(after.elr.is_empty() && after.partition_epoch == before.partition_epoch.next());
                     assert_eq!(after.leader_epoch, before.leader_epoch);

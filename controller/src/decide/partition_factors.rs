@@ -1,0 +1,154 @@
+//! Replication factors of single partitions, for moves that change the number of replicas of a few partitions at a time.
+//!
+//! Such a move first gives the partition a factor of its own: the number of replicas before the move. That number counts
+//! in the durability rule until the move ends, and the new one from the same batch on. Once all partitions of a topic
+//! have the same factor, it becomes the topic's. The controller never changes the other partitions by itself.
+
+use super::admin::to_u32;
+use super::changes::{Changes, Work, push_changes};
+use super::limits::{MOVES_MAX, REPLICATION_LISTED_MAX, REPLICATION_MAX};
+use super::lookup::live;
+use super::replication::{count, goal, least, listed, next, waits_for_moves};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, TopicId, TopicPartition};
+use protocol::metadata::draft::Draft;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::{
+    Fact, KAFKA_CONFIGS_VERSION, PartitionChange, PartitionReplicationChanged, TopicReplicationChanged,
+};
+use protocol::metadata::topics::{Partition, Topic, changed};
+use protocol::rpc::pb::admin::v1 as wire;
+
+/// The fact that gives a partition this factor of its own, or none.
+pub(super) fn own_factor(at: TopicPartition, replication_factor: Option<u16>) -> Fact {
+    Fact::PartitionReplicationChanged(PartitionReplicationChanged { at, replication_factor })
+}
+
+fn as_factor(replicas: usize) -> u16 {
+    u16::try_from(replicas).expect("limited by REPLICATION_MAX")
+}
+
+/// Whether some partition of the topic has a factor of its own.
+pub(super) fn has_any(topic: &Topic) -> bool {
+    topic.partitions.iter().any(|partition| partition.own_factor.is_some())
+}
+
+/// The partition's own factor once its move has ended.
+pub(super) fn factor_after_move(partition: &Partition) -> Option<u16> {
+    partition.own_factor.map(|_| as_factor(count(partition)))
+}
+
+/// What a move has to name instead, if this partition cannot get `wanted` replicas.
+pub(super) fn obstacle(image: &MetadataImage, topic: &Topic, old: &Partition, wanted: usize) -> Option<String> {
+    let (has, least) = (old.before_move().len(), least(image, topic));
+    let factor = usize::from(topic.replication_factor);
+    let follows_topic = old.own_factor.is_none() && (count(old) != factor || has != factor);
+    if image.cluster.metadata_version < KAFKA_CONFIGS_VERSION {
+        Some(format!(
+            "{has} brokers until metadata.version is {KAFKA_CONFIGS_VERSION} (`seawall cluster upgrade`), unless all \
+             partitions of the topic get the same new number at once"
+        ))
+    } else if wanted > REPLICATION_MAX as usize {
+        Some(format!("at most {REPLICATION_MAX} brokers"))
+    } else if wanted < least {
+        Some(format!("at least {least} brokers: consumer groups or transactions depend on {}", topic.name))
+    } else if goal(image, topic) != factor || follows_topic {
+        Some(format!(
+            "{has} brokers until all partitions have their replicas: the topic's replication factor is changing"
+        ))
+    } else {
+        None
+    }
+}
+
+/// Writes the change that begins a move to these brokers. If they are not as many as before, the partition gets its own
+/// factor first.
+pub(super) fn push_move(
+    draft: &mut Draft<MetadataImage>,
+    at: TopicPartition,
+    to: &[BrokerId],
+    change: PartitionChange,
+) {
+    let old = draft.state().topics.partition(at).filter(|old| old.own_factor.is_none());
+    if let Some(before) = old.map(|old| old.before_move().len()).filter(|before| *before != to.len()) {
+        draft.push(own_factor(at, Some(as_factor(before))));
+    }
+    push_changes(draft, vec![(at, change)]);
+}
+
+/// Lets the new number of replicas count for a partition whose move has just ended. This belongs in the same batch: the
+/// ISR was judged by the new rule.
+pub(super) fn move_ended(work: &mut Work<'_>, at: TopicPartition) {
+    let Some(partition) = work.draft.state().topics.partition(at) else { return };
+    let (before, after) = (partition.own_factor, factor_after_move(partition));
+    if before != after {
+        work.push(own_factor(at, after));
+    }
+    if after.is_some() {
+        work.sessions.progress.check_replication(at.topic);
+    }
+}
+
+/// For a topic in which nothing moves: if all its partitions have the same factor, makes that the topic's. Partitions
+/// then drop factors that equal the topic's. No partition's durability rule changes. False: the budget is spent.
+pub(super) fn settle(work: &mut Work<'_>, topic: &Topic) -> bool {
+    let mut factors = topic.partitions.iter().map(|partition| topic.factor_of(partition));
+    let common = factors.next().filter(|first| factors.all(|factor| factor == *first));
+    let replication_factor = common.unwrap_or(topic.replication_factor);
+    if replication_factor != topic.replication_factor {
+        work.push(Fact::TopicReplicationChanged(TopicReplicationChanged { topic: topic.id, replication_factor }));
+    }
+    let numbered = (0_u32..).zip(topic.partitions.iter());
+    for (partition, _) in numbered.filter(|(_, state)| state.own_factor == Some(replication_factor)) {
+        if work.budget.is_spent() {
+            return false;
+        }
+        work.push(own_factor(TopicPartition { topic: topic.id, partition }, None));
+    }
+    true
+}
+
+/// Changes the factor of a whole topic in which some partitions have their own: every partition that differs gets its
+/// move at once. `chosen`: the moves to the brokers that the command names, if it names any.
+pub(super) fn alter_each(
+    draft: &mut Draft<MetadataImage>,
+    id: TopicId,
+    command: &wire::AlterReplicationRequest,
+    chosen: Changes,
+) -> Result<wire::AlterReplicationResponse, ApiError> {
+    let topic = draft.state().topics.get(id).cloned().expect("the caller found it by name");
+    let wanted = command.replicas as usize;
+    let mut moves = Vec::new();
+    let mut begin = |draft: &mut Draft<MetadataImage>, at: TopicPartition, change: PartitionChange| {
+        let Some(to) = live(draft.state(), at).map(|(_, old)| changed(old, &change).target()) else { return };
+        moves.push(listed(&topic, at.partition, Some(&change)));
+        push_move(draft, at, &to, change);
+    };
+    let numbered = (0_u32..).zip(topic.partitions.iter());
+    let differing: Vec<_> =
+        numbered.filter(|(_, old)| command.assignments.is_empty() && count(old) != wanted).collect();
+    if differing.len() > MOVES_MAX {
+        let limit = format!("a number that at most {MOVES_MAX} partitions lack; move the others with `partition move`");
+        return Err(ApiError::bad(ErrorCode::InvalidReplication, "replicas", wanted, limit));
+    }
+    for (partition, old) in differing {
+        let Some(change) = next(draft.state(), &topic, partition, old, wanted) else {
+            return Err(ApiError::new(ErrorCode::RefusedBySafetyRule, waits_for_moves(&topic.name, partition, old)));
+        };
+        begin(draft, TopicPartition { topic: id, partition }, change);
+    }
+    chosen.into_iter().for_each(|(at, change)| begin(draft, at, change));
+    // These have the wanted number only because an earlier change of the topic's factor has not reached them yet.
+    let has_wanted = |old: &Partition| old.own_factor.is_none() && !old.is_moving() && count(old) == wanted;
+    for (partition, old) in (0_u32..).zip(topic.partitions.iter()) {
+        if has_wanted(old) && wanted != usize::from(topic.replication_factor) {
+            draft.push(own_factor(TopicPartition { topic: id, partition }, Some(as_factor(wanted))));
+        }
+    }
+    let total = to_u32(moves.len());
+    moves.truncate(REPLICATION_LISTED_MAX);
+    Ok(wire::AlterReplicationResponse { batch_no: 0, before: topic.replication_factor.into(), total, moves })
+}
+
+#[cfg(test)]
+mod tests;
