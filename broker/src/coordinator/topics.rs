@@ -5,7 +5,7 @@ use access::{Asker, ResourceType};
 use groups::{Timing, Topic, Topics, Viewer};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::is_written_by_brokers;
+use protocol::metadata::names::AUDIT_TOPIC;
 use protocol::metadata::topics;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Topics for ImageTopics {
 
     /// Those that applications may read by a pattern.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        let topics = self.0.topics.iter().filter(|topic| topic.is_live() && !is_written_by_brokers(&topic.name));
+        let topics = self.0.topics.iter().filter(|topic| topic.is_live() && topic.name != AUDIT_TOPIC);
         Box::new(topics.map(|topic| topic.name.as_str()))
     }
 
