@@ -58,39 +58,45 @@ impl Case {
     fn advertise(&mut self, hosts: &[(u32, &str)]) {
         self.world = World::of(3);
         for (id, host) in hosts {
-            let known = self.world.broker(*id).clone();
-            let image = &mut self.world.image;
-            image.fold(&Fact::BrokerFenced(BrokerRef { broker: known.id, epoch: known.epoch }));
-            let epoch = BrokerEpoch(image.cluster.last_broker_epoch.0 + 1);
-            let at = BrokerRef { broker: known.id, epoch };
-            let registered = Fact::BrokerRegistered(BrokerRegistered {
-                broker: known.id,
-                epoch,
-                process_id: known.process_id,
-                internal: known.internal,
-                client: Endpoint { host: (*host).to_owned(), port: 1 },
-                locality: known.locality,
-                directories: known.directories,
-                min_metadata_version: known.min_metadata_version,
-                max_metadata_version: known.max_metadata_version,
-                seen: image.brokers.view(known.id),
-                proof_admissible: false,
-            });
-            for fact in [registered, Fact::BrokerProved(at), Fact::BrokerUnfenced(at)] {
-                image.fold(&fact);
-            }
+            self.register(*id, Endpoint { host: (*host).to_owned(), port: 1 }, Vec::new());
         }
     }
 
-    /// These brokers advertise such a host on a further listener, all with the port of their first listener.
+    /// The same for a further listener, which has the port of the first one.
     fn advertise_outside(&mut self, hosts: &[(u32, &str)]) {
+        self.world = World::of(3);
         for (id, host) in hosts {
-            let known = self.world.broker(*id).clone();
-            let endpoint = Endpoint { host: (*host).to_owned(), port: known.client.port };
-            let listeners = vec![NamedListener { name: "outside".to_owned(), endpoint }];
-            let at = BrokerRef { broker: known.id, epoch: known.epoch };
-            self.world.image.fold(&Fact::ListenersAnnounced(ListenersAnnounced { at, listeners }));
+            let client = self.world.broker(*id).client.clone();
+            let endpoint = Endpoint { host: (*host).to_owned(), port: client.port };
+            self.register(*id, client, vec![NamedListener { name: "outside".to_owned(), endpoint }]);
         }
+    }
+
+    /// Registers a broker again, with these listeners for applications.
+    fn register(&mut self, id: u32, client: Endpoint, listeners: Vec<NamedListener>) {
+        let known = self.world.broker(id).clone();
+        let image = &mut self.world.image;
+        image.fold(&Fact::BrokerFenced(BrokerRef { broker: known.id, epoch: known.epoch }));
+        let epoch = BrokerEpoch(image.cluster.last_broker_epoch.0 + 1);
+        let at = BrokerRef { broker: known.id, epoch };
+        image.fold(&Fact::BrokerRegistered(BrokerRegistered {
+            broker: known.id,
+            epoch,
+            process_id: known.process_id,
+            internal: known.internal,
+            client,
+            locality: known.locality,
+            directories: known.directories,
+            min_metadata_version: known.min_metadata_version,
+            max_metadata_version: known.max_metadata_version,
+            seen: image.brokers.view(known.id),
+            proof_admissible: false,
+        }));
+        if !listeners.is_empty() {
+            image.fold(&Fact::ListenersAnnounced(ListenersAnnounced { at, listeners }));
+        }
+        image.fold(&Fact::BrokerProved(at));
+        image.fold(&Fact::BrokerUnfenced(at));
     }
 
     fn condition(&mut self, broker: u32) -> &mut Condition {
