@@ -7,12 +7,11 @@ mod proxy;
 #[cfg(test)]
 mod tests;
 
-use crate::tls::read_roots;
+use crate::tls::web_client;
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use proxy::Proxy;
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -194,10 +193,7 @@ async fn read(address: &Uri, ca: Option<&Path>, limit: usize, variables: Variabl
 
 /// Speaks TLS with a server, which needs a certificate of this CA for its name.
 pub async fn secured(stream: TcpStream, host: &str, ca: &Path) -> Result<TlsStream<TcpStream>, GetError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(failed)?;
-    let config = builder.with_root_certificates(read_roots(ca).map_err(failed)?).with_no_client_auth();
+    let config = web_client(ca).map_err(failed)?;
     let name = ServerName::try_from(host.to_owned()).map_err(failed)?;
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(failed)
 }

@@ -90,7 +90,7 @@ fn library(error: impl fmt::Display) -> TlsError {
 }
 
 /// The settings for a connection to a web server, which needs a certificate of one of the CAs in a file.
-pub fn web_client(ca: &Path) -> Result<ClientConfig, TlsError> {
+pub(crate) fn web_client(ca: &Path) -> Result<ClientConfig, TlsError> {
     let verifier = Arc::new(DialledHost { trust: Arc::new(Trust::of_collection(ca)?) });
     let builder =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(library)?;

@@ -4,7 +4,6 @@ use super::expiry::date;
 use super::formats::{Wanted, conversion};
 use crate::limits::TLS_FILE_BYTES_MAX;
 use protocol::identity::{IdentityError, NodeIdentity};
-use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::io::Read;
@@ -151,15 +150,6 @@ pub fn read_certificate(der: &[u8]) -> Result<CertificateInfo, String> {
         hosts,
         usages: usages.iter().filter(|(_, may)| *may).map(|(name, _)| *name).collect(),
     })
-}
-
-/// The CAs in a PEM file. Those that cannot be used are left out: collections of operating systems have some.
-pub(crate) fn read_roots(path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    if roots.add_parsable_certificates(certificates(path, &read(path)?)?).0 == 0 {
-        return Err(TlsError::content::<&str>(path, "CA certificate")("none of its certificates can be used"));
-    }
-    Ok(roots)
 }
 
 /// The subject of a certificate, in DER.

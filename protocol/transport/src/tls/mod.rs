@@ -13,9 +13,9 @@ mod leaf;
 mod trust;
 mod verify;
 
-pub use credentials::{CERTIFICATE_EXPIRY, Credentials, RELOAD_FAILURES, RELOADS, Use, watch, web_client};
+pub(super) use credentials::web_client;
+pub use credentials::{CERTIFICATE_EXPIRY, Credentials, RELOAD_FAILURES, RELOADS, Use, watch};
 pub use expiry::{Expiry, date};
-pub(super) use files::read_roots;
 pub use files::{CertificateInfo, Files, KeyPair, MinVersion, Mode, TlsError, read_certificate, read_chain};
 pub use handshake::{Acceptor, Admits, HANDSHAKES_FAILED};
 pub(super) use handshake::{Handshakes, connect};
