@@ -1,10 +1,11 @@
 //! A budget of bytes that connections share, for what the process holds in memory on behalf of its peers.
 //!
 //! Requests that find it spent wait: only a few, and for a limited time, since each keeps what it has sent so far in memory. Whoever can
-//! leave the rest with the sender waits as long as it takes ([`Held::grow`]).
+//! leave the rest with the sender waits as long as it takes ([`Held::grow`], [`Budget::reserve`]).
 
 use protocol::error::{ApiError, ErrorCode};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -27,6 +28,17 @@ struct Inner {
     patience: Duration,
     /// The right of one part to grow although nothing is free.
     excess: Arc<Semaphore>,
+    /// How many wait in [`Budget::reserve`].
+    reserving: AtomicUsize,
+}
+
+/// Counts somebody who waits, until it is dropped.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Budget {
@@ -34,7 +46,8 @@ impl Budget {
     pub fn new(name: &'static str, bytes: usize, waiters: usize, patience: Duration) -> Self {
         metrics::counter!(BUDGET_REFUSED, "budget" => name).increment(0);
         let (free, queue) = (Arc::new(Semaphore::new(bytes)), Semaphore::new(waiters));
-        Self(Arc::new(Inner { name, bytes, free, waiters, queue, patience, excess: Arc::new(Semaphore::new(1)) }))
+        let (excess, reserving) = (Arc::new(Semaphore::new(1)), AtomicUsize::new(0));
+        Self(Arc::new(Inner { name, bytes, free, waiters, queue, patience, excess, reserving }))
     }
 
     /// Bytes that nobody holds.
@@ -44,7 +57,9 @@ impl Budget {
 
     /// Whether requests wait. Then parts that make no progress should be given back.
     pub fn has_waiters(&self) -> bool {
-        self.0.queue.available_permits() < self.0.waiters || self.0.excess.available_permits() == 0
+        self.0.queue.available_permits() < self.0.waiters
+            || self.0.excess.available_permits() == 0
+            || self.0.reserving.load(Ordering::Relaxed) > 0
     }
 
     /// Takes a part of the budget if it is free.
@@ -66,6 +81,17 @@ impl Budget {
             return Ok(Held { permit, budget: self.clone(), excess: None });
         }
         Err(self.refusal(bytes))
+    }
+
+    /// Takes a part of the budget, at most all of it, and waits for its turn as long as it takes. The caller must hold no other part.
+    pub async fn reserve(&self, bytes: usize) -> Held {
+        if let Some(held) = self.try_take(bytes) {
+            return held;
+        }
+        self.0.reserving.fetch_add(1, Ordering::Relaxed);
+        let _waiting = Counted(&self.0.reserving);
+        let permit = Arc::clone(&self.0.free).acquire_many_owned(permits(bytes.min(self.0.bytes))).await;
+        Held { permit: permit.expect("nobody closes it"), budget: self.clone(), excess: None }
     }
 
     /// The error for a request that needed `bytes`. Counts it as refused.
@@ -194,5 +220,18 @@ mod tests {
             waiting.await;
         }
         assert_eq!((second.bytes(), budget.free(), budget.has_waiters()), (8, 2, false));
+    }
+
+    #[tokio::test]
+    async fn whoever_reserves_waits_in_turn_and_is_seen_to_wait_until_it_leaves() {
+        let budget = budget(Duration::ZERO);
+        let first = budget.reserve(6).await;
+        let (mut second, mut third) = (Box::pin(budget.reserve(6)), Box::pin(budget.reserve(6)));
+        assert!(futures_util::poll!(second.as_mut()).is_pending() && futures_util::poll!(third.as_mut()).is_pending());
+        drop(first);
+        let second = second.await;
+        assert!(budget.has_waiters());
+        drop(third);
+        assert_eq!((second.bytes(), budget.free(), budget.has_waiters()), (6, 4, false));
     }
 }

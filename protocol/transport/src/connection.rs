@@ -4,6 +4,7 @@
 //! whatever the HTTP library is waiting for.
 
 use super::budget::Budget;
+use super::closures::{Reason, report};
 use super::connection_handle::{CloseSignal, Progress};
 use super::frames::Frames;
 use super::kafka::KafkaClient;
@@ -163,8 +164,26 @@ impl Connection {
         }
     }
 
+    /// Says in the log which limit ends the connection.
+    fn reported(&self, reason: Reason, error: io::Error) -> io::Error {
+        report(reason, self.peer.address, &error);
+        error
+    }
+
+    /// Fails once whoever sends a response has given up on the peer.
+    fn check_close_signal(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let checked = self.close_signal.check(cx);
+        checked.map_err(|error| self.reported(Reason::UnreadResponse, error))
+    }
+
     /// Pends until the peer has been silent or slow for too long.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        let error = ready!(self.poll_overdue(cx));
+        let is_slow = matches!(&self.state, State::Kafka(client) if client.is_within_request());
+        Poll::Ready(self.reported(if is_slow { Reason::SlowRequest } else { Reason::Silence }, error))
+    }
+
+    fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         match &mut self.state {
             State::Grpc { liveness: Some(liveness), .. } => return liveness.poll_lost(cx),
             State::Kafka(client) => return client.poll_silent(cx),
@@ -178,7 +197,10 @@ impl Connection {
     /// Pends until the peer has taken nothing for too long.
     fn poll_untaken(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         match &mut self.state {
-            State::Kafka(client) => client.poll_untaken(cx),
+            State::Kafka(client) => {
+                let error = ready!(client.poll_untaken(cx));
+                Poll::Ready(self.reported(Reason::UnreadResponse, error))
+            }
             State::Grpc { .. } | State::Pages(_) => self.poll_timeout(cx),
         }
     }
@@ -203,7 +225,7 @@ impl AsyncRead for Connection {
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         match read {
             Poll::Pending => {
-                self.close_signal.check(cx)?;
+                self.check_close_signal(cx)?;
                 self.poll_timeout(cx).map(Err)
             }
             Poll::Ready(Ok(())) => {
@@ -212,7 +234,7 @@ impl AsyncRead for Connection {
                     // A read that fails must not have filled the buffer.
                     buf.set_filled(before);
                 }
-                Poll::Ready(received)
+                Poll::Ready(received.map_err(|error| self.reported(Reason::Flood, error)))
             }
             failed => failed,
         }
@@ -229,7 +251,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.close_signal.check(cx)?;
+        self.check_close_signal(cx)?;
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
         match written {
             Poll::Ready(Ok(length)) => self.sent(slices, length),

@@ -3,17 +3,20 @@
 //! A peer whose connection is closed tries another node; one left in the backlog would believe itself connected. The process has
 //! a limit of its own because without a free file descriptor it could write no segment and no vote.
 
+use super::closures::{Reason, report};
 pub use super::connection::Connection;
 use super::connection::Protocol;
 use super::connection_handle::Progress;
 use super::machine::Wire;
 use super::peer::Peer;
-use super::recognition::{Unread, recognise};
+use super::recognition::{Unread, await_first_byte, recognise};
 pub use super::reputation::source;
 use super::reputation::{Admission, Audience, ConnectionOutcome, Reputations};
 use super::socket::{Listener, Stream, set_options};
 use super::tls::{Acceptor, Handshakes};
-use crate::limits::{ACCEPT_PAUSE_MS, NODE_DESCRIPTORS_SHARE, PREFACE_MS, SERVER_KEEPALIVE_INTERVAL_MS, SOURCE_SHARE};
+use crate::limits::{
+    ACCEPT_PAUSE_MS, DELAYED_MAX, NODE_DESCRIPTORS_SHARE, PREFACE_MS, SERVER_KEEPALIVE_INTERVAL_MS, SOURCE_SHARE,
+};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fmt;
@@ -21,7 +24,7 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -46,17 +49,29 @@ struct Counted {
     from: IpAddr,
 }
 
+/// The limit that leaves no room for a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum NoRoom {
+    #[error("{0} connections are open, which is the limit")]
+    InAll(usize),
+    #[error("{0} connections from its address are open, which is the limit for one address")]
+    ForAddress(usize),
+}
+
 impl Counted {
-    /// None: `limit` connections are open, or `share` from this address.
-    fn new(open: &Arc<Mutex<Open>>, from: IpAddr, limit: usize, share: usize) -> Option<Self> {
+    /// Fails if `limit` connections are open, or `share` from this address.
+    fn new(open: &Arc<Mutex<Open>>, from: IpAddr, limit: usize, share: usize) -> Result<Self, NoRoom> {
         let mut counts = open.lock();
         let from_address = counts.by_address.get(&from).copied().unwrap_or(0);
-        if counts.all >= limit || from_address >= share {
-            return None;
+        if counts.all >= limit {
+            return Err(NoRoom::InAll(limit));
+        }
+        if from_address >= share {
+            return Err(NoRoom::ForAddress(share));
         }
         counts.all += 1;
         counts.by_address.insert(from, from_address + 1);
-        Some(Self { open: Arc::clone(open), from })
+        Ok(Self { open: Arc::clone(open), from })
     }
 }
 
@@ -99,7 +114,7 @@ impl ProcessLimit {
         }
     }
 
-    fn acquire(&self, from: IpAddr, audience: Audience) -> Option<Counted> {
+    fn acquire(&self, from: IpAddr, audience: Audience) -> Result<Counted, NoRoom> {
         let limit = self.of(audience);
         Counted::new(&self.open, from, limit, share(limit))
     }
@@ -123,8 +138,6 @@ pub struct ConnectionLimits {
     open: Arc<Mutex<Open>>,
     process: Arc<ProcessLimit>,
     reputations: Arc<Mutex<Reputations>>,
-    /// The last connection was refused: this is logged once, not for each.
-    refusing: Arc<AtomicBool>,
     /// When a connection that came too soon was last logged, in whole seconds of the clock.
     pace_logged: Arc<AtomicU64>,
     pace: Option<Pace>,
@@ -174,7 +187,6 @@ impl ConnectionLimits {
             open: Arc::default(),
             process: Arc::clone(process),
             reputations: Arc::new(Mutex::new(Reputations::new(listener, audience))),
-            refusing: Arc::default(),
             pace_logged: Arc::default(),
             pace: None,
         }
@@ -190,25 +202,25 @@ impl ConnectionLimits {
         Self { pace: Some(Pace(Arc::new(pace))), ..self }
     }
 
-    fn acquire(&self, address: IpAddr) -> Option<ConnectionPermit> {
-        let permit = self.try_acquire(address);
-        let was_refusing = self.refusing.swap(permit.is_none(), Ordering::Relaxed);
-        if permit.is_none() {
+    fn acquire(&self, address: SocketAddr) -> Option<ConnectionPermit> {
+        let refused = |(whose, why): &(&str, NoRoom)| {
             self.count_refused();
-            if !was_refusing {
-                let (listener, limit) = (self.listener, self.limit);
-                let budget = self.process.limit.load(Ordering::Relaxed);
-                tracing::warn!(listener, limit, budget, "too many connections: closing new ones");
-            }
-        }
-        permit
+            let why = format_args!("too many connections for listener {}: {why} ({whose})", self.listener);
+            report(Reason::TooManyConnections, Some(address), why);
+        };
+        self.try_acquire(address.ip()).inspect_err(refused).ok()
     }
 
-    fn try_acquire(&self, address: IpAddr) -> Option<ConnectionPermit> {
+    /// The error says whose limit it is.
+    fn try_acquire(&self, address: IpAddr) -> Result<ConnectionPermit, (&'static str, NoRoom)> {
         let from = source(address);
         let share = if self.audience == Audience::Everybody { share(self.limit) } else { self.limit };
-        let counted = [self.process.acquire(from, self.audience)?, Counted::new(&self.open, from, self.limit, share)?];
-        Some(ConnectionPermit { outcome: ConnectionOutcome::new(&self.reputations, from), _counted: counted })
+        let of_process = |why| ("set by the process's file descriptors, see `ulimit -n`", why);
+        let counted = [
+            self.process.acquire(from, self.audience).map_err(of_process)?,
+            Counted::new(&self.open, from, self.limit, share).map_err(|why| ("fixed for a listener", why))?,
+        ];
+        Ok(ConnectionPermit { outcome: ConnectionOutcome::new(&self.reputations, from), _counted: counted })
     }
 
     /// For how long the quota of its address delays a new connection. None: it is to be closed.
@@ -314,7 +326,7 @@ impl Incoming {
             }
             match ready!(self.listener.poll_accept(cx)) {
                 Ok((stream, address)) => {
-                    let Some(permit) = self.limits.acquire(address.ip()) else { continue };
+                    let Some(permit) = self.limits.acquire(address) else { continue };
                     if let Some(connection) = self.begin(stream, address, permit) {
                         return Poll::Ready(connection);
                     }
@@ -342,7 +354,9 @@ impl Incoming {
             Admission::Serve => None,
             Admission::Delay(delay) => Some(delay),
             Admission::Close => {
-                // Not logged: the address was when its connections began to be delayed.
+                let why =
+                    format_args!("{DELAYED_MAX} from its address are delayed, as many earlier ones came to nothing");
+                report(Reason::TooManyConnections, Some(address), why);
                 permit.outcome.handle.record(Progress::NotServed);
                 self.limits.count_refused();
                 return None;
@@ -362,6 +376,9 @@ impl Incoming {
                 Some(delay) => permit.outcome.wait(stream, delay).await?,
                 None => stream,
             };
+            if recognises && handshakes.is_some() {
+                await_first_byte(&stream, address).await?;
+            }
             let mut stream = match handshakes {
                 Some(handshakes) => {
                     let (stream, certified) = handshakes.accept(stream).await?;
@@ -430,7 +447,7 @@ mod tests {
     }
 
     fn acquire(limits: &ConnectionLimits) -> Option<ConnectionPermit> {
-        limits.try_acquire(LOCALHOST)
+        limits.try_acquire(LOCALHOST).ok()
     }
 
     #[test]
@@ -458,7 +475,7 @@ mod tests {
     /// Connections of a process to other listeners, each from an address of its own.
     fn elsewhere(process: &ProcessLimit, count: usize) -> Vec<Counted> {
         let address = |number: u8| IpAddr::from([10, 0, 0, number]);
-        (0..).map(address).take(count).filter_map(|from| process.acquire(from, Audience::Everybody)).collect()
+        (0..).map(address).take(count).filter_map(|from| process.acquire(from, Audience::Everybody).ok()).collect()
     }
 
     #[test]
@@ -496,7 +513,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_closed_because_many_are_delayed_is_not_logged_and_does_not_count_against_its_address() {
+    async fn a_connection_closed_because_many_are_delayed_does_not_count_against_its_address() {
         let (mut incoming, address) = listen(ConnectionLimits::new("test", 16)).await;
         let limits = incoming.limits.clone();
         let outcome = || ConnectionOutcome::new(&limits.reputations, LOCALHOST);
@@ -506,7 +523,6 @@ mod tests {
         let mut delayed: Vec<_> = (0..l::DELAYED_MAX).map(|_| outcome()).collect();
         assert!(delayed.iter_mut().all(|outcome| matches!(outcome.admission(), Admission::Delay(_))));
         expect_closed(&mut incoming, connect(address).await).await;
-        assert!(!limits.refusing.load(Ordering::Relaxed));
         let before = limits.reputations.lock().useless_from(LOCALHOST);
         expect_closed(&mut incoming, connect(address).await).await;
         assert!(limits.reputations.lock().useless_from(LOCALHOST) <= before);

@@ -5,6 +5,7 @@
 
 use super::budget::Budget;
 use super::message_progress::{MessageProgress, Pace};
+use super::request_body::for_huge_messages;
 use super::response_body::STALLED_READERS;
 use crate::limits as l;
 use std::error::Error;
@@ -64,6 +65,8 @@ pub(super) struct KafkaClient {
     idle: Wait,
     /// What large requests hold while they arrive.
     received: Budget,
+    /// What huge ones hold instead.
+    huge: Budget,
     /// What responses hold until they are sent.
     responses: Option<Budget>,
 }
@@ -77,6 +80,7 @@ impl KafkaClient {
             untaken: Wait::in_steps_of(l::STALL_CHECK_MS),
             idle: Wait::in_steps_of(l::KAFKA_IDLE_CHECK_MS),
             received: received.clone(),
+            huge: for_huge_messages().clone(),
             responses: None,
         }
     }
@@ -94,6 +98,11 @@ impl KafkaClient {
             self.arriving.restart();
             self.pace = Pace::default();
         }
+    }
+
+    /// Whether a request has begun and is not complete.
+    pub(super) fn is_within_request(&self) -> bool {
+        !self.request.is_between()
     }
 
     pub(super) fn sent(&mut self) {
@@ -117,16 +126,20 @@ impl KafkaClient {
         }
     }
 
-    /// The error that ends the connection if its request takes too long: always after [`l::MESSAGE_ARRIVAL_MS`], and earlier if it is slow
+    /// The error that ends the connection if its request takes too long: always after its time to arrive, and earlier if it is slow
     /// while other requests wait for the budget.
     fn overdue(&mut self) -> Option<io::Error> {
         let (waited_ms, came, length) = (self.arriving.waited_ms(), self.request.came(), self.request.length);
-        if waited_ms >= l::MESSAGE_ARRIVAL_MS {
+        if waited_ms >= self.request.arrival_ms() {
             return Some(timed_out(format!("only {came} of a request's {length} bytes came within {waited_ms} ms")));
         }
         let is_slow = self.pace.is_slow(waited_ms, came);
-        let is_in_the_way = self.request.charged() > 0 && self.received.has_waiters();
-        (is_in_the_way && is_slow).then(|| timed_out(self.received.refusal(length)))
+        let budget = if self.request.is_huge() { &self.huge } else { &self.received };
+        let is_in_the_way = (self.request.is_huge() || self.request.charged() > 0) && budget.has_waiters();
+        (is_in_the_way && is_slow).then(|| {
+            let refusal = budget.refusal(length);
+            timed_out(format!("a request has stalled after {came} bytes while others wait for its memory ({refusal})"))
+        })
     }
 
     /// Pends until the client has taken nothing of a response for too long: [`l::STALLED_READER_MS`], or less if others wait for what
@@ -138,7 +151,6 @@ impl KafkaClient {
             let patience_ms = if is_in_the_way { l::CONTENDED_STALL_MS } else { l::STALLED_READER_MS };
             if self.untaken.waited_ms() >= patience_ms {
                 metrics::counter!(STALLED_READERS).increment(1);
-                tracing::info!(patience_ms, "a Kafka client takes nothing of its response: its connection ends");
                 return Poll::Ready(timed_out(format!("the client took nothing of a response for {patience_ms} ms")));
             }
         }
@@ -289,5 +301,16 @@ mod tests {
             l::CONTENDED_STALL_MS,
             l::STALL_CHECK_MS,
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_huge_request_has_more_time_unless_it_stalls_while_others_wait_for_its_memory() {
+        let mut client = KafkaClient { huge: budget(), ..KafkaClient::new(&contended().await) };
+        client.received(&begins(3 * l::HUGE_MESSAGE_BYTES, 50));
+        let after = given_up(HOUR_MS, |cx| client.poll_silent(cx)).await;
+        assert_about(after, 3 * l::MESSAGE_ARRIVAL_MS, l::STALL_CHECK_MS);
+        let mut client = KafkaClient { huge: contended().await, ..KafkaClient::new(&budget()) };
+        client.received(&begins(3 * l::HUGE_MESSAGE_BYTES, 0));
+        assert_about(given_up(HOUR_MS, |cx| client.poll_silent(cx)).await, l::CONTENDED_STALL_MS, l::STALL_CHECK_MS);
     }
 }

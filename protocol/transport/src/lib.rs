@@ -5,13 +5,13 @@
 //!
 //! 1. [`connections`]: is there room, within the limits of the listener, of the process and of the address that it comes from?
 //! 2. `reputation`: if many connections from that address came to nothing, it waits up to 200 ms, or is closed.
-//! 3. [`tls`]: the handshake, within 10 s.
-//! 4. [`recognition`], on a listener that also serves Kafka clients: the peer's first bytes tell what it speaks. They come within 10 s.
+//! 3. [`tls`]: the handshake, within 10 s. A listener that also serves Kafka clients first waits up to 10 minutes for it to begin.
+//! 4. [`recognition`], on a listener that also serves Kafka clients: the peer's first bytes tell what it speaks. They come within 10 minutes.
 //! 5. `connection`: the peer begins to speak HTTP within 10 s.
 //!
 //! Later it ends if either side closes it, if the peer is silent (`liveness`), floods (`frames`) or takes nothing of a response
 //! ([`response_body`]). Kafka clients have time limits of their own (`kafka`). [`server`] limits calls and streams, [`request_body`] the
-//! memory for messages on their way.
+//! memory for messages on their way. Whenever a limit ends a connection, [`closures`] says so in the log.
 //!
 //! Controllers and brokers also share how they read their configuration ([`config`]) and the time ([`clock`]), and their HTTP listener ([`http`]).
 
@@ -19,6 +19,7 @@ pub mod budget;
 pub mod bulk;
 pub mod channel;
 pub mod clock;
+pub mod closures;
 pub mod commands;
 pub mod config;
 mod connection;

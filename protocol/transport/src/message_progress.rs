@@ -1,6 +1,8 @@
 //! Finds messages in a stream of bytes by the lengths before them, and knows how much of the current one has come. Never looks into them.
 
-use crate::limits::{CONTENDED_BYTES_PER_MS_MIN, CONTENDED_STALL_MS, MESSAGE_FREE_BYTES};
+use crate::limits::{
+    CONTENDED_BYTES_PER_MS_MIN, CONTENDED_STALL_MS, HUGE_MESSAGE_BYTES, MESSAGE_ARRIVAL_MS, MESSAGE_FREE_BYTES,
+};
 
 /// How much has come of the current message. Before each message are `HEAD` bytes; the last four are its length.
 #[derive(Debug, Default)]
@@ -19,8 +21,19 @@ impl<const HEAD: usize> MessageProgress<HEAD> {
         self.head_came == 0
     }
 
+    /// Whether the message is charged by what has come of it.
     pub(super) fn is_large(&self) -> bool {
-        self.length > MESSAGE_FREE_BYTES
+        self.length > MESSAGE_FREE_BYTES && !self.is_huge()
+    }
+
+    /// Whether its whole length is reserved instead, in the budget for huge messages.
+    pub(super) fn is_huge(&self) -> bool {
+        self.length > HUGE_MESSAGE_BYTES
+    }
+
+    /// How long it may take to arrive, ms.
+    pub(super) fn arrival_ms(&self) -> u64 {
+        MESSAGE_ARRIVAL_MS * self.length.div_ceil(HUGE_MESSAGE_BYTES).max(1) as u64
     }
 
     pub(super) fn came(&self) -> usize {

@@ -1,8 +1,9 @@
 //! Lets Kafka clients use the same listener as gRPC clients: the first bytes of a connection tell them apart.
 //!
-//! The bytes stay unread, so a recognised connection costs nothing more. Whoever speaks neither protocol is left to the HTTP library, which
-//! refuses the connection.
+//! The bytes stay unread, so a recognised connection costs nothing more. Clients of HTTP/1 and of TLS are left to the HTTP library, which
+//! refuses them. Any other bytes count as the impossible length of a Kafka request, so the connection is closed without a word, as in Kafka.
 
+use super::closures::{Reason, report};
 use super::connection::{Connection, Protocol};
 use super::connections::Incoming;
 use super::machine::Wire;
@@ -89,17 +90,31 @@ impl Unread {
     }
 }
 
+/// Waits for a client that has sent nothing yet. Some Kafka clients connect long before their first request, so it has as much time as an
+/// idle one. None: that has passed, or the connection has failed.
+async fn patiently<T>(client: SocketAddr, first_bytes: impl Future<Output = io::Result<T>>) -> Option<T> {
+    let came = timeout(Duration::from_millis(l::KAFKA_IDLE_MS), first_bytes).await;
+    if came.is_err() {
+        report(Reason::Silence, Some(client), format_args!("the client has sent nothing for {} ms", l::KAFKA_IDLE_MS));
+    }
+    came.ok()?.ok()
+}
+
+/// Waits until a client begins its handshake or hangs up. Until then it does not count among the handshakes that are under way.
+pub(super) async fn await_first_byte(stream: &TcpStream, client: SocketAddr) -> Option<()> {
+    patiently(client, stream.peek(&mut [0])).await.map(drop)
+}
+
 /// Waits for the first bytes of a connection, and prepares it for its protocol. None: they did not come in time.
 pub(super) async fn recognise(stream: &mut Unread, listener: &'static str, client: SocketAddr) -> Option<Protocol> {
-    let patience = Duration::from_millis(l::PREFACE_MS);
-    let spoken = timeout(patience, stream.spoken()).await.ok()?.ok()??;
+    let spoken = patiently(client, stream.spoken()).await??;
     metrics::counter!(CONNECTIONS_RECOGNISED, "listener" => listener, "protocol" => spoken.label()).increment(1);
     if let Some(mistake) = spoken.mistake()
         && is_log_due(spoken)
     {
         tracing::warn!(listener, %client, "{mistake}");
     }
-    if spoken != Spoken::Kafka {
+    if !matches!(spoken, Spoken::Kafka | Spoken::Unknown) {
         return Some(Protocol::Grpc);
     }
     set_options(stream.socket(), Protocol::Kafka);
@@ -206,7 +221,10 @@ mod tests {
 
     #[tokio::test]
     async fn the_first_bytes_decide_who_gets_a_connection_and_are_still_there_to_be_read() {
-        let cases: [(&[u8], bool); 6] = [
+        let cases: [(&[u8], bool); 9] = [
+            (b"\x06\x40\0\0", true),
+            (b"\x7f\xff\xff\xff", true),
+            (b"\xff\xff\xff\xff", true),
             (b"PRI * HTTP/2.0\r\n", false),
             (b"P", false),
             (b"\0\0\0\x01\x07", true),
@@ -226,12 +244,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_sends_nothing_is_cut_off() {
+    async fn a_client_that_sends_nothing_has_as_much_time_as_an_idle_one() {
         let (address, mut connections) = listen(&limits()).await;
         let (mut silent, begun) = (connect(address, b"").await, Instant::now());
         assert!(matches!(silent.read(&mut [0]).await, Ok(0) | Err(_)));
         let waited = begun.elapsed().as_millis() as u64;
-        assert!((l::PREFACE_MS..l::PREFACE_MS + 100).contains(&waited), "{waited} ms");
+        assert!((l::KAFKA_IDLE_MS..l::KAFKA_IDLE_MS + 100).contains(&waited), "{waited} ms");
         connections.try_recv().expect_err("nobody got it");
     }
 

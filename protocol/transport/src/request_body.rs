@@ -1,7 +1,8 @@
 //! The body of a request on its way in. What has come of a large message is charged to a budget before the gRPC library collects it.
 //!
 //! A message is charged by what has come and not by the length that it announces: otherwise a few false announcements could use up the
-//! budget. A message that does not arrive in time ends its stream.
+//! budget. Only a huge one reserves its whole length, in a budget that nothing else needs. A message that does not arrive in time ends its
+//! stream.
 
 use super::budget::{Budget, Held};
 use super::message_progress::{MessageProgress, Pace};
@@ -26,6 +27,13 @@ pub(super) static FROM_APPLICATIONS: LazyLock<Budget> =
 pub(super) static FROM_NODES: LazyLock<Budget> =
     LazyLock::new(|| budget("received_from_nodes_bytes", l::NODE_RECEIVE_BUDGET_BYTES));
 
+static HUGE: LazyLock<Budget> = LazyLock::new(|| budget("received_huge_bytes", l::HUGE_RECEIVE_BUDGET_BYTES));
+
+/// The budget for messages above [`l::HUGE_MESSAGE_BYTES`], whatever their protocol. Only applications send them.
+pub fn for_huge_messages() -> &'static Budget {
+    &HUGE
+}
+
 /// The budget for large messages of applications, whatever their protocol.
 pub fn from_applications() -> &'static Budget {
     &FROM_APPLICATIONS
@@ -40,6 +48,18 @@ const HEAD: usize = 5;
 
 type Taking = Pin<Box<dyn Future<Output = Result<Held, ApiError>> + Send>>;
 
+/// What a stream has of the budget for huge messages.
+enum Reservation {
+    None,
+    Awaited(Taking),
+    /// For the current message.
+    Held(Held),
+    /// For a message that is complete, until the reader has taken it.
+    Complete {
+        _held: Held,
+    },
+}
+
 pub(super) struct RequestBody {
     body: Body,
     message: MessageProgress<HEAD>,
@@ -47,6 +67,9 @@ pub(super) struct RequestBody {
     held: Held,
     /// A frame that waits for its part of the budget.
     waiting: Option<(Frame<Bytes>, Taking)>,
+    /// The budget for huge messages.
+    huge: Budget,
+    reservation: Reservation,
     /// When the current message began to come.
     begun: Instant,
     pace: Pace,
@@ -57,12 +80,44 @@ impl RequestBody {
     pub(super) fn new(body: Body, budget: &Budget) -> Self {
         let held = budget.try_take(0).expect("nothing is always free");
         let (message, pace, begun) = (MessageProgress::default(), Pace::default(), Instant::now());
-        Self { body, message, held, waiting: None, begun, pace, next_check: None }
+        let (huge, reservation) = (HUGE.clone(), Reservation::None);
+        Self { body, message, held, waiting: None, huge, reservation, begun, pace, next_check: None }
     }
 
     /// Gives back what complete messages held: whoever asks for the next frame has taken them.
     fn release_complete(&mut self) {
         let _it_shrinks = self.held.resize(self.message.charged());
+        if matches!(self.reservation, Reservation::Complete { .. }) {
+            self.reservation = Reservation::None;
+        }
+    }
+
+    /// Reserves the length of a huge message. Whoever asks for more of it has seen its length, and has not refused it.
+    fn poll_reservation(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ApiError>> {
+        if self.message.is_huge() && matches!(self.reservation, Reservation::None) {
+            let (budget, length) = (self.huge.clone(), self.message.length);
+            self.reservation = Reservation::Awaited(Box::pin(async move { budget.take(length).await }));
+        }
+        if let Reservation::Awaited(taking) = &mut self.reservation {
+            self.reservation = Reservation::Held(ready!(taking.as_mut().poll(cx))?);
+            // The time that it had to wait does not count against it.
+            let (age_ms, came) = (self.age_ms(), self.message.came());
+            self.pace.begin(age_ms, came);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Follows the bytes of a frame. Returns how many of them are charged.
+    fn follow(&mut self, data: &[u8]) -> usize {
+        let charge = self.message.follow(data);
+        let is_another_message = self.message.came_with_head() <= data.len();
+        if is_another_message {
+            (self.begun, self.pace) = (Instant::now(), Pace::default());
+            if let Reservation::Held(held) = std::mem::replace(&mut self.reservation, Reservation::None) {
+                self.reservation = Reservation::Complete { _held: held };
+            }
+        }
+        charge
     }
 
     /// Time since the current message began to come.
@@ -70,18 +125,19 @@ impl RequestBody {
         u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// The error that ends the stream, if its message takes too long: always after [`l::MESSAGE_ARRIVAL_MS`], and earlier if it is slow
+    /// The error that ends the stream, if its message takes too long: always after its time to arrive, and earlier if it is slow
     /// while other requests wait for the budget.
     fn overdue(&mut self) -> Option<ApiError> {
         let (age_ms, came) = (self.age_ms(), self.message.came());
-        if age_ms >= l::MESSAGE_ARRIVAL_MS {
+        if age_ms >= self.message.arrival_ms() {
             let given = format!("{came} of {} bytes after {age_ms} ms", self.message.length);
-            let limit = format!("{} ms", l::MESSAGE_ARRIVAL_MS);
+            let limit = format!("{} ms", self.message.arrival_ms());
             return Some(ApiError::bad(ErrorCode::Timeout, "message", given, limit));
         }
         let is_slow = self.pace.is_slow(age_ms, came);
-        let is_in_the_way = self.held.bytes() > 0 && self.held.budget().has_waiters();
-        (is_in_the_way && is_slow).then(|| self.held.budget().refusal(self.message.length))
+        let held = if let Reservation::Held(reserved) = &self.reservation { reserved } else { &self.held };
+        let is_in_the_way = held.bytes() > 0 && held.budget().has_waiters();
+        (is_in_the_way && is_slow).then(|| held.budget().refusal(self.message.length))
     }
 
     fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<ApiError> {
@@ -98,6 +154,7 @@ impl RequestBody {
     fn refuse(&mut self, error: ApiError) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         tracing::debug!(%error, "a message was not waited for");
         (self.body, self.message) = (Body::empty(), MessageProgress::default());
+        self.reservation = Reservation::None;
         self.release_complete();
         Poll::Ready(Some(Err(status(error))))
     }
@@ -125,6 +182,9 @@ impl http_body::Body for RequestBody {
             };
         }
         self.release_complete();
+        if let Err(error) = ready!(self.poll_reservation(cx)) {
+            return self.refuse(error);
+        }
         let frame = match Pin::new(&mut self.body).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => frame,
             Poll::Pending if self.message.is_between() => {
@@ -138,10 +198,7 @@ impl http_body::Body for RequestBody {
             other => return other,
         };
         let Some(data) = frame.data_ref() else { return Poll::Ready(Some(Ok(frame))) };
-        if self.message.is_between() {
-            (self.begun, self.pace) = (Instant::now(), Pace::default());
-        }
-        let charge = self.message.follow(data);
+        let charge = self.follow(data);
         if charge == 0 {
             return Poll::Ready(Some(Ok(frame)));
         }
@@ -232,5 +289,23 @@ mod tests {
         let (slow, quick) = tokio::join!(next(&mut slow), next(&mut quick));
         assert_eq!((slow, quick), (Some(Err(ErrorCode::Overloaded)), Some(Ok(LARGE / 2 + 5))));
         assert!(begun.elapsed() < Duration::from_millis(l::BUDGET_PATIENCE_MS));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_huge_message_waits_for_its_whole_length_and_takes_nothing_from_ordinary_ones() {
+        const LENGTH: usize = l::HUGE_MESSAGE_BYTES + 1;
+        let (ordinary, huge) = (of(LARGE), of(LENGTH));
+        let [(to_first, mut first), (to_second, mut second)] = [(); 2].map(|()| fed(&ordinary));
+        (first.huge, second.huge) = (huge.clone(), huge.clone());
+        for piece in [head(LENGTH), vec![1; LENGTH].into(), head(10)] {
+            to_first.send(piece.clone()).expect("it is read");
+            to_second.send(piece).expect("it is read");
+        }
+        assert_eq!((next(&mut first).await, next(&mut second).await), (Some(Ok(5)), Some(Ok(5))));
+        assert_eq!(huge.free(), LENGTH, "the reader may still refuse the length");
+        assert_eq!(next(&mut first).await, Some(Ok(LENGTH)));
+        assert!(futures_util::poll!(std::pin::pin!(next(&mut second))).is_pending());
+        assert_eq!((ordinary.free(), huge.free()), (LARGE, 0));
+        assert_eq!((next(&mut first).await, next(&mut second).await), (Some(Ok(5)), Some(Ok(LENGTH))));
     }
 }

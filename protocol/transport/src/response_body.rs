@@ -62,7 +62,6 @@ async fn close_if_stalled(response: Weak<Shared>, connection: ConnectionHandle) 
         let patience = if response.held.budget().has_waiters() { l::CONTENDED_STALL_MS } else { l::STALLED_READER_MS };
         if since.elapsed() >= Duration::from_millis(patience) {
             metrics::counter!(STALLED_READERS).increment(1);
-            tracing::info!(bytes = response.held.bytes(), "a peer takes nothing of its response: its connection ends");
             connection.close();
             return;
         }

@@ -138,7 +138,7 @@ pub fn data_zero_copy<T: pb::data::v1::data_server::Data, P: Method, F: Method>(
     fetch: F,
 ) -> Metered<WithBulkMethod<P, WithBulkMethod<F, DataServer<T>>>> {
     let others = DataServer::new(service)
-        .max_decoding_message_size(l::PRODUCE_MESSAGE_BYTES_MAX)
+        .max_decoding_message_size(l::DATA_REQUEST_BYTES_MAX)
         .max_encoding_message_size(l::FETCH_MESSAGE_BYTES_MAX);
     Metered::new(WithBulkMethod::new(produce, WithBulkMethod::new(fetch, others)), &FROM_APPLICATIONS)
 }

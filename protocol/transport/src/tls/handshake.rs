@@ -5,6 +5,7 @@ use super::credentials::Credentials;
 use super::files::{Mode, subject};
 use super::trust::Refusal;
 use super::verify::{Whom, identity, identity_fault};
+use crate::closures::{Reason, report};
 use crate::limits::{TLS_HANDSHAKE_MS, TLS_HANDSHAKES_MAX};
 use crate::recognition::Unread;
 use protocol::identity::NodeIdentity;
@@ -187,6 +188,11 @@ impl Handshakes {
         metrics::counter!(HANDSHAKES_FAILED, "listener" => listener, "reason" => reason).increment(1);
         // docs/operations/certificates.md names this target.
         tracing::debug!(target: "protocol", listener, ?peer, reason, %error, "no TLS connection came about");
+        match error {
+            Failed::Late(_) => report(Reason::SlowRequest, peer, format_args!("its TLS handshake is {error}")),
+            Failed::Busy => report(Reason::TooManyConnections, peer, error),
+            Failed::Io(_) | Failed::Unset => {}
+        }
     }
 }
 

@@ -1,0 +1,83 @@
+//! Says in the log why this side closes a connection. Its client sees nothing but the end of the connection, so the log is the only place
+//! where an operator can find the limit that was reached.
+//!
+//! A flood of connections does not become a flood of lines: each reason gets one line in [`CLOSURES_REPORTED_EVERY_MS`], and the next line
+//! says how many were left out.
+
+use crate::limits::CLOSURES_REPORTED_EVERY_MS;
+use crate::machine;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Why a connection is closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    /// The peer has sent nothing for too long. Usually it has nothing to do, or has gone.
+    Silence,
+    /// A request or a handshake has not arrived in time.
+    SlowRequest,
+    /// The peer takes nothing of a response.
+    UnreadResponse,
+    /// It sends frames without data, or a request for a page without end.
+    Flood,
+    /// The listener, the process or the peer's address has too many connections or handshakes.
+    TooManyConnections,
+    /// The length of a request is impossible or above the limit.
+    RequestLength,
+    /// A request cannot be read or is not served.
+    BadRequest,
+    /// A request is refused, and the protocol has no other way to say so.
+    Refusal,
+}
+
+/// When each reason was last reported, and how often it has come up since.
+#[derive(Debug)]
+struct Reported(BTreeMap<Reason, (Instant, u64)>);
+
+impl Reported {
+    /// Counts a closed connection. Returns how many were left out before it if a line is due.
+    fn count(&mut self, reason: Reason, now: Instant) -> Option<u64> {
+        let interval = Duration::from_millis(CLOSURES_REPORTED_EVERY_MS);
+        match self.0.get_mut(&reason) {
+            Some((last, left_out)) if now.saturating_duration_since(*last) < interval => {
+                *left_out += 1;
+                None
+            }
+            _ => Some(self.0.insert(reason, (now, 0)).map_or(0, |(_, left_out)| left_out)),
+        }
+    }
+}
+
+/// Logs that the connection of `client` is closed, unless another one was just logged for the same reason. `why` names the value and the
+/// limit.
+pub fn report(reason: Reason, client: Option<SocketAddr>, why: impl Display) {
+    static REPORTED: Mutex<Reported> = Mutex::new(Reported(BTreeMap::new()));
+    // Simulated machines share one process, and what one of them logs must not depend on the others.
+    let due = if machine::simulated().is_some() { Some(0) } else { REPORTED.lock().count(reason, Instant::now()) };
+    let Some(not_logged) = due else { return };
+    let client = client.map(tracing::field::display);
+    if reason == Reason::Silence {
+        tracing::info!(client, not_logged, "closing a connection: {why}");
+    } else {
+        tracing::warn!(client, not_logged, "closing a connection: {why}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_is_reported_at_once_and_then_with_a_count_of_what_was_left_out() {
+        let (mut reported, begun) = (Reported(BTreeMap::new()), Instant::now());
+        let mut count = |reason, ms| reported.count(reason, begun + Duration::from_millis(ms));
+        assert_eq!(count(Reason::Flood, 0), Some(0));
+        assert_eq!([count(Reason::Flood, 1), count(Reason::Flood, CLOSURES_REPORTED_EVERY_MS - 1)], [None, None]);
+        assert_eq!(count(Reason::RequestLength, 5), Some(0));
+        assert_eq!(count(Reason::Flood, CLOSURES_REPORTED_EVERY_MS), Some(2));
+    }
+}
