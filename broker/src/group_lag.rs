@@ -25,8 +25,8 @@ use transport::tls::Whom;
 
 use crate::coordinator::Coordinators;
 use crate::limits::{
-    FETCH_PARTITIONS_MAX, GROUP_LAG_AGE_MS_MAX, GROUP_LAG_PARTITIONS_MAX, GROUP_LAG_PATIENCE_MS, GROUP_LAG_PAUSE_MS,
-    GROUP_LAG_SERIES_MAX,
+    GROUP_LAG_AGE_MS_MAX, GROUP_LAG_PARTITIONS_MAX, GROUP_LAG_PATIENCE_MS, GROUP_LAG_PAUSE_MS, GROUP_LAG_SERIES_MAX,
+    REQUEST_PARTITIONS_FREE,
 };
 use crate::metrics::{GROUP_COMMITTED, GROUP_LAG, GROUPS_UNMEASURED};
 use crate::partition::OffsetQuestion;
@@ -174,7 +174,7 @@ impl Meter {
             let connected = self.dialer.connect(&broker.internal, Whom::Broker(leader), Traffic::Control);
             let mut client = data_client(connected.await.ok()?);
             let mut listed = Vec::with_capacity(partitions.len());
-            for some in partitions.chunks(FETCH_PARTITIONS_MAX) {
+            for some in partitions.chunks(REQUEST_PARTITIONS_FREE) {
                 let partition = |at: &TopicPartition| ListOffsetsPartition {
                     topic_id: topic_id_bytes(at.topic),
                     partition: at.partition,

@@ -194,8 +194,6 @@ pub const REQUEST_PARTITIONS_MAX: usize = 500_000;
 /// Partitions that a request can name without being charged for them. Brokers ask each other for no more at a time, which
 /// is also the most that c2f7606 and 54e2009 answer.
 pub const REQUEST_PARTITIONS_FREE: usize = 10_000;
-/// Partitions in one fetch or list-offsets request.
-pub const FETCH_PARTITIONS_MAX: usize = 10_000;
 /// Memory for each further partition of a request while it is answered, bytes, roughly.
 pub const REQUEST_PARTITION_BYTES: usize = 512;
 /// Memory for these in all requests together, bytes: enough for all partitions of the largest cluster.

@@ -307,7 +307,7 @@ impl ProducerConfig {
                 self.acks = word(key, value, &words)?;
             }
             "linger.ms" => self.linger_ms = number(key, value, 0, 60_000)?,
-            "batch.size" => self.batch_bytes = size(key, value, 1, 16 << 20)?,
+            "batch.size" => self.batch_bytes = size(key, value, 1, limits::of_format().max_batch_bytes)?,
             "compression.type" => self.compression = word(key, value, &Compression::ALL.map(|c| (c.name(), c)))?,
             "delivery.timeout.ms" => self.delivery_timeout_ms = number(key, value, 10, 86_400_000)?,
             "enable.idempotence" => self.idempotence = Some(word(key, value, &BOOLEAN)?),

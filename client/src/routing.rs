@@ -3,6 +3,7 @@
 //! partition's leader epoch never falls while the topic id stays. Pure.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::data::v1 as pb;
@@ -205,7 +206,7 @@ impl Routing {
             _ => {}
         }
         let as_of = known.filter(|k| k.id == id).map_or(batch_no, |k| k.as_of.max(batch_no));
-        let max_message_bytes = topic.max_message_bytes as usize;
+        let max_message_bytes = (topic.max_message_bytes as usize).min(MAX_BATCH_BYTES_CEILING);
         self.topics.insert(topic.name, Arc::new(TopicInfo { id, partitions, max_message_bytes, as_of }));
         Ok(())
     }

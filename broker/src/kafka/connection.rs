@@ -3,6 +3,7 @@
 //! The batches of a produce request go to their shards as soon as it has come, and its answer is awaited when it is
 //! next. Any other request begins when it is next, since the client may rely on everything before it.
 
+use kafka::frame::RequestHeader;
 use kafka::wire::WireError;
 use parking_lot::Mutex;
 use protocol::error::ApiError;
@@ -18,6 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
+use transport::closures::Reason;
 
 use super::fetch::Remembered;
 use super::frames::{Frame, Frames};
@@ -30,24 +32,34 @@ use crate::limits::{LAST_ANSWER_MS, PRODUCE_ANSWER_BYTES};
 pub(super) enum Closed {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("a request of {length} bytes for API {key}, which takes 8 to {limit}")]
-    Length { length: i32, key: i16, limit: usize },
+    #[error("a request claims to have {length} bytes, allowed: {} to {limit}", RequestHeader::LEN_MIN)]
+    Length { length: i32, limit: usize },
     #[error("API {key} is not served in version {version}")]
     NotServed { key: i16, version: i16 },
     #[error("a request that cannot be read: {0}")]
     Malformed(#[from] WireError),
-    #[error("a produce request of {count} batches, the limit is {limit}")]
-    Batches { count: usize, limit: usize },
     #[error("records for which the client wants no answer were refused with error {code}")]
     Unanswered { code: i16 },
     #[error(transparent)]
     Refused(#[from] ApiError),
     #[error("{method} needs a login")]
     NotLoggedIn { method: &'static str },
-    #[error("the login has failed")]
+    #[error("the login has failed, or has not been made in time")]
     LoginFailed,
     #[error("this broker is stopping")]
     Stopping,
+}
+
+impl Closed {
+    /// Under which reason it is logged. None: no limit was reached, or the connection itself has logged it.
+    pub(super) fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::Io(_) | Self::Stopping => None,
+            Self::Length { .. } => Some(Reason::RequestLength),
+            Self::NotServed { .. } | Self::Malformed(_) => Some(Reason::BadRequest),
+            _ => Some(Reason::Refusal),
+        }
+    }
 }
 
 /// What a client may send next.

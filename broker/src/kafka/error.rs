@@ -4,6 +4,8 @@
 
 use kafka::error::KafkaError;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::BrokerId;
+use protocol::metadata::image::MetadataImage;
 
 /// The code for a refusal. APIs whose clients expect others have their own mapping.
 pub(crate) fn code(error: &ApiError) -> KafkaError {
@@ -105,6 +107,12 @@ pub(super) fn leader(error: &ApiError) -> Option<Leader<'_>> {
     let hint = error.hint.as_ref().filter(|hint| hint.node_id != 0 && !hint.host.is_empty())?;
     let (id, epoch) = (i32::try_from(hint.node_id).ok()?, i32::try_from(hint.leader_epoch?).ok()?);
     Some(Leader { id, epoch, host: &hint.host, port: hint.port.into() })
+}
+
+/// The rack of such a leader, as in metadata: clients replace what they know of the broker with what the refusal says.
+pub(super) fn rack(image: &MetadataImage, node_id: i32) -> Option<String> {
+    let broker = image.brokers.get(BrokerId(u32::try_from(node_id).ok()?))?;
+    Some(broker.locality.to_string())
 }
 
 #[cfg(test)]

@@ -110,6 +110,9 @@ pub(super) async fn fetch(
             add(&mut response.responses, &wanted.topic, partition);
         }
     }
+    for endpoint in &mut response.node_endpoints {
+        endpoint.rack = error::rack(&context.images.load(), endpoint.node_id);
+    }
     (response, (held.bytes() > 0).then_some(held))
 }
 
@@ -217,7 +220,7 @@ fn partition_response(
             partition.preferred_read_replica = i32::try_from(nearer.0).unwrap_or(-1);
             return partition;
         }
-        (Ok(Batches { bytes, aborted }), _) => {
+        (Ok(Batches { bytes, aborted, .. }), _) => {
             partition.records = Records(bytes);
             partition.aborted_transactions =
                 is_committed_only.then(|| aborted.iter().map(aborted_transaction).collect());
@@ -370,7 +373,7 @@ mod tests {
         let aborted = replica::aborted::AbortedTransaction { first: 6, producer: 7, marker: 8 };
         let outcome = |read: &PartitionRead| {
             let aborted = if read.query.stable_only { vec![aborted] } else { Vec::new() };
-            Ok(Batches { bytes: batch(10), aborted })
+            Ok(Batches { bytes: batch(10), aborted, withheld: 0 })
         };
         let requests = [0, READ_COMMITTED].map(|isolation_level| FetchRequest { isolation_level, ..request(&[0]) });
         let responses = answered(requests, outcome).await;

@@ -1,8 +1,9 @@
 //! Requests as they come, each behind its length.
 //!
 //! Small ones share a buffer. A large one gets memory of its own, where its records can stay, and takes its part of the
-//! budget for received bytes before they are read: while that is spent, the rest stays with the client. How long a
-//! client may take is watched by its connection ([`transport::connections`]).
+//! budget for received bytes before they are read: while that is spent, the rest stays with the client. A huge one
+//! first waits for its whole length, in a budget of its own. How long a client may take
+//! is watched by its connection ([`transport::connections`]).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka::frame::Request;
@@ -11,16 +12,13 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::yield_now;
 use transport::budget::{Budget, Held};
-use transport::limits::{MESSAGE_FREE_BYTES, PRODUCE_MESSAGE_BYTES_MAX};
-use transport::request_body::from_applications;
+use transport::limits::{HUGE_MESSAGE_BYTES, MESSAGE_FREE_BYTES};
+use transport::request_body::{for_huge_messages, from_applications};
 
 use super::connection::{Closed, Expected};
 use crate::limits;
 
 pub(crate) const LENGTH_BYTES: usize = 4;
-
-/// The length and the number of the API, on which the largest length depends.
-const HEAD_BYTES: usize = LENGTH_BYTES + size_of::<i16>();
 
 /// The shortest frame: a login's token with a user and a password of one letter each.
 const BYTES_MIN: usize = 4;
@@ -35,16 +33,36 @@ pub(super) struct Frame {
     pub(super) is_bare: bool,
 }
 
+/// Bytes that hold their part of a budget for as long as any of them are in use.
+struct Charged {
+    bytes: Bytes,
+    _held: Held,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 impl Frame {
     pub(super) fn is_produce(&self) -> bool {
         !self.is_bare && self.bytes.starts_with(&ProduceRequest::KEY.to_be_bytes())
     }
 
     /// Its part of the budget while it is answered. A member that joins a group may wait minutes for the others, and would
-    /// keep from them what their requests need. Its coordinator copies what it says.
+    /// keep from them what their requests need. Its coordinator copies what it says. Until then, the bytes of a
+    /// huge one keep their part, since many of them could wait for the coordinator.
     pub(super) fn held_until_answered(&mut self) -> Option<Held> {
         let waits_for_others = self.bytes.starts_with(&JoinGroupRequest::KEY.to_be_bytes());
-        self.held.take().filter(|_| !waits_for_others)
+        let held = self.held.take()?;
+        if !waits_for_others {
+            return Some(held);
+        }
+        if self.bytes.len() > HUGE_MESSAGE_BYTES {
+            self.bytes = Bytes::from_owner(Charged { bytes: std::mem::take(&mut self.bytes), _held: held });
+        }
+        None
     }
 
     /// The same in memory of its own, since it may have to wait, and parts of it may be kept.
@@ -85,6 +103,8 @@ pub(super) struct Frames<S> {
     buffer: BytesMut,
     /// For large requests.
     budget: Budget,
+    /// For huge ones.
+    huge: Budget,
     pub(super) turn: Turn,
 }
 
@@ -94,12 +114,13 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     }
 
     fn within(budget: &Budget, stream: S) -> Self {
-        Self { stream, buffer: BytesMut::new(), budget: budget.clone(), turn: Turn::default() }
+        let (budget, huge) = (budget.clone(), for_huge_messages().clone());
+        Self { stream, buffer: BytesMut::new(), budget, huge, turn: Turn::default() }
     }
 
     /// The next request, which has to be as `expected` says once its first bytes are there. None: the client has ended.
     pub(super) async fn next(&mut self, expected: impl Fn() -> Expected) -> Result<Option<Frame>, Closed> {
-        while self.buffer.len() < HEAD_BYTES {
+        while self.buffer.len() < LENGTH_BYTES {
             // If no request uses the buffer any more, this begins again at its front.
             let is_new = self.buffer.is_empty();
             if self.read(MESSAGE_FREE_BYTES - self.buffer.len()).await? == 0 {
@@ -131,23 +152,25 @@ impl<S: AsyncRead + Unpin> Frames<S> {
 
     /// The length at the beginning of the buffer.
     fn length(&self, bytes_max: usize) -> Result<usize, Closed> {
-        let mut head = &self.buffer[..HEAD_BYTES];
-        let (length, key) = (head.get_i32(), head.get_i16());
-        let is_produce = key == ProduceRequest::KEY;
-        let limit = if is_produce { PRODUCE_MESSAGE_BYTES_MAX } else { limits::KAFKA_REQUEST_BYTES_MAX };
-        let limit = limit.min(bytes_max);
+        let (length, limit) =
+            ((&self.buffer[..LENGTH_BYTES]).get_i32(), limits::KAFKA_REQUEST_BYTES_MAX.min(bytes_max));
         match usize::try_from(length) {
             Ok(length) if (BYTES_MIN..=limit).contains(&length) => Ok(length),
-            _ => Err(Closed::Length { length, key, limit }),
+            _ => Err(Closed::Length { length, limit }),
         }
     }
 
     async fn receive_large(&mut self, length: usize) -> Result<Frame, Closed> {
         let came = self.buffer.len().min(length);
-        let mut paid = length.min(came + limits::KAFKA_REQUEST_STEP_BYTES);
-        let mut held = self.budget.try_take(0).expect("nothing is always free");
-        // Any number of clients may wait here, so what they reserve comes after it.
-        held.grow(paid).await;
+        // Any number of clients may wait here, so what they allocate comes after it.
+        let (mut held, mut paid) = if length > HUGE_MESSAGE_BYTES {
+            (self.huge.reserve(length).await, length)
+        } else {
+            let paid = length.min(came + limits::KAFKA_REQUEST_STEP_BYTES);
+            let mut held = self.budget.try_take(0).expect("nothing is always free");
+            held.grow(paid).await;
+            (held, paid)
+        };
         let mut bytes = BytesMut::with_capacity(length.min(limits::KAFKA_REQUEST_RESERVED_BYTES));
         bytes.put(self.buffer.split_to(came));
         while bytes.len() < length {
@@ -242,11 +265,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_length_that_no_request_has_is_refused_before_memory_is_taken() {
-        let (produce, other) = (ProduceRequest::KEY, MetadataRequest::KEY);
         let too_long = i32::try_from(limits::KAFKA_REQUEST_BYTES_MAX + 1).expect("small");
-        for (length, key) in [(-1, produce), (3, produce), (i32::MAX, produce), (i32::MIN, other), (too_long, other)] {
+        for length in [-1, 0, 3, i32::MAX, i32::MIN, too_long] {
             let (mut client, server) = duplex(64);
-            client.write_all(&[&length.to_be_bytes()[..], &key.to_be_bytes()].concat()).await.expect("it fits");
+            client.write_all(&length.to_be_bytes()).await.expect("it fits");
             let refused = Frames::new(server).next(Expected::any).await.expect_err("no request has this length");
             assert!(matches!(refused, Closed::Length { length: refused, .. } if refused == length), "{refused}");
         }
@@ -318,5 +340,19 @@ mod tests {
         let small = frames.next(Expected::any).await.expect("it is legal").expect("it came");
         assert!(small.held.is_none());
         assert!(small.alone().bytes.try_into_mut().is_ok(), "it was copied");
+    }
+
+    #[tokio::test]
+    async fn huge_requests_take_turns_and_leave_the_budget_of_ordinary_ones_alone() {
+        let length = HUGE_MESSAGE_BYTES + 1;
+        let [ordinary, huge] = [10, length * 3 / 2].map(|bytes| Budget::new("test_bytes", bytes, 1, Duration::ZERO));
+        let (ordinary, huge, request) = (&ordinary, &huge, &framed(MetadataRequest::KEY, length));
+        let clients = (0..4).map(|_| async move {
+            let mut frames = Frames { huge: huge.clone(), ..Frames::within(ordinary, &request[..]) };
+            let frame = frames.next(Expected::any).await.expect("it is legal").expect("it came");
+            (frame.bytes.len(), frame.held.as_ref().map(Held::bytes), ordinary.has_waiters())
+        });
+        assert_eq!(join_all(clients).await, [(length, Some(length), false); 4]);
+        assert_eq!(huge.free(), length * 3 / 2);
     }
 }

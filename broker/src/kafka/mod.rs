@@ -38,6 +38,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use tokio_util::sync::CancellationToken;
+use transport::closures;
 use transport::connections::Connection;
 use uuid::Uuid;
 
@@ -105,6 +106,9 @@ impl Service {
         let client = Client::new(self, &entrance, peer);
         if let Err(closed) = connection::serve(connection, &client, &stop).await {
             tracing::debug!(client = ?address, %closed, "the connection of a Kafka client is closed");
+            if let Some(reason) = closed.reason() {
+                closures::report(reason, address, closed);
+            }
         }
     }
 }

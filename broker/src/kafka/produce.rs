@@ -6,11 +6,11 @@ use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::{
-    PartitionProduceResponse, ProduceRequest, ProduceResponse, ProduceResponseLeaderIdAndEpoch,
-    ProduceResponseNodeEndpoint, TopicProduceData, TopicProduceResponse,
+    BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest, ProduceResponse,
+    ProduceResponseLeaderIdAndEpoch, ProduceResponseNodeEndpoint, TopicProduceData, TopicProduceResponse,
 };
 use parking_lot::Mutex;
-use protocol::batch::Header;
+use protocol::batch::{Header, Violation, clear_ignored_fields};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicId};
 use protocol::limits::BULK_BYTES_MIN;
@@ -23,6 +23,7 @@ use super::connection::Closed;
 use super::outgoing::{Answer, part_in_the_end};
 use super::{error, partition_of, topic_id};
 use crate::limits;
+use crate::metadata::follower::Images;
 use crate::requests::produce::{Acks, Produce, ProduceReplies, ProduceReply, Produced, RECORDS, produce};
 use crate::requests::transactions::{self, Transaction, TransactionCoordinators};
 use crate::requests::{Caller, Context};
@@ -105,10 +106,6 @@ pub(super) async fn begin(
     if header.version < VERSION_MIN {
         return Err(Closed::NotServed { key: ProduceRequest::KEY, version: header.version });
     }
-    let count: usize = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
-    if count > limits::FETCH_PARTITIONS_MAX {
-        return Err(Closed::Batches { count, limit: limits::FETCH_PARTITIONS_MAX });
-    }
     let answer_bytes = answer_bytes(&request);
     let places = (answer_bytes / limits::PRODUCE_ANSWER_BYTES).clamp(1, limits::KAFKA_PRODUCE_IN_FLIGHT);
     let places = u32::try_from(places).expect("the limit is small");
@@ -124,7 +121,8 @@ pub(super) async fn begin(
     let (mut response, batches) = take_apart(context, caller, request, received.bytes);
     response.throttle_time_ms = i32::try_from(received.delay_ms).unwrap_or(i32::MAX);
     let (done, gathered) = oneshot::channel();
-    let gathering = Gathering::new(header.version, caller.listener_name.is_none(), response, batches.len(), done);
+    let leaders = caller.listener_name.is_none().then(|| Arc::clone(&context.images));
+    let gathering = Gathering::new(header.version, leaders, response, batches.len(), done);
     let gathering: Arc<dyn ProduceReplies> = Arc::new(gathering);
     let mut of_transaction = Vec::new();
     for (tag, batch) in batches {
@@ -164,9 +162,10 @@ fn take_apart(
         for (place, partition) in topic.partition_data.into_iter().enumerate() {
             let batch = |topic| {
                 let at = partition_of(caller, &image, topic, partition.index)?;
-                let is_sound = acks.clone().and_then(|acks| check_format(&partition.records.0).map(|()| acks));
+                let records = clear_ignored_fields(partition.records.0);
+                let is_sound = acks.clone().and_then(|acks| check_format(&records).map(|()| acks));
                 let acks = is_sound.map_err(|error| caller.hide(&image, topic, error))?;
-                let batch = kept(partition.records.0, request_bytes);
+                let batch = kept(records, request_bytes);
                 Ok(Produce { at, acks, timeout_ms, leader_epoch: None, batch })
             };
             batches.push((tag(topic_place, place), found.clone().and_then(batch)));
@@ -202,7 +201,8 @@ fn check_format(records: &[u8]) -> Result<(), ApiError> {
 /// A batch stays in memory after its request. If it is small, it is copied and does not keep the rest of the request.
 fn kept(batch: Bytes, request_bytes: usize) -> Bytes {
     let is_shared = batch.len() >= BULK_BYTES_MIN && batch.len().saturating_mul(KEPT_TIMES_MAX) >= request_bytes;
-    if is_shared { batch } else { Bytes::copy_from_slice(&batch) }
+    let keeps_little = request_bytes.saturating_sub(batch.len()) <= limits::KAFKA_KEPT_BESIDE_BYTES_MAX;
+    if is_shared && keeps_little { batch } else { Bytes::copy_from_slice(&batch) }
 }
 
 /// Where a batch is in its request and in the response: the topic, and the partition there.
@@ -222,8 +222,8 @@ struct Gathering(Mutex<Gathered>);
 struct Gathered {
     /// Of the request.
     version: i16,
-    /// Whether the client can use the addresses of leaders that shards know.
-    names_leaders: bool,
+    /// Has the racks of leaders. None: the client cannot use the addresses of leaders that shards know.
+    leaders: Option<Arc<Images>>,
     response: ProduceResponse,
     /// Batches without an answer.
     missing: usize,
@@ -234,12 +234,12 @@ struct Gathered {
 impl Gathering {
     fn new(
         version: i16,
-        names_leaders: bool,
+        leaders: Option<Arc<Images>>,
         response: ProduceResponse,
         missing: usize,
         done: oneshot::Sender<ProduceResponse>,
     ) -> Self {
-        let mut gathered = Gathered { version, names_leaders, response, missing, done: Some(done) };
+        let mut gathered = Gathered { version, leaders, response, missing, done: Some(done) };
         gathered.send_if_complete();
         Self(Mutex::new(gathered))
     }
@@ -252,6 +252,23 @@ impl ProduceReplies for Gathering {
         gathered.missing -= 1;
         gathered.send_if_complete();
     }
+
+    fn name_records(&self, tag: u64, records: &[(u32, Violation)]) {
+        let (topic, partition) = place(tag);
+        let errors = records.iter().map(|(index, violation)| record_error(*index, *violation)).collect();
+        self.0.lock().response.responses[topic].partition_responses[partition].record_errors = errors;
+    }
+}
+
+/// Clients fail such a record with this text, and the others of its batch with a more general one.
+fn record_error(index: u32, violation: Violation) -> BatchIndexAndErrorMessage {
+    let text = match violation {
+        Violation::NoKey => "a compacted topic takes no record without a key".to_owned(),
+        Violation::TooEarly(time) => format!("timestamp {time} is beyond message.timestamp.before.max.ms"),
+        Violation::TooLate(time) => format!("timestamp {time} is beyond message.timestamp.after.max.ms"),
+    };
+    let batch_index = i32::try_from(index).unwrap_or(i32::MAX);
+    BatchIndexAndErrorMessage { batch_index, batch_index_error_message: Some(text) }
 }
 
 impl Gathered {
@@ -278,13 +295,13 @@ impl Gathered {
             Err(error) => error,
         };
         partition.error_code = code(&error, self.version).code();
-        if let Some(leader) = error::leader(&error).filter(|_| self.names_leaders) {
+        if let Some((leader, images)) = error::leader(&error).zip(self.leaders.as_ref()) {
             let (leader_id, leader_epoch) = (leader.id, leader.epoch);
             partition.current_leader = ProduceResponseLeaderIdAndEpoch { leader_id, leader_epoch };
             let endpoints = &mut self.response.node_endpoints;
             if endpoints.iter().all(|endpoint| endpoint.node_id != leader_id) {
-                let (host, port) = (leader.host.to_owned(), leader.port);
-                endpoints.push(ProduceResponseNodeEndpoint { node_id: leader_id, host, port, rack: None });
+                let (host, port, rack) = (leader.host.to_owned(), leader.port, error::rack(&images.load(), leader_id));
+                endpoints.push(ProduceResponseNodeEndpoint { node_id: leader_id, host, port, rack });
             }
         }
         partition.error_message = Some(error.message);
@@ -489,7 +506,9 @@ mod tests {
         let hint = Hint { node_id: 2, host: "b2".to_owned(), port: 9_092, leader_epoch: Some(4) };
         let refusal = ApiError::new(ErrorCode::NotLeader, "").with_hint(hint);
         next_append(&mut queues).reply.answer(Produced { base_offset: Err(refusal), ..written(0) });
-        let partition = answered(producing).await.remove(0);
+        let mut response = producing.response.await.expect("all batches are answered");
+        assert_eq!(response.node_endpoints[0].rack.as_deref(), Some("eu/dc2/r"));
+        let partition = response.responses.remove(0).partition_responses.remove(0);
         let expected = ProduceResponseLeaderIdAndEpoch { leader_id: 2, leader_epoch: 4 };
         assert_eq!((partition.error_code, partition.current_leader), (6, expected));
     }
@@ -529,5 +548,34 @@ mod tests {
             let batch = kept(all.slice(..bytes), all.len());
             assert_eq!((batch.len(), batch.as_ptr() == all.as_ptr()), (bytes, is_shared));
         }
+    }
+
+    #[tokio::test]
+    async fn a_refused_batch_names_its_bad_records_and_the_others_of_the_request_go_on() {
+        let (context, mut queues) = context();
+        let mut builder = protocol::batch::BatchBuilder::new(protocol::batch::Compression::None);
+        for time in [1, i64::MAX, 1, i64::MAX] {
+            builder.push(time, None, None, &[]).expect("a legal record");
+        }
+        let late = Bytes::from(builder.build().expect("a legal batch"));
+        let mut builder = protocol::batch::BatchBuilder::new(protocol::batch::Compression::None);
+        builder.push(1, None, Some(&vec![7; 1 << 20]), &[]).expect("a legal record");
+        let too_large = Bytes::from(builder.build().expect("a legal batch"));
+        let producing = begun(&context, 8, request(-1, vec![(0, late), (1, too_large), (2, batch(10))])).await;
+        next_append(&mut queues).reply.answer(written(4));
+        let partitions = answered(producing.expect("it is legal")).await;
+        let codes: Vec<i16> = partitions.iter().map(|partition| partition.error_code).collect();
+        assert_eq!(codes, [KafkaError::InvalidTimestamp.code(), KafkaError::MessageTooLarge.code(), 0]);
+        let named: Vec<i32> = partitions[0].record_errors.iter().map(|error| error.batch_index).collect();
+        assert_eq!(named, [1, 3]);
+    }
+
+    #[tokio::test]
+    async fn a_request_may_have_more_batches_than_a_topic_has_partitions() {
+        let (context, _queues) = context();
+        let batches = (100..20_100).map(|partition| (partition, Bytes::new())).collect();
+        let partitions = answered(begun(&context, VERSION, request(-1, batches)).await.expect("it is legal")).await;
+        let unknown = KafkaError::UnknownTopicOrPartition.code();
+        assert_eq!(partitions.iter().filter(|partition| partition.error_code == unknown).count(), 20_000);
     }
 }

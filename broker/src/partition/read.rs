@@ -1,13 +1,14 @@
 //! What clients read from a partition, as far as the replica permits.
 
 use bytes::Bytes;
-use log::{Log, LogError};
+use log::{LimitedRead, Log, LogError, TimesChecked};
 use protocol::batch::Header;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
 
 use super::Partition;
 use super::io::PartitionIo;
+use crate::limits::TIMES_CHECK_STEP_BYTES;
 use crate::replica::input::Input;
 use crate::replica::lease::Now;
 use crate::replica::read::{FetchQuery, ReadRefusal};
@@ -33,6 +34,13 @@ pub enum OffsetQuestion {
     EpochEnd(LeaderEpoch),
 }
 
+impl OffsetQuestion {
+    /// Whether the log has to be searched by time for it.
+    pub(crate) fn is_search(self) -> bool {
+        matches!(self, Self::Time(_) | Self::StableTime(_) | Self::MaxTimestamp | Self::StableMaxTimestamp)
+    }
+}
+
 /// An offset that was asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundOffset {
@@ -55,35 +63,36 @@ impl Partition {
         now: Now,
         out: &mut dyn PartitionIo,
     ) -> Result<Bytes, ReadRefusal> {
-        self.read_batches(query, (max_bytes, true), now, out)
+        self.read_limited(query, (max_bytes, usize::MAX), now, out).map(|read| read.batches)
     }
 
-    /// The same, but no batch that is larger.
-    pub(crate) fn read_within(
+    /// The same, but the one batch that is larger has at most `first_max` bytes.
+    pub(crate) fn read_limited(
         &mut self,
         query: &FetchQuery,
-        max_bytes: usize,
+        (max_bytes, first_max): (usize, usize),
         now: Now,
         out: &mut dyn PartitionIo,
-    ) -> Result<Bytes, ReadRefusal> {
-        self.read_batches(query, (max_bytes, false), now, out)
-    }
-
-    fn read_batches(
-        &mut self,
-        query: &FetchQuery,
-        (max_bytes, min_one): (usize, bool),
-        now: Now,
-        out: &mut dyn PartitionIo,
-    ) -> Result<Bytes, ReadRefusal> {
+    ) -> Result<LimitedRead, ReadRefusal> {
         let upto = self.replica.fetch(query, now)?;
         if upto <= query.offset {
-            return Ok(Bytes::new());
+            return Ok(LimitedRead::default());
         }
-        match self.log.read(query.offset, max_bytes, upto, min_one) {
-            Ok(bytes) => Ok(bytes),
-            Err(error) => Err(ReadRefusal::Code(self.read_failed(error, now, out))),
-        }
+        let read = self.log.read_limited(query.offset, max_bytes, upto, first_max);
+        read.map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
+    }
+
+    /// Takes the next step in checking timestamps that an older release has stored, if this replica would answer a
+    /// search by time.
+    pub(crate) fn check_times(
+        &mut self,
+        leader_epoch: Option<LeaderEpoch>,
+        now: Now,
+        out: &mut dyn PartitionIo,
+    ) -> Result<TimesChecked, ReadRefusal> {
+        self.replica.latest(leader_epoch, now)?;
+        let checked = self.log.check_times(TIMES_CHECK_STEP_BYTES, out.arrival().latest);
+        checked.map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
     }
 
     /// Finds an offset. None: there is no such record, or no leader has had that epoch yet.

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use transport::bulk::Messages;
+use transport::limits::PRODUCE_MESSAGE_BYTES_MAX;
 
 use super::outbox::{MergedAdvances, Outbox};
 use super::wire as convert;
@@ -83,7 +84,9 @@ impl FollowerStream {
 
     /// The follower grants more credit. True: there was none, so partitions may wait for it.
     fn give_back(&self, bytes: u64) -> bool {
-        let bytes = i64::try_from(bytes.min(limits::CREDIT_BYTES_MAX)).unwrap_or(0);
+        // The last push may have been the largest batch, with hardly any credit left. What is not taken back is lost.
+        let outstanding_max = limits::CREDIT_BYTES_MAX + PRODUCE_MESSAGE_BYTES_MAX as u64;
+        let bytes = i64::try_from(bytes.min(outstanding_max)).unwrap_or(0);
         bytes > 0 && self.credit.fetch_add(bytes, Ordering::Relaxed) <= 0
     }
 }
@@ -196,5 +199,19 @@ impl FollowerReader {
         for shard in self.involved.iter().copied().filter(|_| refilled).collect::<Vec<_>>() {
             self.tell(shard, FollowerEvent::Credit).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
+
+    #[test]
+    fn all_credit_for_the_largest_batch_comes_back() {
+        let stream = FollowerStream::new(7, BrokerId(2), BrokerEpoch(1), limits::CREDIT_BYTES);
+        stream.credit.fetch_sub(MAX_BATCH_BYTES_CEILING as i64, Ordering::Relaxed);
+        assert!(stream.give_back(MAX_BATCH_BYTES_CEILING as u64));
+        assert_eq!(stream.credit.load(Ordering::Relaxed), limits::CREDIT_BYTES as i64);
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use transport::budget::{Budget, Held};
 use transport::limits::BUDGET_PATIENCE_MS;
 
-use super::{Caller, Context, exists, stopping, unknown_topics_deadline};
+use super::{Caller, Context, exists, room_for_partitions, stopping, unknown_topics_deadline};
 use crate::limits;
 use crate::replica::read::FetchQuery;
 use crate::shard::answer::{Batches, PartitionAnswer};
@@ -85,6 +85,7 @@ async fn share(budget: &Budget, wanted: usize, least: usize) -> Result<Held, Api
 pub(crate) async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result<Fetched, ApiError> {
     caller.expect_client()?;
     let Fetch { max_wait_ms, min_bytes, max_bytes, exceeding, partitions: wanted } = request;
+    let _room = room_for_partitions(wanted.len()).await?;
     let deadline = Instant::now() + Duration::from_millis(max_wait_ms.min(limits::FETCH_WAIT_MS_MAX));
     let (min_bytes, max_bytes) = (min_bytes.max(1), max_bytes.clamp(1, limits::FETCH_BYTES_MAX));
     let (unknown_until, changed) = (unknown_topics_deadline(), Arc::new(Notify::new()));
@@ -96,10 +97,12 @@ pub(crate) async fn fetch(context: &Context, caller: &Caller, request: Fetch) ->
     loop {
         let mut held = share(&context.fetch_budget, max_bytes, least).await?;
         let room = most.min(held.bytes());
-        let (mut partitions, left) =
-            read_all(context, caller, &wanted, Room::new(room, exceeding), min_bytes, &changed).await;
-        let bytes: usize = partitions.iter().map(PartitionAnswer::record_bytes).sum();
-        if !held.resize(bytes) {
+        let batch_max = held.bytes().max(limits::FETCH_UNBUDGETED_BATCH_BYTES);
+        let whole = Room::new(room, exceeding).with_batch_max(batch_max);
+        let (mut partitions, left) = read_all(context, caller, &wanted, whole, min_bytes, &changed).await;
+        let bytes: usize = partitions.iter().map(PartitionAnswer::needed_bytes).sum();
+        let is_withheld = partitions.iter().any(|answer| answer.needed_bytes() > answer.record_bytes());
+        if is_withheld || !held.resize(bytes) {
             // Batches that are larger than the share: take their part of the budget first, then read the same again.
             (least, most) = (bytes, room);
             continue;
@@ -154,8 +157,12 @@ async fn read_all(
         && let Some((place, partition)) = passed_over(wanted, &answers)
     {
         let shard = context.shards.index_of(partition.at);
-        let one_batch = Room::new(1, Exceeding::First);
+        let one_batch = Room::new(1, Exceeding::First).with_batch_max(room.batch_max);
         let read = read_shard(context, shard, vec![partition], one_batch, (enough_bytes, changed)).await;
+        // Clients expect one batch at most beyond their limits. Two huge ones would be more than some of them take.
+        for answer in answers.iter_mut().filter(|answer| answer.record_bytes() > limits::FETCH_BYTES_MAX) {
+            answer.outcome = Ok(Batches::default());
+        }
         answers[place] = read.into_iter().next().unwrap_or_else(|| PartitionAnswer::without_replica(Err(stopping())));
     }
     (answers, room)
@@ -188,7 +195,7 @@ fn passed_over(
         let end = end.filter(|_| answer.outcome.is_ok());
         wanted.max_bytes > 0 && end.is_some_and(|end| end > wanted.query.offset)
     });
-    let (place, wanted, _) = with_records.next().filter(|(.., answer)| answer.record_bytes() == 0)?;
+    let (place, wanted, _) = with_records.next().filter(|(.., answer)| answer.needed_bytes() == 0)?;
     Some((place, wanted.read()))
 }
 
@@ -366,5 +373,44 @@ mod tests {
         let _rest = budget.try_take(budget.free()).expect("it is free");
         let refused = share(&budget, 1, limits::FETCH_BYTES_LEAST).await.expect_err("nothing is left");
         assert_eq!((refused.code, refused.field.as_str()), (ErrorCode::Overloaded, "fetched_bytes"));
+    }
+
+    #[tokio::test]
+    async fn a_huge_batch_is_read_only_once_its_part_of_the_budget_is_held_also_among_many_partitions() {
+        const HUGE: usize = 40 << 20;
+        let (context, mut queues) = context();
+        let query = FetchQuery {
+            offset: 0,
+            leader_epoch: None,
+            last_fetched_epoch: None,
+            from_replica: false,
+            stable_only: false,
+        };
+        let partition = |partition| Ok(FetchPartition { at: at(10, partition), query, max_bytes: 100 });
+        let partitions = std::iter::once(0).chain(std::iter::repeat_n(2, 12_000)).map(partition).collect();
+        let request = Fetch { max_wait_ms: 0, min_bytes: 1, max_bytes: 1_000, exceeding: Exceeding::First, partitions };
+        let (caller, lease) = (asked(12).caller, context.lease.get());
+        let shard = async {
+            while let Some(Request::Read(read)) = queues.requests.recv().await {
+                let answers = read.answers(|wanted, room| {
+                    let batches = match wanted.at.partition {
+                        0 if room.batch_max < HUGE => Batches { withheld: HUGE, ..Batches::default() },
+                        0 => {
+                            assert!(context.fetch_budget.free() <= limits::FETCH_BUDGET_BYTES - HUGE);
+                            Bytes::from(vec![0; HUGE]).into()
+                        }
+                        _ => Batches::default(),
+                    };
+                    PartitionAnswer { outcome: Ok(batches), state: Some(STATE), lease }
+                });
+                read.reply.send(answers).expect("it is waited for");
+            }
+        };
+        let fetched = tokio::select! {
+            fetched = fetch(&context, &caller, request) => fetched.expect("it is legal"),
+            () = shard => panic!("the shard has ended"),
+        };
+        assert_eq!((fetched.partitions[0].record_bytes(), fetched.held.bytes()), (HUGE, HUGE));
+        assert!(crate::requests::check_count(fetched.partitions.len()).is_ok());
     }
 }

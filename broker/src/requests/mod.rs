@@ -14,6 +14,7 @@ pub(crate) mod groups;
 pub(crate) mod offsets;
 pub mod produce;
 pub(crate) mod producers;
+mod records;
 pub(crate) mod routing;
 pub(crate) mod transaction_coordinators;
 pub(crate) mod transaction_offsets;
@@ -24,11 +25,12 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::TOPIC_NAME_MAX;
 use protocol::metadata::image::MetadataImage;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use transport::budget::Budget;
+use transport::budget::{Budget, Held};
+use transport::limits::{BUDGET_PATIENCE_MS, BUDGET_WAITERS_MAX};
 
 use crate::lease_cell::LeaseCell;
 use crate::limits;
@@ -70,11 +72,23 @@ pub fn read_parts<T, U, E>(parts: &[T], read: impl Fn(&T) -> Result<U, E>) -> Re
 
 /// Refuses a request that names too many partitions.
 pub(crate) fn check_count(partitions: usize) -> Result<(), ApiError> {
-    let limit = limits::FETCH_PARTITIONS_MAX;
+    let limit = limits::REQUEST_PARTITIONS_MAX;
     if partitions > limit {
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "partitions", partitions, limit));
     }
     Ok(())
+}
+
+/// The memory for a request that names very many partitions, to be held until it is answered. None: it names few.
+async fn room_for_partitions(partitions: usize) -> Result<Option<Held>, ApiError> {
+    static LISTS: LazyLock<Budget> = LazyLock::new(|| {
+        let patience = Duration::from_millis(BUDGET_PATIENCE_MS);
+        Budget::new("partition_lists_bytes", limits::PARTITION_LISTS_BYTES, BUDGET_WAITERS_MAX, patience)
+    });
+    match partitions.saturating_sub(limits::REQUEST_PARTITIONS_FREE) {
+        0 => Ok(None),
+        charged => LISTS.take(charged * limits::REQUEST_PARTITION_BYTES).await.map(Some),
+    }
 }
 
 /// Until when a request that begins now waits for topics that this broker has not heard of, however many it names.

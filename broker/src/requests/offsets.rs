@@ -5,15 +5,16 @@ use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::configs::TopicConfig;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use transport::clock;
 
 use super::admin::each;
-use super::{Caller, Context, exists, stopping, unknown_topics_deadline};
+use super::{Caller, Context, exists, room_for_partitions, stopping, unknown_topics_deadline};
 use crate::audit::Change;
 use crate::limits;
 use crate::partition::OffsetQuestion;
 use crate::shard::answer::{PartitionAnswer, ReplicaState};
-use crate::shard::message::{self, DescribedReplica, ListOffset, Request};
+use crate::shard::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
 
 pub(crate) use crate::partition::FoundOffset;
 
@@ -35,6 +36,7 @@ pub(crate) async fn list_offsets(
     caller: &Caller,
     wanted: Vec<Result<OffsetQuery, ApiError>>,
 ) -> Result<Vec<PartitionAnswer<Option<FoundOffset>>>, ApiError> {
+    let _room = room_for_partitions(wanted.len()).await?;
     let deadline = unknown_topics_deadline();
     // Before the first is asked: an answer must not grow old under its lease while another partition is waited for.
     for wanted in wanted.iter().flatten() {
@@ -47,12 +49,14 @@ pub(crate) async fn list_offsets(
     };
     let wanted: Vec<_> = wanted.into_iter().map(|wanted| wanted.and_then(known)).collect();
     let mut answers = Vec::new();
-    if wanted.iter().flatten().any(is_search) {
+    let checks_until = Instant::now() + Duration::from_millis(limits::TIMES_CHECK_MS);
+    // A search reads the log, so others have their turn between two of them.
+    if wanted.iter().flatten().any(|wanted| wanted.question.is_search()) {
         for wanted in wanted {
-            answers.push(find_offset(context, wanted).await);
+            answers.push(find_offset(context, wanted, checks_until).await);
         }
     } else {
-        answers = each(wanted, |wanted| find_offset(context, wanted)).await;
+        answers = each(wanted, |wanted| find_offset(context, wanted, checks_until)).await;
     }
     let now = context.lease.now();
     answers.iter_mut().for_each(|answer| answer.check_lease(&now));
@@ -60,21 +64,25 @@ pub(crate) async fn list_offsets(
     Ok(answers)
 }
 
-/// Whether the shard has to read the log for it. Others have their turn between two of these.
-fn is_search(wanted: &OffsetQuery) -> bool {
-    use OffsetQuestion::{MaxTimestamp, StableMaxTimestamp, StableTime, Time};
-    matches!(wanted.question, Time(_) | StableTime(_) | MaxTimestamp | StableMaxTimestamp)
-}
-
-async fn find_offset(context: &Context, wanted: Result<OffsetQuery, ApiError>) -> PartitionAnswer<Option<FoundOffset>> {
+/// Asks the shard, and asks again until `checks_until` while it is checking stored timestamps.
+async fn find_offset(
+    context: &Context,
+    wanted: Result<OffsetQuery, ApiError>,
+    checks_until: Instant,
+) -> PartitionAnswer<Option<FoundOffset>> {
     let OffsetQuery { at, question, leader_epoch } = match wanted {
         Ok(wanted) => wanted,
         Err(error) => return PartitionAnswer::without_replica(Err(error)),
     };
-    let (reply, answer) = oneshot::channel();
-    let list = ListOffset { at, question, leader_epoch, reply };
-    context.shards.of(at).request(Request::ListOffset(list)).await;
-    answer.await.unwrap_or_else(|_| PartitionAnswer::without_replica(Err(stopping())))
+    loop {
+        let ((reply, answer), has_time) = (oneshot::channel(), Instant::now() < checks_until);
+        let list = ListOffset { at, question, leader_epoch, has_time, reply };
+        context.shards.of(at).request(Request::ListOffset(list)).await;
+        let answer = answer.await.unwrap_or_else(|_| PartitionAnswer::without_replica(Err(stopping())));
+        if !has_time || !answer.outcome.as_ref().is_err_and(|error| error.field == UNCHECKED_TIMES) {
+            return answer;
+        }
+    }
 }
 
 /// One partition of a request for the ends of epochs.

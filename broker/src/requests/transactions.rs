@@ -199,7 +199,8 @@ async fn ask(
     partitions.iter().copied().filter_map(refused).collect()
 }
 
-/// The coordinator's answer. If that takes long, only so many batches may wait for theirs.
+/// The coordinator's answer. If that takes long, only so many batches may wait for theirs. A request that
+/// is larger than that budget takes all of it.
 async fn in_time<A>(
     context: &Context,
     answer: impl Future<Output = Result<A, KafkaError>>,
@@ -210,10 +211,12 @@ async fn in_time<A>(
     let quick = timeout(Duration::from_millis(limits::CONFIRMATION_QUICK_MS), &mut answer).await;
     let answer = match quick {
         Ok(answer) => answer,
-        Err(_) => match context.unconfirmed.try_acquire_many(budget_units(waiting_bytes)) {
-            Ok(_held) => answer.await,
-            Err(_) => return Err(KafkaError::CoordinatorNotAvailable),
-        },
+        Err(_) => {
+            match context.unconfirmed.try_acquire_many(budget_units(waiting_bytes.min(limits::UNCONFIRMED_BYTES))) {
+                Ok(_held) => answer.await,
+                Err(_) => return Err(KafkaError::CoordinatorNotAvailable),
+            }
+        }
     };
     answer.unwrap_or(Err(KafkaError::RequestTimedOut))
 }

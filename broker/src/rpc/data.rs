@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 use transport::bulk::{FETCH, Messages, Method, PRODUCE};
-use transport::limits::{FETCH_MESSAGE_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
+use transport::limits::{DATA_REQUEST_BYTES_MAX, FETCH_MESSAGE_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
 use transport::machine;
 use transport::peer::Peer;
 use transport::response_body::ResponseBudget;
@@ -233,7 +233,7 @@ impl Stream for OneFetched {
 impl Method for FetchMethod {
     const SERVICE: &'static str = SERVICE_NAME;
     const PATH: &'static str = FETCH;
-    const LIMIT: usize = PRODUCE_MESSAGE_BYTES_MAX;
+    const LIMIT: usize = DATA_REQUEST_BYTES_MAX;
     const ANSWER_LIMIT: usize = FETCH_MESSAGE_BYTES_MAX;
     type Request = FetchRequest;
     type Answer = FetchResponse;

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tonic::{Request, Status};
 use transport::bulk::{Messages, Method, REPLICATE, SplitLeaderMessage};
-use transport::limits::PRODUCE_MESSAGE_BYTES_MAX;
+use transport::limits::{DATA_REQUEST_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
 use transport::peer::Guard;
 
 use crate::limits;
@@ -49,7 +49,8 @@ impl ReplicationService {
 impl Method for ReplicationService {
     const SERVICE: &'static str = SERVICE_NAME;
     const PATH: &'static str = REPLICATE;
-    const LIMIT: usize = PRODUCE_MESSAGE_BYTES_MAX;
+    const LIMIT: usize = DATA_REQUEST_BYTES_MAX;
+    const ANSWER_LIMIT: usize = PRODUCE_MESSAGE_BYTES_MAX;
     type Request = wire::FollowerMessage;
     type Answer = SplitLeaderMessage;
     type Answers = Pin<Box<dyn Stream<Item = Result<SplitLeaderMessage, Status>> + Send>>;

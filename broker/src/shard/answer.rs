@@ -81,11 +81,13 @@ pub struct Batches {
     /// For readers of stable records only: transactions whose records among these do not count, in the order of their
     /// first offsets.
     pub aborted: Vec<AbortedTransaction>,
+    /// Size of the next batch, if there are no `bytes` because the reader has to get the memory for it first.
+    pub withheld: usize,
 }
 
 impl From<Bytes> for Batches {
     fn from(bytes: Bytes) -> Self {
-        Self { bytes, aborted: Vec::new() }
+        Self { bytes, aborted: Vec::new(), withheld: 0 }
     }
 }
 
@@ -93,6 +95,11 @@ impl PartitionAnswer<Batches> {
     /// Size of the records that it brings.
     pub(crate) fn record_bytes(&self) -> usize {
         self.outcome.as_ref().map_or(0, |batches| batches.bytes.len())
+    }
+
+    /// The same, with a batch that is withheld.
+    pub(crate) fn needed_bytes(&self) -> usize {
+        self.outcome.as_ref().map_or(0, |batches| batches.bytes.len() + batches.withheld)
     }
 }
 

@@ -11,7 +11,7 @@ mod tests;
 use bytes::Bytes;
 use log::data_dir::DataDir;
 use log::retention::RetentionClock;
-use log::{Compaction, Flushed, Log, LogError};
+use log::{Compaction, Flushed, LimitedRead, Log, LogError, TimesChecked};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
@@ -312,15 +312,25 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.ask(at, |partition, io| partition.read(query, max_bytes, now, io))
     }
 
-    /// The same, but no batch that is larger.
-    pub(crate) fn read_within(
+    /// The same, but the one batch that may exceed `max_bytes` has at most `first_max` bytes.
+    pub(crate) fn read_limited(
         &mut self,
         at: TopicPartition,
         query: &FetchQuery,
-        max_bytes: usize,
+        (max_bytes, first_max): (usize, usize),
         now: Now,
-    ) -> (Result<Bytes, ReadRefusal>, WireState) {
-        self.ask(at, |partition, io| partition.read_within(query, max_bytes, now, io))
+    ) -> (Result<LimitedRead, ReadRefusal>, WireState) {
+        self.ask(at, |partition, io| partition.read_limited(query, (max_bytes, first_max), now, io))
+    }
+
+    /// A step in checking stored timestamps, before a search by time.
+    pub(crate) fn check_times(
+        &mut self,
+        at: TopicPartition,
+        leader_epoch: Option<LeaderEpoch>,
+        now: Now,
+    ) -> (Result<TimesChecked, ReadRefusal>, WireState) {
+        self.ask(at, |partition, io| partition.check_times(leader_epoch, now, io))
     }
 
     /// Whether a client may read there, and what the replica knows. Brings no records.
@@ -329,8 +339,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         at: TopicPartition,
         query: &FetchQuery,
         now: Now,
-    ) -> (Result<Bytes, ReadRefusal>, WireState) {
-        self.ask(at, |partition, _| partition.replica().fetch(query, now).map(|_| Bytes::new()))
+    ) -> (Result<LimitedRead, ReadRefusal>, WireState) {
+        self.ask(at, |partition, _| partition.replica().fetch(query, now).map(|_| LimitedRead::default()))
     }
 
     /// Batches for a client, with the aborted transactions among them if it reads stable records only.
@@ -345,7 +355,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             return Ok(bytes.into());
         }
         let (aborted, _) = self.ask(at, |partition, io| partition.aborted_among(&bytes, now, io));
-        Ok(Batches { aborted: aborted?, bytes })
+        Ok(Batches { aborted: aborted?, bytes, withheld: 0 })
     }
 
     /// An offset that a client asks for, and what the replica knows.

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use log::{Compaction, Flushed, LogError};
 use parking_lot::Mutex;
-use protocol::batch::BatchInfo;
+use protocol::batch::{BatchInfo, Violation};
 use protocol::error::ApiError;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
@@ -111,6 +111,23 @@ pub(crate) struct Confirm {
 pub(crate) trait ProduceReplies: fmt::Debug + Send + Sync {
     /// Sends the answer to the request with this [`ProduceReply::tag`]. Drops `in_flight` once the answer has left.
     fn answer(&self, tag: u64, answer: Produced, in_flight: OwnedSemaphorePermit);
+
+    /// Before a refusal: the records for which the batch is refused. Only Kafka's protocol has a field for them.
+    fn name_records(&self, _tag: u64, _records: &[(u32, Violation)]) {}
+}
+
+/// Why a batch is refused before it reaches its replica.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) error: ApiError,
+    /// Records that break a rule of the topic, each with its index in the batch.
+    pub(crate) records: Vec<(u32, Violation)>,
+}
+
+impl From<ApiError> for Refusal {
+    fn from(error: ApiError) -> Self {
+        Self { error, records: Vec::new() }
+    }
 }
 
 /// The way back of one produce request. Dropped without an answer, it leaves the outcome unknown.
@@ -136,7 +153,11 @@ impl ProduceReply {
     }
 
     /// Refuses the request without asking a replica.
-    pub(crate) fn refuse(self, error: ApiError) {
+    pub(crate) fn refuse(self, refusal: impl Into<Refusal>) {
+        let Refusal { error, records } = refusal.into();
+        if !records.is_empty() {
+            self.to.name_records(self.tag, &records);
+        }
         self.answer(Produced { base_offset: Err(error), state: None, append_time_ms: None });
     }
 }
@@ -201,11 +222,16 @@ impl Read {
     }
 }
 
+/// The field of the refusal of a search by time while stored timestamps are checked. Each repetition checks some more.
+pub(crate) const UNCHECKED_TIMES: &str = "stored timestamps";
+
 #[derive(Debug)]
 pub(crate) struct ListOffset {
     pub(crate) at: TopicPartition,
     pub(crate) question: OffsetQuestion,
     pub(crate) leader_epoch: Option<LeaderEpoch>,
+    /// The request can wait for a check of stored timestamps even if there is no sign that it is needed.
+    pub(crate) has_time: bool,
     /// None = there is no such record.
     pub(crate) reply: oneshot::Sender<PartitionAnswer<Option<FoundOffset>>>,
 }

@@ -18,6 +18,8 @@ pub(crate) enum Exceeding {
 pub(crate) struct Room {
     /// Bytes. Once there are none, partitions are only looked at.
     pub(crate) bytes: usize,
+    /// Largest batch that is read although it exceeds them. A larger one is withheld.
+    pub(crate) batch_max: usize,
     exceeding: Exceeding,
     has_records: bool,
     /// There are records that did not fit, so that waiting for more makes no sense.
@@ -26,7 +28,12 @@ pub(crate) struct Room {
 
 impl Room {
     pub(crate) fn new(bytes: usize, exceeding: Exceeding) -> Self {
-        Self { bytes, exceeding, has_records: false, is_too_small: false }
+        Self { bytes, batch_max: usize::MAX, exceeding, has_records: false, is_too_small: false }
+    }
+
+    /// The same for a reader that has the memory for no batch above `batch_max` bytes.
+    pub(crate) fn with_batch_max(self, batch_max: usize) -> Self {
+        Self { batch_max, ..self }
     }
 
     /// Whether the next batch may be larger than what is left.
@@ -41,7 +48,7 @@ impl Room {
 
     /// Counts the answer of a partition that was asked for at most `max_bytes`.
     pub(crate) fn take(&mut self, query: &FetchQuery, max_bytes: usize, answer: &PartitionAnswer<Batches>) {
-        let bytes = answer.record_bytes();
+        let bytes = answer.needed_bytes();
         let has_more = |state: ReplicaState| state.readable_to(query.stable_only).is_some_and(|end| end > query.offset);
         let was_limited = !self.may_be_exceeded() && self.bytes.min(max_bytes) > 0;
         if was_limited && bytes == 0 && answer.outcome.is_ok() && answer.state.is_some_and(has_more) {

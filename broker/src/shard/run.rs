@@ -1,6 +1,8 @@
 //! The thread of a shard: takes what has come, hands it to the partitions, sends what they answer, sleeps until the
 //! next deadline.
 
+use log::{LimitedRead, TimesChecked};
+use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
 use std::pin::Pin;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use super::core::{CoreParts, ShardCore};
 use super::io::{Open, Services, ShardIo};
 use super::message::{
     Append, Confirm, Control, DeleteRecords, DescribedReplica, ListOffset, PartitionRead, Read, Request,
+    UNCHECKED_TIMES,
 };
 use super::room::Room;
 use super::{ShardQueues, ShardSender};
@@ -209,11 +212,11 @@ impl Shard {
         let (now, most) = (self.now(), max_bytes.min(room.bytes));
         let (outcome, known) = match most {
             0 => self.core.look(at, &query, now),
-            _ if room.may_be_exceeded() => self.core.read(at, &query, most, now),
-            _ => self.core.read_within(at, &query, most, now),
+            _ if room.may_be_exceeded() => self.core.read_limited(at, &query, (most, room.batch_max), now),
+            _ => self.core.read_limited(at, &query, (most, 0), now),
         };
         let io = &mut self.core.io;
-        if let Ok(bytes) = &outcome {
+        if let Ok(LimitedRead { batches: bytes, .. }) = &outcome {
             // A reader that has too little is woken by anything new: more records, or another leader.
             if most > 0 && bytes.len() < read.enough_bytes {
                 let waiters = if query.stable_only { &mut io.stable_waiters } else { &mut io.waiters };
@@ -221,18 +224,33 @@ impl Shard {
             }
             io.metrics.bytes_out.increment(bytes.len() as u64);
         }
-        let outcome = outcome.and_then(|bytes| self.core.with_aborted(at, &query, bytes, now));
+        let outcome = outcome.and_then(|LimitedRead { batches, withheld }| {
+            // A batch that may not exceed the room is left for the next fetch.
+            let withheld = if room.may_be_exceeded() { withheld } else { 0 };
+            self.core.with_aborted(at, &query, batches, now).map(|batches| Batches { withheld, ..batches })
+        });
         let io = &self.core.io;
         let (outcome, state) = (outcome.map_err(|refusal| io.read_refusal(at, refusal)), io.state(known, now.lease));
         PartitionAnswer { outcome, state: Some(state), lease: now.lease }
     }
 
     fn list_offset(&mut self, list: ListOffset) {
-        let ListOffset { at, question, leader_epoch, reply } = list;
+        let ListOffset { at, question, leader_epoch, has_time, reply } = list;
         let now = self.now();
-        let (outcome, known) = self.core.offset_for(at, question, leader_epoch, now);
-        let io = &self.core.io;
-        let (outcome, state) = (outcome.map_err(|refusal| io.read_refusal(at, refusal)), io.state(known, now.lease));
+        let may_answer = |checked| checked == TimesChecked::All || (checked == TimesChecked::Partly && !has_time);
+        let (outcome, known) = match question.is_search().then(|| self.core.check_times(at, leader_epoch, now)) {
+            Some((Err(refusal), known)) => (Err(self.core.io.read_refusal(at, refusal)), known),
+            Some((Ok(checked), known)) if !may_answer(checked) => {
+                let text = format!("the timestamps that are stored in partition {at} are being checked: ask again");
+                let error = ApiError::new(ErrorCode::OffsetNotAvailable, text);
+                (Err(ApiError { field: UNCHECKED_TIMES.to_owned(), ..error }), known)
+            }
+            _ => {
+                let (found, known) = self.core.offset_for(at, question, leader_epoch, now);
+                (found.map_err(|refusal| self.core.io.read_refusal(at, refusal)), known)
+            }
+        };
+        let state = self.core.io.state(known, now.lease);
         reply.send(PartitionAnswer { outcome, state: Some(state), lease: now.lease }).ok();
     }
 

@@ -135,6 +135,7 @@ impl Counts {
 
 pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit, Failure> {
     let mut config = ProducerConfig::with_client(context.client_config()?)
+        .set("buffer.memory", &crate::limits::CLI_BUFFER_MEMORY_BYTES.to_string())?
         .set("acks", &arguments.acks)?
         .set("compression.type", &arguments.compression)?;
     for (key, value) in &arguments.options {

@@ -5,12 +5,12 @@ use super::records::batch_of;
 use super::replica::{Attacked, at};
 use super::services::tagged;
 use crate::random::Random;
-use broker::lifecycle::clocks::WallTime;
 use broker::replica::input::{Input, RequestId};
 use broker::requests::produce::check_batch;
 use broker::rpc::translate;
 use prost::Message;
 use protocol::batch::Compression;
+use protocol::batch::{RecordRules, check_records};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::data::v1 as data;
@@ -25,7 +25,9 @@ pub(super) fn body(bytes: &[u8]) -> Depth {
         0 => {
             let Ok(request) = data::ProduceRequest::decode(bytes) else { return Depth::Refused };
             let Ok(request) = translate::produce(request, Uuid::nil()) else { return Depth::Decoded };
-            check_batch(&request.batch, &config, WallTime::exactly(1_700_000_000_000)).is_ok()
+            let rules = RecordRules { needs_key: false, earliest: 0, latest: 1_700_000_000_000 };
+            let Ok(info) = check_batch(&request.batch, &config) else { return Depth::Decoded };
+            check_records(&request.batch, &info.header, &rules, 1 << 20).is_ok_and(|found| found.violations.is_empty())
         }
         1 => {
             let Ok(request) = data::FetchRequest::decode(bytes) else { return Depth::Refused };

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!    0 identity: magic, version, reset count, base offset, chain hash and epoch before it, more by version, checksum
-//! 1024 end mark with an odd sequence number, and the segment's dates
-//! 2048 end mark with an even one, and the segment's dates
+//! 1024 end mark with an odd sequence number, the segment's dates, and whether its headers have the right timestamps
+//! 2048 the same with an even one
 //! 4096 batches, back to back
 //! ```
 //! | version | more | batches |

@@ -313,3 +313,14 @@ fn no_bytes_make_a_reader_panic() {
     }
     assert!(read > 100, "some are messages by chance: {read}");
 }
+
+#[test]
+fn a_string_is_as_long_as_kafka_permits_and_no_longer() {
+    let read = |bytes| {
+        let mut writer = Writer::new(0, true);
+        Bytes::from(vec![b'x'; bytes]).write(&mut writer);
+        String::read(&mut Reader::new(writer.finish().concat().into(), 0, true)).map(|text| text.len())
+    };
+    assert_eq!(read(32_767), Ok(32_767));
+    assert!(matches!(read(32_768), Err(WireError::TooLong { bytes: 32_768, .. })));
+}

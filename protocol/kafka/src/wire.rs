@@ -9,9 +9,12 @@ use std::fmt;
 use std::ops::{RangeFrom, RangeInclusive};
 use uuid::Uuid;
 
-/// Elements of all arrays of one message together. A message for each partition of a large cluster has fewer, and an element takes some
-/// hundred bytes of memory at most.
-pub const ELEMENTS_MAX: usize = 200_000;
+/// Elements of all arrays of one message together. A message that names each partition of the largest cluster, each in a topic of its own,
+/// has fewer, and an element takes some hundred bytes of memory at most.
+pub const ELEMENTS_MAX: usize = 500_000;
+
+/// Longest string, bytes, as in Kafka: also in flexible versions, whose lengths could say more.
+const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Blobs from this size on are not copied into the message that carries them.
 const SPLICED_BYTES_MIN: usize = 4_096;
@@ -38,6 +41,14 @@ pub enum WireError {
         count: usize,
         /// How many it may have.
         limit: usize,
+    },
+    /// A string is longer than Kafka permits.
+    #[error("{field} has {bytes} bytes, the limit is {STRING_BYTES_MAX}")]
+    TooLong {
+        /// The field.
+        field: &'static str,
+        /// Its length.
+        bytes: usize,
     },
     /// Null, or a negative length, where a value must be.
     #[error("{field} is null")]
@@ -395,7 +406,7 @@ impl Field for String {
 
     fn write(&self, writer: &mut Writer) {
         // Only messages for people can be that long.
-        let text = &self[..self.floor_char_boundary(i16::MAX as usize)];
+        let text = &self[..self.floor_char_boundary(STRING_BYTES_MAX)];
         writer.length(Some(text.len()), true);
         writer.head.put_slice(text.as_bytes());
     }
@@ -410,6 +421,9 @@ impl Nullable for String {
     fn read_nullable(reader: &mut Reader) -> Result<Option<Self>, WireError> {
         let Some(len) = reader.length(true)? else { return Ok(None) };
         let text = reader.take(len)?;
+        if len > STRING_BYTES_MAX {
+            return Err(WireError::TooLong { field: reader.field, bytes: len });
+        }
         let text = std::str::from_utf8(&text).map_err(|_| WireError::NotText { field: reader.field })?;
         Ok(Some(text.to_owned()))
     }

@@ -1,11 +1,12 @@
 //! Whether every client can read the records of a producer's batch.
 //!
-//! [`check_contents`] costs little and sees into uncompressed records only. [`check_compressed`] decompresses the others, with one buffer
-//! however large they are.
+//! [`check_contents`] costs little and sees into uncompressed records only. [`check_records`] also decompresses the others, with one
+//! buffer however large they are, and compares each record with the rules of its topic in the same pass.
 
 use super::body::{LENGTH_BYTES_MAX, length_at, record_at};
 use super::header::Header;
 use super::limits::{DECOMPRESSION_STEP_BYTES, ZSTD_WINDOW_BYTES_MAX};
+use super::rules::{Findings, RecordRules};
 use super::varint::take_i64;
 use super::{BatchError, Compression};
 use bytes::Bytes;
@@ -14,6 +15,9 @@ use std::io::{ErrorKind, Read};
 /// Longest varints that Kafka's clients read, by the size of the number.
 const BYTES_OF_32_BITS: usize = 5;
 const BYTES_OF_64_BITS: usize = 10;
+
+/// What is wrong with a record that [`renumber`](super::renumber()) can correct.
+pub(super) const MISNUMBERED: &str = "offset delta is not its place in the batch";
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
@@ -27,7 +31,7 @@ pub(super) fn check_contents(header: &Header, stored: &[u8]) -> Result<(), Batch
         false => Err(codec.failed(format!("they begin with {:02x?}", &stored[..stored.len().min(magic.len())]))),
     };
     match codec {
-        Compression::None => check_plain(header, false, stored),
+        Compression::None => check_plain(header, &RecordRules::NONE, stored).map(drop),
         // It may begin with any byte: clients write it with and without a frame.
         Compression::Snappy => Ok(()),
         Compression::Gzip => begins_as(&GZIP_MAGIC),
@@ -45,28 +49,20 @@ pub(super) fn check_contents(header: &Header, stored: &[u8]) -> Result<(), Batch
     }
 }
 
-/// What the records of a batch have to fit.
-#[derive(Clone, Copy)]
-struct Wanted {
-    /// The batch's base timestamp.
-    time: i64,
-    /// Whether each needs a key.
-    keys: bool,
-}
-
 /// Checks that there are as many records as the header says, with offsets from 0 on, and nothing else.
-fn check_plain(header: &Header, keys: bool, mut stored: &[u8]) -> Result<(), BatchError> {
-    let wanted = Wanted { time: header.base_timestamp, keys };
+fn check_plain(header: &Header, rules: &RecordRules, mut stored: &[u8]) -> Result<Findings, BatchError> {
+    let mut findings = Findings::new();
     for index in 0..header.record_count {
         let wrong = |what| BatchError::Record { index, what };
         let (from, to) = record_at(stored)
             .filter(|(from, _)| *from <= BYTES_OF_32_BITS)
             .ok_or(wrong("length is cut off or past the end"))?;
-        check_record(index, wanted, &stored[from..to]).map_err(wrong)?;
+        let (timestamp, has_key) = check_record(index, header.base_timestamp, &stored[from..to]).map_err(wrong)?;
+        findings.add(rules, index, timestamp, has_key);
         stored = &stored[to..];
     }
     match stored.len() {
-        0 => Ok(()),
+        0 => Ok(findings),
         extra => Err(BatchError::TrailingBytes { of: "records", extra }),
     }
 }
@@ -94,18 +90,16 @@ impl Fields for &[u8] {
     }
 }
 
-/// Checks that every client can read a record, which is the one at `index` of its batch.
-fn check_record(index: u32, wanted: Wanted, mut record: impl Fields) -> Result<(), &'static str> {
+/// Checks that every client can read a record, which is the one at `index` of its batch. Returns its timestamp, and whether it has a
+/// key.
+fn check_record(index: u32, base_timestamp: i64, mut record: impl Fields) -> Result<(i64, bool), &'static str> {
     record.skip(1).ok_or("no bytes")?;
     let delta = record.take_i64(BYTES_OF_64_BITS).ok_or("bad timestamp delta")?;
-    wanted.time.checked_add(delta).ok_or("timestamp overflows")?;
+    let timestamp = base_timestamp.checked_add(delta).ok_or("timestamp overflows")?;
     if take_i32(&mut record).and_then(|delta| u32::try_from(delta).ok()) != Some(index) {
-        return Err("offset delta is not its place in the batch");
+        return Err(MISNUMBERED);
     }
     let has_key = skip_nullable(&mut record).ok_or("bad key length")?;
-    if wanted.keys && !has_key {
-        return Err("no key, and the topic is compacted: all records of the batch are refused");
-    }
     skip_nullable(&mut record).ok_or("bad value length")?;
     let headers = take_i32(&mut record).filter(|count| *count >= 0).ok_or("bad header count")?;
     for _ in 0..headers {
@@ -113,7 +107,7 @@ fn check_record(index: u32, wanted: Wanted, mut record: impl Fields) -> Result<(
         name.and_then(|len| record.skip(len)).ok_or("bad header name length")?;
         skip_nullable(&mut record).ok_or("bad header value length")?;
     }
-    if record.is_empty() { Ok(()) } else { Err("bytes follow its last field") }
+    if record.is_empty() { Ok((timestamp, has_key)) } else { Err("bytes follow its last field") }
 }
 
 fn take_i32(record: &mut impl Fields) -> Option<i32> {
@@ -149,33 +143,38 @@ fn zstd_window(frame: &[u8]) -> Option<u64> {
 /// Decompresses the records of a batch that has passed [`check`](super::check()), and checks each as `check` does with uncompressed ones.
 /// Fails with [`BatchError::Bomb`] if they are larger than `decompressed_max` bytes.
 pub fn check_compressed(batch: &Bytes, header: &Header, decompressed_max: usize) -> Result<(), BatchError> {
-    check_decompressed(batch, header, false, decompressed_max)
-}
-
-/// The same for a topic that is compacted: each record needs a key, also those that are not compressed.
-pub fn check_keyed(batch: &Bytes, header: &Header, decompressed_max: usize) -> Result<(), BatchError> {
-    match header.attributes.compression()? {
-        Compression::None => check_plain(header, true, &batch[Header::LEN..]),
-        _ => check_decompressed(batch, header, true, decompressed_max),
+    if header.attributes.compression()? == Compression::None {
+        return Ok(());
     }
+    check_records(batch, header, &RecordRules::NONE, decompressed_max).map(drop)
 }
 
-fn check_decompressed(batch: &Bytes, header: &Header, keys: bool, decompressed_max: usize) -> Result<(), BatchError> {
-    let codec = header.attributes.compression()?;
-    let stored = batch.slice(Header::LEN..);
-    let compressed = stored.len();
-    let Some(decoder) = codec.strict_decoder(stored, decompressed_max)? else { return Ok(()) };
+/// Checks the records of a producer's batch that has passed [`check_parts`](super::check_parts), compressed or not, and compares each with
+/// `rules`. Fails with [`BatchError::Bomb`] if they decompress to more than `decompressed_max` bytes.
+pub fn check_records(
+    batch: &Bytes,
+    header: &Header,
+    rules: &RecordRules,
+    decompressed_max: usize,
+) -> Result<Findings, BatchError> {
+    let (codec, stored) = (header.attributes.compression()?, &batch[Header::LEN..]);
+    if codec == Compression::None {
+        return check_plain(header, rules, stored);
+    }
+    check_contents(header, stored)?;
+    let decoder = codec.strict_decoder(batch.slice(Header::LEN..), decompressed_max)?;
+    let decoder = decoder.expect("every compression has a decoder");
     let buffer = vec![0; DECOMPRESSION_STEP_BYTES].into_boxed_slice();
-    let (limit, left) = (decompressed_max, decompressed_max);
-    let wanted = Wanted { time: header.base_timestamp, keys };
-    let mut plain =
-        Decompressed { codec, wanted, decoder, buffer, from: 0, to: 0, ended: false, compressed, left, limit };
+    let (compressed, limit, left) = (stored.len(), decompressed_max, decompressed_max);
+    let mut plain = Decompressed { codec, decoder, buffer, from: 0, to: 0, ended: false, compressed, left, limit };
+    let mut findings = Findings::new();
     for index in 0..header.record_count {
-        plain.check_next(index)?;
+        let (timestamp, has_key) = plain.check_next(index, header.base_timestamp)?;
+        findings.add(rules, index, timestamp, has_key);
     }
     plain.hold(1)?;
     match plain.held().len() {
-        0 => Ok(()),
+        0 => Ok(findings),
         extra => Err(BatchError::TrailingBytes { of: "records", extra }),
     }
 }
@@ -183,7 +182,6 @@ fn check_decompressed(batch: &Bytes, header: &Header, keys: bool, decompressed_m
 /// Decompressed bytes, of which one buffer is held at a time.
 struct Decompressed {
     codec: Compression,
-    wanted: Wanted,
     decoder: Box<dyn Read + Send>,
     buffer: Box<[u8]>,
     /// `buffer[from..to]` is held.
@@ -221,7 +219,7 @@ impl Decompressed {
         Ok(())
     }
 
-    fn check_next(&mut self, index: u32) -> Result<(), BatchError> {
+    fn check_next(&mut self, index: u32, base_timestamp: i64) -> Result<(i64, bool), BatchError> {
         let cut = BatchError::Record { index, what: "length is cut off or past the end" };
         self.hold(LENGTH_BYTES_MAX)?;
         let Some((from, len)) = length_at(self.held()).filter(|(from, _)| *from <= BYTES_OF_32_BITS) else {
@@ -229,8 +227,9 @@ impl Decompressed {
         };
         self.from += from;
         if len > self.buffer.len() {
-            let (mut failed, wanted) = (None, self.wanted);
-            let checked = check_record(index, wanted, LargeRecord { plain: self, left: len, failed: &mut failed });
+            let mut failed = None;
+            let checked =
+                check_record(index, base_timestamp, LargeRecord { plain: self, left: len, failed: &mut failed });
             return match (failed, checked) {
                 (Some(error), _) => Err(error),
                 (None, checked) => checked.map_err(|what| BatchError::Record { index, what }),
@@ -238,9 +237,9 @@ impl Decompressed {
         }
         self.hold(len)?;
         let record = self.held().get(..len).ok_or(cut)?;
-        check_record(index, self.wanted, record).map_err(|what| BatchError::Record { index, what })?;
+        let checked = check_record(index, base_timestamp, record).map_err(|what| BatchError::Record { index, what })?;
         self.from += len;
-        Ok(())
+        Ok(checked)
     }
 }
 

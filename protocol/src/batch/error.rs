@@ -47,6 +47,11 @@ pub enum BatchError {
 }
 
 impl BatchError {
+    /// Whether a record has another offset than its place in the batch, which [`renumber`](super::renumber()) corrects.
+    pub fn is_misnumbered(&self) -> bool {
+        matches!(self, Self::Record { what, .. } if *what == super::contents::MISNUMBERED)
+    }
+
     /// What was refused, and the limit or rule that it breaks, for the sender of the batch.
     pub fn value_and_limit(&self) -> (String, String) {
         match self {

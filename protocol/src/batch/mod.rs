@@ -24,6 +24,7 @@ mod lz4;
 mod parts;
 mod recompress;
 mod records;
+mod rules;
 mod snappy;
 #[cfg(test)]
 mod tests;
@@ -36,10 +37,11 @@ pub use check::{
 };
 pub use compact::{Compacted, RecordKey, compact, gap, keys, without_records};
 pub use compression::Compression;
-pub use contents::{check_compressed, check_keyed};
+pub use contents::{check_compressed, check_records};
 pub use error::BatchError;
 pub use header::{Attributes, Header};
 pub use limits::Limits;
 pub use parts::Parts;
-pub use recompress::recompress;
+pub use recompress::{recompress, renumber};
 pub use records::{Record, RecordHeader, Records, StoredRecord, find_time, newest_time, records};
+pub use rules::{Findings, RecordRules, Violation};

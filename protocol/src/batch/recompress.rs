@@ -1,11 +1,13 @@
-//! Compressing the records of a batch anew. Everything else stays as the producer sent it: the records, their offsets and timestamps,
-//! producer id and sequence. Nothing here checks the batch.
+//! Compressing the records of a batch anew. Everything else stays as the producer sent it: the records, their timestamps, producer id
+//! and sequence, and the offsets unless [`renumber`] corrects them. Nothing here checks the batch.
 
 use std::io::Read;
 
 use bytes::Bytes;
 
+use super::body::record_at;
 use super::header::{Attributes, CODEC, Header};
+use super::varint::{len_i64, put_i64, take_i64};
 use super::{BatchError, BatchInfo, Compression, Limits};
 
 /// A checked batch with its records compressed by `codec`, even if that makes it larger. `limits` are for the decompressed records, which
@@ -14,6 +16,38 @@ pub fn recompress(batch: &Bytes, codec: Compression, limits: &Limits) -> Result<
     let header = Header::parse(batch)?;
     header.check_len(batch.len())?;
     let plain = decompress(header.attributes.compression()?, batch.slice(Header::LEN..), limits)?;
+    pack(header, plain, codec, limits)
+}
+
+/// A producer's batch in which each record has the offset of its place. Kafka does this for compressed batches, in which some old clients
+/// number the records wrongly. `limits` are as for [`recompress`]. The records still have to be checked.
+pub fn renumber(batch: &Bytes, limits: &Limits) -> Result<(Bytes, BatchInfo), BatchError> {
+    let header = Header::parse(batch)?;
+    header.check_len(batch.len())?;
+    let codec = header.attributes.compression()?;
+    let plain = decompress(codec, batch.slice(Header::LEN..), limits)?;
+    let (mut rest, mut renumbered) = (&plain[..], Vec::with_capacity(plain.len()));
+    for index in 0..header.record_count {
+        let wrong = |what| BatchError::Record { index, what };
+        let (from, to) = record_at(rest).ok_or(wrong("length is cut off or past the end"))?;
+        let record = &rest[from..to];
+        let mut after = record.get(1..).ok_or(wrong("no bytes"))?;
+        take_i64(&mut after).ok_or(wrong("bad timestamp delta"))?;
+        let before = &record[..record.len() - after.len()];
+        take_i64(&mut after).ok_or(wrong("bad offset delta"))?;
+        put_i64(&mut renumbered, (before.len() + len_i64(index.into()) + after.len()) as i64);
+        renumbered.extend_from_slice(before);
+        put_i64(&mut renumbered, index.into());
+        renumbered.extend_from_slice(after);
+        rest = &rest[to..];
+    }
+    renumbered.extend_from_slice(rest);
+    drop(plain);
+    pack(header, renumbered.into(), codec, limits)
+}
+
+/// A batch with this header and these records, compressed by `codec`.
+fn pack(header: Header, plain: Bytes, codec: Compression, limits: &Limits) -> Result<(Bytes, BatchInfo), BatchError> {
     let body = match codec {
         Compression::None => plain,
         codec => codec.compress(&plain)?.into(),

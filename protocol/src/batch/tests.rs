@@ -96,7 +96,7 @@ proptest! {
         let bytes = Bytes::from(bytes);
         check_compressed(&bytes, &info.header, usize::MAX).expect("valid records");
         let has_keys = rs.iter().all(|r| r.key.is_some());
-        prop_assert_eq!(check_keyed(&bytes, &info.header, usize::MAX).is_ok(), has_keys);
+        prop_assert_eq!(all_have_keys(&bytes, &info.header), has_keys);
         let read: Vec<StoredRecord> =
             records(&bytes, &Limits::default()).expect("header").collect::<Result<_, _>>().expect("records");
         for (i, (ours, stored)) in rs.iter().zip(&read).enumerate() {
@@ -258,7 +258,7 @@ fn whatever_kafka_allows_is_accepted_and_read_in_every_codec() {
             let info = check(&batch, &limits, Origin::Client).expect("a broker takes it");
             check_compressed(&batch, &info.header, usize::MAX).expect("a broker takes its records");
             let has_keys = all.iter().all(|r| r.key.is_some());
-            assert_eq!(check_keyed(&batch, &info.header, usize::MAX).is_ok(), has_keys, "{compression:?}");
+            assert_eq!(all_have_keys(&batch, &info.header), has_keys, "{compression:?}");
             assert!(read(&batch) == all, "{compression:?}, {} records", all.len());
         }
     }
@@ -584,4 +584,47 @@ fn compressing_anew_keeps_to_its_limits() {
     recompress(&sent, Compression::Zstd, &small).expect("compressed it fits");
     let short = Limits { max_decompressed_bytes: plain - Header::LEN - 1, ..Limits::default() };
     assert!(matches!(refused(Compression::Zstd, &short), BatchError::Bomb { .. }));
+}
+
+/// Whether a compacted topic takes a batch that was built here.
+fn all_have_keys(batch: &Bytes, header: &Header) -> bool {
+    let rules = RecordRules { needs_key: true, ..RecordRules::NONE };
+    let findings = check_records(batch, header, &rules, usize::MAX).expect("valid records");
+    assert_eq!(findings.max_timestamp, header.max_timestamp);
+    findings.violations.is_empty()
+}
+
+#[test]
+fn compressed_records_with_wrong_offsets_are_renumbered() {
+    let codec = Compression::Gzip;
+    let batch = batch_of(codec, 200, &codec.compress(&one_record(&[0]).repeat(200)).expect("it compresses"));
+    let header = Header::parse(&batch).expect("its head is right");
+    assert!(check_compressed(&batch, &header, 1 << 20).is_err_and(|error| error.is_misnumbered()));
+    let (batch, info) = renumber(&batch, &Limits::default()).expect("only the offsets are wrong");
+    assert_eq!(check(&batch, &Limits::default(), Origin::Client), Ok(info));
+    assert_eq!(check_compressed(&batch, &info.header, 1 << 20), Ok(()));
+    assert_eq!(read(&batch).len(), 200);
+}
+
+#[test]
+fn fields_that_kafka_ignores_are_cleared_and_damage_is_not() {
+    let good = batch_of(Compression::None, 1, &one_record(&[0]));
+    assert_eq!(clear_ignored_fields(good.clone()).as_ptr(), good.as_ptr(), "it is not copied");
+    let mut odd = good.to_vec();
+    odd[12..16].copy_from_slice(&(-7_i32).to_be_bytes());
+    odd[Header::CRC_FROM] |= 0x10;
+    let checked =
+        |batch: &[u8]| check(&clear_ignored_fields(batch.to_vec().into()), &Limits::default(), Origin::Client);
+    assert!(matches!(checked(&odd), Err(BatchError::Crc { .. })));
+    let crc = crc32c::crc32c(&odd[Header::CRC_FROM..]);
+    odd[17..21].copy_from_slice(&crc.to_be_bytes());
+    assert_eq!(checked(&odd).map(|info| (info.header.attributes.0, info.header.leader_epoch)), Ok((0, None)));
+}
+
+#[test]
+fn compaction_corrects_the_largest_timestamp_of_a_batch_that_stays() {
+    let good = build(Compression::Lz4, &[Record { timestamp: 70, ..Record::default() }]);
+    let mut wrong = good.clone();
+    set_max_timestamp(&mut wrong, -1);
+    assert_eq!(compact(&wrong, &Limits::default(), None, |_| true), Ok(Compacted::Part(good)));
 }
