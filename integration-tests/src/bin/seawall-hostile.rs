@@ -1,4 +1,4 @@
-//! `seawall-hostile all|ATTACK...|overload|full-disk`: see `integration_tests::hostile`.
+//! `seawall-hostile all|ATTACK...|overload|large-requests|full-disk`: see `integration_tests::hostile`.
 //!
 //! Exit codes: 0 all is well, 1 something was wrong, 2 wrong arguments, 4 `full-disk` cannot run on this machine.
 

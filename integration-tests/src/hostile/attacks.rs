@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout_at};
-use transport::limits::{FRAME_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
+use transport::limits::{FRAME_BYTES_MAX, HUGE_MESSAGE_BYTES, PRODUCE_MESSAGE_BYTES_MAX};
 
 /// gRPC methods that attackers call.
 const PRODUCE: &str = "/seawall.data.v1.Data/Produce";
@@ -51,7 +51,7 @@ pub enum Attack {
     StalledReaders,
     /// Announces the largest messages and sends nothing of them.
     Announced,
-    /// Sends the largest messages without their last bytes.
+    /// Sends the largest messages that are charged as they come, without their last bytes.
     HalfMessages,
     /// Sends messages that claim to have 4 GiB, and requests with very many parts.
     Oversize,
@@ -163,8 +163,8 @@ impl Attack {
             }
             Self::HeaderBomb => bombs(target).await,
             Self::StalledReaders => stalled(target).await,
-            Self::Announced => unfinished(target, 0).await,
-            Self::HalfMessages => unfinished(target, PRODUCE_MESSAGE_BYTES_MAX - 1).await,
+            Self::Announced => unfinished(target, PRODUCE_MESSAGE_BYTES_MAX, 0).await,
+            Self::HalfMessages => unfinished(target, HUGE_MESSAGE_BYTES, HUGE_MESSAGE_BYTES - 1).await,
             Self::Oversize => oversize(target).await,
             Self::SlowPages => slow_pages(target).await,
             Self::Handshakes => handshakes(target).await,
@@ -399,10 +399,10 @@ async fn stalled(target: &Target) -> String {
     format!("{asked} readers on {begun} connections, {left} of which were open at the end")
 }
 
-/// Announces the largest message on many streams, and sends `sent` bytes of each.
-async fn unfinished(target: &Target, sent: usize) -> String {
+/// Announces a message of this length on many streams, and sends `sent` bytes of each.
+async fn unfinished(target: &Target, length: usize, sent: usize) -> String {
     let mut tasks = JoinSet::new();
-    let announced = f::announce(u32::try_from(PRODUCE_MESSAGE_BYTES_MAX).unwrap_or(u32::MAX));
+    let announced = f::announce(u32::try_from(length).unwrap_or(u32::MAX));
     let per_connection = if sent == 0 { STREAMS } else { 1 };
     for _ in 0..target.streams / per_connection {
         let Ok((reading, mut writing)) = greeted(target.leader, target.from, DEFAULT_WINDOW).await else { continue };
@@ -454,5 +454,5 @@ async fn oversize(target: &Target) -> String {
             let _ = timeout_at(soon, linger(reading, writing)).await;
         }
     }
-    format!("{sent} requests larger than they may be")
+    format!("{sent} requests that are too large or name very many partitions")
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-const USAGE: &str = "usage: seawall-hostile all|ATTACK...|overload|full-disk [--seconds N] [--connections N] [--streams N] [--tls] \
+const USAGE: &str = "usage: seawall-hostile all|ATTACK...|overload|large-requests|full-disk [--seconds N] [--clients N] [--connections N] [--streams N] [--tls] \
                      [--same-address] [--turns N] [--strict] [--program FILE]";
 
 /// Exit code: this machine cannot mount a small file system.
@@ -16,6 +16,7 @@ const NO_DISK: u8 = 4;
 enum What {
     Attacks,
     Overload,
+    LargeRequests,
     FullDisk,
 }
 
@@ -24,6 +25,8 @@ struct Options {
     what: What,
     size: Size,
     names: Vec<String>,
+    /// How many send the largest requests at once.
+    clients: u32,
     program: Option<PathBuf>,
 }
 
@@ -48,6 +51,9 @@ pub fn main(words: &[String]) -> ExitCode {
     let outcome = match options.what {
         What::Attacks => attacks(&program, options.size, &options.names),
         What::Overload => Run::start(&program, options.size).and_then(|mut run| run.overload(options.size.lasts)),
+        What::LargeRequests => {
+            Run::start(&program, options.size).and_then(|mut run| run.large_requests(options.clients))
+        }
         What::FullDisk => {
             if let Some(why) = crate::small_disk::refusal() {
                 eprintln!("this machine cannot mount a small file system, so nothing was tested: {why}");
@@ -77,7 +83,7 @@ fn read(words: &[String]) -> Result<Options, String> {
         turns: 1,
         strict: false,
     };
-    let mut options = Options { what: What::Attacks, size, names: Vec::new(), program: None };
+    let mut options = Options { what: What::Attacks, size, names: Vec::new(), clients: 100, program: None };
     let (mut all, mut words) = (false, words.iter());
     while let Some(word) = words.next() {
         let mut text = || words.next().ok_or(format!("{word} needs a value"));
@@ -85,6 +91,7 @@ fn read(words: &[String]) -> Result<Options, String> {
         match word.as_str() {
             "--seconds" => options.size.lasts = Duration::from_secs(u64::from(number(text()?)?)),
             "--connections" => options.size.connections = number(text()?)?,
+            "--clients" => options.clients = number(text()?)?.max(1),
             "--streams" => options.size.streams = number(text()?)?,
             "--turns" => options.size.turns = number(text()?)?.max(1),
             "--program" => options.program = Some(PathBuf::from(text()?)),
@@ -94,6 +101,7 @@ fn read(words: &[String]) -> Result<Options, String> {
             "--strict" | "--judge-times" => options.size.strict = true,
             "all" => all = true,
             "overload" => (options.what, all) = (What::Overload, true),
+            "large-requests" => (options.what, all) = (What::LargeRequests, true),
             "full-disk" => (options.what, all) = (What::FullDisk, true),
             name if ATTACKS.iter().any(|(known, _)| *known == name) => options.names.push(name.to_owned()),
             other => {

@@ -2,6 +2,7 @@
 
 use super::attacks::{FLOODERS, Target, hold, noise, send_pieces, sums};
 use super::frames::{connect, repeat};
+use broker::limits::KAFKA_REQUEST_BYTES_MAX;
 use bytes::Bytes;
 use kafka::frame::{Request, RequestHeader, request};
 use kafka::messages::{
@@ -14,12 +15,12 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use transport::limits::PRODUCE_MESSAGE_BYTES_MAX;
+use transport::limits::HUGE_MESSAGE_BYTES;
 use uuid::Uuid;
 
 /// The first version of produce and fetch requests that names topics by id, and the last one that does so by name.
 const BY_ID: i16 = 13;
-const BY_NAME: i16 = 12;
+pub(super) const BY_NAME: i16 = 12;
 
 /// The largest record batch that topics take by default, without its head.
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -28,7 +29,7 @@ const BATCH_BYTES: usize = 1024 * 1024;
 const AT_ONCE: usize = 20;
 
 /// A request as it is sent.
-fn message<R: Request>(version: i16, body: &R) -> Vec<u8> {
+pub(super) fn message<R: Request>(version: i16, body: &R) -> Vec<u8> {
     request(&RequestHeader { key: R::KEY, version, correlation_id: 7, client_id: None }, body).concat()
 }
 
@@ -63,13 +64,16 @@ pub(super) async fn half_open(target: &Target) -> String {
     unfinished(target, &halves.map(Bytes::copy_from_slice)).await
 }
 
-/// Sends the largest requests without their last byte.
+/// Sends the largest requests of each budget without their last byte.
 pub(super) async fn half_requests(target: &Target) -> String {
-    let length = u32::try_from(PRODUCE_MESSAGE_BYTES_MAX).unwrap_or(u32::MAX).to_be_bytes();
-    let head = [&length[..], &ProduceRequest::KEY.to_be_bytes(), &BY_ID.to_be_bytes()].concat();
-    let mut bytes = vec![7; length.len() + PRODUCE_MESSAGE_BYTES_MAX - 1];
-    bytes[..head.len()].copy_from_slice(&head);
-    unfinished(target, &[bytes.into()]).await
+    let beginning = |size: usize| {
+        let length = u32::try_from(size).unwrap_or(u32::MAX).to_be_bytes();
+        let head = [&length[..], &ProduceRequest::KEY.to_be_bytes(), &BY_ID.to_be_bytes()].concat();
+        let mut bytes = vec![7; length.len() + size - 1];
+        bytes[..head.len()].copy_from_slice(&head);
+        Bytes::from(bytes)
+    };
+    unfinished(target, &[HUGE_MESSAGE_BYTES, KAFKA_REQUEST_BYTES_MAX].map(beginning)).await
 }
 
 /// Opens connections that send one of these each, and then wait.
@@ -144,7 +148,7 @@ fn piece(number: u64) -> Vec<u8> {
     let (any_key, any_version) = ((number / 8 % APIS) as i16, (number / 8 % 11) as i16);
     let piece = match number % 8 {
         0 => [&[0, 0][..], &noise].concat(),
-        1 => framed(0x01ff_ffff, ProduceRequest::KEY, BY_ID, &noise),
+        1 => framed(0x06ff_ffff, ProduceRequest::KEY, BY_ID, &noise),
         2 => framed(i32::MIN, any_key, any_version, &noise),
         3 => valid(i16::MAX, 0),
         4 => valid(any_key, i16::MAX),

@@ -8,6 +8,7 @@ pub mod disk;
 pub mod frames;
 mod kafka_attacks;
 mod kafka_victim;
+mod large_requests;
 pub mod overload;
 pub mod run;
 pub mod table;

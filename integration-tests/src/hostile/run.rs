@@ -26,7 +26,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use transport::channel::{Dialer, Traffic, data_client};
-use transport::limits::{NODE_RECEIVE_BUDGET_BYTES, RECEIVE_BUDGET_BYTES};
+use transport::limits::{HUGE_RECEIVE_BUDGET_BYTES, NODE_RECEIVE_BUDGET_BYTES, RECEIVE_BUDGET_BYTES};
 use transport::tls::{Credentials, Use, Whom};
 
 /// A topic whose partition 0 is larger than an answer.
@@ -128,6 +128,17 @@ impl Run {
         Err(last)
     }
 
+    /// Where clients reach the leader of a topic's first partition, and the topic's id.
+    pub(super) fn leader_of(&self, topic: &str) -> Result<(SocketAddr, bytes::Bytes), String> {
+        let routing = self.routing(topic)?;
+        let topic = routing.topics.first().ok_or("the topic is unknown")?;
+        let leader = topic.partitions.first().map(|partition| partition.leader_id);
+        let leader = routing.brokers.iter().find(|broker| Some(broker.id) == leader).ok_or("no leader")?;
+        let at = leader.client.as_ref().ok_or("a broker without an address")?;
+        let address = format!("{}:{}", at.host, at.port);
+        Ok((address.parse().map_err(|error| format!("{address}: {error}"))?, topic.topic_id.clone()))
+    }
+
     fn target(&self) -> Result<Target, String> {
         let address = |text: &str| text.parse::<SocketAddr>().map_err(|error| format!("{text}: {error}"));
         let (mut rpc, mut pages) = (Vec::new(), Vec::new());
@@ -138,16 +149,12 @@ impl Run {
             }
             pages.push(address(&node.metrics())?);
         }
-        let routing = self.routing(BULK)?;
-        let topic = routing.topics.first().ok_or("the topic is unknown")?;
-        let leader = topic.partitions.first().map(|partition| partition.leader_id);
-        let leader = routing.brokers.iter().find(|broker| Some(broker.id) == leader).ok_or("no leader")?;
-        let at = leader.client.as_ref().ok_or("a broker without an address")?;
+        let (leader, topic) = self.leader_of(BULK)?;
         Ok(Target {
             rpc,
             pages,
-            leader: address(&format!("{}:{}", at.host, at.port))?,
-            topic: topic.topic_id.clone(),
+            leader,
+            topic,
             connections: self.size.connections,
             streams: self.size.streams,
             from: IpAddr::V4(if self.size.same_address { Ipv4Addr::LOCALHOST } else { ELSEWHERE }),
@@ -292,10 +299,10 @@ impl Run {
 }
 
 /// The allowed memory of a node: what it had before, the budgets of docs/limits.md, and ten per cent.
-fn budget_kib(role: Role, before_kib: u64) -> u64 {
+pub(super) fn budget_kib(role: Role, before_kib: u64) -> u64 {
     let received = RECEIVE_BUDGET_BYTES + NODE_RECEIVE_BUDGET_BYTES;
     let bytes = match role {
-        Role::Broker => FETCH_BUDGET_BYTES + PRODUCE_BUDGET_BYTES + received,
+        Role::Broker => FETCH_BUDGET_BYTES + PRODUCE_BUDGET_BYTES + HUGE_RECEIVE_BUDGET_BYTES + received,
         Role::Controller => received,
     };
     (before_kib + bytes as u64 / 1_024) * 11 / 10

@@ -16,6 +16,7 @@ mod operator;
 mod planted_bugs;
 mod recovery;
 mod rotation;
+mod sizes;
 mod smoke;
 mod syscalls;
 mod times;
