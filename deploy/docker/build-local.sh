@@ -6,7 +6,8 @@ set -euo pipefail
 here="$(cd "$(dirname "$0")" && pwd)"
 root="$(cd "$here/../.." && pwd)"
 binary="${1:-${CARGO_TARGET_DIR:-$root/target}/release/seawall}"
-base="${BASE:-seawall-base:bookworm}"
+# The last number rises when the base gets another package, so that an older one is not used.
+base="${BASE:-seawall-base:bookworm-2}"
 
 [ -x "$binary" ] || {
   echo "no binary at $binary: build it with \`cargo build --release\`, or name another" >&2
@@ -23,7 +24,7 @@ if ! docker image inspect "$base" >/dev/null 2>&1; then
   echo "making the base image $base from Debian's packages, once" >&2
   work="$(mktemp -d)"
   trap 'rm -rf "$work"' EXIT
-  debootstrap --variant=minbase --include=iproute2 bookworm "$work/root" >"$work/log" 2>&1 || {
+  debootstrap --variant=minbase --include=iproute2,ca-certificates bookworm "$work/root" >"$work/log" 2>&1 || {
     tail -20 "$work/log" >&2
     exit 4
   }
@@ -32,10 +33,11 @@ if ! docker image inspect "$base" >/dev/null 2>&1; then
   tar -C "$work/root" -c . | docker import - "$base" >/dev/null
 fi
 
-# A context of its own: the binary without its symbols, and nothing else.
+# A context of its own: the binary without its symbols, and the two scripts of the image.
 context="$(mktemp -d)"
 trap 'rm -rf "$context" "${work:-$context}"' EXIT
 strip --strip-all -o "$context/seawall-prebuilt" "$binary"
+install -D -m 0755 -t "$context/deploy/docker" "$here/entrypoint" "$here/run-as-kafka"
 export DOCKER_BUILDKIT="${DOCKER_BUILDKIT:-0}"
 # `image NAME ARGUMENTS...`: what docker says is of interest only when it fails.
 image() {
