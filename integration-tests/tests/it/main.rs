@@ -18,6 +18,7 @@ mod recovery;
 mod rotation;
 mod sizes;
 mod smoke;
+mod standalone;
 mod syscalls;
 mod times;
 mod tls;
