@@ -236,7 +236,8 @@ fn running_coordinators_follow_the_configs_of_the_cluster_and_of_groups() {
 
 async fn is_refused(grpc: &mut grpc::Clients, user: &str, command: impl Into<AdminCommand>) -> bool {
     let request = wire::CommandRequest { command: Some(command.into()), ..Default::default() };
-    grpc.ask(user, "admin.Commands", &request).await.0
+    let (lacks_acl, said) = grpc.ask(user, "admin.Commands", &request).await;
+    lacks_acl || said.contains("only super users may")
 }
 
 async fn grant(admin: &Admin, operation: Operation, resource: ResourceType, name: &str) {
@@ -288,6 +289,11 @@ fn no_permission_leads_to_a_higher_one() {
         let describe = wire::DescribeTopicsRequest { names: vec!["mine".to_owned()], ..Default::default() };
         let (_, said) = grpc.ask(USER, "admin.DescribeTopics", &describe).await;
         assert!(said.contains("mine") && !said.contains("123456789"), "configs need their own permission: {said}");
+        let topic =
+            CreatableTopic { name: "new".to_owned(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+        let created = kafka.ask(USER, 7, &request).await.topics.remove(0);
+        assert_eq!((created.error_code, created.topic_config_error_code, created.configs), (0, 29, Some(Vec::new())));
 
         assert_eq!(alter(&mut kafka, USER, (TOPIC, "orders"), "retention.ms", None).await, 29);
         assert_eq!(alter(&mut kafka, ROOT, (BROKER, ""), EVERYONE, Some("true")).await, 0);
