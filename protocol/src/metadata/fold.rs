@@ -7,8 +7,8 @@ use super::delta::Delta;
 use super::durability::{DurabilityRule, RULE_KEYS};
 use super::image::MetadataImage;
 use super::record::{
-    BrokerRef, BrokerRegistered, ConfigResource, Fact, LeaderChange, PartitionChange, PartitionReplicationChanged,
-    TopicReplicationChanged, UncleanElection,
+    BrokerRef, BrokerRegistered, ConfigResource, Fact, GroupConfigChanged, LeaderChange, PartitionChange,
+    PartitionReplicationChanged, TopicReplicationChanged, UncleanElection,
 };
 use super::topics::Topic;
 use crate::ids::{TopicId, TopicPartition};
@@ -81,10 +81,7 @@ impl MetadataImage {
                 self.brokers.announce(f);
                 delta.brokers.insert(f.at.broker);
             }
-            Fact::GroupConfigChanged(f) => {
-                self.group_configs.change(f);
-                delta.group_configs = true;
-            }
+            Fact::GroupConfigChanged(f) => self.fold_group_config(f, delta),
         }
     }
 
@@ -93,6 +90,11 @@ impl MetadataImage {
         delta.cluster = true;
         self.brokers.register(fact);
         delta.brokers.insert(fact.broker);
+    }
+
+    fn fold_group_config(&mut self, fact: &GroupConfigChanged, delta: &mut Delta) {
+        self.group_configs.change(fact);
+        delta.group_configs = true;
     }
 
     fn fold_election(&mut self, fact: &UncleanElection, delta: &mut Delta) {
