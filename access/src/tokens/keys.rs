@@ -5,6 +5,8 @@
 use crate::limits::{KEY_SET_BYTES_MAX, KEYS_MAX, RSA_BYTES_MIN};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use p521::ecdsa::signature::hazmat::PrehashVerifier;
+use ring::digest;
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde::Deserialize;
 use serde_json::Value;
@@ -37,9 +39,10 @@ enum Material {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
     },
-    /// A point on the curve P-256 or P-384, uncompressed.
+    /// A point on the curve P-256, P-384 or P-521, uncompressed.
     P256(Vec<u8>),
     P384(Vec<u8>),
+    P521(Vec<u8>),
     Ed25519(Vec<u8>),
 }
 
@@ -66,7 +69,7 @@ pub enum KeysError {
     },
     /// None of its keys can check signatures.
     #[error(
-        "none of the {count} keys is an RSA key of 2048 bits or more, or one of the curves P-256, P-384 and Ed25519"
+        "none of the {count} keys is an RSA key of 2048 bits or more, or one of the curves P-256, P-384, P-521 and Ed25519"
     )]
     Useless {
         /// How many it has.
@@ -128,12 +131,20 @@ impl Published {
             }
             ("EC", Some("P-256")) => Material::P256(self.point(32)?),
             ("EC", Some("P-384")) => Material::P384(self.point(48)?),
+            ("EC", Some("P-521")) => Material::P521(self.point(66)?),
             ("OKP", Some("Ed25519")) => Material::Ed25519(bytes(self.x.as_deref())?),
             _ => return None,
         };
         let is_for_signatures = self.purpose.is_none_or(|purpose| purpose == "sig");
         is_for_signatures.then_some(Key { id: self.kid, algorithm: self.alg, material })
     }
+}
+
+/// `ring` lacks this curve.
+fn verifies_p521(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    let key = p521::ecdsa::VerifyingKey::from_sec1_bytes(point);
+    let (Ok(key), Ok(signature)) = (key, p521::ecdsa::Signature::from_slice(signature)) else { return false };
+    key.verify_prehash(digest::digest(&digest::SHA512, message).as_ref(), &signature).is_ok()
 }
 
 impl Key {
@@ -148,6 +159,7 @@ impl Key {
             }
             (Material::P256(point), "ES256") => with(&signature::ECDSA_P256_SHA256_FIXED, point),
             (Material::P384(point), "ES384") => with(&signature::ECDSA_P384_SHA384_FIXED, point),
+            (Material::P521(point), "ES512") => verifies_p521(point, message, signature),
             (Material::Ed25519(key), "EdDSA" | "Ed25519") => with(&signature::ED25519, key),
             _ => false,
         }

@@ -69,7 +69,7 @@ fn with(claim: &str, value: Value) -> Value {
 fn tokens_of_every_algorithm_are_accepted_and_none_that_was_changed() {
     let rules = rules(KEYS);
     let tokens: Vec<_> = TOKENS.lines().collect();
-    assert_eq!(tokens.len(), 9);
+    assert_eq!(tokens.len(), 10);
     for token in tokens {
         let session = rules.check(token, NOW_MS).expect("it was signed by this issuer");
         assert_eq!((session.principal, session.expires_ms), (Principal::user("ann"), Some((ISSUED_S + 3_600) * 1_000)));
