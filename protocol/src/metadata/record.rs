@@ -8,6 +8,7 @@ pub use super::envelope::{Envelope, FactError};
 use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use crate::locality::Locality;
 use access::Change;
+use access::quotas::QuotaKind;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -81,6 +82,10 @@ impl Fact {
             | Self::TopicUndeleted(_)
             | Self::TopicDiscarded(_)
             | Self::TopicReplicationChanged(_) => 2,
+            Self::AccessChanged(
+                Change::QuotaSet { kind: QuotaKind::Mutations, .. }
+                | Change::QuotaRemoved { kind: QuotaKind::Mutations, .. },
+            ) => KAFKA_CONFIGS_VERSION,
             Self::AccessChanged(_) | Self::ListenersAnnounced(_) => ACCESS_VERSION,
             Self::GroupConfigChanged(_) | Self::PartitionReplicationChanged(_) => KAFKA_CONFIGS_VERSION,
             _ => METADATA_VERSION_MIN,

@@ -146,6 +146,17 @@ fn a_quota_of_mutations_waits_until_every_node_knows_it() {
 }
 
 #[test]
+fn kinds_of_quotas_keep_their_numbers_in_the_log_and_the_last_needs_version_5() {
+    let entity = access::quotas::Entity { user: Some(access::quotas::Name::Default), ..Default::default() };
+    for (number, kind) in (0..).zip(QuotaKind::EVERY) {
+        let change = Change::QuotaRemoved { entity: entity.clone(), kind };
+        assert_eq!(postcard::to_stdvec(&change).expect("it can be written"), [5, 1, 0, 0, 0, number]);
+        let since = if number == 4 { KAFKA_CONFIGS_VERSION } else { ACCESS_VERSION };
+        assert_eq!(Fact::AccessChanged(change).since(), since);
+    }
+}
+
+#[test]
 fn authorisation_needs_somebody_who_can_repair_it() {
     let mut world = world();
     let refused = done(&mut world, configs(&[("authorization.enable", "true")], &[])).expect_err("nobody is left");
