@@ -51,7 +51,7 @@ impl Consumption {
             return Err(exceeded(QuotaKind::Mutations, debt_ms));
         }
         // No more than is remembered. Otherwise taking back the charge for a huge command that fails would wipe out earlier ones.
-        let count = (count as f64).min(quota.per_second() * QUOTA_DEBT_MS_MAX as f64 / 1_000.0);
+        let count = (count as f64).min(quota.per_second() * QUOTA_DEBT_MS_MAX.saturating_sub(debt_ms) as f64 / 1_000.0);
         usage.add(&quota, count, now);
         Ok(Mutations(Some((quota, count))))
     }

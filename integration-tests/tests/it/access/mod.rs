@@ -7,6 +7,7 @@ mod grants;
 mod grpc;
 mod kafka;
 mod left_out;
+mod quotas;
 
 use crate::{PROGRAM, runtime};
 use access::permissions::methods;
