@@ -67,6 +67,19 @@ pub const SCRAM_PAUSE_AFTER_CHANGE_MS: u64 = 100;
 /// For how long after a change of a password clients are expected to retry the old one, ms: a week.
 pub const PASSWORD_CHANGE_MS: u64 = 7 * 24 * 3_600_000;
 
+/// For how long an address counts as one from which a user has logged in, ms: 90 days, since busy connections last for months.
+pub const KNOWN_LOGIN_MS: u64 = 90 * 24 * 3_600_000;
+
+/// How exactly the time of that login is kept, ms: a day, so that not every login has to be stored.
+pub const KNOWN_LOGIN_PRECISION_MS: u64 = 24 * 3_600_000;
+
+/// Wrong passwords for a user after which an address queues with others that keep failing.
+pub const FIRST_FAILURES: u32 = 3;
+
+/// Time without a wrong password after which such an address gets one attempt outside that queue, ms. It is longer than
+/// [`SCRAM_REFUSAL_MS_MAX`], so that clients which keep retrying stay in it.
+pub const FAILURES_QUIET_MS: u64 = 60_000;
+
 /// What wrong passwords may cost before any login has to wait, ms: 20 of them at the usual price, since people mistype.
 pub const GUESS_ALLOWANCE_MS: u64 = 40_000;
 

@@ -1,8 +1,8 @@
 //! From which addresses users have logged in, in the form in which a broker stores it across restarts.
 //!
-//! It is text. After a line with the version, each line has the hash of a user's name, an address, a fingerprint of the user's
-//! credentials, and when those were seen to change. `-` stands for an unknown address, or for no change. Nothing in it helps to guess a
-//! password.
+//! It is text. After a line with the version, each line has the hash of a user's name, an address, a fingerprint of the credentials of the
+//! last login, the time of that login, and when the credentials were seen to change. `-` stands for an unknown address, or for no change.
+//! Nothing in it helps to guess a password.
 
 use super::{Source, User};
 use base64::Engine;
@@ -14,9 +14,11 @@ const HEADER: &str = "seawall known logins 1";
 /// What is known of a user at one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Known {
-    /// A fingerprint of the user's credentials at the latest attempt from there.
+    /// A fingerprint of the user's credentials when it last logged in from there.
     pub(super) credentials: u64,
-    /// When an attempt last found other credentials than the one before it, ms since 1970.
+    /// When that was, ms since 1970. It may be up to a day too early.
+    pub(super) logged_in_at: u64,
+    /// When an attempt from there first found that the credentials had changed, for the latest change, ms since 1970.
     pub(super) changed_at: Option<u64>,
 }
 
@@ -42,9 +44,11 @@ fn optional<T: FromStr>(text: &str) -> Option<Option<T>> {
 }
 
 fn entry(line: &str) -> Option<((User, Source), Known)> {
-    let [user, from, credentials, changed_at]: [&str; 4] = line.split(' ').collect::<Vec<_>>().try_into().ok()?;
+    let [user, from, credentials, logged_in_at, changed_at]: [&str; 5] =
+        line.split(' ').collect::<Vec<_>>().try_into().ok()?;
     let user = User::try_from(STANDARD.decode(user).ok()?).ok()?;
-    let known = Known { credentials: u64::from_str_radix(credentials, 16).ok()?, changed_at: optional(changed_at)? };
+    let credentials = u64::from_str_radix(credentials, 16).ok()?;
+    let known = Known { credentials, logged_in_at: logged_in_at.parse().ok()?, changed_at: optional(changed_at)? };
     Some(((user, optional(from)?), known))
 }
 
@@ -54,7 +58,7 @@ impl KnownLogins {
         let lines = self.0.iter().map(|((user, from), known)| {
             let (user, from, changed_at) =
                 (STANDARD.encode(user), optional_text(*from), optional_text(known.changed_at));
-            format!("{user} {from} {:016x} {changed_at}\n", known.credentials)
+            format!("{user} {from} {:016x} {} {changed_at}\n", known.credentials, known.logged_in_at)
         });
         std::iter::once(format!("{HEADER}\n")).chain(lines).collect()
     }

@@ -7,7 +7,7 @@
 //! Three things keep programs that retry an old password from using up the turns of others:
 //!
 //! * Debts are kept apart. An address from which a user has logged in has its own debt for that user. Among other addresses, the first
-//!   attempt for a user does not queue behind attempts from addresses that have failed already.
+//!   attempts for a user do not queue behind attempts from addresses that keep failing.
 //! * A wrong password that is sent again, by PLAIN or gRPC, is no new guess and adds nothing.
 //! * SCRAM hides whether two attempts used the same password, and a proof made with the new salt cannot be checked against the former
 //!   credential. So every wrong proof counts. Instead, its answer is held back, which slows down clients that wait for it, and an address
@@ -22,8 +22,9 @@ pub use known::{KnownLogins, KnownLoginsError};
 use crate::bounded::Bounded;
 use crate::credentials::Credentials;
 use crate::limits::{
-    GUESS_ALLOWANCE_MS, GUESS_PAUSE_MS, GUESS_WAIT_MS_MAX, GUESSED_MAX, KNOWN_LOGINS_MAX, PASSWORD_CHANGE_MS,
-    SCRAM_PAUSE_AFTER_CHANGE_MS, SCRAM_PAUSE_KNOWN_MS, SCRAM_REFUSAL_MS_MAX,
+    FAILURES_QUIET_MS, FIRST_FAILURES, GUESS_ALLOWANCE_MS, GUESS_PAUSE_MS, GUESS_WAIT_MS_MAX, GUESSED_MAX,
+    KNOWN_LOGIN_MS, KNOWN_LOGIN_PRECISION_MS, KNOWN_LOGINS_MAX, PASSWORD_CHANGE_MS, SCRAM_PAUSE_AFTER_CHANGE_MS,
+    SCRAM_PAUSE_KNOWN_MS, SCRAM_REFUSAL_MS_MAX,
 };
 use known::Known;
 use ring::digest;
@@ -103,17 +104,28 @@ pub struct Turn {
 enum Account {
     /// A user at an address from which it has logged in.
     Known(User, Source),
+    /// A user at all those of them that have not logged in with its current password. They pay here as well, so that whoever has used
+    /// a leaked password from many addresses gains nothing by their number.
+    Outdated(User, Attempt),
     /// A user at all other addresses.
     User(User, Attempt),
     /// An address, for all users that have not logged in from there.
     Source(Source, Attempt),
 }
 
-/// Whether an address has sent a wrong password for a user before.
+/// Whether an address keeps sending wrong passwords for a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Attempt {
+    /// One of its first few, or the first after a quiet time.
     First,
     Further,
+}
+
+/// The wrong passwords of one address for one user.
+#[derive(Debug, Clone, Copy, Default)]
+struct Failures {
+    count: u32,
+    last_at: u64,
 }
 
 /// What one broker knows of logins with passwords. Times are ms since 1970, of a clock that never goes back while the broker runs.
@@ -124,7 +136,7 @@ pub struct Guesses {
     /// From where users have logged in.
     known: Bounded<(User, Source), Known>,
     /// From where users have failed to log in.
-    failed: Bounded<(User, Source), ()>,
+    failed: Bounded<(User, Source), Failures>,
     /// Wrong passwords, and who has sent them.
     wrong: Bounded<(Fingerprint, Source), ()>,
     /// Whether [`Self::known_to_store`] has news.
@@ -180,7 +192,8 @@ impl Guesses {
             self.logged_in(&guess, now);
             return 0;
         }
-        self.failed.set(guess.pair(), now, ());
+        let count = self.failures(&guess).count.saturating_add(1);
+        self.failed.set(guess.pair(), now, Failures { count, last_at: now });
         if let Some(password) = guess.password {
             self.wrong.set((password, guess.from), now, ());
             return 0;
@@ -192,36 +205,50 @@ impl Guesses {
         (SCRAM_REFUSAL_MS_MAX * beyond_half / half).saturating_sub(turn.wait_ms)
     }
 
+    fn failures(&self, guess: &Guess) -> Failures {
+        self.failed.get(&guess.pair()).copied().unwrap_or_default()
+    }
+
     /// Who pays if this attempt fails, and how much.
     fn accounts(&mut self, guess: &Guess, now: u64) -> (Vec<Account>, u64) {
-        let Some(known) = self.known_at(guess, now) else {
-            let attempt = if self.failed.get(&guess.pair()).is_some() { Attempt::Further } else { Attempt::First };
+        let Failures { count, last_at } = self.failures(guess);
+        let keeps_failing = count >= FIRST_FAILURES && now < last_at + FAILURES_QUIET_MS;
+        let attempt = if keeps_failing { Attempt::Further } else { Attempt::First };
+        let Some(mut known) = self.known_at(guess, now) else {
             return (vec![Account::User(guess.user, attempt), Account::Source(guess.from, attempt)], GUESS_PAUSE_MS);
         };
+        let mut accounts = vec![Account::Known(guess.user, guess.from)];
+        if known.credentials != guess.credentials {
+            accounts.push(Account::Outdated(guess.user, attempt));
+            if known.changed_at.is_none_or(|at| at < known.logged_in_at) {
+                known.changed_at = Some(now);
+                self.known.set(guess.pair(), now, known);
+                self.is_changed = true;
+            }
+        }
         let was_changed = known.changed_at.is_some_and(|at| now < at.saturating_add(PASSWORD_CHANGE_MS));
         let cost_ms = match guess.password {
             Some(_) => GUESS_PAUSE_MS,
             None if was_changed => SCRAM_PAUSE_AFTER_CHANGE_MS,
             None => SCRAM_PAUSE_KNOWN_MS,
         };
-        (vec![Account::Known(guess.user, guess.from)], cost_ms)
+        (accounts, cost_ms)
     }
 
-    /// What is known of a user at an address, if it has logged in from there. Notices a change of its password.
-    fn known_at(&mut self, guess: &Guess, now: u64) -> Option<Known> {
-        let mut known = *self.known.get(&guess.pair())?;
-        if known.credentials != guess.credentials {
-            known = Known { credentials: guess.credentials, changed_at: Some(now) };
-            self.known.set(guess.pair(), now, known);
-            self.is_changed = true;
-        }
-        Some(known)
+    /// What is known of a user at an address, if it has logged in from there lately.
+    fn known_at(&self, guess: &Guess, now: u64) -> Option<Known> {
+        self.known.get(&guess.pair()).copied().filter(|known| now < known.logged_in_at.saturating_add(KNOWN_LOGIN_MS))
     }
 
     fn logged_in(&mut self, guess: &Guess, now: u64) {
-        let known = self.known.get(&guess.pair()).copied();
-        self.is_changed |= known.is_none();
-        self.known.set(guess.pair(), now, known.unwrap_or(Known { credentials: guess.credentials, changed_at: None }));
+        let former = self.known_at(guess, now);
+        let same = former.filter(|known| {
+            known.credentials == guess.credentials && now < known.logged_in_at.saturating_add(KNOWN_LOGIN_PRECISION_MS)
+        });
+        self.is_changed |= same.is_none();
+        let changed_at = former.and_then(|known| known.changed_at);
+        let known = same.unwrap_or(Known { credentials: guess.credentials, logged_in_at: now, changed_at });
+        self.known.set(guess.pair(), now, known);
     }
 
     /// Whether this password is known to be wrong. If so, it is remembered for longer.

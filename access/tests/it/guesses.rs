@@ -1,7 +1,7 @@
 //! Somebody guesses passwords or retries an old one, and others log in meanwhile.
 
 use access::guesses::{Admission, Guess, Guesses, KnownLogins, KnownLoginsError};
-use access::limits::{GUESS_WAIT_MS_MAX, GUESSED_MAX, PASSWORD_CHANGE_MS, SCRAM_REFUSAL_MS_MAX};
+use access::limits::{GUESS_WAIT_MS_MAX, GUESSED_MAX, KNOWN_LOGIN_MS, PASSWORD_CHANGE_MS, SCRAM_REFUSAL_MS_MAX};
 use access::scram::{Credential, ScramMechanism};
 use access::{Credentials, Secret};
 use std::cmp::Reverse;
@@ -151,8 +151,8 @@ fn guesses_keep_to_the_documented_bounds() {
         let waiting = in_a_minute.div_ceil((MINUTE_MS / GUESS_WAIT_MS_MAX) as u32);
         assert!((in_a_minute..=at_once + in_a_minute + waiting).contains(&checked), "{checked} of {in_a_minute}");
     };
-    within(Broker::new().attack(plain), 21, 30);
-    within(Broker::new().attack(scram), 21, 30);
+    within(Broker::new().attack(plain), 23, 30);
+    within(Broker::new().attack(scram), 23, 30);
     within(Broker::known().attack(plain), 20, 30);
     within(Broker::rotated().attack(plain), 20, 30);
     within(Broker::known().attack(scram), 80, 120);
@@ -193,11 +193,11 @@ fn a_password_that_was_wrong_is_checked_again_once_the_user_has_another() {
 }
 
 #[test]
-fn ten_wrong_passwords_are_answered_at_once_and_further_proofs_later_and_later() {
+fn a_dozen_wrong_passwords_are_answered_at_once_and_further_proofs_later_and_later() {
     let mut broker = Broker::known();
-    let answers: Vec<_> = (0..12).map(|_| broker.fail(broker.guess("bob", SCRAM, SHARED))).collect();
-    assert_eq!(answers[..11], [Some(0); 11]);
-    assert_eq!([answers[11], broker.fail(broker.guess("bob", SCRAM, SHARED))], [Some(2_500), Some(5_000)]);
+    let answers: Vec<_> = (0..14).map(|_| broker.fail(broker.guess("bob", SCRAM, SHARED))).collect();
+    assert_eq!(answers[..13], [Some(0); 13]);
+    assert_eq!([answers[13], broker.fail(broker.guess("bob", SCRAM, SHARED))], [Some(2_500), Some(5_000)]);
     broker.now += MINUTE_MS;
     assert_eq!(broker.fail(broker.guess("bob", SCRAM, SHARED)), Some(0), "they are forgotten");
 }
@@ -211,6 +211,37 @@ fn nobody_else_has_to_wait_while_somebody_guesses() {
     for (user, from) in [("ann", OTHER), ("ann", 3), ("bob", SHARED), ("eve", SHARED), ("eve", OTHER)] {
         assert_eq!(broker.log_in(user, SCRAM, from), Some(0), "{user} from {from}");
     }
+}
+
+#[test]
+fn a_client_that_has_failed_does_not_stay_behind_a_guesser_elsewhere() {
+    let mut broker = Broker::new();
+    broker.attack(scram);
+    broker.fail(broker.guess("ann", SCRAM, OTHER));
+    assert_eq!(broker.log_in("ann", SCRAM, OTHER), Some(0), "it has mistyped once");
+    for _ in 0..5 {
+        broker.fail(broker.guess("ann", SCRAM, 3));
+    }
+    broker.attack(scram);
+    assert_eq!(broker.log_in("ann", SCRAM, 3), Some(0), "it has failed often, a minute ago");
+}
+
+#[test]
+fn many_addresses_that_knew_the_old_password_share_one_bound_and_are_forgotten_in_the_end() {
+    let mut broker = Broker::known();
+    for number in 0..100 {
+        broker.log_in("ann", SCRAM, OTHER + number);
+    }
+    broker.set_password(2);
+    let mut checked = 0;
+    for number in 0..6_000 {
+        broker.now += 10;
+        checked += u32::from(broker.fail(broker.guess("ann", SCRAM, OTHER + number % 100)).is_some());
+    }
+    assert!((600..=800 + 1_200 + 100).contains(&checked), "{checked}");
+    assert_eq!(broker.log_in("ann", SCRAM, SHARED), Some(0), "an address that has not failed");
+    broker.now += KNOWN_LOGIN_MS;
+    assert!(broker.attack(|broker, _| broker.guess("ann", SCRAM, OTHER)) <= 56, "it is like any other address");
 }
 
 #[test]

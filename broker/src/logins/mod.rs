@@ -146,7 +146,8 @@ pub(crate) async fn login_ends(session: Arc<Session>, images: Arc<Images>) {
     }
 }
 
-/// What a client hears if it cannot log in. Nothing else depends on whether the user exists.
+/// What a client hears if it cannot log in, whether or not the user exists. Only how soon guesses are slowed down shows something: whether
+/// the user has logged in from the client's own address.
 pub(crate) const REFUSAL: &str = "authentication failed: the credentials are invalid";
 
 impl Logins {
