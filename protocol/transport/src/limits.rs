@@ -82,7 +82,7 @@ pub const TLS_RELOAD_MS: u64 = 2_000;
 /// How long before a certificate or a CA expires nodes begin to warn of it, ms: two weeks, as in the shipped alert rule.
 pub const TLS_EXPIRY_WARNING_MS: i64 = 14 * 24 * 60 * 60 * 1_000;
 
-/// Certificates of one file whose expiry is reported, the first to expire first: every heartbeat repeats them.
+/// Expired certificates of one file that are reported, and as many that expire soon: every heartbeat repeats them.
 pub const TLS_EXPIRIES_REPORTED_MAX: usize = 4;
 
 /// Largest file of certificates or keys that is read, bytes: some five hundred certificates.

@@ -168,8 +168,9 @@ impl Credentials {
 
     /// The certificates and CAs in use that have expired, or expire soon.
     pub fn expiring(&self) -> Vec<Expiry> {
-        let now = files::now();
-        self.loaded.load().expiries.iter().filter(|expiry| expiry.is_near(now)).cloned().collect()
+        let (now, loaded) = (files::now(), self.loaded.load_full());
+        let by_file = loaded.expiries.chunk_by(|a, b| a.is_trusted_ca == b.is_trusted_ca);
+        by_file.flat_map(|of_file| Expiry::near(of_file, now)).cloned().collect()
     }
 
     /// The same, as a node reports them to the active controller.

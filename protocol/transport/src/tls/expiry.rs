@@ -49,13 +49,17 @@ impl Expiry {
         };
         let mut found: Vec<Self> = current.map(expiry).collect();
         found.sort_by_key(|expiry| expiry.not_after);
-        found.truncate(TLS_EXPIRIES_REPORTED_MAX);
         found
     }
 
-    /// Whether it has expired, or does so soon enough for a warning. `now`: seconds since 1970.
-    pub(super) fn is_near(&self, now: i64) -> bool {
-        self.not_after.saturating_sub(now).saturating_mul(1_000) < TLS_EXPIRY_WARNING_MS
+    /// Those of one file that deserve a warning: the last to have expired, and the next to expire soon. Each kind has a limit of its own,
+    /// so that CAs which expired long ago cannot hide one that is in use. `now`: seconds since 1970.
+    pub(super) fn near(sorted: &[Self], now: i64) -> impl Iterator<Item = &Self> {
+        let (expired, valid) = sorted.split_at(sorted.partition_point(|it| it.not_after < now));
+        let soon =
+            valid.iter().take_while(move |it| (it.not_after - now).saturating_mul(1_000) < TLS_EXPIRY_WARNING_MS);
+        let last = &expired[expired.len().saturating_sub(TLS_EXPIRIES_REPORTED_MAX)..];
+        last.iter().chain(soon.take(TLS_EXPIRIES_REPORTED_MAX))
     }
 
     /// As a node reports it to the active controller.

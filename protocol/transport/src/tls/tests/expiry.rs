@@ -1,6 +1,7 @@
 //! Every certificate and CA of every set is watched for its expiry.
 
 use super::certificates::*;
+use super::issuing::{Draft, pem_of, v1};
 use super::setup::Counts;
 use crate::tls::{CERTIFICATE_EXPIRY, Credentials, Files, Use, date};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
@@ -58,6 +59,17 @@ fn intermediate_and_trusted_cas_are_reported_unless_they_were_renewed() {
     let named: Vec<_> = reported.iter().skip(1).map(|it| (it.subject.as_str(), it.is_trusted_ca)).collect();
     assert_eq!(named, [("CN=intermediate", false), ("CN=replaced", true)]);
     assert!(reported.iter().all(|it| it.set == "client"), "{reported:?}");
+}
+
+#[test]
+fn cas_that_expired_long_ago_do_not_hide_one_that_is_about_to() {
+    let old = |year| pem_of(&[&Draft { years: (2000, year), ..v1("old") }.self_signed()]);
+    let cas: Vec<_> = (2001..2011).map(old).chain([ca("in use", &key(), 3)]).collect();
+    let authorities = Authorities::new();
+    let reported = Credentials::load(listener(&authorities, &cas), Use::Listener).expect("good").expiry_report();
+    let subjects: Vec<_> = reported.iter().filter(|it| it.is_trusted_ca).map(|it| it.subject.as_str()).collect();
+    assert_eq!(subjects, ["CN=old", "CN=old", "CN=old", "CN=old", "CN=in use"]);
+    assert!(reported.iter().any(|it| date(it.not_after).starts_with("2010-")), "the last to expire are kept");
 }
 
 #[test]
