@@ -60,8 +60,10 @@ impl From<Refusal> for Error {
 #[derive(Debug, Default)]
 pub(super) struct Trust {
     issuers: Vec<TrustAnchor<'static>>,
-    /// Those that are not CAs. Each is trusted for itself only, or its owner could make a certificate for any other name.
+    /// The self-signed ones that are not CAs. Each is trusted for itself only, or its owner could make a certificate for any other name.
     peers: Vec<(CertificateDer<'static>, TrustAnchor<'static>)>,
+    /// Those that a CA has issued. A peer may show one of them even if that CA is not trusted.
+    issued: Vec<CertificateDer<'static>>,
     /// The subjects of those whose RSA keys are too short, with their bits.
     short_keys: Vec<(Vec<u8>, usize)>,
     /// The subjects of all, from which clients choose the certificate that they show.
@@ -92,9 +94,14 @@ impl Trust {
         let anchor = webpki::anchor_from_trusted_cert(&cert)?.to_owned();
         self.subjects.push(DistinguishedName::in_sequence(&anchor.subject));
         self.short_keys.extend(short_key(&cert));
-        match parse(&cert).is_some_and(|parsed| is_no_ca(&parsed)) {
-            true => self.peers.push((cert, anchor)),
-            false => self.issuers.push(anchor),
+        let (is_ca, is_root) = parse(&cert).map_or((true, true), |it| (may_issue(&it), is_self_issued(&it)));
+        if !is_root {
+            self.issued.push(cert.clone());
+        }
+        if is_ca {
+            self.issuers.push(anchor);
+        } else if is_root {
+            self.peers.push((cert, anchor));
         }
         Ok(())
     }
@@ -110,8 +117,7 @@ impl Trust {
         if let Some((_, bits)) = short_key(cert) {
             return Err(Refusal::ShortKey(bits).into());
         }
-        let itself = self.peers.iter().find(|(trusted, _)| trusted == cert);
-        let anchors = match itself.filter(|_| parse(cert).is_some_and(|it| is_self_issued(&it))) {
+        let anchors = match self.peers.iter().find(|(trusted, _)| trusted == cert) {
             Some((_, anchor)) => std::slice::from_ref(anchor),
             None => self.issuers.as_slice(),
         };
@@ -126,11 +132,17 @@ impl Trust {
         let restoring: Vec<_> = ALGORITHMS.all.iter().map(|algorithm| leaf.restoring(*algorithm)).collect();
         let algorithms: Vec<_> = restoring.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
         let end = EndEntityCert::try_from(&leaf.der).map_err(|error| refusal(error, side))?;
-        let path = end.verify_for_usage(&algorithms, anchors, &intermediates, now, usage, None, None);
-        let path = path.map_err(|error| self.blame_short_key(refusal(error, side), cert, &intermediates))?;
+        let are_names_constrained = if self.issued.iter().any(|trusted| trusted == cert) {
+            check_dates_and_purpose(cert, side, now)?;
+            false
+        } else {
+            let path = end.verify_for_usage(&algorithms, anchors, &intermediates, now, usage, None, None);
+            let path = path.map_err(|error| self.blame_short_key(refusal(error, side), cert, &intermediates))?;
+            constrains_names(&path)
+        };
         let Some(name) = name else { return Ok(()) };
         match end.verify_is_valid_for_subject_name(name) {
-            Err(_) if has_common_name(cert, name) && !constrains_names(&path) => Ok(()),
+            Err(_) if has_common_name(cert, name) && !are_names_constrained => Ok(()),
             checked => checked.map_err(|error| refusal(error, side)),
         }
     }
@@ -157,12 +169,25 @@ fn is_self_issued(cert: &X509Certificate<'_>) -> bool {
     cert.subject().as_raw() == cert.issuer().as_raw()
 }
 
-/// Whether a certificate says that it is not a CA, or is of version 1 and not a root. Roots without basic constraints count as CAs: version
-/// 1 has none, and `keytool` adds none by default.
-fn is_no_ca(cert: &X509Certificate<'_>) -> bool {
-    match cert.basic_constraints() {
-        Ok(Some(constraints)) => !constraints.value.ca,
-        _ => cert.version() == X509Version::V1 && !is_self_issued(cert),
+/// Whether a trusted certificate may sign others. Without basic constraints only a root may: version 1 has none, and `keytool` adds none
+/// by default.
+fn may_issue(cert: &X509Certificate<'_>) -> bool {
+    let is_ca = match cert.basic_constraints() {
+        Ok(Some(constraints)) => constraints.value.ca,
+        Ok(None) => is_self_issued(cert),
+        Err(_) => false,
+    };
+    is_ca && cert.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
+}
+
+/// The checks of a certificate that is in the CA file byte for byte. That vouches for it in place of its issuer's signature.
+fn check_dates_and_purpose(der: &[u8], side: &'static str, now: UnixTime) -> Result<(), Error> {
+    let info = read_certificate(der).map_err(Refusal::Invalid)?;
+    match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
+        now if now > info.not_after => Err(CertificateError::Expired.into()),
+        now if now < info.not_before => Err(CertificateError::NotValidYet.into()),
+        _ if !info.usages.contains(&side) => Err(Refusal::Purpose(side).into()),
+        _ => Ok(()),
     }
 }
 

@@ -157,6 +157,11 @@ pub(super) fn for_servers() -> Vec<u8> {
     extension(37, &sequence(&[&[6, 8, 0x2B, 6, 1, 5, 5, 7, 3, 1]]))
 }
 
+/// A key usage that allows digital signatures, but not those of certificates.
+pub(super) fn for_handshakes() -> Vec<u8> {
+    extension(15, &[3, 2, 7, 0x80])
+}
+
 /// A critical extension that nobody knows.
 pub(super) fn unknown() -> Vec<u8> {
     extension(99, &[5, 0])

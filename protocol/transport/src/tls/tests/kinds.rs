@@ -158,8 +158,37 @@ fn only_a_ca_can_issue_certificates() {
         assert_eq!(as_client(&[&by(&new), &new], &[&root]), "certificate_issuer");
     }
     assert_eq!(as_client(&[&stand_in], &[&root]), "certificate_signature");
-    let trusted = v3("shop", &[ca(false)]).self_signed();
-    assert_eq!(as_client(&[&v1("admin").signed_by(&trusted)], &[&trusted]), "unknown_ca");
+    for trusted in [
+        v3("shop", &[ca(false)]).self_signed(),
+        v3("shop", &[host(HOST)]).signed_by(&root),
+        v3("shop", &[for_handshakes()]).self_signed(),
+        v3("shop", &[ca(true), for_handshakes()]).self_signed(),
+    ] {
+        assert_eq!(as_client(&[&trusted], &[&trusted]), "accepted");
+        assert_eq!(as_client(&[&v1("admin").signed_by(&trusted)], &[&trusted]), "unknown_ca");
+    }
+}
+
+#[test]
+fn a_certificate_in_the_ca_file_is_trusted_without_its_issuer() {
+    let root = root();
+    for draft in [v1(HOST), v3("x", &[host(HOST)])] {
+        let own = draft.clone().signed_by(&root);
+        assert_eq!(as_client(&[&own], &[&own]), "accepted");
+        assert_eq!(as_broker(&[&own], &[&own]), Ok(()));
+        assert_eq!(as_client(&[&draft.on(Curve::P256).signed_by(&root)], &[&own]), "unknown_ca");
+        assert_eq!(as_client(&[&Issued { key: Key::new(Curve::P256), ..own.clone() }], &[&own]), "certificate");
+    }
+    for (draft, reason) in [
+        (Draft { years: (2020, 2021), ..v1("shop") }, "certificate_expired"),
+        (Draft { years: (2119, 2120), ..v1("shop") }, "certificate_not_yet_valid"),
+        (v3("shop", &[for_servers()]), "certificate_purpose"),
+    ] {
+        let own = draft.signed_by(&root);
+        assert_eq!(as_client(&[&own], &[&own]), reason);
+    }
+    let elsewhere = v1("b2.example.org").signed_by(&root);
+    assert!(as_broker(&[&elsewhere], &[&elsewhere]).is_err_and(|error| error.contains("NotValidForName")));
 }
 
 #[test]
