@@ -121,11 +121,12 @@ fn check(file: &Properties, arguments: &Arguments) -> Result<(), Failure> {
 }
 
 impl Row {
+    fn skipped(name: &str) -> Self {
+        Self { group: Group::LeftOut, property: name.to_owned(), setting: None, note: "--skip".to_owned() }
+    }
+
     fn new(name: &str, outcome: &Outcome, arguments: &Arguments) -> Self {
         let is_held_back = |key: &str| AUTHORIZATION_KEYS.contains(&key) && !arguments.with_authorization;
-        if arguments.skip.iter().any(|skipped| skipped == name) {
-            return Self { group: Group::LeftOut, property: name.to_owned(), setting: None, note: "--skip".to_owned() };
-        }
         let (group, setting) = match outcome {
             Outcome::Sets { key, value } if is_held_back(key) => (Group::HeldBack, Some((*key, value.clone()))),
             Outcome::Sets { key, value } if *key == name => (Group::Same, Some((*key, value.clone()))),
@@ -150,8 +151,11 @@ impl Row {
 
 impl Plan {
     fn new(file: &Properties, arguments: &Arguments, before: BTreeMap<String, String>) -> Self {
-        let rows =
-            properties::translate(file).iter().map(|(name, outcome)| Row::new(name, outcome, arguments)).collect();
+        // A property that is skipped overrides no other one.
+        let (skipped, kept): (Properties, Properties) =
+            file.clone().into_iter().partition(|(name, _)| arguments.skip.contains(name));
+        let mut rows: Vec<Row> = skipped.keys().map(|name| Row::skipped(name)).collect();
+        rows.extend(properties::translate(&kept).iter().map(|(name, outcome)| Row::new(name, outcome, arguments)));
         let mut defaults = properties::defaults(file);
         defaults.retain(|default| before.get(default.key).is_some_and(|value| *value != default.value));
         Self { rows, defaults, before }
@@ -270,6 +274,12 @@ mod tests {
         );
         let rest = plan(text, &["num.partitions"], false);
         assert!(rest.check(None).is_ok());
+        assert_eq!(rest.set(), [("retention.ms".to_owned(), "-1".to_owned())]);
+    }
+
+    #[test]
+    fn a_skipped_property_leaves_the_setting_to_the_next_one() {
+        let rest = plan("log.retention.ms=soon\nlog.retention.hours=-1", &["log.retention.ms"], false);
         assert_eq!(rest.set(), [("retention.ms".to_owned(), "-1".to_owned())]);
     }
 

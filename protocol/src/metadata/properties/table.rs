@@ -169,6 +169,10 @@ const NO_MEANING: &[(&[&str], &str)] = &[
     ),
     (&["log.", "num.recovery.threads.per.data.dir", "cordoned.log.dirs"], "brokers manage their files themselves"),
     (&["delete.topic.enable"], "topics can always be deleted, and restored for delete.grace.ms; ACLs can forbid it"),
+    (
+        &["transaction.state.log.min.isr"],
+        "min.insync.replicas of the topic __transaction_state decides; `seawall config list --topic` shows it",
+    ),
     (&["offsets.topic.", "transaction.state.log."], "internal topics get 50 partitions and up to 3 replicas"),
     (&["group.share.", "share.", "errors.deadletterqueue."], "there are no share groups"),
     (&["group.streams."], "Kafka Streams uses the classic protocol of groups here"),

@@ -74,6 +74,8 @@ fn refusals_name_the_property_and_hide_passwords() {
 fn other_properties_are_explained() {
     assert_eq!(outcome_of("log.dirs", "log.dirs=/a"), Outcome::InNodeFile("data.dir"));
     assert_eq!(outcome_of("zookeeper.connect", "zookeeper.connect=a"), Outcome::NoMeaning("there is no ZooKeeper"));
+    let min_isr = outcome_of("transaction.state.log.min.isr", "transaction.state.log.min.isr=2");
+    assert!(min_isr.reason().contains("min.insync.replicas"));
     let without_meaning = "log.preallocate=true\nlog.flush.interval.ms=1000";
     assert!(settings(without_meaning).is_empty());
     assert!(outcome_of("log.flush.interval.ms", without_meaning).reason().contains("flush.policy"));
