@@ -15,7 +15,14 @@ use std::path::Path;
 use uuid::Uuid;
 
 /// Where compose files mount a volume for the data of Kafka's images. Data that went elsewhere would be lost with the container.
-const KAFKA_VOLUMES: [&str; 4] = ["/var/lib/kafka/data", "/var/lib/kafka", "/bitnami/kafka", "/bitnami"];
+const KAFKA_VOLUMES: [&str; 6] = [
+    "/var/lib/kafka/data",
+    "/var/lib/kafka",
+    "/bitnami/kafka",
+    "/bitnami",
+    "/tmp/kraft-combined-logs",
+    "/tmp/kafka-logs",
+];
 
 /// Keys of a broker that only make sense between machines.
 const BETWEEN_NODES: [&str; 5] = ["controllers", "tls.ca", "tls.cert", "tls.key", "tls.mode"];

@@ -31,8 +31,10 @@ fn only_a_container_listens_on_all_addresses_by_default() {
 
 #[test]
 fn data_goes_to_a_volume_that_was_mounted_for_kafka() {
-    let machine = Machine { mounts: vec!["/".to_owned(), "/bitnami".to_owned()], ..Machine::default() };
-    assert_eq!(data_dir(true, &machine), Ok("/bitnami".to_owned()));
+    for volume in ["/bitnami", "/var/lib/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs"] {
+        let machine = Machine { mounts: vec!["/".to_owned(), volume.to_owned()], ..Machine::default() };
+        assert_eq!(data_dir(true, &machine), Ok(volume.to_owned()));
+    }
 }
 
 #[test]
