@@ -10,6 +10,7 @@ use protocol::locality::Locality;
 use protocol::metadata::record::Endpoint;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use tokio::sync::watch;
 use transport::config::{ConfigError, Values, endpoint};
 use transport::https::Source;
 use transport::tls::{Files, KeyPair, MinVersion};
@@ -109,6 +110,9 @@ pub struct Config {
     pub max_inter_dc_rtt_ms: u64,
     /// Unsynced bytes stay in memory, so that killing the process has the effect of a power loss. Test builds only.
     pub power_loss: bool,
+    /// If set, connections of applications wait in the operating system's queue until this is true. No key sets it: it is
+    /// for a program that runs the only broker, whose clients have no other one to turn to while it starts.
+    pub opens_to_clients: Option<watch::Receiver<bool>>,
 }
 
 impl Config {
@@ -137,6 +141,7 @@ impl Config {
             shards: usize::try_from(shards).unwrap_or(1),
             max_inter_dc_rtt_ms: values.number("max.inter.dc.rtt.ms", RTT_MS_MIN..=RTT_MS_MAX, RTT_MS_DEFAULT)?,
             power_loss: values.power_loss()?,
+            opens_to_clients: None,
         })
     }
 }

@@ -67,6 +67,7 @@ pub(super) fn listeners<H: Health>(
             acceptor: certificates.client(number),
             routes,
             kafka: Some((kafka.clone(), entrance)),
+            opens: config.opens_to_clients.clone(),
             stop: stop.clone(),
         }
     });
@@ -78,6 +79,7 @@ pub(super) fn listeners<H: Health>(
         acceptor: certificates.internal(),
         routes: internal_routes(replication, transactions, for_nodes, guard),
         kafka: None,
+        opens: None,
         stop,
     };
     listeners.push(nodes);

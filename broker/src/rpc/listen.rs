@@ -5,13 +5,14 @@
 use futures_util::StreamExt;
 use protocol::identity::NodeRole;
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use transport::connections::ConnectionLimits;
 use transport::peer::Guard;
 use transport::server::{self, ServerOptions};
-use transport::socket::Socket;
+use transport::socket::{Listener, Socket};
 use transport::tls::Acceptor;
 
 use super::admin::AdminForward;
@@ -94,14 +95,32 @@ pub(crate) struct RpcListener {
     pub(crate) routes: Routes,
     /// None = gRPC only.
     pub(crate) kafka: Option<(kafka::Service, Entrance)>,
+    /// It accepts connections once this is true. None = at once.
+    pub(crate) opens: Option<watch::Receiver<bool>>,
     pub(crate) stop: CancellationToken,
 }
 
 impl RpcListener {
     /// Serves on this runtime until told to stop.
-    pub(crate) fn start(self) -> std::io::Result<()> {
-        let Self { socket, options, limits, acceptor, routes, kafka, stop } = self;
-        let incoming = server::incoming(socket.listen()?, limits).secured(acceptor);
+    pub(crate) fn start(mut self) -> std::io::Result<()> {
+        let listener = self.socket.listen()?;
+        let Some(mut opens) = self.opens.take() else {
+            self.serve(listener);
+            return Ok(());
+        };
+        let stop = self.stop.clone();
+        tokio::spawn(async move {
+            let opened = async move { opens.wait_for(|is_open| *is_open).await.is_ok() };
+            if stop.run_until_cancelled(opened).await == Some(true) {
+                self.serve(listener);
+            }
+        });
+        Ok(())
+    }
+
+    fn serve(self, listener: Listener) {
+        let Self { options, limits, acceptor, routes, kafka, stop, .. } = self;
+        let incoming = server::incoming(listener, limits).secured(acceptor);
         let incoming = match kafka {
             Some((service, entrance)) => {
                 let serve = move |connection| drop(tokio::spawn(service.clone().serve(entrance.clone(), connection)));
@@ -110,6 +129,5 @@ impl RpcListener {
             None => incoming.boxed(),
         };
         tokio::spawn(server::serve(incoming, options, routes, Box::pin(stop.cancelled_owned())));
-        Ok(())
     }
 }

@@ -103,6 +103,9 @@ async fn serve(plan: &Plan, render: Render, is_container: bool, began: Instant) 
     controller_config.data_dir = dir;
     let (dir, broker_storage) = role::storage(&directory.of(Role::Broker), broker_config.power_loss)?;
     broker_config.data_dir = dir;
+    // Some tools take an open port for readiness, and a broker that is not active yet cannot create their topics.
+    let (open_to_clients, opens) = tokio::sync::watch::channel(false);
+    broker_config.opens_to_clients = Some(opens);
 
     let controller =
         Controller::start(controller_config, controller_storage, Arc::clone(&render)).await.map_err(failed)?;
@@ -130,6 +133,7 @@ async fn serve(plan: &Plan, render: Render, is_container: bool, began: Instant) 
     };
     let announce = async {
         if broker.phase().wait_for(|phase| *phase == Phase::Active).await.is_ok() {
+            open_to_clients.send_replace(true);
             let clients =
                 advertised.map_or(broker.addresses().client.to_string(), |at| format!("{}:{}", at.host, at.port));
             let text = welcome(&broker, &clients, &directory, began.elapsed().as_millis(), is_container);

@@ -2,14 +2,15 @@
 
 use crate::PROGRAM;
 use integration_tests::command::seawall;
-use integration_tests::wait::eventually;
+use integration_tests::wait::{PATIENCE, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::File;
-use std::io::Write;
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::time::Instant;
 
 /// A single node that is ready. It is killed when dropped.
 struct Node {
@@ -100,6 +101,29 @@ fn a_single_node_keeps_records_and_changed_settings_through_a_stop_and_a_kill() 
     let settings =
         ["auto.create.topics.enable", "num.partitions", "retention.ms"].map(|key| setting(&node.address, key));
     assert_eq!(settings, ["false", "5", "3600000"]);
+}
+
+#[test]
+fn a_client_that_connects_as_soon_as_the_port_is_open_finds_an_active_broker() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    // Below the ports of other tests, and below those that the system gives to outgoing connections.
+    let port = (16_000..17_000_u16).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a free port");
+    let address = format!("127.0.0.1:{port}");
+    let mut command = Command::new(PROGRAM);
+    command.env_clear().args(["standalone", "--listen", &address, "--data-dir"]).arg(folder.path());
+    let node =
+        Node { process: command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"), address };
+    // Without pauses: the broker becomes active a few milliseconds after it has opened the port.
+    let deadline = Instant::now() + PATIENCE;
+    let mut tries =
+        std::iter::repeat_with(|| TcpStream::connect(&node.address)).take_while(|_| Instant::now() < deadline);
+    let mut stream = tries.find_map(Result::ok).expect("the port opens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("it is connected");
+    // Kafka's Metadata request in version 1, without a client id and without topics.
+    stream.write_all(&[0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0]).expect("it is connected");
+    let mut answer = [0; 12];
+    stream.read_exact(&mut answer).expect("it answers");
+    assert_eq!(answer[4..], [0, 0, 0, 7, 0, 0, 0, 1], "the id of the request, and the number of active brokers");
 }
 
 #[test]
