@@ -128,7 +128,7 @@ impl Registry {
         current_file(storage, dir).store(&0u64.to_le_bytes())
     }
 
-    /// Opens the registry in `dir`. Compacts it if most of its events are outdated.
+    /// Opens the registry in `dir`. Compacts it if most of its events are outdated, and there is room for that.
     pub fn open(storage: &Arc<dyn Storage>, dir: &Path) -> Result<Registry, LogError> {
         let current = current_file(storage, dir);
         let damaged = |what: &str| LogError::from(Damage::new(current.path(), 0, what));
@@ -153,9 +153,18 @@ impl Registry {
         if dead <= REGISTRY_COMPACTION_EVENTS.max(live.len() as u64) {
             return Ok(number);
         }
-        self.log = write_log(storage, dir, number + 1, live)?;
-        current_file(storage, dir).store(&(number + 1).to_le_bytes())?;
-        Ok(number + 1)
+        let written = write_log(storage, dir, number + 1, live);
+        match written.and_then(|log| current_file(storage, dir).store(&(number + 1).to_le_bytes()).map(|()| log)) {
+            Ok(log) => {
+                self.log = log;
+                Ok(number + 1)
+            }
+            Err(error @ LogError::DiskFull { .. }) => {
+                tracing::warn!(%error, "the registry is not compacted at this start");
+                Ok(number)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// What recovery found when the registry was opened.

@@ -2,6 +2,11 @@
 
 use parking_lot::Mutex;
 
+/// How many files this process may have open.
+pub fn descriptors_allowed() -> u64 {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
 /// The latest numbers; 0 if unknown.
 #[derive(Debug, Default)]
 pub struct ResourceUsage {
@@ -18,8 +23,7 @@ impl ResourceUsage {
     /// Counts the open descriptors of this process. Takes longer the more there are.
     pub fn count_descriptors(&self) {
         let Ok(open) = std::fs::read_dir("/proc/self/fd") else { return };
-        let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        *self.descriptors.lock() = (open.count() as u64, allowed.unwrap_or(u64::MAX));
+        *self.descriptors.lock() = (open.count() as u64, descriptors_allowed());
     }
 
     /// Free bytes and size of the file system.

@@ -41,11 +41,22 @@ impl DataDir {
     /// Opens a partition's log; it is empty if the partition has no directory. Syncs on this thread only if a log was
     /// removed from there a moment ago.
     pub fn open_partition(&self, topic: Uuid, partition: u32, config: LogConfig) -> Result<(Log, Recovery), LogError> {
+        self.open_partition_announcing(topic, partition, config, &|_| Ok(()))
+    }
+
+    /// The same with [`Log::open_announcing`].
+    pub fn open_partition_announcing(
+        &self,
+        topic: Uuid,
+        partition: u32,
+        config: LogConfig,
+        announce: &dyn Fn(&Recovery) -> Result<(), LogError>,
+    ) -> Result<(Log, Recovery), LogError> {
         let dir = self.partition_dir(topic, partition);
         if self.journal.awaits_release(&dir) {
             self.sync_partition_names()?;
         }
-        let (mut log, recovery) = Log::open(self.storage.clone(), &dir, config)?;
+        let (mut log, recovery) = Log::open_announcing(self.storage.clone(), &dir, config, announce)?;
         log.share_spares(self.spares.clone());
         Ok((log, recovery))
     }

@@ -29,8 +29,20 @@ impl Log {
     /// Everything in the log is durable on return. Errors: [`LogError::Damaged`] if bytes below an end mark are bad or
     /// missing (nothing was changed), and those of the disk.
     pub fn open(storage: Arc<dyn Storage>, dir: &Path, config: LogConfig) -> Result<(Log, Recovery), LogError> {
+        Self::open_announcing(storage, dir, config, &|_| Ok(()))
+    }
+
+    /// [`Log::open`], which tells `announce` what it has found before it cuts anything off. A later recovery cannot
+    /// tell what was cut, so this is the caller's chance to record it. If `announce` fails, nothing is cut.
+    pub fn open_announcing(
+        storage: Arc<dyn Storage>,
+        dir: &Path,
+        config: LogConfig,
+        announce: &dyn Fn(&Recovery) -> Result<(), LogError>,
+    ) -> Result<(Log, Recovery), LogError> {
         let config = config.checked();
         let scan = scan(&storage, dir, &config)?;
+        announce(&scan.recovery)?;
         let Scan { dir_exists, has_former, state, recovery, frozen, active, epochs, .. } = scan;
         let Scan { durable_end, names_unsynced, garbage, of_former, .. } = scan;
         let closed = active.as_ref().is_none_or(|a| a.file.mark().closed);

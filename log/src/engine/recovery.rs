@@ -169,7 +169,8 @@ impl Scan<'_> {
             bases.retain(|b| *b <= end.base);
         }
         let is_garbage = |name: &&String| {
-            name.ends_with(".tmp") || segment_base(name, "index").is_some_and(|base| !bases.contains(&base))
+            name.ends_with(".tmp")
+                || segment_base(name, "index").is_some_and(|base| bases.binary_search(&base).is_err())
         };
         self.garbage.extend(names.iter().filter(is_garbage).map(|name| self.dir.join(name)));
         Ok(bases)
@@ -198,7 +199,8 @@ impl Scan<'_> {
         self.garbage.push(index_path(self.dir, base));
     }
 
-    /// Opens every segment of the log since it was last reset.
+    /// Reads the header of every segment of the log since it was last reset. Only the last file stays open, since a log
+    /// may have more segments than the process has descriptors. The others open again one at a time, in [`check_len`].
     fn load(&mut self, bases: &[u64]) -> Result<Vec<Found>, LogError> {
         let mut segments = Vec::new();
         let mut replaced_upto = 0;
@@ -227,6 +229,9 @@ impl Scan<'_> {
                     return Err(Damage::new(&path, 0, what).into());
                 }
                 replaced_upto = segment.replaces_upto();
+                if bases.last() != Some(&base) {
+                    segment.file.close_idle(&path);
+                }
             }
             segments.push((base, segment));
         }
@@ -477,6 +482,8 @@ fn walk(file: &SegmentFile, limit: u64, index: &mut SegmentIndex, config: &LogCo
 
 /// Length of the file. If it ends before its end mark, it has lost durable bytes.
 fn check_len(file: &SegmentFile, end: u64) -> Result<u64, LogError> {
+    // Here a lack of descriptors is reported as such. In a later read it would be taken for damage.
+    file.reopen().map_err(LogError::read(&file.path))?;
     let len = file.len()?;
     if len < end {
         let what = format!("file ends at byte {len}, its end mark says {end}");
