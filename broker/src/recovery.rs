@@ -1,17 +1,23 @@
 //! Opens every partition directory at start, sets damaged ones aside, and keeps what it found for the restart proof. A
 //! directory that is in the registry and not on disk is reported as lost, not as an empty log. One with records that is
 //! missing in the registry, because the process died in between, is entered there before its records count.
+//!
+//! A start that fails or is killed leaves the next one what it needs for its proof: the boot id stays unless recovery
+//! finds a reason to doubt the page cache, and the clean-shutdown marker stays until a new broker epoch is stored.
 
 use log::data_dir::{BrokerState, DataDir};
 use log::registry::{Entry, Event, Registry};
+use log::resource_usage::descriptors_allowed;
 use log::storage::Shortage;
 use log::{JournalLoss, Log, LogConfig, LogError, Recovery};
 use parking_lot::Mutex;
-use protocol::ids::{TopicId, TopicPartition};
+use protocol::ids::{BrokerEpoch, TopicId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::checkpoints::Checkpoints;
+use crate::limits::RECOVERY_DESCRIPTOR_SHARE;
 use crate::partition::{Opened, producers};
 use crate::registry_writer::key;
 use crate::replica::producers::Producers;
@@ -41,6 +47,46 @@ pub fn recover(
     checkpoints: &dyn Checkpoints,
     threads: usize,
 ) -> Result<Recovered, LogError> {
+    let page_cache = PageCache { data, is_doubted: Mutex::new(false) };
+    let recovered = recover_all(&page_cache, registry, checkpoints, threads);
+    // After a failed write or sync, Linux may drop pages that never reached the disk.
+    if recovered.as_ref().is_err_and(LogError::is_fatal)
+        && let Err(error) = page_cache.doubt()
+    {
+        tracing::error!(%error, "the boot id cannot be withdrawn after a failure of the disk");
+    }
+    recovered
+}
+
+/// Whether later starts during this boot may rely on the page cache.
+struct PageCache<'a> {
+    data: &'a DataDir,
+    is_doubted: Mutex<bool>,
+}
+
+impl PageCache<'_> {
+    /// Makes sure that they do not, by removing the stored boot id. Durable on return.
+    fn doubt(&self) -> Result<(), LogError> {
+        let mut is_doubted = self.is_doubted.lock();
+        if !*is_doubted
+            && let Some(state) = self.data.broker_state()?
+            && state.boot_id.is_some()
+            && state.boot_id == self.data.boot_id()?
+        {
+            self.data.store_broker_state(&BrokerState { boot_id: None, ..state })?;
+        }
+        *is_doubted = true;
+        Ok(())
+    }
+}
+
+fn recover_all(
+    page_cache: &PageCache<'_>,
+    registry: &mut Registry,
+    checkpoints: &dyn Checkpoints,
+    threads: usize,
+) -> Result<Recovered, LogError> {
+    let data = page_cache.data;
     // First, because the newest records may be in the flush journal only.
     let doubt = data.journal().put_back()?;
     let at = |topic, partition| TopicPartition { topic: TopicId(topic), partition };
@@ -50,20 +96,25 @@ pub fn recover(
     let all: VecDeque<_> = on_disk.iter().copied().chain(expected).collect::<BTreeSet<_>>().into_iter().collect();
     let queue = Mutex::new(all);
     let results = Mutex::new(Vec::new());
+    // The rest of the start needs descriptors, too. Closing a file takes a sync, so the first ones stay open.
+    let kept_open = usize::try_from(descriptors_allowed() / RECOVERY_DESCRIPTOR_SHARE).unwrap_or(usize::MAX);
     let work = || {
         loop {
             let Some(at) = queue.lock().pop_front() else { return };
             let entry = known.get(&at).copied().unwrap_or_default();
-            let open = || open_one(data, at, entry, on_disk.contains(&at), &doubt);
-            let one = match open() {
+            let cut_little = Cell::new(true);
+            let open = || open_one(page_cache, (at, entry), on_disk.contains(&at), &doubt, &cut_little);
+            let mut one = match open() {
                 Err(error) if error.shortage() == Some(Shortage::Descriptors) => {
                     tracing::warn!(%error, "more partitions than descriptors: files opened so far are closed");
-                    let one = close_files(&mut results.lock()).and_then(|()| open());
-                    // The first attempt may have cut a tail of unknown length before it failed.
-                    one.map(|one| One { found: Found { cut_little: false, ..one.found }, ..one })
+                    let closed = results.lock().iter_mut().flatten().try_for_each(close_file);
+                    closed.and_then(|()| open())
                 }
                 other => other,
             };
+            if results.lock().len() >= kept_open {
+                one = one.and_then(|mut one| close_file(&mut one).map(|()| one));
+            }
             results.lock().push(one);
         }
     };
@@ -91,53 +142,59 @@ pub fn recover(
     Ok(recovered)
 }
 
-/// Closes the files of logs, which takes some syncs for each.
-fn close_files(found: &mut [Result<One, LogError>]) -> Result<(), LogError> {
-    for one in found.iter_mut().flatten() {
-        one.opened.log.idle_mark()?;
-        one.opened.log.close_idle_file();
-    }
+/// Closes the file of a log, which may take some syncs.
+fn close_file(one: &mut One) -> Result<(), LogError> {
+    one.opened.log.idle_mark()?;
+    one.opened.log.close_idle_file();
     Ok(())
 }
 
-/// What the last process left, without what recovery will find.
-///
-/// After a crash only one start may rely on the page cache. That it was used is stored here, before recovery changes
-/// any log.
+/// What the last process left, without what recovery will find. Call it before [`recover`].
 pub fn read_restart_state(data: &DataDir) -> Result<RestartState, LogError> {
     let clean = data.clean_shutdown()?;
     let Some(state) = data.broker_state()? else { return Ok(RestartState { clean, ..RestartState::default() }) };
-    let boot = data.boot_id()?;
-    let same_boot = state.boot_id.is_some() && state.boot_id == boot;
-    if clean.is_none() && state.boot_id.is_some() {
-        data.store_broker_state(&BrokerState { boot_id: None, ..state.clone() })?;
-    }
+    let same_boot = state.boot_id.is_some() && state.boot_id == data.boot_id()?;
     let (epoch, earlier) = (state.broker_epoch, state.earlier_epoch);
     Ok(RestartState { epoch, earlier, clean, same_boot, found: BTreeMap::new() })
 }
 
+/// Stores the epoch of a new registration, with the claimed one beside it, which counts until the new one is unfenced.
+/// Also removes the clean-shutdown marker: from here on, logs get records. May be repeated.
+pub fn store_epoch(data: &DataDir, epoch: BrokerEpoch, claimed: BrokerEpoch) -> Result<(), LogError> {
+    let earlier_epoch = (claimed.0 != 0).then_some(claimed.0);
+    data.store_broker_state(&BrokerState { broker_epoch: epoch.0, earlier_epoch, boot_id: data.boot_id()? })?;
+    data.clear_clean_shutdown()
+}
+
+/// `cut_little`: as [`Found::cut_little`], over all attempts to open this partition.
 fn open_one(
-    data: &DataDir,
-    at: TopicPartition,
-    entry: Entry,
+    page_cache: &PageCache<'_>,
+    (at, entry): (TopicPartition, Entry),
     on_disk: bool,
     doubt: &JournalLoss,
+    cut_little: &Cell<bool>,
 ) -> Result<One, LogError> {
+    let data = page_cache.data;
     let dir = data.partition_dir(at.topic.0, at.partition);
+    // The next start would not see what this one cuts off. A synced log is proved without the page cache.
+    let may_lack_records = || {
+        cut_little.set(false);
+        if policy_of(entry) == Some(FlushPolicy::Sync) { Ok(()) } else { page_cache.doubt() }
+    };
+    let announce =
+        |found: &Recovery| if found.cut_at_most_one_unfinished_batch() { Ok(()) } else { may_lack_records() };
     let open = || {
-        let (mut log, recovery) = data.open_partition(at.topic.0, at.partition, LogConfig::default())?;
+        let (mut log, recovery) =
+            data.open_partition_announcing(at.topic.0, at.partition, LogConfig::default(), &announce)?;
         let producers = producers::recover(&mut log, at)?;
         Ok((log, recovery, producers))
     };
     let expected = entry.dir_created && !entry.set_aside;
-    // One failed read is not enough to give a copy up. But the first attempt may have cut a tail of unknown length
-    // before it failed.
-    let mut tried_again = false;
+    // One failed read is not enough to give a copy up. But its cause may be a page that the cache has lost.
     let opened_log = match open() {
         Err(LogError::Damaged(damage)) => {
             tracing::warn!(partition = %at, %damage, "damage was found: opening again");
-            tried_again = true;
-            open()
+            may_lack_records().and_then(|()| open())
         }
         other => other,
     };
@@ -150,8 +207,7 @@ fn open_one(
                 tracing::error!(partition = %at, "this partition's directory is in the registry and not on disk: its data here are lost");
             }
             report(at, &recovery);
-            let found = found(&log, &recovery, entry, lost);
-            let found = Found { cut_little: found.cut_little && !tried_again, ..found };
+            let found = Found { cut_little: cut_little.get(), ..found(&log, &recovery, entry, lost) };
             // A partition that was set aside stays so in the registry until it has a new log, so that no later start
             // proves it.
             let unknown = log.end_offset() > 0 && !entry.dir_created && !entry.set_aside;
@@ -189,12 +245,16 @@ fn report(at: TopicPartition, recovery: &Recovery) {
     }
 }
 
-fn found(log: &Log, recovery: &Recovery, entry: Entry, lost: bool) -> Found {
+/// The flush policy under which a partition's records were acknowledged.
+fn policy_of(entry: Entry) -> Option<FlushPolicy> {
     // Nothing counts before the directory is in the registry, and no unsynced byte before a looser policy is. So if
     // there is a directory and no policy, everything that counted was synced.
-    let unspoken = entry.dir_created.then_some(FlushPolicy::Sync);
+    entry.policy.or(entry.dir_created.then_some(FlushPolicy::Sync))
+}
+
+fn found(log: &Log, recovery: &Recovery, entry: Entry, lost: bool) -> Found {
     Found {
-        policy: entry.policy.or(unspoken),
+        policy: policy_of(entry),
         // An empty log with a directory in the registry may have lost unsynced records.
         empty: log.end_offset() == 0 && recovery.cut.is_none() && !entry.dir_created,
         whole: !lost,

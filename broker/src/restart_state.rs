@@ -29,8 +29,8 @@ pub struct RestartState {
     pub earlier: Option<u64>,
     /// Epoch in the clean-shutdown marker.
     pub clean: Option<u64>,
-    /// The machine has not rebooted since `epoch` was stored, so the page cache is intact. Only the first start after a
-    /// crash may rely on that.
+    /// The machine has not rebooted since `epoch` was stored, so the page cache is intact. False, too, once a start has
+    /// found a reason to doubt it.
     pub same_boot: bool,
     /// Every partition directory that exists or should exist.
     pub found: BTreeMap<TopicPartition, Found>,

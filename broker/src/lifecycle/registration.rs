@@ -1,6 +1,6 @@
 //! The steps of a registration: register with the active controller, store the epoch, prove what the restart kept.
 
-use log::data_dir::{BrokerState, DataDir};
+use log::data_dir::DataDir;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerEpoch};
 use protocol::metadata::image::MetadataImage;
@@ -20,6 +20,7 @@ use super::state::Input;
 use crate::fatal::Fatal;
 use crate::limits;
 use crate::link::{CallOptions, Repeat};
+use crate::recovery;
 use crate::restart_state::RestartState;
 
 fn command() -> CallOptions {
@@ -136,8 +137,7 @@ pub(super) async fn send_proof(
     Ok(())
 }
 
-/// Stores the new epoch. Keeps the claimed one beside it, which counts until the new one is unfenced. Tries again while
-/// the disk has no room.
+/// Stores the new epoch. Tries again while the disk has no room.
 pub(super) async fn store_epoch(
     parts: Arc<LifecycleParts>,
     events: mpsc::Sender<Event>,
@@ -145,13 +145,11 @@ pub(super) async fn store_epoch(
     epoch: BrokerEpoch,
 ) {
     let incarnation = parts.shared.controllers.history.incarnation();
-    let earlier_epoch = (claimed.0 != 0).then_some(claimed.0);
     let store = move |data: Arc<DataDir>| {
         if incarnation > 1 {
             data.store_incarnation(incarnation)?;
         }
-        let boot_id = data.boot_id()?;
-        data.store_broker_state(&BrokerState { broker_epoch: epoch.0, earlier_epoch, boot_id })
+        recovery::store_epoch(&data, epoch, claimed)
     };
     let mut tick = tokio::time::interval(Duration::from_millis(limits::STORE_RETRY_MS));
     loop {

@@ -1,6 +1,5 @@
-//! The first part of a start: the data directory and everything in it. That this start relies on the page cache is
-//! stored before recovery changes any log, and the clean-shutdown marker is removed before anything is served. After
-//! another crash the next start must rely on neither (docs/design.md, "Restarts").
+//! The first part of a start: the data directory and everything in it. It uses up nothing that the restart proof rests
+//! on, so a start that fails at any step costs the next one nothing (docs/design.md, "Restarts").
 
 use log::data_dir::{DataDir, Expected, Role};
 use log::registry::Registry;
@@ -51,7 +50,6 @@ impl Opening {
         let threads = if transport::machine::simulated().is_some() { 1 } else { RECOVERY_THREADS };
         let recovered = recover(&data, &mut registry, &*checkpoints, threads)?;
         restart_state.found = recovered.found;
-        data.clear_clean_shutdown()?;
         let history = History::of(data.incarnation()?.unwrap_or_default());
         tracing::info!(
             partitions = recovered.partitions.len(),

@@ -2,7 +2,7 @@
 
 use super::fixture::{ROOT, at, batch, format, open};
 use broker::checkpoints::NoCheckpoints;
-use broker::recovery::{Recovered, recover};
+use broker::recovery::{Recovered, read_restart_state, recover, store_epoch};
 use broker::registry_writer::key;
 use broker::restart_state::{Found, RestartState};
 use log::data_dir::DataDir;
@@ -111,6 +111,85 @@ fn unsynced_records_are_proved_when_the_process_died_and_not_when_the_machine_di
     node.write(20, FlushPolicy::Os, false);
     node.disk.crash(&mut || false);
     assert!(!node.proves(false));
+}
+
+/// A start as far as the proof. Returns whether it proves the partition; None if it fails.
+fn start_and_prove(disk: &MemStorage) -> Option<bool> {
+    let data = open(disk);
+    let state = read_restart_state(&data).ok()?;
+    let mut registry = Registry::open(data.storage(), &data.registry_dir()).ok()?;
+    let found = recover(&data, &mut registry, &NoCheckpoints, 1).ok()?.found;
+    Some(RestartState { found, ..state }.proves(at(), EPOCH))
+}
+
+/// A registered broker that was killed with records in the page cache.
+fn killed_with_unsynced_records() -> Node {
+    let node = Node::new();
+    store_epoch(&open(&node.disk), EPOCH, BrokerEpoch(0)).expect("stores");
+    node.write(20, FlushPolicy::Os, false);
+    node.disk.kill_process();
+    node
+}
+
+#[test]
+fn a_start_that_runs_out_of_descriptors_at_any_call_or_ends_later_keeps_the_proof() {
+    for allowed in 0.. {
+        let node = killed_with_unsynced_records();
+        let opens = AtomicU32::new(0);
+        node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+            let is_open = call.op == Op::Open && call.path.starts_with(Path::new(ROOT).join("partitions"));
+            // EMFILE
+            (is_open && opens.fetch_add(1, SeqCst) >= allowed)
+                .then(|| Fault::Fail(std::io::Error::from_raw_os_error(24)))
+        })));
+        let first = start_and_prove(&node.disk);
+        node.disk.set_hook(None);
+        node.disk.kill_process();
+        assert_eq!(start_and_prove(&node.disk), Some(true), "after {allowed} opened files");
+        if first.is_some() {
+            assert!(allowed > 0 && first == Some(true), "{allowed}: {first:?}");
+            return;
+        }
+    }
+}
+
+fn damage_the_third_batch(node: &Node) {
+    let files = node.disk.files_below(&Path::new(ROOT).join("partitions")).expect("there is a partition");
+    let segment = files.iter().find(|file| file.extension().is_some_and(|e| e == "log")).expect("it has a segment");
+    let in_third_batch = log::limits::SEGMENT_HEADER_BYTES + 3 * batch("record 0").len() as u64 - 2;
+    assert!(node.disk.flip(segment, in_third_batch, 1).expect("flips"));
+}
+
+#[test]
+fn a_long_tail_that_one_start_has_cut_keeps_later_ones_from_proving_the_partition() {
+    let node = killed_with_unsynced_records();
+    damage_the_third_batch(&node);
+    for start in 0..3 {
+        assert_eq!(start_and_prove(&node.disk), Some(false), "start {start}");
+        node.disk.kill_process();
+    }
+}
+
+#[test]
+fn after_a_failed_sync_in_recovery_the_page_cache_proves_nothing() {
+    let node = killed_with_unsynced_records();
+    node.disk.set_hook(Some(Box::new(|call: &Call<'_>| {
+        let fails = call.op == Op::Sync && call.path.starts_with(Path::new(ROOT).join("partitions"));
+        fails.then(|| Fault::Fail(std::io::Error::other("the disk has failed")))
+    })));
+    assert_eq!(start_and_prove(&node.disk), None);
+    node.disk.set_hook(None);
+    node.disk.kill_process();
+    assert_eq!(start_and_prove(&node.disk), Some(false));
+}
+
+#[test]
+fn the_clean_shutdown_marker_counts_until_another_epoch_is_stored() {
+    let data = open(&Node::new().disk);
+    data.mark_clean_shutdown(EPOCH.0).expect("stores");
+    store_epoch(&data, BrokerEpoch(6), EPOCH).expect("stores");
+    let state = read_restart_state(&data).expect("reads");
+    assert_eq!((state.epoch, state.earlier, state.clean), (6, Some(EPOCH.0), None));
 }
 
 /// Several flushes, the later ones through the journal.
@@ -237,18 +316,21 @@ fn a_log_whose_transactions_cannot_be_found_is_set_aside() {
 }
 
 #[test]
-fn a_log_that_is_opened_again_for_lack_of_descriptors_is_not_proved_by_what_is_left_of_it() {
-    let node = Node::new();
-    node.write(20, FlushPolicy::Os, false);
-    node.disk.kill_process();
-    let left = AtomicU32::new(1);
-    node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
-        // It is read once the log is recovered.
-        let is_note = call.op == Op::Open && call.path.ends_with("note");
-        let hit = is_note && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
-        hit.then(|| Fault::Fail(std::io::Error::from_raw_os_error(24)))
-    })));
-    assert!(!node.proves(true), "it is unknown what the first attempt cut off");
+fn a_log_that_is_opened_again_for_lack_of_descriptors_is_judged_by_what_the_first_attempt_cut() {
+    for has_long_tail in [false, true] {
+        let node = killed_with_unsynced_records();
+        if has_long_tail {
+            damage_the_third_batch(&node);
+        }
+        let left = AtomicU32::new(1);
+        node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+            // It is read once the log is recovered.
+            let is_note = call.op == Op::Open && call.path.ends_with("note");
+            let hit = is_note && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+            hit.then(|| Fault::Fail(std::io::Error::from_raw_os_error(24)))
+        })));
+        assert_eq!(node.proves(true), !has_long_tail);
+    }
 }
 
 #[test]

@@ -4,10 +4,12 @@ use crate::panics::NoPanics;
 use broker::config::Config;
 use broker::fatal::Halt;
 use broker::node::{Broker, StartError};
-use log::data_dir::{DataDir, DataDirError, Identity, Role};
+use broker::recovery::{read_restart_state, store_epoch};
+use log::data_dir::{DataDir, DataDirError, Expected, Identity, Role};
 use log::storage::Storage;
 use log::storage::file::FileStorage;
 use protocol::error::ErrorCode;
+use protocol::ids::BrokerEpoch;
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::convert::from_status;
 use protocol::rpc::pb::admin::v1::DescribeTopicsRequest;
@@ -116,6 +118,23 @@ async fn the_error_for_a_port_in_use_names_the_config_key_and_the_address() {
         let error = refusal(start(config(dir.path(), &[(key, &address)])).await);
         assert!(matches!(&error, StartError::Listen { key: named, .. } if *named == key), "{error}");
         assert!(error.to_string().contains(&address), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_start_that_ends_before_registration_leaves_what_the_proof_rests_on() {
+    let dir = Home::new();
+    format(dir.path(), 1, Role::Broker);
+    let expected = Expected { cluster_id: None, node_id: 1, role: Role::Broker };
+    let open = || DataDir::open(storage(dir.path()), dir.path(), &expected).expect("nobody has it open");
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = taken.local_addr().expect("bound").to_string();
+    store_epoch(&open(), BrokerEpoch(5), BrokerEpoch(4)).expect("stores");
+    for clean in [None, Some(5)] {
+        clean.into_iter().for_each(|epoch| open().mark_clean_shutdown(epoch).expect("stores"));
+        refusal(start(config(dir.path(), &[("client.listen", &address)])).await);
+        let state = read_restart_state(&open()).expect("reads");
+        assert_eq!((state.clean, state.same_boot), (clean, true));
     }
 }
 

@@ -10,7 +10,6 @@ use broker::lifecycle::state::{Effect, ImageSummary, Input as LifeInput};
 use broker::limits::HOUSEKEEPING_MS;
 use broker::metadata::feed::{Change, FeedFault, FeedReader};
 use broker::replica::{Lease, Now};
-use log::data_dir::BrokerState;
 use log::registry::Event;
 use protocol::ids::{BrokerEpoch, Millis, TopicPartition};
 use protocol::metadata::brokers::BrokerView;
@@ -49,11 +48,7 @@ impl Process {
     }
 
     fn store_epoch(&mut self, epoch: BrokerEpoch, now: Millis) {
-        let earlier_epoch = (self.claimed.0 != 0).then_some(self.claimed.0);
-        let stored = self.data.boot_id().and_then(|boot_id| {
-            self.data.store_broker_state(&BrokerState { broker_epoch: epoch.0, earlier_epoch, boot_id })
-        });
-        match stored {
+        match broker::recovery::store_epoch(&self.data, epoch, self.claimed) {
             Ok(()) => {
                 self.live(LifeInput::EpochStored, now);
                 self.core.register(epoch, self.now(now));

@@ -144,7 +144,6 @@ impl Process {
         let mut registry = Registry::open(data.storage(), &data.registry_dir()).map_err(|e| text(&e))?;
         let found = recover(&data, &mut registry, &*remembered, 1).map_err(|e| text(&e))?;
         restart_state.found = found.found;
-        data.clear_clean_shutdown().map_err(|e| text(&e))?;
         let mut seen = Vec::new();
         if restart_state.clean.is_some() {
             seen.push(Sometimes::CleanRestart);
