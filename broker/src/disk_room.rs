@@ -1,27 +1,37 @@
 //! Whether the disk has room for records. Produce, replication and the watcher of free space share this answer.
 //!
+//! Each [`Need`] has a floor, and that of groups and transactions is the lowest, so consumers go on when producers cannot.
+//!
 //! Invariant: between two checks of the free space no more bytes are taken than the last one found above the floor, and
-//! none while the reserve is used up. So registry entries, log states and end marks always find room.
+//! none for ordinary records while the reserve is used up. So registry entries, log states and end marks always find room.
 
 use log::data_dir::DataDir;
 use log::resource_usage::ResourceUsage;
 use log::storage::reserve::Reserve;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use transport::machine;
 
-use crate::limits::{COMPACTION_LEAVES_BYTES, DESCRIPTORS_COUNTED_EVERY, DISK_CHECK_MS, DISK_FLOOR_BYTES};
+use crate::limits::{
+    COMPACTION_LEAVES_BYTES, DESCRIPTORS_COUNTED_EVERY, DISK_CHECK_MS, DISK_COORDINATION_FLOOR_BYTES, DISK_FLOOR_BYTES,
+    DISK_REPLICATION_FLOOR_BYTES,
+};
 use crate::metrics;
+use crate::partition::io::Need;
 
 #[derive(Debug)]
 pub(crate) struct DiskRoom {
     reserve: Arc<Reserve>,
+    /// Whether produced records are refused; the next two say the same for the other needs.
     full: AtomicBool,
+    refuses_replicated: AtomicBool,
+    refuses_coordination: AtomicBool,
     short: AtomicBool,
-    left: AtomicI64,
+    /// The free bytes of the last check, less what was taken since.
+    left: AtomicU64,
     /// Free bytes and size of the file system; 0 before the first check.
     space: Mutex<(u64, u64)>,
     /// Whether the free space was ever checked; locked during a check.
@@ -41,12 +51,26 @@ struct SpaceCheck {
 impl DiskRoom {
     /// Has no room until the free space was checked.
     pub(crate) fn new(reserve: Arc<Reserve>) -> Arc<Self> {
-        let (full, short, left) = (AtomicBool::new(false), AtomicBool::new(false), AtomicI64::new(0));
-        Arc::new(Self { reserve, full, short, left, space: Mutex::default(), checked: Mutex::new(false) })
+        let (full, refuses_replicated, refuses_coordination, short, left, space, checked) = Default::default();
+        Arc::new(Self { reserve, full, refuses_replicated, refuses_coordination, short, left, space, checked })
     }
 
+    /// Whether produced records are taken.
     pub(crate) fn has_room(&self) -> bool {
-        !self.full.load(Ordering::SeqCst) && self.reserve.is_held()
+        self.has_room_for(Need::Produced)
+    }
+
+    pub(crate) fn has_room_for(&self, need: Need) -> bool {
+        !self.floor_of(need).1.load(Ordering::SeqCst) && (need == Need::Coordination || self.reserve.is_held())
+    }
+
+    /// The free bytes that must be left, and whether the need is refused.
+    fn floor_of(&self, need: Need) -> (u64, &AtomicBool) {
+        match need {
+            Need::Produced => (DISK_FLOOR_BYTES, &self.full),
+            Need::Replicated => (DISK_REPLICATION_FLOOR_BYTES, &self.refuses_replicated),
+            Need::Coordination => (DISK_COORDINATION_FLOOR_BYTES, &self.refuses_coordination),
+        }
     }
 
     /// Whether data of deleted topics should go to make room. True before records are refused, and until they are taken
@@ -72,21 +96,23 @@ impl DiskRoom {
     }
 
     /// Takes room for `bytes` of records. False: there is none until a later check finds more.
-    pub(crate) fn take(&self, bytes: usize) -> bool {
-        if !self.has_room() {
+    pub(crate) fn take(&self, need: Need, bytes: usize) -> bool {
+        if !self.has_room_for(need) {
             return false;
         }
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        let before = self.left.fetch_sub(bytes, Ordering::SeqCst);
-        let fits = before >= bytes;
+        let (floor, is_refused) = self.floor_of(need);
+        let after = |left: u64| left.checked_sub(bytes as u64).filter(|after| *after >= floor);
+        let fits = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, after).is_ok();
         if !fits {
+            is_refused.store(true, Ordering::SeqCst);
+            // A disk that refuses anything counts as full, and is reported so.
             self.full.store(true, Ordering::SeqCst);
         }
         fits
     }
 
     pub(crate) fn give_back(&self, bytes: usize) {
-        self.left.fetch_add(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::SeqCst);
+        self.left.fetch_add(bytes as u64, Ordering::SeqCst);
     }
 
     /// Takes note of the free space, and fills the reserve up again if there is room for it.
@@ -108,14 +134,17 @@ impl DiskRoom {
         }
         let full = free <= floor || !self.reserve.is_held();
         self.short.store(full || free <= 2 * DISK_FLOOR_BYTES, Ordering::SeqCst);
-        let left = free.saturating_sub(DISK_FLOOR_BYTES);
-        self.left.store(i64::try_from(left).unwrap_or(i64::MAX), Ordering::SeqCst);
+        self.left.store(free, Ordering::SeqCst);
+        // A follower that has refused records waits like producers do, or it would keep joining and leaving ISRs.
+        let is_behind = self.refuses_replicated.load(Ordering::SeqCst) || free <= DISK_REPLICATION_FLOOR_BYTES;
+        self.refuses_replicated.store(full && is_behind, Ordering::SeqCst);
+        self.refuses_coordination.store(free <= DISK_COORDINATION_FLOOR_BYTES, Ordering::SeqCst);
         self.full.store(full, Ordering::SeqCst);
         SpaceCheck { full, changed: full != (was_full && !first), floor }
     }
 
-    /// Checks the free space now and then until stopped. Without room records are refused, produced or replicated;
-    /// reads, deletes and retention go on.
+    /// Checks the free space now and then until stopped. Without room records are refused; reads, deletes, retention
+    /// and groups go on.
     pub(crate) async fn watch(self: Arc<Self>, data: Arc<DataDir>, usage: Arc<ResourceUsage>, stop: CancellationToken) {
         let mut tick = tokio::time::interval(Duration::from_millis(DISK_CHECK_MS));
         let mut checks = 0_u64;
@@ -169,9 +198,9 @@ mod tests {
     #[test]
     fn there_is_no_room_before_the_first_check() {
         let (_, _, room) = room();
-        assert!(!room.take(1));
+        assert!(!room.take(Need::Produced, 1));
         assert!(!room.check(DISK_FLOOR_BYTES + RESERVE + 1).full);
-        assert!(room.take(1));
+        assert!(room.take(Need::Produced, 1));
     }
 
     #[test]
@@ -189,7 +218,7 @@ mod tests {
         room.check(u64::MAX);
         room.check(DISK_FLOOR_BYTES + 1_000);
         for _ in 0..10 {
-            assert!(room.take(600));
+            assert!(room.take(Need::Produced, 600));
             room.give_back(600);
         }
     }
@@ -199,12 +228,29 @@ mod tests {
         let (_, _, room) = room();
         room.check(u64::MAX);
         room.check(DISK_FLOOR_BYTES + 1_000);
-        assert!(room.take(600));
-        assert!(!room.take(600), "that would reach below the floor");
-        assert!(!room.take(1), "full until a check finds more");
+        assert!(room.take(Need::Produced, 600));
+        assert!(!room.take(Need::Produced, 600), "that would reach below the floor");
+        assert!(!room.take(Need::Produced, 1), "full until a check finds more");
         assert!(room.check(DISK_FLOOR_BYTES + 1_000).full, "just above the floor is not enough to come back");
         assert!(!room.check(2 * DISK_FLOOR_BYTES + 1).full);
-        assert!(room.take(600));
+        assert!(room.take(Need::Produced, 600));
+    }
+
+    #[test]
+    fn followers_go_on_longer_than_producers_and_groups_longest() {
+        let (_, _, room) = room();
+        let taken = |free| {
+            room.check(free);
+            [Need::Produced, Need::Replicated, Need::Coordination].map(|need| room.take(need, 1))
+        };
+        assert_eq!(taken(u64::MAX), [true, true, true]);
+        assert_eq!(taken(DISK_FLOOR_BYTES), [false, true, true]);
+        assert_eq!(taken(DISK_REPLICATION_FLOOR_BYTES), [false, false, true]);
+        assert_eq!(taken(DISK_COORDINATION_FLOOR_BYTES + 1), [false, false, true]);
+        assert!(!room.take(Need::Coordination, 1), "that would reach below the last floor");
+        assert_eq!(taken(DISK_COORDINATION_FLOOR_BYTES), [false, false, false]);
+        assert_eq!(taken(2 * DISK_FLOOR_BYTES), [false, false, true]);
+        assert_eq!(taken(2 * DISK_FLOOR_BYTES + 1), [true, true, true]);
     }
 
     #[test]
@@ -248,7 +294,7 @@ mod tests {
         storage.create_dir(Path::new("/a")).expect_err("no room, even so");
         disk.set_hook(None);
         assert!(!reserve.is_held());
-        assert!(!room.take(1), "without waiting for a check");
+        assert!(!room.take(Need::Produced, 1), "without waiting for a check");
         assert!(room.check(DISK_FLOOR_BYTES).full);
         assert!(room.check(2 * DISK_FLOOR_BYTES + RESERVE - 1).full, "not even the reserve fits");
         let check = room.check(2 * DISK_FLOOR_BYTES + RESERVE + 1);

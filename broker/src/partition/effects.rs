@@ -6,7 +6,7 @@ use protocol::batch::{Header, Parts};
 use protocol::ids::LeaderEpoch;
 
 use super::Partition;
-use super::io::{IsrProposal, PartitionIo, RegistryEntry, Subscription};
+use super::io::{IsrProposal, Need, PartitionIo, RegistryEntry, Subscription};
 use crate::fatal::Fatal;
 use crate::replica::effect::{Effect, FatalReason};
 use crate::replica::input::Input;
@@ -149,7 +149,9 @@ impl Partition {
         let result = match produced {
             _ if noted.is_err() => noted,
             true => self.append_produced(base, leader_epoch, out),
-            false if !out.has_room() => return Ok(Input::AppendFailed { end: self.log.end_offset() }),
+            false if !out.has_room(self.at, Need::of_pushed(&self.payload)) => {
+                return Ok(Input::AppendFailed { end: self.log.end_offset() });
+            }
             false => self.append_pushed(base, end, self.arrival(out)),
         };
         match result {

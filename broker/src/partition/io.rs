@@ -3,7 +3,7 @@
 
 use log::FlushJob;
 use log::retention::Arrival;
-use protocol::batch::Parts;
+use protocol::batch::{Header, Parts};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
@@ -11,8 +11,9 @@ use protocol::metadata::configs::FlushPolicy;
 use crate::fatal::Fatal;
 use crate::replica::Checkpoint;
 use crate::replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
-use crate::replica::input::{RequestId, SubscriptionId, ToFollower};
+use crate::replica::input::{Produce, RequestId, SubscriptionId, ToFollower};
 use crate::replica::read::WireState;
+use crate::replica::transactions::TransactionBatch;
 
 /// Batches on their way to a follower, with what travels beside them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +47,35 @@ pub enum RegistryEntry {
     Directory,
     /// The flush policy in force.
     Policy(FlushPolicy),
+}
+
+/// What room on the disk is needed for. As a disk fills up, these are refused in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Need {
+    /// Records from a producer.
+    Produced,
+    /// Records that a leader has accepted.
+    Replicated,
+    /// What consumers need to go on: the markers that end transactions. Everything in the coordinators' topics counts
+    /// as this, too.
+    Coordination,
+}
+
+impl Need {
+    /// Of batches that a leader pushes.
+    pub(crate) fn of_pushed<'a>(batches: impl IntoIterator<Item = &'a Parts>) -> Self {
+        let is_marker =
+            |batch: &Parts| Header::parse(batch.parts()[0]).is_ok_and(|header| header.attributes.is_control());
+        if batches.into_iter().all(is_marker) { Self::Coordination } else { Self::Replicated }
+    }
+
+    /// Of a batch that a leader is to append.
+    pub(crate) fn of_produced(request: &Produce) -> Self {
+        match request.transaction {
+            Some(TransactionBatch::Marker { .. }) => Self::Coordination,
+            _ => Self::Produced,
+        }
+    }
 }
 
 /// A change of the ISR to ask for.
@@ -92,7 +122,7 @@ pub trait PartitionIo {
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
     /// Whether the disk has room for records that a leader pushes. For produced ones room was taken before.
-    fn has_room(&self) -> bool;
+    fn has_room(&self, at: TopicPartition, need: Need) -> bool;
     /// The time for records that get theirs from the leader, ms since 1970.
     fn wall_ms(&self) -> i64;
     /// The time at which records arrive, for their retention: two times if this broker's clock and the controllers'
@@ -116,4 +146,23 @@ pub trait PartitionIo {
     fn stable_moved(&mut self, _at: TopicPartition) {}
     /// Stops the process.
     fn fatal(&mut self, fatal: Fatal);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::markers::batch_of;
+    use crate::replica::transactions::Marker;
+    use bytes::Bytes;
+    use protocol::batch::{BatchBuilder, Compression};
+
+    #[test]
+    fn only_a_push_of_nothing_but_markers_may_use_the_room_of_coordinators() {
+        let marker = Parts::from(batch_of(&Marker { producer: 7, epoch: 0, coordinator_epoch: 0, commit: true }, 0));
+        let mut records = BatchBuilder::new(Compression::None);
+        records.push(0, None, Some(b"a"), &[]).expect("small");
+        let records = Parts::from(Bytes::from(records.build().expect("not empty")));
+        assert_eq!(Need::of_pushed([&marker, &marker]), Need::Coordination);
+        assert_eq!(Need::of_pushed([&marker, &records]), Need::Replicated);
+    }
 }

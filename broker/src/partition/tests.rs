@@ -4,7 +4,7 @@ mod compaction;
 mod producers;
 mod transactions;
 
-use super::io::{IsrProposal, PushedBatches, Subscription};
+use super::io::{IsrProposal, Need, PushedBatches, Subscription};
 use super::*;
 use crate::replica::effect::{LogEndReport, ToLeader};
 use crate::replica::input::{Acks, FollowerLog, IsrOutcome, RequestId, ToFollower};
@@ -64,7 +64,7 @@ impl PartitionIo for Queue {
     fn may_push(&self, _: Subscription) -> bool {
         true
     }
-    fn has_room(&self) -> bool {
+    fn has_room(&self, _: TopicPartition, _: Need) -> bool {
         !self.disk_full
     }
     fn wall_ms(&self) -> i64 {

@@ -24,7 +24,7 @@ use std::sync::atomic::AtomicU32;
 use crate::limits;
 use crate::metadata::reconcile::Local;
 use crate::metrics::{Gauges, RETENTION_UNBELIEVED_MS};
-use crate::partition::io::{PartitionInstance, PartitionIo, RegistryEntry, Subscription};
+use crate::partition::io::{Need, PartitionInstance, PartitionIo, RegistryEntry, Subscription};
 use crate::partition::{FoundOffset, OffsetQuestion, Opened, Partition, flushed_too_late};
 use crate::replica::RoleName;
 use crate::replica::effect::ProduceOutcome;
@@ -37,7 +37,7 @@ use compactions::Compactions;
 /// What a shard needs done around it, besides what its partitions do.
 pub trait CoreIo: PartitionIo {
     /// Takes room on the disk for so many bytes of records. False: there is none.
-    fn take_room(&mut self, bytes: usize) -> bool;
+    fn take_room(&mut self, at: TopicPartition, need: Need, bytes: usize) -> bool;
     /// Gives back room that was taken and not used.
     fn give_back_room(&mut self, bytes: usize);
     /// Whether so many flushes wait that idle logs should not add theirs.
@@ -257,7 +257,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     fn pushed(&mut self, at: TopicPartition, input: Input, payload: VecDeque<Parts>, now: Now) {
         let end = |core: &Self| core.partitions.get(&at).map(|partition| partition.log().end_offset());
         let (bytes, before) = (payload.iter().map(Parts::len).sum::<usize>(), end(self));
-        let taken = self.io.take_room(bytes);
+        let taken = self.io.take_room(at, Need::of_pushed(&payload), bytes);
         if !taken {
             tracing::debug!(partition = %at, "no room for a pushed batch");
         }
@@ -275,7 +275,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let (bytes, end) = (batch.len(), partition.log().end_offset());
         let leads = matches!(partition.replica().role(), RoleName::Leader(_));
-        let taken = leads && self.io.take_room(bytes);
+        let taken = leads && self.io.take_room(at, Need::of_produced(&request), bytes);
         if leads && !taken && !partition.replica().has_stored(&request, now) {
             return partition.refuse(&request, ErrorCode::DiskFull, now, &mut self.io);
         }

@@ -33,7 +33,9 @@ use crate::lease_cell::LeaseCell;
 use crate::limits;
 use crate::metadata::follower::Images;
 use crate::metrics::{ISR_CHANGES, REASSIGNMENT_BYTES_OUT, ShardMetrics};
-use crate::partition::io::{IsrProposal, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription};
+use crate::partition::io::{
+    IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
+};
 use crate::registry_writer::RegistryWriter;
 use crate::removal::Remover;
 use crate::replica::Checkpoint;
@@ -96,6 +98,11 @@ pub(crate) struct Services {
 }
 
 impl ShardIo {
+    /// Whether the partition is the log of a coordinator of groups or transactions.
+    fn is_coordinated(&self, at: TopicPartition) -> bool {
+        self.image.topics.get(at.topic).is_some_and(|topic| topic.is_internal())
+    }
+
     pub(super) fn new(services: Services, shard: ShardSender) -> Self {
         Self {
             services,
@@ -271,8 +278,9 @@ impl PartitionIo for ShardIo {
         stream.push(to.number, &push);
     }
 
-    fn has_room(&self) -> bool {
-        self.services.disk.has_room()
+    fn has_room(&self, at: TopicPartition, need: Need) -> bool {
+        let disk = &self.services.disk;
+        disk.has_room_for(need) || (self.is_coordinated(at) && disk.has_room_for(Need::Coordination))
     }
 
     fn wall_ms(&self) -> i64 {
@@ -325,8 +333,9 @@ impl PartitionIo for ShardIo {
 }
 
 impl CoreIo for ShardIo {
-    fn take_room(&mut self, bytes: usize) -> bool {
-        self.services.disk.take(bytes)
+    fn take_room(&mut self, at: TopicPartition, need: Need, bytes: usize) -> bool {
+        let disk = &self.services.disk;
+        disk.take(need, bytes) || (self.is_coordinated(at) && disk.take(Need::Coordination, bytes))
     }
 
     fn give_back_room(&mut self, bytes: usize) {

@@ -2,7 +2,9 @@
 //! entry is saved or an answer comes.
 
 use broker::fatal::Fatal;
-use broker::partition::io::{IsrProposal, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription};
+use broker::partition::io::{
+    IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
+};
 use broker::partition::{Opened, Partition, log_config};
 use broker::replica::Checkpoint;
 use broker::replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
@@ -70,7 +72,7 @@ impl PartitionIo for RecordingIo {
     fn may_push(&self, _: Subscription) -> bool {
         self.credit > 0
     }
-    fn has_room(&self) -> bool {
+    fn has_room(&self, _: TopicPartition, _: Need) -> bool {
         true
     }
     fn wall_ms(&self) -> i64 {

@@ -3,7 +3,7 @@
 
 use broker::fatal::Fatal;
 use broker::partition::io::RegistryEntry;
-use broker::partition::io::{IsrProposal, PartitionInstance, PartitionIo, PushedBatches, Subscription};
+use broker::partition::io::{IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, Subscription};
 use broker::partition::{Opened, Partition, log_config};
 use broker::replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
 use broker::replica::input::{Acks, Input, Produce, RequestId, SubscriptionId, ToFollower};
@@ -61,7 +61,7 @@ impl PartitionIo for Around {
     fn push(&mut self, _: Subscription, push: PushedBatches) {
         assert!(push.high_watermark.is_none_or(|hw| hw >= push.log_start), "a high watermark below the log start");
     }
-    fn has_room(&self) -> bool {
+    fn has_room(&self, _: TopicPartition, _: Need) -> bool {
         true
     }
     fn wall_ms(&self) -> i64 {

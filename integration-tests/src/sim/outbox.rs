@@ -2,7 +2,9 @@
 
 use broker::fatal::Fatal;
 use broker::lifecycle::clocks::WallTime;
-use broker::partition::io::{IsrProposal, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription};
+use broker::partition::io::{
+    IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
+};
 use broker::replica::Checkpoint;
 use broker::replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
 use broker::replica::input::{RequestId, ToFollower};
@@ -67,7 +69,7 @@ impl PartitionIo for Outbox {
         self.credits || !self.out.iter().any(|out| matches!(out, Out::Push(other, _) if *other == to))
     }
 
-    fn has_room(&self) -> bool {
+    fn has_room(&self, _: TopicPartition, _: Need) -> bool {
         !self.full
     }
 
@@ -119,7 +121,7 @@ impl PartitionIo for Outbox {
 }
 
 impl CoreIo for Outbox {
-    fn take_room(&mut self, _: usize) -> bool {
+    fn take_room(&mut self, _: TopicPartition, _: Need, _: usize) -> bool {
         !(self.full || self.refuses)
     }
 

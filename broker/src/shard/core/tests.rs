@@ -5,7 +5,7 @@ use crate::fatal::Fatal;
 use crate::metadata::feed::Change;
 use crate::metadata::reconcile::Op;
 use crate::metadata::reconcile::tests::{at, image};
-use crate::partition::io::{IsrProposal, PushedBatches};
+use crate::partition::io::{IsrProposal, Need, PushedBatches};
 use crate::replica::Checkpoint;
 use crate::replica::effect::{LogEndReport, ToLeader};
 use crate::replica::lease::Lease;
@@ -48,7 +48,7 @@ impl PartitionIo for TestIo {
     }
     fn copied(&mut self, _: Subscription, _: usize) {}
     fn push(&mut self, _: Subscription, _: PushedBatches) {}
-    fn has_room(&self) -> bool {
+    fn has_room(&self, _: TopicPartition, _: Need) -> bool {
         true
     }
     fn wall_ms(&self) -> i64 {
@@ -68,7 +68,7 @@ impl PartitionIo for TestIo {
 }
 
 impl CoreIo for TestIo {
-    fn take_room(&mut self, _: usize) -> bool {
+    fn take_room(&mut self, _: TopicPartition, _: Need, _: usize) -> bool {
         true
     }
     fn give_back_room(&mut self, _: usize) {}
