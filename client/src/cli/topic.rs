@@ -243,12 +243,17 @@ fn factor_text(topic: &wire::TopicDescription) -> String {
 
 fn describe_text(topic: &wire::TopicDescription, configs: Option<&[wire::ConfigValue]>) -> String {
     let (replicas, dcs) = (topic.min_insync_replicas, topic.min_insync_dcs);
+    let has_fewer = topic.partitions.iter().any(|p| p.replicas.len() < replicas as usize);
+    let fewer = if has_fewer { ", or all where a partition has fewer" } else { "" };
     let head = facts(&[
         ("topic", topic.name.clone()),
         ("id", uuid(&topic.topic_id)),
         ("partitions", topic.partition_count.to_string()),
         ("replicas", factor_text(topic)),
-        ("durability", format!("acks=all needs at least {replicas} in-sync replicas in at least {dcs} data centre(s)")),
+        (
+            "durability",
+            format!("acks=all needs at least {replicas} in-sync replicas in at least {dcs} data centre(s){fewer}"),
+        ),
         ("configs", config_text(&topic.configs)),
     ]);
     let row = |p: &wire::PartitionState| {
