@@ -82,6 +82,10 @@ pub const HEADERS_READ_BYTES: usize = 16 * 1024;
 /// search stops, it returns the first record that it did not see.
 pub const SEARCH_DECOMPRESSED_BYTES_MAX: usize = 100 * 1024 * 1024;
 
+/// Segments with wrong headers for which a log keeps the real timestamps between any two index entries, in a thousandth
+/// of their size. One search needs five at most.
+pub const CHECKED_SEGMENTS_KEPT: usize = 8;
+
 /// What opening a segment counts for while timestamps are checked, in bytes of records that could be read in that time.
 pub const TIMES_CHECK_OPENING_BYTES: u64 = 64 * 1024;
 

@@ -8,7 +8,6 @@ use protocol::ids::LeaderEpoch;
 
 use super::Partition;
 use super::io::PartitionIo;
-use crate::limits::TIMES_CHECK_STEP_BYTES;
 use crate::replica::input::Input;
 use crate::replica::lease::Now;
 use crate::replica::read::{FetchQuery, ReadRefusal};
@@ -82,16 +81,21 @@ impl Partition {
         read.map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
     }
 
-    /// Takes the next step in checking timestamps that an older release has stored, if this replica would answer a
+    /// Checks about `bytes` more of the timestamps that an older release has stored, if this replica would answer a
     /// search by time.
     pub(crate) fn check_times(
         &mut self,
+        (question, bytes): (OffsetQuestion, u64),
         leader_epoch: Option<LeaderEpoch>,
         now: Now,
         out: &mut dyn PartitionIo,
     ) -> Result<TimesChecked, ReadRefusal> {
         self.replica.latest(leader_epoch, now)?;
-        let checked = self.log.check_times(TIMES_CHECK_STEP_BYTES, out.arrival().latest);
+        let timestamp = match question {
+            OffsetQuestion::Time(time) | OffsetQuestion::StableTime(time) => Some(time),
+            _ => None,
+        };
+        let checked = self.log.prepare_search(timestamp, bytes, out.arrival().latest);
         checked.map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
     }
 

@@ -327,10 +327,11 @@ impl<Io: CoreIo> ShardCore<Io> {
     pub(crate) fn check_times(
         &mut self,
         at: TopicPartition,
+        (question, bytes): (OffsetQuestion, u64),
         leader_epoch: Option<LeaderEpoch>,
         now: Now,
     ) -> (Result<TimesChecked, ReadRefusal>, WireState) {
-        self.ask(at, |partition, io| partition.check_times(leader_epoch, now, io))
+        self.ask(at, |partition, io| partition.check_times((question, bytes), leader_epoch, now, io))
     }
 
     /// Whether a client may read there, and what the replica knows. Brings no records.

@@ -230,7 +230,7 @@ pub(crate) struct ListOffset {
     pub(crate) at: TopicPartition,
     pub(crate) question: OffsetQuestion,
     pub(crate) leader_epoch: Option<LeaderEpoch>,
-    /// The request can wait for a check of stored timestamps even if there is no sign that it is needed.
+    /// The request can still wait for a step in the check of stored timestamps.
     pub(crate) has_time: bool,
     /// None = there is no such record.
     pub(crate) reply: oneshot::Sender<PartitionAnswer<Option<FoundOffset>>>,

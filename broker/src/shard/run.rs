@@ -237,8 +237,10 @@ impl Shard {
     fn list_offset(&mut self, list: ListOffset) {
         let ListOffset { at, question, leader_epoch, has_time, reply } = list;
         let now = self.now();
+        // A request may name thousands of partitions, so nothing more is read once its time is up.
+        let step = (question, if has_time { limits::TIMES_CHECK_STEP_BYTES } else { 0 });
         let may_answer = |checked| checked == TimesChecked::All || (checked == TimesChecked::Partly && !has_time);
-        let (outcome, known) = match question.is_search().then(|| self.core.check_times(at, leader_epoch, now)) {
+        let (outcome, known) = match question.is_search().then(|| self.core.check_times(at, step, leader_epoch, now)) {
             Some((Err(refusal), known)) => (Err(self.core.io.read_refusal(at, refusal)), known),
             Some((Ok(checked), known)) if !may_answer(checked) => {
                 let text = format!("the timestamps that are stored in partition {at} are being checked: ask again");

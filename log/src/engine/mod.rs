@@ -31,7 +31,7 @@ use self::compact::CleanPart;
 use self::config::LogConfig;
 use self::segments::{Active, Frozen};
 use self::shared::Shared;
-use self::times::TimesCheck;
+use self::times::TimesChecks;
 use crate::epochs::EpochTable;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::retention::SegmentMeta;
@@ -81,8 +81,8 @@ pub struct Log {
     clean_part: Option<CleanPart>,
     /// Shared with each [`head::HeadJob`] whose outcome is not applied yet.
     head_jobs: Arc<()>,
-    /// How far [`Log::check_times`] has come in a segment.
-    times_check: Option<TimesCheck>,
+    /// What [`Log::check_times`] is doing and has found.
+    times_checks: TimesChecks,
     /// Indexes of frozen segments, most recently used last.
     loaded: Mutex<Vec<(u64, Arc<SegmentIndex>)>>,
 }

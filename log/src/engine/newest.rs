@@ -45,15 +45,7 @@ impl Log {
     fn newest_time_in(&self, segment: &Opened, upto: u64) -> Result<i64, Damage> {
         let index = &segment.index;
         if self.has_times_in_records(index.base) {
-            let mut newest = i64::MIN;
-            self.walk_readable(segment, |header, bytes| {
-                if header.base_offset >= upto {
-                    return Some(());
-                }
-                newest = newest.max(self.newest_time_of_records(header, bytes));
-                None
-            })?;
-            return Ok(newest);
+            return self.newest_time_by_records(segment, upto);
         }
         let (mut newest, mut from) = (index.newest_between(self.start, upto), self.start);
         while let Some((entry, end)) = index.next_by_time(from, newest.saturating_add(1))
@@ -69,6 +61,25 @@ impl Log {
                 None
             })?;
             from = end.offset;
+        }
+        Ok(newest)
+    }
+
+    /// The same for a segment whose headers cannot be believed.
+    fn newest_time_by_records(&self, segment: &Opened, upto: u64) -> Result<i64, Damage> {
+        let (mut stretches, mut newest) = (self.stretches(segment), i64::MIN);
+        stretches.retain(|stretch| stretch.entry.offset < upto);
+        stretches.sort_by_key(|stretch| std::cmp::Reverse(stretch.newest_at_most));
+        for stretch in stretches {
+            if stretch.newest_at_most <= newest {
+                break;
+            }
+            self.walk(segment, stretch.entry, stretch.end, |header, bytes| {
+                if header.base_offset < upto && header.next_offset() > self.start {
+                    newest = newest.max(self.newest_time_of_records(header, bytes));
+                }
+                None::<()>
+            })?;
         }
         Ok(newest)
     }

@@ -14,6 +14,7 @@ use super::config::LogConfig;
 use super::recovery::{Recovery, Scan, scan};
 use super::segments::Active;
 use super::shared::Shared;
+use super::times::TimesChecks;
 use super::truncate::move_to_former;
 use super::{Log, dates};
 use crate::error::{Damage, LogError};
@@ -76,7 +77,7 @@ impl Log {
             compactions: Arc::default(),
             clean_part: None,
             head_jobs: Arc::default(),
-            times_check: None,
+            times_checks: TimesChecks::default(),
             loaded: Mutex::new(Vec::new()),
         };
         log.remove_garbage(names_unsynced, &garbage, &of_former)?;

@@ -305,6 +305,9 @@ impl Log {
             return Err(damaged(format!("batch has leader epoch {epoch:?}, the log has {known:?} there")));
         }
         let len = header.total_len();
+        if len > MAX_BATCH_BYTES_CEILING {
+            return Err(damaged(format!("batch announces {len} bytes, more than any batch may have")));
+        }
         if cursor.position + len as u64 > segment.index.end {
             return Err(damaged(format!("batch of {len} bytes passes the end of the segment")));
         }
@@ -425,7 +428,7 @@ impl Log {
     }
 
     /// Offset and timestamp of the first record with a timestamp of at least `timestamp` (ms); `None` if there is none.
-    /// It may be an earlier record, see [`batch::find_time`]. Call [`Log::check_times`] first.
+    /// It may be an earlier record, see [`batch::find_time`]. Call [`Log::prepare_search`] first.
     /// Errors: damage that a second read finds, too.
     pub fn offset_for_time(&self, timestamp: i64) -> Result<Option<(u64, i64)>, LogError> {
         self.shared.check()?;
@@ -448,8 +451,16 @@ impl Log {
         let limits = Limits { max_decompressed_bytes: SEARCH_DECOMPRESSED_BYTES_MAX, ..Limits::default() };
         let find = |bytes: &[u8]| batch::find_time(&Bytes::copy_from_slice(bytes), self.start, timestamp, &limits);
         if self.has_times_in_records(segment.index.base) {
-            let has_it = |header: &Header, bytes: &[u8]| newest_time(header, bytes).0 >= timestamp;
-            return self.walk_readable(segment, |header, bytes| if has_it(header, bytes) { find(bytes) } else { None });
+            for stretch in self.stretches(segment).into_iter().filter(|stretch| stretch.newest_at_most >= timestamp) {
+                let found = self.walk(segment, stretch.entry, stretch.end, |header, bytes| {
+                    let may_have = header.next_offset() > self.start && newest_time(header, bytes).0 >= timestamp;
+                    if may_have { find(bytes) } else { None }
+                })?;
+                if found.is_some() {
+                    return Ok(found);
+                }
+            }
+            return Ok(None);
         }
         let mut from = self.start;
         while let Some((entry, end)) = segment.index.next_by_time(from, timestamp) {

@@ -1,9 +1,12 @@
 //! Comparing the records of a segment with the headers of their batches, where those may have a wrong largest timestamp
 //! (see `segment/times.rs`).
 //!
-//! Each such segment is read once, in steps of limited size. The result goes into its end mark. Batches and index files
-//! are never changed, so replicas keep the same bytes, and older releases can still open the log.
+//! Each such segment is read once, in steps of limited size. The result goes into its end mark. If headers are wrong,
+//! searches go by the real timestamps between the index entries. These are kept for a few segments, and are read again,
+//! also in steps, when a search needs another one. Batches and index files are never changed,
+//! so replicas keep the same bytes, and older releases can still open the log.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,8 +15,8 @@ use protocol::batch::{self, Header, Limits};
 use super::Log;
 use super::read::{Opened, retry_read};
 use crate::error::{Damage, LogError};
-use crate::limits::{SEARCH_DECOMPRESSED_BYTES_MAX, TIMES_CHECK_OPENING_BYTES};
-use crate::segment::{Dates, EndMark, Identity, Times};
+use crate::limits::{CHECKED_SEGMENTS_KEPT, SEARCH_DECOMPRESSED_BYTES_MAX, TIMES_CHECK_OPENING_BYTES};
+use crate::segment::{ChainPoint, Dates, EndMark, Entry, Identity, Times};
 
 /// How far the timestamps of a log are checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,15 +29,44 @@ pub enum TimesChecked {
     WrongOnesLeft,
 }
 
-/// How far the check of one segment has come.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct TimesCheck {
+/// What the checks of a log keep in memory.
+#[derive(Debug, Default)]
+pub(super) struct TimesChecks {
+    running: Option<TimesCheck>,
+    /// The last ones that have found wrong headers, the oldest first.
+    finished: VecDeque<TimesCheck>,
+}
+
+/// The check of one segment.
+#[derive(Debug)]
+struct TimesCheck {
     generation: u64,
     identity: Identity,
-    /// Offset of the index entry at which it goes on.
+    found: Found,
+}
+
+/// What was found in a part of a segment.
+#[derive(Debug)]
+struct Found {
+    /// Offset at which the part ends.
     next: u64,
-    newest: i64,
-    found_wrong: bool,
+    /// The offset of each index entry, and the largest timestamp of the records from there to the next one.
+    newest: Vec<(u64, i64)>,
+    has_wrong: bool,
+}
+
+impl Found {
+    fn nothing(next: u64) -> Self {
+        Self { next, newest: Vec::new(), has_wrong: false }
+    }
+}
+
+/// The batches from one index entry to the next.
+pub(super) struct Stretch<'a> {
+    /// No record there has a larger timestamp.
+    pub(super) newest_at_most: i64,
+    pub(super) entry: &'a Entry,
+    pub(super) end: ChainPoint,
 }
 
 /// The largest timestamp of a batch's records, and how many bytes were read for it. The header is believed if the
@@ -46,30 +78,104 @@ pub(super) fn newest_time(header: &Header, batch: &[u8]) -> (i64, usize) {
 }
 
 impl Log {
+    /// Does about `bytes` of the reading that has to come before a search for `timestamp`, or for the newest record if
+    /// that is `None`. Once it returns [`TimesChecked::All`], the search is exact and reads little. Otherwise as
+    /// [`Log::check_times`].
+    pub fn prepare_search(
+        &mut self,
+        timestamp: Option<i64>,
+        bytes: u64,
+        now_ms: i64,
+    ) -> Result<TimesChecked, LogError> {
+        match self.check_times(bytes, now_ms)? {
+            TimesChecked::All => {
+                let searched = self.segments_searched(timestamp);
+                self.check_segments(&searched, bytes, now_ms)
+            }
+            unfinished => Ok(unfinished),
+        }
+    }
+
     /// Compares about `bytes` of records with their headers, in segments where that was never done, the newest first.
-    /// Call it before a search by time: it reads nothing in a log whose batches were checked when they came. `now_ms` is
-    /// the wall time. Errors: damage that a second read finds, too; those of the disk.
+    /// It reads nothing in a log whose batches were checked when they came. `now_ms` is the wall time. Errors: damage
+    /// that a second read finds, too; those of the disk.
     pub fn check_times(&mut self, bytes: u64, now_ms: i64) -> Result<TimesChecked, LogError> {
+        self.check_segments(&[], bytes, now_ms)
+    }
+
+    /// The same, and also for the segments at `searched` if their real timestamps are not in memory.
+    fn check_segments(&mut self, searched: &[u64], bytes: u64, now_ms: i64) -> Result<TimesChecked, LogError> {
         self.shared.check()?;
         let mut left = bytes;
-        while let Some(base) = self.unchecked_segment() {
+        while let Some(base) = self.next_to_check(searched) {
             if left == 0 {
                 return Ok(if self.shows_wrong_times() { TimesChecked::WrongOnesLeft } else { TimesChecked::Partly });
             }
             let segment = self.segment_at(base)?;
             let (generation, identity) = (self.generation, segment.identity);
-            let fresh = TimesCheck { generation, identity, next: base, newest: i64::MIN, found_wrong: false };
-            let begun = self.times_check.filter(|check| (check.generation, check.identity) == (generation, identity));
-            let (check, read) = retry_read(|| Ok(self.compare_times(&segment, begun.unwrap_or(fresh), left)?))?;
+            let begun = self.times_checks.running.take();
+            let begun = begun.filter(|check| (check.generation, check.identity) == (generation, identity));
+            let mut check = begun.unwrap_or_else(|| TimesCheck { generation, identity, found: Found::nothing(base) });
+            let from = check.found.next;
+            let (more, read) = retry_read(|| Ok(self.compare_times(&segment, from, left)?))?;
             left = left.saturating_sub(read + TIMES_CHECK_OPENING_BYTES);
-            self.times_check = Some(check).filter(|check| check.next < segment.index.next);
+            check.found.next = more.next;
+            check.found.newest.extend(more.newest);
+            check.found.has_wrong |= more.has_wrong;
+            let is_finished = check.found.next >= segment.index.next;
             drop(segment);
-            if self.times_check.is_none() {
+            if is_finished {
                 let noted = self.note_times(&check, now_ms);
                 self.shared.guard(noted)?;
+                self.keep_finished(check);
+            } else {
+                self.times_checks.running = Some(check);
             }
         }
+        self.times_checks.running = None;
         Ok(TimesChecked::All)
+    }
+
+    /// A check that has begun comes first, so that searches for different times cannot undo each other's work.
+    fn next_to_check(&self, searched: &[u64]) -> Option<u64> {
+        let running = self.times_checks.running.as_ref().map(|check| check.identity.base);
+        let running = running.filter(|running| self.readable_marks().any(|(base, _)| base == *running));
+        let is_missing = |base: &u64| self.has_times_in_records(*base) && self.found_in(*base).is_none();
+        running.or_else(|| self.unchecked_segment()).or_else(|| searched.iter().copied().find(is_missing))
+    }
+
+    /// The segments that a search is likely to read. In any other one with wrong headers, it reads all records.
+    fn segments_searched(&self, timestamp: Option<i64>) -> Vec<u64> {
+        let newest = |(base, mark): (u64, EndMark)| (base, mark.times.newest(mark.max_timestamp));
+        let mut all: Vec<(u64, i64)> = self.readable_marks().map(newest).collect();
+        all.reverse();
+        let wanted = timestamp.or(all.iter().map(|(_, newest)| *newest).max()).unwrap_or(i64::MAX);
+        // Two, since the records that make the first one so new may be below the log start.
+        let mut searched: Vec<_> = all.iter().filter(|(_, newest)| *newest >= wanted).take(2).collect();
+        if timestamp.is_none() {
+            // Only a part of these may count.
+            searched.extend(all.first().into_iter().chain(all.iter().rev().take(2)));
+        }
+        searched.into_iter().map(|(base, _)| *base).collect()
+    }
+
+    fn keep_finished(&mut self, check: TimesCheck) {
+        let finished = &mut self.times_checks.finished;
+        finished.retain(|other| other.identity.base != check.identity.base);
+        if check.found.has_wrong {
+            finished.push_back(check);
+        }
+        if finished.len() > CHECKED_SEGMENTS_KEPT {
+            finished.pop_front();
+        }
+    }
+
+    /// What the check of the segment at `base` has found, if that is in memory and still true.
+    fn found_in(&self, base: u64) -> Option<&Found> {
+        let active = || self.active.as_ref().map(|active| active.file.identity);
+        let identity = self.frozen.get(&base).map(|frozen| frozen.identity).or_else(active)?;
+        let is_its = |check: &&TimesCheck| (check.generation, check.identity) == (self.generation, identity);
+        self.times_checks.finished.iter().find(is_its).map(|check| &check.found)
     }
 
     /// The base offset and the end of each segment that has records from the log start on, the newest first.
@@ -91,34 +197,36 @@ impl Log {
             Times::Doubtful | Times::InRecords { .. } => true,
         };
         let active = self.active.as_ref().filter(|active| active.index.times.needs_check());
-        self.times_check.is_some_and(|check| check.found_wrong)
+        self.times_checks.running.as_ref().is_some_and(|check| check.found.has_wrong)
             || active.is_some_and(|active| active.index.has_stretch_without_times())
             || self.readable_marks().any(|(_, mark)| shows(mark))
     }
 
-    /// Goes on with a check for about `bytes`. Also returns how many it has read.
-    fn compare_times(&self, segment: &Opened, mut check: TimesCheck, bytes: u64) -> Result<(TimesCheck, u64), Damage> {
-        let (index, mut read) = (&segment.index, 0);
-        while check.next < index.next && read < bytes {
-            let entry = index.floor(check.next).expect("a segment with records has an index entry at its base");
-            let end = index.chain_point_after(entry.offset);
+    /// Compares about `bytes`, from the index entry at the offset `from` on. Also returns how many it has read.
+    fn compare_times(&self, segment: &Opened, from: u64, bytes: u64) -> Result<(Found, u64), Damage> {
+        let (index, mut found, mut read) = (&segment.index, Found::nothing(from), 0);
+        while found.next < index.next && read < bytes {
+            let entry = index.floor(found.next).expect("a segment with records has an index entry at its base");
+            let (end, mut of_stretch) = (index.chain_point_after(entry.offset), i64::MIN);
             self.walk(segment, entry, end, |header, batch| {
                 let (newest, decoded) = newest_time(header, batch);
                 read += decoded as u64;
                 if header.record_count > 0 {
-                    check.newest = check.newest.max(newest);
-                    check.found_wrong |= newest != header.max_timestamp;
+                    of_stretch = of_stretch.max(newest);
+                    found.has_wrong |= newest != header.max_timestamp;
                 }
                 None::<()>
             })?;
-            check.next = end.offset;
+            found.newest.push((entry.offset, of_stretch));
+            found.next = end.offset;
         }
-        Ok((check, read))
+        Ok((found, read))
     }
 
     /// Takes over what a finished check has found.
     fn note_times(&mut self, check: &TimesCheck, now_ms: i64) -> Result<(), LogError> {
-        let TimesCheck { identity: Identity { base, .. }, newest, found_wrong, .. } = *check;
+        let (base, found_wrong) = (check.identity.base, check.found.has_wrong);
+        let newest = check.found.newest.iter().map(|(_, newest)| *newest).max().unwrap_or(i64::MIN);
         let times = if found_wrong { Times::InRecords { newest } } else { Times::InHeaders };
         // As at arrival, a time in the future says nothing about the age of a record.
         let is_younger = |dates: &Dates| found_wrong && (dates.newest..=now_ms).contains(&newest);
@@ -130,6 +238,9 @@ impl Log {
             (index.times, index.dates) = (times, index.dates.map(corrected));
             return Ok(());
         };
+        if frozen.mark.times == times {
+            return Ok(());
+        }
         let dates = frozen.mark.dates.map(corrected);
         (frozen.mark.times, frozen.mark.dates) = (times, dates);
         // Whatever is not stored here is found again after the next start. The file is left alone while another thread
@@ -148,22 +259,31 @@ impl Log {
         }
     }
 
-    /// Whether a search by time has to read all records of the segment at `base`.
+    /// Whether a search by time cannot believe the headers in the segment at `base`.
     pub(super) fn has_times_in_records(&self, base: u64) -> bool {
         let active = || self.active.as_ref().map(|active| active.index.times);
         let times = self.frozen.get(&base).map(|frozen| frozen.mark.times).or_else(active);
         matches!(times, Some(Times::InRecords { .. }))
     }
 
-    /// Shows `look` every batch of a segment that has records from the log start on, until it returns something.
-    pub(super) fn walk_readable<T>(
-        &self,
-        segment: &Opened,
-        mut look: impl FnMut(&Header, &[u8]) -> Option<T>,
-    ) -> Result<Option<T>, Damage> {
-        let Some(entry) = segment.index.floor(self.start.max(segment.index.base)) else { return Ok(None) };
-        self.walk(segment, entry, segment.index.chain_point_after(u64::MAX), |header, batch| {
-            if header.next_offset() > self.start { look(header, batch) } else { None }
-        })
+    /// The stretches of a segment with wrong headers, from the log start on.
+    pub(super) fn stretches<'a>(&self, segment: &'a Opened) -> Vec<Stretch<'a>> {
+        let (found, mut stretches) = (self.found_in(segment.index.base), Vec::new());
+        for (at, entry) in segment.index.entries.iter().enumerate() {
+            let end = segment.index.chain_point_after(entry.offset);
+            let newest_at_most = match found {
+                // These were appended after the check, with headers that are right.
+                Some(found) if entry.offset >= found.next => entry.newest_at_most(),
+                Some(found) if end.offset <= found.next => {
+                    let checked = found.newest.get(at).filter(|(offset, _)| *offset == entry.offset);
+                    checked.map_or(i64::MAX, |(_, newest)| *newest)
+                }
+                _ => i64::MAX,
+            };
+            if end.offset > self.start {
+                stretches.push(Stretch { newest_at_most, entry, end });
+            }
+        }
+        stretches
     }
 }

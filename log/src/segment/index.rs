@@ -35,6 +35,13 @@ pub(crate) struct Entry {
     newest: i64,
 }
 
+impl Entry {
+    /// No header from this entry to the next one has a larger timestamp.
+    pub(crate) fn newest_at_most(&self) -> i64 {
+        self.newest
+    }
+}
+
 /// In index files that were written before there was such a timestamp.
 const UNKNOWN: i64 = i64::MAX;
 

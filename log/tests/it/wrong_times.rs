@@ -109,3 +109,24 @@ fn stored_headers_do_not_make_records_older_for_retention_and_compaction() {
         assert_eq!(new_start(&log.segments(), &limits, NOW + 5 * DAY + 1, 2), Some(2), "{claimed}");
     }
 }
+
+#[test]
+fn after_a_start_the_real_times_of_a_searched_segment_are_read_in_steps_and_only_once() {
+    let (disk, times) = (disk(), (0..80).map(|ms| NOW + ms).collect::<Vec<_>>());
+    let (mut log, _) = open(&disk, tiny());
+    for (base, pair) in (0..).step_by(2).zip(times.chunks(2)) {
+        log.append(base, &claiming(base, Compression::None, pair, -1)).expect("append");
+    }
+    log.sync().expect("a sound disk");
+    assert_eq!(log.check_times(u64::MAX, NOW).expect("a healthy log"), TimesChecked::All);
+    log.close_clean().expect("close");
+    let (mut log, _) = open(&disk, tiny());
+    for wanted in [Some(NOW + 20), None] {
+        let mut prepare = |bytes| log.prepare_search(wanted, bytes, NOW).expect("a healthy log");
+        assert_eq!(prepare(0), TimesChecked::WrongOnesLeft);
+        let steps = (1..1_000).find(|_| prepare(100) == TimesChecked::All);
+        assert!(steps.is_some_and(|steps| steps > 2), "{steps:?} steps");
+        assert_eq!(prepare(0), TimesChecked::All);
+        assert_searches(&log, &times);
+    }
+}
