@@ -202,6 +202,11 @@ pub const PARTITION_LISTS_BYTES: usize = 128 << 20;
 pub const TIMES_CHECK_STEP_BYTES: u64 = 4 << 20;
 /// Longest time that one request waits for such checks, ms: well below the time after which clients give up.
 pub const TIMES_CHECK_MS: u64 = 2_000;
+/// Part of the fetch budget that huge answers may hold or wait for together, bytes. The rest is for ordinary ones, which
+/// would otherwise queue behind a huge one that waits.
+pub const HUGE_FETCHES_BYTES: usize = 128 << 20;
+/// Reads in a row that find more than a fetch has memory for, after which it is refused. The second usually fits.
+pub const FETCH_READS_MAX: usize = 8;
 /// Largest batch that a fetch reads before it has the batch's part of the budget, bytes. A shard answers many fetches
 /// in one turn, so a larger one is only measured at first.
 pub const FETCH_UNBUDGETED_BATCH_BYTES: usize = 2 << 20;

@@ -17,6 +17,7 @@ use transport::request_body::{for_huge_messages, from_applications};
 
 use super::connection::{Closed, Expected};
 use crate::limits;
+use crate::requests::charged::charged;
 
 pub(crate) const LENGTH_BYTES: usize = 4;
 
@@ -31,18 +32,6 @@ pub(super) struct Frame {
     pub(super) held: Option<Held>,
     /// It is a login's token and has no header.
     pub(super) is_bare: bool,
-}
-
-/// Bytes that hold their part of a budget for as long as any of them are in use.
-struct Charged {
-    bytes: Bytes,
-    _held: Held,
-}
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
 }
 
 impl Frame {
@@ -60,7 +49,7 @@ impl Frame {
             return Some(held);
         }
         if self.bytes.len() > HUGE_MESSAGE_BYTES {
-            self.bytes = Bytes::from_owner(Charged { bytes: std::mem::take(&mut self.bytes), _held: held });
+            self.bytes = charged(std::mem::take(&mut self.bytes), held);
         }
         None
     }

@@ -5,13 +5,14 @@ use protocol::error::ApiError;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::locality::Locality;
 use protocol::metadata::image::MetadataImage;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use transport::budget::{Budget, Held};
-use transport::limits::BUDGET_PATIENCE_MS;
+use transport::limits::{BUDGET_PATIENCE_MS, HUGE_MESSAGE_BYTES};
 
+use super::charged::charged;
 use super::{Caller, Context, exists, room_for_partitions, stopping, unknown_topics_deadline};
 use crate::limits;
 use crate::replica::read::FetchQuery;
@@ -80,6 +81,24 @@ async fn share(budget: &Budget, wanted: usize, least: usize) -> Result<Held, Api
     budget.take(part.min(wanted).max(least)).await
 }
 
+/// The turn of a huge answer to take so much of the budget. Huge ones wait for each other here, where no ordinary fetch
+/// queues behind them. None: the answer is not huge.
+async fn turn_for(bytes: usize) -> Result<Option<Held>, ApiError> {
+    static HUGE: LazyLock<Budget> = LazyLock::new(|| {
+        let patience = Duration::from_millis(BUDGET_PATIENCE_MS);
+        Budget::new("fetched_huge_bytes", limits::HUGE_FETCHES_BYTES, limits::FETCH_WAITERS_MAX, patience)
+    });
+    if bytes > HUGE_MESSAGE_BYTES { HUGE.take(bytes).await.map(Some) } else { Ok(None) }
+}
+
+/// Lets the turn of an answer last until its largest batches have left.
+fn keep_turn(partitions: &mut [PartitionAnswer<Batches>], turn: Held) {
+    let read = partitions.iter_mut().filter_map(|answer| answer.outcome.as_mut().ok());
+    if let Some(largest) = read.max_by_key(|batches| batches.bytes.len()) {
+        largest.bytes = charged(std::mem::take(&mut largest.bytes), turn);
+    }
+}
+
 /// Reads from partitions that this broker leads, or follows if the query allows it. Errors that concern one partition
 /// stand in its answer.
 pub(crate) async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result<Fetched, ApiError> {
@@ -89,12 +108,13 @@ pub(crate) async fn fetch(context: &Context, caller: &Caller, request: Fetch) ->
     let deadline = Instant::now() + Duration::from_millis(max_wait_ms.min(limits::FETCH_WAIT_MS_MAX));
     let (min_bytes, max_bytes) = (min_bytes.max(1), max_bytes.clamp(1, limits::FETCH_BYTES_MAX));
     let (unknown_until, changed) = (unknown_topics_deadline(), Arc::new(Notify::new()));
-    let (mut least, mut most) = (limits::FETCH_BYTES_LEAST, max_bytes);
+    let (mut least, mut most, mut reads) = (limits::FETCH_BYTES_LEAST, max_bytes, 0);
     // Before the first is read: an answer must not grow old under its lease while another partition is waited for.
     for wanted in wanted.iter().flatten() {
         context.image_with(wanted.at, unknown_until).await.ok();
     }
     loop {
+        let turn = turn_for(least).await?;
         let mut held = share(&context.fetch_budget, max_bytes, least).await?;
         let room = most.min(held.bytes());
         let batch_max = held.bytes().max(limits::FETCH_UNBUDGETED_BATCH_BYTES);
@@ -104,10 +124,13 @@ pub(crate) async fn fetch(context: &Context, caller: &Caller, request: Fetch) ->
         let is_withheld = partitions.iter().any(|answer| answer.needed_bytes() > answer.record_bytes());
         if is_withheld || !held.resize(bytes) {
             // Batches that are larger than the share: take their part of the budget first, then read the same again.
-            (least, most) = (bytes, room);
+            (least, most, reads) = (bytes, room, reads + 1);
+            if reads == limits::FETCH_READS_MAX {
+                return Err(context.fetch_budget.refusal(bytes));
+            }
             continue;
         }
-        most = max_bytes;
+        (most, reads) = (max_bytes, 0);
         let is_refused = partitions.iter().any(|answer| answer.outcome.is_err());
         // An answer that is as long as it may get has nothing to wait for.
         let is_enough = bytes >= min_bytes.min(room) || left.is_too_small;
@@ -115,9 +138,12 @@ pub(crate) async fn fetch(context: &Context, caller: &Caller, request: Fetch) ->
             let now = context.lease.now();
             partitions.iter_mut().for_each(|answer| answer.check_lease(&now));
             partitions.iter_mut().filter_map(|answer| answer.outcome.as_mut().err()).for_each(|e| caller.keep_hint(e));
+            if let Some(turn) = turn {
+                keep_turn(&mut partitions, turn);
+            }
             return Ok(Fetched { partitions, held });
         }
-        drop((partitions, held));
+        drop((partitions, held, turn));
         // `Notify` keeps a wake-up that came while we read.
         tokio::time::timeout_at(deadline, changed.notified()).await.ok();
     }
@@ -412,5 +438,10 @@ mod tests {
         };
         assert_eq!((fetched.partitions[0].record_bytes(), fetched.held.bytes()), (HUGE, HUGE));
         assert!(crate::requests::check_count(fetched.partitions.len()).is_ok());
+        let mut next = std::pin::pin!(turn_for(100 << 20));
+        assert!(futures_util::poll!(next.as_mut()).is_pending(), "the first one has not left");
+        assert!(!context.fetch_budget.has_waiters(), "ordinary fetches do not queue behind it");
+        drop(fetched);
+        assert!(next.await.is_ok_and(|turn| turn.is_some()));
     }
 }

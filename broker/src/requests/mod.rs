@@ -6,6 +6,7 @@
 pub(crate) mod admin;
 pub(crate) mod audit;
 pub mod caller;
+pub(crate) mod charged;
 pub(crate) mod commands;
 pub mod coordinators;
 pub(crate) mod fetch;

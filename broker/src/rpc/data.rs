@@ -83,8 +83,11 @@ struct Together {
 impl Together {
     /// Whether a batch of this transaction, or of none, has to wait for these.
     fn is_before(&self, transactional_id: &str) -> bool {
-        let is_full = self.bytes >= limits::PRODUCED_TOGETHER_BYTES;
-        !self.batches.is_empty() && (is_full || self.transactional_id != transactional_id)
+        !self.batches.is_empty() && self.transactional_id != transactional_id
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= limits::PRODUCED_TOGETHER_BYTES
     }
 
     fn add(&mut self, transactional_id: String, request: Produce, reply: ProduceReply) {
@@ -104,6 +107,10 @@ impl ProduceMethod {
             let slots = Arc::new(Semaphore::new(limits::PRODUCE_IN_FLIGHT_PER_STREAM));
             let mut together = Together::default();
             loop {
+                // Before the stream is read again: that gives back what its last message holds of the budget.
+                if together.is_full() {
+                    self.produce_together(&caller, std::mem::take(&mut together)).await;
+                }
                 let next = match together.batches.is_empty() {
                     true => Some(incoming.message().await),
                     false => incoming.message().now_or_never(),
