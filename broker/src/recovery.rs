@@ -49,13 +49,7 @@ pub fn recover(
 ) -> Result<Recovered, LogError> {
     let page_cache = PageCache { data, is_doubted: Mutex::new(false) };
     let recovered = recover_all(&page_cache, registry, checkpoints, threads);
-    // After a failed write or sync, Linux may drop pages that never reached the disk.
-    if recovered.as_ref().is_err_and(LogError::is_fatal)
-        && let Err(error) = page_cache.doubt()
-    {
-        tracing::error!(%error, "the boot id cannot be withdrawn after a failure of the disk");
-    }
-    recovered
+    recovered.inspect_err(|error| page_cache.doubt_after(error))
 }
 
 /// Whether later starts during this boot may rely on the page cache.
@@ -77,6 +71,15 @@ impl PageCache<'_> {
         }
         *is_doubted = true;
         Ok(())
+    }
+
+    /// The same if a write or sync has failed, after which Linux may drop pages that never reached the disk.
+    fn doubt_after(&self, failure: &LogError) {
+        if failure.is_fatal()
+            && let Err(error) = self.doubt()
+        {
+            tracing::error!(%error, "the boot id cannot be withdrawn after a failure of the disk");
+        }
     }
 }
 
@@ -115,6 +118,8 @@ fn recover_all(
             if results.lock().len() >= kept_open {
                 one = one.and_then(|mut one| close_file(&mut one).map(|()| one));
             }
+            // At once, and for each partition: the start reports only the first error, and may be killed before that.
+            let one = one.inspect_err(|error| page_cache.doubt_after(error));
             results.lock().push(one);
         }
     };

@@ -173,8 +173,12 @@ fn a_long_tail_that_one_start_has_cut_keeps_later_ones_from_proving_the_partitio
 #[test]
 fn after_a_failed_sync_in_recovery_the_page_cache_proves_nothing() {
     let node = killed_with_unsynced_records();
-    node.disk.set_hook(Some(Box::new(|call: &Call<'_>| {
-        let fails = call.op == Op::Sync && call.path.starts_with(Path::new(ROOT).join("partitions"));
+    // This one is opened first. Its error, which says nothing about the page cache, is the one that the start reports.
+    let unreadable = open(&node.disk).partition_dir(uuid::Uuid::from_u128(1), 0);
+    log::storage::Storage::create_dir(&node.disk, &unreadable).expect("creates");
+    node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+        let is_sync = call.op == Op::Sync && call.path.starts_with(Path::new(ROOT).join("partitions"));
+        let fails = is_sync || (call.op == Op::List && call.path == unreadable.as_path());
         fails.then(|| Fault::Fail(std::io::Error::other("the disk has failed")))
     })));
     assert_eq!(start_and_prove(&node.disk), None);
