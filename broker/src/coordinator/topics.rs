@@ -6,6 +6,7 @@ use groups::{Timing, Topic, Topics, Viewer};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::AUDIT_TOPIC;
+use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 use protocol::metadata::topics;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,9 +36,12 @@ impl Topics for ImageTopics {
         self.0.topics.get(TopicId(id)).is_some_and(topics::Topic::is_restorable)
     }
 
-    /// Those that applications may read by a pattern.
+    /// Those that a pattern can find. That is never the audit log. Kafka's internal topics are among them once every
+    /// coordinator agrees on that, or assignments would change whenever a coordinator moves during an upgrade.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
+        let finds_internal = self.0.cluster.metadata_version >= KAFKA_CONFIGS_VERSION;
         let topics = self.0.topics.iter().filter(|topic| topic.is_live() && topic.name != AUDIT_TOPIC);
+        let topics = topics.filter(move |topic| finds_internal || !topic.is_internal());
         Box::new(topics.map(|topic| topic.name.as_str()))
     }
 
@@ -70,5 +74,22 @@ impl Topics for ImageTopics {
         let partition = self.0.topics.partition(TopicPartition { topic: TopicId(topic), partition });
         let rack = |id: &BrokerId| self.0.brokers.get(*id).map(|broker| broker.locality.to_string());
         partition.into_iter().flat_map(|partition| partition.replicas.iter().filter_map(rack)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::tests::led_by;
+    use protocol::metadata::names::OFFSETS_TOPIC;
+
+    #[test]
+    fn patterns_find_internal_topics_once_every_coordinator_does() {
+        let finds = |version| {
+            let mut image = led_by(BrokerId(1), 1);
+            image.cluster.metadata_version = version;
+            ImageTopics(Arc::new(image)).names().any(|name| name == OFFSETS_TOPIC)
+        };
+        assert_eq!([finds(KAFKA_CONFIGS_VERSION - 1), finds(KAFKA_CONFIGS_VERSION)], [false, true]);
     }
 }

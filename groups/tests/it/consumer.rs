@@ -226,7 +226,7 @@ fn topics_that_grow_or_vanish_are_assigned_anew() {
 #[test]
 fn a_regular_expression_finds_topics_of_the_future_and_internal_ones() {
     let mut world = World::new();
-    world.topics.set("__consumer_offsets", 50);
+    world.topics.set("__consumer_offsets", 1);
     let with = |expression: &str, epoch: i32| ConsumerGroupHeartbeatRequest {
         member_epoch: epoch,
         subscribed_topic_names: None,
