@@ -10,10 +10,15 @@ use protocol::rpc::pb::admin::v1 as wire;
 
 impl World {
     fn reassign(&mut self, moves: Vec<wire::Move>) {
-        self.operate(wire::ReassignRequest { moves, fewer_dcs: true, ..Default::default() });
+        self.operate(wire::ReassignRequest {
+            moves,
+            fewer_dcs: true,
+            change_replica_count: true,
+            validate_only: false,
+        });
     }
 
-    /// A partition's replicas shall be elsewhere: some of them, all, or the same in another order.
+    /// A partition's replicas shall be elsewhere: some of them, all, or the same in another order. Sometimes there are one more or fewer.
     pub(super) fn wish_for_a_move(&mut self) {
         let image = self.quorum.image.clone();
         let topics: Vec<_> = image.topics.iter().filter(|t| t.is_live() && !t.partitions.is_empty()).collect();
@@ -23,7 +28,11 @@ impl World {
         let topic = *self.rng.one_of(&topics);
         let numbers: Vec<u32> = (0..u32::try_from(topic.partitions.len()).unwrap_or(0)).collect();
         let partition = *self.rng.one_of(&numbers);
-        let replicas = usize::from(topic.replication_factor);
+        let mut replicas = usize::from(topic.replication_factor);
+        // Never from or to one replica: a disk is hurt only if its records have a second copy.
+        if replicas >= 2 && self.rng.chance(25) {
+            replicas = *self.rng.one_of(&[(replicas - 1).max(2), replicas + 1]);
+        }
         let mut left: Vec<BrokerId> = self.nodes.keys().copied().collect();
         let mut to = Vec::new();
         while to.len() < replicas && !left.is_empty() {

@@ -247,7 +247,8 @@ fn elected(at: TopicPartition, old: &Partition, new: &Partition) -> Result<(), S
 /// Spelled out once more, for it is what the deciders must not get wrong: enough members and enough data centres.
 pub(super) fn satisfied(image: &MetadataImage, at: TopicPartition, isr: &[BrokerId]) -> bool {
     let config = image.topic_config(at.topic);
-    let replicas = image.topics.get(at.topic).map_or(1, |t| usize::from(t.replication_factor));
+    let own = image.topics.partition(at).and_then(|partition| partition.own_factor);
+    let replicas = image.topics.get(at.topic).map_or(1, |t| usize::from(own.unwrap_or(t.replication_factor)));
     let dcs: BTreeSet<_> = isr.iter().filter_map(|b| image.brokers.get(*b)).map(|b| b.locality.data_centre()).collect();
     isr.len() >= usize::from(config.min_insync_replicas).min(replicas)
         && dcs.len() >= usize::from(config.min_insync_dcs)
