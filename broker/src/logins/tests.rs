@@ -117,6 +117,11 @@ impl Key {
     }
 }
 
+/// Lets time pass on the paused clock. It stands still while a file is read or a password is checked.
+async fn simulated_pause(time: Duration) {
+    sleep(time).await;
+}
+
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir().expect("a folder")
 }
@@ -144,12 +149,12 @@ async fn scram_clients_with_a_new_password_get_in_beside_200_with_the_old_one_ev
     let old = join_all((0..200).map(async |_| {
         loop {
             assert_eq!(broker.scram(None).await, Err(Refused::Password));
-            sleep(Duration::from_millis(100)).await;
+            simulated_pause(Duration::from_millis(100)).await;
         }
     }));
     let new = async {
         for _ in 0..10 {
-            sleep(Duration::from_secs(7)).await;
+            simulated_pause(Duration::from_secs(7)).await;
             let begin = Instant::now();
             assert_eq!(broker.scram(Some("new")).await, Ok(()));
             assert!(begin.elapsed() < Duration::from_secs(3), "{:?}", begin.elapsed());
@@ -168,7 +173,7 @@ async fn a_guesser_with_many_connections_gets_few_answers_and_none_from_the_logi
     broker.grpc("right", &established).await.expect("it is right");
     let guesses = join_all((0..200).map(async |number| broker.grpc(&format!("guess {number}"), &connection()).await));
     let meanwhile = async {
-        sleep(Duration::from_millis(1)).await;
+        simulated_pause(Duration::from_millis(1)).await;
         [broker.grpc("right", &connection()).await, broker.grpc("right", &established).await]
     };
     let (guesses, meanwhile) = tokio::join!(guesses, meanwhile);
@@ -182,7 +187,7 @@ async fn a_token_of_a_new_key_has_the_keys_read_again_and_logs_in() {
     let folder = folder();
     Key(1, "a").publish(folder.path());
     let broker = Broker::start(folder.path(), "x");
-    sleep(Duration::from_millis(KEYS_PAUSE_MS + 1)).await;
+    simulated_pause(Duration::from_millis(KEYS_PAUSE_MS + 1)).await;
     let begin = Instant::now();
     Key(2, "b").publish(folder.path());
     assert_eq!(broker.oauthbearer(&Key(2, "b").token(None)).await, Ok(()));
@@ -202,14 +207,14 @@ async fn a_token_of_a_new_key_has_the_keys_read_again_and_logs_in() {
 async fn a_broker_without_keys_says_why_and_soon_tries_again() {
     let (folder, token) = (folder(), Key(1, "a").token(None));
     let broker = Broker::start(folder.path(), "x");
-    sleep(Duration::from_millis(1)).await;
+    simulated_pause(Duration::from_millis(1)).await;
     assert!(broker.missing_keys.load_full().expect("there is no file").contains("keys.json"));
     assert_eq!(broker.oauthbearer(&token).await, Err(Refused::NoIssuer));
     Key(1, "a").publish(folder.path());
-    sleep(Duration::from_millis(KEYS_PAUSE_MS + 10)).await;
+    simulated_pause(Duration::from_millis(KEYS_PAUSE_MS + 10)).await;
     assert_eq!((broker.missing_keys.load_full(), broker.oauthbearer(&token).await), (None, Ok(())));
     std::fs::write(folder.path().join("keys.json"), "{").expect("a file");
-    sleep(Duration::from_millis(2 * KEYS_REFRESH_MS)).await;
+    simulated_pause(Duration::from_millis(2 * KEYS_REFRESH_MS)).await;
     assert_eq!(broker.oauthbearer(&token).await, Ok(()), "the last keys count");
     assert_eq!(broker.bearer(&Key(2, "b").token(None)).await, Err(Refused::NoIssuer), "it may be good");
 }
@@ -219,7 +224,7 @@ async fn the_reason_for_refusing_a_token_is_logged_once_even_if_its_client_hangs
     let folder = folder();
     Key(1, "a").publish(folder.path());
     let broker = Broker::start(folder.path(), "x");
-    sleep(Duration::from_millis(1)).await;
+    simulated_pause(Duration::from_millis(1)).await;
     let why = broker.oauthbearer(&Key(1, "a").token(Some("shop"))).await.expect_err("it is for others").to_string();
     assert!(why.contains("shop") && why.contains("oauth.audience"), "{why}");
     let mut logged = broker.logins.0.logged.lock();
