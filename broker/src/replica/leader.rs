@@ -172,8 +172,11 @@ impl Leadership {
         } else if waiting >= PENDING_ANSWERS_MAX {
             Some(ErrorCode::Overloaded)
         } else {
+            let is_marker = matches!(request.transaction, Some(TransactionBatch::Marker { .. }));
             let code = match verdict {
                 Verdict::Refuse(code) => code,
+                // A transaction must be able to end, however small the topic's batches have to be.
+                Verdict::Append if is_marker => return None,
                 // A retry is as large as the topic permitted at the time.
                 Verdict::Append if request.bytes > self.view.config.max_batch_bytes => ErrorCode::MessageTooLarge,
                 Verdict::Append | Verdict::Stored(_) | Verdict::Marked { .. } => return None,

@@ -136,3 +136,12 @@ fn a_new_leader_writes_a_marker_although_it_has_the_same_one_of_an_earlier_trans
     assert!(appended(&mark(&mut rig)), "it may be committed, although this leader does not know that yet");
     assert!(!appended(&mark(&mut rig)), "this one nobody was told of");
 }
+
+#[test]
+fn a_marker_is_written_although_it_is_larger_than_the_topic_permits() {
+    let mut rig = three();
+    assert!(appended(&records(&mut rig)));
+    let request = rig.request(Acks::All, 1);
+    let transaction = Some(TransactionBatch::Marker { marker: MARKER, epoch_rises: false });
+    assert!(appended(&rig.step(Input::Produce(Produce { transaction, bytes: 1_001, ..request }))));
+}
