@@ -6,7 +6,8 @@ use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::Placement;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::Endpoint;
+use protocol::metadata::names::TRANSACTIONS_TOPIC;
+use protocol::metadata::record::{ConfigResource, Endpoint, KAFKA_CONFIGS_VERSION};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::sync::Arc;
@@ -159,7 +160,7 @@ fn creation(topic: &str, image: &MetadataImage) -> wire::CreateTopicRequest {
         tracing::warn!(topic, replicas, "there are few brokers: this topic survives fewer failures than it could");
     }
     let config = |key: &str, value: String| wire::ConfigEntry { key: key.to_owned(), value };
-    wire::CreateTopicRequest {
+    let mut request = wire::CreateTopicRequest {
         name: topic.to_owned(),
         partitions: limits::PARTITIONS,
         replicas,
@@ -170,7 +171,20 @@ fn creation(topic: &str, image: &MetadataImage) -> wire::CreateTopicRequest {
             config("max.message.bytes", limits::BATCH_BYTES_MAX.to_string()),
         ],
         ..Default::default()
+    };
+    if needs_own_minimum(topic, replicas, image) {
+        request.configs.push(config("min.insync.replicas", "2".to_owned()));
     }
+    request
+}
+
+/// Whether the cluster's default would let a single replica decide the outcome of transactions. Kafka's default for
+/// topics is such a one, but not its `transaction.state.log.min.isr`.
+fn needs_own_minimum(topic: &str, replicas: u32, image: &MetadataImage) -> bool {
+    topic == TRANSACTIONS_TOPIC
+        && replicas == limits::REPLICAS_MAX
+        && image.cluster.metadata_version >= KAFKA_CONFIGS_VERSION
+        && image.config_number::<u32>(ConfigResource::Cluster, "min.insync.replicas") == Some(1)
 }
 
 #[cfg(test)]
@@ -182,7 +196,7 @@ mod tests {
     use protocol::metadata::configs;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::{INTERNAL_TOPICS, OFFSETS_TOPIC};
-    use protocol::metadata::record::{BrokerRef, ConfigResource, Fact};
+    use protocol::metadata::record::{BrokerRef, Fact};
 
     #[test]
     fn groups_are_in_the_partitions_in_which_kafkas_tools_look_for_them() {
@@ -218,6 +232,17 @@ mod tests {
                 configs::check(ConfigResource::Topic(TopicId::default()), key, value).expect("a legal value");
             }
         }
+    }
+
+    #[test]
+    fn transactions_need_two_replicas_although_other_topics_need_one() {
+        let mut usual = MetadataImage::default();
+        usual.cluster.metadata_version = KAFKA_CONFIGS_VERSION;
+        let one = [("min.insync.replicas".to_owned(), Some("1".to_owned()))].into();
+        let lax = usual.with_configs(ConfigResource::Cluster, &one);
+        assert!(needs_own_minimum(TRANSACTIONS_TOPIC, 3, &lax));
+        assert!(!needs_own_minimum(TRANSACTIONS_TOPIC, 1, &lax) && !needs_own_minimum(OFFSETS_TOPIC, 3, &lax));
+        assert!(!needs_own_minimum(TRANSACTIONS_TOPIC, 3, &usual));
     }
 
     #[test]

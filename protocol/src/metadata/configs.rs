@@ -631,7 +631,7 @@ impl MetadataImage {
         TopicConfig {
             min_insync_replicas: small("min.insync.replicas"),
             min_insync_dcs: small("min.insync.dcs"),
-            flush_policy: match word("flush.policy") {
+            flush_policy: match self.shown_config(resource, "flush.policy").unwrap_or_default() {
                 "interval" => FlushPolicy::Interval,
                 "os" => FlushPolicy::Os,
                 _ => FlushPolicy::Sync,
@@ -651,7 +651,7 @@ impl MetadataImage {
                 "uncompressed" => Some(Compression::None),
                 name => Compression::ALL.into_iter().find(|codec| codec.name() == name),
             },
-            unclean_recovery_policy: match word("unclean.recovery.policy") {
+            unclean_recovery_policy: match self.shown_config(resource, "unclean.recovery.policy").unwrap_or_default() {
                 "longest" => UncleanRecoveryPolicy::Longest,
                 _ => UncleanRecoveryPolicy::Manual,
             },

@@ -7,6 +7,7 @@
 use super::{NEVER, check, check_at, definition};
 use crate::error::{ApiError, ErrorCode};
 use crate::metadata::image::MetadataImage;
+use crate::metadata::names::TRANSACTIONS_TOPIC;
 use crate::metadata::record::{ConfigResource, KAFKA_CONFIGS_VERSION};
 use std::collections::BTreeMap;
 
@@ -207,8 +208,34 @@ impl MetadataImage {
         })
     }
 
+    /// What holds for a topic in spite of its stored settings, because the cluster has one of Kafka's names and Kafka is stricter there.
+    fn stricter_config(&self, resource: ConfigResource, key: &str) -> Option<&str> {
+        let ConfigResource::Topic(topic) = resource else { return None };
+        let own = |key: &str| self.configs.get(resource, key);
+        match key {
+            // A topic's `flush.ms` does not lift the cluster's limit on unsynced records.
+            FLUSH_POLICY | FLUSH_MESSAGES => {
+                let limit =
+                    self.configs.get(ConfigResource::Cluster, FLUSH_MESSAGES).filter(|limit| *limit != NEVER)?;
+                let has_only_ms =
+                    own(FLUSH_MS).is_some() && own(FLUSH_MESSAGES).is_none() && own(FLUSH_POLICY) == Some("interval");
+                has_only_ms.then_some(if key == FLUSH_POLICY { "sync" } else { limit })
+            }
+            // Kafka's default for topics never applies to the outcomes of transactions.
+            UNCLEAN_POLICY | UNCLEAN_ELECTION => {
+                self.configs.get(ConfigResource::Cluster, UNCLEAN_ELECTION)?;
+                let inherits = self.topics.get(topic)?.name == TRANSACTIONS_TOPIC && own(UNCLEAN_POLICY).is_none();
+                inherits.then_some(if key == UNCLEAN_POLICY { "manual" } else { "false" })
+            }
+            _ => None,
+        }
+    }
+
     /// The value in force as clients are shown it. Unlike [`Self::config_value`], it is right for Kafka's names, too.
     pub fn shown_config(&self, resource: ConfigResource, key: &str) -> Option<&str> {
+        if let Some(value) = self.stricter_config(resource, key) {
+            return Some(value);
+        }
         let in_layer = |layer| {
             // A policy in this layer hides whatever lower layers say about syncs.
             let policy = self.configs.get(layer, FLUSH_POLICY).filter(|_| stands_for(key).contains(&FLUSH_POLICY));

@@ -155,3 +155,27 @@ fn the_name_that_was_not_set_shows_what_is_in_force() {
     assert_eq!(image.shown_config(TOPIC, FLUSH_MESSAGES), Some(NEVER));
     assert_eq!(image.shown_config(ConfigResource::Cluster, FLUSH_MESSAGES), Some("1"));
 }
+
+#[test]
+fn a_topics_time_limit_does_not_lift_the_clusters_limit_on_records() {
+    let mut image = after(image_at(KAFKA_CONFIGS_VERSION), "flush.ms=700");
+    assert_eq!(alter(&mut image, ConfigResource::Cluster, "flush.messages=1"), Ok(()));
+    assert_eq!((policy(&image).as_str(), image.shown_config(TOPIC, FLUSH_MESSAGES)), ("sync", Some("1")));
+    assert_eq!(policy(&after(image, "flush.messages=never flush.ms=700")), "700");
+}
+
+#[test]
+fn kafkas_default_for_unclean_elections_spares_the_topic_of_transactions() {
+    use crate::metadata::configs::UncleanRecoveryPolicy::{Longest, Manual};
+    use crate::metadata::record::TopicCreated;
+    for (name, request, expected) in [
+        (TRANSACTIONS_TOPIC, "unclean.leader.election.enable=true", Manual),
+        (TRANSACTIONS_TOPIC, "unclean.recovery.policy=longest", Longest),
+        ("orders", "unclean.leader.election.enable=true", Longest),
+    ] {
+        let (mut image, topic) = (image_at(KAFKA_CONFIGS_VERSION), TopicId::default());
+        image.topics.create(&TopicCreated { topic, name: name.to_owned(), replication_factor: 1, created_ms: 0 });
+        assert_eq!(alter(&mut image, ConfigResource::Cluster, request), Ok(()));
+        assert_eq!(image.topic_config(topic).unclean_recovery_policy, expected, "{name}: {request}");
+    }
+}
