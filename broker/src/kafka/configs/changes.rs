@@ -2,7 +2,8 @@
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::synonyms::{Changes, FLUSH_MESSAGES, FLUSH_MS, stands_for};
-use protocol::metadata::configs::{AUTHORIZATION_KEYS, definition};
+use protocol::metadata::configs::throttles::{FOLLOWER_RATE, LEADER_RATE, LOG_DIRS_RATE};
+use protocol::metadata::configs::{AUTHORIZATION_KEYS, CLEANUP_POLICY, definition};
 use std::collections::BTreeSet;
 
 use super::names::{Entry, Meaning, Type};
@@ -60,8 +61,7 @@ pub(super) fn replace<'r>(
     let mut changes = translate(settings, wanted)?;
     // With one of these, the controller decides what becomes of the policy: Kafka's defaults must not weaken it.
     let names_flush = changes.contains_key(FLUSH_MESSAGES) || changes.contains_key(FLUSH_MS);
-    // Who may do what never changes because a request leaves something out.
-    for key in all.into_iter().filter_map(|entry| entry.key()).filter(|key| !AUTHORIZATION_KEYS.contains(key)) {
+    for key in all.into_iter().filter_map(|entry| entry.key()).filter(|key| is_reset_by_omission(settings, key)) {
         let is_decided = names_flush && [FLUSH_MESSAGES, FLUSH_MS].contains(&key);
         let implied: &[&str] = if is_decided { &[] } else { stands_for(key) };
         for key in implied.iter().copied().chain([key]).filter(|key| settings.own(key).is_some()) {
@@ -69,6 +69,17 @@ pub(super) fn replace<'r>(
         }
     }
     Ok(changes)
+}
+
+/// Whether a request that replaces all configs resets this one if it does not name it. Kafka's brokers then fall back to
+/// their files, which the cluster's settings stand for here. So what Kafka has only in files stays, with who may do what,
+/// and so does what decides how long records are kept.
+fn is_reset_by_omission(settings: &Settings<'_>, key: &str) -> bool {
+    let keeps_records = key.starts_with("retention.") || key == CLEANUP_POLICY;
+    let is_default_of_topics = definition(key).is_some_and(|known| known.topic);
+    settings.is_of_topic()
+        || [LEADER_RATE, FOLLOWER_RATE, LOG_DIRS_RATE].contains(&key)
+        || (is_default_of_topics && !keeps_records)
 }
 
 /// The value that a config is to have. None: the default.

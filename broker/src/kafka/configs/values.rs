@@ -49,6 +49,10 @@ impl<'i> Settings<'i> {
         Self { image, resource: NEW_TOPIC, of_internal_topic: protocol::metadata::names::is_internal(name) }
     }
 
+    pub(super) fn is_of_topic(&self) -> bool {
+        matches!(self.resource, ConfigResource::Topic(_))
+    }
+
     /// The value that is set for the resource itself.
     pub(super) fn own(&self, key: &str) -> Option<&str> {
         self.image.own_config(self.resource, key)

@@ -110,18 +110,20 @@ fn replacing_all_configs_unsets_those_that_are_not_named() {
 }
 
 #[test]
-fn replacing_the_configs_of_all_brokers_leaves_authorization_alone() {
+fn replacing_the_configs_of_all_brokers_spares_authorization_retention_and_what_is_static_in_kafka() {
     let own = [
         ("authorization.enable", "true"),
         ("super.users", "User:a"),
         (ALLOW_WITHOUT_ACL, "true"),
         ("num.partitions", "3"),
+        ("retention.ms", "-1"),
+        ("segment.ms", "5000"),
     ];
     let image = image(ConfigResource::Cluster, &own);
     let settings = Settings::of(&image, ConfigResource::Cluster);
     let unchanged = (of_broker(ALLOW_WITHOUT_ACL).expect("a known name"), Set("true"));
     for wanted in [vec![], vec![unchanged]] {
-        assert_eq!(read(replace(&settings, of_brokers(), wanted)), Ok(vec![unset("num.partitions")]));
+        assert_eq!(read(replace(&settings, of_brokers(), wanted)), Ok(vec![unset("segment.ms")]));
     }
     assert!(of_broker("super.users").is_err() && of_broker("authorization.enable").is_err());
 }
