@@ -1,6 +1,6 @@
 //! What admin commands need, whichever protocol brings them, and what the audit log says of them.
 
-mod escalation;
+pub(crate) mod escalation;
 
 use access::{CLUSTER, ResourceType};
 use protocol::error::ApiError;

@@ -18,6 +18,7 @@ use crate::link::Controllers;
 use crate::metadata::follower::Images;
 use crate::replica::lease::Now;
 use crate::requests::Listener;
+use crate::requests::commands::escalation::expect_super_user;
 
 #[derive(Debug, Clone)]
 pub(crate) struct RecoveryService {
@@ -63,7 +64,10 @@ impl Recovery for RecoveryService {
 
     async fn copy_image(&self, request: Request<CopyImageRequest>) -> Result<Response<Self::CopyImageStream>, Status> {
         let image = self.images.load();
-        caller(Listener::Client, request.extensions()).check_cluster(&image).map_err(status)?;
+        let caller = caller(Listener::Client, request.extensions());
+        caller.check_cluster(&image).map_err(status)?;
+        // It has the credentials of super users, and whoever may change ACLs can grant itself every permission.
+        expect_super_user(&caller, &image, "copy the metadata").map_err(status)?;
         send_image(image).await
     }
 }

@@ -28,7 +28,9 @@ pub(super) fn check(caller: &Caller, image: &MetadataImage, command: &AdminComma
             let super_users = &image.access.authority.super_users;
             let mut users = request.set.iter().chain(&request.remove).map(|credential| &credential.user);
             match users.find(|user| super_users.contains(&Principal::user(user.as_str()))) {
-                Some(user) => expect_super_user(caller, image, &format!("the password of the super user {user}")),
+                Some(user) => {
+                    expect_super_user(caller, image, &format!("change the password of the super user {user}"))
+                }
                 None => Ok(()),
             }
         }
@@ -50,7 +52,7 @@ fn check_settings(caller: &Caller, image: &MetadataImage, request: &AlterConfigs
     // Values are not looked at: one that is the same in this broker's image may undo a change that it has not seen yet.
     for key in request.set.iter().map(|entry| &entry.key).chain(&request.unset) {
         if AUTHORIZATION_KEYS.contains(&key.as_str()) {
-            expect_super_user(caller, image, key)?;
+            expect_super_user(caller, image, &format!("change {key}"))?;
         } else if key == PLACEMENT {
             caller.calling(PLACING).check_cluster(image)?;
         }
@@ -58,8 +60,8 @@ fn check_settings(caller: &Caller, image: &MetadataImage, request: &AlterConfigs
     Ok(())
 }
 
-/// Refuses a change to everybody but super users, whatever ACLs say, unless authorization is switched off.
-fn expect_super_user(caller: &Caller, image: &MetadataImage, what: &str) -> Result<(), ApiError> {
+/// Refuses an action to everybody but super users, whatever ACLs say, unless authorization is switched off.
+pub(crate) fn expect_super_user(caller: &Caller, image: &MetadataImage, action: &str) -> Result<(), ApiError> {
     let (authority, principal) = (&image.access.authority, &caller.session.principal);
     if caller.listener != Listener::Client || authority.super_users.contains(principal) {
         return Ok(());
@@ -72,7 +74,7 @@ fn expect_super_user(caller: &Caller, image: &MetadataImage, what: &str) -> Resu
         return Ok(());
     }
     caller.audit.denied(&denial);
-    let message = format!("{principal} may not change {what}: only super users may, whatever ACLs permit");
+    let message = format!("{principal} may not {action}: only super users may, whatever ACLs permit");
     let error =
         ApiError::bad(ErrorCode::NotAuthorized, ResourceType::Cluster.name(), CLUSTER, "a user among super.users");
     Err(ApiError { message, ..error })

@@ -208,6 +208,8 @@ pub(super) fn cases(method: &'static str, permission: Permission, topics: &Topic
             let user = match granted {
                 Granted::Instead if need.or.is_none() => continue,
                 Granted::OthersOfNothing if is_cluster => continue,
+                // No ACL is enough for it: see configs.rs.
+                Granted::Needed if method == "recovery.CopyImage" => continue,
                 Granted::Instead => format!("instead-{}", number(need)),
                 Granted::Needed if is_cluster => format!("needed-{}", number(need)),
                 Granted::Others if is_cluster => format!("others-{}", number(need)),
