@@ -2,7 +2,7 @@
 //! topics which the client may not use are refused in their places of the answer.
 
 use access::ResourceType;
-use groups::{Request, Response};
+use groups::{Client, Request, Response};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::error::{ApiError, ErrorCode};
@@ -57,12 +57,7 @@ pub(crate) async fn ask(
 ) -> Result<Response, KafkaError> {
     let image = groups.images.load();
     check_group(caller, &image, group)?;
-    let ask = async |request| match patiently {
-        // Told that it has asked the wrong broker, a client would look for the coordinator of a group that cannot exist.
-        _ if groups::has_invalid_group_id(&request) => Ok(groups::refuse_group_id(request)),
-        true => groups.ask_patiently(group, client(caller, version), request).await,
-        false => groups.ask(group, client(caller, version), request).await,
-    };
+    let ask = async |request| ask_coordinator(groups, client(caller, version), group, request, patiently).await;
     match request {
         Request::Commit(mut request) => {
             let refused = take_refused(&mut request.topics, |t| permits(caller, &image, &t.name, t.topic_id));
@@ -117,6 +112,22 @@ pub(crate) async fn ask(
             other => Ok(other),
         },
         other => ask(other).await,
+    }
+}
+
+/// Passes on a request that is permitted.
+async fn ask_coordinator(
+    groups: &Coordinators,
+    client: Client,
+    group: &str,
+    request: Request,
+    patiently: bool,
+) -> Result<Response, KafkaError> {
+    match patiently {
+        // Told that it has asked the wrong broker, a client would look for the coordinator of a group that cannot exist.
+        _ if groups::has_invalid_group_id(&request) => Ok(groups::refuse_group_id(request)),
+        true => groups.ask_patiently(group, client, request).await,
+        false => groups.ask(group, client, request).await,
     }
 }
 
