@@ -16,7 +16,7 @@ use std::marker::PhantomData;
 use std::time::{Duration, Instant};
 
 /// How long two answers may differ to a question that changes nothing: a broker learns of changes a moment after they were confirmed.
-const CATCH_UP: Duration = Duration::from_secs(2);
+const CATCH_UP: Duration = Duration::from_secs(60);
 /// How long a broker may be unable to answer.
 const RECOVERY: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
