@@ -101,7 +101,7 @@ pub const CONSUMER_OPTIONS: &[OptionDoc] = &[
     ),
     option(
         "group.instance.id",
-        "Name of this member of a group: if it is back within 45 s after it was closed, it gets the same partitions again",
+        "Name of this member of a group: if it is back within the session timeout, it gets the same partitions again",
     ),
 ];
 

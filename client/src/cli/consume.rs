@@ -22,7 +22,7 @@ const HELP: &str = "\
 (2026-11-21T10:00:00). Without --until-end or --count the command waits for new records until Ctrl-C.
 With --group, several commands share the partitions. Each begins where the group has stopped; --from says where a new group
 begins, earliest or latest. What was printed is committed. With -X group.instance.id=NAME a command gets the same partitions
-again if it is back within 45 s after it has ended.
+again if it is back within the session timeout (45 s by default).
 With -o json each record is a JSON object on one line; binary keys and values are in key_base64 and value_base64.";
 
 const EXAMPLES: &str = "\

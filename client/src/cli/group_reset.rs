@@ -142,7 +142,7 @@ async fn refuse_members(admin: &Admin, name: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let failure = Failure::new(Exit::Refused, format!("group {name} has members: {}", named(&members)));
-    Err(failure.advise("stop them first; the group forgets one that died after its session timeout (45 s)"))
+    Err(failure.advise("stop them first; the group forgets one that died after its session timeout (45 s by default)"))
 }
 
 fn named(members: &[wire::GroupMember]) -> String {

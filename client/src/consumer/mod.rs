@@ -109,8 +109,9 @@ impl Consumer {
     /// `auto.commit.interval.ms` and before a partition goes to another member; that one reads everything else again. An application that
     /// works on one record for longer than `max.poll.interval.ms` loses its partitions, and gets some again when it asks for more.
     ///
-    /// With `group.instance.id`, a consumer that was closed gets the same partitions again if it is back within 45 s, and nobody else gets
-    /// them meanwhile. Each member needs an id of its own. One whose process was killed can be back once those 45 s are over.
+    /// With `group.instance.id`, a consumer that was closed gets the same partitions again if it is back within the group's session timeout
+    /// (45 s by default), and nobody else gets them meanwhile.
+    /// Each member needs an id of its own. One whose process was killed can be back once that time is over.
     ///
     /// A consumer is in one group at a time, and leaves the one before. Do not assign partitions of these topics besides. Errors: the
     /// group refuses the member, or no success within `request.timeout.ms`; within a minute, if another member has the instance id.
