@@ -1,4 +1,4 @@
-//! Upgrades from the released program: a rolling upgrade under load and faults, and data folders that it left.
+//! Upgrades from each released program: a rolling upgrade under load and faults, and data folders that it left.
 //!
 //! `SEAWALL_TEST_RELEASED` names the folder with the released files; the default is `../shared/released`. A test whose file is missing
 //! does nothing.
@@ -10,6 +10,7 @@ use deploy::dev::process::Signal;
 use integration_tests::cluster::TestCluster;
 use integration_tests::wait::{eventually, hold_fault};
 use protocol::metadata::record::METADATA_VERSION_MAX;
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -63,13 +64,22 @@ fn upgrade_order(cluster: &TestCluster) -> Vec<NodeName> {
 
 #[test]
 fn a_million_lines_survive_a_rolling_upgrade_from_the_released_build() {
+    upgrade_under_load("c2f7606", 1, size("SEAWALL_TEST_LINES", 1_000_000));
+}
+
+#[test]
+fn lines_survive_a_rolling_upgrade_from_the_second_release() {
+    upgrade_under_load("54e2009", 4, size("SEAWALL_TEST_LINES", 200_000));
+}
+
+/// Replaces the nodes of a release one by one. `version` is the `metadata.version` of its new clusters.
+fn upgrade_under_load(release: &str, version: u16, lines: u64) {
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     let released = folder.path().join("seawall-released");
-    if !unpack("seawall-c2f7606.zst", &released) {
+    if !unpack(&format!("seawall-{release}.zst"), &released) {
         return;
     }
     std::fs::set_permissions(&released, std::fs::Permissions::from_mode(0o755)).expect("the test's own file");
-    let lines = size("SEAWALL_TEST_LINES", 1_000_000);
     let cluster = TestCluster::created_by(&released, PROGRAM);
     let replicated = ["--replicas", "3", "--config", "min.insync.replicas=2"];
     cluster.cli_ok(&[&["topic", "create", "job", "--partitions", "6"][..], &replicated].concat());
@@ -97,8 +107,16 @@ fn a_million_lines_survive_a_rolling_upgrade_from_the_released_build() {
         wait_until_in_sync(&cluster);
         eprintln!("{name} is upgraded, {} lines sent", writer.sent());
     }
-    assert_eq!(cluster.json(&["cluster", "status"])["metadata_version"], 1, "a new build does not raise it by itself");
+    assert_eq!(
+        cluster.json(&["cluster", "status"])["metadata_version"],
+        version,
+        "a new build does not raise it by itself"
+    );
+    let large_batches = ["config", "set", "max.message.bytes=25000000", "--topic", "job"];
+    let refusal = String::from_utf8_lossy(&cluster.cli(&large_batches).stderr).into_owned();
+    assert!(refusal.contains("cluster upgrade"), "the released program could still come back: {refusal}");
     cluster.cli_ok(&["cluster", "upgrade", "--yes"]);
+    cluster.cli_ok(&large_batches);
     assert_eq!(cluster.json(&["cluster", "status"])["metadata_version"], METADATA_VERSION_MAX);
     writer.wait_until_sent(writer.sent() + lines / 20);
     upgraded.store(true, Ordering::Relaxed);
@@ -137,10 +155,42 @@ fn elect_unclean(cluster: &TestCluster) {
 
 #[test]
 fn data_of_the_released_build_can_be_read() {
+    read_stored("c2f7606", |_| {});
+}
+
+#[test]
+fn data_of_the_second_release_can_be_read() {
+    read_stored("54e2009", |cluster| {
+        let read = |topic, more: &[&str]| {
+            cluster.cli_ok(&[&["consume", topic, "--from", "earliest", "--until-end"][..], more].concat())
+        };
+        let keys = read("keys", &["--format", "%k %v\\n"]);
+        let latest: BTreeMap<_, _> = keys.lines().filter_map(|line| line.split_once(' ')).collect();
+        assert!(latest.len() == 100 && latest.values().all(|value| value.ends_with("59")), "{latest:?}");
+        let committed = read("txn", &["--committed"]);
+        assert!(
+            committed.lines().count() == 500 && committed.lines().all(|line| line.starts_with("yes")),
+            "{committed}"
+        );
+        let group = cluster.json(&["group", "describe", "billing"]);
+        let offsets = group["groups"][0]["partitions"].as_array().expect("the group has offsets").iter();
+        assert_eq!(
+            offsets.map(|offset| offset["current_offset"].as_u64()).collect::<Vec<_>>(),
+            [100, 101, 102].map(Some)
+        );
+        for kind in ["user", "acl", "quota"] {
+            assert!(cluster.cli_ok(&[kind, "list"]).contains("ann"), "the {kind} of ann");
+        }
+    });
+}
+
+/// Starts the stored clusters of a release, and reads them before and after `cluster upgrade`. `check_more` looks at what only this
+/// release has.
+fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     for ended in ["killed", "stopped"] {
         let packed = folder.path().join(ended);
-        if !unpack(&format!("data-c2f7606-{ended}.tar.zst"), &packed) {
+        if !unpack(&format!("data-{release}-{ended}.tar.zst"), &packed) {
             continue;
         }
         let cluster = TestCluster::stored(PROGRAM, |root| unpack_cluster(&packed, root));
@@ -150,6 +200,7 @@ fn data_of_the_released_build_can_be_read() {
             for (topic, last) in STORED {
                 assert_eq!(cluster.consume_all(topic), (1..=last).collect::<Vec<_>>(), "{topic} after it was {ended}");
             }
+            check_more(cluster);
         };
         holds_all(&cluster);
         cluster.cli_ok(&["cluster", "upgrade", "--yes"]);
