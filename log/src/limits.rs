@@ -86,6 +86,10 @@ pub const SEARCH_DECOMPRESSED_BYTES_MAX: usize = 100 * 1024 * 1024;
 /// of their size. One search needs five at most.
 pub const CHECKED_SEGMENTS_KEPT: usize = 8;
 
+/// Bytes of records that the first check of a log's timestamps reads even if it has no time left: all of a small log, and
+/// dozens of batches of a large one.
+pub const TIMES_CHECK_FIRST_BYTES: u64 = 256 * 1024;
+
 /// What opening a segment counts for while timestamps are checked, in bytes of records that could be read in that time.
 pub const TIMES_CHECK_OPENING_BYTES: u64 = 64 * 1024;
 

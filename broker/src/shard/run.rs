@@ -237,7 +237,7 @@ impl Shard {
     fn list_offset(&mut self, list: ListOffset) {
         let ListOffset { at, question, leader_epoch, has_time, reply } = list;
         let now = self.now();
-        // A request may name thousands of partitions, so nothing more is read once its time is up.
+        // A request may name thousands of partitions, so hardly anything is read once its time is up.
         let step = (question, if has_time { limits::TIMES_CHECK_STEP_BYTES } else { 0 });
         let may_answer = |checked| checked == TimesChecked::All || (checked == TimesChecked::Partly && !has_time);
         let (outcome, known) = match question.is_search().then(|| self.core.check_times(at, step, leader_epoch, now)) {

@@ -15,7 +15,9 @@ use protocol::batch::{self, Header, Limits};
 use super::Log;
 use super::read::{Opened, retry_read};
 use crate::error::{Damage, LogError};
-use crate::limits::{CHECKED_SEGMENTS_KEPT, SEARCH_DECOMPRESSED_BYTES_MAX, TIMES_CHECK_OPENING_BYTES};
+use crate::limits::{
+    CHECKED_SEGMENTS_KEPT, SEARCH_DECOMPRESSED_BYTES_MAX, TIMES_CHECK_FIRST_BYTES, TIMES_CHECK_OPENING_BYTES,
+};
 use crate::segment::{ChainPoint, Dates, EndMark, Entry, Identity, Times};
 
 /// How far the timestamps of a log are checked.
@@ -32,6 +34,8 @@ pub enum TimesChecked {
 /// What the checks of a log keep in memory.
 #[derive(Debug, Default)]
 pub(super) struct TimesChecks {
+    /// Whether any records were compared since the log was opened.
+    has_begun: bool,
     running: Option<TimesCheck>,
     /// The last ones that have found wrong headers, the oldest first.
     finished: VecDeque<TimesCheck>,
@@ -109,8 +113,14 @@ impl Log {
         let mut left = bytes;
         while let Some(base) = self.next_to_check(searched) {
             if left == 0 {
-                return Ok(if self.shows_wrong_times() { TimesChecked::WrongOnesLeft } else { TimesChecked::Partly });
+                match (self.shows_wrong_times(), self.times_checks.has_begun) {
+                    (true, _) => return Ok(TimesChecked::WrongOnesLeft),
+                    (false, true) => return Ok(TimesChecked::Partly),
+                    // No headers are believed before some of them have been compared.
+                    (false, false) => left = TIMES_CHECK_FIRST_BYTES,
+                }
             }
+            self.times_checks.has_begun = true;
             let segment = self.segment_at(base)?;
             let (generation, identity) = (self.generation, segment.identity);
             let begun = self.times_checks.running.take();

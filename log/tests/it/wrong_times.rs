@@ -79,6 +79,18 @@ fn searches_are_right_whatever_stored_headers_claim() {
 }
 
 #[test]
+fn a_search_without_time_left_does_not_believe_headers_of_which_none_was_checked() {
+    let (disk, times) = (disk(), [0, 1, 2, 3].map(|ms| NOW + ms));
+    let (mut log, _) = open(&disk, LogConfig::default());
+    for (base, pair) in (0..).step_by(2).zip(times.chunks(2)) {
+        log.append(base, &claiming(base, Compression::None, pair, pair[0])).expect("append");
+    }
+    let mut log = as_released(&disk, log, LogConfig::default());
+    assert_eq!(log.prepare_search(Some(NOW + 3), 0, NOW).expect("a healthy log"), TimesChecked::All);
+    assert_searches(&log, &times);
+}
+
+#[test]
 fn a_follower_checks_nothing_until_it_is_sent_a_batch_without_its_largest_timestamp() {
     let (mut log, _) = open(&disk(), tiny());
     log.append(0, &claiming(0, Compression::None, &[NOW, NOW + 1], NOW + 1)).expect("append");
