@@ -139,6 +139,8 @@ pub struct Guesses {
     failed: Bounded<(User, Source), Failures>,
     /// Wrong passwords, and who has sent them.
     wrong: Bounded<(Fingerprint, Source), ()>,
+    /// The same passwords, from whatever address.
+    wrong_anywhere: Bounded<Fingerprint, ()>,
     /// Whether [`Self::known_to_store`] has news.
     is_changed: bool,
 }
@@ -150,6 +152,7 @@ impl Default for Guesses {
             known: Bounded::new(KNOWN_LOGINS_MAX),
             failed: Bounded::new(GUESSED_MAX),
             wrong: Bounded::new(GUESSED_MAX),
+            wrong_anywhere: Bounded::new(GUESSED_MAX),
             is_changed: false,
         }
     }
@@ -188,6 +191,11 @@ impl Guesses {
             (false, true) => self.refund(&turn),
             _ => {}
         }
+        if is_new_guess && guess.password.is_some_and(|password| self.wrong_anywhere.get(&password).is_some()) {
+            // Many instances with the same old password make one guess at the user, although each has an address of its own.
+            let is_shared = |account: &Account| matches!(account, Account::Outdated(..) | Account::User(..));
+            self.refund(&Turn { accounts: turn.accounts.iter().copied().filter(is_shared).collect(), ..turn.clone() });
+        }
         if is_right {
             self.logged_in(&guess, now);
             return 0;
@@ -196,6 +204,7 @@ impl Guesses {
         self.failed.set(guess.pair(), now, Failures { count, last_at: now });
         if let Some(password) = guess.password {
             self.wrong.set((password, guess.from), now, ());
+            self.wrong_anywhere.set(password, now, ());
             return 0;
         }
         // The delay grows with the second half of the allowance. Clients that retry thus settle at the rate at which the debt passes,
@@ -220,7 +229,7 @@ impl Guesses {
         let mut accounts = vec![Account::Known(guess.user, guess.from)];
         if known.credentials != guess.credentials {
             accounts.push(Account::Outdated(guess.user, attempt));
-            if known.changed_at.is_none_or(|at| at < known.logged_in_at) {
+            if known.changed_at.is_none_or(|at| at <= known.logged_in_at) {
                 known.changed_at = Some(now);
                 self.known.set(guess.pair(), now, known);
                 self.is_changed = true;

@@ -122,6 +122,20 @@ fn instances_that_retry_an_old_password_do_not_delay_those_with_the_new_one() {
 }
 
 #[test]
+fn the_same_old_password_from_many_addresses_delays_nobody() {
+    let mut broker = Broker::known();
+    for number in 0..300 {
+        broker.log_in("ann", PLAIN, OTHER + number);
+    }
+    broker.set_password(2);
+    // The second half has never logged in.
+    for number in 0..600 {
+        assert_eq!(broker.fail(broker.guess("ann", Some("the old one"), OTHER + number)), Some(0));
+    }
+    assert_eq!([SHARED, OTHER + 600].map(|from| broker.log_in("ann", PLAIN, from)), [Some(0); 2]);
+}
+
+#[test]
 fn that_holds_after_a_restart() {
     // The password changes before the broker stops, or while it is down.
     for is_noticed in [true, false] {
