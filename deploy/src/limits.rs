@@ -25,6 +25,9 @@ pub const DEV_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// `max.inter.dc.rtt.ms` of a single node: the largest value with the shortest election timeout, which each start waits for once.
 pub const STANDALONE_RTT_MS: u64 = 8;
 
+/// How long a single node lets its first clients wait for its broker to become active. It usually takes half a second.
+pub const STANDALONE_CLIENTS_WAIT: Duration = Duration::from_secs(5);
+
 /// How long the controller of a single node may take to become active. It usually takes a quarter of a second.
 pub const STANDALONE_READY_TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -132,8 +132,11 @@ async fn serve(plan: &Plan, render: Render, is_container: bool, began: Instant) 
         }
     };
     let announce = async {
-        if broker.phase().wait_for(|phase| *phase == Phase::Active).await.is_ok() {
-            open_to_clients.send_replace(true);
+        let is_active = async || broker.phase().wait_for(|phase| *phase == Phase::Active).await.is_ok();
+        // On a full disk the broker cannot register, and the operator needs its port to delete topics.
+        tokio::time::timeout(limits::STANDALONE_CLIENTS_WAIT, is_active()).await.ok();
+        open_to_clients.send_replace(true);
+        if is_active().await {
             let clients =
                 advertised.map_or(broker.addresses().client.to_string(), |at| format!("{}:{}", at.host, at.port));
             let text = welcome(&broker, &clients, &directory, began.elapsed().as_millis(), is_container);
