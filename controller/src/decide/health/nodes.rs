@@ -44,7 +44,11 @@ fn disk(name: &str, is_controller: bool, condition: &Condition) -> Option<Findin
     };
     let low = disk.free < DISK_LOW_BYTES && disk.free < disk.total / 100 * DISK_LOW_PERCENT;
     let finding = match (disk.full, is_controller) {
-        (true, false) => about(Kind::BrokerDiskFull, "full", "it takes no records, neither as leader nor as follower"),
+        (true, false) => about(
+            Kind::BrokerDiskFull,
+            "full",
+            "it refuses records from producers, and with less room also those from leaders",
+        ),
         (true, true) => {
             let cost = "it leads only if no other controller can, and then accepts only deletions of topics";
             about(Kind::ControllerDiskFull, "full", cost)
