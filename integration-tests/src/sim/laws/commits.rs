@@ -156,6 +156,9 @@ impl Commits {
                         matches!(fact, Fact::UncleanElection(u) if u.topic == at.topic && u.partition == at.partition)
                     });
                     if !unclean {
+                        let ends_move = old.is_moving() && !new.is_moving();
+                        let with_factor = ends_move.then(|| with_next_factor(batch, fact, at, after)).flatten();
+                        let after = with_factor.as_ref().unwrap_or(after);
                         elected(at, old, new)?;
                         eligible(at, old, new, before, after)?;
                         moved(at, old, new, before, after)?;
@@ -242,6 +245,20 @@ fn elected(at: TopicPartition, old: &Partition, new: &Partition) -> Result<(), S
     let member = old.isr.contains(&leader) || old.elr.contains(&leader);
     let what = || format!("{at}: broker {leader} leads, from outside of ISR {:?} and ELR {:?}", old.isr, old.elr);
     holds(Law::ElectedFromMembers, member, what)
+}
+
+/// The image with the replication factor that the same batch gives a partition after `fact`, if it does. A move that changes the number of
+/// replicas ends with both facts, and no node sees the state between them.
+fn with_next_factor(
+    batch: &MetadataBatch,
+    fact: &Fact,
+    at: TopicPartition,
+    image: &MetadataImage,
+) -> Option<MetadataImage> {
+    let mut later = batch.facts.iter().skip_while(|other| !std::ptr::eq(*other, fact));
+    let factor = later.find(|later| matches!(later, Fact::PartitionReplicationChanged(f) if f.at == at))?;
+    let step = MetadataBatch { base: image.batch_no, facts: vec![factor.clone()] };
+    image.apply(&step, &[]).ok().map(|(next, _)| next)
 }
 
 /// Spelled out once more, for it is what the deciders must not get wrong: enough members and enough data centres.
