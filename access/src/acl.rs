@@ -21,7 +21,7 @@ macro_rules! numbered {
 
         impl $name {
             /// All of them.
-            pub const EVERY: &'static [Self] = &[$(Self::$variant,)*];
+            pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// Its number in Kafka's messages.
             pub fn code(self) -> i8 {
@@ -30,7 +30,7 @@ macro_rules! numbered {
 
             /// The one with this number. None for the numbers that stand for any, and for unknown ones.
             pub fn from_code(code: i8) -> Option<Self> {
-                Self::EVERY.iter().copied().find(|known| known.code() == code)
+                Self::ALL.iter().copied().find(|known| known.code() == code)
             }
 
             /// Its name for people.
@@ -42,7 +42,7 @@ macro_rules! numbered {
 
             /// The one with this name.
             pub fn from_name(name: &str) -> Option<Self> {
-                Self::EVERY.iter().copied().find(|known| known.name() == name)
+                Self::ALL.iter().copied().find(|known| known.name() == name)
             }
         }
     };
@@ -261,7 +261,7 @@ impl Operations {
     }
 
     pub(crate) fn iter(self) -> impl Iterator<Item = Operation> {
-        Operation::EVERY.iter().copied().filter(move |operation| self.meets(Self::of(&[*operation])))
+        Operation::ALL.iter().copied().filter(move |operation| self.meets(Self::of(&[*operation])))
     }
 
     /// The operations of which each, if it is permitted, permits this one as well.

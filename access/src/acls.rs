@@ -61,7 +61,7 @@ impl Decision {
 
 /// Who asks, and from where.
 #[derive(Debug, Clone, Copy)]
-pub struct Asker<'a> {
+pub struct Requester<'a> {
     /// The user.
     pub principal: &'a Principal,
     /// The other end of its connection. None: it is not known, so ACLs for one host do not count.
@@ -139,7 +139,7 @@ impl Acls {
     }
 
     /// Whether somebody may do this with the resource of this name.
-    pub fn decide(&self, who: Asker<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
+    pub fn decide(&self, who: Requester<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
         let Some(patterns) = self.resources.get(&resource) else { return Decision::Unmentioned };
         let mut decision = Decision::Unmentioned;
         for rules in patterns.matching(name) {
@@ -163,7 +163,7 @@ impl Acls {
     }
 
     /// Whether there can be a resource of this type with which somebody may do this. Looks at every pattern of the type.
-    pub fn allows_some(&self, who: Asker<'_>, operation: Operation, resource: ResourceType) -> bool {
+    pub fn allows_some(&self, who: Requester<'_>, operation: Operation, resource: ResourceType) -> bool {
         let Some(patterns) = self.resources.get(&resource) else { return false };
         match patterns.literal.get(WILDCARD).map(|rules| rules.decide(who, operation)) {
             Some(Decision::Denied) => return false,
@@ -247,7 +247,7 @@ impl Rules {
         is_changed
     }
 
-    fn decide(&self, who: Asker<'_>, operation: Operation) -> Decision {
+    fn decide(&self, who: Requester<'_>, operation: Operation) -> Decision {
         let (denying, allowing) = (Operations::of(&[Operation::All, operation]), Operations::implying(operation));
         let mut decision = Decision::Unmentioned;
         let own = self.users.get(who.principal).into_iter().flatten();

@@ -3,7 +3,7 @@
 use crate::credentials::Credentials;
 use crate::guesses::Guess;
 use crate::limits::LOGIN_BYTES_MAX;
-use crate::login::{Mechanism, Refused, Session, Verifiers};
+use crate::login::{LoginError, Mechanism, Session, Verifiers};
 use crate::plain;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -46,27 +46,27 @@ impl Authorization {
     }
 
     /// Whether a listener with these mechanisms takes it. A password can be checked by each of theirs.
-    pub fn is_taken(text: &str, mechanisms: &[Mechanism]) -> bool {
+    pub fn is_accepted_by(text: &str, mechanisms: &[Mechanism]) -> bool {
         let is_token = text.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer"));
         mechanisms.iter().any(|mechanism| (*mechanism == Mechanism::OAuthBearer) == is_token)
     }
 
     /// Reads the metadata.
-    pub fn read(text: &str) -> Result<Self, Refused> {
+    pub fn read(text: &str) -> Result<Self, LoginError> {
         if text.len() > LOGIN_BYTES_MAX {
-            return Err(Refused::Length { bytes: text.len() });
+            return Err(LoginError::Length { bytes: text.len() });
         }
-        let (scheme, rest) = text.split_once(' ').ok_or(Refused::Malformed)?;
+        let (scheme, rest) = text.split_once(' ').ok_or(LoginError::Malformed)?;
         if scheme.eq_ignore_ascii_case("bearer") {
             return Ok(Self::Token(rest.trim().to_owned()));
         }
         let decoded = STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
-        let pair = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or(Refused::Malformed)?;
+        let pair = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or(LoginError::Malformed)?;
         match pair.split_once(':') {
             Some((user, password)) if !user.is_empty() && !password.is_empty() => {
                 Ok(Self::Password { user: user.to_owned(), password: password.to_owned() })
             }
-            _ => Err(Refused::Malformed),
+            _ => Err(LoginError::Malformed),
         }
     }
 
@@ -79,10 +79,10 @@ impl Authorization {
     }
 
     /// Checks it. A password takes some milliseconds, so remember the session as long as the connection sends the same.
-    pub fn check(&self, with: Verifiers<'_>, now_ms: i64) -> Result<Session, Refused> {
+    pub fn check(&self, with: Verifiers<'_>, now_ms: i64) -> Result<Session, LoginError> {
         match self {
             Self::Password { user, password } => plain::check(with.credentials, user, password),
-            Self::Token(token) => Ok(with.tokens.ok_or(Refused::NoIssuer)?.check(token, now_ms)?),
+            Self::Token(token) => Ok(with.tokens.ok_or(LoginError::NoIssuer)?.check(token, now_ms)?),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! changes that make the present state.
 
 use crate::acl::Acl;
-use crate::authority::Authority;
+use crate::authorizer::Authorizer;
 use crate::credentials::{Credentials, Secret};
 use crate::limits::PRINCIPAL_BYTES_MAX;
 use crate::quotas::{Entity, QuotaKind, Quotas};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Access {
     /// Who may do what.
-    pub authority: Authority,
+    pub authorizer: Authorizer,
     /// By which users log in.
     pub credentials: Credentials,
     /// How much they may use.
@@ -23,8 +23,8 @@ pub struct Access {
 /// Until somebody switches authorisation on, everybody may do everything.
 impl Default for Access {
     fn default() -> Self {
-        let authority = Authority { is_open: true, ..Authority::default() };
-        Self { authority, credentials: Credentials::default(), quotas: Quotas::default() }
+        let authorizer = Authorizer { is_open: true, ..Authorizer::default() };
+        Self { authorizer, credentials: Credentials::default(), quotas: Quotas::default() }
     }
 }
 
@@ -83,9 +83,9 @@ impl Access {
         match change {
             Change::AclAdded(acl) => {
                 acl.check().map_err(text)?;
-                needed(!self.authority.acls.contains(acl), "the ACL exists")
+                needed(!self.authorizer.acls.contains(acl), "the ACL exists")
             }
-            Change::AclRemoved(acl) => needed(self.authority.acls.contains(acl), "there is no such ACL"),
+            Change::AclRemoved(acl) => needed(self.authorizer.acls.contains(acl), "there is no such ACL"),
             Change::CredentialSet { user, credential } => {
                 needed((1..=PRINCIPAL_BYTES_MAX).contains(&user.len()), "the user's name is empty or too long")?;
                 needed(!self.credentials.secret().0.is_empty(), "the secret for unknown users was not chosen")?;
@@ -109,8 +109,8 @@ impl Access {
     /// Makes a change that has passed [`Self::check`].
     pub fn change(&mut self, change: &Change) {
         match change {
-            Change::AclAdded(acl) => _ = self.authority.acls.insert(acl),
-            Change::AclRemoved(acl) => _ = self.authority.acls.remove(acl),
+            Change::AclAdded(acl) => _ = self.authorizer.acls.insert(acl),
+            Change::AclRemoved(acl) => _ = self.authorizer.acls.remove(acl),
             Change::CredentialSet { user, credential } => self.credentials.set(user, credential.clone()),
             Change::CredentialRemoved { user, mechanism } => _ = self.credentials.remove(user, *mechanism),
             Change::QuotaSet { entity, kind, value } => self.quotas.set(entity.clone(), *kind, Some(*value)),
@@ -132,6 +132,9 @@ impl Access {
         let quota =
             |(kind, entity, value): (QuotaKind, &Entity, f64)| Change::QuotaSet { entity: entity.clone(), kind, value };
         let secret = secret.cloned().map(Change::SecretChosen).into_iter();
-        secret.chain(users).chain(self.authority.acls.iter().map(Change::AclAdded)).chain(self.quotas.iter().map(quota))
+        secret
+            .chain(users)
+            .chain(self.authorizer.acls.iter().map(Change::AclAdded))
+            .chain(self.quotas.iter().map(quota))
     }
 }

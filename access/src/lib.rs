@@ -2,7 +2,7 @@
 //!
 //! * **Logins**: [`login`] for SASL and [`authorization`] for gRPC check passwords against [`Credentials`] and tokens against [`TokenRules`];
 //!   [`names`] says whom a TLS certificate stands for; [`guesses`] slows down whoever tries passwords.
-//! * **ACLs**: [`permissions`] lists what every method needs, and [`Authority`] decides whether a user may do that with a resource.
+//! * **ACLs**: [`permissions`] lists what every method needs, and [`Authorizer`] decides whether a user may do that with a resource.
 //! * **Quotas**: [`quotas`] says for how long a client that uses too much is delayed.
 //!
 //! [`Access`] is what the metadata log has of all three, and [`Change`] is what a fact changes there.
@@ -14,8 +14,8 @@
 mod acl;
 mod acl_filter;
 mod acls;
-mod authority;
 pub mod authorization;
+mod authorizer;
 mod bounded;
 mod cluster;
 mod credentials;
@@ -32,8 +32,8 @@ mod tokens;
 
 pub use acl::{Acl, AclError, CLUSTER, Effect, Host, Operation, Pattern, PatternType, ResourceType, WILDCARD};
 pub use acl_filter::{AclFilter, NameMatch};
-pub use acls::{Acls, Asker, Decision};
-pub use authority::{Authority, super_users};
+pub use acls::{Acls, Decision, Requester};
+pub use authorizer::{Authorizer, super_users};
 pub use cluster::{Access, Change};
 pub use credentials::{Credentials, Secret};
 pub use principal::{Principal, PrincipalError};

@@ -22,7 +22,7 @@ pub enum Mechanism {
 
 impl Mechanism {
     /// All of them.
-    pub const EVERY: [Self; 4] =
+    pub const ALL: [Self; 4] =
         [Self::Plain, Self::Scram(ScramMechanism::Sha256), Self::Scram(ScramMechanism::Sha512), Self::OAuthBearer];
 
     /// Its name, as clients ask for it.
@@ -36,13 +36,13 @@ impl Mechanism {
 
     /// The one with this name.
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::EVERY.into_iter().find(|known| known.name() == name)
+        Self::ALL.into_iter().find(|known| known.name() == name)
     }
 }
 
 /// Why a login fails. This is for operators: clients are told that it has failed, and nothing else.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum LoginError {
     /// The client does not follow the mechanism's rules.
     #[error("the client's message has not the form that its mechanism requires")]
     Malformed,
@@ -72,16 +72,16 @@ pub enum Refused {
     TooManyGuesses,
     /// Nothing was checked: this broker does not know the users yet, or is stopping.
     #[error("the login cannot be checked now")]
-    NotNow,
+    Unavailable,
     /// The client goes on after its login has ended.
     #[error("the login is over")]
     Over,
 }
 
-impl Refused {
+impl LoginError {
     /// Whether the client's credentials may be good. It should try again, and must not be told that they are wrong.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Self::NoIssuer | Self::TooManyGuesses | Self::NotNow)
+        matches!(self, Self::NoIssuer | Self::TooManyGuesses | Self::Unavailable)
     }
 }
 
@@ -192,10 +192,16 @@ impl Login {
 
     /// Takes a message of the client. One with a plain password takes some milliseconds: not on a thread that others wait for. `nonce`:
     /// random bytes, new ones for each step.
-    pub fn step(&mut self, message: &[u8], with: Verifiers<'_>, now_ms: i64, nonce: &Nonce) -> Result<Step, Refused> {
+    pub fn step(
+        &mut self,
+        message: &[u8],
+        with: Verifiers<'_>,
+        now_ms: i64,
+        nonce: &Nonce,
+    ) -> Result<Step, LoginError> {
         let state = std::mem::replace(&mut self.0, State::Over);
         if message.len() > LOGIN_BYTES_MAX {
-            return Err(Refused::Length { bytes: message.len() });
+            return Err(LoginError::Length { bytes: message.len() });
         }
         match state {
             State::Begins(Mechanism::Plain) => {
@@ -215,12 +221,12 @@ impl Login {
             }
             State::Begins(Mechanism::OAuthBearer) => {
                 let presented = bearer::read(message)?;
-                let session = with.tokens.ok_or(Refused::NoIssuer)?.check(presented.token, now_ms);
+                let session = with.tokens.ok_or(LoginError::NoIssuer)?.check(presented.token, now_ms);
                 match session {
                     Ok(session) if presented.acts_as.is_none_or(|user| user == session.principal.name()) => {
                         Ok(Step::Done(session, Vec::new()))
                     }
-                    Ok(_) => Err(Refused::AnotherUser),
+                    Ok(_) => Err(LoginError::AnotherUser),
                     Err(error) => {
                         self.0 = State::Confirms(error);
                         Ok(Step::Answer(bearer::REFUSAL.to_vec()))
@@ -228,7 +234,7 @@ impl Login {
                 }
             }
             State::Confirms(error) => Err(error.into()),
-            State::Over => Err(Refused::Over),
+            State::Over => Err(LoginError::Over),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Logins with a plain password: SASL's PLAIN (RFC 4616), and what gRPC clients send.
 
 use crate::credentials::{Credentials, Found};
-use crate::login::{Refused, Session};
+use crate::login::{LoginError, Session};
 use crate::principal::Principal;
 
 /// The one message of PLAIN.
@@ -12,27 +12,27 @@ pub(crate) struct Plain<'a> {
 }
 
 impl<'a> Plain<'a> {
-    pub(crate) fn read(message: &'a [u8]) -> Result<Self, Refused> {
-        let text = std::str::from_utf8(message).map_err(|_| Refused::Malformed)?;
+    pub(crate) fn read(message: &'a [u8]) -> Result<Self, LoginError> {
+        let text = std::str::from_utf8(message).map_err(|_| LoginError::Malformed)?;
         let mut parts = text.split('\0');
         match (parts.next(), parts.next(), parts.next(), parts.next()) {
             (Some(acts_as), Some(user), Some(password), None) if !user.is_empty() && !password.is_empty() => {
                 if acts_as.is_empty() || acts_as == user {
                     Ok(Self { user, password })
                 } else {
-                    Err(Refused::AnotherUser)
+                    Err(LoginError::AnotherUser)
                 }
             }
-            _ => Err(Refused::Malformed),
+            _ => Err(LoginError::Malformed),
         }
     }
 }
 
 /// Checks a password. Takes as long for a user that does not exist, some milliseconds.
-pub(crate) fn check(credentials: &Credentials, user: &str, password: &str) -> Result<Session, Refused> {
+pub(crate) fn check(credentials: &Credentials, user: &str, password: &str) -> Result<Session, LoginError> {
     let Found { credential, is_known } = credentials.for_password(user);
     if !(credential.accepts_password(password) & is_known) {
-        return Err(Refused::Password);
+        return Err(LoginError::Password);
     }
     Ok(Session { principal: Principal::user(user), stamp: Some(credential.stamp()), expires_ms: None })
 }

@@ -262,7 +262,7 @@ mod tests {
         let lines = written(|caller| {
             let mut image = image();
             for (topic, super_users) in [("nobody", &[][..]), ("others", &["admin"]), ("itself", &["ANONYMOUS"])] {
-                image.access.authority.super_users =
+                image.access.authorizer.super_users =
                     Arc::new(super_users.iter().copied().map(Principal::user).collect());
                 assert_eq!(caller.check(&image, ResourceType::Topic, topic), Ok(()));
             }

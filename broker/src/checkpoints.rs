@@ -6,7 +6,7 @@ use protocol::ids::{LeaderEpoch, TopicPartition};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use tokio::sync::mpsc::{Sender, channel};
-use transport::machine::{NoThread, Worker};
+use transport::machine::{SpawnError, Worker};
 
 use crate::limits;
 use crate::replica::Checkpoint;
@@ -126,14 +126,14 @@ pub(crate) struct CheckpointWriter {
 
 impl CheckpointWriter {
     /// Starts the thread; it ends when every clone is dropped and the queue is empty.
-    pub(crate) fn start(checkpoints: Box<dyn Checkpoints>) -> Result<(Self, Worker), NoThread> {
+    pub(crate) fn start(checkpoints: Box<dyn Checkpoints>) -> Result<(Self, Worker), SpawnError> {
         let (queue, mut values) = channel::<Vec<_>>(limits::CHECKPOINT_QUEUE);
         let work = async move {
             while let Some(values) = values.recv().await {
                 checkpoints.remember(&values);
             }
         };
-        let thread = Worker::start("checkpoints", move || Ok::<_, NoThread>(work))?;
+        let thread = Worker::start("checkpoints", move || Ok::<_, SpawnError>(work))?;
         Ok((Self { queue }, thread))
     }
 

@@ -201,7 +201,7 @@ fn authentication(values: &Values, tls: Option<&Files>) -> Result<Authentication
     let mut authentication = Authentication::default();
     for way in text.split(',').map(str::trim) {
         let refuse = |limit: &str| Err(ConfigError::invalid(key, text, limit));
-        match (way, Mechanism::EVERY.into_iter().find(|known| known.name().eq_ignore_ascii_case(way))) {
+        match (way, Mechanism::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(way))) {
             ("none", _) => authentication.anonymous = true,
             ("certificate", _) if has_certificates => authentication.certificates = Some(rules.clone()),
             ("certificate", _) => return refuse("certificate only with client.tls.client.auth = required"),

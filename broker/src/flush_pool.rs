@@ -6,7 +6,7 @@ use log::{FlushJob, Flushed, Journal, LogError, Taken, make_durable};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use transport::machine::{self, NoThread, Worker};
+use transport::machine::{self, SpawnError, Worker};
 
 use crate::limits;
 use crate::partition::io::PartitionInstance;
@@ -117,7 +117,7 @@ pub(crate) struct FlushPool {
 
 impl FlushPool {
     /// Starts the threads. They end when every clone is dropped and the lanes are empty.
-    pub(crate) fn start(journal: Arc<Journal>) -> Result<(Self, Vec<Worker>), NoThread> {
+    pub(crate) fn start(journal: Arc<Journal>) -> Result<(Self, Vec<Worker>), SpawnError> {
         let lane = |threads| {
             Arc::new(Lane { state: Mutex::default(), changed: Condvar::new(), threads, journal: journal.clone() })
         };
@@ -128,7 +128,7 @@ impl FlushPool {
                 for n in 0..lane.threads {
                     let (lane, name) = (lane.clone(), format!("{name}-{n}"));
                     let thread = std::thread::Builder::new().name(name.clone()).spawn(move || work(&lane));
-                    workers.push(Worker::thread(thread.map_err(|source| NoThread { name, source })?));
+                    workers.push(Worker::thread(thread.map_err(|source| SpawnError { name, source })?));
                 }
             }
         }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use transport::channel::{Dialer, Traffic, data_client};
 use transport::http::Render;
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 
 use crate::coordinator::Coordinators;
 use crate::limits::{
@@ -171,7 +171,7 @@ impl Meter {
     ) -> Vec<(TopicPartition, u64)> {
         let Some(broker) = image.brokers.get(leader) else { return Vec::new() };
         let ask = async {
-            let connected = self.dialer.connect(&broker.internal, Whom::Broker(leader), Traffic::Control);
+            let connected = self.dialer.connect(&broker.internal, ExpectedPeer::Broker(leader), Traffic::Control);
             let mut client = data_client(connected.await.ok()?);
             let mut listed = Vec::with_capacity(partitions.len());
             for some in partitions.chunks(REQUEST_PARTITIONS_FREE) {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tonic::{Response, Status};
 use transport::channel::{Dialer, Traffic};
 use transport::commands::Calls;
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 
 use crate::history::History;
 use crate::limits;
@@ -141,7 +141,7 @@ impl Controllers {
         if let Some(calls) = self.known.lock().calls.get(endpoint).and_then(|calls| calls.get(&here)) {
             return Ok(Arc::clone(calls));
         }
-        let channel = self.dialer.connect(endpoint, Whom::AnyController, Traffic::Control).await?;
+        let channel = self.dialer.connect(endpoint, ExpectedPeer::AnyController, Traffic::Control).await?;
         let calls = Arc::new(Calls::new(channel));
         self.known.lock().calls.entry(endpoint.clone()).or_default().insert(here, Arc::clone(&calls));
         Ok(calls)

@@ -23,7 +23,7 @@ use std::sync::atomic::AtomicU32;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use transport::channel::Dialer;
 use transport::http::Render;
-use transport::machine::{self, NoThread, Worker};
+use transport::machine::{self, SpawnError, Worker};
 use transport::socket::Socket;
 use transport::tls::TlsError;
 use uuid::Uuid;
@@ -90,7 +90,7 @@ pub enum StartError {
     Tls(#[from] TlsError),
     /// A shard has no thread, or its thread no runtime.
     #[error(transparent)]
-    NoThread(#[from] NoThread),
+    SpawnError(#[from] SpawnError),
     /// A bound socket cannot be used by the threads that accept its connections.
     #[error("listener: {0}")]
     Socket(#[from] std::io::Error),
@@ -396,7 +396,7 @@ fn kafka_service(
     data: &DataService,
     dialer: Dialer,
     logins: Logins,
-) -> Result<(kafka::Service, Worker), NoThread> {
+) -> Result<(kafka::Service, Worker), SpawnError> {
     let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
     let groups = Coordinators::new(data.me, shared.images.clone());
     let transactions = Transactions::new(data.me, &groups, Peers::new(shared.images.clone(), dialer));

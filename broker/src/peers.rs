@@ -16,7 +16,7 @@ use tokio::runtime;
 use tokio::time::timeout;
 use tonic::{Response, Status};
 use transport::channel::{Channel, Dialer, Traffic, audit_client, transactions_client};
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 
 use crate::kafka::LENGTH_BYTES;
 use crate::limits::AUDIT_APPEND_MS;
@@ -88,7 +88,7 @@ impl Peers {
         }
         // Brokers may have left, or listen elsewhere.
         channels.retain(|address, _| image.brokers.iter().any(|broker| broker.internal == *address));
-        let channel = self.dialer.lazy(&broker.internal, Whom::Broker(to), Traffic::Control)?;
+        let channel = self.dialer.lazy(&broker.internal, ExpectedPeer::Broker(to), Traffic::Control)?;
         channels.entry(broker.internal.clone()).or_default().insert(here, channel.clone());
         Ok((channel, broker.epoch))
     }

@@ -91,7 +91,7 @@ fn recover_all(
 ) -> Result<Recovered, LogError> {
     let data = page_cache.data;
     // First, because the newest records may be in the flush journal only.
-    let doubt = data.journal().put_back()?;
+    let doubt = data.journal().replay()?;
     let at = |topic, partition| TopicPartition { topic: TopicId(topic), partition };
     let on_disk: BTreeSet<_> = data.partitions()?.into_iter().map(|(topic, n)| at(topic, n)).collect();
     let known: BTreeMap<_, Entry> = registry.iter().map(|(key, e)| (at(key.topic, key.partition), *e)).collect();

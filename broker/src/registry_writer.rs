@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
-use transport::machine::{self, NoThread, Worker};
+use transport::machine::{self, SpawnError, Worker};
 
 use crate::fatal::{Fatal, Halt};
 use crate::limits;
@@ -33,10 +33,10 @@ pub(crate) struct RegistryWriter {
 
 impl RegistryWriter {
     /// Starts the thread; it ends when every clone is dropped and the queue is empty.
-    pub(crate) fn start(data: Arc<DataDir>, registry: Registry, halt: Halt) -> Result<(Self, Worker), NoThread> {
+    pub(crate) fn start(data: Arc<DataDir>, registry: Registry, halt: Halt) -> Result<(Self, Worker), SpawnError> {
         let (orders, queue) = unbounded_channel();
         let writer = Writer { data, registry, queue };
-        let thread = Worker::start("registry", move || Ok::<_, NoThread>(writer.run(halt)))?;
+        let thread = Worker::start("registry", move || Ok::<_, SpawnError>(writer.run(halt)))?;
         Ok((Self { orders }, thread))
     }
 

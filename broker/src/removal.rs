@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::timeout;
-use transport::machine::{self, NoThread, Worker};
+use transport::machine::{self, SpawnError, Worker};
 
 use crate::fatal::{Fatal, Halt};
 use crate::limits::REMOVAL_RETRY_MS;
@@ -23,10 +23,10 @@ pub(crate) struct Remover {
 impl Remover {
     /// Starts the thread, which begins with what an earlier process has left. It ends when every clone is dropped,
     /// finished or not.
-    pub(crate) fn start(data: Arc<DataDir>, halt: Halt) -> Result<(Self, Worker), NoThread> {
+    pub(crate) fn start(data: Arc<DataDir>, halt: Halt) -> Result<(Self, Worker), SpawnError> {
         // One wake-up is enough however much there is to delete.
         let (wakes, woken) = channel(1);
-        let thread = Worker::start("removal", move || Ok::<_, NoThread>(work(data, woken, halt)))?;
+        let thread = Worker::start("removal", move || Ok::<_, SpawnError>(work(data, woken, halt)))?;
         Ok((Self { wakes }, thread))
     }
 

@@ -28,7 +28,7 @@ use transport::bulk::{self, PRODUCE};
 use transport::channel::{self, Channel, Dialer, Route, Traffic};
 use transport::commands::Calls;
 use transport::limits::PRODUCE_MESSAGE_BYTES_MAX;
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 
 /// One shared connection for each node, by address.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl Nodes {
     }
 
     fn route(&self, address: &Endpoint) -> Result<Route, ApiError> {
-        Ok(self.dialer.route(address, Whom::Host, Traffic::Data)?.connect_timeout(self.connect_timeout))
+        Ok(self.dialer.route(address, ExpectedPeer::Host, Traffic::Data)?.connect_timeout(self.connect_timeout))
     }
 
     /// The node at this address. It is connected to at the first call, and again after each loss.

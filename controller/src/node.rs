@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use transport::channel::Dialer;
-use transport::commands::Performing;
+use transport::commands::CommandRunner;
 use transport::connections::ConnectionLimits;
 use transport::http::{self, Render};
 use transport::limits::NODE_CONNECTIONS_MAX;
@@ -36,7 +36,7 @@ use transport::peer::Guard;
 use transport::recovery::Consent;
 use transport::server::{self, ServerOptions};
 use transport::socket::{Listener, Socket};
-use transport::tls::{Acceptor, Admits, Credentials, TlsError, Use, watch};
+use transport::tls::{Acceptor, AllowedPeers, Credentials, TlsError, Use, watch};
 use uuid::Uuid;
 
 /// Why a controller does not start.
@@ -129,7 +129,7 @@ impl Controller {
             health: Health::default(),
             reception: Reception::default(),
             consent: Consent::default(),
-            performing: Performing::default(),
+            performing: CommandRunner::default(),
             streams: AtomicU64::new(0),
             heartbeat_places: Arc::new(Semaphore::new(HEARTBEAT_STREAMS_MAX)),
             feed_places: Arc::new(Semaphore::new(FEED_FOLLOWERS_MAX)),
@@ -137,7 +137,7 @@ impl Controller {
         });
         let options = ServerOptions::control();
         let limits = ConnectionLimits::nodes("controller", NODE_CONNECTIONS_MAX).ping_interval(options.keepalive);
-        let acceptor = tls.clone().map(|tls| Acceptor::new(tls, Admits::Others));
+        let acceptor = tls.clone().map(|tls| Acceptor::new(tls, AllowedPeers::Others));
         let incoming = server::incoming(listener, limits).secured(acceptor);
         let (reporter, health) = tonic_health::server::health_reporter();
         let stop = || Box::pin(context.stopping.clone().cancelled_owned());

@@ -14,7 +14,7 @@ use protocol::rpc::pb::data::v1::{
 use std::time::Duration;
 use transport::channel::Channel;
 use transport::channel::{Dialer, Traffic, admin_client, data_client};
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 
 /// Timeout of a request.
 pub const DEADLINE: Duration = Duration::from_millis(DEADLINE_MS as u64);
@@ -29,7 +29,7 @@ pub fn channel(address: &str, traffic: Traffic) -> Channel {
     let (host, port) = address.rsplit_once(':').expect("the harness names nodes as host:port");
     let endpoint =
         Endpoint { host: host.to_owned(), port: port.parse().expect("the harness names nodes by their ports") };
-    Dialer::plain().lazy(&endpoint, Whom::Host, traffic).expect("the harness's own address")
+    Dialer::plain().lazy(&endpoint, ExpectedPeer::Host, traffic).expect("the harness's own address")
 }
 
 /// The data service of a broker.

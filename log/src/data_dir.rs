@@ -253,7 +253,7 @@ impl DataDir {
         &self.spares
     }
 
-    /// The flush journal of its partitions. Call [`Journal::put_back`] before any partition is opened.
+    /// The flush journal of its partitions. Call [`Journal::replay`] before any partition is opened.
     pub fn journal(&self) -> &Arc<Journal> {
         &self.journal
     }

@@ -114,11 +114,11 @@ impl Coordinator {
     }
 
     /// Markers of a transaction are committed in these partitions, or the partitions exist no longer.
-    pub fn marked(&mut self, id: &MarkerId, partitions: &[Partition], now: Now) -> Vec<Effect> {
+    pub fn markers_written(&mut self, id: &MarkerId, partitions: &[Partition], now: Now) -> Vec<Effect> {
         if !self.transactions.contains_key(&id.transactional_id) {
             return Vec::new();
         }
-        self.on(&id.transactional_id, now, |transaction, step| transaction.marked(step, id.number, partitions))
+        self.on(&id.transactional_id, now, |transaction, step| transaction.markers_written(step, id.number, partitions))
     }
 
     /// Does what is due. Call it at `next_deadline`.

@@ -109,7 +109,7 @@ impl Transaction {
     }
 
     /// These partitions have their markers.
-    pub(crate) fn marked(&mut self, step: &mut Step<'_>, number: u64, partitions: &[Partition]) {
+    pub(crate) fn markers_written(&mut self, step: &mut Step<'_>, number: u64, partitions: &[Partition]) {
         let Some(marking) = self.marking.as_mut().filter(|marking| marking.number == number) else { return };
         partitions.iter().for_each(|partition| marking.left.remove(partition));
         if marking.left.is_empty()

@@ -79,8 +79,8 @@ pub enum Effect {
     /// Send at once: it says nothing that could be lost.
     ReplyNow(RequestId, Response),
     /// Write markers once every `Append` so far is committed, and try until each partition has its one, or exists no longer. Then call
-    /// [`crate::Coordinator::marked`].
-    Mark {
+    /// [`crate::Coordinator::markers_written`].
+    WriteMarkers {
         /// To name the transaction then.
         id: MarkerId,
         /// The producer whose transaction ends.
@@ -90,7 +90,7 @@ pub enum Effect {
         /// Whether the records count.
         commit: bool,
         /// 2: `epoch` is above that of the transaction's records, so that a marker that comes twice ends no other transaction. With 0 it
-        /// may be the same. Then a marker must never be on its way any more when `marked` is called for its partition.
+        /// may be the same. Then a marker must never be on its way any more when `markers_written` is called for its partition.
         transaction_version: i8,
         /// Where.
         partitions: Vec<Partition>,

@@ -56,7 +56,7 @@ impl<'a> Step<'a> {
     pub(crate) fn mark(&mut self, saved: &Saved, outcome: Outcome) -> u64 {
         *self.ended += 1;
         let number = *self.ended;
-        self.effects.push(Effect::Mark {
+        self.effects.push(Effect::WriteMarkers {
             id: MarkerId { transactional_id: self.transactional_id.to_owned(), number },
             producer: saved.producer.id,
             epoch: saved.producer.epoch,

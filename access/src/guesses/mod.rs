@@ -78,7 +78,7 @@ impl Guess {
 /// What to do with an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Admission {
-    /// Check it when it is its turn, and then call [`Guesses::checked`].
+    /// Check it when it is its turn, and then call [`LoginThrottle::checked`].
     Check(Turn),
     /// This address has sent the same wrong password before. Refuse it without checking it again.
     Wrong,
@@ -130,7 +130,7 @@ struct Failures {
 
 /// What one broker knows of logins with passwords. Times are ms since 1970, of a clock that never goes back while the broker runs.
 #[derive(Debug, Clone)]
-pub struct Guesses {
+pub struct LoginThrottle {
     /// When each debt will have passed.
     debts: Bounded<Account, u64>,
     /// From where users have logged in.
@@ -145,7 +145,7 @@ pub struct Guesses {
     is_changed: bool,
 }
 
-impl Default for Guesses {
+impl Default for LoginThrottle {
     fn default() -> Self {
         Self {
             debts: Bounded::new(GUESSED_MAX),
@@ -158,7 +158,7 @@ impl Default for Guesses {
     }
 }
 
-impl Guesses {
+impl LoginThrottle {
     /// Says whether and when a password may be checked.
     ///
     /// Checks that need not wait are charged only once they have failed, so that any number of right passwords pass at once. So begin

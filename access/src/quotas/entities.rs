@@ -23,7 +23,7 @@ pub enum QuotaKind {
 
 impl QuotaKind {
     /// All of them.
-    pub const EVERY: [Self; 5] = [Self::BytesIn, Self::BytesOut, Self::RequestTime, Self::Connections, Self::Mutations];
+    pub const ALL: [Self; 5] = [Self::BytesIn, Self::BytesOut, Self::RequestTime, Self::Connections, Self::Mutations];
 
     /// Its name in Kafka's messages and tools.
     pub fn name(self) -> &'static str {
@@ -38,7 +38,7 @@ impl QuotaKind {
 
     /// The one with this name.
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::EVERY.into_iter().find(|known| known.name() == name)
+        Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
     fn holders(self) -> &'static str {

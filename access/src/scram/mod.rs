@@ -33,7 +33,7 @@ pub type Nonce = [u8; 24];
 
 impl ScramMechanism {
     /// All of them.
-    pub const EVERY: [Self; 2] = [Self::Sha256, Self::Sha512];
+    pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
     /// Its number in Kafka's messages.
     pub fn code(self) -> i8 {
@@ -42,7 +42,7 @@ impl ScramMechanism {
 
     /// The one with this number.
     pub fn from_code(code: i8) -> Option<Self> {
-        Self::EVERY.into_iter().find(|known| known.code() == code)
+        Self::ALL.into_iter().find(|known| known.code() == code)
     }
 
     /// Its name, as clients ask for it.

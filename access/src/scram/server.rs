@@ -3,7 +3,7 @@
 use super::messages::{ClientFinal, ClientFirst, ServerFirst, encoded};
 use super::{Credential, Nonce, ScramMechanism};
 use crate::credentials::{Credentials, Found};
-use crate::login::Refused;
+use crate::login::LoginError;
 
 /// A client that was asked for its proof.
 #[derive(Debug)]
@@ -20,8 +20,8 @@ pub(crate) struct Server {
     messages: String,
 }
 
-fn text(message: &[u8]) -> Result<&str, Refused> {
-    std::str::from_utf8(message).map_err(|_| Refused::Malformed)
+fn text(message: &[u8]) -> Result<&str, LoginError> {
+    std::str::from_utf8(message).map_err(|_| LoginError::Malformed)
 }
 
 impl Server {
@@ -31,7 +31,7 @@ impl Server {
         message: &[u8],
         credentials: &Credentials,
         nonce: &Nonce,
-    ) -> Result<(Self, Vec<u8>), Refused> {
+    ) -> Result<(Self, Vec<u8>), LoginError> {
         Self::ask(mechanism, message, credentials, &encoded(nonce))
     }
 
@@ -40,13 +40,13 @@ impl Server {
         message: &[u8],
         credentials: &Credentials,
         nonce: &str,
-    ) -> Result<(Self, Vec<u8>), Refused> {
-        let first = ClientFirst::read(text(message)?).ok_or(Refused::Malformed)?;
+    ) -> Result<(Self, Vec<u8>), LoginError> {
+        let first = ClientFirst::read(text(message)?).ok_or(LoginError::Malformed)?;
         if first.is_token {
-            return Err(Refused::DelegationToken);
+            return Err(LoginError::DelegationToken);
         }
         if first.acts_as.as_ref().is_some_and(|other| *other != first.user) {
-            return Err(Refused::AnotherUser);
+            return Err(LoginError::AnotherUser);
         }
         let Found { credential, is_known } = credentials.for_scram(&first.user, mechanism);
         let nonce = format!("{}{nonce}", first.nonce);
@@ -63,16 +63,16 @@ impl Server {
     }
 
     /// Checks the client's proof. Returns the user with its credential, and the proof that the cluster knows the password, too.
-    pub(crate) fn finish(self, message: &[u8]) -> Result<(String, Credential, Vec<u8>), Refused> {
-        let last = ClientFinal::read(text(message)?).ok_or(Refused::Malformed)?;
+    pub(crate) fn finish(self, message: &[u8]) -> Result<(String, Credential, Vec<u8>), LoginError> {
+        let last = ClientFinal::read(text(message)?).ok_or(LoginError::Malformed)?;
         // librdkafka before 2.6.1 writes its own nonce once more in front of both.
         if last.header != self.header.as_bytes() || !last.nonce.ends_with(&self.nonce) {
-            return Err(Refused::Malformed);
+            return Err(LoginError::Malformed);
         }
         let messages = format!("{},{}", self.messages, last.without_proof);
         let is_proved = self.credential.accepts_proof(&last.proof, messages.as_bytes());
         if !(is_proved & self.is_known) {
-            return Err(Refused::Password);
+            return Err(LoginError::Password);
         }
         let signature = format!("v={}", encoded(&self.credential.signature(messages.as_bytes())));
         Ok((self.user, self.credential, signature.into_bytes()))

@@ -1,6 +1,6 @@
 //! The messages of OAUTHBEARER (RFC 7628). A client sends its token in the first one.
 
-use crate::login::Refused;
+use crate::login::LoginError;
 
 /// What a client is told if its token is refused. It confirms that before the login ends.
 pub(crate) const REFUSAL: &[u8] = br#"{"status":"invalid_token"}"#;
@@ -16,9 +16,9 @@ pub(crate) struct Presented<'a> {
 }
 
 /// Reads the first message: `n,a=USER,`, then fields between separators, of which one has the token.
-pub(crate) fn read(message: &[u8]) -> Result<Presented<'_>, Refused> {
-    let text = std::str::from_utf8(message).map_err(|_| Refused::Malformed)?;
-    presented(text).ok_or(Refused::Malformed)
+pub(crate) fn read(message: &[u8]) -> Result<Presented<'_>, LoginError> {
+    let text = std::str::from_utf8(message).map_err(|_| LoginError::Malformed)?;
+    presented(text).ok_or(LoginError::Malformed)
 }
 
 fn presented(text: &str) -> Option<Presented<'_>> {
@@ -54,7 +54,7 @@ mod tests {
             b"n,,\x01auth=Bearer \xff\x01\x01",
         ];
         for message in wrong {
-            assert_eq!(read(message), Err(Refused::Malformed), "{message:?}");
+            assert_eq!(read(message), Err(LoginError::Malformed), "{message:?}");
         }
     }
 }

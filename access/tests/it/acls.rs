@@ -2,8 +2,8 @@
 
 use crate::random::Random;
 use access::{
-    Acl, AclError, AclFilter, Acls, Asker, Authority, CLUSTER, Decision, Effect, Host, NameMatch, Operation, Pattern,
-    PatternType, Principal, PrincipalError, ResourceType, super_users,
+    Acl, AclError, AclFilter, Acls, Authorizer, CLUSTER, Decision, Effect, Host, NameMatch, Operation, Pattern,
+    PatternType, Principal, PrincipalError, Requester, ResourceType, super_users,
 };
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -62,7 +62,7 @@ fn acls(text: &str) -> Acls {
 }
 
 /// All questions about a user, one bit for each.
-fn answers(acls: &Acls, who: Asker<'_>, kafkas: u128) -> u128 {
+fn answers(acls: &Acls, who: Requester<'_>, kafkas: u128) -> u128 {
     let count = OPERATIONS.len() * (TOPICS.len() + 1);
     let mut answers = Vec::with_capacity(count);
     for operation in OPERATIONS {
@@ -86,7 +86,7 @@ fn decisions_are_those_of_kafka() {
         for user in USERS {
             for host in HOSTS {
                 let (principal, kafkas) = (Principal::user(user), expected.next().expect("one for each"));
-                let who = Asker { principal: &principal, address: address(host) };
+                let who = Requester { principal: &principal, address: address(host) };
                 let ours = answers(&acls, who, kafkas);
                 assert_eq!(ours, kafkas, "{user} from {host} by {rules}: {:070b}", ours ^ kafkas);
                 (compared, allowed) = (compared + 1, allowed + ours.count_ones());
@@ -98,7 +98,7 @@ fn decisions_are_those_of_kafka() {
 
 fn decide(acls: &str, user: &str, operation: Operation, topic: &str) -> Decision {
     let principal = Principal::user(user);
-    self::acls(acls).decide(Asker { principal: &principal, address: None }, operation, ResourceType::Topic, topic)
+    self::acls(acls).decide(Requester { principal: &principal, address: None }, operation, ResourceType::Topic, topic)
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn what_is_not_permitted_is_forbidden_and_a_denial_counts_more_than_a_permission
 fn an_acl_for_one_host_counts_only_there_in_every_spelling_of_its_address() {
     let (ann, acls) = (Principal::user("ann"), acls("+3t=a@ann@192.0.2.1"));
     let from = |address| {
-        let who = Asker { principal: &ann, address };
+        let who = Requester { principal: &ann, address };
         acls.decide(who, Operation::Read, ResourceType::Topic, "a").is_allowed()
     };
     assert_eq!([from(address("192.0.2.1")), from(address("::ffff:192.0.2.1"))], [true, true]);
@@ -126,17 +126,17 @@ fn an_acl_for_one_host_counts_only_there_in_every_spelling_of_its_address() {
 
 #[test]
 fn super_users_may_do_everything_whatever_the_acls_say() {
-    let authority = Authority {
+    let authorizer = Authorizer {
         acls: acls("-2t=*@*@*"),
         super_users: Arc::new(super_users("User:root; User:CN=admin,O=Example").expect("two users")),
-        ..Authority::default()
+        ..Authorizer::default()
     };
     let may = |user: &str, operation| {
         let principal = Principal::user(user);
-        let who = Asker { principal: &principal, address: None };
-        let some = authority.allows_some(who, operation, ResourceType::Topic);
-        assert_eq!(some, authority.decide(who, operation, ResourceType::Topic, "a").is_allowed());
-        (some, authority.operations(who, ResourceType::Topic, "a"))
+        let who = Requester { principal: &principal, address: None };
+        let some = authorizer.allows_some(who, operation, ResourceType::Topic);
+        assert_eq!(some, authorizer.decide(who, operation, ResourceType::Topic, "a").is_allowed());
+        (some, authorizer.operations(who, ResourceType::Topic, "a"))
     };
     // One bit for each operation that there is for topics.
     assert_eq!(may("root", Operation::Delete), (true, 0b1101_1111_1000));
@@ -152,18 +152,18 @@ fn random_acl(random: &mut Random) -> Acl {
     Acl {
         pattern: Pattern {
             resource: random.one_of(&[ResourceType::Topic, ResourceType::Group]),
-            kind: random.one_of(PatternType::EVERY),
+            kind: random.one_of(PatternType::ALL),
             name: random.one_of(&names).to_owned(),
         },
         principal: Principal::user(random.one_of(&["ann", "bob", "*"])),
         host: random.one_of(&hosts),
-        operation: random.one_of(Operation::EVERY),
-        effect: random.one_of(Effect::EVERY),
+        operation: random.one_of(Operation::ALL),
+        effect: random.one_of(Effect::ALL),
     }
 }
 
 /// The same decision, by looking at every ACL.
-fn decide_slowly(acls: &BTreeSet<Acl>, who: Asker<'_>, operation: Operation, topic: &str) -> Decision {
+fn decide_slowly(acls: &BTreeSet<Acl>, who: Requester<'_>, operation: Operation, topic: &str) -> Decision {
     let implies = |acl: &Acl| match (operation, acl.effect) {
         (Operation::Describe, Effect::Allow) => {
             matches!(acl.operation, Operation::Read | Operation::Write | Operation::Delete | Operation::Alter)
@@ -203,7 +203,7 @@ fn acls_that_come_and_go_leave_decisions_as_if_only_the_last_ones_had_been_made(
                 assert_eq!(acls.insert(&acl), all.insert(acl), "seed {seed}");
             }
             let principal = Principal::user(random.one_of(&USERS));
-            let who = Asker { principal: &principal, address: address(random.one_of(&HOSTS)) };
+            let who = Requester { principal: &principal, address: address(random.one_of(&HOSTS)) };
             let (operation, topic) =
                 (random.one_of(&OPERATIONS), random.one_of(&["a", "abcd", "äbc", "b.c", "c", "ü"]));
             let decision = acls.decide(who, operation, ResourceType::Topic, topic);
@@ -272,19 +272,20 @@ fn without_an_acl_for_a_resource_everybody_may_use_it_if_the_operator_says_so() 
         effect: Effect::Allow,
     };
     let ann = Principal::user("ann");
-    let who = Asker { principal: &ann, address: None };
-    let may =
-        |authority: &Authority, name| authority.decide(who, Operation::Write, ResourceType::Topic, name).is_allowed();
-    let may_some = |authority: &Authority| authority.allows_some(who, Operation::Write, ResourceType::Topic);
-    let mut authority = Authority::default();
-    authority.acls.insert(&for_bob(PatternType::Literal, "orders"));
-    authority.acls.insert(&for_bob(PatternType::Prefixed, "pay"));
-    assert!(!may(&authority, "other") && !may_some(&authority));
-    let before = authority.fingerprint();
-    authority.allows_without_acl = true;
-    assert_ne!(authority.fingerprint(), before);
-    assert_eq!(["other", "orders", "payments"].map(|name| may(&authority, name)), [true, false, false]);
-    assert!(may_some(&authority));
-    authority.acls.insert(&for_bob(PatternType::Literal, "*"));
-    assert!(!may(&authority, "other") && !may_some(&authority));
+    let who = Requester { principal: &ann, address: None };
+    let may = |authorizer: &Authorizer, name| {
+        authorizer.decide(who, Operation::Write, ResourceType::Topic, name).is_allowed()
+    };
+    let may_some = |authorizer: &Authorizer| authorizer.allows_some(who, Operation::Write, ResourceType::Topic);
+    let mut authorizer = Authorizer::default();
+    authorizer.acls.insert(&for_bob(PatternType::Literal, "orders"));
+    authorizer.acls.insert(&for_bob(PatternType::Prefixed, "pay"));
+    assert!(!may(&authorizer, "other") && !may_some(&authorizer));
+    let before = authorizer.fingerprint();
+    authorizer.allows_without_acl = true;
+    assert_ne!(authorizer.fingerprint(), before);
+    assert_eq!(["other", "orders", "payments"].map(|name| may(&authorizer, name)), [true, false, false]);
+    assert!(may_some(&authorizer));
+    authorizer.acls.insert(&for_bob(PatternType::Literal, "*"));
+    assert!(!may(&authorizer, "other") && !may_some(&authorizer));
 }

@@ -13,18 +13,18 @@ fn random_change(random: &mut Random) -> Change {
     let user = one(random, &["ann", "bob", "eve"]).to_owned();
     let acl = Acl {
         pattern: Pattern {
-            resource: one(random, ResourceType::EVERY),
-            kind: one(random, PatternType::EVERY),
+            resource: one(random, ResourceType::ALL),
+            kind: one(random, PatternType::ALL),
             name: one(random, &["a", "ab", "*", "kafka-cluster"]).to_owned(),
         },
         principal: Principal::user(&user),
         host: Host::Any,
         operation: one(random, &[Operation::Read, Operation::All]),
-        effect: one(random, Effect::EVERY),
+        effect: one(random, Effect::ALL),
     };
     let entity = Entity { user: Some(Name::Only(user.clone())), ..Entity::default() };
     let kind = one(random, &[QuotaKind::BytesIn, QuotaKind::BytesOut, QuotaKind::Connections]);
-    let mechanism = one(random, &ScramMechanism::EVERY);
+    let mechanism = one(random, &ScramMechanism::ALL);
     match random.next() % 7 {
         0 => Change::SecretChosen(Secret(vec![7; 32])),
         1 => {

@@ -1,6 +1,6 @@
 //! Somebody guesses passwords or retries an old one, and others log in meanwhile.
 
-use access::guesses::{Admission, Guess, Guesses, KnownLogins, KnownLoginsError};
+use access::guesses::{Admission, Guess, KnownLogins, KnownLoginsError, LoginThrottle};
 use access::limits::{GUESS_WAIT_MS_MAX, GUESSED_MAX, KNOWN_LOGIN_MS, PASSWORD_CHANGE_MS, SCRAM_REFUSAL_MS_MAX};
 use access::scram::{Credential, ScramMechanism};
 use access::{Credentials, Secret};
@@ -18,7 +18,7 @@ const PLAIN: Option<&str> = Some("the right one");
 const SCRAM: Option<&str> = None;
 
 struct Broker {
-    guesses: Guesses,
+    guesses: LoginThrottle,
     credentials: Credentials,
     now: u64,
 }
@@ -26,7 +26,7 @@ struct Broker {
 impl Broker {
     fn new() -> Self {
         let credentials = Credentials::new(Secret(b"secret".to_vec()));
-        let mut broker = Self { guesses: Guesses::default(), credentials, now: 1_800_000_000_000 };
+        let mut broker = Self { guesses: LoginThrottle::default(), credentials, now: 1_800_000_000_000 };
         broker.set_password(1);
         broker
     }
@@ -145,7 +145,7 @@ fn that_holds_after_a_restart() {
         }
         let stored = broker.guesses.known_to_store().expect("ann has logged in").write();
         assert_eq!(broker.guesses.known_to_store(), None, "nothing has changed since");
-        broker.guesses = Guesses::restored(KnownLogins::read(&stored).expect("as it was written"));
+        broker.guesses = LoginThrottle::restored(KnownLogins::read(&stored).expect("as it was written"));
         assert_eq!(broker.retry_beside_right_logins(200, SCRAM), Some(0));
     }
 }

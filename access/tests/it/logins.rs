@@ -4,7 +4,7 @@ use crate::random::Random;
 use access::authorization::Authorization;
 use access::guesses::Guess;
 use access::limits::{ITERATIONS_MIN, LOGIN_BYTES_MAX};
-use access::login::{Login, Mechanism, Refused, Session, Step, Verifiers};
+use access::login::{Login, LoginError, Mechanism, Session, Step, Verifiers};
 use access::scram::{Client, ClientError, Credential, CredentialError, ScramMechanism};
 use access::{Credentials, Principal, Secret};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ fn credential(mechanism: ScramMechanism, iterations: i64, salt: &[u8], password:
 /// `ann` can log in with every mechanism, `bob` only with SCRAM-SHA-512.
 fn credentials() -> Credentials {
     let mut credentials = Credentials::new(Secret(b"the cluster's secret".to_vec()));
-    for mechanism in ScramMechanism::EVERY {
+    for mechanism in ScramMechanism::ALL {
         credentials.set("ann", credential(mechanism, 4_096, b"a salt of sixteen", "hunter2"));
     }
     credentials.set("bob", credential(ScramMechanism::Sha512, 4_096, b"a salt of sixteen", "swordfish"));
@@ -29,7 +29,7 @@ fn with(credentials: &Credentials) -> Verifiers<'_> {
     Verifiers { credentials, tokens: None }
 }
 
-fn step(login: &mut Login, message: &[u8], credentials: &Credentials) -> Result<Step, Refused> {
+fn step(login: &mut Login, message: &[u8], credentials: &Credentials) -> Result<Step, LoginError> {
     login.step(message, with(credentials), NOW_MS, &[7; 24])
 }
 
@@ -39,7 +39,7 @@ fn question(login: &mut Login, first: &[u8], credentials: &Credentials) -> Strin
     String::from_utf8(question).expect("a text")
 }
 
-fn log_in(credentials: &Credentials, mechanism: Mechanism, user: &str, password: &str) -> Result<Session, Refused> {
+fn log_in(credentials: &Credentials, mechanism: Mechanism, user: &str, password: &str) -> Result<Session, LoginError> {
     let mut login = Login::new(mechanism);
     let Mechanism::Scram(hash) = mechanism else {
         let Step::Done(session, answer) = step(&mut login, format!("\0{user}\0{password}").as_bytes(), credentials)?
@@ -69,22 +69,26 @@ fn the_right_password_is_accepted_and_every_other_one_is_not() {
         let session = log_in(&credentials, mechanism, "ann", "hunter2").expect("the password is right");
         assert_eq!((session.principal, session.expires_ms), (Principal::user("ann"), None));
         for (user, password) in [("ann", "hunter3"), ("ann", "swordfish"), ("eve", "hunter2"), ("Ann", "hunter2")] {
-            assert_eq!(log_in(&credentials, mechanism, user, password), Err(Refused::Password), "{mechanism:?} {user}");
+            assert_eq!(
+                log_in(&credentials, mechanism, user, password),
+                Err(LoginError::Password),
+                "{mechanism:?} {user}"
+            );
         }
     }
     assert!(log_in(&credentials, Mechanism::Plain, "bob", "swordfish").is_ok());
     assert_eq!(
         log_in(&credentials, WITH_PASSWORD[1], "bob", "swordfish"),
-        Err(Refused::Password),
+        Err(LoginError::Password),
         "none for this hash"
     );
 }
 
 #[test]
 fn a_mechanism_is_found_by_the_name_that_clients_use() {
-    let names = Mechanism::EVERY.map(Mechanism::name);
+    let names = Mechanism::ALL.map(Mechanism::name);
     assert_eq!(names, ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]);
-    assert_eq!(names.map(Mechanism::from_name), Mechanism::EVERY.map(Some));
+    assert_eq!(names.map(Mechanism::from_name), Mechanism::ALL.map(Some));
     assert_eq!(Mechanism::from_name("GSSAPI"), None);
 }
 
@@ -138,22 +142,22 @@ fn a_proof_counts_for_its_own_login_only() {
     let (_, last) = client.prove(question(&mut login, &first, &credentials).as_bytes()).expect("well formed");
     let mut later = Login::new(Mechanism::Scram(mechanism));
     later.step(&first, with(&credentials), NOW_MS, &[8; 24]).expect("well formed");
-    assert_eq!(step(&mut later, &last, &credentials), Err(Refused::Malformed), "the server's nonce is another");
-    assert_eq!(step(&mut later, &last, &credentials), Err(Refused::Over));
+    assert_eq!(step(&mut later, &last, &credentials), Err(LoginError::Malformed), "the server's nonce is another");
+    assert_eq!(step(&mut later, &last, &credentials), Err(LoginError::Over));
     assert!(step(&mut login, &last, &credentials).is_ok());
-    assert_eq!(step(&mut login, &last, &credentials), Err(Refused::Over));
+    assert_eq!(step(&mut login, &last, &credentials), Err(LoginError::Over));
 }
 
 #[test]
 fn a_client_acts_only_as_the_user_that_it_logs_in_as() {
     let credentials = credentials();
     let answered = |mechanism, message: &[u8]| step(&mut Login::new(mechanism), message, &credentials).err();
-    assert_eq!(answered(Mechanism::Plain, b"bob\0ann\0hunter2"), Some(Refused::AnotherUser));
+    assert_eq!(answered(Mechanism::Plain, b"bob\0ann\0hunter2"), Some(LoginError::AnotherUser));
     assert_eq!(answered(Mechanism::Plain, b"ann\0ann\0hunter2"), None);
-    for (message, refused) in [("n,a=bob,n=ann,r=x", Some(Refused::AnotherUser)), ("n,a=ann,n=ann,r=x", None)] {
+    for (message, refused) in [("n,a=bob,n=ann,r=x", Some(LoginError::AnotherUser)), ("n,a=ann,n=ann,r=x", None)] {
         assert_eq!(answered(WITH_PASSWORD[1], message.as_bytes()), refused);
     }
-    assert_eq!(answered(WITH_PASSWORD[1], b"n,,n=ann,r=x,tokenauth=true"), Some(Refused::DelegationToken));
+    assert_eq!(answered(WITH_PASSWORD[1], b"n,,n=ann,r=x,tokenauth=true"), Some(LoginError::DelegationToken));
 }
 
 #[test]
@@ -190,13 +194,13 @@ fn grpc_clients_log_in_with_the_same_passwords() {
     // `ann:hunter2`, `ann:hunter3`, `ann`.
     let session = checked("Basic YW5uOmh1bnRlcjI=").expect("the password is right");
     assert_eq!(session, log_in(&credentials, Mechanism::Plain, "ann", "hunter2").expect("the same"));
-    assert_eq!(checked("basic YW5uOmh1bnRlcjM="), Err(Refused::Password));
+    assert_eq!(checked("basic YW5uOmh1bnRlcjM="), Err(LoginError::Password));
     for malformed in ["", "Basic", "Basic YW5u", "Basic ?", "Digest YW5uOmh1bnRlcjI="] {
-        assert_eq!(checked(malformed), Err(Refused::Malformed), "{malformed}");
+        assert_eq!(checked(malformed), Err(LoginError::Malformed), "{malformed}");
     }
-    assert_eq!(checked("Bearer e30.e30.AA"), Err(Refused::NoIssuer));
+    assert_eq!(checked("Bearer e30.e30.AA"), Err(LoginError::NoIssuer));
     let long = "x".repeat(LOGIN_BYTES_MAX + 1);
-    assert_eq!(checked(&long), Err(Refused::Length { bytes: long.len() }));
+    assert_eq!(checked(&long), Err(LoginError::Length { bytes: long.len() }));
 }
 
 #[test]
@@ -265,7 +269,7 @@ fn no_bytes_log_a_client_in_or_make_the_server_panic() {
     let mut asked = 0;
     for _ in 0..20_000 {
         // A plain password takes too long here, and has no second message.
-        let mut login = Login::new(random.one_of(&Mechanism::EVERY[1..]));
+        let mut login = Login::new(random.one_of(&Mechanism::ALL[1..]));
         for _ in 0..2 {
             let message = random.one_of(&good);
             let (from, to) = (random.below(message.len() + 1), random.below(message.len() + 1));

@@ -2,7 +2,7 @@
 
 use access::permissions::{Need, Permission, methods, of};
 use access::{
-    Acl, Acls, Asker, Authority, CLUSTER, Effect, Host, Operation, Pattern, PatternType, Principal, ResourceType,
+    Acl, Acls, Authorizer, CLUSTER, Effect, Host, Operation, Pattern, PatternType, Principal, Requester, ResourceType,
 };
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -59,8 +59,10 @@ fn suffices(permission: Permission, granted: Option<(Operation, ResourceType)>, 
         let (principal, host, effect) = (Principal::user("ann"), Host::Any, Effect::Allow);
         acls.insert(&Acl { pattern, principal, host, operation, effect });
     }
-    let (authority, ann) = (Authority { acls, ..Authority::default() }, Principal::user("ann"));
-    authority.permits(Asker { principal: &ann, address: None }, permission, resource, name_of(resource)).is_allowed()
+    let (authorizer, ann) = (Authorizer { acls, ..Authorizer::default() }, Principal::user("ann"));
+    authorizer
+        .permits(Requester { principal: &ann, address: None }, permission, resource, name_of(resource))
+        .is_allowed()
 }
 
 /// What implies an operation, besides itself.
@@ -82,9 +84,9 @@ fn each_method_is_refused_without_its_permission_and_accepted_with_it() {
             assert_eq!(suffices(permission, None, ResourceType::Topic), expected, "{method}");
             continue;
         };
-        for resource in ResourceType::EVERY.iter().copied() {
+        for resource in ResourceType::ALL.iter().copied() {
             assert!(!suffices(permission, None, resource), "{method} {resource:?}");
-            for granted in ResourceType::EVERY.iter().flat_map(|on| Operation::EVERY.iter().map(move |of| (*of, *on))) {
+            for granted in ResourceType::ALL.iter().flat_map(|on| Operation::ALL.iter().map(move |of| (*of, *on))) {
                 let is_enough = |need: &Need| {
                     let needed = [Some((need.operation, need.resource)), need.or];
                     need.resource == resource

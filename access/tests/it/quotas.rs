@@ -205,6 +205,6 @@ fn a_filter_finds_quotas_by_whom_they_are_for() {
     let mut quotas = quotas;
     quotas.set(set[0].clone(), QuotaKind::BytesIn, None);
     assert_eq!(quotas.find(&EntityFilter::default()).len(), 3);
-    let names = QuotaKind::EVERY.map(QuotaKind::name);
-    assert_eq!(names.map(QuotaKind::from_name), QuotaKind::EVERY.map(Some));
+    let names = QuotaKind::ALL.map(QuotaKind::name);
+    assert_eq!(names.map(QuotaKind::from_name), QuotaKind::ALL.map(Some));
 }

@@ -1,6 +1,6 @@
 //! Clients log in with tokens that an issuer has signed.
 
-use access::login::{Login, Mechanism, Refused, Session, Step, Verifiers};
+use access::login::{Login, LoginError, Mechanism, Session, Step, Verifiers};
 use access::{Credentials, Keys, KeysError, Principal, Secret, TokenError, TokenRules};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -140,7 +140,7 @@ fn the_operator_chooses_the_claim_with_the_name_and_needs_no_audience() {
     assert_eq!(session.principal, Principal::user("billing"));
 }
 
-fn log_in(rules: &TokenRules, messages: &[&[u8]]) -> Vec<Result<Step, Refused>> {
+fn log_in(rules: &TokenRules, messages: &[&[u8]]) -> Vec<Result<Step, LoginError>> {
     let credentials = Credentials::new(Secret(b"secret".to_vec()));
     let (mut login, with) =
         (Login::new(Mechanism::OAuthBearer), Verifiers { credentials: &credentials, tokens: Some(rules) });
@@ -157,14 +157,14 @@ fn a_client_with_a_good_token_is_known_after_one_message() {
             Session { principal: Principal::user("ann"), stamp: None, expires_ms: Some((ISSUED_S + 3_600) * 1_000) };
         assert_eq!(steps, [Ok(Step::Done(session, Vec::new()))]);
     }
-    assert_eq!(log_in(&issuer.rules(), &[&message("a=bob")]), [Err(Refused::AnotherUser)]);
+    assert_eq!(log_in(&issuer.rules(), &[&message("a=bob")]), [Err(LoginError::AnotherUser)]);
 }
 
 #[test]
 fn a_client_with_a_bad_token_is_told_so_and_refused_once_it_has_confirmed_that() {
     let steps = log_in(&Issuer::new(1).rules(), &[b"n,,\x01auth=Bearer e30.e30.AA\x01\x01", b"\x01", b"\x01"]);
     let told = Ok(Step::Answer(br#"{"status":"invalid_token"}"#.to_vec()));
-    assert_eq!(steps, [told, Err(Refused::Token(TokenError::Form)), Err(Refused::Over)]);
+    assert_eq!(steps, [told, Err(LoginError::Token(TokenError::Form)), Err(LoginError::Over)]);
 }
 
 #[test]

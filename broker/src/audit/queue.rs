@@ -4,7 +4,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use transport::machine::{NoThread, Worker};
+use transport::machine::{SpawnError, Worker};
 
 use crate::limits::{AUDIT_QUEUE_LINES, AUDIT_STOP_MS};
 use crate::metrics::AUDIT_LINES_LOST;
@@ -28,9 +28,9 @@ pub(super) fn count_lost(lines: usize) {
 
 impl Queue {
     /// Begins to write, until shortly after `stop`.
-    pub(crate) fn start<D: Destination>(to: D, stop: CancellationToken) -> Result<(Self, Worker), NoThread> {
+    pub(crate) fn start<D: Destination>(to: D, stop: CancellationToken) -> Result<(Self, Worker), SpawnError> {
         let (lines, queue) = channel(AUDIT_QUEUE_LINES);
-        let work = move || Ok::<_, NoThread>(async { count_lost(write_all(to, queue, stop).await) });
+        let work = move || Ok::<_, SpawnError>(async { count_lost(write_all(to, queue, stop).await) });
         Ok((Self(lines), Worker::start_with_sockets(&format!("audit-{}", D::NAME), work)?))
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use transport::machine::{self, NoThread, Worker};
+use transport::machine::{self, SpawnError, Worker};
 
 use crate::disk_room::DiskRoom;
 use crate::limits::COMPACTION_STEP_BYTES;
@@ -38,11 +38,11 @@ pub(crate) struct Compactor {
 
 impl Compactor {
     /// Starts the thread. It ends when every clone is dropped, finished or not.
-    pub(crate) fn start(disk: Arc<DiskRoom>) -> Result<(Self, Worker), NoThread> {
+    pub(crate) fn start(disk: Arc<DiskRoom>) -> Result<(Self, Worker), SpawnError> {
         let (jobs, waiting) = unbounded_channel();
         let rate = Arc::new(AtomicU64::new(u64::MAX));
         let limit = rate.clone();
-        let thread = Worker::start("compaction", move || Ok::<_, NoThread>(work(waiting, limit, disk)))?;
+        let thread = Worker::start("compaction", move || Ok::<_, SpawnError>(work(waiting, limit, disk)))?;
         Ok((Self { jobs, rate }, thread))
     }
 

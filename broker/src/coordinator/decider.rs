@@ -157,7 +157,7 @@ fn of_groups(effects: Vec<groups::Effect>) -> Vec<Decision<groups::Coordinator>>
     effects.into_iter().map(decision).collect()
 }
 
-/// Ends a transaction in its partitions. The fields are those of [`transactions::Effect::Mark`].
+/// Ends a transaction in its partitions. The fields are those of [`transactions::Effect::WriteMarkers`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "see there")]
 pub struct Marks {
@@ -237,7 +237,9 @@ impl Decider for transactions::Coordinator {
                 self.producer_ids(ids);
                 Vec::new()
             }
-            TransactionJobDone::Marked(id, partitions) => of_transactions(self.marked(&id, &partitions, time(now))),
+            TransactionJobDone::Marked(id, partitions) => {
+                of_transactions(self.markers_written(&id, &partitions, time(now)))
+            }
         }
     }
 
@@ -264,7 +266,7 @@ fn of_transactions(effects: Vec<transactions::Effect>) -> Vec<Decision<transacti
         Effect::Append(records) => Decision::Append(records),
         Effect::Reply(id, response) => Decision::Reply(RequestId(id.0), response),
         Effect::ReplyNow(id, response) => Decision::ReplyNow(RequestId(id.0), response),
-        Effect::Mark { id, producer, epoch, commit, transaction_version, partitions } => {
+        Effect::WriteMarkers { id, producer, epoch, commit, transaction_version, partitions } => {
             let marks = Marks { id, producer, epoch, commit, transaction_version, partitions };
             Decision::Do(TransactionJob::Mark(marks))
         }

@@ -35,7 +35,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use transport::machine::{NoThread, Worker};
+use transport::machine::{SpawnError, Worker};
 
 use self::core::Answer;
 use crate::limits::RETRY_PAUSE_MS_MIN;
@@ -91,7 +91,7 @@ pub(crate) fn start<C: Cluster>(
     cluster: C,
     timers: Timers,
     stop: CancellationToken,
-) -> Result<Worker, NoThread> {
+) -> Result<Worker, SpawnError> {
     let cluster = Arc::new(cluster);
     let context = supervisor::with_own_budgets(context);
     let groups = Supervisor::new(groups, &context, timers, |_| NoJobs);
@@ -104,7 +104,7 @@ pub(crate) fn start<C: Cluster>(
         }
     };
     // Markers go to other brokers.
-    Worker::start_with_sockets("coordinators", move || Ok::<_, NoThread>(work))
+    Worker::start_with_sockets("coordinators", move || Ok::<_, SpawnError>(work))
 }
 
 impl<D: Decider> Coordinators<D> {

@@ -1,7 +1,7 @@
 //! Topics as coordinators see them.
 
 use access::permissions::{Permission, of};
-use access::{Asker, ResourceType};
+use access::{Requester, ResourceType};
 use groups::{Timing, Topic, Topics, Viewer};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
@@ -47,16 +47,16 @@ impl Topics for ImageTopics {
 
     fn is_visible(&self, name: &str, viewer: &Viewer) -> bool {
         const SUBSCRIBING: Permission = of("ConsumerGroupHeartbeat");
-        let asker = Asker { principal: &viewer.principal, address: viewer.address };
-        self.0.access.authority.permits(asker, SUBSCRIBING, ResourceType::Topic, name).is_allowed()
+        let asker = Requester { principal: &viewer.principal, address: viewer.address };
+        self.0.access.authorizer.permits(asker, SUBSCRIBING, ResourceType::Topic, name).is_allowed()
     }
 
     fn is_address_relevant(&self, address: IpAddr) -> bool {
-        self.0.access.authority.acls.names_host(address)
+        self.0.access.authorizer.acls.names_host(address)
     }
 
     fn visibility_version(&self) -> u64 {
-        self.0.access.authority.fingerprint()
+        self.0.access.authorizer.fingerprint()
     }
 
     fn version(&self) -> u64 {

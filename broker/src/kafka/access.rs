@@ -100,7 +100,7 @@ pub(crate) async fn describe_acls(
         let filter = read_filter(filter)?;
         let mut resources: BTreeMap<Pattern, Vec<AclDescription>> = BTreeMap::new();
         let is_meant = |acl: &Acl| filter.as_ref().is_some_and(|filter| filter.matches(acl));
-        for acl in image.access.authority.acls.iter().filter(is_meant) {
+        for acl in image.access.authorizer.acls.iter().filter(is_meant) {
             resources.entry(acl.pattern).or_default().push(AclDescription {
                 principal: acl.principal.to_string(),
                 host: host_text(acl.host),
@@ -405,7 +405,7 @@ fn quota_command(
             (Some(QuotaKind::Mutations), true) if metadata_version < KAFKA_CONFIGS_VERSION => {}
             (Some(kind), true) => command.remove.push(convert::quota_wire(&entity, kind, op.value)),
             (Some(kind), false) => command.set.push(convert::quota_wire(&entity, kind, op.value)),
-            (None, false) => return Err(invalid("quota", &op.key, QuotaKind::EVERY.map(QuotaKind::name).join(", "))),
+            (None, false) => return Err(invalid("quota", &op.key, QuotaKind::ALL.map(QuotaKind::name).join(", "))),
         }
     }
     Ok(command)

@@ -2,7 +2,7 @@
 //!
 //! Until a client is known, it may only ask for versions and log in. Later it may log in again, as the same user.
 
-use access::login::{Login, Mechanism, Refused, Session, Step};
+use access::login::{Login, LoginError, Mechanism, Session, Step};
 use access::permissions::Permission;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka::error::KafkaError;
@@ -126,7 +126,7 @@ impl Door {
     }
 
     /// What to send, and in what time the client has to log in again, ms.
-    async fn step(&self, login: Login, token: Bytes) -> Result<(Vec<u8>, i64), Refused> {
+    async fn step(&self, login: Login, token: Bytes) -> Result<(Vec<u8>, i64), LoginError> {
         let (login, step) = self.logins.step(login, token, self.address).await?;
         match step {
             Step::Answer(answer) => {
@@ -141,7 +141,7 @@ impl Door {
                 let mut state = self.state.lock();
                 let earlier = state.session.as_ref().filter(|_| state.is_fixed);
                 if earlier.is_some_and(|earlier| !session.continues(earlier)) {
-                    return Err(Refused::AnotherUser);
+                    return Err(LoginError::AnotherUser);
                 }
                 *state = State { session: Some(Arc::new(session)), is_fixed: true, ..State::default() };
                 Ok((answer, lifetime_ms))

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use transport::channel::{Traffic, lifecycle_client};
 use transport::clock;
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 
 use super::parts::{Event, LifecycleParts};
 use super::state::{HeartbeatAnswer, Input};
@@ -95,7 +95,7 @@ impl Stream {
     /// stream grows, for example for a controller of another incarnation, which refuses them all.
     async fn run_once(&self, queue: &mut mpsc::Receiver<wire::HeartbeatRequest>) -> Result<(), ()> {
         let controllers = &self.parts.shared.controllers;
-        let channel = controllers.dialer.connect(&self.endpoint, Whom::AnyController, Traffic::Control).await;
+        let channel = controllers.dialer.connect(&self.endpoint, ExpectedPeer::AnyController, Traffic::Control).await;
         let (sender, requests) = mpsc::channel(2);
         let mut client = lifecycle_client(channel.map_err(|_| ())?);
         let answers = client.heartbeat(ReceiverStream::new(requests)).await;

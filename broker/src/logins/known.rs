@@ -3,7 +3,7 @@
 //!
 //! The file is a cache. If it is missing or damaged, the broker learns again.
 
-use access::guesses::{Guesses, KnownLogins};
+use access::guesses::{KnownLogins, LoginThrottle};
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::limits::KNOWN_LOGINS_STORE_MS;
 /// What a broker knows of logins with passwords.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
-    pub(super) guesses: Mutex<Guesses>,
+    pub(super) guesses: Mutex<LoginThrottle>,
     /// A password was checked, so there may be something to store.
     pub(super) checked: Notify,
 }
@@ -50,7 +50,7 @@ impl Memory {
             }
             KnownLogins::default()
         });
-        let memory = Arc::new(Self { guesses: Mutex::new(Guesses::restored(known)), checked: Notify::new() });
+        let memory = Arc::new(Self { guesses: Mutex::new(LoginThrottle::restored(known)), checked: Notify::new() });
         let storing = Arc::clone(&memory).store(path);
         tokio::spawn(async move { stop.run_until_cancelled(storing).await });
         memory

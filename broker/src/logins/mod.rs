@@ -8,7 +8,7 @@ mod tests;
 
 use access::authorization::{Authorization, fingerprint};
 use access::guesses::{Admission, Guess};
-use access::login::{Login, Mechanism, Refused, Session, Step, Verifiers};
+use access::login::{Login, LoginError, Mechanism, Session, Step, Verifiers};
 use access::names::{MappingRules, subject};
 use access::scram::Nonce;
 use access::{Principal, TokenError};
@@ -101,7 +101,7 @@ impl Inner {
         check(Verifiers { credentials: &image.access.credentials, tokens: tokens.as_deref() }, clock::wall_ms())
     }
 
-    fn step(&self, login: &mut Login, message: &[u8]) -> Result<Step, Refused> {
+    fn step(&self, login: &mut Login, message: &[u8]) -> Result<Step, LoginError> {
         let nonce: Nonce = machine::secret_bytes();
         self.verify(|with, now_ms| login.step(message, with, now_ms, &nonce))
     }
@@ -113,7 +113,7 @@ impl Inner {
     }
 
     /// Checks the credentials of a gRPC client, unless that has been done before.
-    fn session(&self, key: [u8; 32], authorization: &Authorization) -> Result<Arc<Session>, Refused> {
+    fn session(&self, key: [u8; 32], authorization: &Authorization) -> Result<Arc<Session>, LoginError> {
         if let Some(session) = self.remembered(&key) {
             return Ok(session);
         }
@@ -202,9 +202,9 @@ impl Logins {
         mut login: Login,
         message: Bytes,
         from: Option<SocketAddr>,
-    ) -> Result<(Login, Step), Refused> {
+    ) -> Result<(Login, Step), LoginError> {
         if !self.is_ready() {
-            return Err(Refused::NotNow);
+            return Err(LoginError::Unavailable);
         }
         let was_reported = login.token_error().is_some();
         let guess = login.guess(&message, from.map(|from| source(from.ip())), &self.0.images.load().access.credentials);
@@ -217,7 +217,7 @@ impl Logins {
         };
         let refused = match &outcome {
             // Not every client confirms that its token was refused, so this does not wait for that.
-            Ok((login, _)) => login.token_error().cloned().map(Refused::Token),
+            Ok((login, _)) => login.token_error().cloned().map(LoginError::Token),
             Err(refused) => Some(refused.clone()),
         };
         if let Some(refused) = refused.filter(|_| !was_reported) {
@@ -227,7 +227,7 @@ impl Logins {
     }
 
     /// The first message of OAUTHBEARER.
-    async fn token_step(&self, message: &[u8]) -> Result<(Login, Step), Refused> {
+    async fn token_step(&self, message: &[u8]) -> Result<(Login, Step), LoginError> {
         let attempt = || {
             let mut login = Login::new(Mechanism::OAuthBearer);
             self.0.step(&mut login, message).map(|step| (login, step))
@@ -238,21 +238,21 @@ impl Logins {
     }
 
     /// Reads the issuer's keys again if a token could need that, and says whether to check it once more.
-    async fn has_new_keys_for(&self, error: Option<&TokenError>) -> Result<bool, Refused> {
+    async fn has_new_keys_for(&self, error: Option<&TokenError>) -> Result<bool, LoginError> {
         if !error.is_some_and(TokenError::may_need_new_keys) {
             return Ok(false);
         }
         match self.0.issuer.reload().await {
             // The token may well be good, and many clients give up for good once they are told otherwise.
-            false if error == Some(&TokenError::NoKey) => Err(Refused::NoIssuer),
+            false if error == Some(&TokenError::NoKey) => Err(LoginError::NoIssuer),
             is_read => Ok(is_read),
         }
     }
 
     /// Checks what a gRPC client sends with a call.
-    pub(crate) async fn check(&self, text: &str, peer: &Peer) -> Result<Arc<Session>, Refused> {
+    pub(crate) async fn check(&self, text: &str, peer: &Peer) -> Result<Arc<Session>, LoginError> {
         if !self.is_ready() {
-            return Err(Refused::NotNow);
+            return Err(LoginError::Unavailable);
         }
         let key = fingerprint(text);
         // Only on the connection that has logged in. On any other, a quick answer would let a guesser try passwords without limit.
@@ -269,14 +269,14 @@ impl Logins {
         outcome
     }
 
-    async fn check_new(&self, key: [u8; 32], text: &str, from: Option<SocketAddr>) -> Result<Arc<Session>, Refused> {
+    async fn check_new(&self, key: [u8; 32], text: &str, from: Option<SocketAddr>) -> Result<Arc<Session>, LoginError> {
         let authorization = Authorization::read(text)?;
         let guess = authorization.guess(from.map(|from| source(from.ip())), &self.0.images.load().access.credentials);
         if let Some(guess) = guess {
             return self.guess(guess, move |inner| inner.session(key, &authorization)).await;
         }
         let outcome = self.0.session(key, &authorization);
-        let error = if let Err(Refused::Token(error)) = &outcome { Some(error) } else { None };
+        let error = if let Err(LoginError::Token(error)) = &outcome { Some(error) } else { None };
         if self.has_new_keys_for(error).await? { self.0.session(key, &authorization) } else { outcome }
     }
 
@@ -284,15 +284,15 @@ impl Logins {
     async fn guess<T: Send + 'static>(
         &self,
         guess: Guess,
-        check: impl FnOnce(&Inner) -> Result<T, Refused> + Send + 'static,
-    ) -> Result<T, Refused> {
+        check: impl FnOnce(&Inner) -> Result<T, LoginError> + Send + 'static,
+    ) -> Result<T, LoginError> {
         // The place comes first. Otherwise any number of guesses could be admitted before the first one has failed.
         let mut place = self.place().await?;
         let admission = self.0.memory.guesses.lock().admit(guess, self.0.now());
         let turn = match admission {
             Admission::Check(turn) => turn,
-            Admission::Wrong => return Err(Refused::Password),
-            Admission::Busy => return Err(Refused::TooManyGuesses),
+            Admission::Wrong => return Err(LoginError::Password),
+            Admission::Busy => return Err(LoginError::TooManyGuesses),
         };
         if turn.wait_ms > 0 {
             drop(place);
@@ -307,7 +307,7 @@ impl Logins {
             drop(place);
             (outcome, delay_ms)
         });
-        let (outcome, delay_ms) = checking.await.map_err(|_| Refused::NotNow)?;
+        let (outcome, delay_ms) = checking.await.map_err(|_| LoginError::Unavailable)?;
         self.0.memory.checked.notify_one();
         if delay_ms > 0 {
             sleep(Duration::from_millis(delay_ms)).await;
@@ -315,8 +315,8 @@ impl Logins {
         outcome
     }
 
-    async fn place(&self) -> Result<OwnedSemaphorePermit, Refused> {
-        Arc::clone(&self.0.places).acquire_owned().await.map_err(|_| Refused::NotNow)
+    async fn place(&self) -> Result<OwnedSemaphorePermit, LoginError> {
+        Arc::clone(&self.0.places).acquire_owned().await.map_err(|_| LoginError::Unavailable)
     }
 
     /// In what time a client has to log in again, ms. 0: never.

@@ -58,16 +58,16 @@ impl Broker {
         self.logins.0.images.publish(Arc::new(image));
     }
 
-    async fn plain(&self, password: &str) -> Result<(), Refused> {
+    async fn plain(&self, password: &str) -> Result<(), LoginError> {
         self.logins.step(Login::new(Mechanism::Plain), format!("\0ann\0{password}").into(), from()).await.map(drop)
     }
 
-    async fn grpc(&self, password: &str, peer: &Peer) -> Result<(), Refused> {
+    async fn grpc(&self, password: &str, peer: &Peer) -> Result<(), LoginError> {
         self.logins.check(&Authorization::of_password("ann", password), peer).await.map(drop)
     }
 
     /// Without a password, the client sends a proof that is wrong, which spares the test the hashing.
-    async fn scram(&self, password: Option<&str>) -> Result<(), Refused> {
+    async fn scram(&self, password: Option<&str>) -> Result<(), LoginError> {
         let (client, first) = Client::begin(SCRAM, "ann", password.unwrap_or("none"), &[9; 24]);
         let (login, step) = self.logins.step(Login::new(Mechanism::Scram(SCRAM)), first.into(), from()).await?;
         let Step::Answer(question) = step else { panic!("a proof is asked for") };
@@ -81,13 +81,13 @@ impl Broker {
         self.logins.step(login, last.into(), from()).await.map(drop)
     }
 
-    async fn oauthbearer(&self, token: &str) -> Result<(), Refused> {
+    async fn oauthbearer(&self, token: &str) -> Result<(), LoginError> {
         let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
         let (login, _) = self.logins.step(Login::new(Mechanism::OAuthBearer), message.into(), from()).await?;
         login.token_error().map_or(Ok(()), |error| Err(error.clone().into()))
     }
 
-    async fn bearer(&self, token: &str) -> Result<(), Refused> {
+    async fn bearer(&self, token: &str) -> Result<(), LoginError> {
         self.logins.check(&format!("Bearer {token}"), &connection()).await.map(drop)
     }
 }
@@ -133,7 +133,7 @@ async fn retries_of_one_wrong_password_delay_nobody() {
     let by_sasl = join_all((0..200).map(|_| broker.plain("old")));
     let by_grpc = join_all((0..200).map(async |_| broker.grpc("older", &connection()).await));
     let (by_sasl, by_grpc) = tokio::join!(by_sasl, by_grpc);
-    assert!(by_sasl.iter().chain(&by_grpc).all(|outcome| *outcome == Err(Refused::Password)));
+    assert!(by_sasl.iter().chain(&by_grpc).all(|outcome| *outcome == Err(LoginError::Password)));
     assert_eq!([broker.plain("new").await, broker.grpc("new", &connection()).await], [Ok(()), Ok(())]);
     assert_eq!(begin.elapsed(), Duration::ZERO);
 }
@@ -148,7 +148,7 @@ async fn scram_clients_with_a_new_password_get_in_beside_200_with_the_old_one_ev
     let broker = Broker::start(folder.path(), "new");
     let old = join_all((0..200).map(async |_| {
         loop {
-            assert_eq!(broker.scram(None).await, Err(Refused::Password));
+            assert_eq!(broker.scram(None).await, Err(LoginError::Password));
             simulated_pause(Duration::from_millis(100)).await;
         }
     }));
@@ -177,9 +177,9 @@ async fn a_guesser_with_many_connections_gets_few_answers_and_none_from_the_logi
         [broker.grpc("right", &connection()).await, broker.grpc("right", &established).await]
     };
     let (guesses, meanwhile) = tokio::join!(guesses, meanwhile);
-    let checked = guesses.iter().filter(|outcome| **outcome == Err(Refused::Password)).count();
+    let checked = guesses.iter().filter(|outcome| **outcome == Err(LoginError::Password)).count();
     assert!((20..=22 + broker.logins.0.places.available_permits()).contains(&checked), "{checked}");
-    assert_eq!(meanwhile, [Err(Refused::TooManyGuesses), Ok(())]);
+    assert_eq!(meanwhile, [Err(LoginError::TooManyGuesses), Ok(())]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -209,14 +209,14 @@ async fn a_broker_without_keys_says_why_and_soon_tries_again() {
     let broker = Broker::start(folder.path(), "x");
     simulated_pause(Duration::from_millis(1)).await;
     assert!(broker.missing_keys.load_full().expect("there is no file").contains("keys.json"));
-    assert_eq!(broker.oauthbearer(&token).await, Err(Refused::NoIssuer));
+    assert_eq!(broker.oauthbearer(&token).await, Err(LoginError::NoIssuer));
     Key(1, "a").publish(folder.path());
     simulated_pause(Duration::from_millis(KEYS_PAUSE_MS + 10)).await;
     assert_eq!((broker.missing_keys.load_full(), broker.oauthbearer(&token).await), (None, Ok(())));
     std::fs::write(folder.path().join("keys.json"), "{").expect("a file");
     simulated_pause(Duration::from_millis(2 * KEYS_REFRESH_MS)).await;
     assert_eq!(broker.oauthbearer(&token).await, Ok(()), "the last keys count");
-    assert_eq!(broker.bearer(&Key(2, "b").token(None)).await, Err(Refused::NoIssuer), "it may be good");
+    assert_eq!(broker.bearer(&Key(2, "b").token(None)).await, Err(LoginError::NoIssuer), "it may be good");
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 use transport::channel::{Traffic, metadata_client};
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 use uuid::Uuid;
 
 use super::feed::{FeedFault, FeedReader};
@@ -113,7 +113,7 @@ impl Follower {
 
     async fn open(&self, source: &Endpoint) -> Result<Streaming<FeedItem>, FeedFault> {
         let switch = |text: String| FeedFault::Switch(text);
-        let channel = self.controllers.dialer.connect(source, Whom::AnyController, Traffic::Control).await;
+        let channel = self.controllers.dialer.connect(source, ExpectedPeer::AnyController, Traffic::Control).await;
         let image = self.images.load();
         let request = FollowRequest {
             cluster: Some(cluster_ref(self.cluster_id, self.controllers.history.incarnation())),

@@ -3,7 +3,7 @@
 
 use tokio_util::sync::CancellationToken;
 use transport::channel::Dialer;
-use transport::machine::{NoThread, Worker};
+use transport::machine::{SpawnError, Worker};
 
 use crate::audit::{Audit, File, Queue, Topic};
 use crate::config::Config;
@@ -24,7 +24,7 @@ pub(super) fn start(
     shared: &Shared,
     data: &DataService,
     dialer: Dialer,
-) -> Result<(Audit, AuditThreads), NoThread> {
+) -> Result<(Audit, AuditThreads), SpawnError> {
     let stop = CancellationToken::new();
     let file = config.audit_log.clone().map(|path| Queue::start(File(path), stop.clone()));
     let topic = config.audit_topic.then(|| {

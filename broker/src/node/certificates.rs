@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use transport::channel::Dialer;
 use transport::peer::Guard;
-use transport::tls::{Acceptor, Admits, Credentials, TlsError, Use, watch};
+use transport::tls::{Acceptor, AllowedPeers, Credentials, TlsError, Use, watch};
 use uuid::Uuid;
 
 use crate::config::{ClientListener, Config};
@@ -39,12 +39,12 @@ impl Certificates {
     }
 
     pub(super) fn internal(&self) -> Option<Acceptor> {
-        self.node.clone().map(|node| Acceptor::new(node, Admits::Nodes))
+        self.node.clone().map(|node| Acceptor::new(node, AllowedPeers::Nodes))
     }
 
     /// For the listener for applications with this number.
     pub(super) fn client(&self, number: usize) -> Option<Acceptor> {
-        self.clients[number].clone().map(|client| Acceptor::new(client, Admits::Others))
+        self.clients[number].clone().map(|client| Acceptor::new(client, AllowedPeers::Others))
     }
 
     /// Checks callers of internal services.

@@ -32,7 +32,7 @@ fn name_of(page: &AbortedPage) -> String {
 /// more. Errors: `DiskFull`, after which the rest is still in memory, and those of the disk.
 pub(super) fn store_pages(log: &mut Log, at: TopicPartition, transactions: &mut Transactions) -> Result<(), LogError> {
     for page in transactions.trim(log.start_offset()) {
-        log.remove_page(&name_of(&page))?;
+        log.remove_snapshot_page(&name_of(&page))?;
     }
     while let Some((page, aborted)) = transactions.full_page() {
         store(log, at, &page, aborted)?;
@@ -57,7 +57,7 @@ pub(super) fn forget(
             left.retain(|aborted| markers.binary_search(&aborted.marker).is_err());
         }
         if left.is_empty() {
-            log.remove_page(&name_of(&page))?;
+            log.remove_snapshot_page(&name_of(&page))?;
             transactions.page_removed(page.number);
         } else {
             match store(log, at, &page, left) {
@@ -72,20 +72,20 @@ pub(super) fn forget(
 
 /// The log begins anew, without all these.
 pub(super) fn remove_pages(log: &Log, transactions: &Transactions) -> Result<(), LogError> {
-    transactions.aborted().pages().try_for_each(|page| log.remove_page(&name_of(page)))
+    transactions.aborted().pages().try_for_each(|page| log.remove_snapshot_page(&name_of(page)))
 }
 
 fn store(log: &mut Log, at: TopicPartition, page: &AbortedPage, all: Vec<AbortedTransaction>) -> Result<(), LogError> {
     let (_, last) = page.markers;
     let content: Content = (VERSION, last, log.epochs().epoch_at(last), all);
-    log.store_page(&name_of(page), &sealed(at, &content))
+    log.store_snapshot_page(&name_of(page), &sealed(at, &content))
 }
 
 /// The aborted transactions of a page. If that is damaged or missing, it is derived from the log and stored again.
 pub(super) fn load(log: &mut Log, at: TopicPartition, page: &AbortedPage) -> Result<Vec<AbortedTransaction>, LogError> {
     let (_, last) = page.markers;
     let expected = (VERSION, last, log.epochs().epoch_at(last));
-    let stored = log.load_page(&name_of(page))?.unwrap_or_default();
+    let stored = log.load_snapshot_page(&name_of(page))?.unwrap_or_default();
     let content = unsealed(at, &stored).and_then(|body| postcard::from_bytes::<Content>(body).ok());
     if let Some((version, last, epoch, all)) = content
         && (version, last, epoch) == expected
@@ -184,7 +184,7 @@ mod tests {
     fn log(count: usize) -> Log {
         let (mut log, _) =
             Log::open(Arc::new(MemStorage::new()), Path::new("/log"), LogConfig::default()).expect("an empty disk");
-        log.store_note(b"torn").expect("there is room");
+        log.store_producer_snapshot(b"torn").expect("there is room");
         let mut append = |mut batch: Vec<u8>| {
             let end = log.end_offset();
             stamp(&mut batch, end, 1);
@@ -210,16 +210,20 @@ mod tests {
         assert_eq!(transactions.aborted().recent_in(0..u64::MAX).count(), 10);
         let stored = load(&mut log, at(0), &page).expect("a sound disk");
         assert_eq!(stored.len(), ABORTED_PER_PAGE);
-        let file = log.load_page(&name_of(&page)).expect("a sound disk").expect("it was stored");
+        let file = log.load_snapshot_page(&name_of(&page)).expect("a sound disk").expect("it was stored");
         for damaged in [&file[..file.len() - 1], b""] {
-            log.store_page(&name_of(&page), damaged).expect("there is room");
+            log.store_snapshot_page(&name_of(&page), damaged).expect("there is room");
             assert_eq!(load(&mut log, at(0), &page).expect("a sound disk"), stored);
-            assert_eq!(log.load_page(&name_of(&page)).expect("a sound disk").as_ref(), Some(&file));
+            assert_eq!(log.load_snapshot_page(&name_of(&page)).expect("a sound disk").as_ref(), Some(&file));
         }
         for (start, is_left) in [(page.markers.1, true), (page.markers.1 + 1, false)] {
             log.drop_head(start).expect("a sound disk");
             store_pages(&mut log, at(0), transactions).expect("there is room");
-            assert_eq!(log.load_page(&name_of(&page)).expect("a sound disk").is_some(), is_left, "from {start} on");
+            assert_eq!(
+                log.load_snapshot_page(&name_of(&page)).expect("a sound disk").is_some(),
+                is_left,
+                "from {start} on"
+            );
         }
     }
 
@@ -243,8 +247,8 @@ mod tests {
         let markers = |upto: u64| (first.markers.0..upto).step_by(2).collect::<Vec<_>>();
         assert_eq!(run(&mut log, markers(kept.marker)), (vec![second], 10));
         assert_eq!(load(&mut log, at(0), &second).expect("a sound disk"), [kept]);
-        assert!(log.load_page(&name_of(&first)).expect("a sound disk").is_none());
+        assert!(log.load_snapshot_page(&name_of(&first)).expect("a sound disk").is_none());
         assert_eq!(run(&mut log, vec![kept.marker, recent[0]]), (vec![], 9));
-        assert!(log.load_page(&name_of(&second)).expect("a sound disk").is_none());
+        assert!(log.load_snapshot_page(&name_of(&second)).expect("a sound disk").is_none());
     }
 }

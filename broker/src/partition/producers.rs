@@ -127,13 +127,13 @@ fn note_of(log: &Log, at: TopicPartition, producers: &Producers) -> Vec<u8> {
 fn store(log: &mut Log, at: TopicPartition, producers: &mut Producers) -> Result<(), LogError> {
     aborted::store_pages(log, at, producers.transactions_mut())?;
     let note = note_of(log, at, producers);
-    log.store_note(&note)
+    log.store_producer_snapshot(&note)
 }
 
 /// The idempotent producers and the transactions of a log that is being opened, or that was cut. Errors: damage, if the
 /// log may have transactions, and those of the disk.
 pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, LogError> {
-    let Some(note) = log.load_note()? else { return Ok(Producers::default()) };
+    let Some(note) = log.load_producer_snapshot()? else { return Ok(Producers::default()) };
     let saved = Saved::decode(at, &note).filter(|saved| saved.is_of(log));
     let found = match read(log, at, saved.as_ref()) {
         // One failed read is not damage.
@@ -164,7 +164,7 @@ fn may_have_transactions(log: &Log, saved: Option<&Saved>) -> Result<bool, LogEr
 
 /// All copies, damaged ones included.
 fn load_copies(log: &Log) -> Result<Vec<Vec<u8>>, LogError> {
-    (0..COPIES).filter_map(|place| log.load_page(&copy_name(place)).transpose()).collect()
+    (0..COPIES).filter_map(|place| log.load_snapshot_page(&copy_name(place)).transpose()).collect()
 }
 
 /// Adds to what the note says what the batches behind it say.
@@ -287,7 +287,7 @@ impl Partition {
     /// `DiskFull`, after which they must not be, since a start takes a log without these for one that has no such
     /// batches; and those of the disk.
     pub(super) fn begin_note(&mut self, needs: Needs) -> Result<(), LogError> {
-        if needs > Needs::Nothing && !self.log.has_note() {
+        if needs > Needs::Nothing && !self.log.has_producer_snapshot() {
             self.store_note()?;
         }
         if needs == Needs::Copy && self.note.copies == 0 {
@@ -298,7 +298,7 @@ impl Partition {
 
     /// Replaces the note if more than so many bytes are behind it. Without room the former one stays.
     pub(super) fn renew_note(&mut self, most: u64) -> Result<(), LogError> {
-        if self.note.behind <= most || !self.log.has_note() {
+        if self.note.behind <= most || !self.log.has_producer_snapshot() {
             return Ok(());
         }
         match self.store_note() {
@@ -330,7 +330,7 @@ impl Partition {
 
     fn copy_note(&mut self) -> Result<(), LogError> {
         let note = note_of(&self.log, self.at, self.replica.producers());
-        self.log.store_page(&copy_name(copy_place(self.note.copies)), &note)?;
+        self.log.store_snapshot_page(&copy_name(copy_place(self.note.copies)), &note)?;
         self.note.copies += 1;
         self.note.copy_behind = 0;
         Ok(())
@@ -347,7 +347,7 @@ impl Partition {
     /// The log begins anew.
     pub(super) fn forget_pages(&mut self) -> Result<(), LogError> {
         self.note.copies = 0;
-        (0..COPIES).try_for_each(|place| self.log.remove_page(&copy_name(place)))?;
+        (0..COPIES).try_for_each(|place| self.log.remove_snapshot_page(&copy_name(place)))?;
         aborted::remove_pages(&self.log, self.replica.producers().transactions())
     }
 }
@@ -434,7 +434,7 @@ mod tests {
     fn torn(is_transactional: bool) -> Log {
         let disk = Arc::new(MemStorage::new());
         let (mut log, _) = Log::open(disk, Path::new("/log"), LogConfig::default()).expect("an empty disk");
-        log.store_note(b"torn").expect("there is room");
+        log.store_producer_snapshot(b"torn").expect("there is room");
         append(&mut log, is_transactional, 0..3);
         log
     }
@@ -443,7 +443,7 @@ mod tests {
     fn a_start_saves_what_it_had_to_read() {
         let mut log = torn(false);
         let producers = recover(&mut log, at(0)).expect("a sound disk");
-        let note = log.load_note().expect("a sound disk").expect("there is one");
+        let note = log.load_producer_snapshot().expect("a sound disk").expect("there is one");
         assert_eq!(producers.batches().len(), 3);
         assert_eq!(Saved::decode(at(0), &note), Some(Saved { end: 3, epoch: Some(1), producers }));
     }
@@ -456,7 +456,7 @@ mod tests {
         assert_eq!(from(&log), 2, "without a copy there was no transaction");
         let mut from_copies = |copies: [&[u8]; 2]| {
             for (place, copy) in copies.into_iter().enumerate() {
-                log.store_page(&copy_name(place), copy).expect("there is room");
+                log.store_snapshot_page(&copy_name(place), copy).expect("there is room");
             }
             from(&log)
         };
@@ -475,7 +475,7 @@ mod tests {
             // The log that it was copied from has removed the marker.
             log.reset_for_copy(0, forgotten).expect("a sound disk");
             append(&mut log, false, 0..4);
-            log.store_page(&copy_name(0), &encode(at(0), 2, Some(1), &producers)).expect("there is room");
+            log.store_snapshot_page(&copy_name(0), &encode(at(0), 2, Some(1), &producers)).expect("there is room");
             let found = recover(&mut log, at(0)).expect("a sound disk");
             assert_eq!(found.transactions().are_open(), is_open, "without markers below {forgotten}");
         }

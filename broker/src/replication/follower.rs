@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use transport::bulk::{self, Messages, REPLICATE, SplitLeaderMessage};
 use transport::channel::{Dialer, Traffic};
 use transport::limits::PRODUCE_MESSAGE_BYTES_MAX;
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 
 use super::outbox::{MergedAcks, Outbox};
 use super::wire as convert;
@@ -134,8 +134,11 @@ impl LeaderDialer {
 
     async fn open(&self) -> Result<(Arc<LeaderStream>, Messages<SplitLeaderMessage>), String> {
         let (address, epoch, hello) = self.target().ok_or("the image does not know the leader's address")?;
-        let channel =
-            self.dialer.connect(&address, Whom::Broker(self.leader), Traffic::Data).await.map_err(|e| e.to_string())?;
+        let channel = self
+            .dialer
+            .connect(&address, ExpectedPeer::Broker(self.leader), Traffic::Data)
+            .await
+            .map_err(|e| e.to_string())?;
         let stream = Arc::new(LeaderStream::default());
         stream.send(follower_message::Message::Hello(hello));
         let patience = Duration::from_millis(limits::REPLICATION_HELLO_MS);

@@ -2,7 +2,7 @@
 
 use access::login::Session;
 use access::permissions::{Permission, of};
-use access::{Asker, Authority, CLUSTER, Principal, ResourceType};
+use access::{Authorizer, CLUSTER, Principal, Requester, ResourceType};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::identity::NodeIdentity;
 use protocol::ids::TopicId;
@@ -102,8 +102,8 @@ impl Caller {
         Self { method, ..self.clone() }
     }
 
-    fn asker(&self) -> Asker<'_> {
-        Asker { principal: &self.session.principal, address: self.address.map(|address| address.ip()) }
+    fn asker(&self) -> Requester<'_> {
+        Requester { principal: &self.session.principal, address: self.address.map(|address| address.ip()) }
     }
 
     /// Refuses to go on after a login has ended: its token has expired, or the user's password was changed.
@@ -122,10 +122,12 @@ impl Caller {
         // Without metadata there are no ACLs yet.
         has_metadata(image)?;
         self.check_session(image)?;
-        let authority = &image.access.authority;
+        let authorizer = &image.access.authorizer;
         let denial = Denial { caller: self, resource, name };
-        if self.is_permitted(authority, resource, name) {
-            if self.audit.is_on() && authority.is_rehearsed() && !self.is_permitted(&authority.closed(), resource, name)
+        if self.is_permitted(authorizer, resource, name) {
+            if self.audit.is_on()
+                && authorizer.is_dry_run()
+                && !self.is_permitted(&authorizer.enforcing(), resource, name)
             {
                 self.audit.would_deny(&denial);
             }
@@ -140,12 +142,12 @@ impl Caller {
 
     /// The same for what is left out of an answer if the caller may not see it.
     pub(crate) fn may_see(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> bool {
-        let is_known = || has_metadata(image).is_ok() && self.is_permitted(&image.access.authority, resource, name);
+        let is_known = || has_metadata(image).is_ok() && self.is_permitted(&image.access.authorizer, resource, name);
         self.listener != Listener::Client || is_known()
     }
 
-    fn is_permitted(&self, authority: &Authority, resource: ResourceType, name: &str) -> bool {
-        authority.permits(self.asker(), self.method.permission, resource, name).is_allowed()
+    fn is_permitted(&self, authorizer: &Authorizer, resource: ResourceType, name: &str) -> bool {
+        authorizer.permits(self.asker(), self.method.permission, resource, name).is_allowed()
     }
 
     /// [`Self::check`] for the cluster as a whole.
@@ -168,7 +170,7 @@ impl Caller {
 
     /// What the caller may do with a resource, a bit for each operation as in Kafka's messages.
     pub(crate) fn operations(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> i32 {
-        image.access.authority.operations(self.asker(), resource, name)
+        image.access.authorizer.operations(self.asker(), resource, name)
     }
 
     /// Where this client reaches a broker: through the listener of the same name. None: the broker has none.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use transport::channel::admin_client;
-use transport::commands::{Answers, Calls, Executor, Performing};
+use transport::commands::{Answers, Calls, CommandRunner, Executor};
 
 use super::data::caller;
 use crate::audit::Change;
@@ -30,7 +30,7 @@ pub(crate) struct AdminForward {
     controllers: Controllers,
     images: Arc<Images>,
     consumption: Consumption,
-    performing: Performing,
+    performing: CommandRunner,
     stop: CancellationToken,
 }
 
@@ -49,7 +49,7 @@ impl AdminForward {
         consumption: Consumption,
         stop: CancellationToken,
     ) -> Self {
-        Self { controllers, images, consumption, performing: Performing::default(), stop }
+        Self { controllers, images, consumption, performing: CommandRunner::default(), stop }
     }
 
     fn for_client<T>(&self, request: &Request<T>) -> ForClient {

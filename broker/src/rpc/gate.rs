@@ -135,7 +135,7 @@ where
         let mut service = std::mem::replace(&mut self.service, service);
         Box::pin(async move {
             let text = authorization.to_str().unwrap_or_default();
-            if !peer.is_private || !Authorization::is_taken(text, &gate.entrance.authentication.mechanisms) {
+            if !peer.is_private || !Authorization::is_accepted_by(text, &gate.entrance.authentication.mechanisms) {
                 return Ok(refused("this listener takes no logins of this kind, or only over TLS"));
             }
             match gate.logins.check(text, &peer).await {

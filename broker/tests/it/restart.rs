@@ -283,9 +283,9 @@ fn a_damaged_log_is_set_aside_and_no_later_start_proves_the_empty_one() {
 fn damage_a_closed_segment(node: &Node, has_transactions: bool) {
     let data = open(&node.disk);
     let mut log = open_log(&data);
-    log.store_note(b"torn").expect("there is room");
+    log.store_producer_snapshot(b"torn").expect("there is room");
     if has_transactions {
-        log.store_page("copy-0", b"torn").expect("there is room");
+        log.store_snapshot_page("copy-0", b"torn").expect("there is room");
     }
     (0..3).for_each(|n| append(&mut log, &format!("record {n}")));
     log.roll().expect("there is room");

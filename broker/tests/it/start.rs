@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 use transport::channel::{Dialer, Traffic, admin_client};
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 use uuid::Uuid;
 
 /// A directory for brokers. The test fails if one of them panics in the background.
@@ -176,7 +176,8 @@ async fn a_broker_without_metadata_lets_clients_ask_for_topics_again() {
     format(dir.path(), 1, Role::Broker);
     let broker = start(config(dir.path(), &[])).await.expect("it starts without controllers");
     let address = Endpoint { host: "127.0.0.1".to_owned(), port: broker.addresses().client.port() };
-    let mut admin = admin_client(Dialer::plain().lazy(&address, Whom::Host, Traffic::Control).expect("an address"));
+    let mut admin =
+        admin_client(Dialer::plain().lazy(&address, ExpectedPeer::Host, Traffic::Control).expect("an address"));
     for names in [vec![], vec!["events".to_owned()]] {
         let refused = admin.describe_topics(DescribeTopicsRequest { names, ..Default::default() }).await;
         assert_eq!(from_status(&refused.expect_err("it knows no ACLs")).code, ErrorCode::LeaderNotAvailable);

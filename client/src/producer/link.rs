@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use transport::channel::crossing;
+use transport::channel::slow_link_time;
 use uuid::Uuid;
 
 /// A batch to send, and its leader as far as known.
@@ -185,7 +185,7 @@ impl<'a> Session<'a> {
             // The broker's timeout begins when the batch has arrived, on a slow link after all that was sent before it.
             let bytes = request.batch.len();
             self.pending_bytes += bytes;
-            let arrival = crossing(self.pending_bytes).as_millis() as u64;
+            let arrival = slow_link_time(self.pending_bytes).as_millis() as u64;
             let deadline = now + timeout.saturating_add(arrival).min(left) + limits::ANSWER_GRACE_MS;
             self.pending.insert(correlation, Pending { out, bytes, sent: now, deadline });
         }

@@ -604,7 +604,11 @@ impl Admin for Node {
         &self,
         request: Request<Streaming<admin::CommandRequest>>,
     ) -> Result<Response<commands::Answers>, Status> {
-        Ok(Response::new(commands::Performing::default().answers(self, request.into_inner(), std::future::pending())))
+        Ok(Response::new(commands::CommandRunner::default().answers(
+            self,
+            request.into_inner(),
+            std::future::pending(),
+        )))
     }
 
     async fn create_topic(

@@ -26,8 +26,8 @@ fn check_room(field: &str, count: usize, limit: usize) -> Result<(), ApiError> {
 
 /// Refuses to leave a cluster without anybody who can change its ACLs.
 pub(super) fn check_super_users(image: &MetadataImage) -> Result<(), ApiError> {
-    let authority = &image.access.authority;
-    if authority.is_open || !authority.super_users.is_empty() {
+    let authorizer = &image.access.authorizer;
+    if authorizer.is_open || !authorizer.super_users.is_empty() {
         return Ok(());
     }
     let limit = "at least one user while authorization.enable is true: nobody else could repair the ACLs";
@@ -35,7 +35,7 @@ pub(super) fn check_super_users(image: &MetadataImage) -> Result<(), ApiError> {
 }
 
 fn matching(access: &Access, filter: &AclFilter) -> Vec<Acl> {
-    access.authority.acls.iter().filter(|acl| filter.matches(acl)).collect()
+    access.authorizer.acls.iter().filter(|acl| filter.matches(acl)).collect()
 }
 
 fn alter_acls(
@@ -50,11 +50,11 @@ fn alter_acls(
         acls.into_iter().for_each(|acl| push(draft, Change::AclRemoved(acl)));
     }
     for acl in add {
-        if !draft.state().access.authority.acls.contains(acl) {
+        if !draft.state().access.authorizer.acls.contains(acl) {
             push(draft, Change::AclAdded(acl.clone()));
         }
     }
-    check_room("acls", draft.state().access.authority.acls.len(), ACLS_MAX)?;
+    check_room("acls", draft.state().access.authorizer.acls.len(), ACLS_MAX)?;
     Ok(removed)
 }
 

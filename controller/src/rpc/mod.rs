@@ -30,7 +30,7 @@ use std::sync::atomic::AtomicU64;
 use tokio::sync::Semaphore;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::{Health as Serving, HealthServer};
-use transport::commands::Performing;
+use transport::commands::CommandRunner;
 use transport::peer::Guard;
 use transport::recovery::Consent;
 use transport::server;
@@ -53,7 +53,7 @@ pub(crate) struct Context {
     /// The recovery of lost controllers that this node has consented to.
     pub(crate) consent: Consent,
     /// Carries out admin commands that come on streams.
-    pub(crate) performing: Performing,
+    pub(crate) performing: CommandRunner,
     /// Number of the last heartbeat stream.
     pub(crate) streams: AtomicU64,
     pub(crate) heartbeat_places: Arc<Semaphore>,

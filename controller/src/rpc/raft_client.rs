@@ -26,7 +26,7 @@ use std::time::Duration;
 use tonic::{Code, Request, Response, Status};
 use transport::channel::Channel;
 use transport::channel::{Dialer, Traffic, raft_client};
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 use uuid::Uuid;
 
 /// Connections to the other controllers.
@@ -52,7 +52,7 @@ impl GrpcTransport {
             return Ok(raft_client(channel.clone()));
         }
         let address = Endpoint { host: to.host.clone(), port: to.port };
-        let dialled = self.dialer.lazy(&address, Whom::Controller(ControllerId(to.voter.id)), Traffic::Control);
+        let dialled = self.dialer.lazy(&address, ExpectedPeer::Controller(ControllerId(to.voter.id)), Traffic::Control);
         let channel = dialled.map_err(|e| LinkError::Unreachable(e.to_string()))?;
         channels.insert(key, channel.clone());
         Ok(raft_client(channel))

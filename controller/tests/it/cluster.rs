@@ -18,7 +18,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use transport::channel::Channel;
 use transport::channel::{Dialer, Traffic};
-use transport::tls::Whom;
+use transport::tls::ExpectedPeer;
 use uuid::Uuid;
 
 /// Longest wait for anything that must happen.
@@ -185,7 +185,7 @@ impl Cluster {
     pub(crate) fn channel(&self, id: u32) -> Channel {
         let node = &self.spec(id).node;
         let address = Endpoint { host: node.host.clone(), port: node.port };
-        Dialer::plain().lazy(&address, Whom::Host, Traffic::Control).expect("a legal address")
+        Dialer::plain().lazy(&address, ExpectedPeer::Host, Traffic::Control).expect("a legal address")
     }
 }
 

@@ -19,7 +19,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 use transport::channel::{Channel, Dialer, Traffic};
-use transport::tls::{Credentials, Files, KeyPair, Use, Whom};
+use transport::tls::{Credentials, ExpectedPeer, Files, KeyPair, Use};
 
 /// Name of the measuring process in tables.
 const CLIENT: &str = "client";
@@ -98,7 +98,7 @@ impl Target {
 
     /// Connects to a broker, for requests without a client.
     pub(super) async fn connect(&self, address: &Endpoint) -> Result<Channel, BenchError> {
-        let connected = self.dialer.connect(address, Whom::Host, Traffic::Data).await;
+        let connected = self.dialer.connect(address, ExpectedPeer::Host, Traffic::Data).await;
         connected.map_err(|error| BenchError::Other(format!("connect: {error}")))
     }
 

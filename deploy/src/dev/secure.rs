@@ -93,7 +93,7 @@ async fn secured(root: &Path, admin: &Admin) -> Result<(), Error> {
     for user in [ADMIN, APP] {
         let file = password_file(root, user);
         let password = std::fs::read_to_string(&file).unwrap_or_default();
-        admin.set_password(user, &password, &ScramMechanism::EVERY).await?;
+        admin.set_password(user, &password, &ScramMechanism::ALL).await?;
     }
     let acl = |resource: &str, operation: &str| wire::Acl {
         resource: resource.to_owned(),

@@ -48,7 +48,7 @@ pub fn open(dir: &Path) -> Result<(Log, Recovery), LogError> {
     if let Some(data_dir) = data_dir {
         let storage = overlay();
         let journal = Journal::new(storage.clone(), data_dir, JournalConfig::default());
-        if journal.put_back_one(dir).is_ok_and(|doubt| doubt.is_none())
+        if journal.replay_one(dir).is_ok_and(|doubt| doubt.is_none())
             && let Ok(opened) = Log::open(storage, dir, config())
         {
             return Ok(opened);
@@ -195,7 +195,7 @@ mod tests {
         let storage: Arc<dyn log::storage::Storage> = Arc::new(FileStorage::new(root.path()));
         let sizes = JournalConfig { file_bytes: 8 * 1024, least_jobs: 1, ..JournalConfig::default() };
         let journal = Arc::new(Journal::new(storage.clone(), root.path(), sizes));
-        assert!(journal.put_back().expect("nothing there").is_none());
+        assert!(journal.replay().expect("nothing there").is_none());
         let (mut log, _) = Log::open(storage, &path, LogConfig::default()).expect("a fresh log opens");
         let segment = path.join(format!("{:020}.log", 0));
         let mut synced = None;

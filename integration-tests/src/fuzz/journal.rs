@@ -47,7 +47,7 @@ fn after_power_cut() -> &'static (MemStorage, Vec<PathBuf>) {
             disk.create_dir(Path::new(dir)).and_then(|()| disk.sync_dir(Path::new("/"))).expect("an empty disk");
         }
         let journal = journal(&disk);
-        assert!(journal.put_back().expect("nothing there").is_none());
+        assert!(journal.replay().expect("nothing there").is_none());
         let mut logs: Vec<Log> = LOGS.iter().chain([&OUTSIDE]).filter_map(|dir| open(&disk, dir)).collect();
         for round in 0..5 {
             for log in &mut logs {
@@ -82,14 +82,14 @@ pub(super) fn body(bytes: &[u8]) -> Depth {
         files.iter().map(|file| disk.contents(file).expect("it is there")).collect::<Vec<_>>()
     };
     let untouched = outside(&disk);
-    let outcome = journal(&disk).put_back();
+    let outcome = journal(&disk).replay();
     assert_eq!(outside(&disk), untouched, "a journal wrote outside of its directory");
     if let Err(LogError::Read { .. }) = outcome {
         assert!(disk.exists(&files[0]).expect("a healthy disk"), "a journal of another version was deleted");
         return Depth::Refused;
     }
     let doubt = outcome.expect("a healthy disk");
-    assert_eq!(journal(&disk).put_back().expect("a healthy disk"), doubt, "the loss is reported until it is recorded");
+    assert_eq!(journal(&disk).replay().expect("a healthy disk"), doubt, "the loss is reported until it is recorded");
     disk.crash(&mut || false);
     let after = ends(&disk);
     disk.crash(&mut || false);

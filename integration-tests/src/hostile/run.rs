@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use transport::channel::{Dialer, Traffic, data_client};
 use transport::limits::{HUGE_RECEIVE_BUDGET_BYTES, NODE_RECEIVE_BUDGET_BYTES, RECEIVE_BUDGET_BYTES};
-use transport::tls::{Credentials, Use, Whom};
+use transport::tls::{Credentials, ExpectedPeer, Use};
 
 /// A topic whose partition 0 is larger than an answer.
 const BULK: &str = "bulk";
@@ -117,7 +117,8 @@ impl Run {
             let at = Endpoint { host: at.ip().to_string(), port: at.port() };
             let asked = RoutingRequest { topics: vec![topic.to_owned()], all: false };
             let answer = self.runtime.block_on(async {
-                let channel = self.dialer.lazy(&at, Whom::Host, Traffic::Data).map_err(|error| error.to_string())?;
+                let channel =
+                    self.dialer.lazy(&at, ExpectedPeer::Host, Traffic::Data).map_err(|error| error.to_string())?;
                 wire::call(data_client(channel).routing(asked)).await
             });
             match answer {

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use transport::machine::{Accept, Accepted, Clocks, Later, Machine, Wire};
+use transport::machine::{Accept, Accepted, Clocks, Machine, MachineFuture, Wire};
 use turmoil::net::{TcpListener, TcpStream};
 use turmoil::{Builder, Sim};
 
@@ -104,7 +104,7 @@ impl Machine for Simulated {
         Ok(Arc::new(Bound(bound, Arc::clone(&self.links))))
     }
 
-    fn connect(&self, host: &str, port: u16) -> Later<io::Result<Box<dyn Wire>>> {
+    fn connect(&self, host: &str, port: u16) -> MachineFuture<io::Result<Box<dyn Wire>>> {
         let (host, links) = (host.to_owned(), Arc::clone(&self.links));
         Box::pin(async move {
             let ways = links.current_host().map(|from| (from, turmoil::lookup(host.as_str())));
@@ -140,7 +140,7 @@ impl Accept for Bound {
         self.0.local_addr().expect("turmoil knows where it is bound")
     }
 
-    fn accept(self: Arc<Self>) -> Later<Accepted> {
+    fn accept(self: Arc<Self>) -> MachineFuture<Accepted> {
         Box::pin(async move {
             let (stream, peer) = self.0.accept().await?;
             let way = (stream.local_addr()?.ip(), peer.ip());

@@ -346,7 +346,7 @@ fn start<'a>(disk: &MemStorage, promised: &'a Mutex<Promised>, seed: u64, only: 
     hold_reserve(data.storage());
     read_restart_state(&data)?;
     // What is in doubt stays noted until the partitions are looked at.
-    drop(data.journal().put_back()?);
+    drop(data.journal().replay()?);
     let registry = Registry::open(data.storage(), &data.registry_dir())?;
     promised.lock().clean.begin(None);
     data.clear_clean_shutdown()?;

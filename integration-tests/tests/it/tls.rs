@@ -20,7 +20,7 @@ use protocol::rpc::pb::metadata::v1::FollowRequest;
 use protocol::rpc::pb::raft::v1::RaftMessage;
 use protocol::rpc::pb::replication::v1::{self as replication, follower_message};
 use transport::channel::{self, Dialer, Traffic};
-use transport::tls::{Credentials, Files, KeyPair, Use, Whom};
+use transport::tls::{Credentials, ExpectedPeer, Files, KeyPair, Use};
 
 pub(crate) fn start_with_tls() -> TestCluster {
     TestCluster::start(PROGRAM, &Options { tls: true, ..Options::default() })
@@ -147,7 +147,7 @@ fn a_node_cannot_pretend_to_be_another() {
     let internal = cluster.node(NodeName::broker(1)).internal_port.expect("a broker has one");
     let internal = Endpoint { host: "127.0.0.1".to_owned(), port: internal };
     let (broker, voter) = (dialer_as(&cluster, NodeRole::Broker, 2), dialer_as(&cluster, NodeRole::Controller, 2));
-    let whom = Whom::AnyController;
+    let whom = ExpectedPeer::AnyController;
     runtime().block_on(async {
         let connect =
             async |dialer: &Dialer| dialer.connect(&controller, whom, Traffic::Control).await.expect("a node of ours");
@@ -170,15 +170,15 @@ fn a_node_cannot_pretend_to_be_another() {
 
         let hello = replication::Hello { cluster: Some(reference), broker_id: 3, leader_id: 1, ..Default::default() };
         let first = replication::FollowerMessage { message: Some(follower_message::Message::Hello(hello)) };
-        let to_broker = broker.connect(&internal, Whom::Broker(protocol::ids::BrokerId(1)), Traffic::Data);
+        let to_broker = broker.connect(&internal, ExpectedPeer::Broker(protocol::ids::BrokerId(1)), Traffic::Data);
         let mut follower = channel::replication_client(to_broker.await.expect("a node of ours"));
         let outcome = ask(follower.replicate(futures_util::stream::iter([first]))).await;
         refused("replication", outcome, &["/broker/2", "broker 3"]);
-        let to_broker = voter.connect(&internal, Whom::Broker(protocol::ids::BrokerId(1)), Traffic::Control);
+        let to_broker = voter.connect(&internal, ExpectedPeer::Broker(protocol::ids::BrokerId(1)), Traffic::Control);
         let mut audit = channel::audit_client(to_broker.await.expect("a node of ours"));
         let lines = protocol::rpc::pb::audit::v1::AppendRequest::default();
         refused("audit lines of a controller", ask(audit.append(lines)).await, &["/controller/2"]);
-        let to_other = broker.connect(&internal, Whom::Broker(protocol::ids::BrokerId(3)), Traffic::Data).await;
+        let to_other = broker.connect(&internal, ExpectedPeer::Broker(protocol::ids::BrokerId(3)), Traffic::Data).await;
         let error = to_other.expect_err("broker 1 listens there");
         assert!(error.message.contains("/broker/1"), "{error}");
     });

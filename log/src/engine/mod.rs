@@ -12,8 +12,8 @@ mod dates;
 pub(crate) mod flush;
 pub(crate) mod head;
 mod newest;
-mod note;
 mod open;
+mod producer_snapshot;
 pub(crate) mod read;
 pub(crate) mod recovery;
 mod segments;
@@ -64,8 +64,8 @@ pub struct Log {
     /// Number of changes of names in the directory, and how many of them are durable.
     names: u64,
     names_synced: u64,
-    /// The directory has a note.
-    noted: bool,
+    /// The directory has a producer snapshot.
+    has_producer_snapshot: bool,
     /// Base of the active segment, and the position in it up to which a flush of this generation reached.
     flushed_to: Option<(u64, u64)>,
     /// Next reservation step in bytes.

@@ -70,7 +70,7 @@ impl Log {
             // does it.
             names: u64::from(dir_exists && !recovery.clean),
             names_synced: 0,
-            noted: false,
+            has_producer_snapshot: false,
             flushed_to: None,
             step: FIRST_PREALLOCATION_BYTES,
             spares: None,

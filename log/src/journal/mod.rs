@@ -22,12 +22,12 @@
 //! group is synced.
 
 mod frame;
-mod put_back;
 mod release;
+mod replay;
 pub(crate) mod take;
 mod write_back;
 
-pub use put_back::JournalLoss;
+pub use replay::JournalLoss;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

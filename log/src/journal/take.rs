@@ -184,7 +184,7 @@ mod tests {
         let storage: Arc<dyn Storage> = Arc::new(disk);
         let config = JournalConfig { least_jobs: 1, ..JournalConfig::default() };
         let journal = Arc::new(Journal::new(storage.clone(), Path::new("/data"), config));
-        assert!(journal.put_back().expect("nothing there").is_none());
+        assert!(journal.replay().expect("nothing there").is_none());
         let config = LogConfig { segment_bytes: 4096 + 2048, ..LogConfig::default() };
         let (mut log, _) = Log::open(storage, Path::new("/data/log"), config).expect("a new log");
         let journaled = (0..4).filter(|_| flush(&mut log, &journal)).count();

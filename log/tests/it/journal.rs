@@ -70,7 +70,7 @@ impl Script {
     }
 
     fn open(&mut self) -> Result<(), LogError> {
-        assert!(self.journal.put_back()?.is_none());
+        assert!(self.journal.replay()?.is_none());
         for log in 0..LOGS {
             self.logs.insert(log, open_log(&self.disk, log)?);
         }
@@ -170,7 +170,7 @@ fn until<T>(disk: &MemStorage, number: u64, work: impl FnOnce() -> T) -> (MemSto
 }
 
 fn check(disk: &MemStorage, promises: &BTreeMap<u64, Promise>, context: &str) {
-    assert!(journal(disk).put_back().unwrap_or_else(|e| panic!("{context}: {e}")).is_none(), "{context}");
+    assert!(journal(disk).replay().unwrap_or_else(|e| panic!("{context}: {e}")).is_none(), "{context}");
     for number in 0..LOGS {
         let log = open_log(disk, number).unwrap_or_else(|e| panic!("{context}: log {number}: {e}"));
         let found = read_all(&log);
@@ -200,7 +200,7 @@ fn a_power_cut_at_any_call_while_many_logs_are_dirty_loses_nothing_and_brings_no
             if seed == 3 {
                 // The power fails again while the start puts the journal back.
                 let start = || {
-                    if journal(&disk).put_back().is_ok() {
+                    if journal(&disk).replay().is_ok() {
                         (0..LOGS).for_each(|log| drop(open_log(&disk, log)));
                     }
                 };
@@ -277,11 +277,11 @@ fn no_end_mark_relies_on_a_group_that_is_not_durable() {
         script.rounds(1, 4).expect("a healthy disk");
         let (died, promised) = dies_at_the_sync(script, fails);
         let whole = died.fork();
-        assert!(journal(&whole).put_back().expect("starts").is_none());
+        assert!(journal(&whole).replay().expect("starts").is_none());
         for call in 0..=whole.calls() - died.calls() {
             for seed in 0..64 {
                 let disk = died.fork();
-                let (cut, _) = until(&disk, disk.calls() + call, || journal(&disk).put_back());
+                let (cut, _) = until(&disk, disk.calls() + call, || journal(&disk).replay());
                 let mut dice = Dice(seed + call * 64);
                 cut.crash(&mut || dice.below(2) == 0);
                 check(&cut, &promised, &format!("power cut at call {call} of the start, seed {seed}, failed {fails}"));
@@ -295,7 +295,7 @@ const TOPIC: Uuid = Uuid::from_u128(7);
 fn node(disk: &MemStorage) -> Result<DataDir, DataDirError> {
     let expected = Expected { cluster_id: None, node_id: 1, role: Role::Broker };
     let data = DataDir::open(Arc::new(disk.clone()), Path::new("/data"), &expected)?.with_journal(small());
-    assert!(data.journal().put_back()?.is_none());
+    assert!(data.journal().replay()?.is_none());
     Ok(data)
 }
 
@@ -408,7 +408,7 @@ fn records_that_look_like_groups_are_not_taken_for_groups() {
         for seed in 0..6 {
             let (cut, mut dice) = (died.fork(), Dice(seed));
             cut.crash(&mut || dice.below(2) == 0);
-            assert!(journal(&cut).put_back().expect("starts").is_none(), "shift {shift}, seed {seed}");
+            assert!(journal(&cut).replay().expect("starts").is_none(), "shift {shift}, seed {seed}");
         }
     }
 }
@@ -432,12 +432,12 @@ fn a_flipped_bit_is_harmless_or_reported_or_costs_one_flush() {
             let hurt = disk.fork();
             hurt.flip(file, position, (position % 8) as u32).expect("flips");
             let context = format!("{} at {position}", file.display());
-            let loss = journal(&hurt).put_back().expect("starts");
+            let loss = journal(&hurt).replay().expect("starts");
             if !loss.is_none() {
-                let again = journal(&hurt).put_back().expect("starts");
+                let again = journal(&hurt).replay().expect("starts");
                 assert_eq!(again, loss, "{context}: it is reported until it is recorded");
                 journal(&hurt).loss_recorded().expect("noted");
-                assert!(journal(&hurt).put_back().expect("starts").is_none(), "{context}");
+                assert!(journal(&hurt).replay().expect("starts").is_none(), "{context}");
                 reported += 1;
                 continue;
             }
@@ -485,12 +485,12 @@ fn damage_is_reported_again_after_an_interrupted_start() {
     let hurt = script.disk.fork();
     assert!(hurt.flip(&older, 600, 1).expect("flips"), "groups follow it");
     let whole = hurt.fork();
-    assert!(!journal(&whole).put_back().expect("starts").is_none());
+    assert!(!journal(&whole).replay().expect("starts").is_none());
     for call in 0..=whole.calls() - hurt.calls() {
         let disk = hurt.fork();
-        let (cut, _) = until(&disk, disk.calls() + call, || journal(&disk).put_back());
+        let (cut, _) = until(&disk, disk.calls() + call, || journal(&disk).replay());
         cut.crash(&mut || false);
-        let loss = journal(&cut).put_back().expect("starts");
+        let loss = journal(&cut).replay().expect("starts");
         assert!((0..LOGS).all(|log| loss.concerns(&dir(log))), "call {call}: {loss:?}");
         for number in 0..LOGS {
             let found = read_all(&open_log(&cut, number).unwrap_or_else(|e| panic!("call {call}: {e}")));
@@ -509,7 +509,7 @@ fn a_damaged_segment_is_reported_for_its_own_log_only() {
     let segment =
         disk.files_below(&dir(0)).expect("lists").into_iter().find(|file| file.extension() == Some("log".as_ref()));
     assert!(disk.flip(&segment.expect("it was written to"), 9, 1).expect("flips"));
-    let loss = journal(&disk).put_back().expect("starts");
+    let loss = journal(&disk).replay().expect("starts");
     assert_eq!([0, 1, 2, 3].map(|log| loss.concerns(&dir(log))), [true, false, false, false], "{loss:?}");
     for number in 1..LOGS {
         let found = read_all(&open_log(&disk, number).expect("opens"));
@@ -541,7 +541,7 @@ fn a_journal_of_another_version_stops_the_start_and_is_kept() {
     let crc = crc32c::crc32c(&bytes[..56]);
     bytes[56..60].copy_from_slice(&crc.to_le_bytes());
     script.disk.damage(&older, bytes.clone()).expect("it is there");
-    let refused = journal(&script.disk).put_back().expect_err("nobody here can read it");
+    let refused = journal(&script.disk).replay().expect_err("nobody here can read it");
     assert!(refused.to_string().contains("version 2, this build reads 1"), "{refused}");
     assert_eq!(script.disk.contents(&older).expect("it is still there"), bytes);
 }

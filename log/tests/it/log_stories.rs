@@ -749,18 +749,18 @@ fn headers_are_read_from_any_offset_on() {
 fn a_log_with_durable_records_has_the_note_that_was_stored_before_them() {
     let disk = disk();
     let (mut log, _) = open(&disk, tiny());
-    assert_eq!((log.load_note().expect("no disk error"), log.has_note()), (None, false));
-    log.store_note(b"first").expect("there is room");
+    assert_eq!((log.load_producer_snapshot().expect("no disk error"), log.has_producer_snapshot()), (None, false));
+    log.store_producer_snapshot(b"first").expect("there is room");
     log.append(0, &batch(0, 1, 1, 50, 1)).expect("append");
     log.sync().expect("sync");
-    log.store_note(b"second").expect("there is room");
+    log.store_producer_snapshot(b"second").expect("there is room");
     drop(log);
     let (mut log, _) = open(&disk, tiny());
-    assert_eq!(log.load_note().expect("no disk error").as_deref(), Some(&b"second"[..]));
+    assert_eq!(log.load_producer_snapshot().expect("no disk error").as_deref(), Some(&b"second"[..]));
     drop(log);
     disk.crash(&mut || false);
     let (mut log, _) = open(&disk, tiny());
-    assert!(log.load_note().expect("no disk error").is_some(), "nothing says what is in it");
+    assert!(log.load_producer_snapshot().expect("no disk error").is_some(), "nothing says what is in it");
     assert_eq!(log.end_offset(), 1);
 }
 
@@ -768,23 +768,23 @@ fn a_log_with_durable_records_has_the_note_that_was_stored_before_them() {
 fn a_page_of_the_note_is_there_if_a_later_record_is_durable() {
     let disk = disk();
     let (mut log, _) = open(&disk, tiny());
-    log.store_note(b"note").expect("there is room");
+    log.store_producer_snapshot(b"note").expect("there is room");
     log.append(0, &batch(0, 1, 1, 50, 1)).expect("append");
     log.sync().expect("sync");
     for name in ["one", "two"] {
-        assert_eq!(log.load_page(name).expect("no disk error"), None);
-        log.store_page(name, name.as_bytes()).expect("there is room");
+        assert_eq!(log.load_snapshot_page(name).expect("no disk error"), None);
+        log.store_snapshot_page(name, name.as_bytes()).expect("there is room");
     }
     log.append(1, &batch(1, 1, 1, 50, 1)).expect("append");
     log.sync().expect("sync");
-    log.remove_page("one").expect("no disk error");
-    log.remove_page("one").expect("it is gone already");
-    let pages = |log: &Log| ["one", "two"].map(|name| log.load_page(name).expect("no disk error"));
+    log.remove_snapshot_page("one").expect("no disk error");
+    log.remove_snapshot_page("one").expect("it is gone already");
+    let pages = |log: &Log| ["one", "two"].map(|name| log.load_snapshot_page(name).expect("no disk error"));
     assert_eq!(pages(&log), [None, Some(b"two".to_vec())]);
     drop(log);
     disk.crash(&mut || false);
     let (mut log, _) = open(&disk, tiny());
-    assert!(pages(&log)[1].is_some() && log.load_note().expect("no disk error").is_some());
+    assert!(pages(&log)[1].is_some() && log.load_producer_snapshot().expect("no disk error").is_some());
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn flushes_through_the_journal_that_race_with_truncations_lose_nothing() {
     static JOURNALED: AtomicUsize = AtomicUsize::new(0);
     race(&LogConfig { segment_bytes: 4096 + 16 * 1024, ..tiny() }, 600, |disk, jobs, out| {
         let journal = journal(disk);
-        assert!(journal.put_back().expect("nothing there").is_none());
+        assert!(journal.replay().expect("nothing there").is_none());
         jobs.iter().try_for_each(|job| {
             let done = make_durable(Some(&journal), vec![job]).remove(0);
             JOURNALED.fetch_add(usize::from(done.as_ref().is_ok_and(Flushed::is_journaled)), Relaxed);
@@ -96,7 +96,7 @@ fn race(config: &LogConfig, steps: u64, flush: Flusher) {
         let (start, durable) = (log.start_offset(), log.durable_end());
         let promised: Vec<_> = read_all(&log);
         disk.crash(&mut || dice.below(3) == 0);
-        assert!(journal(&disk).put_back().expect("starts").is_none(), "seed {seed}");
+        assert!(journal(&disk).replay().expect("starts").is_none(), "seed {seed}");
         let config = LogConfig { verify: Verify::Everything, ..config.clone() };
         let (log, _) = try_open(&disk, config).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         assert_eq!(log.start_offset(), start, "seed {seed}");

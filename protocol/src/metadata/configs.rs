@@ -604,9 +604,9 @@ impl MetadataImage {
         let allows_without_acl = value(ALLOW_WITHOUT_ACL) == "true";
         let super_users =
             access::super_users(value(SUPER_USERS)).expect("the users were checked before they entered the log");
-        let authority = &mut self.access.authority;
-        (authority.is_open, authority.super_users) = (is_open, super_users.into());
-        authority.allows_without_acl = allows_without_acl;
+        let authorizer = &mut self.access.authorizer;
+        (authorizer.is_open, authorizer.super_users) = (is_open, super_users.into());
+        authorizer.allows_without_acl = allows_without_acl;
     }
 
     /// Bytes a second that a broker reads to compact logs.

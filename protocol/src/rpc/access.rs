@@ -26,19 +26,19 @@ fn optional<T>(text: &str, read: impl FnOnce(&str) -> Result<T, ApiError>) -> Re
 }
 
 fn resource(text: &str) -> Result<ResourceType, ApiError> {
-    named("resource", text, ResourceType::EVERY, ResourceType::name)
+    named("resource", text, ResourceType::ALL, ResourceType::name)
 }
 
 fn pattern_type(text: &str) -> Result<PatternType, ApiError> {
-    named("pattern", text, PatternType::EVERY, PatternType::name)
+    named("pattern", text, PatternType::ALL, PatternType::name)
 }
 
 fn operation(text: &str) -> Result<Operation, ApiError> {
-    named("operation", text, Operation::EVERY, Operation::name)
+    named("operation", text, Operation::ALL, Operation::name)
 }
 
 fn effect(text: &str) -> Result<Effect, ApiError> {
-    named("effect", text, Effect::EVERY, Effect::name)
+    named("effect", text, Effect::ALL, Effect::name)
 }
 
 fn parsed<T: std::str::FromStr<Err: fmt::Display>>(field: &str, text: &str) -> Result<T, ApiError> {
@@ -139,7 +139,7 @@ pub fn described_credential(user: &str, credential: &Credential) -> wire::Creden
 
 /// Reads the name of a mechanism. Errors: `InvalidRequest`.
 pub fn mechanism(text: &str) -> Result<ScramMechanism, ApiError> {
-    named("mechanism", text, &ScramMechanism::EVERY, ScramMechanism::name)
+    named("mechanism", text, &ScramMechanism::ALL, ScramMechanism::name)
 }
 
 /// Reads a credential that a request sets. Errors: `InvalidRequest`, with the field and no secret.
@@ -173,7 +173,7 @@ pub fn quota_key(quota: &wire::Quota) -> Result<(Entity, QuotaKind), ApiError> {
         client_id: entity.client_id.as_deref().map(quota_name),
         address: entity.address.map(address).transpose()?,
     };
-    Ok((entity, named("kind", &quota.kind, &QuotaKind::EVERY, QuotaKind::name)?))
+    Ok((entity, named("kind", &quota.kind, &QuotaKind::ALL, QuotaKind::name)?))
 }
 
 /// A quota as it is sent.
@@ -193,8 +193,8 @@ mod tests {
 
     #[test]
     fn acls_filters_and_quotas_are_the_same_after_they_were_sent() {
-        for (resource, operation) in ResourceType::EVERY.iter().zip(Operation::EVERY) {
-            for (kind, effect) in PatternType::EVERY.iter().zip(Effect::EVERY) {
+        for (resource, operation) in ResourceType::ALL.iter().zip(Operation::ALL) {
+            for (kind, effect) in PatternType::ALL.iter().zip(Effect::ALL) {
                 let pattern = Pattern { resource: *resource, kind: *kind, name: "kafka-cluster".to_owned() };
                 let (principal, host) = (Principal::user("a,b"), Host::Any);
                 let sent = Acl { pattern, principal, host, operation: *operation, effect: *effect };
@@ -210,7 +210,7 @@ mod tests {
             assert_eq!(acl_filter(&(&filter).into()), Ok(filter));
         }
         let entity = Entity { user: Some(Name::Default), client_id: Some(Name::Only("c".to_owned())), address: None };
-        for kind in QuotaKind::EVERY {
+        for kind in QuotaKind::ALL {
             assert_eq!(quota_key(&quota_wire(&entity, kind, 1.0)), Ok((entity.clone(), kind)));
         }
     }

@@ -3,13 +3,13 @@
 //! The gRPC library's defaults (windows of 64 KiB, frames of 16 KiB, no pings) would halve the throughput and leave streams hanging on a
 //! broken network. This never retries and never chooses a node.
 
-pub use super::liveness::crossing;
+pub use super::liveness::slow_link_time;
 use super::liveness::{Watched, ping_timeout};
 use super::login::Login;
 use super::machine::{self, Wire};
 pub use super::sanitize::Channel;
 use super::sanitize::sanitized;
-use super::tls::{self, Credentials, Mode, Whom};
+use super::tls::{self, Credentials, ExpectedPeer, Mode};
 use crate::limits as l;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -64,7 +64,7 @@ impl Dialer {
 
     /// Prepares connections to an address, where `whom` is expected.
     /// Fails with `InvalidRequest` if host and port are no address.
-    pub fn route(&self, address: &Address, whom: Whom, traffic: Traffic) -> Result<Route, ApiError> {
+    pub fn route(&self, address: &Address, whom: ExpectedPeer, traffic: Traffic) -> Result<Route, ApiError> {
         if self.login.is_some() && self.tls.is_none() {
             let limit = "a CA to check the server with: without TLS, others could read the password or token";
             return Err(ApiError::bad(ErrorCode::InvalidRequest, "tls", "none", limit));
@@ -83,13 +83,13 @@ impl Dialer {
     }
 
     /// A channel that connects at its first call, and again after each loss.
-    pub fn lazy(&self, address: &Address, whom: Whom, traffic: Traffic) -> Result<Channel, ApiError> {
+    pub fn lazy(&self, address: &Address, whom: ExpectedPeer, traffic: Traffic) -> Result<Channel, ApiError> {
         Ok(self.route(address, whom, traffic)?.lazy())
     }
 
     /// A connected channel.
     /// Fails with `NotReachable` if there is none within [`l::CONNECT_TIMEOUT_MS`].
-    pub async fn connect(&self, address: &Address, whom: Whom, traffic: Traffic) -> Result<Channel, ApiError> {
+    pub async fn connect(&self, address: &Address, whom: ExpectedPeer, traffic: Traffic) -> Result<Channel, ApiError> {
         let connected = self.route(address, whom, traffic)?.open().await;
         connected.map_err(|e| protocol::rpc::convert::unreachable(address, &e))
     }
@@ -103,7 +103,7 @@ type Connecting = Pin<Box<dyn Future<Output = Result<Io, BoxError>> + Send>>;
 #[derive(Debug, Clone)]
 pub struct Route {
     endpoint: Endpoint,
-    whom: Whom,
+    whom: ExpectedPeer,
     within: Duration,
     tls: Option<Arc<Credentials>>,
     login: Option<Login>,
@@ -229,16 +229,19 @@ mod tests {
     #[test]
     fn names_and_addresses_of_both_ip_versions_make_endpoints() {
         for (host, shown) in [("broker-1", "broker-1:9"), ("127.0.0.1", "127.0.0.1:9"), ("::1", "[::1]:9")] {
-            let endpoint =
-                Dialer::plain().route(&address(host, 9), Whom::Host, Traffic::Data).expect("a legal address").endpoint;
+            let endpoint = Dialer::plain()
+                .route(&address(host, 9), ExpectedPeer::Host, Traffic::Data)
+                .expect("a legal address")
+                .endpoint;
             assert_eq!(endpoint.uri().authority().map(ToString::to_string), Some(shown.to_owned()));
         }
     }
 
     #[test]
     fn an_illegal_host_is_refused_and_named() {
-        let error =
-            Dialer::plain().route(&address("a b", 9), Whom::Host, Traffic::Control).expect_err("a space in a host");
+        let error = Dialer::plain()
+            .route(&address("a b", 9), ExpectedPeer::Host, Traffic::Control)
+            .expect_err("a space in a host");
         assert_eq!(
             (error.code, error.field.as_str(), error.value.as_str()),
             (ErrorCode::InvalidRequest, "address", "a b:9")

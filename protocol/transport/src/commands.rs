@@ -7,7 +7,7 @@
 mod answering;
 mod asking;
 
-pub use answering::{Answers, Performing};
+pub use answering::{Answers, CommandRunner};
 pub use asking::Calls;
 
 use protocol::error::{ApiError, ErrorCode};

@@ -1,6 +1,6 @@
 //! A service for tests of listeners and streams: it answers when the test lets it.
 
-use super::commands::{Answers, Executor, Performing};
+use super::commands::{Answers, CommandRunner, Executor};
 use super::connections::ConnectionLimits;
 use super::server::{ServerOptions, admin, incoming, server};
 use protocol::error::{ApiError, ErrorCode};
@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 pub(super) struct Gated {
     held: watch::Sender<usize>,
     gate: Arc<Semaphore>,
-    performing: Performing,
+    performing: CommandRunner,
     stop: Arc<Notify>,
 }
 
@@ -101,7 +101,7 @@ pub(super) struct Running {
     pub(super) gate: Arc<Semaphore>,
     /// Asks for no more commands on one stream.
     pub(super) stop: Arc<Notify>,
-    pub(super) performing: Performing,
+    pub(super) performing: CommandRunner,
 }
 
 impl Running {
@@ -119,7 +119,7 @@ pub(super) fn gated() -> (Gated, Running) {
         held: held.subscribe(),
         gate: Arc::clone(&gate),
         stop: Arc::clone(&stop),
-        performing: Performing::default(),
+        performing: CommandRunner::default(),
     };
     let performing = running.performing.clone();
     (Gated { held, gate, performing, stop }, running)

@@ -1,6 +1,6 @@
 //! Connections between Seawall's processes: gRPC with TLS, and limits on what a peer may cost. The messages are `protocol`'s.
 //!
-//! A caller dials with [`channel::Dialer`] and says which node it expects ([`tls::Whom`]). It sends nothing before the other side has proved
+//! A caller dials with [`channel::Dialer`] and says which node it expects ([`tls::ExpectedPeer`]). It sends nothing before the other side has proved
 //! to be that node. A listener ([`connections::Incoming`]) takes an accepted connection through these steps, each of which can end it:
 //!
 //! 1. [`connections`]: is there room, within the limits of the listener, of the process and of the address that it comes from?

@@ -17,7 +17,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 const SLOW_LINK_BYTES: u64 = 1024 * 1024;
 
 /// How long so many bytes may take to cross a slow link.
-pub fn crossing(bytes: usize) -> Duration {
+pub fn slow_link_time(bytes: usize) -> Duration {
     Duration::from_micros((bytes as u64).saturating_mul(l::MESSAGE_ARRIVAL_MS * 1_000) / SLOW_LINK_BYTES)
 }
 
@@ -52,7 +52,7 @@ impl Liveness {
 
     pub(super) fn sent(&mut self, bytes: usize) {
         let (now, longest) = (Instant::now(), Duration::from_millis(l::MESSAGE_ARRIVAL_MS));
-        self.crossed_at = (self.crossed_at.max(now) + crossing(bytes)).min(now + longest);
+        self.crossed_at = (self.crossed_at.max(now) + slow_link_time(bytes)).min(now + longest);
     }
 
     fn deadline(&self) -> Instant {

@@ -22,7 +22,7 @@ pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin + fmt::Debug {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + fmt::Debug> Wire for T {}
 
 /// A result that comes later.
-pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub type MachineFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A connection and its peer.
 pub type Accepted = io::Result<(Box<dyn Wire>, SocketAddr)>;
@@ -32,7 +32,7 @@ pub trait Accept: Send + Sync + fmt::Debug {
     /// Where it is bound.
     fn local_addr(&self) -> SocketAddr;
     /// The next connection and its peer.
-    fn accept(self: Arc<Self>) -> Later<Accepted>;
+    fn accept(self: Arc<Self>) -> MachineFuture<Accepted>;
 }
 
 /// What the clocks of a machine show.
@@ -57,7 +57,7 @@ pub trait Machine: Send + Sync {
     /// Binds a socket.
     fn bind(&self, address: &str) -> io::Result<Arc<dyn Accept>>;
     /// Connects to a node by name or address.
-    fn connect(&self, host: &str, port: u16) -> Later<io::Result<Box<dyn Wire>>>;
+    fn connect(&self, host: &str, port: u16) -> MachineFuture<io::Result<Box<dyn Wire>>>;
 }
 
 /// The machine that the current thread simulates.
@@ -166,15 +166,15 @@ enum Kind {
 /// A worker got no thread or no runtime.
 #[derive(Debug, thiserror::Error)]
 #[error("thread {name}: {source}")]
-pub struct NoThread {
+pub struct SpawnError {
     /// The worker's name.
     pub name: String,
     /// The operating system's error.
     pub source: io::Error,
 }
 
-impl From<NoThread> for io::Error {
-    fn from(error: NoThread) -> Self {
+impl From<SpawnError> for io::Error {
+    fn from(error: SpawnError) -> Self {
         Self::new(error.source.kind(), error)
     }
 }
@@ -185,7 +185,7 @@ impl Worker {
     pub fn start<F, E>(name: &str, begin: impl FnOnce() -> Result<F, E> + Send + 'static) -> Result<Self, E>
     where
         F: Future<Output = ()> + 'static,
-        E: From<NoThread> + Send + 'static,
+        E: From<SpawnError> + Send + 'static,
     {
         Self::on(name, || Builder::new_current_thread().enable_time().build(), begin)
     }
@@ -197,7 +197,7 @@ impl Worker {
     ) -> Result<Self, E>
     where
         F: Future<Output = ()> + 'static,
-        E: From<NoThread> + Send + 'static,
+        E: From<SpawnError> + Send + 'static,
     {
         Self::on(name, || Builder::new_current_thread().enable_all().build(), begin)
     }
@@ -209,12 +209,12 @@ impl Worker {
     ) -> Result<Self, E>
     where
         F: Future<Output = ()> + 'static,
-        E: From<NoThread> + Send + 'static,
+        E: From<SpawnError> + Send + 'static,
     {
         if simulated().is_some() {
             return Ok(Self(Kind::Task(tokio::task::spawn_local(begin()?))));
         }
-        let no_thread = |name: &str, source: io::Error| E::from(NoThread { name: name.to_owned(), source });
+        let no_thread = |name: &str, source: io::Error| E::from(SpawnError { name: name.to_owned(), source });
         let (begun, beginning) = std::sync::mpsc::sync_channel::<Result<(), E>>(1);
         let thread_name = name.to_owned();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {

@@ -76,7 +76,7 @@ mod tests {
     use crate::channel::{Dialer, Traffic, admin_client};
     use crate::gated::start;
     use crate::server::ServerOptions;
-    use crate::tls::Whom;
+    use crate::tls::ExpectedPeer;
     use prost::Message;
     use protocol::error::{ApiError, ErrorCode};
     use protocol::rpc::convert::from_status;
@@ -109,7 +109,8 @@ mod tests {
         let other = endpoint.user_agent("grpc-python/1.80").expect("a legal name").connect().await.expect("it listens");
         let refused = AdminClient::new(other).create_topic(CreateTopicRequest::default()).await.expect_err("refused");
         assert!(is_rich(&refused), "{refused:?}");
-        let ours = Dialer::plain().connect(&running.address, Whom::Host, Traffic::Data).await.expect("it listens");
+        let ours =
+            Dialer::plain().connect(&running.address, ExpectedPeer::Host, Traffic::Data).await.expect("it listens");
         let refused = admin_client(ours).create_topic(CreateTopicRequest::default()).await.expect_err("refused");
         assert!(is_rich(&refused));
         assert_eq!(from_status(&refused), expected);

@@ -73,7 +73,7 @@ fn strip(headers: &mut HeaderMap) {
 mod tests {
     use super::*;
     use crate::channel::{Dialer, Traffic, admin_client};
-    use crate::tls::Whom;
+    use crate::tls::ExpectedPeer;
     use bytes::Bytes;
     use http_body::Frame;
     use http_body_util::StreamBody;
@@ -142,7 +142,8 @@ mod tests {
                 tonic::transport::Server::builder().add_service(Hostile { in_trailers }).serve_with_incoming(incoming);
             let serving = tokio::spawn(serving);
             let address = Endpoint { host: "127.0.0.1".into(), port };
-            let channel = Dialer::plain().connect(&address, Whom::Host, Traffic::Control).await.expect("it listens");
+            let channel =
+                Dialer::plain().connect(&address, ExpectedPeer::Host, Traffic::Control).await.expect("it listens");
             for _ in 0..2 {
                 let status = admin_client(channel.clone()).metadata_hash(MetadataHashRequest {}).await;
                 assert_eq!(status.expect_err("it was refused").code(), tonic::Code::NotFound);

@@ -2,7 +2,7 @@
 
 use super::connection::Protocol;
 use crate::limits as l;
-use crate::machine::{self, Accept, Accepted, Later, Wire};
+use crate::machine::{self, Accept, Accepted, MachineFuture, Wire};
 use socket2::{SockRef, TcpKeepalive};
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
@@ -54,7 +54,7 @@ pub struct Listener(Accepting);
 
 enum Accepting {
     Tcp(TcpListener),
-    Simulated { socket: Arc<dyn Accept>, next: Option<Later<Accepted>> },
+    Simulated { socket: Arc<dyn Accept>, next: Option<MachineFuture<Accepted>> },
 }
 
 impl From<TcpListener> for Listener {

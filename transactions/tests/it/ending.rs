@@ -18,7 +18,7 @@ fn the_same_end_gets_the_same_answer_however_often_it_comes() {
             assert_eq!(world.end(version, client, committed), Ok(next));
             let marks = std::mem::take(&mut world.marks);
             assert_eq!((marks.len(), marks[0].commit, marks[0].producer), (1, committed, next));
-            world.marked(&marks[0]);
+            world.markers_written(&marks[0]);
             assert_eq!(world.end(version, client, committed), Ok(next), "all is done");
             world.fail_over();
             assert_eq!(world.end(version, client, committed), Ok(next));
@@ -107,13 +107,13 @@ fn the_next_transaction_begins_when_the_last_has_ended_everywhere() {
         let mark = world.marks.remove(0);
         for partition in &mark.partitions {
             assert_eq!(world.answer::<AddPartitionsToTxnResult>(adds[0]), None);
-            world.marked(&Mark { partitions: vec![partition.clone()], ..mark.clone() });
+            world.markers_written(&WriteMarkers { partitions: vec![partition.clone()], ..mark.clone() });
         }
         let errors = adds.map(|id| world.answer(id).as_ref().map(error));
         assert_eq!(errors, [Some(0), Some(0)]);
         assert!(world.end(if version == 5 { 5 } else { 4 }, next, true).is_ok());
         assert_eq!(world.marks[0].partitions.len(), 2);
-        world.marked(&mark);
+        world.markers_written(&mark);
         assert_eq!(world.state(), "PrepareCommit", "those were markers of the last transaction");
     }
 }

@@ -18,7 +18,7 @@ fn a_transaction_is_described_with_the_partitions_that_hold_it_up() {
     (0..3).for_each(|partition| assert_eq!(world.add(3, client, partition), 0));
     assert!(world.end(4, client, true).is_ok());
     let mark = world.marks.remove(0);
-    world.marked(&Mark { partitions: mark.partitions[..2].to_vec(), ..mark });
+    world.markers_written(&WriteMarkers { partitions: mark.partitions[..2].to_vec(), ..mark });
     let left = DescribeTransactionsResponseTopicData { topic: "events".to_owned(), partitions: vec![2] };
     let expected = DescribeTransactionsResponseTransactionState {
         error_code: 0,

@@ -15,7 +15,7 @@ fn a_new_process_shuts_out_the_former_one_and_aborts_its_transaction() {
         assert_eq!((marks.len(), marks[0].commit, marks[0].producer), (1, false, (old.0, old.1 + 1)));
         assert_eq!(world.end(4, old, true), Err(90));
         assert_eq!(world.end(5, old, false), Err(90), "it does not hear of the new epoch");
-        world.marked(&marks[0]);
+        world.markers_written(&marks[0]);
         let response: InitProducerIdResponse = world.answer(begins).expect("the transaction has ended");
         assert_eq!(producer(&response), Ok((old.0, old.1 + 2)));
         assert_eq!(world.init(Some(old)), Err(90));

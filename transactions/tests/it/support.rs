@@ -41,7 +41,7 @@ answers! {
 
 /// Markers that a coordinator wants to have written.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Mark {
+pub(crate) struct WriteMarkers {
     pub(crate) id: MarkerId,
     pub(crate) producer: Producer,
     pub(crate) commit: bool,
@@ -50,10 +50,10 @@ pub(crate) struct Mark {
 }
 
 /// The markers of an effect.
-pub(crate) fn mark(effect: Effect) -> Mark {
+pub(crate) fn mark(effect: Effect) -> WriteMarkers {
     match effect {
-        Effect::Mark { id, producer, epoch, commit, transaction_version: version, partitions } => {
-            Mark { id, producer: (producer, epoch), commit, version, partitions }
+        Effect::WriteMarkers { id, producer, epoch, commit, transaction_version: version, partitions } => {
+            WriteMarkers { id, producer: (producer, epoch), commit, version, partitions }
         }
         other => panic!("{other:?} writes no markers"),
     }
@@ -66,7 +66,7 @@ pub(crate) struct World {
     pub(crate) log: Vec<Record>,
     pub(crate) ms: u64,
     /// Markers that are on their way.
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) marks: Vec<WriteMarkers>,
     /// Whether the broker gives out producer ids.
     pub(crate) has_ids: bool,
     next_id: i64,
@@ -170,13 +170,13 @@ impl World {
     /// All markers that are on their way arrive.
     pub(crate) fn write_markers(&mut self) {
         while let Some(mark) = self.marks.pop() {
-            self.marked(&mark);
+            self.markers_written(&mark);
         }
     }
 
     /// The coordinator hears that these markers are committed.
-    pub(crate) fn marked(&mut self, mark: &Mark) {
-        let effects = self.coordinator.marked(&mark.id, &mark.partitions, self.now());
+    pub(crate) fn markers_written(&mut self, mark: &WriteMarkers) {
+        let effects = self.coordinator.markers_written(&mark.id, &mark.partitions, self.now());
         self.carry_out(effects);
     }
 

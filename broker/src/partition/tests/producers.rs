@@ -65,7 +65,7 @@ fn a_start_knows_the_producers_from_the_note_and_the_batches_behind_it() {
     let mut trio = Trio::new();
     trio.produce(1, "of no such producer", 1, Acks::All);
     trio.settle();
-    assert!(!trio.nodes[&BrokerId(1)].partition.log.has_note(), "others cost nothing");
+    assert!(!trio.nodes[&BrokerId(1)].partition.log.has_producer_snapshot(), "others cost nothing");
     for round in 0..3 {
         (0..4).for_each(|n| trio.produce_batch(1, batch(4 * round + n, "a"), Acks::All));
         trio.settle();

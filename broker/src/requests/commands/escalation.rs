@@ -25,7 +25,7 @@ pub(super) fn check(caller: &Caller, image: &MetadataImage, command: &AdminComma
     match command {
         AdminCommand::AlterConfigs(request) => check_settings(caller, image, request),
         AdminCommand::AlterUsers(request) => {
-            let super_users = &image.access.authority.super_users;
+            let super_users = &image.access.authorizer.super_users;
             let mut users = request.set.iter().chain(&request.remove).map(|credential| &credential.user);
             match users.find(|user| super_users.contains(&Principal::user(user.as_str()))) {
                 Some(user) => {
@@ -62,13 +62,13 @@ fn check_settings(caller: &Caller, image: &MetadataImage, request: &AlterConfigs
 
 /// Refuses an action to everybody but super users, whatever ACLs say, unless authorization is switched off.
 pub(crate) fn expect_super_user(caller: &Caller, image: &MetadataImage, action: &str) -> Result<(), ApiError> {
-    let (authority, principal) = (&image.access.authority, &caller.session.principal);
-    if caller.listener != Listener::Client || authority.super_users.contains(principal) {
+    let (authorizer, principal) = (&image.access.authorizer, &caller.session.principal);
+    if caller.listener != Listener::Client || authorizer.super_users.contains(principal) {
         return Ok(());
     }
     let denial = Denial { caller, resource: ResourceType::Cluster, name: CLUSTER };
-    if authority.is_open {
-        if authority.is_rehearsed() {
+    if authorizer.is_open {
+        if authorizer.is_dry_run() {
             caller.audit.would_deny(&denial);
         }
         return Ok(());

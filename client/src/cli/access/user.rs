@@ -44,7 +44,7 @@ pub struct Set {
 }
 
 fn mechanism(text: &str) -> Result<ScramMechanism, String> {
-    let known = ScramMechanism::EVERY.into_iter().find(|known| known.name().eq_ignore_ascii_case(text));
+    let known = ScramMechanism::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(text));
     known.ok_or_else(|| "it must be SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
 }
 
@@ -114,7 +114,7 @@ async fn set(arguments: Set, context: &Context) -> Result<Exit, Failure> {
         ));
     }
     let password = read_password(new_password_file.as_deref())?;
-    let ways = mechanism.map_or(ScramMechanism::EVERY.to_vec(), |way| vec![way]);
+    let ways = mechanism.map_or(ScramMechanism::ALL.to_vec(), |way| vec![way]);
     context.admin()?.set_password(&name, &password, &ways).await?;
     context.done(&json!({ "name": name }), || format!("{name} can log in with the new password"))
 }

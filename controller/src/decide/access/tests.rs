@@ -66,13 +66,13 @@ fn acls_come_once_and_go_by_filters() {
         let removed = done(&mut world, remove(validate_only)).expect("they are there").removed;
         let removed: Vec<_> = removed.into_iter().map(|by_filter| by_filter.acls).collect();
         assert_eq!(removed, [vec![acl("ann", "a"), acl("ann", "b")], vec![acl("bob", "a")]]);
-        assert_eq!(world.image.access.authority.acls.is_empty(), !validate_only);
+        assert_eq!(world.image.access.authorizer.acls.is_empty(), !validate_only);
     }
 }
 
 #[test]
 fn a_user_has_one_password_for_each_mechanism_until_it_is_removed() {
-    let (mut world, both) = (world(), ScramMechanism::EVERY);
+    let (mut world, both) = (world(), ScramMechanism::ALL);
     let set = |set: Vec<wire::Credential>| wire::AlterUsersRequest { set, ..Default::default() };
     done(&mut world, set(both.map(|mechanism| credential("ann", mechanism, "x")).to_vec())).expect("they are sound");
     assert!(!world.image.access.credentials.secret().0.is_empty());
@@ -148,7 +148,7 @@ fn a_quota_of_mutations_waits_until_every_node_knows_it() {
 #[test]
 fn kinds_of_quotas_keep_their_numbers_in_the_log_and_the_last_needs_version_5() {
     let entity = access::quotas::Entity { user: Some(access::quotas::Name::Default), ..Default::default() };
-    for (number, kind) in (0..).zip(QuotaKind::EVERY) {
+    for (number, kind) in (0..).zip(QuotaKind::ALL) {
         let change = Change::QuotaRemoved { entity: entity.clone(), kind };
         assert_eq!(postcard::to_stdvec(&change).expect("it can be written"), [5, 1, 0, 0, 0, number]);
         let since = if number == 4 { KAFKA_CONFIGS_VERSION } else { ACCESS_VERSION };
@@ -163,10 +163,10 @@ fn authorisation_needs_somebody_who_can_repair_it() {
     assert_eq!((refused.code, refused.field.as_str()), (ErrorCode::RefusedBySafetyRule, "super.users"));
     let both = configs(&[("authorization.enable", "true"), ("super.users", "User:ann")], &[]);
     done(&mut world, both).expect("ann is left");
-    assert!(!world.image.access.authority.is_open);
+    assert!(!world.image.access.authorizer.is_open);
     done(&mut world, configs(&[], &["super.users"])).expect_err("nobody would be left");
     done(&mut world, configs(&[], &["super.users", "authorization.enable"])).expect("everybody may do everything");
-    assert!(world.image.access.authority.is_open);
+    assert!(world.image.access.authorizer.is_open);
 }
 
 #[test]

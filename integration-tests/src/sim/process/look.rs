@@ -79,7 +79,7 @@ impl Process {
         let (storage, dir) = (Arc::new(copy.clone()), self.dir_of(at));
         // As a start does: the last of it may be in the flush journal only.
         let journal = Journal::new(storage.clone(), self.data.root(), JournalConfig::default());
-        let doubt = journal.put_back_one(&dir).map_err(|e| e.to_string())?;
+        let doubt = journal.replay_one(&dir).map_err(|e| e.to_string())?;
         if !doubt.is_none() {
             return Err(format!("{doubt:?}"));
         }

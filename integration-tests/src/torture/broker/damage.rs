@@ -129,7 +129,7 @@ pub(super) fn restart_partly(disk: &MemStorage, before: &Found, file: &Path) -> 
 /// Restores logs from the flush journal, as a restart does first.
 fn put_back(disk: &MemStorage) -> Result<(), Refusal> {
     let journal = Journal::new(Arc::new(disk.clone()), Path::new(ROOT), JournalConfig::default());
-    match journal.put_back()? {
+    match journal.replay()? {
         doubt if doubt.is_none() => Ok(()),
         doubt => Err(LogError::from(Damage::new(Path::new(ROOT), 0, format!("{doubt:?}"))).into()),
     }

@@ -93,7 +93,7 @@ pub(super) fn allow(user: &str, operation: Operation, resource: ResourceType, na
 fn acls() -> Vec<Acl> {
     let for_need = |(number, need): (usize, Need)| {
         let label = |what: &str| format!("{what}-{number}");
-        let others = || Operation::EVERY.iter().copied().filter(move |operation| !satisfies(*operation, &need));
+        let others = || Operation::ALL.iter().copied().filter(move |operation| !satisfies(*operation, &need));
         let mut acls = match need.resource {
             ResourceType::Cluster => {
                 let needed = allow(&label("needed"), need.operation, need.resource, CLUSTER);

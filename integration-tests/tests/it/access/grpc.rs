@@ -22,7 +22,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Status};
 use transport::channel::{Channel, Dialer, Traffic};
 use transport::login::Login;
-use transport::tls::{Credentials, Files, Use, Whom};
+use transport::tls::{Credentials, ExpectedPeer, Files, Use};
 
 /// Messages as bytes.
 #[derive(Debug, Clone, Copy, Default)]
@@ -93,7 +93,7 @@ impl Clients {
             let dialer = Dialer::tls(Credentials::load(files, Use::Application).expect("the cluster's own"));
             let login = Login::fixed(&Authorization::of_password(user, PASSWORD)).expect("legal characters");
             let broker = Endpoint { host: "127.0.0.1".to_owned(), port: *port };
-            dialer.log_in(Some(login)).lazy(&broker, Whom::Host, Traffic::Control).expect("an address")
+            dialer.log_in(Some(login)).lazy(&broker, ExpectedPeer::Host, Traffic::Control).expect("an address")
         };
         self.channels.entry(user.to_owned()).or_insert_with(open).clone()
     }

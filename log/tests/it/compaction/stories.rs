@@ -398,7 +398,7 @@ fn nothing_of_a_replaced_segment_is_put_back_into_the_new_one() {
     let storage: Arc<dyn Storage> = Arc::new(disk.clone());
     let config = JournalConfig { file_bytes: 64 * 1024, least_jobs: 1, range_bytes: 2_000 };
     let journal = Arc::new(Journal::new(storage.clone(), Path::new("/data"), config));
-    assert!(journal.put_back().expect("nothing there").is_none());
+    assert!(journal.replay().expect("nothing there").is_none());
     let (mut log, _) = open(&disk, tiny());
     let mut history = History::default();
     let mut journaled = 0;
@@ -416,7 +416,7 @@ fn nothing_of_a_replaced_segment_is_put_back_into_the_new_one() {
     history.check(&log, "after a compaction");
     disk.crash(&mut || false);
     let journal = Journal::new(storage, Path::new("/data"), config);
-    assert!(journal.put_back().expect("a sound disk").is_none());
+    assert!(journal.replay().expect("a sound disk").is_none());
     let (log, _) = open(&disk, tiny());
     assert_eq!(log.end_offset(), 40);
     history.check(&log, "after the journal was put back");

@@ -48,15 +48,15 @@ pub(super) fn charged(outcome: AdminOutcome, budget: &Budget) -> Charged {
 
 /// Carries out commands that come on streams. Clones share one limit on how many are worked on at once.
 #[derive(Debug, Clone)]
-pub struct Performing(Arc<Semaphore>);
+pub struct CommandRunner(Arc<Semaphore>);
 
-impl Default for Performing {
+impl Default for CommandRunner {
     fn default() -> Self {
         Self::at_once(CALLS_IN_FLIGHT_MAX)
     }
 }
 
-impl Performing {
+impl CommandRunner {
     pub(crate) fn at_once(commands: usize) -> Self {
         Self(Arc::new(Semaphore::new(commands)))
     }
@@ -107,7 +107,7 @@ impl Performing {
 
 struct Stream<E> {
     executor: E,
-    performing: Performing,
+    performing: CommandRunner,
     /// None: they have ended.
     requests: Option<Streaming<CommandRequest>>,
     /// When the client has to be asked to send no more.

@@ -8,7 +8,7 @@ use crate::gated::{Running, gated, start};
 use crate::limits::{ADMIN_REQUEST_BYTES_MAX, COMMANDS_PER_STREAM_MAX, MESSAGE_FREE_BYTES};
 use crate::sanitize::sanitized;
 use crate::server::ServerOptions;
-use crate::tls::Whom;
+use crate::tls::ExpectedPeer;
 use protocol::error::Effect;
 use protocol::rpc::convert::from_status;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 const LONG: Duration = Duration::from_secs(60);
 
 async fn connected(running: &Running) -> Channel {
-    Dialer::plain().connect(&running.address, Whom::Host, Traffic::Control).await.expect("it listens")
+    Dialer::plain().connect(&running.address, ExpectedPeer::Host, Traffic::Control).await.expect("it listens")
 }
 
 async fn running() -> (Running, Arc<Calls>) {
@@ -219,10 +219,10 @@ fn refusal(outcome: AdminOutcome) -> ApiError {
 #[tokio::test]
 async fn unknown_commands_and_those_over_the_limit_are_definite_refusals() {
     let unknown = wire::CommandRequest { id: 5, within_ms: 0, command: None };
-    let refused = refusal(Performing::default().outcome(gated().0, unknown).await);
+    let refused = refusal(CommandRunner::default().outcome(gated().0, unknown).await);
     assert_eq!((refused.code, refused.field.as_str()), (ErrorCode::InvalidRequest, "command"));
     let known = wire::CommandRequest { id: 5, within_ms: 0, command: Some(number(1).into()) };
-    let refused = refusal(Performing::at_once(0).outcome(gated().0, known).await);
+    let refused = refusal(CommandRunner::at_once(0).outcome(gated().0, known).await);
     assert_eq!((refused.code, refused.code.effect()), (ErrorCode::Overloaded, Effect::None));
 }
 

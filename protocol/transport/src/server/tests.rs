@@ -4,7 +4,7 @@ use super::*;
 use crate::channel::{Dialer, Traffic, admin_client};
 use crate::gated::{start, start_with};
 use crate::limits as l;
-use crate::tls::Whom;
+use crate::tls::ExpectedPeer;
 use pb::admin::v1 as admin_pb;
 use protocol::error::{ApiError, Effect, ErrorCode};
 use protocol::metadata::record::Endpoint;
@@ -20,8 +20,8 @@ async fn hash(channel: crate::channel::Channel) -> Result<u32, ApiError> {
 async fn calls_over_the_limit_are_refused_without_effect_on_any_connection() {
     let running = start(ServerOptions { calls: 1, ..ServerOptions::control() }).await;
     let dialer = Dialer::plain();
-    let first = dialer.connect(&running.address, Whom::Host, Traffic::Control).await.expect("it listens");
-    let second = dialer.connect(&running.address, Whom::Host, Traffic::Control).await.expect("it listens");
+    let first = dialer.connect(&running.address, ExpectedPeer::Host, Traffic::Control).await.expect("it listens");
+    let second = dialer.connect(&running.address, ExpectedPeer::Host, Traffic::Control).await.expect("it listens");
     let held = tokio::spawn(hash(first));
     running.until_held(1).await;
     let refused = hash(second.clone()).await.expect_err("one call is the limit");
@@ -35,7 +35,8 @@ async fn calls_over_the_limit_are_refused_without_effect_on_any_connection() {
 async fn a_call_past_its_deadline_has_an_unknown_outcome() {
     let options = ServerOptions { deadline: Duration::from_millis(20), ..ServerOptions::control() };
     let running = start(options).await;
-    let channel = Dialer::plain().lazy(&running.address, Whom::Host, Traffic::Control).expect("a legal address");
+    let channel =
+        Dialer::plain().lazy(&running.address, ExpectedPeer::Host, Traffic::Control).expect("a legal address");
     let error = hash(channel).await.expect_err("the gate never opens");
     assert_eq!((error.code, error.code.effect()), (ErrorCode::Timeout, Effect::Unknown));
 }
@@ -43,7 +44,8 @@ async fn a_call_past_its_deadline_has_an_unknown_outcome() {
 #[tokio::test]
 async fn an_error_arrives_with_all_its_fields() {
     let running = start(ServerOptions::client()).await;
-    let channel = Dialer::plain().connect(&running.address, Whom::Host, Traffic::Data).await.expect("it listens");
+    let channel =
+        Dialer::plain().connect(&running.address, ExpectedPeer::Host, Traffic::Data).await.expect("it listens");
     let status =
         admin_client(channel).create_topic(admin_pb::CreateTopicRequest::default()).await.expect_err("refused");
     assert_eq!(from_status(&status), ApiError::bad(ErrorCode::InvalidName, "name", "a b", "letters"));
@@ -53,7 +55,8 @@ async fn an_error_arrives_with_all_its_fields() {
 #[tokio::test]
 async fn a_call_to_a_missing_service_has_no_effect() {
     let running = start(ServerOptions::client()).await;
-    let channel = Dialer::plain().connect(&running.address, Whom::Host, Traffic::Control).await.expect("it listens");
+    let channel =
+        Dialer::plain().connect(&running.address, ExpectedPeer::Host, Traffic::Control).await.expect("it listens");
     let request = pb::metadata::v1::FollowRequest::default();
     let status = crate::channel::metadata_client(channel).follow(request).await.expect_err("no such service");
     assert_eq!(from_status(&status).code, ErrorCode::InvalidRequest);
@@ -65,17 +68,19 @@ async fn a_call_to_a_port_without_a_listener_has_no_effect() {
     let port = free.local_addr().expect("a bound socket has an address").port();
     drop(free);
     let address = Endpoint { host: "127.0.0.1".to_owned(), port };
-    let dialled = Dialer::plain().connect(&address, Whom::Host, Traffic::Control).await.expect_err("nobody listens");
+    let dialled =
+        Dialer::plain().connect(&address, ExpectedPeer::Host, Traffic::Control).await.expect_err("nobody listens");
     assert_eq!(dialled.code, ErrorCode::NotReachable);
     assert!(dialled.message.contains(&port.to_string()), "{dialled}");
-    let lazy = Dialer::plain().lazy(&address, Whom::Host, Traffic::Control).expect("a legal address");
+    let lazy = Dialer::plain().lazy(&address, ExpectedPeer::Host, Traffic::Control).expect("a legal address");
     assert_eq!(hash(lazy).await.expect_err("nobody listens").code, ErrorCode::NotReachable);
 }
 
 #[tokio::test]
 async fn a_message_over_the_limit_does_not_reach_the_service() {
     let running = start(ServerOptions::control()).await;
-    let channel = Dialer::plain().connect(&running.address, Whom::Host, Traffic::Control).await.expect("it listens");
+    let channel =
+        Dialer::plain().connect(&running.address, ExpectedPeer::Host, Traffic::Control).await.expect("it listens");
     let mut client = admin_client(channel).max_encoding_message_size(usize::MAX);
     let request = admin_pb::DeleteTopicRequest { name: "x".repeat(l::ADMIN_REQUEST_BYTES_MAX + 1) };
     let status = client.delete_topic(request).await.expect_err("too large");
@@ -87,7 +92,7 @@ async fn a_connection_is_useless_unless_a_service_has_answered_on_it() {
     let limits = ConnectionLimits::new("test", 1);
     let running = start_with(ServerOptions::client(), limits.clone()).await;
     let connect = || async {
-        let channel = Dialer::plain().connect(&running.address, Whom::Host, Traffic::Control).await;
+        let channel = Dialer::plain().connect(&running.address, ExpectedPeer::Host, Traffic::Control).await;
         channel.expect("it listens")
     };
     running.gate.add_permits(1);

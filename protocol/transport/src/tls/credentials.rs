@@ -5,7 +5,7 @@ use super::algorithms::{USABLE_KEYS, provider, signing_key};
 use super::expiry::Expiry;
 use super::files::{self, Bytes, CertificateInfo, Files, MinVersion, Mode, TlsError};
 use super::trust::{Purpose, Refusal, Trust};
-use super::verify::{ConnectingApplication, ConnectingPeer, DialledHost, DialledNode, Whom, identity_fault};
+use super::verify::{ConnectingApplication, ConnectingPeer, DialledHost, DialledNode, ExpectedPeer, identity_fault};
 use crate::limits::TLS_RELOAD_MS;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -203,7 +203,7 @@ impl Credentials {
 
     /// The settings for a new connection. An application reads its files again here, so that it survives a change of its certificate or CA
     /// without a restart. Nodes have [`watch`] for that.
-    pub(super) async fn client_now(self: &Arc<Self>, whom: Whom) -> Result<Arc<ClientConfig>, TlsError> {
+    pub(super) async fn client_now(self: &Arc<Self>, whom: ExpectedPeer) -> Result<Arc<ClientConfig>, TlsError> {
         if self.purpose == Use::Application {
             let credentials = Arc::clone(self);
             // `reload` logs errors.
@@ -213,7 +213,7 @@ impl Credentials {
     }
 
     /// The settings for one connection. A node checks the identity of the other side, an application its host name.
-    pub(super) fn client(&self, whom: Whom) -> Result<Arc<ClientConfig>, TlsError> {
+    pub(super) fn client(&self, whom: ExpectedPeer) -> Result<Arc<ClientConfig>, TlsError> {
         let loaded = self.loaded.load();
         let trust = loaded.trust.clone().ok_or(TlsError::Missing { what: "CA" })?;
         let verifier: Arc<dyn ServerCertVerifier> = match self.purpose {

@@ -4,7 +4,7 @@
 use super::credentials::Credentials;
 use super::files::{Mode, subject};
 use super::trust::Refusal;
-use super::verify::{Whom, identity, identity_fault};
+use super::verify::{ExpectedPeer, identity, identity_fault};
 use crate::closures::{Reason, report};
 use crate::limits::{TLS_HANDSHAKE_MS, TLS_HANDSHAKES_MAX};
 use crate::recognition::Unread;
@@ -40,7 +40,7 @@ pub(crate) struct Certified {
 
 /// Whom a listener lets in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Admits {
+pub enum AllowedPeers {
     /// Nodes of the cluster, by certificate.
     Nodes,
     /// Whoever satisfies the certificates of the listener: on a controller, everybody with a certificate of the node CA; on a broker's
@@ -52,13 +52,13 @@ pub enum Admits {
 #[derive(Debug, Clone)]
 pub struct Acceptor {
     credentials: Arc<Credentials>,
-    admits: Admits,
+    admits: AllowedPeers,
     deadline: Duration,
 }
 
 impl Acceptor {
     /// TLS with these certificates.
-    pub fn new(credentials: Arc<Credentials>, admits: Admits) -> Self {
+    pub fn new(credentials: Arc<Credentials>, admits: AllowedPeers) -> Self {
         Self { credentials, admits, deadline: Duration::from_millis(TLS_HANDSHAKE_MS) }
     }
 
@@ -80,7 +80,7 @@ impl Acceptor {
         if self.credentials.mode() != Mode::Require && !self.begins(&stream).await? {
             return Ok((Unread::Plain(stream), Certified::default()));
         }
-        let config = self.credentials.server(self.admits == Admits::Nodes).ok_or(Failed::Unset)?;
+        let config = self.credentials.server(self.admits == AllowedPeers::Nodes).ok_or(Failed::Unset)?;
         let accepting = TlsAcceptor::from(config).accept(stream);
         let stream = match tokio::time::timeout(self.deadline, accepting).await {
             Ok(accepted) => accepted.map_err(Failed::Io)?,
@@ -216,7 +216,7 @@ fn explain(error: io::Error) -> BoxError {
 /// Makes the handshake on a new connection. The certificates are those of this moment, so a reload counts from the next connection on.
 pub(crate) async fn connect(
     credentials: &Arc<Credentials>,
-    whom: Whom,
+    whom: ExpectedPeer,
     name: ServerName<'static>,
     stream: TcpStream,
 ) -> Result<TlsStream<TcpStream>, BoxError> {

@@ -17,9 +17,9 @@ pub(super) use credentials::web_client;
 pub use credentials::{CERTIFICATE_EXPIRY, Credentials, RELOAD_FAILURES, RELOADS, Use, watch};
 pub use expiry::{Expiry, date};
 pub use files::{CertificateInfo, Files, KeyPair, MinVersion, Mode, TlsError, read_certificate, read_chain};
-pub use handshake::{Acceptor, Admits, HANDSHAKES_FAILED};
+pub use handshake::{Acceptor, AllowedPeers, HANDSHAKES_FAILED};
 pub(super) use handshake::{Handshakes, connect};
-pub use verify::Whom;
+pub use verify::ExpectedPeer;
 
 #[cfg(test)]
 mod tests;

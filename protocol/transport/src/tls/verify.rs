@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// Whom a dialler expects. Without TLS nothing is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Whom {
+pub enum ExpectedPeer {
     /// Whoever the host name belongs to: for applications.
     Host,
     /// Any controller of the cluster: only its address is known.
@@ -28,7 +28,7 @@ pub enum Whom {
     Broker(BrokerId),
 }
 
-impl Whom {
+impl ExpectedPeer {
     /// The expected role, and the id if it is known. None for a host.
     pub(super) fn node(self) -> Option<(NodeRole, Option<u32>)> {
         match self {

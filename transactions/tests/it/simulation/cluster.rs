@@ -13,7 +13,7 @@ pub(super) struct Marker {
     pub(super) coordinator_epoch: i32,
     /// Whether another one like it has arrived before.
     pub(super) is_copy: bool,
-    pub(super) mark: Mark,
+    pub(super) mark: WriteMarkers,
 }
 
 pub(super) struct Cluster {
@@ -70,7 +70,7 @@ impl Cluster {
             match effect {
                 Effect::Append(records) => self.log.push(records),
                 Effect::ReplyNow(..) => self.waiting.push((0, effect)),
-                Effect::Reply(..) | Effect::Mark { .. } => self.waiting.push((self.log.len(), effect)),
+                Effect::Reply(..) | Effect::WriteMarkers { .. } => self.waiting.push((self.log.len(), effect)),
                 Effect::NeedProducerIds => {
                     self.coordinator.producer_ids(self.next_id..self.next_id + 150);
                     self.next_id += 150;
@@ -108,9 +108,9 @@ impl Cluster {
         answers
     }
 
-    fn send_markers(&mut self, mark: &Mark, random: &mut Random) {
+    fn send_markers(&mut self, mark: &WriteMarkers, random: &mut Random) {
         for partition in &mark.partitions {
-            let mark = Mark { partitions: vec![partition.clone()], ..mark.clone() };
+            let mark = WriteMarkers { partitions: vec![partition.clone()], ..mark.clone() };
             let delay = if random.one_in(10) { random.ms(2_000) } else { random.ms(50) };
             let arrives_at = self.ms + delay;
             let marker = Marker { arrives_at, coordinator_epoch: self.epoch, is_copy: false, mark };
@@ -130,9 +130,9 @@ impl Cluster {
     }
 
     /// The coordinator hears that a marker is committed, if it was the one that sent it.
-    pub(super) fn marked(&mut self, marker: &Marker) {
+    pub(super) fn markers_written(&mut self, marker: &Marker) {
         if marker.coordinator_epoch == self.epoch {
-            let effects = self.coordinator.marked(&marker.mark.id, &marker.mark.partitions, self.now());
+            let effects = self.coordinator.markers_written(&marker.mark.id, &marker.mark.partitions, self.now());
             self.carry_out(effects);
         }
     }

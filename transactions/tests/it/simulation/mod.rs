@@ -44,7 +44,7 @@ struct Fate {
     /// Partitions that have taken its records.
     written: BTreeSet<usize>,
     /// Partitions with its marker.
-    marked: BTreeSet<usize>,
+    markers_written: BTreeSet<usize>,
 }
 
 struct Simulation {
@@ -110,7 +110,7 @@ impl Simulation {
             assert!(ended.is_some() || is_late, "a partition has refused {marker:?}");
             let Some(open) = ended else { continue };
             open.into_iter().for_each(|open| self.note_marker(open, partition, marker.mark.commit));
-            self.cluster.marked(&marker);
+            self.cluster.markers_written(&marker);
         }
         let now = self.cluster.ms;
         for (_, batch) in self.late.extract_if(.., |(arrives_at, _)| *arrives_at <= now).collect::<Vec<_>>() {
@@ -132,7 +132,7 @@ impl Simulation {
         assert!(fate.is_commit_asked || !commit, "nobody has committed {open:?}");
         assert!(fate.told.is_none_or(|told| told == commit), "the client knows another outcome of {open:?}: {fate:?}");
         assert_eq!(*fate.outcome.get_or_insert(commit), commit, "{open:?} has two outcomes");
-        fate.marked.insert(partition);
+        fate.markers_written.insert(partition);
     }
 
     /// A client does what it has to do, if it is time.
@@ -367,7 +367,10 @@ impl Simulation {
         assert_eq!(self.partitions.iter().flat_map(Partition::open_transactions).next(), None);
         self.cluster.compact();
         for (transaction, fate) in &self.fates {
-            assert!(fate.written.is_subset(&fate.marked), "{transaction} has records without a marker: {fate:?}");
+            assert!(
+                fate.written.is_subset(&fate.markers_written),
+                "{transaction} has records without a marker: {fate:?}"
+            );
         }
     }
 }

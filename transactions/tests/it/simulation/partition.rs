@@ -1,6 +1,6 @@
 //! The leader of a partition, as far as it has to do with transactions.
 
-use crate::support::{Mark, Producer};
+use crate::support::{Producer, WriteMarkers};
 use std::collections::BTreeMap;
 
 /// A transaction whose records are neither committed nor aborted yet.
@@ -54,7 +54,7 @@ impl Partition {
     }
 
     /// Takes a marker, and returns the transaction that it ends. None: it comes too late.
-    pub(super) fn mark(&mut self, mark: &Mark, coordinator_epoch: i32) -> Option<Option<Open>> {
+    pub(super) fn mark(&mut self, mark: &WriteMarkers, coordinator_epoch: i32) -> Option<Option<Open>> {
         let (id, epoch) = mark.producer;
         let known = self.0.entry(id).or_insert(Known { epoch, coordinator_epoch, markers: 0, open: None });
         let is_for_another = mark.version == 2 && known.open.is_some() && epoch == known.epoch;

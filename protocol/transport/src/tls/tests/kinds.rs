@@ -11,7 +11,7 @@ use crate::tls::handshake::tls_reason;
 use crate::tls::leaf::Leaf;
 use crate::tls::trust::Trust;
 use crate::tls::verify::DialledHost;
-use crate::tls::{Acceptor, Admits, Credentials, Files, KeyPair, MinVersion, TlsError, Use, Whom};
+use crate::tls::{Acceptor, AllowedPeers, Credentials, ExpectedPeer, Files, KeyPair, MinVersion, TlsError, Use};
 use protocol::identity::NodeRole;
 use protocol::ids::BrokerId;
 use rustls::sign::{CertifiedKey, Signer, SigningKey, SingleCertAndKey};
@@ -328,10 +328,13 @@ async fn nodes_and_applications_use_these_kinds_too() {
     let one = v3("127.0.0.1", &[uri(&me(1).to_string())]).on(Curve::P521).signed_by(&root);
     let two = v3("two", &[uri(&me(2).to_string()), ca(true)]).self_signed();
     let load = |own, purpose| Credentials::load(files(folder.path(), &[own], &[&root, &two]), purpose).expect("good");
-    let address = listen(Some(Acceptor::new(load(&one, Use::Node(me(1))), Admits::Others)), Guard::open(), None).await;
-    call(&Dialer::tls(load(&two, Use::Node(me(2)))), &address, Whom::Broker(BrokerId(1))).await.expect("a node");
+    let address =
+        listen(Some(Acceptor::new(load(&one, Use::Node(me(1))), AllowedPeers::Others)), Guard::open(), None).await;
+    call(&Dialer::tls(load(&two, Use::Node(me(2)))), &address, ExpectedPeer::Broker(BrokerId(1)))
+        .await
+        .expect("a node");
     let shop = v1("shop").signed_by(&root);
-    call(&Dialer::tls(load(&shop, Use::Application)), &address, Whom::Host).await.expect("an application");
+    call(&Dialer::tls(load(&shop, Use::Application)), &address, ExpectedPeer::Host).await.expect("an application");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::certificates::*;
 use super::setup::{Counts, call, listen};
 use crate::channel::Dialer;
 use crate::peer::Guard;
-use crate::tls::{Acceptor, Admits, Credentials, MinVersion, Use, Whom};
+use crate::tls::{Acceptor, AllowedPeers, Credentials, ExpectedPeer, MinVersion, Use};
 use protocol::error::ErrorCode;
 use protocol::identity::NodeRole;
 use protocol::ids::{BrokerId, ControllerId};
@@ -48,7 +48,7 @@ struct Case {
     shows: Spec,
     /// The certificate of the dialler, if it has one.
     dials: Option<Spec>,
-    whom: Whom,
+    whom: ExpectedPeer,
     outcome: Outcome,
 }
 
@@ -59,7 +59,14 @@ const PURPOSE: Outcome = Outcome::Dialler("extended key usage");
 const LATE: Outcome = Outcome::Dialler("expired");
 const EARLY: Outcome = Outcome::Dialler("not valid yet");
 
-fn case(name: &'static str, port: Port, shows: Spec, dials: Option<Spec>, whom: Whom, outcome: Outcome) -> Case {
+fn case(
+    name: &'static str,
+    port: Port,
+    shows: Spec,
+    dials: Option<Spec>,
+    whom: ExpectedPeer,
+    outcome: Outcome,
+) -> Case {
     Case { name, port, shows, dials, whom, outcome }
 }
 
@@ -67,14 +74,14 @@ fn case(name: &'static str, port: Port, shows: Spec, dials: Option<Spec>, whom: 
 fn dialler(name: &'static str, change: impl Fn(&mut Spec), outcome: Outcome) -> Case {
     let mut dials = broker(2);
     change(&mut dials);
-    case(name, Port::Internal, broker(1), Some(dials), Whom::Broker(BrokerId(1)), outcome)
+    case(name, Port::Internal, broker(1), Some(dials), ExpectedPeer::Broker(BrokerId(1)), outcome)
 }
 
 /// Broker 2 dials broker 1, whose certificate is changed.
 fn listener(name: &'static str, change: impl Fn(&mut Spec), outcome: Outcome) -> Case {
     let mut shows = broker(1);
     change(&mut shows);
-    case(name, Port::Internal, shows, Some(broker(2)), Whom::Broker(BrokerId(1)), outcome)
+    case(name, Port::Internal, shows, Some(broker(2)), ExpectedPeer::Broker(BrokerId(1)), outcome)
 }
 
 /// An application dials broker 1 by address.
@@ -87,7 +94,7 @@ fn application(
 ) -> Case {
     let mut shows = broker(1);
     change(&mut shows);
-    case(name, port, shows, dials, Whom::Host, outcome)
+    case(name, port, shows, dials, ExpectedPeer::Host, outcome)
 }
 
 fn between_brokers() -> Vec<Case> {
@@ -143,8 +150,8 @@ fn between_brokers() -> Vec<Case> {
 }
 
 fn with_controllers() -> Vec<Case> {
-    let any = Whom::AnyController;
-    let third = Whom::Controller(ControllerId(3));
+    let any = ExpectedPeer::AnyController;
+    let third = ExpectedPeer::Controller(ControllerId(3));
     let (two, raft) = (controller(2), Port::Raft);
     vec![
         case(
@@ -152,7 +159,7 @@ fn with_controllers() -> Vec<Case> {
             raft,
             two.clone(),
             Some(controller(1)),
-            Whom::Controller(ControllerId(2)),
+            ExpectedPeer::Controller(ControllerId(2)),
             Outcome::Accepted,
         ),
         case("another voter listens there", raft, two.clone(), Some(controller(1)), third, ANOTHER),
@@ -173,13 +180,13 @@ fn with_controllers() -> Vec<Case> {
             ANOTHER,
         ),
         case("broker calls Raft", raft, two.clone(), Some(broker(1)), any, Outcome::Call),
-        case("application calls Raft", raft, two.clone(), Some(Spec::application()), Whom::Host, Outcome::Call),
+        case("application calls Raft", raft, two.clone(), Some(Spec::application()), ExpectedPeer::Host, Outcome::Call),
         case(
             "application administrates at a controller",
             Port::Controller,
             two.clone(),
             Some(Spec::application()),
-            Whom::Host,
+            ExpectedPeer::Host,
             Outcome::Accepted,
         ),
         case(
@@ -195,7 +202,7 @@ fn with_controllers() -> Vec<Case> {
             Port::Controller,
             two.clone(),
             Some(Spec { uris: vec!["https://broker/2".to_owned()], ..Spec::application() }),
-            Whom::Host,
+            ExpectedPeer::Host,
             Outcome::Listener("identity"),
         ),
         case(
@@ -203,7 +210,7 @@ fn with_controllers() -> Vec<Case> {
             Port::Controller,
             two,
             None,
-            Whom::Host,
+            ExpectedPeer::Host,
             Outcome::Listener("no_certificate"),
         ),
     ]
@@ -238,10 +245,10 @@ fn with_applications() -> Vec<Case> {
 
 fn acceptor(authorities: &Authorities, port: Port, shows: &Spec) -> Option<Acceptor> {
     let (role, ca, admits) = match port {
-        Port::Internal => (Some(NodeRole::Broker), Some("ours.pem"), Admits::Nodes),
-        Port::Controller | Port::Raft => (Some(NodeRole::Controller), Some("ours.pem"), Admits::Others),
-        Port::Client => (None, None, Admits::Others),
-        Port::ClientAuth => (None, Some("ours.pem"), Admits::Others),
+        Port::Internal => (Some(NodeRole::Broker), Some("ours.pem"), AllowedPeers::Nodes),
+        Port::Controller | Port::Raft => (Some(NodeRole::Controller), Some("ours.pem"), AllowedPeers::Others),
+        Port::Client => (None, None, AllowedPeers::Others),
+        Port::ClientAuth => (None, Some("ours.pem"), AllowedPeers::Others),
         Port::Plain => return None,
     };
     let purpose = role.map_or(Use::Listener, |role| Use::Node(identity(CLUSTER, role, 1)));
@@ -260,7 +267,7 @@ async fn run(authorities: &Authorities, case: &Case) -> Result<(), String> {
     };
     let address = listen(acceptor, guard, role).await;
     let purpose = match case.whom {
-        Whom::Host => Use::Application,
+        ExpectedPeer::Host => Use::Application,
         _ => Use::Node(identity(CLUSTER, NodeRole::Broker, 2)),
     };
     let files = authorities.files(case.dials.as_ref(), Some("ours.pem"));
@@ -329,7 +336,7 @@ async fn version(
     let mut files = authorities.files(Some(&broker(1)), None);
     files.min_version = min;
     let credentials = Credentials::load(files, Use::Listener).expect("files of the test");
-    let address = listen(Some(Acceptor::new(credentials, Admits::Others)), Guard::open(), None).await;
+    let address = listen(Some(Acceptor::new(credentials, AllowedPeers::Others)), Guard::open(), None).await;
     let mut roots = rustls::RootCertStore::empty();
     let ca = std::fs::read(authorities.path("ours.pem")).expect("it was written");
     for cert in crate::tls::files::certificates(&authorities.path("ours.pem"), &ca).expect("a CA") {

@@ -4,7 +4,7 @@ use super::certificates::*;
 use super::setup::{Counts, ask, call, listen, listen_by_protocol};
 use crate::channel::{Dialer, Traffic};
 use crate::peer::Guard;
-use crate::tls::{Acceptor, Admits, Credentials, Files, Mode, RELOAD_FAILURES, TlsError, Use, Whom};
+use crate::tls::{Acceptor, AllowedPeers, Credentials, ExpectedPeer, Files, Mode, RELOAD_FAILURES, TlsError, Use};
 use protocol::identity::{IdentityError, NodeRole};
 use protocol::ids::BrokerId;
 use protocol::metadata::record::Endpoint;
@@ -16,14 +16,14 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const ONE: Whom = Whom::Broker(BrokerId(1));
+const ONE: ExpectedPeer = ExpectedPeer::Broker(BrokerId(1));
 
 fn node(id: u32) -> Use {
     Use::Node(identity(CLUSTER, NodeRole::Broker, id))
 }
 
 async fn internal(credentials: &Arc<Credentials>) -> Endpoint {
-    let acceptor = Acceptor::new(Arc::clone(credentials), Admits::Nodes);
+    let acceptor = Acceptor::new(Arc::clone(credentials), AllowedPeers::Nodes);
     listen(Some(acceptor), Guard::nodes_of(CLUSTER), Some(NodeRole::Broker)).await
 }
 
@@ -34,8 +34,8 @@ async fn a_connection_without_tls_is_cut_off_and_counted_as_such() {
     let _counting = metrics::set_default_local_recorder(&counts);
     let files = authorities.files(Some(&broker(1)), None);
     let credentials = Credentials::load(files, Use::Listener).expect("files of the test");
-    let address = listen(Some(Acceptor::new(credentials, Admits::Others)), Guard::open(), None).await;
-    call(&Dialer::plain(), &address, Whom::Host).await.expect_err("no plain text here");
+    let address = listen(Some(Acceptor::new(credentials, AllowedPeers::Others)), Guard::open(), None).await;
+    call(&Dialer::plain(), &address, ExpectedPeer::Host).await.expect_err("no plain text here");
     assert_eq!(counts.reasons(), ["not_tls"]);
 }
 
@@ -52,7 +52,7 @@ async fn nodes_reach_each_other_at_every_step_to_tls() {
         for (dials, listens) in [(pair[0], pair[1]), (pair[1], pair[0]), (pair[1], pair[1])] {
             let listens = listens.and_then(|mode| at(1, mode));
             let guard = Guard::with(listens.as_deref(), CLUSTER);
-            let address = listen(listens.map(|it| Acceptor::new(it, Admits::Nodes)), guard, None).await;
+            let address = listen(listens.map(|it| Acceptor::new(it, AllowedPeers::Nodes)), guard, None).await;
             let dialer = dials.and_then(|mode| at(2, mode)).map_or_else(Dialer::plain, Dialer::tls);
             call(&dialer, &address, ONE).await.unwrap_or_else(|error| panic!("step {number}, {dials:?}: {error}"));
         }
@@ -66,7 +66,7 @@ async fn an_unfinished_handshake_ends_at_its_deadline_and_delays_nobody_else() {
     let _counting = metrics::set_default_local_recorder(&counts);
     let credentials = Credentials::load(authorities.files(Some(&broker(1)), Some("ours.pem")), node(1)).expect("good");
     let patience = Duration::from_millis(300);
-    let acceptor = Acceptor::new(credentials, Admits::Nodes).within(patience);
+    let acceptor = Acceptor::new(credentials, AllowedPeers::Nodes).within(patience);
     let address = listen(Some(acceptor), Guard::open(), None).await;
     let mut silent = TcpStream::connect((address.host.as_str(), address.port)).await.expect("it listens");
     // The head of a handshake record that never comes.
@@ -84,10 +84,10 @@ async fn an_unfinished_handshake_ends_at_its_deadline_and_delays_nobody_else() {
 async fn grpc_and_kafka_clients_share_a_listener() {
     let authorities = Authorities::new();
     let credentials = Credentials::load(authorities.files(Some(&broker(1)), None), Use::Listener).expect("good");
-    let (address, mut connections) = listen_by_protocol(Acceptor::new(credentials, Admits::Others)).await;
+    let (address, mut connections) = listen_by_protocol(Acceptor::new(credentials, AllowedPeers::Others)).await;
     let files = authorities.files(None, Some("ours.pem"));
     let dialer = Dialer::tls(Credentials::load(files, Use::Application).expect("good"));
-    call(&dialer, &address, Whom::Host).await.expect("it waits for the listener to speak first");
+    call(&dialer, &address, ExpectedPeer::Host).await.expect("it waits for the listener to speak first");
 
     let mut roots = rustls::RootCertStore::empty();
     let ca = std::fs::read(authorities.path("ours.pem")).expect("it was written");
@@ -222,20 +222,20 @@ async fn a_running_application_takes_up_a_new_ca_and_certificate() {
     let new = |spec: Spec| Spec { signer: Signer::Other, ..spec };
     let files = authorities.files(Some(&new(broker(1))), Some("other.pem"));
     let listens = Credentials::load(files, Use::Listener).expect("good");
-    let address = listen(Some(Acceptor::new(listens, Admits::Others)), Guard::open(), None).await;
+    let address = listen(Some(Acceptor::new(listens, AllowedPeers::Others)), Guard::open(), None).await;
     let bundle = authorities.path("bundle.pem");
     let use_bundle = |name: &str| put(&bundle, &std::fs::read_to_string(authorities.path(name)).expect("a CA"));
     use_bundle("ours.pem");
     let files = authorities.files(Some(&Spec::application()), Some("bundle.pem"));
     let pair = files.pair.clone().expect("it shows one");
     let dialer = Dialer::tls(Credentials::load(files, Use::Application).expect("good"));
-    call(&dialer, &address, Whom::Host).await.expect_err("it knows the old authority only");
+    call(&dialer, &address, ExpectedPeer::Host).await.expect_err("it knows the old authority only");
     use_bundle("both.pem");
-    call(&dialer, &address, Whom::Host).await.expect_err("its certificate is of the old authority");
+    call(&dialer, &address, ExpectedPeer::Host).await.expect_err("its certificate is of the old authority");
     authorities.replace(&pair, &new(Spec::application()));
-    call(&dialer, &address, Whom::Host).await.expect("both are new");
+    call(&dialer, &address, ExpectedPeer::Host).await.expect("both are new");
     put(&pair.cert, "no certificate");
-    call(&dialer, &address, Whom::Host).await.expect("the last good ones stay");
+    call(&dialer, &address, ExpectedPeer::Host).await.expect("the last good ones stay");
     assert_eq!(counts.reasons(), ["peer_refused", "unknown_ca"]);
 }
 

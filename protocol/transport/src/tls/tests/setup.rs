@@ -4,7 +4,7 @@ use crate::channel::{Channel, Dialer, Traffic, admin_client};
 use crate::connections::{Connection, ConnectionLimits};
 use crate::peer::Guard;
 use crate::server::{self, ServerOptions};
-use crate::tls::{Acceptor, Whom};
+use crate::tls::{Acceptor, ExpectedPeer};
 use bytes::Bytes;
 use http_body::Frame;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
@@ -154,6 +154,6 @@ pub(super) async fn ask(channel: Channel) -> Result<(), ApiError> {
 }
 
 /// Dials and asks once.
-pub(super) async fn call(dialer: &Dialer, address: &Endpoint, whom: Whom) -> Result<(), ApiError> {
+pub(super) async fn call(dialer: &Dialer, address: &Endpoint, whom: ExpectedPeer) -> Result<(), ApiError> {
     ask(dialer.connect(address, whom, Traffic::Control).await?).await
 }

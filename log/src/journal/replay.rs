@@ -121,7 +121,7 @@ fn find_gap(contents: &[(&File, Groups)]) -> Option<Damage> {
 impl Journal {
     /// Puts everything back, and removes the journal's files. Call it before any log in the data directory is opened.
     /// Returns what could not be put back, again at each start until [`Journal::loss_recorded`].
-    pub fn put_back(&self) -> Result<JournalLoss, LogError> {
+    pub fn replay(&self) -> Result<JournalLoss, LogError> {
         let files = self.files()?;
         if !files.is_empty() {
             // The last process may not have synced the names of its files. They must not change after anything was put
@@ -156,7 +156,7 @@ impl Journal {
 
     /// Puts back only the log in `dir`, and keeps the journal's files. For tools, on a storage that changes nothing on
     /// the disk. Returns what could not be put back.
-    pub fn put_back_one(&self, dir: &Path) -> Result<JournalLoss, LogError> {
+    pub fn replay_one(&self, dir: &Path) -> Result<JournalLoss, LogError> {
         let name = self.name(dir);
         self.put_back_from(&self.files()?, &|log| Some(log) == name)
     }

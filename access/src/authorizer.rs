@@ -1,7 +1,7 @@
 //! Decides who may do what: super users may do everything, for all others the ACLs decide.
 
 use crate::acl::{CLUSTER, Operation, ResourceType};
-use crate::acls::{Acls, Asker, Decision, hash};
+use crate::acls::{Acls, Decision, Requester, hash};
 use crate::permissions::Permission;
 use crate::principal::{Principal, PrincipalError};
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// What decides in a cluster. A clone costs little.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Authority {
+pub struct Authorizer {
     /// Its ACLs.
     pub acls: Acls,
     /// Whom no ACL restricts. They can log in and repair the ACLs.
@@ -40,9 +40,9 @@ fn described(resource: ResourceType) -> &'static [Operation] {
     }
 }
 
-impl Authority {
+impl Authorizer {
     /// Whether somebody may do this with the resource of this name.
-    pub fn decide(&self, who: Asker<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
+    pub fn decide(&self, who: Requester<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
         if self.is_free(who) || self.allows_without_acl && !self.acls.covers(resource, name) {
             return Decision::Allowed;
         }
@@ -50,20 +50,20 @@ impl Authority {
     }
 
     /// Whether there can be a resource of this type with which somebody may do this.
-    pub fn allows_some(&self, who: Asker<'_>, operation: Operation, resource: ResourceType) -> bool {
+    pub fn allows_some(&self, who: Requester<'_>, operation: Operation, resource: ResourceType) -> bool {
         let is_some_uncovered = self.allows_without_acl && !self.acls.covers_all(resource);
         self.is_free(who) || is_some_uncovered || self.acls.allows_some(who, operation, resource)
     }
 
     /// Whether no ACL restricts somebody.
-    fn is_free(&self, who: Asker<'_>) -> bool {
+    fn is_free(&self, who: Requester<'_>) -> bool {
         self.is_open || self.super_users.contains(who.principal)
     }
 
     /// The check of a method: whether somebody may do what it does with the resource of this name. Ask for every resource that the request
     /// names. A type of resource that the method has no permission for is always refused. A permission for all resources of a type counts
     /// even if an ACL forbids one of them, as in Kafka.
-    pub fn permits(&self, who: Asker<'_>, permission: Permission, resource: ResourceType, name: &str) -> Decision {
+    pub fn permits(&self, who: Requester<'_>, permission: Permission, resource: ResourceType, name: &str) -> Decision {
         let needs = match permission {
             Permission::Open | Permission::LoggedIn => return Decision::Allowed,
             Permission::Node => return Decision::Unmentioned,
@@ -85,18 +85,18 @@ impl Authority {
     }
 
     /// Whether super users are known, but nothing is refused yet: the operator tries ACLs out.
-    pub fn is_rehearsed(&self) -> bool {
+    pub fn is_dry_run(&self) -> bool {
         self.is_open && !self.super_users.is_empty()
     }
 
     /// The same once everybody is restricted.
     #[must_use]
-    pub fn closed(&self) -> Self {
+    pub fn enforcing(&self) -> Self {
         Self { is_open: false, ..self.clone() }
     }
 
     /// What somebody may do with a resource, one bit for each operation, as Kafka's messages have it.
-    pub fn operations(&self, who: Asker<'_>, resource: ResourceType, name: &str) -> i32 {
+    pub fn operations(&self, who: Requester<'_>, resource: ResourceType, name: &str) -> i32 {
         let allowed = described(resource).iter().filter(|of| self.decide(who, **of, resource, name).is_allowed());
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())
     }

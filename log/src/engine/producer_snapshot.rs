@@ -1,0 +1,96 @@
+//! The producer snapshot: the state of idempotent producers and transactions, which the broker derives from the batches
+//! and stores beside the segments so that a restart need not read them all. The log treats it as opaque bytes. Parts
+//! that are large and rarely change go into named pages, each in a file of its own.
+//!
+//! After a power cut the snapshot and its pages may be stale or torn, so the broker has to validate them. But each file
+//! is sure to exist if any record that was appended after it was first stored is durable. A log without a snapshot
+//! therefore never had one.
+
+use std::path::{Path, PathBuf};
+
+use super::Log;
+use super::truncate::remove_file;
+use crate::error::LogError;
+use crate::limits::MAX_STATE_FILE_BYTES;
+use crate::storage::{Shortage, if_exists, read_up_to};
+
+/// The file name is part of the stored format. Releases that do not know the file ignore it.
+const SNAPSHOT_FILE: &str = "note";
+
+impl Log {
+    /// Whether the directory has a producer snapshot.
+    pub fn has_producer_snapshot(&self) -> bool {
+        self.has_producer_snapshot
+    }
+
+    /// Reads the snapshot; `None` if there is none. An unreadable file is returned as empty.
+    pub fn load_producer_snapshot(&mut self) -> Result<Option<Vec<u8>>, LogError> {
+        let snapshot = self.load(&self.dir.join(SNAPSHOT_FILE))?;
+        self.has_producer_snapshot |= snapshot.is_some();
+        Ok(snapshot)
+    }
+
+    /// Replaces the snapshot, unsynced. Errors: `DiskFull`, after which the previous snapshot is still there, and those of the
+    /// disk.
+    pub fn store_producer_snapshot(&mut self, snapshot: &[u8]) -> Result<(), LogError> {
+        self.store(&self.dir.join(SNAPSHOT_FILE), snapshot)?;
+        if !self.has_producer_snapshot {
+            // The next flush makes the name durable before it counts any record.
+            self.names += 1;
+            self.has_producer_snapshot = true;
+        }
+        Ok(())
+    }
+
+    fn page(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{SNAPSHOT_FILE}.{name}"))
+    }
+
+    /// Reads a page of the snapshot; `None` if there is none of that name. An unreadable file is returned as empty.
+    pub fn load_snapshot_page(&self, name: &str) -> Result<Option<Vec<u8>>, LogError> {
+        self.load(&self.page(name))
+    }
+
+    /// Adds or replaces a page of the snapshot, with the same errors as [`Log::store_producer_snapshot`]. The next flush makes its name
+    /// durable before it counts any record.
+    pub fn store_snapshot_page(&mut self, name: &str, page: &[u8]) -> Result<(), LogError> {
+        let path = self.page(name);
+        let former = if_exists(self.storage.open(&path)).map_err(LogError::room("open", &path, 0))?;
+        self.store(&path, page)?;
+        self.names += u64::from(former.is_none());
+        Ok(())
+    }
+
+    /// Removes a page of the snapshot, if there is one of that name. It may come back after a power cut.
+    pub fn remove_snapshot_page(&self, name: &str) -> Result<(), LogError> {
+        self.shared.check()?;
+        self.shared.guard(remove_file(&*self.storage, &self.page(name)))
+    }
+
+    fn load(&self, path: &Path) -> Result<Option<Vec<u8>>, LogError> {
+        let Some(file) = if_exists(self.storage.open(path)).map_err(LogError::read(path))? else { return Ok(None) };
+        let read = |len: u64| read_up_to(&*file, 0, len.min(MAX_STATE_FILE_BYTES) as usize);
+        Ok(Some(file.len().and_then(read).unwrap_or_default()))
+    }
+
+    fn store(&mut self, path: &Path, bytes: &[u8]) -> Result<(), LogError> {
+        self.shared.check()?;
+        let result = self.make_dir().and_then(|()| self.replace(path, bytes));
+        self.shared.guard(result)
+    }
+
+    fn replace(&self, path: &Path, bytes: &[u8]) -> Result<(), LogError> {
+        let temporary = path.with_extension("tmp");
+        remove_file(&*self.storage, &temporary)?;
+        let written = self.storage.create(&temporary).and_then(|file| file.write_at(0, bytes));
+        match written.and_then(|()| self.storage.rename(&temporary, path)) {
+            Err(error) => {
+                if Shortage::of(&error).is_some() {
+                    remove_file(&*self.storage, &temporary)?;
+                }
+                Err(LogError::room("write", &temporary, bytes.len() as u64)(error))
+            }
+            Ok(()) => Ok(()),
+        }
+    }
+}
