@@ -1,9 +1,9 @@
 //! A cluster of real processes for one test, in a temporary folder and on free ports. It is removed when dropped.
 //!
-//! Only one such cluster exists at a time on a machine, because two would disturb each other's timers. A file lock
-//! ensures that.
+//! [`crate::slots`] limits how many of them run at once.
 
 use crate::command::seawall;
+use crate::slots::Slot;
 use crate::wait::PATIENCE;
 use deploy::dev::cluster::{Cluster, DevError, NodeState};
 use deploy::dev::layout::{Node, NodeName, Role, Spec, bootstrap};
@@ -12,15 +12,11 @@ use deploy::dev::state::State;
 use planted::Bug;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use uuid::Uuid;
-
-/// Ports to choose from: below 32768, where systems begin to assign ports by themselves.
-const PORT_BASES: Range<u16> = 20_000..32_000;
 
 /// Ports reserved for a cluster: enough for nine controllers and a dozen brokers.
 const PORT_STEP: u16 = 300;
@@ -42,15 +38,32 @@ pub struct Options {
     pub secure: bool,
     /// A planted bug for every node.
     pub planted: Option<Bug>,
+    /// Whether no other test cluster may run at the same time: see [`Slot::alone`].
+    pub alone: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { controllers: 3, brokers: 3, dcs: 3, settings: vec![], tls: false, secure: false, planted: None }
+        Self {
+            controllers: 3,
+            brokers: 3,
+            dcs: 3,
+            settings: vec![],
+            tls: false,
+            secure: false,
+            planted: None,
+            alone: false,
+        }
     }
 }
 
 impl Options {
+    /// Lets no other test cluster run at the same time.
+    #[must_use]
+    pub fn alone(self) -> Self {
+        Self { alone: true, ..self }
+    }
+
     /// Adds settings.
     #[must_use]
     pub fn with(mut self, settings: &[&str]) -> Self {
@@ -66,7 +79,7 @@ pub struct TestCluster {
     program: PathBuf,
     state: State,
     folder: tempfile::TempDir,
-    _alone: File,
+    _slot: Slot,
 }
 
 impl TestCluster {
@@ -91,7 +104,7 @@ impl TestCluster {
     /// # Panics
     /// When there are no free ports or the folder cannot be written.
     pub fn formatted(program: &str, options: &Options) -> Self {
-        let alone = alone();
+        let slot = if options.alone { Slot::alone() } else { Slot::beside_others() };
         let folder = new_folder();
         let program = match options.planted {
             None => PathBuf::from(program),
@@ -99,7 +112,7 @@ impl TestCluster {
         };
         let cluster = Cluster::new(&folder.path().join("cluster"), &program).expect("the path is absolute");
         let settings = options.settings.iter().map(|s| s.parse().expect("a setting of the test")).collect::<Vec<_>>();
-        for port_base in PORT_BASES.step_by(usize::from(PORT_STEP)) {
+        for port_base in slot.ports.clone().step_by(usize::from(PORT_STEP)) {
             let spec = Spec {
                 controllers: options.controllers,
                 brokers: options.brokers,
@@ -110,12 +123,12 @@ impl TestCluster {
                 secure: options.secure,
             };
             match cluster.create(spec) {
-                Ok(state) => return Self { cluster, program, state, folder, _alone: alone },
+                Ok(state) => return Self { cluster, program, state, folder, _slot: slot },
                 Err(DevError::PortTaken { .. }) => {}
                 Err(error) => panic!("cannot lay out a cluster: {error}"),
             }
         }
-        panic!("no {PORT_STEP} free ports in a row in {PORT_BASES:?}");
+        panic!("no {PORT_STEP} free ports in a row in {:?}", slot.ports);
     }
 
     /// Lets another build of the program create and start a cluster with `seawall dev`. Nodes started later use `program`.
@@ -123,23 +136,23 @@ impl TestCluster {
     /// # Panics
     /// When it does not start.
     pub fn created_by(other: &Path, program: &str) -> Self {
-        let alone = alone();
+        let slot = Slot::alone();
         let folder = new_folder();
         let root = folder.path().join("cluster");
         let mut said = String::new();
-        for port_base in PORT_BASES.step_by(usize::from(PORT_STEP)) {
+        for port_base in slot.ports.clone().step_by(usize::from(PORT_STEP)) {
             let mut made = seawall(other);
             made.args(["dev", "--detach", "--port-base", &port_base.to_string(), "--data-dir"]).arg(&root);
             // It records the cluster for its clients, and must not replace the user's own record.
             made.env("XDG_STATE_HOME", folder.path()).env("XDG_DATA_HOME", folder.path());
             let made = made.output().expect("the program runs");
             if made.status.success() {
-                return Self::found(folder, program, alone);
+                return Self::found(folder, program, slot);
             }
             said = String::from_utf8_lossy(&made.stderr).into_owned();
             assert!(said.contains("is taken"), "{said}");
         }
-        panic!("no {PORT_STEP} free ports in a row in {PORT_BASES:?}: {said}");
+        panic!("no {PORT_STEP} free ports in a row in {:?}: {said}", slot.ports);
     }
 
     /// A stopped cluster whose files `unpack` puts into the given folder.
@@ -147,17 +160,17 @@ impl TestCluster {
     /// # Panics
     /// When there is no cluster in it.
     pub fn stored(program: &str, unpack: impl FnOnce(&Path)) -> Self {
-        let alone = alone();
+        let slot = Slot::alone();
         let folder = new_folder();
         unpack(&folder.path().join("cluster"));
-        Self::found(folder, program, alone)
+        Self::found(folder, program, slot)
     }
 
-    fn found(folder: tempfile::TempDir, program: &str, alone: File) -> Self {
+    fn found(folder: tempfile::TempDir, program: &str, slot: Slot) -> Self {
         let program = PathBuf::from(program);
         let cluster = Cluster::new(&folder.path().join("cluster"), &program).expect("the path is absolute");
         let state = cluster.state().unwrap_or_else(|error| panic!("{error}"));
-        Self { cluster, program, state, folder, _alone: alone }
+        Self { cluster, program, state, folder, _slot: slot }
     }
 
     /// Starts nodes and waits until they are ready.
@@ -467,15 +480,6 @@ impl Drop for TestCluster {
 
 fn new_folder() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("seawall-test-").tempdir().expect("a temporary folder can be made")
-}
-
-/// Waits until there is no other test cluster on this machine, and prevents new ones while the file is open.
-fn alone() -> File {
-    let path = std::env::temp_dir().join("seawall-test-cluster.lock");
-    let file =
-        File::options().create(true).truncate(false).write(true).open(&path).expect("the temporary folder is writable");
-    file.lock().expect("locks are supported");
-    file
 }
 
 /// Makes a script that runs `program` with a planted bug. `seawall dev` does not pass environment variables on to nodes.

@@ -15,6 +15,7 @@ pub mod panics;
 pub mod random;
 pub mod service_sim;
 pub mod sim;
+pub mod slots;
 pub mod small_disk;
 pub mod syscalls;
 pub mod tidy;

@@ -61,6 +61,16 @@ where
     }
 }
 
+/// Waits until `check` returns something, however long other tests take to make that possible.
+pub fn without_deadline<T>(mut check: impl FnMut() -> Option<T>) -> T {
+    loop {
+        match check() {
+            Some(value) => return value,
+            None => std::thread::sleep(POLL),
+        }
+    }
+}
+
 /// Waits while a fault lasts.
 pub fn hold_fault(duration: Duration) {
     std::thread::sleep(duration);

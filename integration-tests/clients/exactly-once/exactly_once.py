@@ -218,7 +218,7 @@ def run(cluster, options):
     clients = {
         "librdkafka": [sys.executable, HERE / "copier.py"],
         "java": ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp", f"{options.java}/*:{options.java}", "Copier"],
-        "seawall": [options.program.with_name("seawall-copier")],
+        "seawall": [options.copier or options.program.with_name("seawall-copier")],
     }
     topics = ["numbers", *(f"by-{client}" for client in options.clients)]
     for topic in topics:
@@ -289,7 +289,8 @@ def main():
     parser.add_argument("--rate", type=int, default=5_000, help="how many of them in a second: things are killed until all are written [default: 5000]")
     parser.add_argument("--quick", action="store_const", dest="records", const=75_000, help="75000 records, which takes about half a minute")
     parser.add_argument("--clients", nargs="+", choices=SESSIONS, default=list(SESSIONS), help="who copies, in this order [default: all]")
-    parser.add_argument("--program", type=pathlib.Path, required=True, metavar="FILE", help="the program seawall; seawall-copier is beside it")
+    parser.add_argument("--program", type=pathlib.Path, required=True, metavar="FILE", help="the program seawall")
+    parser.add_argument("--copier", type=pathlib.Path, metavar="FILE", help="the program seawall-copier [default: the one beside seawall]")
     parser.add_argument("--dev", action="append", default=[], metavar="OPTION", help="an option of `seawall dev`, such as --dev=--port-base=20000")
     parser.add_argument("--java", type=pathlib.Path, required=True, metavar="DIR", help="the classes for Java")
     options = parser.parse_args()

@@ -111,7 +111,7 @@ fn write_records(path: &Path, mb: usize) -> std::io::Result<()> {
 
 /// Writes all records to a new cluster and reads them.
 fn one(arguments: &Arguments, records: &Path, tls: bool) -> Result<[Cost; 2], String> {
-    let cluster = TestCluster::start(&arguments.program, &Options { tls, ..Options::default() });
+    let cluster = TestCluster::start(&arguments.program, &Options { tls, ..Options::default() }.alone());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
     let state = cluster.cluster.state().map_err(|error| error.to_string())?;
     let text = |error: std::io::Error| error.to_string();

@@ -92,7 +92,8 @@ impl Run {
         many_descriptors()?;
         let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
         let limited = with_descriptors(size.descriptors, program, folder.path()).map_err(|error| error.to_string())?;
-        let cluster = TestCluster::start(&limited.to_string_lossy(), &Options { tls: size.tls, ..Options::default() });
+        let cluster =
+            TestCluster::start(&limited.to_string_lossy(), &Options { tls: size.tls, ..Options::default() }.alone());
         let count = PARTITIONS.to_string();
         cluster.cli_ok(&["topic", "create", TOPIC, "--partitions", &count, "--replicas", "3"]);
         cluster.cli_ok(&["topic", "create", BULK, "--partitions", "1", "--replicas", "3"]);

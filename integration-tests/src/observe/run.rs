@@ -32,7 +32,7 @@ pub fn refusal() -> Option<String> {
 /// # Panics
 /// When the cluster does not start.
 pub fn all(program: &str) -> Result<(), String> {
-    let cluster = TestCluster::start(program, &Options { tls: true, ..Options::default() });
+    let cluster = TestCluster::start(program, &Options { tls: true, ..Options::default() }.alone());
     for (topic, replicas) in TOPICS {
         cluster.cli_ok(&["topic", "create", topic, "--partitions", "6", "--replicas", replicas]);
     }

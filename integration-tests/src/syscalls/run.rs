@@ -142,7 +142,7 @@ pub fn traced(program: &str, bugs: &[Bug], acks: u64, topics: u64) -> Result<Run
     }
     let folder = tempfile::Builder::new().prefix("seawall-traces-").tempdir().expect("a temporary folder");
     let program = probe::traced(program, folder.path(), bugs);
-    let cluster = TestCluster::start(&program.to_string_lossy(), &Options::default());
+    let cluster = TestCluster::start(&program.to_string_lossy(), &Options::default().alone());
     let config = ["--partitions", "3", "--config", "segment.bytes=65536", "--config", "flush.policy=sync"];
     let proven = create(&cluster, "proven", &config);
     let before = wait_until_in_sync(&cluster);

@@ -1,7 +1,7 @@
 //! Bad input is refused with the field, its value and the limit. It changes nothing, and running nodes keep running. A
 //! node that cannot start says why.
 
-use crate::{PROGRAM, runtime};
+use crate::{program, runtime};
 use bytes::Bytes;
 use deploy::dev::cluster::NodeState;
 use deploy::dev::layout::NodeName;
@@ -22,7 +22,7 @@ fn small() -> Options {
 
 /// A cluster of one controller and one broker with the topic `events`.
 fn cluster() -> TestCluster {
-    let cluster = TestCluster::start(PROGRAM, &small());
+    let cluster = TestCluster::start(program(), &small());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "2", "--replicas", "1"]);
     cluster
 }
@@ -162,7 +162,7 @@ fn check_accepted_records(cluster: &TestCluster) {
 }
 
 fn run(arguments: &[&str]) -> Output {
-    seawall(PROGRAM).args(arguments).output().expect("the program runs")
+    seawall(program()).args(arguments).output().expect("the program runs")
 }
 
 /// The process must end by itself with an error and these words.
@@ -177,7 +177,7 @@ fn does_not_start(arguments: &[&str], says: &[&str]) {
 
 #[test]
 fn format_new_id_ignores_the_bootstrap_variable() {
-    let mut format = seawall(PROGRAM);
+    let mut format = seawall(program());
     let output = format.args(["format", "--new-id"]).env("SEAWALL_BOOTSTRAP", "127.0.0.1:1").output().expect("it runs");
     let id = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     assert!(output.status.success() && id.parse::<uuid::Uuid>().is_ok(), "{output:?}");
@@ -186,7 +186,7 @@ fn format_new_id_ignores_the_bootstrap_variable() {
 
 #[test]
 fn nodes_do_not_start_with_an_invalid_configuration() {
-    let cluster = TestCluster::formatted(PROGRAM, &small());
+    let cluster = TestCluster::formatted(program(), &small());
     for (role, name) in [("controller", NodeName::controller(1)), ("broker", NodeName::broker(1))] {
         let config = cluster.config_file(name);
         does_not_start(&[role, "--config", &config, "-X", "node.idd=1"], &["node.idd", "unknown", "-X"]);
@@ -200,7 +200,7 @@ fn nodes_do_not_start_with_an_invalid_configuration() {
 
 #[test]
 fn nodes_do_not_start_with_a_wrong_data_directory() {
-    let cluster = TestCluster::formatted(PROGRAM, &small());
+    let cluster = TestCluster::formatted(program(), &small());
     let empty = cluster.folder().join("empty");
     std::fs::create_dir(&empty).expect("the test's own folder");
     let data = format!("data.dir={}", empty.display());
@@ -221,7 +221,7 @@ fn is_empty(dir: &Path) -> bool {
 
 #[test]
 fn nodes_do_not_start_if_port_or_directory_is_in_use() {
-    let cluster = TestCluster::start(PROGRAM, &small());
+    let cluster = TestCluster::start(program(), &small());
     let broker = NodeName::broker(1);
     let config = cluster.config_file(broker);
     does_not_start(&["broker", "--config", &config], &["in use"]);

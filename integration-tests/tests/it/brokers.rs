@@ -1,7 +1,7 @@
 //! A broker joins, gets replicas, is drained, stopped and removed, while the cluster stays available.
 
-use crate::PROGRAM;
 use crate::health::wait_for_health;
+use crate::program;
 use deploy::dev::layout::{NodeName, Role};
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::wait::eventually;
@@ -37,7 +37,7 @@ fn refused(cluster: &TestCluster, arguments: &[&str]) -> String {
 
 #[test]
 fn a_fourth_broker_joins_is_drained_stopped_and_removed() {
-    let cluster = TestCluster::formatted(PROGRAM, &Options { brokers: 4, ..Options::default() });
+    let cluster = TestCluster::formatted(program(), &Options { brokers: 4, ..Options::default() });
     let fourth = NodeName::broker(4);
     let others: Vec<_> = cluster.names().into_iter().filter(|name| *name != fourth).collect();
     cluster.start_nodes(&others);

@@ -4,7 +4,7 @@
 //! Unsynced data dies with a process, so every kill is a power cut. `SEAWALL_TEST_SEED` repeats the faults of a seed,
 //! which each run prints. `SEAWALL_TEST_CHAOS=full` makes the run large.
 
-use crate::{PROGRAM, runtime, size};
+use crate::{POWER_LOSS, runtime, size};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::http;
 use integration_tests::chaos::history::{self, RunHistory, Watched};
@@ -81,7 +81,7 @@ pub(crate) fn start(run: &Run, planted: Option<Bug>) -> TestCluster {
         "controller:raft.segment.bytes=65536",
     ];
     let options = Options { planted, ..Options::default() }.with(&settings);
-    let cluster = TestCluster::start(PROGRAM, &options);
+    let cluster = TestCluster::start(POWER_LOSS, &options.alone());
     create_topics(&cluster);
     // The default is a minute.
     let often = [("retention.check.interval.ms", "300")];

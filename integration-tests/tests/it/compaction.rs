@@ -1,6 +1,6 @@
 //! Compacted topics, as users have them.
 
-use crate::PROGRAM;
+use crate::program;
 use deploy::dev::layout::NodeName;
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::wait::eventually;
@@ -26,7 +26,7 @@ fn compacted(cluster: &TestCluster, expected: &str) {
 
 #[test]
 fn a_compacted_topic_keeps_the_latest_record_of_each_key_also_on_a_broker_with_a_new_disk() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["config", "set", "retention.check.interval.ms=100"]);
     let mut create = vec!["topic", "create", "profiles", "--partitions", "1", "--replicas", "3"];
     CONFIGS.iter().for_each(|config| create.extend(["--config", config]));

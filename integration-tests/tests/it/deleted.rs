@@ -1,6 +1,6 @@
 //! Deleted topics can be restored.
 
-use crate::PROGRAM;
+use crate::program;
 use deploy::dev::layout::NodeName;
 use integration_tests::cluster::{Options, TestCluster};
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ const RESTORED_WITHIN: Duration = Duration::from_secs(5);
 
 #[test]
 fn a_deleted_topic_can_be_restored_after_all_brokers_restarted() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     let create = ["topic", "create", "orders", "--partitions", "6", "--replicas", "3", "--config", "retention.ms=-1"];
     cluster.cli_ok(&create);
     cluster.produce("orders", 0..2_000);

@@ -1,6 +1,6 @@
 //! Damaged, lost and replaced disks.
 
-use crate::PROGRAM;
+use crate::{POWER_LOSS, program};
 use deploy::dev::layout::{NodeName, Role};
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::damage;
@@ -19,7 +19,7 @@ fn broker_ids(value: &serde_json::Value) -> BTreeSet<u64> {
 
 #[test]
 fn the_cache_may_be_lost_or_damaged() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
     cluster.produce("events", 0..3_000);
     let broker = NodeName::broker(1);
@@ -45,7 +45,7 @@ fn the_cache_may_be_lost_or_damaged() {
 fn damaged_controller(settings: &[&str], damage_it: impl Fn(&TestCluster, NodeName) -> PathBuf) {
     // Damage that is not found at the start is found by the regular check, which is frequent here.
     let options = Options::default().with(settings).with(&["controller:scrub.interval.ms=500"]);
-    let cluster = TestCluster::start(PROGRAM, &options);
+    let cluster = TestCluster::start(program(), &options);
     cluster.cli_ok(&["topic", "create", "needle-in-the-log", "--partitions", "1", "--replicas", "3"]);
     for number in 0..40 {
         let config = format!("retention.ms={}", 700_000_000 + number);
@@ -89,7 +89,7 @@ fn replace(cluster: &TestCluster, name: NodeName) {
 
 #[test]
 fn a_controller_with_a_new_disk_joins_again() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     let victim = NodeName::controller(2);
     cluster.kill(victim);
     cluster.cli_ok(&["topic", "create", "meanwhile", "--partitions", "1", "--replicas", "3"]);
@@ -149,7 +149,7 @@ fn a_damaged_snapshot_stops_only_its_controller() {
 /// The last replica of ISR and ELR comes back with a worse disk. It must not be elected, and no acknowledged record may
 /// be lost.
 fn worse_disk_is_not_elected(damage_it: impl Fn(&TestCluster, NodeName)) {
-    let cluster = TestCluster::start(PROGRAM, &Options::default().with(&["storage=power-loss"]));
+    let cluster = TestCluster::start(POWER_LOSS, &Options::default().with(&["storage=power-loss"]));
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
     cluster.produce("events", 0..2_000);
     let leader = partition(&cluster, "events")["leader"].as_u64().expect("the partition is led");
@@ -228,7 +228,7 @@ fn a_broker_with_an_old_copy_of_its_disk_is_never_elected() {
 
 #[test]
 fn unsynced_topics_stay_offline_after_a_power_loss_until_an_unclean_election() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default().with(&["storage=power-loss"]));
+    let cluster = TestCluster::start(POWER_LOSS, &Options::default().with(&["storage=power-loss"]));
     let config = ["--config", "flush.policy=os"];
     cluster.cli_ok(&[&["topic", "create", "fast", "--partitions", "1", "--replicas", "3"][..], &config].concat());
     cluster.produce("fast", 0..500);

@@ -2,7 +2,7 @@
 //! broker has.
 
 use crate::health::wait_for_health;
-use crate::{PROGRAM, size};
+use crate::{program, size};
 use deploy::dev::layout::{NodeName, Role};
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::wait::{eventually, hold_fault};
@@ -99,7 +99,7 @@ impl Feeder {
 fn a_broker_is_drained_under_load_while_others_die() {
     // Many more than a drain moves at once, so that it lasts until the last node was killed.
     let wanted = size("SEAWALL_TEST_REPLICAS", 300);
-    let cluster = TestCluster::start(PROGRAM, &Options { brokers: 6, ..Options::default() });
+    let cluster = TestCluster::start(program(), &Options { brokers: 6, ..Options::default() });
     let partitions = (wanted * 2).to_string();
     let configs = ["--config", "min.insync.replicas=2", "--config", "min.insync.dcs=2"];
     let create = ["topic", "create", "moves", "--partitions", &partitions, "--replicas", "3", "--timeout", "2m"];
@@ -152,7 +152,7 @@ fn a_broker_is_drained_under_load_while_others_die() {
 
 #[test]
 fn a_drain_can_be_cancelled_at_any_time() {
-    let cluster = TestCluster::start(PROGRAM, &Options { brokers: 6, ..Options::default() });
+    let cluster = TestCluster::start(program(), &Options { brokers: 6, ..Options::default() });
     cluster.cli_ok(&["topic", "create", "back", "--partitions", "60", "--replicas", "3"]);
     // At the slowest rate this takes a while. A leader sends the first megabyte at once, so every partition has more
     // than two.
@@ -199,7 +199,7 @@ fn bytes_moved(cluster: &TestCluster) -> u64 {
 #[test]
 fn a_move_stays_below_its_rate_limit() {
     const RATE: u64 = 2_000_000;
-    let cluster = TestCluster::start(PROGRAM, &Options { brokers: 6, ..Options::default() });
+    let cluster = TestCluster::start(program(), &Options { brokers: 6, ..Options::default() });
     cluster.cli_ok(&["topic", "create", "big", "--partitions", "1", "--replicas", "3"]);
     let line = format!("{}\n", "x".repeat(999));
     cluster.produce_lines("big", &line.repeat(12_000), &[]);

@@ -1,6 +1,6 @@
 //! What `cluster health` reports while nodes are down or wrongly configured.
 
-use crate::PROGRAM;
+use crate::program;
 use deploy::dev::layout::NodeName;
 use deploy::http;
 use integration_tests::cluster::{Options, TestCluster};
@@ -35,7 +35,7 @@ fn lease(cluster: &TestCluster, name: NodeName) -> f64 {
 
 #[test]
 fn health_reports_exactly_what_is_wrong() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
     wait_for_health(&cluster, "with all nodes", &[]);
 

@@ -1,12 +1,10 @@
 //! Writes numbered lines with the command line while nodes are killed, and checks that none is missing.
 
-use crate::PROGRAM;
 use deploy::dev::layout::NodeName;
 use integration_tests::cluster::TestCluster;
 use integration_tests::wait::{eventually, hold_fault};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
-use std::path::Path;
 use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -118,6 +116,6 @@ fn source_lines() -> Vec<String> {
     let files = integration_tests::tidy::rust_files(&integration_tests::tidy::root()).expect("the sources are there");
     let lines = files.iter().flat_map(|file| file.source.text.lines());
     let lines: Vec<String> = lines.map(str::to_owned).collect();
-    assert!(lines.len() > 10_000 && Path::new(PROGRAM).exists());
+    assert!(lines.len() > 10_000);
     lines
 }

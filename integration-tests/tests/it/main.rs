@@ -1,4 +1,4 @@
-//! Tests of the program as real processes, one cluster at a time.
+//! Tests of the program as real processes.
 
 mod access;
 mod bad_input;
@@ -25,8 +25,16 @@ mod tls;
 mod transactions;
 mod upgrade;
 
-/// The program. Its nodes can use the storage that loses unsynced data when a process dies.
-const PROGRAM: &str = env!("CARGO_BIN_EXE_seawall-power-loss");
+use std::sync::OnceLock;
+
+/// The test build of the program. Its nodes can use the storage that loses unsynced data when a process dies.
+const POWER_LOSS: &str = env!("CARGO_BIN_EXE_seawall-power-loss");
+
+/// The program to test: the one that `SEAWALL_TEST_PROGRAM` names, or else the test build. CI names the release build.
+fn program() -> &'static str {
+    static NAMED: OnceLock<Option<String>> = OnceLock::new();
+    NAMED.get_or_init(|| std::env::var("SEAWALL_TEST_PROGRAM").ok()).as_deref().unwrap_or(POWER_LOSS)
+}
 
 /// A runtime for clients in a test.
 fn runtime() -> tokio::runtime::Runtime {

@@ -2,7 +2,7 @@
 //! Nothing may be missing, and each key keeps its order. `SEAWALL_TEST_LINES` sets the number of lines.
 
 use crate::lines::{Writer, leader_of};
-use crate::{PROGRAM, size};
+use crate::{program, size};
 use deploy::dev::layout::NodeName;
 use integration_tests::cluster::{Options, TestCluster};
 
@@ -12,7 +12,7 @@ const UNSENT: u64 = 100_000;
 #[test]
 fn a_million_lines_survive_killed_nodes() {
     let lines = size("SEAWALL_TEST_LINES", 1_000_000);
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default().alone());
     let config = ["--config", "min.insync.replicas=2"];
     cluster.cli_ok(&[&["topic", "create", "job", "--partitions", "6", "--replicas", "3"][..], &config].concat());
 

@@ -2,8 +2,8 @@
 //! and remove a broker. After each step `cluster health` must report exactly what is wrong, and every record must be
 //! there.
 
-use crate::PROGRAM;
 use crate::health::wait_for_health;
+use crate::program;
 use deploy::dev::layout::NodeName;
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::small_disk::SmallDisk;
@@ -93,7 +93,7 @@ fn add_and_remove_a_broker(cluster: &TestCluster, fourth: NodeName) {
 
 #[test]
 fn health_reports_exactly_what_is_wrong_during_an_operators_work() {
-    let cluster = TestCluster::formatted(PROGRAM, &Options { brokers: 4, ..Options::default() });
+    let cluster = TestCluster::formatted(program(), &Options { brokers: 4, ..Options::default() });
     let (small, fourth) = (NodeName::broker(1), NodeName::broker(4));
     let disk = SmallDisk::mount(&cluster.folder().join("disk"), &cluster.data_dir(small));
     let first: Vec<_> = cluster.names().into_iter().filter(|name| *name != fourth).collect();

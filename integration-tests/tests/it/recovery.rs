@@ -1,7 +1,7 @@
 //! Clusters that lost most or all of their controllers are recovered from what is left.
 
-use crate::PROGRAM;
 use crate::operator::add_controller;
+use crate::program;
 use deploy::dev::layout::NodeName;
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::wait::eventually;
@@ -28,7 +28,7 @@ fn active_brokers(cluster: &TestCluster) -> Result<Value, String> {
 
 #[test]
 fn a_cluster_recovers_from_the_loss_of_two_of_three_controllers() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     let [first, second, third] = [1, 2, 3].map(NodeName::controller);
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
     cluster.produce("events", 0..1_000);
@@ -84,7 +84,7 @@ fn a_cluster_recovers_from_the_loss_of_two_of_three_controllers() {
 /// all the same.
 #[test]
 fn a_cluster_recovers_from_the_loss_of_all_controller_disks() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     let controllers = [1, 2, 3].map(NodeName::controller);
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
     cluster.produce("events", 0..100);

@@ -2,7 +2,7 @@
 //! producer writes.
 
 use crate::tls::start_with_tls;
-use crate::{PROGRAM, runtime};
+use crate::{program, runtime};
 use client::{ClientConfig, Producer, ProducerConfig, ProducerRecord};
 use deploy::cert::issue::{Authority, CA_CERT, Subject, Wanted};
 use deploy::dev::layout::{NodeName, Role};
@@ -160,7 +160,7 @@ fn a_producer_keeps_writing_while_all_certificates_are_replaced() {
     }
 
     // The old certificate is not accepted.
-    let mut late = seawall(PROGRAM);
+    let mut late = seawall(program());
     late.args(["topic", "list", "--timeout", "2s", "-b", &cluster.bootstrap(), "--tls-ca"]).arg(&ca);
     late.arg("--tls-cert").arg(old_client.join("client.pem")).arg("--tls-key").arg(old_client.join("client.key"));
     let output = late.output().expect("the program runs");

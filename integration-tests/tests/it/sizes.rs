@@ -1,6 +1,6 @@
 //! The largest records, through the command line, replication, recompression and compaction.
 
-use crate::PROGRAM;
+use crate::program;
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::wait::eventually;
 
@@ -18,7 +18,8 @@ fn lengths(cluster: &TestCluster, topic: &str) -> Vec<usize> {
 
 #[test]
 fn the_largest_records_are_replicated_recompressed_and_compacted() {
-    let cluster = TestCluster::start(PROGRAM, &Options { controllers: 1, brokers: 2, dcs: 1, ..Options::default() });
+    let cluster =
+        TestCluster::start(program(), &Options { controllers: 1, brokers: 2, dcs: 1, ..Options::default() }.alone());
     cluster.cli_ok(&["config", "set", "retention.check.interval.ms=100"]);
 
     // The last record needs the replication credit that the large one has taken.

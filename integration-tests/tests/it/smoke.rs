@@ -1,6 +1,6 @@
 //! The basics: start, write, read, kill nodes, stop, start again.
 
-use crate::PROGRAM;
+use crate::program;
 use deploy::dev::cluster::NodeState;
 use deploy::dev::layout::NodeName;
 use integration_tests::cluster::{Options, TestCluster};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 #[test]
 fn acknowledged_records_survive_killed_nodes() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "6", "--replicas", "3"]);
     cluster.produce("events", 0..2_000);
     assert_eq!(cluster.consume("events"), (0..2_000).collect());
@@ -39,7 +39,7 @@ fn acknowledged_records_survive_killed_nodes() {
 
 #[test]
 fn trimmed_records_stay_deleted_after_a_change_of_leaders() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
     cluster.produce("events", 0..1_000);
     cluster.cli_ok(&["topic", "trim", "events", "--partition", "0", "--before", "400", "--yes"]);
@@ -52,7 +52,7 @@ fn trimmed_records_stay_deleted_after_a_change_of_leaders() {
 
 #[test]
 fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
     cluster.produce("events", 0..1_000);
     let paused = NodeName::broker(2);
@@ -69,7 +69,7 @@ fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
 
 #[test]
 fn all_nodes_of_an_idle_cluster_have_the_same_metadata() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "4", "--replicas", "3"]);
     eventually("the hashes of all six nodes agree", || {
         let output = cluster.cli(&["metadata", "hash", "-o", "json"]);

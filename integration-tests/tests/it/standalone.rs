@@ -1,6 +1,6 @@
 //! `seawall standalone`, `seawall dev` with one broker, and the import of Kafka's settings.
 
-use crate::PROGRAM;
+use crate::program;
 use integration_tests::command::seawall;
 use integration_tests::wait::{PATIENCE, eventually};
 use rustix::process::{Pid, Signal, kill_process};
@@ -22,7 +22,7 @@ impl Node {
     fn start(folder: &Path, variables: &[(&str, &str)]) -> Self {
         let log = folder.join("log");
         let file = File::create(&log).expect("writable");
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(program());
         command.env_clear().envs(variables.iter().copied());
         command.args(["standalone", "--listen", "127.0.0.1:0", "--data-dir"]).arg(folder.join("data"));
         let process = command.stdout(file.try_clone().expect("a descriptor")).stderr(file).spawn().expect("it starts");
@@ -55,7 +55,7 @@ fn bootstrap(printed: &str) -> Option<String> {
 }
 
 fn run(address: &str, line: &str, input: &str) -> Output {
-    let mut command = seawall(PROGRAM);
+    let mut command = seawall(program());
     command.args(["-b", address]).args(line.split(' '));
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
@@ -109,7 +109,7 @@ fn a_client_that_connects_as_soon_as_the_port_is_open_finds_an_active_broker() {
     // Below the ports of other tests, and below those that the system gives to outgoing connections.
     let port = (16_000..17_000_u16).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a free port");
     let address = format!("127.0.0.1:{port}");
-    let mut command = Command::new(PROGRAM);
+    let mut command = Command::new(program());
     command.env_clear().args(["standalone", "--listen", &address, "--data-dir"]).arg(folder.path());
     let node =
         Node { process: command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"), address };
@@ -158,7 +158,7 @@ struct Dev<'a>(&'a Path);
 
 impl Dev<'_> {
     fn run(&self, arguments: &str) -> Output {
-        let mut command = seawall(PROGRAM);
+        let mut command = seawall(program());
         command.env("XDG_STATE_HOME", self.0).env("XDG_DATA_HOME", self.0);
         command.arg("dev").args(arguments.split(' ')).output().expect("it starts")
     }

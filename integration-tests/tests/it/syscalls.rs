@@ -1,7 +1,7 @@
 //! Acknowledgements must follow the syncs that they depend on. `SEAWALL_TEST_TRACED_ACKS` and
 //! `SEAWALL_TEST_TRACED_TOPICS` set the number of records and topics.
 
-use crate::{PROGRAM, size};
+use crate::{POWER_LOSS, program, size};
 use integration_tests::syscalls::run::{self, PARTITIONS, Run};
 use planted::Bug;
 
@@ -15,7 +15,8 @@ pub(crate) fn traced(bugs: &[Bug], acks: u64, topics: u64) -> Option<Run> {
         assert!(allowed, "strace does not work here, so nothing was tested ({MAY_SKIP}=strace allows it): {why}");
         eprintln!("NOT TESTED, strace does not work here: {why}");
     };
-    run::traced(PROGRAM, bugs, acks, topics).inspect_err(untraced).ok()
+    let program = if bugs.is_empty() { program() } else { POWER_LOSS };
+    run::traced(program, bugs, acks, topics).inspect_err(untraced).ok()
 }
 
 #[test]

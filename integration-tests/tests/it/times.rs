@@ -1,6 +1,6 @@
 //! Timestamps of records, as retention and searches by time use them.
 
-use crate::{PROGRAM, runtime};
+use crate::{program, runtime};
 use bytes::Bytes;
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::wait::eventually;
@@ -39,7 +39,7 @@ fn timestamps(cluster: &TestCluster, topic: &str, from: &str) -> Vec<i64> {
 #[test]
 fn retention_works_with_wrong_and_missing_timestamps() {
     let small = Options { controllers: 1, brokers: 1, dcs: 1, ..Options::default() };
-    let cluster = TestCluster::start(PROGRAM, &small);
+    let cluster = TestCluster::start(program(), &small);
     cluster.cli_ok(&["config", "set", "retention.check.interval.ms=100"]);
     for (topic, config) in [
         ("odd", "retention.ms=604800000"),

@@ -2,7 +2,7 @@
 //! expire, and no node can pretend to be another.
 
 use crate::health::wait_for_health;
-use crate::{PROGRAM, runtime};
+use crate::{program, runtime};
 use deploy::cert::issue::{Authority, CA_CERT, Subject, Wanted};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::tls;
@@ -23,7 +23,7 @@ use transport::channel::{self, Dialer, Traffic};
 use transport::tls::{Credentials, ExpectedPeer, Files, KeyPair, Use};
 
 pub(crate) fn start_with_tls() -> TestCluster {
-    TestCluster::start(PROGRAM, &Options { tls: true, ..Options::default() })
+    TestCluster::start(program(), &Options { tls: true, ..Options::default() })
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_cluster_with_tls_survives_a_killed_broker_and_reloads_certificates() {
     cluster.kill(first);
     let (_, cert, key) = tls::files(cluster.cluster.root(), second);
     let taken = [format!("tls.cert={}", cert.display()), format!("tls.key={}", key.display())];
-    let mut imposter = seawall(PROGRAM);
+    let mut imposter = seawall(program());
     imposter.arg("broker").arg("--config").arg(cluster.config_file(first)).args(["-X", &taken[0], "-X", &taken[1]]);
     let output = imposter.output().expect("the program runs");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -83,7 +83,7 @@ fn a_cluster_with_tls_survives_a_killed_broker_and_reloads_certificates() {
 
 #[test]
 fn a_running_cluster_changes_to_tls() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
     let (root, names) = (cluster.cluster.root(), cluster.names());
     tls::create(root, cluster.id(), names.iter().copied()).expect("the test's own folder");
@@ -107,7 +107,7 @@ fn a_running_cluster_changes_to_tls() {
     assert_eq!(cluster.consume_all("events"), (0..written).collect::<Vec<_>>());
     // Whoever has no certificate is kept out.
     let controller = cluster.node(cluster.of_role(Role::Controller)[0]).address();
-    let mut stranger = seawall(PROGRAM);
+    let mut stranger = seawall(program());
     stranger.args(["quorum", "status", "--timeout", "2s", "-b", &controller]);
     let output = stranger.output().expect("the program runs");
     assert_eq!(output.status.code(), Some(7), "{}", String::from_utf8_lossy(&output.stderr));
@@ -186,7 +186,7 @@ fn a_node_cannot_pretend_to_be_another() {
     // Nobody gets in without a certificate, or without TLS.
     let files = tls::client(cluster.cluster.root());
     for ca in [None, Some(&files.ca)] {
-        let mut stranger = seawall(PROGRAM);
+        let mut stranger = seawall(program());
         stranger.args(["topic", "list", "--timeout", "2s", "-b", &cluster.bootstrap()]);
         stranger.args(ca.iter().flat_map(|ca| [std::ffi::OsStr::new("--tls-ca"), ca.as_os_str()]));
         let output = stranger.output().expect("the program runs");
@@ -197,7 +197,7 @@ fn a_node_cannot_pretend_to_be_another() {
 #[test]
 fn health_covers_the_cas_and_addresses_of_every_listener() {
     let cluster =
-        TestCluster::start(PROGRAM, &Options { tls: true, controllers: 1, brokers: 1, dcs: 1, ..Options::default() });
+        TestCluster::start(program(), &Options { tls: true, controllers: 1, brokers: 1, dcs: 1, ..Options::default() });
     let broker = NodeName::broker(1);
     let (nodes_ca, cert, key) = tls::files(cluster.cluster.root(), broker);
     wait_for_health(&cluster, "with new certificates", &[]);

@@ -1,6 +1,6 @@
 //! Transactions of Seawall's client, and how operators deal with them.
 
-use crate::{PROGRAM, runtime};
+use crate::{program, runtime};
 use client::{
     Admin, ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, Transaction,
     TransactionError,
@@ -42,7 +42,7 @@ async fn copy(transaction: &mut Transaction<'_>, topic: &str, most: usize) -> us
 #[test]
 fn each_record_is_copied_once_although_brokers_die_and_transactions_are_given_up() {
     const RECORDS: u64 = 3_000;
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     for topic in ["orders", "invoices"] {
         cluster.cli_ok(&["topic", "create", topic, "--partitions", "4", "--replicas", "3"]);
     }
@@ -91,7 +91,7 @@ fn each_record_is_copied_once_although_brokers_die_and_transactions_are_given_up
 
 #[test]
 fn a_newer_producer_with_the_same_id_shuts_out_the_older_one() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
     runtime().block_on(async {
         let (mut older, mut newer) = (producer(&cluster, "t"), producer(&cluster, "t"));
@@ -110,7 +110,7 @@ fn a_newer_producer_with_the_same_id_shuts_out_the_older_one() {
 
 #[test]
 fn a_hanging_transaction_is_found_and_aborted() {
-    let cluster = TestCluster::start(PROGRAM, &Options::default());
+    let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
     assert_eq!(cluster.json(&["txn", "list"])["transactions"], serde_json::json!([]));
     cluster.produce("events", 0..1);

@@ -4,7 +4,7 @@
 //! does nothing.
 
 use crate::lines::Writer;
-use crate::{PROGRAM, size};
+use crate::{program, size};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::process::Signal;
 use integration_tests::cluster::TestCluster;
@@ -80,7 +80,7 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
         return;
     }
     std::fs::set_permissions(&released, std::fs::Permissions::from_mode(0o755)).expect("the test's own file");
-    let cluster = TestCluster::created_by(&released, PROGRAM);
+    let cluster = TestCluster::created_by(&released, program());
     let replicated = ["--replicas", "3", "--config", "min.insync.replicas=2"];
     cluster.cli_ok(&[&["topic", "create", "job", "--partitions", "6"][..], &replicated].concat());
     cluster.cli_ok(&["topic", "create", "gone"]);
@@ -193,7 +193,7 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
         if !unpack(&format!("data-{release}-{ended}.tar.zst"), &packed) {
             continue;
         }
-        let cluster = TestCluster::stored(PROGRAM, |root| unpack_cluster(&packed, root));
+        let cluster = TestCluster::stored(program(), |root| unpack_cluster(&packed, root));
         cluster.start_nodes(&cluster.names());
         elect_unclean(&cluster);
         let holds_all = |cluster: &TestCluster| {

@@ -1,6 +1,6 @@
 //! The audit log as a topic.
 
-use crate::PROGRAM;
+use crate::program;
 use deploy::dev::layout::NodeName;
 use deploy::dev::process::Signal;
 use integration_tests::cluster::{Options, TestCluster};
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 fn audited(brokers: u32) -> TestCluster {
     let options = Options { controllers: 1, brokers, dcs: 1, secure: true, ..Options::default() };
-    TestCluster::start(PROGRAM, &options.with(&["broker:audit.topic.enable=true"]))
+    TestCluster::start(program(), &options.with(&["broker:audit.topic.enable=true"]))
 }
 
 /// Waits for the line of a broker with this event that names something. Returns all lines.

@@ -2,7 +2,7 @@
 
 use super::grants::{self, ROOT};
 use super::{Door, administrator, grpc, kafka::Clients, secured};
-use crate::{PROGRAM, runtime};
+use crate::{program, runtime};
 use access::scram::{Credential, ScramMechanism};
 use access::{CLUSTER, Operation, ResourceType};
 use client::admin::wire::{self, ResourceKind};
@@ -309,7 +309,7 @@ fn no_permission_leads_to_a_higher_one() {
 
 #[test]
 fn kafkas_throttles_limit_the_copy_for_a_new_replica() {
-    let cluster = TestCluster::start(PROGRAM, &Options { controllers: 1, brokers: 2, dcs: 1, ..Options::default() });
+    let cluster = TestCluster::start(program(), &Options { controllers: 1, brokers: 2, dcs: 1, ..Options::default() });
     cluster.cli_ok(&["topic", "create", "big", "--partitions", "1", "--replicas", "1"]);
     cluster.produce_lines("big", &format!("{}\n", "x".repeat(999)).repeat(6_000), &[]);
     for side in ["leader", "follower"] {

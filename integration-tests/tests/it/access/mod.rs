@@ -9,7 +9,7 @@ mod kafka;
 mod left_out;
 mod quotas;
 
-use crate::{PROGRAM, runtime};
+use crate::{program, runtime};
 use access::permissions::methods;
 use access::{Operation, ResourceType};
 use client::admin::wire::AlterAclsRequest;
@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 /// A cluster whose clients have to log in.
 fn secured(brokers: u32) -> TestCluster {
-    TestCluster::start(PROGRAM, &Options { controllers: 1, brokers, dcs: 1, secure: true, ..Options::default() })
+    TestCluster::start(program(), &Options { controllers: 1, brokers, dcs: 1, secure: true, ..Options::default() })
 }
 
 /// Administers a cluster without a login, through its controllers.

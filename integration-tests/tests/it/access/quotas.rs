@@ -1,6 +1,6 @@
 //! Each quota limits what it names, for Kafka's clients and for our own. All parts share one small cluster.
 
-use crate::PROGRAM;
+use crate::program;
 use bytes::Bytes;
 use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::wait::{PATIENCE, eventually};
@@ -83,7 +83,8 @@ impl Client {
 
 #[test]
 fn quotas_limit_what_they_name() {
-    let cluster = TestCluster::start(PROGRAM, &Options { controllers: 1, brokers: 1, dcs: 1, ..Options::default() });
+    let cluster =
+        TestCluster::start(program(), &Options { controllers: 1, brokers: 1, dcs: 1, ..Options::default() }.alone());
     cluster.cli_ok(&["topic", "create", "t", "--partitions", "2", "--replicas", "1"]);
     let mut other = Client::new(&cluster, "other");
     for index in [0, 1].repeat(40) {
