@@ -1,7 +1,7 @@
 //! Settings that are kept in the metadata log: keys with their types, ranges and defaults, and the values in force for a topic or broker.
 //!
-//! A value enters the log only after [`check`], so readers may rely on it. A new key needs a line in [`SCHEMA`] and its row in
-//! docs/limits.md.
+//! A value enters the log only after [`check`], so readers may rely on it. A new key needs a line in [`SCHEMA`], from which
+//! docs/reference/settings.md is generated.
 
 pub mod groups;
 pub mod synonyms;
@@ -46,7 +46,7 @@ pub struct Definition {
     pub since: u16,
     /// The smallest and the largest number that builds before [`KAFKA_CONFIGS_VERSION`] know, if they know fewer than `kind` allows.
     pub older_range: Option<(i64, i64)>,
-    /// Its meaning, in one sentence.
+    /// Its meaning, for operators, without a full stop at the end. It begins with `No effect: ` if the key is only stored.
     pub doc: &'static str,
 }
 
@@ -133,79 +133,87 @@ pub const REASSIGNMENT_RATE: &str = "reassignment.bytes.per.second";
 pub const SCHEMA: &[Definition] = &[
     topic("min.insync.replicas", range(1, INT_MAX), "2")
         .older_range(1, 32)
-        .doc("In-sync replicas (at most RF) that must hold a record before acks=all answers"),
-    topic("min.insync.dcs", range(1, 16), "1").doc("Data centres that the in-sync replicas must cover for acks=all"),
+        .doc("How many replicas must be in sync for writes with acks=all to be accepted. A number above the topic's \
+         replicas counts as all of them"),
+    topic("min.insync.dcs", range(1, 16), "1").doc("In how many data centres there must be in-sync replicas for writes with acks=all to be accepted"),
     topic("flush.policy", Kind::Word(&["sync", "interval", "os"]), "sync")
-        .doc("A replica holds a record once it is on disk (sync) or in the page cache (interval, os)"),
+        .doc("When a replica confirms a record: once it is on disk (sync), or once it is in the page cache, to be synced \
+         within flush.interval.ms (interval) or by the operating system (os)"),
     topic("flush.interval.ms", range(synonyms::FLUSH_INTERVAL_MS.0, synonyms::FLUSH_INTERVAL_MS.1), "1000")
         .doc("Longest time between syncs under flush.policy=interval"),
     topic("retention.ms", range(-1, i64::MAX), "604800000")
-        .doc("Age at which whole segments are deleted; -1 keeps them"),
+        .doc("A segment is deleted once its newest record is this old; -1 means no limit"),
     topic("retention.bytes", range(i64::MIN, i64::MAX), "-1")
         .older_range(-1, i64::MAX)
-        .doc("Partition size above which the oldest segments are deleted; a negative number keeps them"),
+        .doc("Size of a partition above which its oldest segments are deleted; a negative number means no limit"),
     topic("segment.bytes", range(16_384, INT_MAX), "134217728")
         .older_range(16_384, 1 << 30)
-        .doc("Size at which a new segment begins"),
+        .doc("Size at which a new segment file begins. Retention deletes whole segments only"),
     topic("segment.ms", range(1, i64::MAX), "604800000")
         .older_range(1_000, i64::MAX)
-        .doc("Age at which a new segment begins, checked at each retention run"),
+        .doc("Age at which a new segment file begins. It is checked every retention.check.interval.ms"),
     topic("max.message.bytes", range(0, INT_MAX), "1048588")
         .older_range(1_024, 16 << 20)
-        .doc("Largest record batch, as sent"),
+        .doc("Largest record batch that producers may send, measured after their compression"),
     topic("message.timestamp.after.max.ms", range(0, i64::MAX), "3600000")
-        .doc("How far a record's time may be ahead of the broker's clock"),
+        .doc("Records whose timestamp is further ahead of the broker's clock are refused"),
     topic("message.timestamp.before.max.ms", range(0, i64::MAX), "9223372036854775807")
-        .doc("How far a record's time may be behind the broker's clock; records without one are taken")
+        .doc("Records whose timestamp is further behind the broker's clock are refused; records without one are accepted")
         .since(2),
     topic("message.timestamp.type", Kind::Word(&["CreateTime", "LogAppendTime"]), "CreateTime")
-        .doc("Whose time records have: the producer's, or the leader's as it appends them")
+        .doc("Whether records keep the producer's timestamp (CreateTime), or get the leader's time (LogAppendTime)")
         .since(2),
     topic("compression.type", Kind::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer")
-        .doc("How batches are stored: as the producer has compressed them (producer), or in this way")
+        .doc("How stored batches are compressed. With producer they stay as they were sent; otherwise the leader \
+         recompresses those that differ")
         .since(2),
     topic(
         CLEANUP_POLICY,
         Kind::Text { allowed: "delete, compact, both with a comma, or nothing", accepts: is_policy },
         "delete",
     )
-    .doc("Whether old segments are deleted, and whether only the latest record of each key stays")
+    .doc("With delete, retention removes old segments. With compact, only the latest record of each key is kept")
     .since(COMPACTION_VERSION),
     topic(DIRTY_RATIO, Kind::Text { allowed: "0 to 1", accepts: is_share }, "0.5")
-        .doc("Share of a log's bytes that compaction has not seen, above which it begins")
+        .doc("Compaction of a log begins when more than this share of its bytes has not been compacted yet")
         .since(COMPACTION_VERSION),
     topic(COMPACTION_LAG, range(0, i64::MAX), "0")
-        .doc("Age below which compaction leaves records alone")
+        .doc("Compaction never removes records that are younger than this")
         .since(COMPACTION_VERSION),
     topic(COMPACTION_LAG_MAX, range(1, i64::MAX), "9223372036854775807")
-        .doc("Age at which records are compacted whatever their share")
+        .doc("Records of this age are compacted even if min.cleanable.dirty.ratio has not been reached")
         .since(COMPACTION_VERSION),
     topic("delete.retention.ms", range(0, i64::MAX), "86400000")
-        .doc("How long a compacted topic keeps records that delete a key; no effect on other topics")
+        .doc("How long a compacted topic keeps tombstones, the records that delete a key; no effect on other topics")
         .since(2),
     topic("unclean.recovery.policy", Kind::Word(&["manual", "longest"]), "manual")
-        .doc("When no replica is known to hold every committed record: wait for an operator, or elect the longest log"),
+        .doc("What happens when no replica is known to have every committed record: the partition waits for an operator \
+         (manual), or the replica with the longest log is elected, which can lose records (longest)"),
     broker("replica.lag.max.ms", range(100, 600_000), "5000")
-        .doc("Time without reaching the leader's log end after which a follower leaves the ISR"),
-    broker("retention.check.interval.ms", range(100, 3_600_000), "60000").doc("Time between retention runs"),
+        .doc("A follower that has not caught up with its leader for this long is removed from the in-sync replicas"),
+    broker("retention.check.interval.ms", range(100, 3_600_000), "60000").doc("How often a broker looks for segments that retention can delete"),
     broker(REASSIGNMENT_RATE, range(65_536, 1_000_000_000_000), "52428800")
-        .doc("Bytes a second that a broker, as leader, copies to replicas being added"),
+        .doc("Limit on the bytes per second that a broker, as leader, copies to new replicas while partitions move"),
     broker(COMPACTION_RATE, range(1 << 20, 1_000_000_000_000), "104857600")
-        .doc("Bytes a second that a broker reads to compact logs; it writes no more than that")
+        .doc("Limit on the bytes per second that a broker reads for compaction; it writes no more than it reads")
         .since(COMPACTION_VERSION),
     broker_only(PLACEMENT, Kind::Word(&["open", "closed", "drain"]), "open")
-        .doc("Whether the broker gets replicas (open), only keeps its own (closed), or gives them away (drain)"),
-    cluster("default.replication.factor", range(1, 32), "3").doc("Replicas of a topic created without a number"),
+        .doc("Whether the broker gets new replicas (open), only keeps those that it has (closed), or has them moved to \
+         other brokers (drain)"),
+    cluster("default.replication.factor", range(1, 32), "3").doc("Number of replicas of a new topic, if its creator gives none"),
     cluster("num.partitions", range(1, 10_000), "1")
-        .doc("Partitions of a topic that a Kafka client creates without a number")
+        .doc("Number of partitions of a new topic, if the Kafka client that creates it gives none")
         .since(2),
     cluster(AUTO_CREATE_TOPICS, BOOLEAN, "false")
-        .doc("Whether Kafka clients that ask for a missing topic create it, unless its name begins with one underscore")
+        .doc("Whether a missing topic is created when a Kafka client asks for it. Names that begin with a single \
+         underscore are excepted")
         .since(2),
     cluster(LEASE_GRACE, range(0, DAY_MS), "600000")
-        .doc("How long leaders without a lease answer acks=all and reads below the high watermark"),
+        .doc("How long a leader that has lost contact with the controllers still serves writes with acks=all and reads of \
+         committed records"),
     cluster(LEASE_GRACE_LOWERED_FROM, range(0, DAY_MS), "0")
-        .doc("Set by the controller alone: the old lease.grace.ms while a broker may still act on it"),
+        .doc("Only the controller sets this. After lease.grace.ms was lowered, it holds the old value for as long as a \
+         broker may still be using that"),
     cluster(AUTHORIZATION, BOOLEAN, "false")
         .doc("Whether clients may do only what ACLs permit; otherwise everybody may do everything")
         .since(ACCESS_VERSION),
@@ -214,7 +222,7 @@ pub const SCHEMA: &[Definition] = &[
         Kind::Text { allowed: "users with semicolons between them, as User:ann;User:bob", accepts: are_users },
         "",
     )
-    .doc("Users whom no ACL restricts")
+    .doc("Users who may do everything, whatever the ACLs say")
     .since(ACCESS_VERSION),
     cluster("delete.grace.ms", range(0, 365 * DAY_MS), "86400000").doc("How long a deleted topic can be restored"),
     kafka(cluster(ALLOW_WITHOUT_ACL, BOOLEAN, "false"))
@@ -238,7 +246,7 @@ pub const SCHEMA: &[Definition] = &[
     kafka(cluster("group.max.session.timeout.ms", range(1, INT_MAX), "1800000"))
         .doc("Longest session timeout that a member of a classic group may choose"),
     kafka(cluster("group.consumer.session.timeout.ms", range(1, INT_MAX), "45000"))
-        .doc("Silence after which a member is removed under the consumer protocol (KIP-848)"),
+        .doc("Time without a heartbeat after which a member is removed, under the consumer protocol (KIP-848)"),
     kafka(cluster("group.consumer.min.session.timeout.ms", range(1, INT_MAX), "45000"))
         .doc("Lowest consumer.session.timeout.ms that a group may have"),
     kafka(cluster("group.consumer.max.session.timeout.ms", range(1, INT_MAX), "60000"))
@@ -250,9 +258,11 @@ pub const SCHEMA: &[Definition] = &[
     kafka(cluster("group.consumer.max.heartbeat.interval.ms", range(1, INT_MAX), "15000"))
         .doc("Highest consumer.heartbeat.interval.ms that a group may have"),
     kafka(broker(LEADER_RATE, range(0, i64::MAX), NEVER))
-        .doc("Bytes a second that a broker sends to new replicas from its leader.replication.throttled.replicas"),
+        .doc("Limit on the bytes per second that a broker copies to new replicas from the replicas that are named in \
+         leader.replication.throttled.replicas"),
     kafka(broker(FOLLOWER_RATE, range(0, i64::MAX), NEVER)).doc(
-        "Bytes a second that a broker receives for new replicas among its follower.replication.throttled.replicas",
+        "Limit on the bytes per second that a broker receives for the new replicas that are named in \
+         follower.replication.throttled.replicas",
     ),
     kafka(broker(LOG_DIRS_RATE, range(0, i64::MAX), NEVER)).doc("No effect: a broker has one data directory"),
     kafka(topic(LEADER_REPLICAS, REPLICA_LIST, ""))
@@ -262,12 +272,13 @@ pub const SCHEMA: &[Definition] = &[
         .without_cluster_default()
         .doc("Replicas to which follower.replication.throttled.rate applies"),
     kafka(topic("flush.messages", range(1, i64::MAX), "1"))
-        .doc("Sets flush.policy=sync, unless it is 9223372036854775807"),
+        .doc("Kafka's way to ask for syncs: any value but 9223372036854775807 sets flush.policy=sync"),
     kafka(topic("flush.ms", range(0, i64::MAX), NEVER)).doc(
-        "Sets flush.policy=interval and flush.interval.ms, or sync if it is below 10; flush.messages takes precedence",
+        "Kafka's way to ask for syncs by time: sets flush.policy=interval and flush.interval.ms, or flush.policy=sync \
+         if it is below 10. flush.messages takes precedence",
     ),
     kafka(topic("unclean.leader.election.enable", BOOLEAN, "false"))
-        .doc("Sets unclean.recovery.policy to manual (false) or longest (true)"),
+        .doc("Kafka's name for unclean.recovery.policy: false sets manual, and true sets longest"),
     kafka(topic("compression.gzip.level", Kind::Text { allowed: "-1, or 1 to 9", accepts: is_gzip_level }, "-1"))
         .doc(NO_LEVELS),
     kafka(topic("compression.lz4.level", range(1, 17), "9")).doc(NO_LEVELS),

@@ -49,7 +49,12 @@ const NO_STREAMS: &str = "No effect: there are no streams groups (KIP-1071)";
 
 /// Every config that Kafka has for groups.
 pub const GROUP_SCHEMA: &[Definition] = &[
-    group(SESSION_TIMEOUT, at_least(1), "45000", "Silence after which a member is removed under the consumer protocol"),
+    group(
+        SESSION_TIMEOUT,
+        at_least(1),
+        "45000",
+        "Time without a heartbeat after which a member is removed, under the consumer protocol",
+    ),
     group(HEARTBEAT_INTERVAL, at_least(1), "5000", "Time between a member's heartbeats under the consumer protocol"),
     group("consumer.assignment.interval.ms", at_least(0), "1000", NO_CHOICE),
     group("consumer.assignor.offload.enable", BOOLEAN, "true", NO_CHOICE),
@@ -93,6 +98,11 @@ pub fn group_definition(key: &str) -> Result<&'static Definition, ApiError> {
 /// The cluster's setting that holds for groups without a value for this key.
 pub fn cluster_key(key: &str) -> Option<&'static str> {
     BOUNDED.iter().find(|(bounded, _)| *bounded == key).map(|(_, [default, ..])| *default)
+}
+
+/// The cluster's settings with the lowest and the highest value that a group may have for this key.
+pub fn bound_keys(key: &str) -> Option<(&'static str, &'static str)> {
+    BOUNDED.iter().find(|(bounded, _)| *bounded == key).map(|(_, [_, min, max])| (*min, *max))
 }
 
 /// Checks the id of a group that is to have configs. Errors: `InvalidRequest`.

@@ -1,37 +1,8 @@
-//! The keys and their table in docs/limits.md, allowed values, and which value is in force.
+//! The keys, their allowed values, and which value is in force.
 
 use super::*;
 use crate::ids::BrokerId;
 use uuid::Uuid;
-
-/// The row of a key in docs/limits.md.
-fn row(d: &Definition) -> String {
-    let allowed = match d.kind {
-        Kind::Integer { min: i64::MIN, max: i64::MAX } => "any number".to_owned(),
-        Kind::Integer { min, max: i64::MAX } => format!("{min} or more"),
-        Kind::Integer { min, max } => format!("{min} to {max}"),
-        Kind::Word(words) => words.join(", "),
-        Kind::Text { allowed, .. } => allowed.to_owned(),
-    };
-    let on = match (d.topic, d.broker) {
-        (true, _) if !d.cluster => "topic only",
-        (true, _) => "topic",
-        (_, true) if !d.cluster => "broker only",
-        (_, true) => "broker",
-        _ => "cluster",
-    };
-    format!("| `{}` | {} | {allowed} | {on} | {} |", d.key, d.default, d.doc)
-}
-
-#[test]
-fn the_documentation_lists_every_key() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/limits.md");
-    let text = std::fs::read_to_string(path).expect("docs/limits.md is there");
-    let wanted: Vec<String> = SCHEMA.iter().map(row).collect();
-    let table = text.lines().skip_while(|line| *line != "| key | default | allowed | for | meaning |");
-    let found: Vec<&str> = table.skip(2).take_while(|line| line.starts_with('|')).collect();
-    assert_eq!(found, wanted, "docs/limits.md; wanted:\n{}", wanted.join("\n"));
-}
 
 #[test]
 fn defaults_are_allowed_and_keys_are_unique() {
