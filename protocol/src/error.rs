@@ -27,12 +27,12 @@ pub enum Next {
 }
 
 macro_rules! codes {
-    ($($(#[$doc:meta])* $name:ident = $number:literal, $effect:ident, $next:ident;)*) => {
+    ($($(#[doc = $doc:literal])+ $name:ident = $number:literal, $effect:ident, $next:ident;)*) => {
         /// Wire error codes. Numbers are never reused.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[repr(u16)]
         pub enum ErrorCode {
-            $($(#[$doc])* $name = $number,)*
+            $($(#[doc = $doc])+ $name = $number,)*
         }
 
         impl ErrorCode {
@@ -57,6 +57,11 @@ macro_rules! codes {
                 match self { $(Self::$name => Next::$next,)* }
             }
 
+            /// What the code means: its doc comment, on one line.
+            pub fn meaning(self) -> &'static str {
+                match self { $(Self::$name => concat!($($doc),+).trim_start(),)* }
+            }
+
             /// The code's name as printed.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)* }
@@ -65,153 +70,162 @@ macro_rules! codes {
     };
 }
 
+// The doc comments below are written for operators: docs/reference/errors.md is generated from them.
 codes! {
-    /// Unexpected failure inside the node.
+    /// Something unexpected failed inside the node. Its log has the details.
     Internal = 1, Unknown, Retry;
-    /// A field is not acceptable; `field`, `value`, `limit` say which and why.
+    /// A field of the request is not acceptable. The error names the field, its value and what is allowed.
     InvalidRequest = 2, None, GiveUp;
-    /// Message of another cluster.
+    /// The request was meant for another cluster. Check the addresses and the cluster id.
     WrongCluster = 3, None, GiveUp;
-    /// Message of another incarnation of this cluster.
+    /// Sender and receiver have different histories of the metadata: one of them is from before a `seawall quorum
+    /// recover`.
     WrongIncarnation = 4, None, GiveUp;
-    /// Not the active controller; the hint names it when known.
+    /// This node is not the active controller. The error names the active one if it is known.
     NotController = 5, None, FindController;
-    /// The command was written but its batch was dropped, or we stopped waiting: it may have committed.
+    /// The controller began to write the change, but could not confirm it. It may have been committed.
     OutcomeUnknown = 6, Unknown, FindController;
-    /// No answer in time; the request may have taken effect.
+    /// There was no answer in time.
     Timeout = 7, Unknown, Retry;
-    /// A queue or budget is full; nothing was done.
+    /// A queue or a memory budget of the node is full.
     Overloaded = 8, None, Retry;
     /// There was no connection to the node, so nothing was sent. Another node may answer.
     NotReachable = 9, None, Retry;
     /// The topic does not exist.
     UnknownTopic = 10, None, GiveUp;
-    /// The topic exists, the partition number does not.
+    /// The topic exists, but has no partition with this number.
     UnknownPartition = 11, None, GiveUp;
-    /// A topic of that name exists.
+    /// A topic with this name exists already.
     TopicExists = 12, None, GiveUp;
-    /// A name breaks the naming rule.
+    /// The name is not allowed. The error states the rule.
     InvalidName = 13, None, GiveUp;
-    /// More replicas asked for than brokers (or data centres) can hold.
+    /// There are not enough brokers or data centres for the replicas that were asked for.
     InvalidReplication = 14, None, GiveUp;
-    /// A config key is unknown, or its value out of range.
+    /// The setting is unknown, or its value is not allowed.
     InvalidConfig = 15, None, GiveUp;
-    /// Partition count out of range, or not growing.
+    /// The number of partitions is out of range, or is no larger than the topic's current number.
     InvalidPartitions = 16, None, GiveUp;
-    /// This node does not lead the partition; the hint names the leader when known.
+    /// This broker does not lead the partition. The error names the leader if it is known.
     NotLeader = 20, None, RefreshMetadata;
-    /// The request's leader epoch is older than the node's.
+    /// The client's leader epoch is older than the broker's: there has been an election since the client fetched its
+    /// metadata.
     FencedLeaderEpoch = 21, None, RefreshMetadata;
-    /// The request's leader epoch is newer than the node's: the node lags behind.
+    /// The client's leader epoch is newer than the broker's: the broker has not heard of the latest election yet.
     UnknownLeaderEpoch = 22, None, Retry;
-    /// The partition has no leader now.
+    /// The partition has no leader at the moment. If that lasts, `seawall explain partition` says why.
     LeaderNotAvailable = 23, None, RefreshMetadata;
-    /// The ISR does not satisfy the durability rule; nothing was written.
+    /// Too few replicas are in sync for `min.insync.replicas` or `min.insync.dcs`, so the write was refused.
     NotEnoughReplicas = 24, None, Retry;
-    /// Written to the leader, but not known to be kept by the ISR when leadership or the wait ended.
+    /// The leader wrote the records, but the wait or its leadership ended before the in-sync replicas had confirmed
+    /// them.
     NotEnoughReplicasAfterAppend = 25, Unknown, RefreshMetadata;
-    /// The leader's lease has run out and the request needs one.
+    /// The leader has not heard from the active controller for too long to serve this request.
     LeaseExpired = 26, None, RefreshMetadata;
-    /// The same as `LeaseExpired`, noticed after the append.
+    /// The same as `LeaseExpired`, but the leader noticed it after it had written the records.
     LeaseExpiredAfterAppend = 27, Unknown, RefreshMetadata;
-    /// The offset lies outside the log.
+    /// The offset is before the start of the log or after its end. Retention may have deleted the records.
     OffsetOutOfRange = 30, None, GiveUp;
-    /// The offset exists or may exist, but cannot be served yet (before the epoch's high watermark is known).
+    /// The leader cannot answer for this offset yet, usually because it has just been elected.
     OffsetNotAvailable = 31, None, Retry;
-    /// A record batch is larger than the topic's limit.
+    /// A record batch is larger than the topic's `max.message.bytes`.
     MessageTooLarge = 32, None, GiveUp;
-    /// A record batch failed its checks (crc, counts, lengths).
+    /// A record batch has a wrong checksum, record count or length.
     CorruptMessage = 33, None, GiveUp;
-    /// Compression or attributes this server does not take.
+    /// A record batch has a compression or attributes that the broker does not accept.
     UnsupportedBatch = 34, None, GiveUp;
-    /// The node has no disk space, quota or file descriptor left for this; deletes, retention and reads go on.
+    /// The node has run out of disk space, disk quota or file descriptors. Reads, deletions and retention still work.
     DiskFull = 35, None, Retry;
-    /// The log (or the asked range of it) is damaged on this replica.
+    /// This replica's log is damaged, at least in the range that was asked for.
     LogDamaged = 36, None, RefreshMetadata;
-    /// The broker epoch is not the registered one: the process has been replaced or fenced.
+    /// Between nodes: the broker's registration is outdated, because it was fenced or another process replaced it.
     StaleBrokerEpoch = 40, None, GiveUp;
-    /// Another broker with that id is running, with another data directory.
+    /// Between nodes: a broker with the same `node.id` and another data directory is running.
     DuplicateBroker = 41, None, GiveUp;
-    /// The broker id is not registered.
+    /// No broker with this id is registered.
     UnknownBroker = 42, None, GiveUp;
-    /// The node does not support the finalized metadata.version.
+    /// The request needs a higher `metadata.version` than the cluster has, or a node's program does not support the
+    /// cluster's.
     UnsupportedVersion = 43, None, GiveUp;
-    /// The partition epoch given is not the current one.
+    /// Between nodes: a leader proposed a change of the in-sync replicas, but the partition has changed in the
+    /// meantime.
     InvalidUpdateVersion = 44, None, RefreshMetadata;
-    /// A proposed ISR member is fenced, shutting down, or of another broker epoch.
+    /// A replica cannot join the in-sync replicas, because its broker is fenced, is shutting down or has restarted.
     IneligibleReplica = 45, None, Retry;
-    /// The change committed and moved leadership away from the asker.
+    /// Between nodes: the leader's change was committed, and it made another broker the leader.
     NewLeaderElected = 46, None, RefreshMetadata;
-    /// Not tried, because an earlier part of the request failed.
+    /// This part of the request was not tried, because an earlier part failed.
     OperationNotAttempted = 47, None, Retry;
-    /// No candidate may lead: electing one could lose records.
+    /// No available replica is known to have every committed record, so an election could lose some.
     EligibleLeadersNotAvailable = 48, None, GiveUp;
-    /// The election has nothing to do.
+    /// The partition already has the leader that the election would give it.
     ElectionNotNeeded = 49, None, GiveUp;
-    /// The change of voters would make the quorum less fault-tolerant; `--force` overrides.
+    /// After this change of voters, the controllers would survive fewer failures. `--force` overrides the refusal.
     VoterLayoutRefused = 50, None, GiveUp;
-    /// Another membership change is under way.
+    /// Another change of voters is under way.
     MembershipInProgress = 51, None, Retry;
-    /// A safety rule refuses; the text says what would have to hold.
+    /// A safety rule forbids this. The message says what has to change first.
     RefusedBySafetyRule = 52, None, GiveUp;
-    /// Another subscription or stream took this one's place.
+    /// Between nodes: a newer subscription or stream has replaced this one.
     SubscriptionReplaced = 53, None, Retry;
-    /// The process is stopping.
+    /// The node is stopping.
     ShuttingDown = 54, None, RefreshMetadata;
-    /// The follower is not registered, or with another epoch, in the leader's image.
+    /// Between nodes: the leader's metadata does not have the follower's current registration.
     UnknownFollower = 55, None, Retry;
-    /// The feed position does not match this controller's history.
+    /// Between nodes: the metadata that the node has does not match this controller's history.
     FeedDiverged = 56, None, GiveUp;
-    /// A voter to be added did not catch up with the log in time: the voters stay as they are.
+    /// The new voter did not catch up with the metadata log in time. The voters have not changed.
     VoterNotCaughtUp = 57, None, GiveUp;
-    /// The image shows the broker differently from what the registration assumes: follow the metadata, then register again. A process that
-    /// was replaced finds its successor there.
+    /// Between nodes: a broker tried to register with outdated metadata about itself. It catches up and registers
+    /// again, unless it finds that another process has replaced it.
     StaleBrokerView = 58, None, Retry;
     /// The partition's replicas are not being reassigned, so there is nothing to cancel.
     NoReassignment = 59, None, GiveUp;
-    /// No ACL permits this to the caller, or its certificate is not that of the node it speaks for.
+    /// No ACL permits this to the user, or a node's certificate belongs to another node than the one it claims to be.
     NotAuthorized = 60, None, GiveUp;
-    /// A batch of an idempotent producer is neither its next one nor one of its last five. Send what is missing before it first; if that was
-    /// given up, begin a new producer epoch.
+    /// A batch of an idempotent producer is neither the next one nor a repeat of one of the last five. The producer has
+    /// to send the missing batches first, or begin a new epoch if it has given them up.
     OutOfOrderSequence = 61, None, Retry;
-    /// The idempotent producer has begun a newer epoch.
+    /// The batch is from an older epoch of its idempotent producer.
     InvalidProducerEpoch = 62, None, GiveUp;
-    /// The leader knows nothing of the idempotent producer, and this is not its first batch. That one may be on its way again, so send this
-    /// one again, too: nothing is missing before it if it still comes first.
+    /// The leader does not know this idempotent producer, and the batch is not its first. The first one may still
+    /// arrive, so the producer sends this one again.
     UnknownProducer = 63, None, Retry;
     /// The batch does not belong to the open transaction of its producer.
     NotInTransaction = 64, None, GiveUp;
-    /// Another coordinator has ended transactions of this producer since: the marker comes too late.
+    /// A transaction marker came from a coordinator that has been replaced by a newer one.
     StaleCoordinator = 65, None, GiveUp;
-    /// The leader does not know whether the transaction of the batch is still open. Send it again, so that the coordinator is asked again.
+    /// The leader could not confirm with the coordinator that the batch's transaction is still open.
     UnconfirmedTransaction = 66, None, Retry;
-    /// A newer producer has begun with the transactional id.
+    /// A newer producer has started with the same transactional id. This one has to stop.
     ProducerFenced = 67, None, GiveUp;
-    /// The last transaction of the producer is still ending.
+    /// The producer's previous transaction is still being committed or aborted.
     TransactionEnding = 68, None, Retry;
-    /// Nobody has used the transactional id lately.
+    /// The transactional id has never been used, or has expired.
     UnknownTransactionalId = 69, None, GiveUp;
-    /// Another broker coordinates the group or transactional id; the hint names it when known.
+    /// Another broker coordinates this group or transactional id. The error names it if it is known.
     NotCoordinator = 70, None, RefreshMetadata;
-    /// The coordinator reads its log. A request that it had before may have been done.
+    /// The coordinator is loading its state. A request that it received before it began to load may have been carried
+    /// out.
     CoordinatorLoading = 71, Unknown, Retry;
     /// The group does not exist.
     UnknownGroup = 72, None, GiveUp;
-    /// The group has no such member any more. It has to join again, without partitions.
+    /// The member has been removed from the group. It has to give up its partitions and join again.
     UnknownMember = 73, None, GiveUp;
-    /// The member is behind the group, and learns more with its next heartbeat.
+    /// The member's epoch is behind the group's. It catches up with its next heartbeat.
     StaleMember = 74, None, Retry;
-    /// The group has members, or they read the topic.
+    /// This is only possible while the group has no members, or none that read the topic.
     GroupInUse = 75, None, GiveUp;
-    /// There is no room for more members or offsets.
+    /// The limit on members, or on the memory for groups and their offsets, has been reached.
     GroupFull = 76, None, GiveUp;
-    /// Another member has the instance id. If its process was killed, the id is free when its session ends.
+    /// Another member has this `group.instance.id`. If its process was killed, the id becomes free when its session
+    /// times out.
     InstanceInUse = 77, None, Retry;
-    /// The producer is not that of its transactional id: nobody has used that for long, or another producer has begun. Begin anew to find out.
+    /// The producer id does not belong to the transactional id: that has expired, or another producer has taken it
+    /// over. The producer has to initialise again.
     UnassignedProducer = 78, None, GiveUp;
-    /// The caller has not logged in, its login has failed, or it has ended.
+    /// The client has not logged in, or its login has failed or expired.
     NotLoggedIn = 79, None, GiveUp;
-    /// There is no such user, or it has no such password.
+    /// There is no such user, or the user has no password for this mechanism.
     UnknownUser = 80, None, GiveUp;
 }
 
