@@ -10,6 +10,7 @@ pub mod ids;
 pub mod limits;
 pub mod locality;
 pub mod metadata;
+pub mod metrics;
 #[cfg(feature = "rpc")]
 pub mod rpc;
 #[cfg(any(test, feature = "testing"))]

@@ -1,0 +1,453 @@
+//! Every metric that nodes report, with its type, labels and meaning. The HELP texts on `/metrics` and
+//! docs/reference/metrics.md come from these tables, and tests fail if they differ from what the code reports.
+
+/// A metric's type in Prometheus.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A count that only rises, from zero at the start of the process.
+    Counter,
+    /// A current value.
+    Gauge,
+    /// Observations, counted in buckets.
+    Histogram,
+    /// Observations, as quantiles.
+    Summary,
+}
+
+impl Kind {
+    /// The word in a `# TYPE` line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Counter => "counter",
+            Self::Gauge => "gauge",
+            Self::Histogram => "histogram",
+            Self::Summary => "summary",
+        }
+    }
+}
+
+/// The description of a metric.
+#[derive(Debug, Clone, Copy)]
+pub struct Metric {
+    /// Released names never change.
+    pub name: &'static str,
+    /// The code that reports it has to use the same type.
+    pub kind: Kind,
+    /// Names of its labels, without the `le` of histograms and the `quantile` of summaries.
+    pub labels: &'static [&'static str],
+    /// Its meaning, for operators: plain text on one line, without backslashes.
+    pub help: &'static str,
+}
+
+impl Metric {
+    /// The `# HELP` and `# TYPE` lines, for code that writes the metric's samples itself.
+    pub fn header(&self) -> String {
+        let Self { name, kind, help, .. } = self;
+        format!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.name())
+    }
+}
+
+/// The metrics of all three tables.
+pub fn all() -> impl Iterator<Item = &'static Metric> {
+    BROKERS.iter().chain(CONTROLLERS).chain(CONNECTIONS)
+}
+
+/// The metric with this name.
+pub fn find(name: &str) -> Option<&'static Metric> {
+    all().find(|metric| metric.name == name)
+}
+
+const fn metric(name: &'static str, kind: Kind, labels: &'static [&'static str], help: &'static str) -> Metric {
+    Metric { name, kind, labels, help }
+}
+
+/// What brokers report.
+pub const BROKERS: &[Metric] = &[
+    metric("seawall_broker_partitions", Kind::Gauge, &["shard"], "Partitions that have a replica on this broker."),
+    metric("seawall_broker_leader_count", Kind::Gauge, &["shard"], "Partitions that this broker leads."),
+    metric(
+        "seawall_broker_offline_partitions",
+        Kind::Gauge,
+        &["shard"],
+        "Partitions with a replica on this broker that have no leader.",
+    ),
+    metric(
+        "seawall_broker_under_replicated_partitions",
+        Kind::Gauge,
+        &["shard"],
+        "Partitions led by this broker in which a replica is out of sync.",
+    ),
+    metric(
+        "seawall_broker_under_min_isr_partitions",
+        Kind::Gauge,
+        &["shard"],
+        "Partitions led by this broker that refuse writes with acks=all, because too few replicas are in sync for \
+         min.insync.replicas or min.insync.dcs.",
+    ),
+    metric(
+        "seawall_broker_stalled_transactions",
+        Kind::Gauge,
+        &["shard"],
+        "Partitions led by this broker in which a transaction has been open for longer than any may be. Consumers \
+         with read_committed cannot read past it.",
+    ),
+    metric("seawall_broker_log_bytes", Kind::Gauge, &["shard"], "Size of the logs of all replicas on this broker."),
+    metric(
+        "seawall_broker_disk_full",
+        Kind::Gauge,
+        &[],
+        "1 while the broker refuses produced records for lack of disk space, otherwise 0.",
+    ),
+    metric(
+        "seawall_broker_lease_remaining_ms",
+        Kind::Gauge,
+        &[],
+        "Time until the broker's lease ends. The active controller renews it; a negative value means that it has run \
+         out.",
+    ),
+    metric(
+        "seawall_broker_metadata_applied_batch",
+        Kind::Gauge,
+        &[],
+        "Number of the last batch of metadata that the broker has applied. It should keep up with \
+         seawall_controller_metadata_applied_batch.",
+    ),
+    metric(
+        "seawall_broker_retention_clock_unbelieved_ms",
+        Kind::Gauge,
+        &["shard"],
+        "How far the system clock is ahead of the time that retention uses. Retention does not follow a sudden jump \
+         of the clock, which could delete records early. Take the largest value of all shards.",
+    ),
+    metric(
+        "seawall_broker_produce_batches_total",
+        Kind::Counter,
+        &["outcome"],
+        "Record batches from producers. The outcome is ok, or the name of the error code.",
+    ),
+    metric(
+        "seawall_broker_produce_seconds",
+        Kind::Histogram,
+        &[],
+        "Time from the arrival of a produced batch at its shard to its answer, including the wait for syncs and \
+         followers.",
+    ),
+    metric("seawall_broker_bytes_in_total", Kind::Counter, &[], "Bytes of record batches accepted from producers."),
+    metric("seawall_broker_bytes_out_total", Kind::Counter, &[], "Bytes of record batches sent to consumers."),
+    metric(
+        "seawall_broker_replication_bytes_in_total",
+        Kind::Counter,
+        &[],
+        "Bytes of record batches that this broker has received from leaders.",
+    ),
+    metric(
+        "seawall_broker_replication_bytes_out_total",
+        Kind::Counter,
+        &[],
+        "Bytes of record batches that this broker has sent to followers.",
+    ),
+    metric(
+        "seawall_broker_reassignment_bytes_out_total",
+        Kind::Counter,
+        &[],
+        "Bytes that this broker has copied to the new replicas of moving partitions, before they were in sync.",
+    ),
+    metric(
+        "seawall_broker_isr_changes_total",
+        Kind::Counter,
+        &["kind"],
+        "Changes of in-sync replicas that this broker has proposed as leader. The kind is shrink or expand.",
+    ),
+    metric(
+        "seawall_broker_log_truncations_total",
+        Kind::Counter,
+        &[],
+        "Times that this broker has cut records from the end of a log because the leader does not have them. It is \
+         normal after a leader has failed.",
+    ),
+    metric(
+        "seawall_broker_compacted_bytes_total",
+        Kind::Counter,
+        &[],
+        "Bytes that compaction has removed from this broker's logs.",
+    ),
+    metric(
+        "seawall_broker_group_lag_records",
+        Kind::Gauge,
+        &["group", "topic"],
+        "Records between a group's committed offsets and the ends of the topic's partitions. The group's coordinator \
+         reports it, as measured after the previous scrape.",
+    ),
+    metric(
+        "seawall_broker_group_committed_records",
+        Kind::Gauge,
+        &["group", "topic"],
+        "Sum of a group's committed offsets in a topic. If it stands still while there is lag, the group is stuck.",
+    ),
+    metric(
+        "seawall_broker_groups_unmeasured",
+        Kind::Gauge,
+        &[],
+        "Groups coordinated by this broker whose lag is not reported, because there are too many.",
+    ),
+    metric(
+        "seawall_requests_denied_total",
+        Kind::Counter,
+        &[],
+        "Requests that a broker has denied because no ACL permits them, or because they would change an internal \
+         topic.",
+    ),
+    metric(
+        "seawall_audit_lines_lost_total",
+        Kind::Counter,
+        &[],
+        "Lines that a broker could not write to the file or the topic of its audit log.",
+    ),
+];
+
+/// What controllers report.
+pub const CONTROLLERS: &[Metric] = &[
+    metric(
+        "seawall_controller_active_controller_count",
+        Kind::Gauge,
+        &[],
+        "1 on the active controller while a majority of the voters answers it, otherwise 0. The sum over all \
+         controllers should be 1.",
+    ),
+    metric(
+        "seawall_controller_health_findings",
+        Kind::Gauge,
+        &["kind", "severity"],
+        "Number of findings of each kind in seawall cluster health. Only the active controller counts them; the \
+         others report 0.",
+    ),
+    metric("seawall_controller_broker_count", Kind::Gauge, &[], "Registered brokers, including fenced ones."),
+    metric(
+        "seawall_controller_fenced_broker_count",
+        Kind::Gauge,
+        &[],
+        "Registered brokers that may not lead partitions or be in sync, usually because they are down or cut off.",
+    ),
+    metric("seawall_controller_topic_count", Kind::Gauge, &[], "Topics in the cluster."),
+    metric("seawall_controller_partition_count", Kind::Gauge, &[], "Partitions in the cluster."),
+    metric(
+        "seawall_controller_offline_partitions_count",
+        Kind::Gauge,
+        &[],
+        "Partitions without a leader. They can be neither read nor written.",
+    ),
+    metric(
+        "seawall_controller_under_replicated_partitions_count",
+        Kind::Gauge,
+        &[],
+        "Partitions in which a replica is out of sync.",
+    ),
+    metric(
+        "seawall_controller_under_min_isr_partitions_count",
+        Kind::Gauge,
+        &[],
+        "Partitions that refuse writes with acks=all, because too few replicas are in sync for min.insync.replicas or \
+         min.insync.dcs.",
+    ),
+    metric(
+        "seawall_controller_preferred_replica_imbalance_count",
+        Kind::Gauge,
+        &[],
+        "Partitions whose leader is not their preferred replica, the first in their list.",
+    ),
+    metric(
+        "seawall_controller_metadata_applied_batch",
+        Kind::Gauge,
+        &[],
+        "Number of the last batch of metadata that this controller has applied.",
+    ),
+    metric(
+        "seawall_controller_batches_written_total",
+        Kind::Counter,
+        &[],
+        "Batches of metadata changes that this controller has committed while it was active.",
+    ),
+    metric(
+        "seawall_controller_batches_dropped_total",
+        Kind::Counter,
+        &[],
+        "Batches of metadata changes that were discarded, because the metadata had changed since they were decided.",
+    ),
+    metric(
+        "seawall_controller_event_queue_size",
+        Kind::Gauge,
+        &[],
+        "Commands that are waiting for the active controller's decision.",
+    ),
+    metric(
+        "seawall_controller_event_seconds",
+        Kind::Histogram,
+        &[],
+        "Time from the arrival of a command at the active controller to its answer.",
+    ),
+    metric(
+        "seawall_controller_heartbeats_answered_total",
+        Kind::Counter,
+        &[],
+        "Heartbeats of brokers that this controller has answered while it was active.",
+    ),
+    metric(
+        "seawall_controller_heartbeats_withheld_total",
+        Kind::Counter,
+        &[],
+        "Heartbeats of brokers that this controller has left unanswered, because it was not sure that it was still \
+         active, or was fencing the broker.",
+    ),
+    metric(
+        "seawall_controller_feed_followers",
+        Kind::Gauge,
+        &[],
+        "Nodes that are receiving metadata changes from this controller.",
+    ),
+    metric(
+        "seawall_controller_feed_followers_dropped_total",
+        Kind::Counter,
+        &[],
+        "Nodes whose stream of metadata changes was ended because they read it too slowly.",
+    ),
+    metric(
+        "seawall_controller_raft_term",
+        Kind::Gauge,
+        &[],
+        "The current Raft term. It rises with every election among the controllers.",
+    ),
+    metric(
+        "seawall_controller_raft_leader_changes_total",
+        Kind::Counter,
+        &[],
+        "Changes of leadership among the controllers that this controller has seen.",
+    ),
+    metric(
+        "seawall_controller_raft_last_log_index",
+        Kind::Gauge,
+        &[],
+        "Index of the last entry in this controller's Raft log.",
+    ),
+    metric(
+        "seawall_controller_raft_commit_index",
+        Kind::Gauge,
+        &[],
+        "Index of the last Raft entry that this controller knows to be committed.",
+    ),
+    metric(
+        "seawall_controller_raft_applied_index",
+        Kind::Gauge,
+        &[],
+        "Index of the last Raft entry that this controller has applied.",
+    ),
+    metric(
+        "seawall_controller_raft_snapshot_index",
+        Kind::Gauge,
+        &[],
+        "Index of the last Raft entry that this controller's latest snapshot includes.",
+    ),
+    metric(
+        "seawall_controller_raft_purged_index",
+        Kind::Gauge,
+        &[],
+        "Index up to which this controller has deleted Raft entries, because a snapshot includes them.",
+    ),
+    metric(
+        "seawall_controller_raft_snapshots_written_total",
+        Kind::Counter,
+        &[],
+        "Snapshots of the metadata that this controller has written.",
+    ),
+    metric(
+        "seawall_controller_raft_snapshots_installed_total",
+        Kind::Counter,
+        &[],
+        "Snapshots that this controller has received from the leader, because it was too far behind to catch up from \
+         the log.",
+    ),
+    metric(
+        "seawall_controller_raft_sync_seconds",
+        Kind::Histogram,
+        &[],
+        "Time that a sync of the Raft log to disk takes.",
+    ),
+    metric(
+        "seawall_controller_raft_appends_per_sync",
+        Kind::Summary,
+        &[],
+        "Number of appends to the Raft log that share one sync.",
+    ),
+];
+
+/// What both roles report about their listeners and certificates.
+pub const CONNECTIONS: &[Metric] = &[
+    metric(
+        "seawall_connections_recognised_total",
+        Kind::Counter,
+        &["listener", "protocol"],
+        "New connections, by the protocol that their first bytes belong to: kafka, grpc, http1, tls or unknown. The \
+         last three mean that a client has the wrong port or TLS setting.",
+    ),
+    metric(
+        "seawall_connections_refused_total",
+        Kind::Counter,
+        &["listener"],
+        "Connections that were closed because too many were open.",
+    ),
+    metric(
+        "seawall_connections_held_back_total",
+        Kind::Counter,
+        &["listener"],
+        "New connections that were delayed, because earlier ones from their address had failed or were never used.",
+    ),
+    metric(
+        "seawall_connections_flooded_total",
+        Kind::Counter,
+        &["listener"],
+        "Connections that were closed because the peer flooded them.",
+    ),
+    metric(
+        "seawall_stalled_readers_closed_total",
+        Kind::Counter,
+        &[],
+        "Connections that were closed because the peer had stopped reading a response.",
+    ),
+    metric(
+        "seawall_budget_refused_total",
+        Kind::Counter,
+        &["budget"],
+        "Requests that were refused because one of the node's memory budgets was used up.",
+    ),
+    metric(
+        "seawall_tls_certificate_expiry_seconds",
+        Kind::Gauge,
+        &["set"],
+        "Time until the first certificate in a file expires; negative once it has. The set is node, client or \
+         listener.NAME, followed by .ca for a file of trusted CAs.",
+    ),
+    metric(
+        "seawall_tls_reloads_total",
+        Kind::Counter,
+        &["set"],
+        "Times that the node has begun to use changed certificate files.",
+    ),
+    metric(
+        "seawall_tls_reload_failures_total",
+        Kind::Counter,
+        &["set"],
+        "Times that the node has found its certificate files unusable, and has kept the previous certificates.",
+    ),
+    metric(
+        "seawall_tls_handshakes_failed_total",
+        Kind::Counter,
+        &["listener", "reason"],
+        "TLS handshakes that failed on one of the node's listeners.",
+    ),
+    metric(
+        "seawall_tls_identities_refused_total",
+        Kind::Counter,
+        &[],
+        "Calls from nodes that were refused, because the caller's certificate belongs to another node than the one it \
+         claimed to be.",
+    ),
+];
