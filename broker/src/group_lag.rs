@@ -198,9 +198,10 @@ impl Meter {
 
 /// The lines of the page.
 fn text(committed: &[Committed], ends: &BTreeMap<TopicPartition, u64>, unmeasured: usize) -> String {
-    let mut text = format!("# TYPE {GROUPS_UNMEASURED} gauge\n{GROUPS_UNMEASURED} {unmeasured}\n");
+    let header = |name: &str| protocol::metrics::find(name).expect("every metric is in the table").header();
+    let mut text = format!("{}{GROUPS_UNMEASURED} {unmeasured}\n", header(GROUPS_UNMEASURED));
     let mut gauge = |name: &str, value: &dyn Fn(&Committed) -> Option<u64>| {
-        let _ = writeln!(text, "# TYPE {name} gauge");
+        text.push_str(&header(name));
         for one in committed {
             // With a partition missing, the sum would be too small.
             let Some(value) = value(one) else { continue };
