@@ -45,3 +45,5 @@ pub mod strays;
 mod tests;
 mod transaction_cluster;
 mod wall_clock;
+
+pub use crate::kafka::error::code as kafka_error;

@@ -8,7 +8,7 @@ use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
 
 /// The code for a refusal. APIs whose clients expect others have their own mapping.
-pub(crate) fn code(error: &ApiError) -> KafkaError {
+pub fn code(error: &ApiError) -> KafkaError {
     use ErrorCode as Ours;
     match error.code {
         Ours::InvalidRequest | Ours::IneligibleReplica => KafkaError::InvalidRequest,

@@ -9,7 +9,7 @@ mod client;
 mod cluster;
 mod configs;
 mod connection;
-mod error;
+pub(crate) mod error;
 mod fetch;
 mod frames;
 mod group_offsets;
