@@ -29,7 +29,7 @@ const BOOLEAN: [(&str, bool); 2] = [("true", true), ("false", false)];
 pub struct OptionDoc {
     /// Key.
     pub key: &'static str,
-    /// One sentence.
+    /// Its meaning, without a full stop at the end.
     pub doc: &'static str,
 }
 
@@ -44,12 +44,12 @@ pub const CLIENT_OPTIONS: &[OptionDoc] = &[
     option("request.timeout.ms", "Longest wait for one answer"),
     option("socket.connection.setup.timeout.ms", "Longest wait for a connection"),
     option("metadata.max.age.ms", "How often topics and leaders are fetched again even if nothing fails"),
-    option("retry.backoff.ms", "First pause before a retry"),
+    option("retry.backoff.ms", "Pause before the first retry; later pauses grow"),
     option("retry.backoff.max.ms", "Longest pause before a retry"),
-    option("user", "Who this client is; needs TLS and a password"),
+    option("user", "User to log in as; needs TLS and a password"),
     option("password", "The user's password"),
-    option("password.file", "A file with the password instead"),
-    option("token.file", "A file with a token that says who this client is; it may be renewed at any time"),
+    option("password.file", "A file to read the user's password from"),
+    option("token.file", "A file with a token to log in with, instead of a user; it may be replaced at any time"),
 ];
 
 /// Further keys of the producer.
@@ -57,19 +57,21 @@ pub const PRODUCER_OPTIONS: &[OptionDoc] = &[
     option("acks", "Who must have a record before it is acknowledged: all in-sync replicas, 1 (leader) or 0 (nobody)"),
     option("linger.ms", "How long a batch waits for more records"),
     option("batch.size", "Size at which a batch is sent without waiting, in bytes before compression"),
-    option("compression.type", "none, gzip, snappy, lz4 or zstd"),
+    option("compression.type", "How the producer compresses batches"),
     option("delivery.timeout.ms", "Time after which a record that was not acknowledged counts as failed"),
     option(
         "enable.idempotence",
-        "Whether a batch that is sent again is stored only once; the default is true with acks=all and max.in.flight up to 5",
+        "Whether a batch that is sent again is stored only once. Unless it is set, it is on exactly if acks is all \
+         and max.in.flight is at most 5",
     ),
     option(
         "max.in.flight",
-        "Unanswered batches per partition; without enable.idempotence, retries may change the order if there are several",
+        "Batches of one partition that may wait for an answer at a time. Without enable.idempotence the default is 1, \
+         because with more a retry can change the order of records",
     ),
     option(
         "transactional.id",
-        "Name under which this producer writes in transactions; the newest producer with it shuts out the others",
+        "Name under which this producer writes in transactions. A new producer with the same name fences this one",
     ),
     option("transaction.timeout.ms", "Time after which a transaction that is still open is aborted"),
     option("buffer.memory", "Bytes of records that may wait to be sent"),
@@ -79,22 +81,27 @@ pub const PRODUCER_OPTIONS: &[OptionDoc] = &[
 /// Further keys of the consumer.
 pub const CONSUMER_OPTIONS: &[OptionDoc] = &[
     option("fetch.min.bytes", "Bytes that a broker waits for before it answers a fetch"),
-    option("fetch.max.wait.ms", "How long it waits for them"),
+    option("fetch.max.wait.ms", "How long a broker waits for fetch.min.bytes before it answers with less"),
     option("fetch.max.bytes", "Largest answer to a fetch"),
     option("max.partition.fetch.bytes", "Largest part of an answer for one partition"),
     option("queued.max.bytes", "Fetched bytes that may wait for the application"),
     option(
         "auto.offset.reset",
-        "Where to continue if the position is outside the log: none (an error), earliest (only if records were deleted) or latest; \
-         also where a new group begins: with latest at the end, or else at the first record",
+        "What happens if the consumer's position is outside the log: an error (none), a jump to the first record if \
+         the records at the position were deleted (earliest), or a jump to the end (latest). A group without \
+         committed offsets begins at the first record, or with latest at the end",
     ),
     option(
         "isolation.level",
-        "read_committed: leave out the records of transactions that are open or aborted; read_uncommitted (the default): read all",
+        "With read_committed, records of aborted transactions are skipped, and reading stops at an open transaction \
+         until it ends",
     ),
     option("check.crcs", "Whether to verify the checksums of fetched batches"),
-    option("enable.auto.commit", "Whether a member of a group commits by itself what the application is done with"),
-    option("auto.commit.interval.ms", "How often it does that"),
+    option(
+        "enable.auto.commit",
+        "Whether a member of a group automatically commits the offsets of records that the application has processed",
+    ),
+    option("auto.commit.interval.ms", "Time between automatic commits"),
     option(
         "max.poll.interval.ms",
         "How long the application may work on one record before its partitions go to other members of the group",
@@ -251,6 +258,23 @@ impl ClientConfig {
         Ok(self)
     }
 
+    /// The value of an option, as `set` takes it. None if it has no value or the key is unknown. The password is never returned.
+    pub fn get(&self, key: &str) -> Option<String> {
+        let value = match key {
+            "bootstrap.servers" => self.bootstrap.iter().map(show_address).collect::<Vec<_>>().join(","),
+            "client.id" => self.client_id.clone(),
+            "request.timeout.ms" => self.request_timeout_ms.to_string(),
+            "socket.connection.setup.timeout.ms" => self.connect_timeout_ms.to_string(),
+            "metadata.max.age.ms" => self.metadata_max_age_ms.to_string(),
+            "retry.backoff.ms" => self.backoff.first_ms.to_string(),
+            "retry.backoff.max.ms" => self.backoff.max_ms.to_string(),
+            "user" => self.user.clone(),
+            "token.file" => self.token_file.display().to_string(),
+            _ => return None,
+        };
+        Some(value).filter(|value| !value.is_empty())
+    }
+
     fn apply(&mut self, key: &'static str, value: &str) -> Result<(), ConfigError> {
         match key {
             "bootstrap.servers" => self.bootstrap = addresses(value)?,
@@ -335,6 +359,31 @@ impl ProducerConfig {
         Ok(self)
     }
 
+    /// The value in force for an option, as `set` takes it. None as for [`ClientConfig::get`].
+    pub fn get(&self, key: &str) -> Option<String> {
+        let value = match key {
+            "acks" => match self.acks {
+                Acks::All => "all".to_owned(),
+                Acks::Leader => "1".to_owned(),
+                Acks::None => "0".to_owned(),
+            },
+            "linger.ms" => self.linger_ms.to_string(),
+            "batch.size" => self.batch_bytes.to_string(),
+            "compression.type" => self.compression.name().to_owned(),
+            "delivery.timeout.ms" => self.delivery_timeout_ms.to_string(),
+            "enable.idempotence" => self.idempotent_in_flight().is_some().to_string(),
+            "max.in.flight" => {
+                self.idempotent_in_flight().or(self.max_in_flight).unwrap_or(limits::MAX_IN_FLIGHT).to_string()
+            }
+            "transactional.id" => self.transactional_id.clone(),
+            "transaction.timeout.ms" => self.transaction_timeout_ms.to_string(),
+            "buffer.memory" => self.buffer_memory.to_string(),
+            "max.block.ms" => self.max_block_ms.to_string(),
+            _ => return self.client.get(key),
+        };
+        Some(value).filter(|value| !value.is_empty())
+    }
+
     /// Largest number of unanswered batches of a partition if the producer is idempotent; `None`: it is not.
     pub(crate) fn idempotent_in_flight(&self) -> Option<usize> {
         let in_flight = self.max_in_flight.unwrap_or(limits::IDEMPOTENT_IN_FLIGHT);
@@ -408,6 +457,30 @@ impl ConsumerConfig {
             _ => self.client.apply(key, value)?,
         }
         Ok(self)
+    }
+
+    /// The value of an option, as `set` takes it. None as for [`ClientConfig::get`].
+    pub fn get(&self, key: &str) -> Option<String> {
+        let value = match key {
+            "fetch.min.bytes" => self.fetch_min_bytes.to_string(),
+            "fetch.max.wait.ms" => self.fetch_max_wait_ms.to_string(),
+            "fetch.max.bytes" => self.fetch_max_bytes.to_string(),
+            "max.partition.fetch.bytes" => self.partition_fetch_bytes.to_string(),
+            "queued.max.bytes" => self.queued_max_bytes.to_string(),
+            "auto.offset.reset" => match self.offset_reset {
+                OffsetReset::None => "none".to_owned(),
+                OffsetReset::Earliest => "earliest".to_owned(),
+                OffsetReset::Latest => "latest".to_owned(),
+            },
+            "isolation.level" => if self.committed_only { "read_committed" } else { "read_uncommitted" }.to_owned(),
+            "check.crcs" => self.check_crcs.to_string(),
+            "enable.auto.commit" => self.auto_commit.to_string(),
+            "auto.commit.interval.ms" => self.auto_commit_interval_ms.to_string(),
+            "max.poll.interval.ms" => self.max_poll_interval_ms.to_string(),
+            "group.instance.id" => self.group_instance_id.clone(),
+            _ => return self.client.get(key),
+        };
+        Some(value).filter(|value| !value.is_empty())
     }
 
     /// Where to continue if the position is outside the log.
@@ -545,7 +618,7 @@ mod tests {
     }
 
     #[test]
-    fn every_documented_option_can_be_set() {
+    fn every_documented_option_can_be_set_and_reads_back() {
         let value = |key: &str| match key {
             "bootstrap.servers" => "h:1",
             "acks" | "client.id" => "1",
@@ -558,11 +631,14 @@ mod tests {
             "max.in.flight" => "5",
             _ => "1000",
         };
+        let expected = |key: &str| (!key.starts_with("password")).then(|| value(key).to_owned());
         for option in PRODUCER_OPTIONS.iter().chain(CLIENT_OPTIONS) {
-            ProducerConfig::new("a:1").unwrap().set(option.key, value(option.key)).unwrap();
+            let config = ProducerConfig::new("a:1").unwrap().set(option.key, value(option.key)).unwrap();
+            assert_eq!(config.get(option.key), expected(option.key), "{}", option.key);
         }
         for option in CONSUMER_OPTIONS.iter().chain(CLIENT_OPTIONS) {
-            ConsumerConfig::new("a:1").unwrap().set(option.key, value(option.key)).unwrap();
+            let config = ConsumerConfig::new("a:1").unwrap().set(option.key, value(option.key)).unwrap();
+            assert_eq!(config.get(option.key), expected(option.key), "{}", option.key);
         }
     }
 }
