@@ -11,8 +11,6 @@ use std::str::FromStr;
 macro_rules! numbered {
     ($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $variant:ident = $code:literal, $text:literal;)* }) => {
         $(#[$doc])*
-        ///
-        /// The metadata log has them by their place in this list: new ones come last.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[repr(i8)]
         pub enum $name {

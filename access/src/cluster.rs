@@ -28,7 +28,7 @@ impl Default for Access {
     }
 }
 
-/// One change. The metadata log has them by their place in this list: new ones come last.
+/// One change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Change {
     /// An ACL was added.

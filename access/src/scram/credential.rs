@@ -20,6 +20,33 @@ pub struct Credential {
     server_key: Vec<u8>,
 }
 
+/// The fields of a [`Credential`], for writing it to the metadata log and reading it back. Nothing is checked on the way in:
+/// [`crate::Access::check`] does that before a credential is used.
+pub struct CredentialParts {
+    /// The hash that the keys were derived with.
+    pub mechanism: ScramMechanism,
+    /// How often the password was hashed.
+    pub iterations: NonZeroU32,
+    /// What the password was hashed with.
+    pub salt: Vec<u8>,
+    /// `StoredKey` of RFC 5802, which verifies a client's proof.
+    pub stored_key: Vec<u8>,
+    /// `ServerKey` of RFC 5802, which signs the server's answer.
+    pub server_key: Vec<u8>,
+}
+
+impl From<Credential> for CredentialParts {
+    fn from(Credential { mechanism, iterations, salt, stored_key, server_key }: Credential) -> Self {
+        Self { mechanism, iterations, salt, stored_key, server_key }
+    }
+}
+
+impl From<CredentialParts> for Credential {
+    fn from(CredentialParts { mechanism, iterations, salt, stored_key, server_key }: CredentialParts) -> Self {
+        Self { mechanism, iterations, salt, stored_key, server_key }
+    }
+}
+
 /// Which credential a client has logged in with. Another password makes another stamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stamp(Arc<Credential>);

@@ -12,7 +12,7 @@ mod server;
 mod tests;
 
 pub use client::{Client, ClientError, Expecting};
-pub use credential::{Credential, CredentialError, Stamp};
+pub use credential::{Credential, CredentialError, CredentialParts, Stamp};
 pub(crate) use server::Server;
 
 use ring::{digest, hmac, pbkdf2};
