@@ -21,6 +21,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
+/// Applications filter their logs by this name, so it follows the public crate `client`.
+const LOG_TARGET: &str = "client::cluster";
+
 /// A shared handle. The background task ends with the last clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster(Arc<Shared>);
@@ -285,7 +288,7 @@ async fn keep_routing(shared: Weak<Shared>, wake: Arc<Notify>, max_age_ms: u64) 
         let number = cluster.0.asked.load(Ordering::Acquire);
         let outcome = cluster.fetch_routing().await;
         if let Err(error) = &outcome {
-            tracing::debug!(%error, "cannot refresh the routing");
+            tracing::debug!(target: LOG_TARGET, %error, "cannot refresh the routing");
         }
         cluster.0.refreshed.send_replace(Refresh { number, outcome });
         drop(cluster);

@@ -227,6 +227,16 @@ impl ClientConfig {
         })
     }
 
+    /// The addresses that the client connects to first.
+    pub fn bootstrap(&self) -> &[Endpoint] {
+        &self.bootstrap
+    }
+
+    /// How long the client waits for a connection to be established, in ms.
+    pub fn connect_timeout_ms(&self) -> u64 {
+        self.connect_timeout_ms
+    }
+
     /// How connections are made.
     pub fn dialer(mut self, dialer: Dialer) -> Self {
         self.dialer = dialer;
@@ -489,6 +499,13 @@ impl ConsumerConfig {
         self.begins_at_end = reset == OffsetReset::Latest;
         self
     }
+
+    /// Whether a group starts at the end of a partition for which it has no committed offset, instead of at the first record.
+    /// [`ConsumerConfig::offset_reset`] and `auto.offset.reset` also set this, so call it after them.
+    pub fn new_groups_start_at_end(mut self, at_end: bool) -> Self {
+        self.begins_at_end = at_end;
+        self
+    }
 }
 
 fn addresses(list: &str) -> Result<Vec<Endpoint>, ConfigError> {
@@ -517,7 +534,7 @@ pub(crate) fn parse_address(text: &str) -> Option<Endpoint> {
 }
 
 /// Writes `HOST:PORT`; an IPv6 address is in brackets.
-pub(crate) fn show_address(address: &Endpoint) -> String {
+pub fn show_address(address: &Endpoint) -> String {
     let Endpoint { host, port } = address;
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

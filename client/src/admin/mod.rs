@@ -106,8 +106,8 @@ impl Admin {
         }
     }
 
-    /// Errors: `UnknownTopic`.
-    pub(crate) async fn expect_topic(&self, name: &str) -> Result<(), Error> {
+    /// Succeeds if a topic of this name exists. Errors: `UnknownTopic`.
+    pub async fn expect_topic(&self, name: &str) -> Result<(), Error> {
         self.cluster.topic(name, self.timeout_ms).await.map(drop)
     }
 

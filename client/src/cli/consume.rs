@@ -75,11 +75,13 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     // Records at the starting point may be deleted before they are fetched. Then start at the first record that is left.
     let mut config = ConsumerConfig::with_client(context.client_config()?).offset_reset(OffsetReset::Earliest);
     if arguments.group.is_some() {
-        config.begins_at_end = begins_at_end(arguments.from)?;
-        // What the application has got counts as done, but may not be printed yet.
-        config.auto_commit = false;
+        config = config.new_groups_start_at_end(begins_at_end(arguments.from)?);
+        // An automatic commit would include records that were received but are not printed yet.
+        config = config.set("enable.auto.commit", "false")?;
     }
-    config.committed_only = arguments.committed;
+    if arguments.committed {
+        config = config.set("isolation.level", "read_committed")?;
+    }
     for (key, value) in &arguments.options {
         config = config.set(key, value)?;
     }

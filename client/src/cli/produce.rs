@@ -141,11 +141,8 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     for (key, value) in &arguments.options {
         config = config.set(key, value)?;
     }
-    if !config.transactional_id.is_empty() {
-        let text = format!(
-            "transactional.id is {}, allowed: none, as this command has no transactions",
-            config.transactional_id
-        );
+    if let Some(id) = config.get("transactional.id") {
+        let text = format!("transactional.id is {id}, allowed: none, as this command has no transactions");
         return Err(Failure::new(Exit::Usage, text));
     }
     let signals = Signals::listen()?;

@@ -4,8 +4,7 @@ use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
 use super::output::{cells, confirm, endpoint, facts, id, id_json, known, known_json, table, uuid};
 use super::recover;
-use crate::admin::{Admin, wire, wire_common};
-use crate::config::parse_address;
+use crate::admin::{self, Admin, wire, wire_common};
 use clap::{Args, Subcommand};
 use protocol::locality::Locality;
 use serde_json::{Value, json};
@@ -93,7 +92,7 @@ fn voter(text: &str) -> Result<wire::VoterSpec, String> {
         let (id, rest) = text.split_once('@')?;
         let (address, rest) = rest.split_once('@')?;
         let (locality, directory) = rest.split_once('#')?;
-        let address = parse_address(address)?;
+        let address = admin::address(address)?;
         locality.parse::<Locality>().ok()?;
         Some(wire::VoterSpec {
             id: id.parse().ok().filter(|id| *id > 0)?,

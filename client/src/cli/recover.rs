@@ -61,9 +61,9 @@ struct Survivors {
 
 /// Asks the bootstrap nodes and all nodes that they know. If `recovery` is not empty, it also asks for consent to that recovery.
 async fn ask_survivors(config: &ClientConfig, recovery: &str) -> Survivors {
-    let nodes = Nodes::new(config.connects(), config.connect_timeout_ms.min(RECOVERY_TIMEOUT_MS));
+    let nodes = Nodes::new(config.connects(), config.connect_timeout_ms().min(RECOVERY_TIMEOUT_MS));
     let mut survivors = Survivors { answers: Vec::new(), silent: Vec::new() };
-    let mut known: BTreeSet<Endpoint> = config.bootstrap.iter().cloned().collect();
+    let mut known: BTreeSet<Endpoint> = config.bootstrap().iter().cloned().collect();
     let mut next: Vec<Endpoint> = known.iter().cloned().collect();
     while !next.is_empty() {
         let requests = next.drain(..).map(|address| {

@@ -26,6 +26,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use transport::limits::MESSAGE_ARRIVAL_MS;
 
+/// Applications filter their logs by this name, so it follows the public crate `client`.
+const LOG_TARGET: &str = "client::consumer::fetcher";
+
 /// Called when records were skipped, from the consumer's own task: it must not block.
 pub type OnSkipped = Arc<dyn Fn(&Skipped) + Send + Sync>;
 
@@ -57,7 +60,7 @@ impl State {
             has_room |= freed;
             match next {
                 Some(Err(error)) if self.group.is_handled(&error) => {
-                    tracing::info!(%error, "a topic that the group reads is gone")
+                    tracing::info!(target: LOG_TARGET, %error, "a topic that the group reads is gone")
                 }
                 next => break next,
             }
@@ -73,7 +76,7 @@ impl State {
             let count = info.partitions.len() as u32;
             for partition in *known..count {
                 if self.positions.begin(Key { topic: topic.clone(), partition }, Start::Earliest) {
-                    tracing::info!(%topic, partition, "a new partition is read from its beginning");
+                    tracing::info!(target: LOG_TARGET, %topic, partition, "a new partition is read from its beginning");
                 }
             }
             *known = count.max(*known);
@@ -207,7 +210,7 @@ impl Fetcher {
                     state.positions.fetched_without(&work, bytes, &aborted, marks);
                 }
                 Answer::Failed(error, marks) => {
-                    tracing::debug!(topic = %work.key.topic, partition = work.key.partition, %error, "fetch failed");
+                    tracing::debug!(target: LOG_TARGET, topic = %work.key.topic, partition = work.key.partition, %error, "fetch failed");
                     let hint = error.hint.clone();
                     if state.positions.failed(&work, error, marks, &node, now) == After::Refresh {
                         self.shared.cluster.follow(&work.key.topic, work.key.partition, hint.as_deref());
@@ -218,7 +221,7 @@ impl Fetcher {
         let (waker, skipped) = (state.waker.take(), state.positions.take_skipped());
         drop(state);
         for skipped in skipped {
-            tracing::warn!("{skipped}");
+            tracing::warn!(target: LOG_TARGET, "{skipped}");
             if let Some(on_skipped) = &self.shared.on_skipped {
                 on_skipped(&skipped);
             }

@@ -27,6 +27,9 @@ use tokio::task::JoinHandle;
 use transport::machine;
 use uuid::Uuid;
 
+/// Applications filter their logs by this name, so it follows the public crate `client`.
+const LOG_TARGET: &str = "client::consumer::group";
+
 /// The topics that a member of a group reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Topics {
@@ -309,7 +312,7 @@ impl Group {
         if shared.config.auto_commit
             && let Err(error) = self.commit(shared).await
         {
-            tracing::warn!(group = %self.name, %error, "offsets are not committed, so some records may be read again");
+            tracing::warn!(target: LOG_TARGET, group = %self.name, %error, "offsets are not committed, so some records may be read again");
         }
     }
 
@@ -335,7 +338,7 @@ impl Group {
                 Err(error) => {
                     if clock.now() >= reported_at {
                         reported_at = u64::MAX;
-                        tracing::warn!(group = %self.name, %error, "still waiting for the group's committed offsets");
+                        tracing::warn!(target: LOG_TARGET, group = %self.name, %error, "still waiting for the group's committed offsets");
                     }
                     attempt += 1;
                     let pause = config.backoff.pause(attempt, &mut dice);
@@ -388,7 +391,7 @@ impl Group {
             ..Default::default()
         };
         if let Err(error) = self.coordinator.ask(&request, Node::heartbeat).await {
-            tracing::debug!(group = %self.name, %error, "the group does not know yet that a member has left");
+            tracing::debug!(target: LOG_TARGET, group = %self.name, %error, "the group does not know yet that a member has left");
         }
     }
 
@@ -502,13 +505,13 @@ impl Task {
             }
             Action::Commit => {}
             Action::Lose => {
-                tracing::warn!(group = %group.name, "the group has given up on this member, which joins it again");
+                tracing::warn!(target: LOG_TARGET, group = %group.name, "the group has given up on this member, which joins it again");
                 (self.change, self.returning, self.releasing) = (None, None, None);
                 self.forget_partitions();
             }
             Action::Leave => {
                 let limit_ms = shared.config.max_poll_interval_ms;
-                tracing::warn!(group = %group.name, limit_ms, "a record takes the application too long; others get its partitions");
+                tracing::warn!(target: LOG_TARGET, group = %group.name, limit_ms, "a record takes the application too long; others get its partitions");
                 (self.heartbeat, self.releasing, self.returning, self.commit) = (None, None, None, None);
                 let keys = shared.state.lock().group.progress.keys();
                 self.stop_reading(keys.iter());
@@ -588,7 +591,7 @@ impl Task {
                     state.group.progress.end(&part.key);
                 }
                 drop(state);
-                tracing::info!(group = %self.group.name, partitions = parts.len(), "gave up partitions");
+                tracing::info!(target: LOG_TARGET, group = %self.group.name, partitions = parts.len(), "gave up partitions");
                 self.membership.released(self.shared.cluster.clock().now(), &parts);
             }
             Changed::Taken(begins) => {
@@ -603,7 +606,7 @@ impl Task {
                 }
                 drop(state);
                 self.shared.wake.notify_one();
-                tracing::info!(group = %self.group.name, partitions = begins.len(), "took partitions");
+                tracing::info!(target: LOG_TARGET, group = %self.group.name, partitions = begins.len(), "took partitions");
                 self.membership.taken(begins.into_iter().map(|(part, _)| part).collect());
             }
             Changed::Left => {
@@ -627,7 +630,7 @@ impl Task {
             }
             Err(error) => error,
         };
-        tracing::debug!(group = %self.group.name, %error, "a heartbeat failed");
+        tracing::debug!(target: LOG_TARGET, group = %self.group.name, %error, "a heartbeat failed");
         let lacks_id = error.code == ErrorCode::InstanceInUse;
         // Another process has taken the place of a member that was in the group.
         let is_replaced = lacks_id && self.joining.is_none();

@@ -13,6 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::machine::random;
 
+/// Applications filter their logs by this name, so it follows the public crate `client`.
+const LOG_TARGET: &str = "client::producer::identity";
+
 /// Asks until a broker answers or the producer is closed.
 pub(super) async fn identify(shared: Arc<Shared>) {
     let mut dice = Dice::new(random());
@@ -22,7 +25,7 @@ pub(super) async fn identify(shared: Arc<Shared>) {
                 shared.state.lock().batches.identify(producer);
                 return shared.wake.notify_one();
             }
-            Err(error) => tracing::debug!(%error, "no producer id yet"),
+            Err(error) => tracing::debug!(target: LOG_TARGET, %error, "no producer id yet"),
         }
         if shared.state.lock().closed {
             return;

@@ -23,6 +23,9 @@ use tokio::sync::{Notify, mpsc};
 use transport::machine::random;
 use uuid::Uuid;
 
+/// Applications filter their logs by this name, so it follows the public crate `client`.
+const LOG_TARGET: &str = "client::producer::sender";
+
 /// The outcome of a batch, for callers that count records instead of awaiting each delivery.
 #[derive(Debug)]
 pub struct BatchReport<'a> {
@@ -331,7 +334,7 @@ impl Sender {
         let backoff = shared.cluster.config().backoff;
         match judge(&mut batch.progress, end, &node, now, backoff, &mut self.dice) {
             Verdict::Retry(at) => {
-                tracing::debug!(topic = %topic, partition = batch.key.partition, attempts = batch.progress.attempts,
+                tracing::debug!(target: LOG_TARGET, topic = %topic, partition = batch.key.partition, attempts = batch.progress.attempts,
                     failure = batch.progress.last_failure, "the batch will be sent again");
                 let key = batch.key;
                 shared.state.lock().batches.retry(batch, at);
@@ -358,7 +361,7 @@ impl Sender {
             state.failure.get_or_insert_with(|| error.clone());
             state.topics.name(batch.key.topic)
         };
-        tracing::debug!(topic = %topic, partition = batch.key.partition, records = batch.records, %error, "the batch failed");
+        tracing::debug!(target: LOG_TARGET, topic = %topic, partition = batch.key.partition, records = batch.records, %error, "the batch failed");
         let attempts = batch.progress.attempts;
         self.report(batch.key, batch.records, attempts, Err((effect, &error)));
         let bytes = batch.build().ok();

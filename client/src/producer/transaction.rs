@@ -20,6 +20,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::timeout_at;
 use transport::machine::random;
 
+/// Applications filter their logs by this name, so it follows the public crate `client`.
+const LOG_TARGET: &str = "client::producer::transaction";
+
 /// Why a transaction could not begin or did not end as it should. Which one it is says what to do next.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
@@ -128,7 +131,7 @@ impl Identity {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            tracing::debug!(transactional_id = self.id, %error, "a coordinator has not done what it was asked for");
+            tracing::debug!(target: LOG_TARGET, transactional_id = self.id, %error, "a coordinator has not done what it was asked for");
             maybe_done |= Effect::of(error.code) == Effect::Unknown;
             let retry = backoff.next(attempt, clock.now(), deadline, &mut dice);
             match retry {
@@ -357,7 +360,7 @@ impl Drop for Transaction<'_> {
         {
             runtime.spawn(async move {
                 let outcome = identity.abort(number, deadline, Error::Closed).await;
-                tracing::debug!(transactional_id = identity.id, %outcome, "a transaction was dropped");
+                tracing::debug!(target: LOG_TARGET, transactional_id = identity.id, %outcome, "a transaction was dropped");
             });
         }
     }
