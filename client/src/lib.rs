@@ -32,29 +32,15 @@
 //! # }
 //! ```
 //!
-//! `routing`, `retry`, `consumer::{positions, membership, progress}` and `producer::{accumulator, partitioner, sequences, verdict}` decide
-//! and are pure. Only `nodes` speaks gRPC.
+//! This crate only re-exports. The library is implemented in `client/core`, and the command line in `client/cli`.
 
-pub mod admin;
 #[cfg(feature = "cli")]
-pub mod cli;
-mod clock;
-mod cluster;
-pub mod config;
-pub mod consumer;
-mod coordinator;
-mod error;
-pub mod limits;
-mod nodes;
-pub mod producer;
-pub mod retry;
-pub mod routing;
-
-pub use admin::{Admin, NewTopic};
-pub use config::{Acks, ClientConfig, ConfigError, ConsumerConfig, OffsetReset, ProducerConfig};
-pub use consumer::{Consumer, ConsumerRecord, Offsets, Skipped, Start, Topics};
-pub use error::{Effect, Error};
-pub use producer::{
-    Delivery, DeliveryFailure, Producer, ProducerRecord, SendError, Transaction, TransactionError, Written,
+#[doc(inline)]
+pub use client_cli as cli;
+#[doc(inline)]
+pub use client_core::{
+    Acks, Admin, ClientConfig, Compression, ConfigError, Consumer, ConsumerConfig, ConsumerRecord, Delivery,
+    DeliveryFailure, Effect, Error, NewTopic, OffsetReset, Offsets, Producer, ProducerConfig, ProducerRecord,
+    RecordHeader, SendError, Skipped, Start, Topics, Transaction, TransactionError, Written, admin, config, consumer,
+    limits, producer, retry, routing,
 };
-pub use protocol::batch::{Compression, RecordHeader};

@@ -15,10 +15,10 @@ pub const PURE: [&str; 14] = [
     "broker/src/replica",
     "broker/src/lifecycle/state.rs",
     "broker/src/metadata/reconcile.rs",
-    "client/src/routing.rs",
-    "client/src/retry.rs",
-    "client/src/producer/accumulator.rs",
-    "client/src/consumer/positions.rs",
+    "client/core/src/routing.rs",
+    "client/core/src/retry.rs",
+    "client/core/src/producer/accumulator.rs",
+    "client/core/src/consumer/positions.rs",
 ];
 
 /// The attribute that enables the lints of `clippy.toml`.

@@ -31,6 +31,10 @@ fn module_path(path: &str) -> String {
     if parts.starts_with(&["protocol", "transport"]) {
         parts.remove(0);
     }
+    // The crate `client` re-exports the modules of this one.
+    if parts.starts_with(&["client", "core"]) {
+        parts.remove(1);
+    }
     parts.join("::")
 }
 

@@ -1,0 +1,127 @@
+//! `seawall user`: users with passwords. This program hashes a password, so the cluster never learns it.
+
+use crate::context::Context;
+use crate::exit::{EXIT_CODES, Exit, Failure};
+use crate::output::{cells, table};
+use access::scram::ScramMechanism;
+use clap::{Args, Subcommand};
+use client_core::admin::wire;
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal, Read};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = EXIT_CODES)]
+pub enum Verb {
+    /// List users, and the ways in which they can log in
+    #[command(alias = "ls")]
+    List,
+    /// Create a user, or change its password; it is read from a file or from stdin
+    #[command(alias = "create", alias = "add")]
+    Set(Set),
+    /// Remove users; their connections end within seconds
+    #[command(alias = "rm", alias = "delete")]
+    Remove {
+        /// Names
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Set {
+    /// Name
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// File with the new password [default: stdin]
+    #[arg(long, value_name = "FILE")]
+    new_password_file: Option<PathBuf>,
+    /// Only for this way to log in: SCRAM-SHA-256 or SCRAM-SHA-512 [default: both]
+    #[arg(long, value_parser = mechanism, value_name = "NAME")]
+    mechanism: Option<ScramMechanism>,
+}
+
+fn mechanism(text: &str) -> Result<ScramMechanism, String> {
+    let known = ScramMechanism::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(text));
+    known.ok_or_else(|| "it must be SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
+}
+
+pub(crate) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> {
+    match verb {
+        Verb::List => list(context).await,
+        Verb::Set(arguments) => set(arguments, context).await,
+        Verb::Remove { names } => remove(names, context).await,
+    }
+}
+
+async fn list(context: &Context) -> Result<Exit, Failure> {
+    let request = wire::DescribeAccessRequest { users: true, ..Default::default() };
+    let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for credential in context.admin()?.describe_access(request).await?.users {
+        users.entry(credential.user).or_default().push(credential.mechanism);
+    }
+    let json: Vec<_> = users.iter().map(|(name, ways)| json!({ "name": name, "mechanisms": ways })).collect();
+    context.done(&json!({ "users": json }), || {
+        let lines = users.iter().map(|(name, ways)| cells(&[name, &ways.join(", ")]));
+        table(&["name", "logs in with"], lines)
+    })
+}
+
+/// Reads a line that nobody sees.
+fn without_echo(read: impl FnOnce(&mut String) -> io::Result<usize>) -> io::Result<String> {
+    let (terminal, mut line) = (std::io::stdin(), String::new());
+    let before = tcgetattr(&terminal)?;
+    let mut hidden = before.clone();
+    hidden.local_modes.remove(LocalModes::ECHO);
+    tcsetattr(&terminal, OptionalActions::Now, &hidden)?;
+    let outcome = read(&mut line);
+    tcsetattr(&terminal, OptionalActions::Now, &before)?;
+    outcome.map(|_| line)
+}
+
+/// The password without the line break at its end. A person at a terminal is asked for it.
+fn read_password(file: Option<&Path>) -> Result<String, Failure> {
+    let text = match file {
+        Some(path) => std::fs::read_to_string(path)
+            .map_err(|error| Failure::new(Exit::Usage, format!("{}: {error}", path.display())))?,
+        None if std::io::stdin().is_terminal() => {
+            eprint!("New password: ");
+            let line = without_echo(|line| std::io::stdin().read_line(line))?;
+            eprintln!();
+            line
+        }
+        None => {
+            let mut text = String::new();
+            std::io::stdin().read_to_string(&mut text)?;
+            text
+        }
+    };
+    let password = text.trim_end_matches(['\r', '\n']);
+    if password.is_empty() {
+        return Err(Failure::new(Exit::Usage, "the new password is empty; --new-password-file names a file with it"));
+    }
+    Ok(password.to_owned())
+}
+
+async fn set(arguments: Set, context: &Context) -> Result<Exit, Failure> {
+    let Set { name, new_password_file, mechanism } = arguments;
+    if name.contains(':') {
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("name is {name:?}, allowed: no colon, which logins have behind it"),
+        ));
+    }
+    let password = read_password(new_password_file.as_deref())?;
+    let ways = mechanism.map_or(ScramMechanism::ALL.to_vec(), |way| vec![way]);
+    context.admin()?.set_password(&name, &password, &ways).await?;
+    context.done(&json!({ "name": name }), || format!("{name} can log in with the new password"))
+}
+
+async fn remove(names: Vec<String>, context: &Context) -> Result<Exit, Failure> {
+    let named = |user: &String| wire::Credential { user: user.clone(), ..Default::default() };
+    let remove = names.iter().map(named).collect();
+    context.admin()?.alter_users(wire::AlterUsersRequest { remove, ..Default::default() }).await?;
+    context.done(&json!({ "removed": names }), || format!("removed {}", names.join(", ")))
+}

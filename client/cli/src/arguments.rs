@@ -1,0 +1,122 @@
+//! Values of arguments as people type them: durations, starting points, `KEY=VALUE`, partitions.
+
+use client_core::consumer::Start;
+use std::fmt::{self, Display, Formatter};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use transport::clock::wall_ms;
+
+/// Reads a duration into ms: `500ms`, `90s`, `2m`, or a number of seconds.
+pub(super) fn duration_ms(text: &str) -> Result<u64, String> {
+    let seconds = text.parse::<u64>().map(Duration::from_secs);
+    let duration = seconds.or_else(|_| humantime::parse_duration(text));
+    let ms = duration.map_err(|e| format!("{e}; write 500ms, 10s, 2m or 1h"))?.as_millis();
+    u64::try_from(ms).ok().filter(|ms| *ms > 0).ok_or_else(|| "it must be longer than 0".to_owned())
+}
+
+/// Reads where to start: `earliest`, `latest`, an offset, `-2h` (ago), `@1700000000000` (ms since 1970) or `2026-11-21T10:00:00`
+/// (UTC).
+pub(super) fn start(text: &str) -> Result<Start, String> {
+    start_at(text, wall_ms())
+}
+
+fn start_at(text: &str, now_ms: i64) -> Result<Start, String> {
+    let allowed =
+        || "allowed: earliest, latest, an offset, -2h (ago), @MS (since 1970), 2026-11-21T10:00:00 (UTC)".to_owned();
+    match text {
+        "earliest" | "start" => return Ok(Start::Earliest),
+        "latest" | "end" => return Ok(Start::Latest),
+        _ => {}
+    }
+    if let Ok(offset) = text.parse() {
+        return Ok(Start::Offset(offset));
+    }
+    if let Some(ms) = text.strip_prefix('@') {
+        return ms.parse().map(Start::Time).map_err(|_| allowed());
+    }
+    if let Some(ago) = text.strip_prefix('-') {
+        let ago = duration_ms(ago).map_err(|_| allowed())?;
+        return Ok(Start::Time(now_ms.saturating_sub_unsigned(ago).max(0)));
+    }
+    let text = match text.len() {
+        10 => format!("{text}T00:00:00"),
+        16 => format!("{text}:00"),
+        _ => text.to_owned(),
+    };
+    let time: SystemTime = humantime::parse_rfc3339_weak(&text).map_err(|_| allowed())?;
+    Ok(Start::Time(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)))
+}
+
+/// Reads `KEY=VALUE`.
+pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err("it must be KEY=VALUE".to_owned()),
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct TopicPartition {
+    pub(super) topic: String,
+    pub(super) partition: u32,
+}
+
+impl Display for TopicPartition {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.topic, self.partition)
+    }
+}
+
+/// Reads `TOPIC/PARTITION`.
+pub(super) fn partition(text: &str) -> Result<TopicPartition, String> {
+    match maybe_partition(text)? {
+        (topic, Some(partition)) => Ok(TopicPartition { topic, partition }),
+        _ => Err("it must be TOPIC/PARTITION, such as orders/0".to_owned()),
+    }
+}
+
+/// Reads `TOPIC` or `TOPIC/PARTITION`.
+pub(super) fn maybe_partition(text: &str) -> Result<(String, Option<u32>), String> {
+    match text.rsplit_once('/') {
+        None if !text.is_empty() => Ok((text.to_owned(), None)),
+        Some((topic, number)) if !topic.is_empty() => {
+            let number = number.parse().map_err(|_| format!("{number} is not a partition number"))?;
+            Ok((topic.to_owned(), Some(number)))
+        }
+        _ => Err("it must be TOPIC or TOPIC/PARTITION".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_is_a_word_an_offset_or_a_time() {
+        let start = |text| start_at(text, 7_200_003);
+        assert_eq!(start("earliest"), Ok(Start::Earliest));
+        assert_eq!(start("17"), Ok(Start::Offset(17)));
+        assert_eq!(start("@5"), Ok(Start::Time(5)));
+        assert_eq!((start("-2h"), start("-3h")), (Ok(Start::Time(3)), Ok(Start::Time(0))));
+        assert_eq!(start("1970-01-02"), Ok(Start::Time(86_400_000)));
+        assert_eq!(start("1970-01-01T00:01"), Ok(Start::Time(60_000)));
+        assert_eq!(start("1970-01-01T00:00:01Z"), Ok(Start::Time(1_000)));
+        assert!(start("yesterday").unwrap_err().contains("allowed"));
+    }
+
+    #[test]
+    fn a_duration_has_a_unit_or_is_in_seconds() {
+        assert_eq!(duration_ms("3"), Ok(3_000));
+        assert_eq!(duration_ms("250ms"), Ok(250));
+        assert!(duration_ms("0").is_err());
+    }
+
+    #[test]
+    fn a_partition_is_a_topic_and_a_number() {
+        let read = partition("a/b/3").unwrap();
+        assert_eq!((read.topic.as_str(), read.partition), ("a/b", 3));
+        assert_eq!(maybe_partition("t"), Ok(("t".into(), None)));
+        for bad in ["t", "t/", "/3", "t/x"] {
+            assert!(partition(bad).is_err(), "{bad}");
+        }
+    }
+}

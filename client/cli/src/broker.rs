@@ -1,0 +1,277 @@
+//! `seawall broker`: lists, drains, shuts down and removes brokers; also how other commands print them. A drain is the broker's
+//! config `placement`: the commands set it, and the controllers carry it out.
+
+use super::arguments::duration_ms;
+use super::context::Context;
+use super::exit::{EXIT_CODES, Exit, Failure};
+use super::moves::{await_moves, blocked_json, blocked_text, cancel_moves};
+use super::output::{cells, confirm, endpoint, known, known_json, table, uuid};
+use clap::{Args, Subcommand};
+use client_core::Error;
+use client_core::admin::{Admin, wire};
+use client_core::limits::POLL_PAUSE_MS;
+use protocol::error::{ApiError, ErrorCode};
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::Instant;
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = EXIT_CODES)]
+pub enum Verb {
+    /// List brokers, and why some are not active
+    #[command(alias = "ls")]
+    List,
+    /// Move all replicas of a broker to other brokers
+    Drain(Drain),
+    /// End a drain, so that the broker gets replicas again
+    Undrain(Undrain),
+    /// Stop a broker after its leaders have moved to other brokers
+    Shutdown {
+        /// Broker id
+        id: u32,
+        /// Wait until it has stopped, for at most TIME (60s if not given)
+        #[arg(long, value_parser = duration_ms, value_name = "TIME", num_args = 0..=1, default_missing_value = "60s")]
+        wait: Option<u64>,
+        /// Stop it even if partitions become unavailable
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Remove a drained and stopped broker from the cluster
+    Remove {
+        /// Broker id
+        id: u32,
+        /// Remove it even if it has the only copy of deleted topics, which can then no longer be restored
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+const PLACEMENT: &str = protocol::metadata::configs::PLACEMENT;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The replicas are copied to other brokers, in the same data centre if possible, at the speed that the config
+reassignment.bytes.per.second permits. Ctrl-C ends only the command; the drain continues. To take the broker out of the
+cluster afterwards, use `seawall broker shutdown ID` and `seawall broker remove ID`."
+)]
+pub struct Drain {
+    /// Broker id
+    id: u32,
+    /// Do not wait until all replicas have moved
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// Wait for at most this long
+    #[arg(long, value_parser = duration_ms, value_name = "TIME", default_value = "24h")]
+    wait: u64,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Unfinished moves of single replicas from this broker are cancelled, even if somebody started them with
+`seawall partition move`. Moves of several replicas of a partition continue."
+)]
+pub struct Undrain {
+    /// Broker id
+    id: u32,
+    /// Do not cancel unfinished moves
+    #[arg(long)]
+    keep_moves: bool,
+}
+
+pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> {
+    match verb {
+        Verb::List => {
+            let cluster = context.admin()?.describe_cluster().await?;
+            let brokers: Vec<Value> = cluster.brokers.iter().map(to_json).collect();
+            context.done(&json!({ "brokers": brokers }), || text(&cluster.brokers))
+        }
+        Verb::Drain(arguments) => drain(arguments, context).await,
+        Verb::Undrain(arguments) => undrain(arguments, context).await,
+        Verb::Shutdown { id, wait, force, yes } => shutdown(id, wait, force, yes, context).await,
+        Verb::Remove { id, force, yes } => remove(id, force, yes, context).await,
+    }
+}
+
+async fn remove(id: u32, force: bool, yes: bool, context: &Context) -> Result<Exit, Failure> {
+    let plan = format!("This removes broker {id} from the cluster. If it starts again, it is a new, empty broker.");
+    confirm(&plan, yes)?;
+    let answer = context.admin()?.remove_broker(id, force).await?;
+    let document = json!({ "broker": id, "state": "removed", "batch_no": answer.batch_no });
+    context.done(&document, || format!("broker {id} removed"))
+}
+
+async fn shutdown(id: u32, wait: Option<u64>, force: bool, yes: bool, context: &Context) -> Result<Exit, Failure> {
+    let admin = context.admin()?;
+    let before = admin.describe_cluster().await?;
+    let broker = before.brokers.iter().find(|b| b.id == id).ok_or_else(|| unknown("shut down broker", id))?;
+    let plan =
+        format!("This stops broker {id}. Other brokers take over the {} partitions that it leads.", broker.leaders);
+    confirm(&plan, yes)?;
+    let answer = match force {
+        false => admin.shutdown_broker(id).await?,
+        true => admin.force_shutdown_broker(id).await.map_err(not_forced)?,
+    };
+    let mut state = "shutting down";
+    if let Some(wait_ms) = wait {
+        let deadline = Instant::now() + Duration::from_millis(wait_ms);
+        loop {
+            let cluster = admin.describe_cluster().await?;
+            match cluster.brokers.iter().find(|b| b.id == id) {
+                None => break,
+                Some(broker) if broker.state == "fenced" => break,
+                Some(broker) if Instant::now() >= deadline => {
+                    let text = format!("broker {id} is still {} and leads {} partitions", broker.state, broker.leaders);
+                    return Err(Failure::new(Exit::Unreachable, text).advise("`seawall broker list` says why"));
+                }
+                Some(_) => tokio::time::sleep(Duration::from_millis(POLL_PAUSE_MS)).await,
+            }
+        }
+        state = "stopped";
+    }
+    let document = json!({ "broker": id, "state": state, "batch_no": answer.batch_no });
+    context.done(&document, || format!("broker {id} {state}"))
+}
+
+/// Brokers of older builds lose the flag when they pass the command on.
+fn not_forced(error: Error) -> Failure {
+    let refused = error.code() == Some(ErrorCode::RefusedBySafetyRule);
+    let failure = Failure::from(error);
+    if refused {
+        return failure.advise("an older broker does not know --force: use -b to name a newer one, or a controller");
+    }
+    failure
+}
+
+fn unknown(request: &'static str, id: u32) -> Error {
+    let error = Box::new(ApiError::bad(ErrorCode::UnknownBroker, "broker", id, "a registered broker"));
+    Error::Refused { request, node: "the cluster".to_owned(), error }
+}
+
+/// Sets the broker's `placement`, or resets it.
+async fn set_placement(admin: &Admin, id: u32, value: Option<&str>) -> Result<(), Failure> {
+    let set: Vec<_> = value.iter().map(|value| (PLACEMENT.to_owned(), (*value).to_owned())).collect();
+    let unset: Vec<_> = if value.is_none() { vec![PLACEMENT.to_owned()] } else { Vec::new() };
+    admin.alter_configs(wire::ResourceKind::ResourceBroker, &id.to_string(), &set, &unset, false).await?;
+    Ok(())
+}
+
+async fn replicas(admin: &Admin, id: u32) -> Result<u32, Failure> {
+    let cluster = admin.describe_cluster().await?;
+    let broker = cluster.brokers.iter().find(|b| b.id == id).ok_or_else(|| unknown("drain broker", id))?;
+    Ok(broker.replicas)
+}
+
+async fn drain(arguments: Drain, context: &Context) -> Result<Exit, Failure> {
+    let Drain { id, no_wait, wait, yes } = arguments;
+    let admin = context.admin()?;
+    let before = replicas(&admin, id).await?;
+    confirm(&format!("This moves the {before} replicas of broker {id} to other brokers."), yes)?;
+    set_placement(&admin, id, Some("drain")).await?;
+    if !no_wait {
+        let leaves = |m: &wire::Moving| m.state.as_ref().is_some_and(|s| s.removing.contains(&id));
+        // Do not wait for replicas that no other broker can take: a broker has to be added first.
+        let more = |answer: &wire::ListReassignmentsResponse| {
+            let mine = answer.draining.iter().find(|d| d.broker_id == id);
+            mine.is_some_and(|d| d.replicas > d.blocked_total)
+        };
+        await_moves(&admin, wait, leaves, more).await?;
+    }
+    let answer = admin.list_reassignments().await?;
+    let blocked = answer.draining.into_iter().find(|d| d.broker_id == id).map(|d| d.blocked).unwrap_or_default();
+    let left = replicas(&admin, id).await?;
+    let document =
+        json!({ "broker": id, "replicas_before": before, "replicas": left, "blocked": blocked_json(&blocked) });
+    context.out.print(&document, || {
+        let text = match (left, no_wait) {
+            (0, _) => format!("broker {id} has no replicas left; `seawall broker shutdown {id}` stops it"),
+            (_, true) => {
+                format!("{left} replicas of broker {id} are being moved; `seawall partition status` shows the progress")
+            }
+            _ => format!("broker {id} still has {left} replicas"),
+        };
+        text + &blocked_text(&blocked)
+    })?;
+    Ok(if no_wait || left == 0 { Exit::Ok } else { Exit::Partial })
+}
+
+/// Whether a drain of the broker may have started this move: one replica moves from it to one other broker.
+fn drains(state: &wire::PartitionState, id: u32) -> bool {
+    state.removing == [id] && state.adding.len() == 1
+}
+
+async fn undrain(arguments: Undrain, context: &Context) -> Result<Exit, Failure> {
+    let Undrain { id, keep_moves } = arguments;
+    let admin = context.admin()?;
+    replicas(&admin, id).await?;
+    set_placement(&admin, id, None).await?;
+    let cancelled = if keep_moves {
+        0
+    } else {
+        // A move that has ended in the meantime is an error here, and does not count.
+        cancel_moves(&admin, |state| drains(state, id)).await?.iter().filter(|r| r.error.is_none()).count()
+    };
+    let left = replicas(&admin, id).await?;
+    let document = json!({ "broker": id, "replicas": left, "taken_back": cancelled });
+    context.done(&document, || {
+        format!("broker {id} gets replicas again; it has {left}, and {cancelled} moves were cancelled")
+    })
+}
+
+/// A table of brokers, followed by the reasons why some are not active.
+pub(super) fn text(brokers: &[wire::BrokerDescription]) -> String {
+    let row = |b: &wire::BrokerDescription| {
+        let (address, contact) = (endpoint(b.client.as_ref()), known(b.last_contact_ms));
+        cells(&[&b.id, &b.state, &b.locality, &address, &b.leaders, &b.replicas, &b.epoch, &contact])
+    };
+    let columns = ["id", "state", "locality", "address", "leaders", "replicas", "epoch", "contact ms"];
+    let mut text = table(&columns, brokers.iter().map(row));
+    for broker in brokers.iter().filter(|b| !b.why.is_empty()) {
+        text.push_str(&format!("\n\nbroker {} is {}:", broker.id, broker.state));
+        broker.why.iter().for_each(|why| text.push_str(&format!("\n  {why}")));
+    }
+    text
+}
+
+pub(super) fn to_json(b: &wire::BrokerDescription) -> Value {
+    json!({
+        "id": b.id,
+        "state": b.state,
+        "epoch": b.epoch,
+        "client": endpoint(b.client.as_ref()),
+        "internal": endpoint(b.internal.as_ref()),
+        "locality": b.locality,
+        "leaders": b.leaders,
+        "replicas": b.replicas,
+        "last_contact_ms": known_json(b.last_contact_ms),
+        "applied_batch_no": b.applied_batch_no,
+        "incarnation": uuid(&b.incarnation),
+        "why": b.why,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drain_moves_one_replica_to_one_broker() {
+        let state = |adding: &[u32], removing: &[u32]| wire::PartitionState {
+            adding: adding.to_vec(),
+            removing: removing.to_vec(),
+            ..wire::PartitionState::default()
+        };
+        assert!(drains(&state(&[4], &[1]), 1));
+        for others in [state(&[4, 5], &[1, 2]), state(&[4], &[2]), state(&[], &[1])] {
+            assert!(!drains(&others, 1), "{others:?}");
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! `seawall consume`: prints the records of a topic.
+
+use super::arguments::{pair, start};
+use super::context::Context;
+use super::exit::{Exit, Failure};
+use super::format::{LANGUAGE, RecordFormat};
+use clap::Args;
+use client_core::Error;
+use client_core::config::{ConsumerConfig, OffsetReset};
+use client_core::consumer::{Consumer, ConsumerRecord, Start};
+use client_core::limits::AUTO_COMMIT_INTERVAL_MS;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{BufWriter, Write};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
+
+const HELP: &str = "\
+--from takes earliest, latest, an offset, a time ago (-2h), ms since 1970 (@1700000000000) or a UTC time
+(2026-11-21T10:00:00). Without --until-end or --count the command waits for new records until Ctrl-C.
+With --group, several commands share the partitions. Each begins where the group has stopped; --from says where a new group
+begins, earliest or latest. What was printed is committed. With -X group.instance.id=NAME a command gets the same partitions
+again if it is back within the session timeout (45 s by default).
+With -o json each record is a JSON object on one line; binary keys and values are in key_base64 and value_base64.";
+
+const EXAMPLES: &str = "\
+Examples:
+  seawall consume orders --from earliest --until-end
+  seawall consume orders --partition 3 --from -15m --format '%p %o %k=%v\\n'
+  seawall consume orders --group billing --from earliest
+
+Exit codes: 0 done, 4 no such topic or partition, 7 no answer in time, 2 wrong usage, 1 other";
+
+/// What follows the options in `--help`.
+pub(super) fn help() -> String {
+    format!("{HELP}\n\n{LANGUAGE}\n\n{EXAMPLES}")
+}
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// The topic to read
+    topic: String,
+    /// Read only this partition; can be repeated
+    #[arg(short, long = "partition", value_name = "N")]
+    partitions: Vec<u32>,
+    /// Read as a member of this consumer group
+    #[arg(short, long, conflicts_with_all = ["partitions", "until_end"], value_name = "NAME")]
+    group: Option<String>,
+    /// Where to start: earliest, latest, an offset or a time
+    #[arg(short, long, value_parser = start, default_value = "latest", allow_hyphen_values = true, value_name = "START")]
+    from: Start,
+    /// Stop at the current end of each partition
+    #[arg(short = 'e', long)]
+    until_end: bool,
+    /// Stop after this many records
+    #[arg(short = 'n', long, value_name = "N")]
+    count: Option<u64>,
+    /// Leave out records of transactions that are open or aborted
+    #[arg(long)]
+    committed: bool,
+    /// Skip records that cannot be decoded, with a warning, instead of stopping
+    #[arg(long)]
+    skip_undecodable: bool,
+    /// How to print a record, such as '%k=%v\n'
+    #[arg(short = 'F', long, value_parser = RecordFormat::parse, value_name = "FORMAT")]
+    format: Option<RecordFormat>,
+    /// Set a consumer option by its Kafka name, such as fetch.max.wait.ms=100; can be repeated
+    #[arg(short = 'X', value_parser = pair, value_name = "KEY=VALUE")]
+    options: Vec<(String, String)>,
+}
+
+pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit, Failure> {
+    // Records at the starting point may be deleted before they are fetched. Then start at the first record that is left.
+    let mut config = ConsumerConfig::with_client(context.client_config()?).offset_reset(OffsetReset::Earliest);
+    if arguments.group.is_some() {
+        config = config.new_groups_start_at_end(begins_at_end(arguments.from)?);
+        // An automatic commit would include records that were received but are not printed yet.
+        config = config.set("enable.auto.commit", "false")?;
+    }
+    if arguments.committed {
+        config = config.set("isolation.level", "read_committed")?;
+    }
+    for (key, value) in &arguments.options {
+        config = config.set(key, value)?;
+    }
+    let mut consumer = Consumer::with_reports(config, Arc::new(|skipped| eprintln!("warning: {skipped}")));
+    let partitions = (!arguments.partitions.is_empty()).then_some(arguments.partitions.as_slice());
+    let (topic, start) = (arguments.topic.as_str(), arguments.from);
+    let ends = match arguments.until_end {
+        true => Some(ends(&consumer, topic, partitions, start).await?),
+        false => None,
+    };
+    let wanted: Option<Vec<u32>> = ends.as_ref().map(|ends| ends.keys().copied().collect());
+    if wanted.as_ref().is_some_and(Vec::is_empty) || arguments.count == Some(0) {
+        return Ok(Exit::Ok);
+    }
+    match &arguments.group {
+        Some(group) => {
+            // A group would wait for a topic that does not exist, but a person has mistyped its name.
+            consumer.offsets(topic, Some(&[]), start).await?;
+            consumer.subscribe(topic, group).await?;
+        }
+        None => drop(consumer.assign(topic, wanted.as_deref().or(partitions), start).await?),
+    }
+    let format = (!context.out.is_json()).then(|| arguments.format.unwrap_or_default());
+    let commits = arguments.group.as_ref().map(|_| Instant::now() + COMMIT_INTERVAL);
+    let stop = Stop { ends, left: arguments.count, skip_undecodable: arguments.skip_undecodable, commits };
+    let no_signals = |error| Failure::new(Exit::Other, format!("cannot listen to signals: {error}"));
+    let mut terminated = signal(SignalKind::terminate()).map_err(no_signals)?;
+    let outcome = tokio::select! {
+        outcome = print_records(&mut consumer, topic, format.as_ref(), stop) => outcome,
+        _ = tokio::signal::ctrl_c() => Ok(()),
+        _ = terminated.recv() => Ok(()),
+    };
+    let committed = match &arguments.group {
+        Some(_) if outcome.is_ok() => consumer.commit().await,
+        _ => Ok(()),
+    };
+    consumer.close().await?;
+    outcome?;
+    committed?;
+    Ok(Exit::Ok)
+}
+
+/// Whether a new group begins at the end of the topic.
+fn begins_at_end(from: Start) -> Result<bool, Failure> {
+    match from {
+        Start::Latest => Ok(true),
+        Start::Earliest => Ok(false),
+        Start::Offset(_) | Start::Time(_) => {
+            let failure = Failure::new(Exit::Usage, "with --group, --from can only be earliest or latest");
+            Err(failure.advise("`seawall group reset-offsets` moves a group to an offset or a time"))
+        }
+    }
+}
+
+/// The current end of each partition that has records from `start` on.
+async fn ends(
+    consumer: &Consumer,
+    topic: &str,
+    partitions: Option<&[u32]>,
+    start: Start,
+) -> Result<BTreeMap<u32, u64>, Failure> {
+    let latest = consumer.offsets(topic, partitions, Start::Latest).await?;
+    if !latest.unleased.is_empty() {
+        let partitions: Vec<String> = latest.unleased.iter().map(u32::to_string).collect();
+        eprintln!(
+            "warning: {topic}, partitions {}: the leaders do not reach a controller, so there may be newer records elsewhere",
+            partitions.join(",")
+        );
+    }
+    let begin = match start {
+        Start::Offset(_) => consumer.offsets(topic, partitions, Start::Earliest).await?.found,
+        start => consumer.offsets(topic, partitions, start).await?.found,
+    };
+    let begins = |partition: &u32| match (start, begin.get(partition).copied().flatten()) {
+        (Start::Offset(offset), first) => Some(offset.max(first.unwrap_or(0))),
+        (_, first) => first,
+    };
+    let end = |(partition, end): (u32, Option<u64>)| {
+        let end = end?;
+        begins(&partition).filter(|begin| *begin < end).map(|_| (partition, end))
+    };
+    Ok(latest.found.into_iter().filter_map(end).collect())
+}
+
+struct Stop {
+    /// Ends that are not reached yet, by partition.
+    ends: Option<BTreeMap<u32, u64>>,
+    /// Number of records to print.
+    left: Option<u64>,
+    skip_undecodable: bool,
+    /// When a member of a group next commits what was printed.
+    commits: Option<Instant>,
+}
+
+/// Prints records until it is time to stop, as JSON without a `format`. All that was printed is flushed before a wait, and at the end.
+async fn print_records(
+    consumer: &mut Consumer,
+    topic: &str,
+    format: Option<&RecordFormat>,
+    mut stop: Stop,
+) -> Result<(), Failure> {
+    let mut out = BufWriter::with_capacity(256 * 1024, std::io::stdout());
+    loop {
+        if stop.commits.is_some_and(|due| due <= Instant::now()) {
+            out.flush()?;
+            if let Err(error) = consumer.commit().await {
+                eprintln!("warning: the group may read some records again: {error}");
+            }
+            stop.commits = Some(Instant::now() + COMMIT_INTERVAL);
+        }
+        let next = match consumer.try_recv() {
+            Some(next) => next,
+            None => {
+                out.flush()?;
+                // An end can be reached without a record at it: a marker may be there, or records were deleted.
+                if stop.reached(|p| consumer.position(topic, p)) {
+                    break;
+                }
+                if stop.ends.is_none() && stop.commits.is_none() {
+                    consumer.recv().await
+                } else {
+                    match tokio::time::timeout(CHECK_INTERVAL, consumer.recv()).await {
+                        Ok(next) => next,
+                        Err(_) => continue,
+                    }
+                }
+            }
+        };
+        let record = match next {
+            Err(Error::Undecodable { partition, offset, next, error, .. }) if stop.skip_undecodable => {
+                eprintln!(
+                    "warning: {topic}/{partition}: skipped offsets {offset} to {}: {error}",
+                    next.saturating_sub(1)
+                );
+                consumer.seek(topic, partition, Start::Offset(next));
+                continue;
+            }
+            next => next?,
+        };
+        let beyond =
+            stop.ends.as_ref().is_some_and(|ends| ends.get(&record.partition).is_none_or(|end| record.offset >= *end));
+        if !beyond {
+            match format {
+                Some(format) => format.print(&record, &mut out)?,
+                None => writeln!(out, "{}", record_json(&record))?,
+            }
+            if let Some(left) = &mut stop.left {
+                *left -= 1;
+                if *left == 0 {
+                    break;
+                }
+            }
+        }
+        if stop.passed(&record) {
+            break;
+        }
+    }
+    out.flush()?;
+    Ok(())
+}
+
+/// How often positions are compared with the ends, and commits made, while no record comes.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time between two commits.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(AUTO_COMMIT_INTERVAL_MS);
+
+impl Stop {
+    /// Takes note of a record. Returns whether all ends are reached.
+    fn passed(&mut self, record: &ConsumerRecord) -> bool {
+        let Some(ends) = &mut self.ends else { return false };
+        if ends.get(&record.partition).is_some_and(|end| record.offset + 1 >= *end) {
+            ends.remove(&record.partition);
+        }
+        ends.is_empty()
+    }
+
+    /// Returns whether the positions have reached all ends.
+    fn reached(&mut self, position: impl Fn(u32) -> Option<u64>) -> bool {
+        let Some(ends) = &mut self.ends else { return false };
+        ends.retain(|partition, end| position(*partition).is_none_or(|at| at < *end));
+        ends.is_empty()
+    }
+}
+
+fn record_json(record: &ConsumerRecord) -> Value {
+    let mut document = json!({
+        "topic": &*record.topic,
+        "partition": record.partition,
+        "offset": record.offset,
+        "timestamp": record.timestamp,
+        "leader_epoch": record.leader_epoch,
+    });
+    put(&mut document, "key", record.key.as_deref());
+    put(&mut document, "value", record.value.as_deref());
+    if !record.headers.is_empty() {
+        let header = |h: &client_core::RecordHeader| {
+            let mut entry = json!({ "key": h.key });
+            put(&mut entry, "value", h.value.as_deref());
+            entry
+        };
+        document["headers"] = record.headers.iter().map(header).collect();
+    }
+    document
+}
+
+/// Adds bytes as text, or in base64 as `NAME_base64` if they are not UTF-8.
+fn put(document: &mut Value, name: &str, bytes: Option<&[u8]>) {
+    match bytes.map(|b| (std::str::from_utf8(b), b)) {
+        None => document[name] = Value::Null,
+        Some((Ok(text), _)) => document[name] = text.into(),
+        Some((Err(_), bytes)) => document[format!("{name}_base64")] = base64(bytes).into(),
+    }
+}
+
+fn base64(bytes: &[u8]) -> String {
+    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
+    for chunk in bytes.chunks(3) {
+        let word = chunk.iter().fold(0_u32, |word, byte| word << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
+        for digit in 0..4 {
+            let letter = LETTERS[(word >> (18 - 6 * digit)) as usize & 63];
+            out.push(if digit <= chunk.len() { char::from(letter) } else { '=' });
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(partition: u32, offset: u64, value: &'static [u8]) -> ConsumerRecord {
+        ConsumerRecord {
+            topic: "t".into(),
+            partition,
+            offset,
+            timestamp: 5,
+            leader_epoch: Some(1),
+            key: None,
+            value: Some(value.into()),
+            headers: vec![],
+        }
+    }
+
+    #[test]
+    fn json_has_text_or_base64_or_null() {
+        let text = record_json(&record(0, 1, b"a\"b")).to_string();
+        assert_eq!(
+            text,
+            r#"{"key":null,"leader_epoch":1,"offset":1,"partition":0,"timestamp":5,"topic":"t","value":"a\"b"}"#
+        );
+        let document = record_json(&record(0, 1, &[0xff, 0, 1, 2]));
+        assert_eq!(document["value_base64"], "/wABAg==");
+        assert_eq!(base64(b"Man"), "TWFu");
+        assert_eq!(base64(b"Ma"), "TWE=");
+    }
+
+    #[test]
+    fn a_new_group_begins_at_an_end_of_the_topic() {
+        assert!(begins_at_end(Start::Latest).is_ok_and(|at_end| at_end));
+        assert!(begins_at_end(Start::Earliest).is_ok_and(|at_end| !at_end));
+        assert_eq!(begins_at_end(Start::Offset(5)).unwrap_err().exit, Exit::Usage);
+    }
+
+    #[test]
+    fn ends_are_reached_by_records_or_by_positions() {
+        let mut stop =
+            Stop { ends: Some([(0, 10), (1, 5)].into()), left: None, skip_undecodable: false, commits: None };
+        assert!(!stop.passed(&record(0, 8, b"")));
+        assert!(!stop.passed(&record(0, 9, b"")));
+        assert!(!stop.reached(|_| Some(4)));
+        assert!(stop.reached(|_| Some(5)));
+        assert!(
+            !Stop { ends: None, left: None, skip_undecodable: false, commits: None }.passed(&record(0, 9, b"")),
+            "without ends it never stops"
+        );
+    }
+}

@@ -1,0 +1,176 @@
+//! How commands print: tables for people, JSON for programs. The output is the same on a terminal and in a pipe.
+
+use super::exit::{Exit, Failure};
+use clap::ValueEnum;
+use client_core::admin::wire_common::{self, Endpoint};
+use protocol::error::ApiError;
+use serde_json::{Value, json};
+use std::fmt::Display;
+use std::io::{IsTerminal, Write};
+
+/// The format of the output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// Text and tables.
+    Table,
+    /// A JSON document.
+    Json,
+}
+
+/// Prints to stdout.
+#[derive(Debug, Clone, Copy)]
+pub struct Output {
+    format: Format,
+}
+
+impl Output {
+    /// Prints in this format.
+    pub fn new(format: Format) -> Self {
+        Self { format }
+    }
+
+    /// Whether the output is JSON.
+    pub fn is_json(self) -> bool {
+        self.format == Format::Json
+    }
+
+    /// Prints the JSON document or the text, as the format says.
+    pub fn print(self, json: &Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        let text = match self.format {
+            Format::Json => format!("{json:#}"),
+            Format::Table => text(),
+        };
+        let mut out = std::io::stdout().lock();
+        writeln!(out, "{}", text.trim_end())?;
+        out.flush()?;
+        Ok(())
+    }
+}
+
+/// A table with a head in capitals.
+pub(super) fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    columns(head.iter().map(|name| name.to_uppercase()).collect(), rows.collect())
+}
+
+/// Rows in aligned columns, those of numbers to the right. Each row has a cell for each name in the head.
+pub fn columns(head: Vec<String>, rows: Vec<Vec<String>>) -> String {
+    let is_number = |row: &Vec<String>, at: usize| row[at] == "unknown" || row[at].bytes().all(|b| b.is_ascii_digit());
+    let right: Vec<bool> = (0..head.len()).map(|at| rows.iter().all(|row| is_number(row, at))).collect();
+    let lines = [vec![head], rows].concat();
+    let width = |at: usize| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..right.len()).map(width).collect();
+    let aligned = |line: &Vec<String>| {
+        let cells = line.iter().zip(&widths).zip(&right);
+        let cells = cells.map(|((cell, width), right)| match right {
+            true => format!("{cell:>width$}"),
+            false => format!("{cell:<width$}"),
+        });
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    };
+    lines.iter().map(aligned).collect::<Vec<_>>().join("\n")
+}
+
+/// The cells of a row of a table.
+pub fn cells(values: &[&dyn Display]) -> Vec<String> {
+    values.iter().map(ToString::to_string).collect()
+}
+
+/// A number of bytes, such as `1.50 MiB`.
+pub(super) fn size(bytes: u64) -> String {
+    let units = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let mut scaled = (bytes as f64, "B");
+    for unit in units {
+        if scaled.0 >= 1_024.0 {
+            scaled = (scaled.0 / 1_024.0, unit);
+        }
+    }
+    if bytes < 1_024 { format!("{bytes} B") } else { format!("{:.2} {}", scaled.0, scaled.1) }
+}
+
+/// `key: value` lines, aligned.
+pub(super) fn facts(lines: &[(&str, String)]) -> String {
+    let width = lines.iter().map(|(key, _)| key.len()).max().unwrap_or(0) + 1;
+    lines.iter().map(|(key, value)| format!("{:width$}  {value}\n", format!("{key}:"))).collect()
+}
+
+/// Broker ids as `1,2,3`; `-` if there are none.
+pub(super) fn ids(list: &[u32]) -> String {
+    if list.is_empty() { "-".to_owned() } else { list.iter().map(u32::to_string).collect::<Vec<_>>().join(",") }
+}
+
+/// A broker id; `none` for 0.
+pub(super) fn id(id: u32) -> String {
+    if id == 0 { "none".to_owned() } else { id.to_string() }
+}
+
+/// A number; null for 0.
+pub(super) fn id_json(id: u32) -> Value {
+    if id == 0 { Value::Null } else { id.into() }
+}
+
+/// A number; `unknown` for -1.
+pub(super) fn known(number: i64) -> String {
+    if number < 0 { "unknown".to_owned() } else { number.to_string() }
+}
+
+/// A number; null for -1.
+pub(super) fn known_json(number: i64) -> Value {
+    if number < 0 { Value::Null } else { number.into() }
+}
+
+/// 16 bytes as a uuid; nothing for other bytes.
+pub(super) fn uuid(bytes: &[u8]) -> String {
+    uuid::Uuid::from_slice(bytes).map_or_else(|_| String::new(), |id| id.to_string())
+}
+
+/// `HOST:PORT`; `-` if missing.
+pub(super) fn endpoint(endpoint: Option<&Endpoint>) -> String {
+    match endpoint {
+        Some(Endpoint { host, port }) if host.contains(':') => format!("[{host}]:{port}"),
+        Some(Endpoint { host, port }) => format!("{host}:{port}"),
+        None => "-".to_owned(),
+    }
+}
+
+pub(super) fn error_json(error: Option<&wire_common::Error>) -> Value {
+    error.cloned().map_or(Value::Null, |error| {
+        let error = ApiError::from(error);
+        json!({ "code": error.code.name(), "message": error.message })
+    })
+}
+
+/// Prints the plan and asks for a confirmation, unless `yes` was given or no person sits at a terminal. Fails if the answer is no.
+pub(super) fn confirm(plan: &str, yes: bool) -> Result<(), Failure> {
+    eprintln!("{plan}");
+    if yes || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return Ok(());
+    }
+    eprint!("Continue? [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    if matches!(answer.trim(), "y" | "Y" | "yes") {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Refused, "not confirmed; nothing was done"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_aligned_without_trailing_blanks() {
+        let text = table(&["name", "n"], [cells(&[&"a", &5]), cells(&[&"bcd", &10])].into_iter());
+        assert_eq!(text, "NAME   N\na      5\nbcd   10");
+        assert_eq!(columns(vec!["P50 ms".into(), String::new()], vec![cells(&[&"0.5", &"ok"])]), "P50 ms\n0.5     ok");
+        assert_eq!(facts(&[("a", "1".into()), ("long", "2".into())]), "a:     1\nlong:  2\n");
+    }
+
+    #[test]
+    fn sizes_have_a_unit_that_fits() {
+        assert_eq!(
+            [0, 1_023, 1_024, 1_572_864, 5 << 40].map(size),
+            ["0 B", "1023 B", "1.00 KiB", "1.50 MiB", "5.00 TiB"]
+        );
+    }
+}

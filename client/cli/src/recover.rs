@@ -1,0 +1,288 @@
+//! `seawall quorum recover`: asks all reachable nodes for their metadata, shows what can be saved, and prepares the metadata of a new
+//! incarnation of the cluster. Every node that answers has to consent to the recovery, so that there cannot be two at a time.
+
+mod verdict;
+
+use super::context::{Context, Globals};
+use super::exit::{Exit, Failure};
+use super::output::{Output, cells, confirm, facts, table, uuid};
+use clap::Args;
+use client_core::config::{ClientConfig, show_address};
+use client_core::limits::{RECOVERY_NODES_MAX, RECOVERY_QUIET_MS, RECOVERY_TIMEOUT_MS};
+use client_core::nodes::{Node, Nodes};
+use protocol::error::ErrorCode;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::Endpoint;
+use protocol::metadata::recovery::{begin_again, next_incarnation};
+use protocol::rpc::convert::endpoint;
+use protocol::rpc::pb::recovery::v1::{SurveyRequest, SurveyResponse};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+use uuid::Uuid;
+use verdict::{Log, Plan, Refusal, Survivor, decide, voters};
+
+pub(super) const HELP: &str = "\
+Use this if so many controllers lost their disks that the others cannot elect a leader. Brokers have a copy of the metadata.
+  1. Without --execute nothing is changed: the command shows what each node has, and what can be saved. Give the address of any
+     broker or controller that is running, and do not restart brokers.
+  2. Run it with --execute on the machine of a new controller, with that controller's configuration file and an empty data.dir.
+  3. Start that controller. Brokers join it by themselves and keep their records. Then add the other controllers.";
+
+/// Options of `quorum recover`.
+#[derive(Debug, Clone, Args)]
+pub struct Arguments {
+    /// Only show what can be saved (the default)
+    #[arg(long)]
+    dry_run: bool,
+    /// Recover the cluster: create the data directory of its first new controller
+    #[arg(long, conflicts_with = "dry_run", requires = "config")]
+    pub execute: bool,
+    /// Configuration file of the new controller
+    #[arg(long, value_name = "FILE", requires = "execute")]
+    pub config: Option<PathBuf>,
+    /// Override a key of that file; can be repeated
+    #[arg(short = 'X', value_name = "KEY=VALUE", requires = "execute")]
+    pub overrides: Vec<String>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Why a node of an older release does not answer.
+const TOO_OLD: &str = "its release is too old to be asked";
+
+/// The nodes that answered, and for the others their address and the error.
+struct Survivors {
+    answers: Vec<(Node, SurveyResponse)>,
+    silent: Vec<(String, String)>,
+}
+
+/// Asks the bootstrap nodes and all nodes that they know. If `recovery` is not empty, it also asks for consent to that recovery.
+async fn ask_survivors(config: &ClientConfig, recovery: &str) -> Survivors {
+    let nodes = Nodes::new(config.connects(), config.connect_timeout_ms().min(RECOVERY_TIMEOUT_MS));
+    let mut survivors = Survivors { answers: Vec::new(), silent: Vec::new() };
+    let mut known: BTreeSet<Endpoint> = config.bootstrap().iter().cloned().collect();
+    let mut next: Vec<Endpoint> = known.iter().cloned().collect();
+    while !next.is_empty() {
+        let requests = next.drain(..).map(|address| {
+            let node = nodes.node(&address);
+            let request = SurveyRequest { recovery: recovery.to_owned() };
+            async move {
+                let node = node.map_err(|error| (show_address(&address), error))?;
+                let answer = node.survey(request, Duration::from_millis(RECOVERY_TIMEOUT_MS)).await;
+                answer.map(|answer| (node, answer)).map_err(|error| (show_address(&address), error))
+            }
+        });
+        for outcome in futures_util::future::join_all(requests).await {
+            match outcome {
+                Ok((node, answer)) => {
+                    for other in answer.others.iter().filter_map(|o| endpoint("others", Some(o.clone())).ok()) {
+                        if known.len() < RECOVERY_NODES_MAX && known.insert(other.clone()) {
+                            next.push(other);
+                        }
+                    }
+                    // A node may have answered before at another of its addresses.
+                    let same = |(_, other): &(Node, SurveyResponse)| {
+                        (other.controller_id, other.broker_id, &other.directory)
+                            == (answer.controller_id, answer.broker_id, &answer.directory)
+                    };
+                    if !survivors.answers.iter().any(same) {
+                        survivors.answers.push((node, answer));
+                    }
+                }
+                Err((address, error)) => {
+                    let too_old = error.code == ErrorCode::InvalidRequest;
+                    let why = if too_old { TOO_OLD.to_owned() } else { error.message };
+                    survivors.silent.push((address, why));
+                }
+            }
+        }
+    }
+    survivors.answers.sort_by_key(|(_, a)| (a.controller_id == 0, a.controller_id, a.broker_id));
+    survivors
+}
+
+fn name(answer: &SurveyResponse) -> String {
+    match answer.controller_id {
+        0 => format!("broker {}", answer.broker_id),
+        id => format!("controller {id}"),
+    }
+}
+
+fn survivor((node, answer): &(Node, SurveyResponse)) -> Survivor {
+    let directory = |bytes: &[u8]| Uuid::from_slice(bytes).unwrap_or_default();
+    let log = (answer.controller_id > 0).then(|| Log {
+        voter: (answer.controller_id, directory(&answer.directory)),
+        active: answer.active,
+        last: (answer.last_term, answer.last_index),
+        voter_sets: answer
+            .voter_sets
+            .iter()
+            .map(|set| set.voters.iter().map(|v| (v.id, directory(&v.directory))).collect())
+            .collect(),
+    });
+    Survivor {
+        name: name(answer),
+        address: node.address(),
+        incarnation: answer.cluster.as_ref().map_or(0, |c| c.incarnation),
+        batch_no: answer.batch_no,
+        hashes: answer.chain_hashes.clone(),
+        complete_ms_ago: u64::try_from(answer.complete_ms_ago).ok(),
+        log,
+    }
+}
+
+struct Assessment {
+    nodes: Vec<Survivor>,
+    decided: Result<Plan, Refusal>,
+    verdict: String,
+}
+
+/// Assesses the nodes. Fails if they belong to different clusters.
+fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
+    let clusters: BTreeSet<String> =
+        survivors.answers.iter().filter_map(|(_, a)| a.cluster.as_ref()).map(|c| uuid(&c.cluster_id)).collect();
+    if clusters.len() > 1 {
+        let list = clusters.into_iter().collect::<Vec<_>>().join(", ");
+        return Err(Failure::new(Exit::Usage, format!("these nodes belong to different clusters: {list}")));
+    }
+    let nodes: Vec<_> = survivors.answers.iter().map(survivor).collect();
+    let mut decided = decide(&nodes, RECOVERY_QUIET_MS);
+    let old = survivors.silent.iter().find(|(_, why)| why == TOO_OLD);
+    if let (Ok(_), Some((address, _))) = (&decided, old) {
+        decided =
+            Err(Refusal::Alive(format!("the node at {address} is of an older release: upgrade or stop it first")));
+    }
+    let verdict = match &decided {
+        Ok(plan) => {
+            let source = format!("{} has the newest metadata", nodes[plan.source].name);
+            match (plan.lossless, plan.complete_ms_ago) {
+                (true, _) => format!("{source}; nothing is lost: every majority of the controllers has a survivor"),
+                (false, Some(ago)) => format!("{source}; changes confirmed after {} may be missing", at(ago)),
+                (false, None) => format!("{source}; changes may be missing, and it is not known since when"),
+            }
+        }
+        Err(Refusal::Alive(why)) => format!("nothing to recover: {why}"),
+        Err(Refusal::NoSurvivor) => "no node that answers has metadata: start the remaining brokers and controllers, \
+            or give the address of one that is running"
+            .to_owned(),
+        Err(Refusal::Rivals(why)) => format!("there were two recoveries: {why}; stop the nodes of one and empty them"),
+    };
+    Ok(Assessment { nodes, decided, verdict })
+}
+
+/// The time so many milliseconds ago, in whole seconds.
+fn at(ms_ago: u64) -> String {
+    let then = SystemTime::now().checked_sub(Duration::from_millis(ms_ago)).unwrap_or(SystemTime::UNIX_EPOCH);
+    humantime::format_rfc3339_seconds(then).to_string()
+}
+
+fn show(out: Output, assessment: &Assessment, survivors: &Survivors) -> Result<(), Failure> {
+    let Assessment { nodes, decided, verdict } = assessment;
+    let since = |n: &Survivor| n.complete_ms_ago.map(at);
+    let document = |n: &Survivor| {
+        json!({ "node": n.name, "address": n.address, "incarnation": n.incarnation, "batch_no": n.batch_no,
+            "last_term": n.log.as_ref().map(|l| l.last.0), "last_index": n.log.as_ref().map(|l| l.last.1),
+            "complete_at": since(n) })
+    };
+    let documents: Vec<Value> = nodes.iter().map(document).collect();
+    let silent: Vec<Value> = survivors.silent.iter().map(|(at, why)| json!({ "address": at, "why": why })).collect();
+    let document = json!({ "recoverable": decided.is_ok(), "verdict": verdict, "nodes": documents, "silent": silent });
+    out.print(&document, || {
+        let row = |n: &Survivor| {
+            let log = n.log.as_ref().map_or("-".to_owned(), |l| format!("term {}, entry {}", l.last.0, l.last.1));
+            let since = since(n).unwrap_or_else(|| "unknown".to_owned());
+            cells(&[&n.name, &n.address, &n.incarnation, &n.batch_no, &log, &since])
+        };
+        let head = ["node", "address", "incarnation", "batch", "log ends at", "complete at"];
+        let mut text = table(&head, nodes.iter().map(row));
+        for (address, why) in &survivors.silent {
+            text.push_str(&format!("\n{address} did not answer: {why}"));
+        }
+        format!("{}\n{text}", facts(&[("verdict", verdict.clone())]))
+    })
+}
+
+/// Shows what can be saved, and changes nothing.
+pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
+    let survivors = ask_survivors(&context.client_config()?, "").await;
+    let assessment = assess(&survivors)?;
+    show(context.out, &assessment, &survivors)?;
+    if assessment.decided.is_err() {
+        return Ok(Exit::ConditionFalse);
+    }
+    eprintln!("next: `seawall quorum recover --execute --config FILE` on the machine of a new controller");
+    Ok(Exit::Ok)
+}
+
+fn refused(text: String) -> Failure {
+    Failure::new(Exit::Refused, text)
+}
+
+/// Asks all nodes for their consent. A node that consented refuses other recoveries for ten minutes, so they are first asked again
+/// whether the recovery is still allowed.
+async fn agree(ask: impl AsyncFn(&str) -> Survivors, recovery: &str) -> Result<(Survivors, Plan), Failure> {
+    allowed(&ask("").await, recovery)?;
+    let survivors = ask(recovery).await;
+    let plan = allowed(&survivors, recovery)?;
+    if let Some((_, other)) = survivors.answers.iter().find(|(_, a)| a.consented_to != recovery) {
+        return Err(refused(format!("{} does not consent to the recovery", name(other))));
+    }
+    Ok((survivors, plan))
+}
+
+/// The plan, unless the state of the nodes or another recovery forbids it.
+fn allowed(survivors: &Survivors, recovery: &str) -> Result<Plan, Failure> {
+    let Assessment { decided, verdict, .. } = assess(survivors)?;
+    let plan = decided.map_err(|_| refused(verdict))?;
+    let rival = |a: &SurveyResponse| !a.consented_to.is_empty() && a.consented_to != recovery;
+    if let Some((_, other)) = survivors.answers.iter().find(|(_, a)| rival(a)) {
+        let text = format!("another recovery is running, by {}: {} consented to it", other.consented_to, name(other));
+        return Err(refused(text).advise("wait until it is done; if it was given up, try again in ten minutes"));
+    }
+    Ok(plan)
+}
+
+/// The first metadata of a new incarnation, after the operator has confirmed the recovery and all nodes have consented. `recovery` names
+/// the controller that recovers; it can ask again. Errors: the controllers work, another recovery is running, or no metadata is left.
+/// Nothing was changed.
+pub async fn prepare(arguments: &Arguments, globals: Globals, recovery: &str) -> Result<MetadataImage, Failure> {
+    let context = Context { out: Output::new(globals.output), globals };
+    let config = context.client_config()?;
+    let survivors = ask_survivors(&config, "").await;
+    let assessment = assess(&survivors)?;
+    show(context.out, &assessment, &survivors)?;
+    assessment.decided.map_err(|_| refused(assessment.verdict))?;
+    confirm(
+        "this begins a new incarnation of the cluster: controllers of the old one can only return with empty directories",
+        arguments.yes,
+    )?;
+    let (survivors, plan) = agree(async |name: &str| ask_survivors(&config, name).await, recovery).await?;
+    let (source, answer) = &survivors.answers[plan.source];
+    let image = source.copy_image().await.map_err(|e| Failure::new(Exit::Unreachable, e.message))?;
+    if image.batch_no.0 < answer.batch_no {
+        return Err(refused(format!("{} sent older metadata than it has reported: try again", name(answer))));
+    }
+    let nodes: Vec<_> = survivors.answers.iter().map(survivor).collect();
+    let incarnation = next_incarnation(image.cluster.incarnation, Uuid::new_v4().as_u64_pair().0);
+    Ok(begin_again(&image, incarnation, voters(&nodes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+
+    #[tokio::test]
+    async fn consent_is_not_asked_for_if_the_recovery_is_refused() {
+        let asked = RefCell::new(Vec::new());
+        let ask = async |name: &str| {
+            asked.borrow_mut().push(name.to_owned());
+            Survivors { answers: Vec::new(), silent: Vec::new() }
+        };
+        assert!(agree(ask, "controller 1").await.is_err(), "no node answers");
+        assert_eq!(*asked.borrow(), [""]);
+    }
+}
