@@ -1,4 +1,4 @@
-# What an operator must hear of. Every rule is made to fire in a test (`seawall-observe`); docs/operations/health.md says what to do.
+# What an operator must hear of. Every rule is made to fire in a test (`seawall-observe`); docs/operations/alerts.md says what to do.
 # Targets carry the labels job="seawall", role="controller"|"broker", node="broker-1", dc="dc1".
 groups:
   - name: seawall

@@ -157,7 +157,7 @@ fn without_a_change_of_the_password_there_is_room_for_fewer_scram_clients_and_fo
     assert_eq!(Broker::known().retry_beside_right_logins(40, SCRAM), Some(0));
 }
 
-/// The table in docs/operations/security.md: what can be guessed at once, and then in a minute.
+/// The table in docs/operations/logins.md: what can be guessed at once, and then in a minute.
 #[test]
 fn guesses_keep_to_the_documented_bounds() {
     let within = |checked: u32, at_once: u32, in_a_minute: u32| {

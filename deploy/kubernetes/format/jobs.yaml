@@ -1,5 +1,5 @@
 # Once in a cluster's life: each node's volume, and the job that formats it. Never apply this to replace a lost volume:
-# docs/operations/replace.md says how a lost disk is replaced.
+# docs/operations/replace-disk.md says how a lost disk is replaced.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data-controller-dc1-0, labels: {app.kubernetes.io/name: seawall, role: controller, dc: dc1}}

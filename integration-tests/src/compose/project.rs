@@ -1,4 +1,4 @@
-//! An instance of `deploy/compose/three-dc.yaml`, with the commands that docs/operations/disaster.md gives to operators.
+//! An instance of `deploy/compose/three-dc.yaml`, with the commands that docs/operations/compose.md gives to operators.
 
 use super::Failure;
 use crate::command::sh;

@@ -1,5 +1,5 @@
 //! What some commands need besides their row in the table of permissions, so that no permission leads to a higher one.
-//! docs/operations/security.md has the same rules for operators.
+//! docs/operations/acls.md has the same rules for operators.
 
 use access::permissions::of;
 use access::{CLUSTER, Principal, ResourceType};
