@@ -1,18 +1,15 @@
-//! The subject of a certificate as text, in the spelling of RFC 2253 that Java has, and so Kafka.
+//! Formats the subject of a certificate exactly as Java does under RFC 2253. Kafka derives principals from that text, so existing ACLs
+//! depend on every character of it. `x509-parser` formats names differently, so only the DER parsing is left to a library.
 
-use std::fmt::Write;
+use asn1_rs::{Any, Class, FromDer, Oid, Tag};
 
-/// The bytes are no subject.
+/// The bytes are not a DER-encoded distinguished name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the subject of a certificate cannot be read: {bytes} bytes that are no distinguished name")]
+#[error("the subject of the certificate ({bytes} bytes) is not a valid distinguished name")]
 pub struct SubjectError {
-    /// How many there are.
+    /// Length of the encoded subject.
     pub bytes: usize,
 }
-
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const OBJECT_ID: u8 = 0x06;
 
 /// Attributes that have a name in RFC 2253, by their object ids. All others are written as numbers.
 const NAMED: [(&str, &str); 9] = [
@@ -27,95 +24,76 @@ const NAMED: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// Characters that are written behind a backslash.
+/// Characters that are escaped with a backslash.
 const ESCAPED: &str = ",=+<>#;\"\\";
 
-/// Elements in DER that were not read yet.
-struct Elements<'a>(&'a [u8]);
-
-struct Element<'a> {
-    tag: u8,
-    contents: &'a [u8],
-    /// With tag and length.
-    whole: &'a [u8],
-}
-
-impl<'a> Elements<'a> {
-    /// The next element. None: there is none, or it is damaged.
-    fn element(&mut self) -> Option<Element<'a>> {
-        let (tag, length) = (*self.0.first()?, *self.0.get(1)?);
-        let (begin, length) = match length {
-            0..=0x7f => (2, usize::from(length)),
-            0x81 => (3, usize::from(*self.0.get(2)?)),
-            0x82 => (4, usize::from(u16::from_be_bytes([*self.0.get(2)?, *self.0.get(3)?]))),
-            _ => return None,
-        };
-        let whole = self.0.get(..begin + length)?;
-        self.0 = &self.0[whole.len()..];
-        Some(Element { tag, contents: &whole[begin..], whole })
-    }
-
-    /// The next element, if it has this tag.
-    fn expect(&mut self, tag: u8) -> Option<&'a [u8]> {
-        self.element().filter(|element| element.tag == tag).map(|element| element.contents)
-    }
-}
-
-/// Writes the subject of a certificate, given in DER, as Kafka knows it: `CN=kafka1,OU=Platform,O=Example`.
+/// Formats a DER-encoded subject as Kafka does: `CN=kafka1,OU=Platform,O=Example`.
 pub fn subject(der: &[u8]) -> Result<String, SubjectError> {
-    written(der).ok_or(SubjectError { bytes: der.len() })
+    format_name(der).ok_or(SubjectError { bytes: der.len() })
 }
 
-fn written(der: &[u8]) -> Option<String> {
-    let mut outer = Elements(der);
-    let (mut sets, mut parts) = (Elements(outer.expect(SEQUENCE)?), Vec::new());
-    while !sets.0.is_empty() {
-        parts.push(attributes(sets.expect(SET)?)?);
+/// The tag of a value, if it is one of ASN.1's own types and has the encoding that DER prescribes for the types used in names.
+fn universal_tag(value: &Any<'_>) -> Option<Tag> {
+    let is_collection = matches!(value.tag(), Tag::Sequence | Tag::Set);
+    (value.class() == Class::Universal && value.header.is_constructed() == is_collection).then(|| value.tag())
+}
+
+/// Removes the first value from `input` and returns its contents, provided that it has this tag.
+fn take<'a>(input: &mut &'a [u8], tag: Tag) -> Option<&'a [u8]> {
+    let (rest, value) = Any::from_der(input).ok()?;
+    *input = rest;
+    (universal_tag(&value) == Some(tag)).then_some(value.data)
+}
+
+fn format_name(mut der: &[u8]) -> Option<String> {
+    let (mut rdns, mut parts) = (take(&mut der, Tag::Sequence)?, Vec::new());
+    while !rdns.is_empty() {
+        parts.push(format_rdn(take(&mut rdns, Tag::Set)?)?);
     }
-    // The certificate begins with the country, the text with the name.
+    // RFC 2253 lists the parts in reverse: a certificate usually begins with the country, the text with the common name.
     parts.reverse();
-    outer.0.is_empty().then(|| parts.join(","))
+    der.is_empty().then(|| parts.join(","))
 }
 
-/// One part of a subject, which may have several attributes.
-fn attributes(set: &[u8]) -> Option<String> {
-    let (mut elements, mut written) = (Elements(set), Vec::new());
-    while !elements.0.is_empty() {
-        let mut attribute = Elements(elements.expect(SEQUENCE)?);
-        let id = object_id(attribute.expect(OBJECT_ID)?)?;
-        let value = attribute.element()?;
+/// Formats a relative distinguished name: one part of a subject, with one or more attributes.
+fn format_rdn(mut set: &[u8]) -> Option<String> {
+    let mut attributes = Vec::new();
+    while !set.is_empty() {
+        let mut attribute = take(&mut set, Tag::Sequence)?;
+        let id = format_oid(take(&mut attribute, Tag::Oid)?)?;
+        let (rest, value) = Any::from_der(attribute).ok()?;
         let name = NAMED.iter().find(|(known, _)| *known == id).map(|(_, name)| *name);
-        written.push(match name.zip(text(&value)) {
+        attributes.push(match name.zip(decode_string(&value)) {
             Some((name, text)) => format!("{name}={}", escaped(&text)),
-            None => format!("{id}=#{}", hexadecimal(value.whole)),
+            None => format!("{id}=#{}", hexadecimal(&attribute[..attribute.len() - rest.len()])),
         });
     }
-    (!written.is_empty()).then(|| written.join("+"))
+    (!attributes.is_empty()).then(|| attributes.join("+"))
 }
 
-fn object_id(bytes: &[u8]) -> Option<String> {
-    let (mut numbers, mut number) = (Vec::new(), 0_u64);
-    for byte in bytes {
-        number = number.checked_mul(128)? | u64::from(byte & 0x7f);
-        if byte & 0x80 == 0 {
-            numbers.push(std::mem::take(&mut number));
+/// Formats an object identifier with dots. Its first two arcs are encoded as one number, which `asn1-rs` splits wrongly from 2.40 on.
+/// Read as a relative identifier, the number comes back whole.
+fn format_oid(contents: &[u8]) -> Option<String> {
+    let is_complete = contents.last()? & 0x80 == 0;
+    let oid = Oid::new_relative(contents.into());
+    let mut numbers = oid.iter().filter(|_| is_complete)?;
+    let combined = numbers.next()?;
+    let first = (combined / 40).min(2);
+    let arcs = [first, combined - 40 * first].into_iter().chain(numbers);
+    Some(arcs.map(|arc| arc.to_string()).collect::<Vec<_>>().join("."))
+}
+
+/// Decodes the string types that Java shows as text. Like Java, and unlike `asn1-rs`, it replaces invalid characters instead of failing.
+fn decode_string(value: &Any<'_>) -> Option<String> {
+    let units = value.data.chunks(2).map(|pair| u16::from_be_bytes([pair[0], *pair.last().unwrap_or(&0)]));
+    match universal_tag(value)? {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
+            Some(String::from_utf8_lossy(value.data).into_owned())
         }
-    }
-    // The first number stands for two.
-    let (first, rest) = numbers.split_first().filter(|_| bytes.last().is_some_and(|last| last & 0x80 == 0))?;
-    let top = (first / 40).min(2);
-    let mut id = format!("{top}.{}", first - 40 * top);
-    rest.iter().for_each(|number| write!(id, ".{number}").expect("a text takes everything"));
-    Some(id)
-}
-
-/// A value that is a text, in any of the encodings that certificates have had.
-fn text(value: &Element<'_>) -> Option<String> {
-    let units = value.contents.chunks(2).map(|pair| u16::from_be_bytes([pair[0], *pair.last().unwrap_or(&0)]));
-    match value.tag {
-        0x0c | 0x13 | 0x16 | 0x1b => Some(String::from_utf8_lossy(value.contents).into_owned()),
-        0x14 => Some(value.contents.iter().copied().map(char::from).collect()),
-        0x1e => Some(char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()),
+        Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            Some(char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
+        }
         _ => None,
     }
 }

@@ -24,6 +24,12 @@ fn subjects_are_written_as_kafka_writes_them() {
 }
 
 #[test]
+fn an_attribute_without_a_name_is_written_with_its_object_identifier() {
+    assert_eq!(subject(&bytes("300c310a300806038837030c0178")).as_deref(), Ok("2.999.3=#0c0178"));
+    assert!(subject(&bytes("300c310a300806038837830c0178")).is_err(), "the last arc is incomplete");
+}
+
+#[test]
 fn a_damaged_subject_is_refused() {
     let (hex, _) = SUBJECTS.split_once('\t').expect("a subject");
     let whole = bytes(hex);

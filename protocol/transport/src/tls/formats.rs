@@ -3,6 +3,7 @@
 
 use super::leaf::parts;
 use std::path::Path;
+use x509_parser::asn1_rs::{FromBer, Header};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// What a file should hold.
@@ -27,14 +28,11 @@ enum Format {
 fn recognise(bytes: &[u8], wanted: Wanted) -> Option<Format> {
     let has = |text: &str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
     // PKCS#12 is a sequence that begins with its version, 3. Its length may be given in any of BER's forms.
-    let is_pkcs12 = |length: u8, rest: &[u8]| {
-        let length_bytes = usize::from(length.saturating_sub(0x80));
-        rest.get(length_bytes..).is_some_and(|contents| contents.starts_with(&[2, 1, 3]))
-    };
+    let is_pkcs12 = || Header::from_ber(bytes).is_ok_and(|(contents, _)| contents.starts_with(&[2, 1, 3]));
     match (bytes, wanted) {
         ([0xFE, 0xED, 0xFE, 0xED, ..], _) => Some(Format::Jks),
         ([0xCE, 0xCE, 0xCE, 0xCE, ..], _) => Some(Format::Jceks),
-        ([0x30, length, rest @ ..], _) if is_pkcs12(*length, rest) => Some(Format::Pkcs12),
+        ([0x30, ..], _) if is_pkcs12() => Some(Format::Pkcs12),
         (_, Wanted::Certificates) if X509Certificate::from_der(bytes).is_ok() => Some(Format::DerCertificate),
         (_, Wanted::Certificates) if has("BEGIN PKCS7") => Some(Format::Pkcs7),
         (_, Wanted::Certificates) if has("BEGIN TRUSTED CERTIFICATE") => Some(Format::TrustedCertificate),

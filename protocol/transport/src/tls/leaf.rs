@@ -6,14 +6,13 @@
 //! back. A stand-in is never a CA, so it cannot serve as anybody's issuer. See docs/decisions for the alternatives.
 
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm};
-use x509_parser::asn1_rs::Any;
+use x509_parser::asn1_rs::{Any, Class, Header, Length, Tag, ToDer};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
-pub(super) const SEQUENCE: u8 = 0x30;
 /// The tag of the version, which certificates of version 1 leave out.
 const VERSION: u8 = 0xA0;
 pub(super) const VERSION_3: &[u8] = &[VERSION, 3, 2, 1, 2];
-/// The tag of the list of extensions.
+/// The tag of the list of extensions: `[3]`.
 pub(super) const EXTENSIONS: u8 = 0xA3;
 /// The object identifier 2.5.29.19, with its tag and length.
 pub(super) const BASIC_CONSTRAINTS: &[u8] = &[6, 3, 0x55, 0x1D, 0x13];
@@ -45,8 +44,8 @@ impl<'a> Leaf<'a> {
                 false => rewritten.extend(field),
             }
         }
-        let rewritten = encode(SEQUENCE, &rewritten);
-        let der = encode(SEQUENCE, &[rewritten.as_slice(), algorithm, signature].concat());
+        let rewritten = sequence(&rewritten)?;
+        let der = sequence(&[rewritten.as_slice(), algorithm, signature].concat())?;
         Some(Self { der: der.into(), signed: Some((rewritten, signed)) })
     }
 
@@ -65,7 +64,7 @@ fn without_basic_constraints(extensions: &[u8]) -> Option<Vec<u8>> {
         }
     }
     // DER allows no empty list here.
-    Some(if kept.is_empty() { kept } else { encode(EXTENSIONS, &encode(SEQUENCE, &kept)) })
+    if kept.is_empty() { Some(kept) } else { constructed(Class::ContextSpecific, Tag(3), &sequence(&kept)?) }
 }
 
 /// The values in a constructed DER value, each with its tag and length.
@@ -80,17 +79,16 @@ pub(super) fn parts(der: &[u8]) -> Option<Vec<&[u8]>> {
     Some(parts)
 }
 
-/// One DER value.
-pub(super) fn encode(tag: u8, contents: &[u8]) -> Vec<u8> {
-    let length = contents.len().to_be_bytes();
-    let length = &length[length.iter().take_while(|byte| **byte == 0).count()..];
-    match u8::try_from(contents.len()) {
-        Ok(short @ ..0x80) => [&[tag, short], contents].concat(),
-        _ => [&[tag, 0x80 | length.len() as u8], length, contents].concat(),
-    }
+/// Wraps encoded values in a constructed DER value.
+fn constructed(class: Class, tag: Tag, contents: &[u8]) -> Option<Vec<u8>> {
+    Any::new(Header::new(class, true, tag, Length::Definite(contents.len())), contents).to_der_vec().ok()
 }
 
-/// See [`Leaf::restoring`].
+fn sequence(contents: &[u8]) -> Option<Vec<u8>> {
+    constructed(Class::Universal, Tag::Sequence, contents)
+}
+
+/// A signature algorithm that checks the signature of a stand-in against the bytes of the original certificate.
 #[derive(Debug)]
 pub(super) struct Restoring<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,

@@ -2,12 +2,15 @@
 //! by field, so that a test can also forge them.
 
 use crate::tls::algorithms::signing_key;
-use crate::tls::leaf::{BASIC_CONSTRAINTS, EXTENSIONS, SEQUENCE, VERSION_3, encode};
+use crate::tls::leaf::{BASIC_CONSTRAINTS, EXTENSIONS, VERSION_3};
 use p521::ecdsa::signature::hazmat::PrehashSigner;
 use ring::digest::{SHA256, SHA384, SHA512, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, alg_id};
 use rustls::sign::{CertifiedKey, public_key_to_spki};
+use x509_parser::asn1_rs::{Length, ToDer};
+
+const SEQUENCE: u8 = 0x30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Curve {
@@ -44,6 +47,12 @@ macro_rules! with_key {
         let $key = $curve::SigningKey::from_slice(&$own.secret).expect("it is below the order of the curve");
         $body
     }};
+}
+
+/// One DER value. `tag` is its first byte.
+fn encode(tag: u8, contents: &[u8]) -> Vec<u8> {
+    let length = Length::Definite(contents.len()).to_der_vec().expect("test certificates are small");
+    [&[tag], length.as_slice(), contents].concat()
 }
 
 fn sequence(parts: &[&[u8]]) -> Vec<u8> {
