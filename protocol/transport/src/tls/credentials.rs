@@ -5,7 +5,7 @@ use super::algorithms::{USABLE_KEYS, provider, signing_key};
 use super::expiry::Expiry;
 use super::files::{self, Bytes, CertificateInfo, Files, MinVersion, Mode, TlsError};
 use super::trust::{Purpose, Refusal, Trust};
-use super::verify::{ConnectingApplication, ConnectingPeer, DialledHost, DialledNode, ExpectedPeer, identity_fault};
+use super::verify::{ConnectingPeer, DialledHost, DialledNode, ExpectedPeer, IdentityRule, identity_fault};
 use crate::limits::TLS_RELOAD_MS;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -269,7 +269,7 @@ impl Loaded {
         match (purpose, loaded.trust.clone()) {
             (Use::Listener, trust) => {
                 let clients: Arc<dyn ClientCertVerifier> = match trust {
-                    Some(trust) => Arc::new(ConnectingApplication { trust }),
+                    Some(trust) => Arc::new(ConnectingPeer { trust, identity: IdentityRule::Ignored }),
                     None => WebPkiClientVerifier::no_client_auth(),
                 };
                 loaded.others = Some(loaded.server(files, clients)?);
@@ -277,11 +277,10 @@ impl Loaded {
             (_, None) => return Err(TlsError::Missing { what: "CA" }),
             (Use::Application, Some(_)) => {}
             (Use::Node(me), Some(trust)) => {
-                let server = |applications| {
-                    let (trust, cluster) = (Arc::clone(&trust), me.cluster);
-                    loaded.server(files, Arc::new(ConnectingPeer { trust, cluster, applications }))
-                };
-                let both = (server(false)?, server(true)?);
+                let server =
+                    |identity| loaded.server(files, Arc::new(ConnectingPeer { trust: Arc::clone(&trust), identity }));
+                let both =
+                    (server(IdentityRule::NodeOf(me.cluster))?, server(IdentityRule::NodeOfOrApplication(me.cluster))?);
                 (loaded.nodes, loaded.others) = (Some(both.0), Some(both.1));
             }
         }

@@ -157,49 +157,35 @@ impl ServerCertVerifier for DialledHost {
     check_signatures!();
 }
 
-/// Checks an application that has connected to a broker's listener for applications.
-#[derive(Debug)]
-pub(super) struct ConnectingApplication {
-    pub(super) trust: Arc<Trust>,
+/// Which node identities a listener accepts in a trusted client certificate.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum IdentityRule {
+    /// Any or none: a broker's listener for applications does not look at them.
+    Ignored,
+    /// The certificate must name a node of this cluster.
+    NodeOf(Uuid),
+    /// It names a node of this cluster or no node at all: applications may connect to controllers.
+    NodeOfOrApplication(Uuid),
 }
 
-impl ClientCertVerifier for ConnectingApplication {
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.trust.subjects
+impl IdentityRule {
+    fn check(self, cert: &CertificateDer<'_>) -> Result<(), IdentityError> {
+        let (Self::NodeOf(cluster) | Self::NodeOfOrApplication(cluster)) = self else { return Ok(()) };
+        match identity(cert)? {
+            None if matches!(self, Self::NodeOf(_)) => Err(IdentityError::Missing),
+            Some(found) if found.cluster != cluster => {
+                Err(IdentityError::Another { found, expected: format!("a node of cluster {cluster}") })
+            }
+            _ => Ok(()),
+        }
     }
-
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(end_entity, intermediates, Purpose::Client, now).map(|()| ClientCertVerified::assertion())
-    }
-
-    check_signatures!();
 }
 
-/// Checks whoever has connected to a listener with the node's own certificate.
+/// Checks the certificate of a peer that has connected to a listener.
 #[derive(Debug)]
 pub(super) struct ConnectingPeer {
     pub(super) trust: Arc<Trust>,
-    pub(super) cluster: Uuid,
-    /// Certificates that name no node are accepted, too: applications may connect to controllers.
-    pub(super) applications: bool,
-}
-
-impl ConnectingPeer {
-    fn check(&self, found: Option<NodeIdentity>) -> Result<(), IdentityError> {
-        match found {
-            None if self.applications => Ok(()),
-            None => Err(IdentityError::Missing),
-            Some(found) if found.cluster == self.cluster => Ok(()),
-            Some(found) => {
-                Err(IdentityError::Another { found, expected: format!("a node of cluster {}", self.cluster) })
-            }
-        }
-    }
+    pub(super) identity: IdentityRule,
 }
 
 impl ClientCertVerifier for ConnectingPeer {
@@ -214,7 +200,7 @@ impl ClientCertVerifier for ConnectingPeer {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.trust.verify(end_entity, intermediates, Purpose::Client, now)?;
-        identity(end_entity).and_then(|found| self.check(found)).map_err(refuse)?;
+        self.identity.check(end_entity).map_err(refuse)?;
         Ok(ClientCertVerified::assertion())
     }
 
