@@ -87,7 +87,7 @@ mod tests {
         for (status, exit) in [("200 OK", Exit::Ok), ("503 Service Unavailable", Exit::ConditionFalse)] {
             let (url, server) = serve_once(status);
             assert_eq!(run(url), exit);
-            assert!(server.join().expect("a request").starts_with("GET /readyz HTTP/1.0\r\n"));
+            assert!(server.join().expect("a request").starts_with("GET /readyz HTTP/1.1\r\n"));
         }
         let gone = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound");
         assert_eq!(run(gone.to_string()), Exit::Unreachable);

@@ -1,9 +1,9 @@
-//! Sends an HTTP GET request to the metrics listener of a node, to read its readiness or metrics.
+//! Reads the readiness or the metrics of a node: a blocking wrapper around the HTTP client in [`transport::https`].
 
 use crate::limits::{HTTP_BODY_MAX, HTTP_TIMEOUT};
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::time::Instant;
+use std::net::SocketAddr;
+use std::{io, panic, thread};
+use transport::https::get_page;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
@@ -13,48 +13,29 @@ pub struct Answer {
 
 /// Requests `path` from `address` (`IP:PORT`). Errors: there is no complete answer within [`HTTP_TIMEOUT`], or it is not HTTP.
 pub fn get(address: &str, path: &str) -> io::Result<Answer> {
-    let deadline = Instant::now() + HTTP_TIMEOUT;
     let address: SocketAddr = address.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let mut stream = TcpStream::connect_timeout(&address, HTTP_TIMEOUT)?;
-    stream.set_write_timeout(Some(HTTP_TIMEOUT))?;
-    // Sent at once: a server that answers after the first part and closes would reset the connection. HTTP/1.0 has no chunked bodies.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
-    let mut bytes = Vec::new();
-    let mut chunk = [0_u8; 16 * 1024];
-    loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-        stream.set_read_timeout(Some(left))?;
-        let read = stream.read(&mut chunk)?;
-        if read == 0 {
-            break;
-        }
-        bytes.extend_from_slice(&chunk[..read]);
-        if bytes.len() > HTTP_BODY_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the answer is too long"));
-        }
-    }
-    parse(&bytes).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the answer is not HTTP"))
-}
-
-fn parse(bytes: &[u8]) -> Option<Answer> {
-    let text = String::from_utf8_lossy(bytes);
-    let (head, body) = text.split_once("\r\n\r\n")?;
-    let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
-    Some(Answer { status, body: body.to_owned() })
+    let request = || -> io::Result<Answer> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let page = async { tokio::time::timeout(HTTP_TIMEOUT, get_page(address, path, HTTP_BODY_MAX)).await };
+        let (status, body) = runtime.block_on(page)?.map_err(io::Error::other)?;
+        Ok(Answer { status, body: String::from_utf8_lossy(&body).into_owned() })
+    };
+    // The request gets its own thread because the caller may be inside a runtime, where starting another one panics.
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().name("http-get".to_owned()).spawn_scoped(scope, request)?;
+        thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::TcpListener;
 
-    #[test]
-    fn answers_are_parsed() {
-        let answer = parse(b"HTTP/1.1 503 Service Unavailable\r\nX: y\r\n\r\nfenced\n").expect("HTTP");
-        assert_eq!((answer.status, answer.body.as_str()), (503, "fenced\n"));
-        assert!(parse(b"SSH-2.0\r\n\r\n").is_none());
+    #[tokio::test]
+    async fn a_silent_server_is_a_timeout_even_for_a_caller_inside_a_runtime() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("bound").to_string();
+        assert_eq!(get(&address, "/readyz").expect_err("nobody answers").kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -1,7 +1,10 @@
-//! Reads a small document from an address that the operator has configured, such as the public keys of an issuer of tokens.
+//! Seawall's HTTP client, built on hyper. It only sends GET requests.
 //!
-//! Everything but this machine is asked over TLS, through a proxy if the environment names one. A few redirects are followed, but none
-//! that would leave TLS.
+//! [`get`] downloads a small document from an address that the operator has configured, such as the public keys of a token issuer. Every
+//! host but this machine is reached over TLS, through a proxy if the environment names one. A few redirects are followed, but none that
+//! would leave TLS.
+//!
+//! [`get_page`] reads a page from the metrics listener of a node, which speaks plain HTTP. It uses no proxy and follows no redirect.
 
 mod proxy;
 #[cfg(test)]
@@ -9,11 +12,13 @@ mod tests;
 
 use crate::tls::web_client;
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use proxy::Proxy;
 use rustls::pki_types::ServerName;
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +27,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::codegen::Bytes;
-use tonic::codegen::http::Request;
-use tonic::codegen::http::Uri;
-use tonic::codegen::http::header;
+use tonic::codegen::http::request::Builder;
+use tonic::codegen::http::{Request, Response, Uri, header};
 
 /// Time for the whole document.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -198,32 +202,64 @@ pub async fn secured(stream: TcpStream, host: &str, ca: &Path) -> Result<TlsStre
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(failed)
 }
 
+/// Requests a document over an open connection.
 async fn request<S>(stream: S, address: &Uri, limit: usize) -> Result<Answer, GetError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    let request = Request::get(address.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, authority(address))
-        .header(header::USER_AGENT, USER_AGENT)
-        .header(header::ACCEPT, "application/json, */*")
-        .header(header::ACCEPT_ENCODING, "identity")
-        .body(Empty::<Bytes>::new())
-        .map_err(failed)?;
-    let answer = async move {
-        let answer = sender.send_request(request).await.map_err(failed)?;
-        let location = answer.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
-        match (answer.status().as_u16(), location) {
+    let request = get_request(address).header(header::ACCEPT, "application/json, */*");
+    exchange(stream, request, |response| async move {
+        let location = response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
+        match (response.status().as_u16(), location) {
             (200, _) => {}
             (301 | 302 | 303 | 307 | 308, Some(location)) => return Ok(Answer::Moved(location.to_owned())),
             (status, _) => return Err(GetError::Status(status)),
         }
-        match Limited::new(answer.into_body(), limit).collect().await {
-            Ok(body) => Ok(Answer::Document(body.to_bytes().to_vec())),
-            Err(error) if error.is::<LengthLimitError>() => Err(GetError::Length { limit }),
-            Err(error) => Err(failed(&*error)),
-        }
-    };
-    // The connection ends once nothing can be sent any more, or even before its answer is looked at.
-    tokio::join!(answer, connection).0
+        read_body(response, limit).await.map(Answer::Document)
+    })
+    .await
+}
+
+/// Reads a page over plain HTTP. Returns the status, whatever it is, and a body of at most `limit` bytes. The caller limits the time.
+pub async fn get_page(server: SocketAddr, path: &str, limit: usize) -> Result<(u16, Vec<u8>), GetError> {
+    let address: Uri = format!("http://{server}{path}").parse().map_err(failed)?;
+    let stream = TcpStream::connect(server).await.map_err(failed)?;
+    let request = get_request(&address).header(header::CONNECTION, "close");
+    exchange(stream, request, |response| async move {
+        let status = response.status().as_u16();
+        Ok((status, read_body(response, limit).await?))
+    })
+    .await
+}
+
+fn get_request(address: &Uri) -> Builder {
+    Request::get(address.path_and_query().map_or("/", |path| path.as_str()))
+        .header(header::HOST, authority(address))
+        .header(header::USER_AGENT, USER_AGENT)
+        .header(header::ACCEPT_ENCODING, "identity")
+}
+
+/// Sends one request, and drives the connection while `read` consumes the response.
+async fn exchange<S, F, T>(
+    stream: S,
+    request: Builder,
+    read: impl FnOnce(Response<Incoming>) -> F,
+) -> Result<T, GetError>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    F: Future<Output = Result<T, GetError>>,
+{
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
+    let request = request.body(Empty::<Bytes>::new()).map_err(failed)?;
+    let outcome = async move { read(sender.send_request(request).await.map_err(failed)?).await };
+    // The connection finishes when `sender` is dropped, or earlier if the server closes it. Its errors also reach `outcome`.
+    tokio::join!(outcome, connection).0
+}
+
+async fn read_body(response: Response<Incoming>, limit: usize) -> Result<Vec<u8>, GetError> {
+    match Limited::new(response.into_body(), limit).collect().await {
+        Ok(body) => Ok(body.to_bytes().to_vec()),
+        Err(error) if error.is::<LengthLimitError>() => Err(GetError::Length { limit }),
+        Err(error) => Err(failed(&*error)),
+    }
 }

@@ -71,6 +71,23 @@ async fn a_request_says_who_asks_and_its_answer_is_read_up_to_a_limit() {
 }
 
 #[tokio::test]
+async fn a_page_is_returned_with_any_status_if_it_is_http_and_within_the_limit() {
+    let page = async |text: &str, limit| {
+        let (listener, address) = listen().await;
+        let serves = async { answer(&mut listener.accept().await.expect("a client").0, text).await };
+        let (page, request) =
+            tokio::join!(get_page(address.parse().expect("an address"), "/readyz?a=1", limit), serves);
+        assert!(request.starts_with("get /readyz?a=1 http/1.1\r\n"), "{request}");
+        page
+    };
+    let fenced = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 6\r\n\r\nfenced";
+    assert_eq!(page(fenced, 6).await.expect("a page"), (503, b"fenced".to_vec()));
+    assert_eq!(page(&redirect("/other"), 6).await.expect("a page"), (302, Vec::new()));
+    assert!(matches!(page(fenced, 5).await, Err(GetError::Length { limit: 5 })));
+    assert!(matches!(page("SSH-2.0\r\n\r\n", 6).await, Err(GetError::Failed(_))));
+}
+
+#[tokio::test]
 async fn a_few_redirects_are_followed() {
     let (document, requests) = ask(&[&redirect("certs"), &redirect("/jwks#top"), DOCUMENT], 5).await;
     assert_eq!(document.expect("a document"), b"keys");
