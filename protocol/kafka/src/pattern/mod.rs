@@ -1,8 +1,22 @@
 //! Regular expressions as Kafka's brokers read them: the syntax of RE2/J, matched against a whole name.
 //!
-//! The `regex` crate parses the structure and does the matching, but it cannot be given the text as it is. It refuses
-//! `\Q...\E`, octal escapes and a brace that begins no repetition, and it gives other meanings to `\<`, `\w`, `[a&&b]`
-//! and `[a[b]`. So each token is first rewritten in a form that has only one meaning.
+//! `translate` rewrites the pattern token by token and builds no syntax tree. The libraries do the rest: `regex` parses groups,
+//! alternatives and repetitions and does the matching, and `regex-syntax` supplies Unicode classes, case folding and set operations.
+//!
+//! The tokens have to be read here because the two dialects split the same text differently, so the differences cannot be repaired in
+//! the syntax tree of `regex-syntax`:
+//!
+//! | Pattern | RE2/J | `regex-syntax` |
+//! |---|---|---|
+//! | `\Qa.b\E` | the text `a.b` | an error |
+//! | `a{`, `a{,2}` | the brace is an ordinary character | an error |
+//! | `[a[b]` | one of `a`, `[` and `b` | an error: it reads a nested class |
+//! | `[a&&b]` | one of `a`, `&` and `b` | the intersection of two classes |
+//! | `\<` | the character `<` | the start of a word |
+//! | `a**`, `a{1001}` | an error | accepted |
+//!
+//! Finding these places takes a scanner that knows RE2/J's escapes, classes and repetitions, and that is what `translate` is. With the
+//! library's parser in its place, a subscription could match other topics than it does under Kafka.
 
 mod classes;
 mod translate;
@@ -29,7 +43,7 @@ pub struct Options {
     pub program_bytes_max: usize,
 }
 
-/// Why a text is no usable pattern.
+/// Why a pattern is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// The text is too long.
