@@ -45,19 +45,19 @@ pub struct AclFilter {
     pub effect: Option<Effect>,
 }
 
-fn is_meant<T: PartialEq>(wanted: Option<&T>, found: &T) -> bool {
+fn field_matches<T: PartialEq>(wanted: Option<&T>, found: &T) -> bool {
     wanted.is_none_or(|wanted| wanted == found)
 }
 
 impl AclFilter {
     /// Whether it means this ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
-        is_meant(self.resource.as_ref(), &acl.pattern.resource)
+        field_matches(self.resource.as_ref(), &acl.pattern.resource)
             && self.matches_name(acl)
-            && is_meant(self.principal.as_ref(), &acl.principal)
-            && is_meant(self.host.as_ref(), &acl.host)
-            && is_meant(self.operation.as_ref(), &acl.operation)
-            && is_meant(self.effect.as_ref(), &acl.effect)
+            && field_matches(self.principal.as_ref(), &acl.principal)
+            && field_matches(self.host.as_ref(), &acl.host)
+            && field_matches(self.operation.as_ref(), &acl.operation)
+            && field_matches(self.effect.as_ref(), &acl.effect)
     }
 
     fn matches_name(&self, acl: &Acl) -> bool {

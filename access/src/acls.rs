@@ -49,7 +49,7 @@ pub enum Decision {
     /// One forbids it.
     Denied,
     /// None is about it, so it is forbidden.
-    Unmentioned,
+    NoMatchingAcl,
 }
 
 impl Decision {
@@ -140,13 +140,13 @@ impl Acls {
 
     /// Whether somebody may do this with the resource of this name.
     pub fn decide(&self, who: Requester<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
-        let Some(patterns) = self.resources.get(&resource) else { return Decision::Unmentioned };
-        let mut decision = Decision::Unmentioned;
+        let Some(patterns) = self.resources.get(&resource) else { return Decision::NoMatchingAcl };
+        let mut decision = Decision::NoMatchingAcl;
         for rules in patterns.matching(name) {
             match rules.decide(who, operation) {
                 Decision::Denied => return Decision::Denied,
                 Decision::Allowed => decision = Decision::Allowed,
-                Decision::Unmentioned => {}
+                Decision::NoMatchingAcl => {}
             }
         }
         decision
@@ -249,7 +249,7 @@ impl Rules {
 
     fn decide(&self, who: Requester<'_>, operation: Operation) -> Decision {
         let (denying, allowing) = (Operations::of(&[Operation::All, operation]), Operations::implying(operation));
-        let mut decision = Decision::Unmentioned;
+        let mut decision = Decision::NoMatchingAcl;
         let own = self.users.get(who.principal).into_iter().flatten();
         for rule in self.everyone.iter().chain(own).filter(|rule| rule.host.includes(who.address)) {
             if rule.denied.meets(denying) {

@@ -43,7 +43,7 @@ fn described(resource: ResourceType) -> &'static [Operation] {
 impl Authorizer {
     /// Whether somebody may do this with the resource of this name.
     pub fn decide(&self, who: Requester<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
-        if self.is_free(who) || self.allows_without_acl && !self.acls.covers(resource, name) {
+        if self.is_unrestricted(who) || self.allows_without_acl && !self.acls.covers(resource, name) {
             return Decision::Allowed;
         }
         self.acls.decide(who, operation, resource, name)
@@ -52,11 +52,11 @@ impl Authorizer {
     /// Whether there can be a resource of this type with which somebody may do this.
     pub fn allows_some(&self, who: Requester<'_>, operation: Operation, resource: ResourceType) -> bool {
         let is_some_uncovered = self.allows_without_acl && !self.acls.covers_all(resource);
-        self.is_free(who) || is_some_uncovered || self.acls.allows_some(who, operation, resource)
+        self.is_unrestricted(who) || is_some_uncovered || self.acls.allows_some(who, operation, resource)
     }
 
     /// Whether no ACL restricts somebody.
-    fn is_free(&self, who: Requester<'_>) -> bool {
+    fn is_unrestricted(&self, who: Requester<'_>) -> bool {
         self.is_open || self.super_users.contains(who.principal)
     }
 
@@ -66,11 +66,11 @@ impl Authorizer {
     pub fn permits(&self, who: Requester<'_>, permission: Permission, resource: ResourceType, name: &str) -> Decision {
         let needs = match permission {
             Permission::Open | Permission::LoggedIn => return Decision::Allowed,
-            Permission::Node => return Decision::Unmentioned,
-            Permission::Needs(_) if self.is_free(who) => return Decision::Allowed,
+            Permission::Node => return Decision::NoMatchingAcl,
+            Permission::Needs(_) if self.is_unrestricted(who) => return Decision::Allowed,
             Permission::Needs(needs) => needs,
         };
-        let Some(need) = needs.iter().find(|need| need.resource == resource) else { return Decision::Unmentioned };
+        let Some(need) = needs.iter().find(|need| need.resource == resource) else { return Decision::NoMatchingAcl };
         let decision = self.decide(who, need.operation, resource, name);
         let suffices = |(operation, resource)| match resource {
             ResourceType::Cluster => self.decide(who, operation, resource, CLUSTER).is_allowed(),

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]
-pub(crate) struct Bounded<K, V> {
+pub(crate) struct BoundedMap<K, V> {
     entries: BTreeMap<K, (u64, V)>,
     ranks: BTreeSet<(u64, K)>,
     max: usize,
 }
 
-impl<K: Ord + Clone, V> Bounded<K, V> {
+impl<K: Ord + Clone, V> BoundedMap<K, V> {
     pub(crate) fn new(max: usize) -> Self {
         Self { entries: BTreeMap::new(), ranks: BTreeSet::new(), max }
     }
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn the_entry_of_the_lowest_rank_makes_room() {
-        let mut map = Bounded::new(2);
+        let mut map = BoundedMap::new(2);
         map.set("a", 1, 'a');
         map.set("b", 2, 'b');
         map.set("a", 3, 'A');

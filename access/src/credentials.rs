@@ -4,7 +4,7 @@
 //! of the cluster, so that they are the same each time and on every broker, and look like those of a user that exists.
 
 use crate::limits::{DECOY_SALT_BYTES, ITERATIONS_MIN};
-use crate::scram::{Credential, ScramMechanism, Stamp};
+use crate::scram::{Credential, CredentialVersion, ScramMechanism};
 use ring::hmac;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ pub struct Credentials {
     /// For each user at most one of each mechanism, in their order.
     users: RedBlackTreeMapSync<String, Vec<Credential>>,
     /// What logins of users look like from outside, with the number of users.
-    looks: BTreeMap<Look, usize>,
+    profiles: BTreeMap<CredentialProfile, usize>,
     /// Decoys are derived from it.
     secret: Secret,
 }
@@ -42,16 +42,16 @@ pub(crate) struct Found {
 
 /// What somebody can find out about a credential without its password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Look {
+struct CredentialProfile {
     /// What the client asks for. None: PLAIN, where it sees how long the answer takes.
     asked: Option<ScramMechanism>,
     mechanism: ScramMechanism,
     iterations: NonZeroU32,
-    salt: SaltLook,
+    salt: SaltFormat,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum SaltLook {
+enum SaltFormat {
     Bytes(usize),
     /// Kafka's tools for Java take a random number of 130 bits, written with digits and small letters.
     Number,
@@ -60,20 +60,20 @@ enum SaltLook {
 const NUMBER_BITS: u32 = 130;
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
-impl SaltLook {
+impl SaltFormat {
     fn of(salt: &[u8]) -> Self {
         let is_number = (20..=26).contains(&salt.len()) && salt.iter().all(|byte| DIGITS.contains(byte));
         if is_number { Self::Number } else { Self::Bytes(salt.len()) }
     }
 }
 
-impl Look {
+impl CredentialProfile {
     /// The same in all versions of this program: brokers of different versions have to make the same decoys.
     fn text(&self) -> String {
         let Self { asked, mechanism, iterations, salt } = self;
         let salt = match salt {
-            SaltLook::Bytes(length) => length.to_string(),
-            SaltLook::Number => "number".to_owned(),
+            SaltFormat::Bytes(length) => length.to_string(),
+            SaltFormat::Number => "number".to_owned(),
         };
         format!("look {} {} {iterations} {salt}", asked.map_or(0, ScramMechanism::code), mechanism.code())
     }
@@ -98,14 +98,14 @@ fn number(random: &[u8]) -> Vec<u8> {
     digits
 }
 
-fn looks(credentials: &[Credential]) -> impl Iterator<Item = Look> {
-    let look = |asked: Option<ScramMechanism>, credential: &Credential| {
+fn profiles(credentials: &[Credential]) -> impl Iterator<Item = CredentialProfile> {
+    let profile = |asked: Option<ScramMechanism>, credential: &Credential| {
         let (mechanism, iterations) = (credential.mechanism(), credential.iterations());
-        let salt = asked.map_or(SaltLook::Bytes(0), |_| SaltLook::of(credential.salt()));
-        Look { asked, mechanism, iterations, salt }
+        let salt = asked.map_or(SaltFormat::Bytes(0), |_| SaltFormat::of(credential.salt()));
+        CredentialProfile { asked, mechanism, iterations, salt }
     };
-    let scram = credentials.iter().map(move |credential| look(Some(credential.mechanism()), credential));
-    scram.chain(credentials.first().map(|credential| look(None, credential)))
+    let scram = credentials.iter().map(move |credential| profile(Some(credential.mechanism()), credential));
+    scram.chain(credentials.first().map(|credential| profile(None, credential)))
 }
 
 impl Credentials {
@@ -155,7 +155,7 @@ impl Credentials {
     }
 
     /// Whether a client that has logged in with this credential may go on. It may not once the user's password was changed.
-    pub fn is_current(&self, user: &str, stamp: &Stamp) -> bool {
+    pub fn is_current(&self, user: &str, stamp: &CredentialVersion) -> bool {
         self.of(user).iter().any(|credential| stamp.is_of(credential))
     }
 
@@ -183,8 +183,8 @@ impl Credentials {
     fn change(&mut self, user: &str, mechanism: ScramMechanism, new: Option<Credential>) -> bool {
         let mut credentials = self.of(user).to_vec();
         self.users.remove_mut(user);
-        for look in looks(&credentials) {
-            let count = self.looks.entry(look).or_default();
+        for profile in profiles(&credentials) {
+            let count = self.profiles.entry(profile).or_default();
             *count = count.saturating_sub(1);
         }
         let before = credentials.len();
@@ -192,8 +192,8 @@ impl Credentials {
         let was_there = credentials.len() < before;
         credentials.extend(new);
         credentials.sort_by_key(Credential::mechanism);
-        looks(&credentials).for_each(|look| *self.looks.entry(look).or_default() += 1);
-        self.looks.retain(|_, count| *count > 0);
+        profiles(&credentials).for_each(|profile| *self.profiles.entry(profile).or_default() += 1);
+        self.profiles.retain(|_, count| *count > 0);
         if !credentials.is_empty() {
             self.users.insert_mut(user.to_owned(), credentials);
         }
@@ -210,24 +210,24 @@ impl Credentials {
 
     fn decoy(&self, user: &str, asked: Option<ScramMechanism>) -> Credential {
         // Each look has its chance. A user of a new kind changes few decoys: those for which its look comes first.
-        let looks = self.looks.keys().filter(|look| look.asked == asked);
-        let look = looks.max_by_key(|look| self.random(user, &look.text()));
-        let look = look.copied().unwrap_or_else(|| Look {
+        let profiles = self.profiles.keys().filter(|profile| profile.asked == asked);
+        let profile = profiles.max_by_key(|profile| self.random(user, &profile.text()));
+        let profile = profile.copied().unwrap_or_else(|| CredentialProfile {
             asked,
             mechanism: asked.unwrap_or(ScramMechanism::Sha256),
             iterations: NonZeroU32::new(ITERATIONS_MIN).expect("it is a positive constant"),
-            salt: SaltLook::Bytes(DECOY_SALT_BYTES),
+            salt: SaltFormat::Bytes(DECOY_SALT_BYTES),
         });
-        let name = look.mechanism.name();
-        let salt = match look.salt {
-            SaltLook::Number => number(&self.random(user, &format!("salt {name}"))),
-            SaltLook::Bytes(length) => {
+        let name = profile.mechanism.name();
+        let salt = match profile.salt {
+            SaltFormat::Number => number(&self.random(user, &format!("salt {name}"))),
+            SaltFormat::Bytes(length) => {
                 let blocks = (0..).flat_map(|block| self.random(user, &format!("salt {name} {block}")));
                 blocks.take(length).collect()
             }
         };
-        let stored_key = self.random(user, &format!("key {name}"))[..look.mechanism.key_bytes()].to_vec();
-        Credential::decoy(look.mechanism, look.iterations, salt, stored_key)
+        let stored_key = self.random(user, &format!("key {name}"))[..profile.mechanism.key_bytes()].to_vec();
+        Credential::decoy(profile.mechanism, profile.iterations, salt, stored_key)
     }
 
     /// 64 bytes that only the cluster can know, the same each time.
@@ -250,7 +250,7 @@ mod tests {
         assert_eq!(number(&last), b"1omfro7zwmumr3umxudzyj6scf", "two to the power of 130, less one");
         last[0] = 3;
         assert_eq!(number(&last), number(&[0xff; 17]));
-        assert_eq!(SaltLook::of(&number(&last)), SaltLook::Number);
-        assert_eq!(SaltLook::of(&[b'a'; 19]), SaltLook::Bytes(19));
+        assert_eq!(SaltFormat::of(&number(&last)), SaltFormat::Number);
+        assert_eq!(SaltFormat::of(&[b'a'; 19]), SaltFormat::Bytes(19));
     }
 }

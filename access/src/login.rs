@@ -5,7 +5,7 @@ use crate::guesses::Guess;
 use crate::limits::{CLOCK_SKEW_MS, LOGIN_BYTES_MAX};
 use crate::plain::{self, Plain};
 use crate::principal::Principal;
-use crate::scram::{Nonce, ScramMechanism, Server, Stamp};
+use crate::scram::{CredentialVersion, Nonce, ScramMechanism, Server};
 use crate::tokens::{TokenError, TokenRules, bearer};
 use std::net::IpAddr;
 
@@ -75,7 +75,7 @@ pub enum LoginError {
     Unavailable,
     /// The client goes on after its login has ended.
     #[error("the login is over")]
-    Over,
+    Finished,
 }
 
 impl LoginError {
@@ -100,7 +100,7 @@ pub struct Session {
     /// Who it is.
     pub principal: Principal,
     /// The credential that it has used. The session ends when the user's password changes ([`Credentials::is_current`]).
-    pub stamp: Option<Stamp>,
+    pub stamp: Option<CredentialVersion>,
     /// When its token expires, ms since 1970.
     pub expires_ms: Option<i64>,
 }
@@ -113,7 +113,7 @@ impl Session {
 
     /// Whether the client may go on: its token has not expired, and its password is still the user's.
     pub fn is_valid(&self, credentials: &Credentials, now_ms: i64) -> bool {
-        let is_current = |stamp: &Stamp| credentials.is_current(self.principal.name(), stamp);
+        let is_current = |stamp: &CredentialVersion| credentials.is_current(self.principal.name(), stamp);
         // A token is accepted for as long after its end: the clock of its issuer may be late.
         self.expires_ms.is_none_or(|expires| now_ms < expires.saturating_add(CLOCK_SKEW_MS))
             && self.stamp.as_ref().is_none_or(is_current)
@@ -151,28 +151,28 @@ pub struct Login(State);
 
 #[derive(Debug)]
 enum State {
-    Begins(Mechanism),
+    AwaitingFirstMessage(Mechanism),
     /// The client was asked to prove that it knows its password.
-    Proves(Box<Server>),
+    AwaitingProof(Box<Server>),
     /// The client was told that its token is refused, and has to confirm that.
-    Confirms(TokenError),
-    Over,
+    AwaitingErrorAck(TokenError),
+    Finished,
 }
 
 impl Login {
     /// A login of a client that has chosen this mechanism.
     pub fn new(mechanism: Mechanism) -> Self {
-        Self(State::Begins(mechanism))
+        Self(State::AwaitingFirstMessage(mechanism))
     }
 
     /// The attempt at a password that this message makes. Ask [`crate::guesses`] before [`Self::step`] is called. None: the message
     /// decides nothing about a password.
     pub fn guess(&self, message: &[u8], from: Option<IpAddr>, credentials: &Credentials) -> Option<Guess> {
         match &self.0 {
-            State::Begins(Mechanism::Plain) => {
+            State::AwaitingFirstMessage(Mechanism::Plain) => {
                 Plain::read(message).ok().map(|plain| Guess::new(plain.user, Some(plain.password), from, credentials))
             }
-            State::Proves(server) => Some(Guess::new(server.user(), None, from, credentials)),
+            State::AwaitingProof(server) => Some(Guess::new(server.user(), None, from, credentials)),
             _ => None,
         }
     }
@@ -180,14 +180,14 @@ impl Login {
     /// Why the client's token was refused, while the client has yet to confirm that.
     pub fn token_error(&self) -> Option<&TokenError> {
         match &self.0 {
-            State::Confirms(error) => Some(error),
+            State::AwaitingErrorAck(error) => Some(error),
             _ => None,
         }
     }
 
     /// Whether the next message has a token.
     pub fn expects_token(&self) -> bool {
-        matches!(self.0, State::Begins(Mechanism::OAuthBearer))
+        matches!(self.0, State::AwaitingFirstMessage(Mechanism::OAuthBearer))
     }
 
     /// Takes a message of the client. One with a plain password takes some milliseconds: not on a thread that others wait for. `nonce`:
@@ -199,42 +199,42 @@ impl Login {
         now_ms: i64,
         nonce: &Nonce,
     ) -> Result<Step, LoginError> {
-        let state = std::mem::replace(&mut self.0, State::Over);
+        let state = std::mem::replace(&mut self.0, State::Finished);
         if message.len() > LOGIN_BYTES_MAX {
             return Err(LoginError::Length { bytes: message.len() });
         }
         match state {
-            State::Begins(Mechanism::Plain) => {
+            State::AwaitingFirstMessage(Mechanism::Plain) => {
                 let Plain { user, password } = Plain::read(message)?;
                 Ok(Step::Done(plain::check(with.credentials, user, password)?, Vec::new()))
             }
-            State::Begins(Mechanism::Scram(mechanism)) => {
+            State::AwaitingFirstMessage(Mechanism::Scram(mechanism)) => {
                 let (server, question) = Server::begin(mechanism, message, with.credentials, nonce)?;
-                self.0 = State::Proves(Box::new(server));
+                self.0 = State::AwaitingProof(Box::new(server));
                 Ok(Step::Answer(question))
             }
-            State::Proves(server) => {
+            State::AwaitingProof(server) => {
                 let (user, credential, signature) = server.finish(message)?;
                 let session =
                     Session { principal: Principal::user(&user), stamp: Some(credential.stamp()), expires_ms: None };
                 Ok(Step::Done(session, signature))
             }
-            State::Begins(Mechanism::OAuthBearer) => {
+            State::AwaitingFirstMessage(Mechanism::OAuthBearer) => {
                 let presented = bearer::read(message)?;
                 let session = with.tokens.ok_or(LoginError::NoIssuer)?.check(presented.token, now_ms);
                 match session {
-                    Ok(session) if presented.acts_as.is_none_or(|user| user == session.principal.name()) => {
+                    Ok(session) if presented.authorization_id.is_none_or(|user| user == session.principal.name()) => {
                         Ok(Step::Done(session, Vec::new()))
                     }
                     Ok(_) => Err(LoginError::AnotherUser),
                     Err(error) => {
-                        self.0 = State::Confirms(error);
+                        self.0 = State::AwaitingErrorAck(error);
                         Ok(Step::Answer(bearer::REFUSAL.to_vec()))
                     }
                 }
             }
-            State::Confirms(error) => Err(error.into()),
-            State::Over => Err(LoginError::Over),
+            State::AwaitingErrorAck(error) => Err(error.into()),
+            State::Finished => Err(LoginError::Finished),
         }
     }
 }

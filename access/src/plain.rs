@@ -16,8 +16,8 @@ impl<'a> Plain<'a> {
         let text = std::str::from_utf8(message).map_err(|_| LoginError::Malformed)?;
         let mut parts = text.split('\0');
         match (parts.next(), parts.next(), parts.next(), parts.next()) {
-            (Some(acts_as), Some(user), Some(password), None) if !user.is_empty() && !password.is_empty() => {
-                if acts_as.is_empty() || acts_as == user {
+            (Some(authorization_id), Some(user), Some(password), None) if !user.is_empty() && !password.is_empty() => {
+                if authorization_id.is_empty() || authorization_id == user {
                     Ok(Self { user, password })
                 } else {
                     Err(LoginError::AnotherUser)

@@ -1,6 +1,6 @@
 //! Takes each request to the code that answers it, by the protocol of its group.
 
-use crate::classic::{self, Joining};
+use crate::classic::{self, JoinAttempt};
 use crate::consumer;
 use crate::describe;
 use crate::group::Group;
@@ -19,7 +19,7 @@ const COMMIT_BY_NAME: i16 = 9;
 const COMMIT_BY_ID: i16 = 10;
 
 /// The first version of LeaveGroup that names several members.
-const LEAVES_TOGETHER_SINCE: i16 = 3;
+const BATCHED_LEAVE_SINCE: i16 = 3;
 
 /// The group that a request is about.
 pub(crate) fn group_of(request: &Request) -> &str {
@@ -107,7 +107,7 @@ fn refused(request: OffsetCommitRequest, error: KafkaError) -> OffsetCommitRespo
 pub(crate) fn answer(group: &mut Group, step: &mut Step<'_>, id: RequestId, client: &Client, request: Request) {
     let found = (!group.is_gone()).then_some(&*group);
     let response = match request {
-        Request::Join(request) => return classic::join(group, step, Joining { id, client, request }),
+        Request::Join(request) => return classic::join(group, step, JoinAttempt { id, client, request }),
         Request::Sync(request) => return sync(group, step, id, request),
         Request::Heartbeat(request) => {
             let error_code = heartbeat(group, step, &request).err().unwrap_or(KafkaError::None).code();
@@ -164,7 +164,7 @@ fn heartbeat(group: &mut Group, step: &mut Step<'_>, request: &HeartbeatRequest)
 
 /// Removes members, or says why not for each.
 fn leave(group: &mut Group, step: &mut Step<'_>, client: &Client, request: LeaveGroupRequest) -> LeaveGroupResponse {
-    let is_alone = client.version < LEAVES_TOGETHER_SINCE;
+    let is_alone = client.version < BATCHED_LEAVE_SINCE;
     let alone = MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() };
     let leaving = if is_alone { vec![alone] } else { request.members };
     let members = match (&mut group.consumer, &mut group.classic) {
@@ -206,7 +206,7 @@ fn consumer_heartbeat(
     client: &Client,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    let leaves = matches!(request.member_epoch, -1 | consumer::AWAY);
+    let leaves = matches!(request.member_epoch, -1 | consumer::STATIC_MEMBER_LEFT_EPOCH);
     let result =
         if leaves { consumer::leave(group, step, request) } else { consumer::heartbeat(group, step, client, request) };
     result.unwrap_or_else(|(error, why)| ConsumerGroupHeartbeatResponse {

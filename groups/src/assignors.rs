@@ -13,7 +13,7 @@ pub(crate) struct Subscriber {
     pub(crate) rack: Option<String>,
     pub(crate) topics: BTreeSet<Uuid>,
     /// Its part of the assignment before.
-    pub(crate) had: BTreeSet<Partition>,
+    pub(crate) previous_assignment: BTreeSet<Partition>,
 }
 
 /// Topics with the same subscribers, whose partitions any of them can have.
@@ -64,7 +64,7 @@ impl<'a> Loads<'a> {
         self.order.iter().map(|(.., member)| *member).find(is_subscriber)
     }
 
-    fn is_near(&self, member: usize, item: &Item) -> bool {
+    fn is_in_rack(&self, member: usize, item: &Item) -> bool {
         self.members[member].rack.as_ref().is_some_and(|rack| item.racks.contains(rack))
     }
 
@@ -76,7 +76,7 @@ impl<'a> Loads<'a> {
         for pool in &mut *pools {
             let share = pool.items.len().div_ceil(pool.subscribers.len().max(1));
             for item in pool.items.iter_mut().filter(|item| item.owner.is_none()) {
-                let near = |member: usize| self.loads[member] < share && self.is_near(member, item);
+                let near = |member: usize| self.loads[member] < share && self.is_in_rack(member, item);
                 let near = if item.racks.is_empty() { None } else { self.least(&pool.subscribers, near) };
                 let Some(owner) = near.or_else(|| self.least(&pool.subscribers, |_| true)) else { continue };
                 (item.owner, item.is_kept) = (Some(owner), false);
@@ -101,7 +101,7 @@ impl<'a> Loads<'a> {
             }
             let gain = |at: &usize| {
                 let item = &pool.items[*at];
-                (self.is_near(to, item), !item.is_kept, !self.is_near(from, item), *at)
+                (self.is_in_rack(to, item), !item.is_kept, !self.is_in_rack(from, item), *at)
             };
             let Some(at) = held.get(&from).and_then(|items| items.iter().copied().max_by_key(gain)) else { break };
             held.entry(from).or_default().remove(&at);
@@ -130,8 +130,9 @@ fn by_subscribers(members: &[Subscriber]) -> Vec<(Vec<usize>, Vec<Uuid>)> {
 
 fn owners(members: &[Subscriber]) -> BTreeMap<Partition, usize> {
     let wanted = |(at, member): (usize, &Subscriber)| {
-        let had = member.had.iter().filter(|partition| member.topics.contains(&partition.0));
-        had.map(|partition| (*partition, at)).collect::<Vec<_>>()
+        let previous_assignment =
+            member.previous_assignment.iter().filter(|partition| member.topics.contains(&partition.0));
+        previous_assignment.map(|partition| (*partition, at)).collect::<Vec<_>>()
     };
     members.iter().enumerate().flat_map(wanted).collect()
 }
@@ -204,11 +205,11 @@ mod tests {
     use super::*;
 
     /// Members that subscribe to topics by number, with what they had.
-    fn members(topics: &[&[u128]], had: &[BTreeSet<Partition>]) -> Vec<Subscriber> {
+    fn members(topics: &[&[u128]], previous_assignment: &[BTreeSet<Partition>]) -> Vec<Subscriber> {
         let member = |(at, topics): (usize, &&[u128])| Subscriber {
             rack: None,
             topics: topics.iter().map(|topic| Uuid::from_u128(*topic)).collect(),
-            had: had.get(at).cloned().unwrap_or_default(),
+            previous_assignment: previous_assignment.get(at).cloned().unwrap_or_default(),
         };
         topics.iter().enumerate().map(member).collect()
     }
@@ -234,16 +235,23 @@ mod tests {
         {
             let members = members(&vec![&[0, 1][..]; count], &assignment);
             let exists = |partition: &&Partition| partition.1 < sizes[usize::from(partition.0 == Uuid::from_u128(1))];
-            let had = members.iter().map(|member| member.had.iter().filter(exists).count()).collect::<Vec<_>>();
+            let previous_assignment = members
+                .iter()
+                .map(|member| member.previous_assignment.iter().filter(exists).count())
+                .collect::<Vec<_>>();
             let total = usize::try_from(sizes[0] + sizes[1]).expect("it is small");
             let (share, larger) = (total / count, total % count);
-            let may_keep = had.iter().map(|had| *had.min(&share)).sum::<usize>()
-                + larger.min(had.iter().filter(|had| **had > share).count());
+            let may_keep =
+                previous_assignment.iter().map(|previous_assignment| *previous_assignment.min(&share)).sum::<usize>()
+                    + larger.min(
+                        previous_assignment.iter().filter(|previous_assignment| **previous_assignment > share).count(),
+                    );
 
             let next = uniform(&members, &partitions(&sizes), &no_racks);
             assert_eq!(next.iter().flatten().collect::<BTreeSet<_>>().len(), total);
             assert!(loads(&next).iter().all(|load| [share, share + 1].contains(load)), "{:?}", loads(&next));
-            let kept = next.iter().zip(&members).map(|(next, member)| next.intersection(&member.had).count());
+            let kept =
+                next.iter().zip(&members).map(|(next, member)| next.intersection(&member.previous_assignment).count());
             assert_eq!(kept.sum::<usize>(), may_keep);
             assignment = next;
         }
@@ -263,18 +271,22 @@ mod tests {
     #[test]
     fn range_gives_partitions_with_the_same_number_to_the_same_member_also_when_members_come() {
         let sizes = partitions(&[5, 5, 3]);
-        let mut had = Vec::new();
+        let mut previous_assignment = Vec::new();
         for count in 1..7 {
-            had = range(&members(&vec![&[0, 1, 2][..]; count], &had), &sizes, &no_racks);
-            for part in &had {
+            previous_assignment =
+                range(&members(&vec![&[0, 1, 2][..]; count], &previous_assignment), &sizes, &no_racks);
+            for part in &previous_assignment {
                 let numbers = |topic: u128| {
                     let of_topic = part.iter().filter(move |partition| partition.0 == Uuid::from_u128(topic));
                     of_topic.map(|partition| partition.1).collect::<Vec<_>>()
                 };
                 assert_eq!(numbers(0), numbers(1));
             }
-            assert_eq!(loads(&had).iter().sum::<usize>(), 13);
-            assert_eq!(range(&members(&vec![&[0, 1, 2][..]; count], &had), &sizes, &no_racks), had);
+            assert_eq!(loads(&previous_assignment).iter().sum::<usize>(), 13);
+            assert_eq!(
+                range(&members(&vec![&[0, 1, 2][..]; count], &previous_assignment), &sizes, &no_racks),
+                previous_assignment
+            );
         }
     }
 

@@ -23,24 +23,24 @@ pub struct ReplayError {
 /// What one record changes in its group. None deletes.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Change {
-    Classic(Option<GroupMetadataValue>),
+    ClassicGroup(Option<GroupMetadataValue>),
     Epoch(Option<ConsumerGroupMetadataValue>),
     Member(String, Option<ConsumerGroupMemberMetadataValue>),
     TargetEpoch(Option<ConsumerGroupTargetAssignmentMetadataValue>),
     Target(String, Option<ConsumerGroupTargetAssignmentMemberValue>),
-    Current(String, Option<ConsumerGroupCurrentMemberAssignmentValue>),
+    CurrentAssignment(String, Option<ConsumerGroupCurrentMemberAssignmentValue>),
     Expression(String, Option<ConsumerGroupRegularExpressionValue>),
     Offset(String, i32, Option<OffsetCommitValue>),
     /// An offset of a deleted topic that can be restored. It is stored under a name that no topic can have.
-    Aside(Uuid, i32, Option<OffsetCommitValue>),
+    DeletedTopicOffset(Uuid, i32, Option<OffsetCommitValue>),
     /// An offset that a transaction commits and that does not count yet. It, too, is stored under a name that no topic can have.
     Pending(Pending, i32, Option<OffsetCommitValue>),
 }
 
 /// What stands in that name before the topic's id.
-const ASIDE: &str = "deleted:";
+const DELETED_TOPIC_PREFIX: &str = "deleted:";
 /// What stands in that name before the producer, its epoch and the topic.
-const PENDING: &str = "pending:";
+const PENDING_PREFIX: &str = "pending:";
 
 /// Where a change stands among those of its group: by its type, then by what it is about.
 pub(crate) type Position = (u8, String, i32);
@@ -75,7 +75,7 @@ impl Change {
             }
             GroupMetadataKey::KIND => {
                 let (key, value) = read::<GroupMetadataKey>(record)?;
-                (key.group, Self::Classic(value))
+                (key.group, Self::ClassicGroup(value))
             }
             ConsumerGroupMetadataKey::KIND => {
                 let (key, value) = read::<ConsumerGroupMetadataKey>(record)?;
@@ -95,7 +95,7 @@ impl Change {
             }
             ConsumerGroupCurrentMemberAssignmentKey::KIND => {
                 let (key, value) = read::<ConsumerGroupCurrentMemberAssignmentKey>(record)?;
-                (key.group_id, Self::Current(key.member_id, value))
+                (key.group_id, Self::CurrentAssignment(key.member_id, value))
             }
             ConsumerGroupRegularExpressionKey::KIND => {
                 let (key, value) = read::<ConsumerGroupRegularExpressionKey>(record)?;
@@ -107,10 +107,10 @@ impl Change {
 
     /// An offset that is stored under this name.
     fn under(topic: String, partition: i32, value: Option<OffsetCommitValue>) -> Self {
-        if let Some(id) = topic.strip_prefix(ASIDE).and_then(|id| id.parse().ok()) {
-            return Self::Aside(id, partition, value);
+        if let Some(id) = topic.strip_prefix(DELETED_TOPIC_PREFIX).and_then(|id| id.parse().ok()) {
+            return Self::DeletedTopicOffset(id, partition, value);
         }
-        match topic.strip_prefix(PENDING).and_then(Pending::read) {
+        match topic.strip_prefix(PENDING_PREFIX).and_then(Pending::read) {
             Some(of) => Self::Pending(of, partition, value),
             None => Self::Offset(topic, partition, value),
         }
@@ -120,7 +120,7 @@ impl Change {
     pub(crate) fn record(&self, group: &str) -> Record {
         let group_id = group.to_owned();
         match self {
-            Self::Classic(value) => written(&GroupMetadataKey { group: group_id }, value.as_ref(), 3),
+            Self::ClassicGroup(value) => written(&GroupMetadataKey { group: group_id }, value.as_ref(), 3),
             Self::Epoch(value) => written(&ConsumerGroupMetadataKey { group_id }, value.as_ref(), 0),
             Self::Member(member, value) => {
                 let key = ConsumerGroupMemberMetadataKey { group_id, member_id: member.clone() };
@@ -133,7 +133,7 @@ impl Change {
                 let key = ConsumerGroupTargetAssignmentMemberKey { group_id, member_id: member.clone() };
                 written(&key, value.as_ref(), 0)
             }
-            Self::Current(member, value) => {
+            Self::CurrentAssignment(member, value) => {
                 let key = ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id: member.clone() };
                 written(&key, value.as_ref(), 0)
             }
@@ -142,9 +142,11 @@ impl Change {
                 written(&key, value.as_ref(), 0)
             }
             Self::Offset(topic, partition, value) => offset(group_id, topic.clone(), *partition, value.as_ref()),
-            Self::Aside(id, partition, value) => offset(group_id, format!("{ASIDE}{id}"), *partition, value.as_ref()),
+            Self::DeletedTopicOffset(id, partition, value) => {
+                offset(group_id, format!("{DELETED_TOPIC_PREFIX}{id}"), *partition, value.as_ref())
+            }
             Self::Pending(of, partition, value) => {
-                offset(group_id, format!("{PENDING}{of}"), *partition, value.as_ref())
+                offset(group_id, format!("{PENDING_PREFIX}{of}"), *partition, value.as_ref())
             }
         }
     }
@@ -152,29 +154,31 @@ impl Change {
     /// Whether it deletes something.
     pub(crate) fn deletes(&self) -> bool {
         match self {
-            Self::Classic(value) => value.is_none(),
+            Self::ClassicGroup(value) => value.is_none(),
             Self::Epoch(value) => value.is_none(),
             Self::Member(_, value) => value.is_none(),
             Self::TargetEpoch(value) => value.is_none(),
             Self::Target(_, value) => value.is_none(),
-            Self::Current(_, value) => value.is_none(),
+            Self::CurrentAssignment(_, value) => value.is_none(),
             Self::Expression(_, value) => value.is_none(),
-            Self::Offset(_, _, value) | Self::Aside(_, _, value) | Self::Pending(_, _, value) => value.is_none(),
+            Self::Offset(_, _, value) | Self::DeletedTopicOffset(_, _, value) | Self::Pending(_, _, value) => {
+                value.is_none()
+            }
         }
     }
 
     /// Its place in the order in which a group's changes are listed.
     pub(crate) fn position(&self) -> Position {
         match self {
-            Self::Classic(_) => (0, String::new(), 0),
+            Self::ClassicGroup(_) => (0, String::new(), 0),
             Self::Epoch(_) => (1, String::new(), 0),
             Self::Member(member, _) => (2, member.clone(), 0),
             Self::TargetEpoch(_) => (3, String::new(), 0),
             Self::Target(member, _) => (4, member.clone(), 0),
-            Self::Current(member, _) => (5, member.clone(), 0),
+            Self::CurrentAssignment(member, _) => (5, member.clone(), 0),
             Self::Expression(expression, _) => (6, expression.clone(), 0),
             Self::Offset(topic, partition, _) => (OFFSETS_RANK, topic.clone(), *partition),
-            Self::Aside(id, partition, _) => (ASIDE_RANK, id.to_string(), *partition),
+            Self::DeletedTopicOffset(id, partition, _) => (DELETED_TOPIC_RANK, id.to_string(), *partition),
             Self::Pending(of, partition, _) => (PENDING_RANK, of.to_string(), *partition),
         }
     }
@@ -183,7 +187,7 @@ impl Change {
 /// Offsets come after everything about members.
 pub(crate) const OFFSETS_RANK: u8 = 7;
 /// Those that are set aside come behind them.
-pub(crate) const ASIDE_RANK: u8 = 8;
+pub(crate) const DELETED_TOPIC_RANK: u8 = 8;
 /// Pending ones come last.
 pub(crate) const PENDING_RANK: u8 = 9;
 
@@ -222,7 +226,7 @@ mod tests {
             subscription: Bytes::from_static(&[1, 2, 3]),
             assignment: Bytes::from_static(&[4, 5]),
         };
-        Change::Classic(Some(GroupMetadataValue {
+        Change::ClassicGroup(Some(GroupMetadataValue {
             protocol_type: "consumer".to_owned(),
             generation: 6,
             protocol: Some("range".to_owned()),
@@ -337,7 +341,7 @@ mod tests {
                 "000002000000000000000700000000000000010300000000000000020000",
             ),
             (
-                Change::Current(
+                Change::CurrentAssignment(
                     "m".to_owned(),
                     Some(ConsumerGroupCurrentMemberAssignmentValue {
                         member_epoch: 8,

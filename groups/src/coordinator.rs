@@ -27,18 +27,18 @@ pub struct Coordinator {
     ids: Ids,
     groups: BTreeMap<String, Group>,
     /// Groups by the time at which they need a step.
-    wakes: BTreeSet<(u64, String)>,
+    timers: BTreeSet<(u64, String)>,
     /// Records of types that are not known here, or that are damaged.
-    strange: BTreeMap<Bytes, Bytes>,
+    unknown_records: BTreeMap<Bytes, Bytes>,
     /// About how many bytes of memory the groups take.
     bytes: usize,
     interests: Interests,
     transactions: Transactions,
     /// When expired offsets are looked for, and the last group that was.
-    retire_at: u64,
-    retired: Option<String>,
+    next_expiry_at: u64,
+    expiry_cursor: Option<String>,
     /// Sessions were begun with the usual timeout, although groups may have their own.
-    lacks_own_timeouts: bool,
+    needs_group_timeouts: bool,
 }
 
 impl Coordinator {
@@ -48,30 +48,30 @@ impl Coordinator {
             settings,
             ids: Ids::new(seed),
             groups: BTreeMap::new(),
-            wakes: BTreeSet::new(),
-            strange: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            unknown_records: BTreeMap::new(),
             bytes: 0,
             interests: Interests::default(),
             transactions: Transactions::new(seed),
-            retire_at: u64::MAX,
-            retired: None,
-            lacks_own_timeouts: false,
+            next_expiry_at: u64::MAX,
+            expiry_cursor: None,
+            needs_group_timeouts: false,
         }
     }
 
     /// Takes new settings. Timers that are running keep their time, but the search for expired offsets is brought forward if need be.
     pub fn configure(&mut self, settings: Settings, now: Now) {
-        self.retire_at = self.retire_at.min(now.mono.saturating_add(settings.retention_check_interval_ms));
+        self.next_expiry_at = self.next_expiry_at.min(now.mono.saturating_add(settings.retention_check_interval_ms));
         self.settings = settings;
     }
 
     /// Replays one record of the log. One that cannot be read is kept as it is, and changes nothing; the error is for the operator.
     pub fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
-        self.strange.remove(&record.key);
+        self.unknown_records.remove(&record.key);
         let change = Change::read(record);
         let Ok(Some((id, change))) = change else {
             if let Some(value) = &record.value {
-                self.strange.insert(Bytes::copy_from_slice(&record.key), Bytes::copy_from_slice(value));
+                self.unknown_records.insert(Bytes::copy_from_slice(&record.key), Bytes::copy_from_slice(value));
             }
             return change.map(|_| ());
         };
@@ -100,8 +100,8 @@ impl Coordinator {
             group.producers().for_each(|producer| self.transactions.opened(producer, id));
         }
         self.bytes = self.groups.values().map(Group::bytes).sum();
-        self.retire_at = now.mono + self.settings.retention_check_interval_ms;
-        self.lacks_own_timeouts = true;
+        self.next_expiry_at = now.mono + self.settings.retention_check_interval_ms;
+        self.needs_group_timeouts = true;
         let deadlines = self.groups.iter().map(|(id, group)| (id.clone(), group.next_deadline())).collect::<Vec<_>>();
         deadlines.into_iter().for_each(|(id, deadline)| self.schedule(&id, deadline));
     }
@@ -164,12 +164,12 @@ impl Coordinator {
 
     /// Does what is due. Call it at `next_deadline`, and whenever `topics` changed.
     pub fn tick(&mut self, topics: &dyn Topics, now: Now) -> Vec<Effect> {
-        if std::mem::take(&mut self.lacks_own_timeouts) {
-            self.begin_own_timeouts(topics, now);
+        if std::mem::take(&mut self.needs_group_timeouts) {
+            self.apply_group_timeouts(topics, now);
         }
-        let mut effects = self.see_topics(topics, now);
+        let mut effects = self.notify_topic_changes(topics, now);
         let due =
-            self.wakes.iter().take_while(|(time, _)| *time <= now.mono).map(|(_, id)| id.clone()).collect::<Vec<_>>();
+            self.timers.iter().take_while(|(time, _)| *time <= now.mono).map(|(_, id)| id.clone()).collect::<Vec<_>>();
         for id in due {
             effects.extend(self.on_group(&id, topics, now, |group, step| {
                 if let Some(classic) = &mut group.classic {
@@ -184,14 +184,14 @@ impl Coordinator {
             let deadline = self.groups.get(&id).and_then(Group::next_deadline);
             self.schedule(&id, deadline);
         }
-        effects.extend(self.retire(topics, now));
+        effects.extend(self.expire_offsets(topics, now));
         effects
     }
 
     /// When `tick` has something to do, by the monotonic clock.
     pub fn next_deadline(&self) -> Option<u64> {
-        let wake = self.wakes.first().map(|(time, _)| *time);
-        wake.into_iter().chain([self.retire_at]).filter(|time| *time < u64::MAX).min()
+        let wake = self.timers.first().map(|(time, _)| *time);
+        wake.into_iter().chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
     }
 
     /// Everything that is alive, as records, in parts: to begin the log anew. `after` is the last record of the part before. An empty
@@ -199,32 +199,33 @@ impl Coordinator {
     pub fn snapshot(&self, after: Option<&Record>, max_bytes: usize) -> Vec<Record> {
         let position = after.map(|last| Change::read(&Record { key: last.key.clone(), value: None }));
         // A key can have a record that is understood and a later one that is not.
-        let strange_value = after.and_then(|last| self.strange.get(&last.key));
-        let is_strange = strange_value.is_some() && strange_value == after.and_then(|last| last.value.as_ref())
+        let unknown_value = after.and_then(|last| self.unknown_records.get(&last.key));
+        let is_unknown = unknown_value.is_some() && unknown_value == after.and_then(|last| last.value.as_ref())
             || matches!(position, Some(Ok(None) | Err(_)));
         let (group, position): (String, Option<Position>) = match position {
             Some(Ok(Some((group, change)))) => (group, Some(change.position())),
             _ => (String::new(), None),
         };
-        let groups = self.groups.range(group.clone()..).filter(|_| !is_strange);
+        let groups = self.groups.range(group.clone()..).filter(|_| !is_unknown);
         let known = groups.flat_map(move |(id, state)| {
             let after = position.as_ref().filter(|_| *id == group);
             state.changes_after(after).map(move |change| change.record(id))
         });
-        let first = after.filter(|_| is_strange).map_or(Bound::Unbounded, |last| Bound::Excluded(&last.key));
-        let strange = self.strange.range::<Bytes, _>((first, Bound::Unbounded));
-        let strange = strange.map(|(key, value)| Record { key: key.clone(), value: Some(value.clone()) });
+        let first = after.filter(|_| is_unknown).map_or(Bound::Unbounded, |last| Bound::Excluded(&last.key));
+        let unknown_records = self.unknown_records.range::<Bytes, _>((first, Bound::Unbounded));
+        let unknown_records =
+            unknown_records.map(|(key, value)| Record { key: key.clone(), value: Some(value.clone()) });
         let mut bytes = 0;
         let size = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
         let fits = |record: &Record| {
             bytes += size(record);
             bytes <= max_bytes || bytes == size(record)
         };
-        known.chain(strange).take_while(fits).collect()
+        known.chain(unknown_records).take_while(fits).collect()
     }
 
     /// Begins the sessions anew in groups that have a timeout of their own.
-    fn begin_own_timeouts(&mut self, topics: &dyn Topics, now: Now) {
+    fn apply_group_timeouts(&mut self, topics: &dyn Topics, now: Now) {
         let timed: Vec<_> = self.groups.keys().filter_map(|id| Some((topics.timing_of(id)?, id.clone()))).collect();
         for (timing, id) in timed {
             if let Some(consumer) = self.groups.get_mut(&id).and_then(|group| group.consumer.as_mut()) {
@@ -260,7 +261,7 @@ impl Coordinator {
         self.bytes = (self.bytes + group.bytes()).saturating_sub(before);
         let wake = step.wake;
         let effects = step.effects();
-        replace(&mut self.strange, &effects);
+        drop_overwritten(&mut self.unknown_records, &effects);
         if group.is_forgotten() {
             self.schedule(id, None);
             self.groups.remove(id);
@@ -276,16 +277,16 @@ impl Coordinator {
     fn schedule(&mut self, id: &str, wake: Option<u64>) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if let Some(former) = group.wake.take() {
-            self.wakes.remove(&(former, id.to_owned()));
+            self.timers.remove(&(former, id.to_owned()));
         }
         if let Some(wake) = wake {
-            self.wakes.insert((wake, id.to_owned()));
+            self.timers.insert((wake, id.to_owned()));
             group.wake = Some(wake);
         }
     }
 
     /// Has groups look at topics that came, went or grew, if they use them.
-    fn see_topics(&mut self, topics: &dyn Topics, now: Now) -> Vec<Effect> {
+    fn notify_topic_changes(&mut self, topics: &dyn Topics, now: Now) -> Vec<Effect> {
         let mut effects = Vec::new();
         for id in self.interests.see(topics) {
             effects.extend(self.on_group(&id, topics, now, |group, step| {
@@ -299,34 +300,34 @@ impl Coordinator {
     }
 
     /// Deletes expired offsets and groups, a part at a time.
-    fn retire(&mut self, topics: &dyn Topics, now: Now) -> Vec<Effect> {
-        if now.mono < self.retire_at {
+    fn expire_offsets(&mut self, topics: &dyn Topics, now: Now) -> Vec<Effect> {
+        if now.mono < self.next_expiry_at {
             return Vec::new();
         }
-        let first = self.retired.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let first = self.expiry_cursor.take().map_or(Bound::Unbounded, Bound::Excluded);
         let ids = self.groups.range((first, Bound::Unbounded)).map(|(id, _)| id.clone()).collect::<Vec<_>>();
         let (mut effects, mut seen) = (Vec::new(), 0);
         for id in ids {
             if seen >= EXPIRY_STEP {
                 return effects;
             }
-            effects.extend(self.on_group(&id, topics, now, |group, step| seen += group.retire(step)));
-            self.retired = Some(id);
+            effects.extend(self.on_group(&id, topics, now, |group, step| seen += group.expire_offsets(step)));
+            self.expiry_cursor = Some(id);
         }
-        self.retired = None;
-        self.retire_at = now.mono + self.settings.retention_check_interval_ms;
+        self.expiry_cursor = None;
+        self.next_expiry_at = now.mono + self.settings.retention_check_interval_ms;
         effects
     }
 }
 
-/// Forgets strange records whose keys have been written since.
-fn replace(strange: &mut BTreeMap<Bytes, Bytes>, effects: &[Effect]) {
-    if strange.is_empty() {
+/// Drops the unknown records whose keys these effects overwrite.
+fn drop_overwritten(unknown_records: &mut BTreeMap<Bytes, Bytes>, effects: &[Effect]) {
+    if unknown_records.is_empty() {
         return;
     }
     for effect in effects {
         if let Effect::Append(records) = effect {
-            records.iter().for_each(|record| drop(strange.remove(&record.key)));
+            records.iter().for_each(|record| drop(unknown_records.remove(&record.key)));
         }
     }
 }

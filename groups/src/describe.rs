@@ -1,7 +1,7 @@
 //! What tools ask about groups.
 
-use crate::classic::{CONSUMER, Classic, Phase};
-use crate::consumer::{Consumer, Member, by_topic};
+use crate::classic::{CONSUMER, ClassicGroup, ClassicGroupState};
+use crate::consumer::{ConsumerGroup, Member, by_topic};
 use crate::group::Group;
 use crate::requests::Client;
 use crate::topics::{Partition, Topics};
@@ -24,10 +24,10 @@ pub(crate) fn classic(group: Option<&Group>, id: String, client: &Client) -> Des
             ..DescribeGroupsResponseDescribedGroup::default()
         };
     };
-    let simple = Classic::default();
+    let simple = ClassicGroup::default();
     let group = found.classic.as_ref().unwrap_or(&simple);
     // What members said means something only once they agree on the protocol.
-    let protocol = group.protocol.as_deref().filter(|_| group.phase == Phase::Stable);
+    let protocol = group.protocol.as_deref().filter(|_| group.phase == ClassicGroupState::Stable);
     let member = |(member_id, member): (&String, &crate::classic::Member)| DescribedGroupMember {
         member_id: member_id.clone(),
         group_instance_id: member.instance.clone(),
@@ -105,7 +105,7 @@ pub(crate) fn listed(id: &str, group: &Group) -> ListedGroup {
     let state = group
         .consumer
         .as_ref()
-        .map_or_else(|| classic.map_or("Empty", |group| group.phase.name()), Consumer::state_name);
+        .map_or_else(|| classic.map_or("Empty", |group| group.phase.name()), ConsumerGroup::state_name);
     let is_consumer = group.consumer.is_some();
     let protocol_type =
         if is_consumer { CONSUMER } else { classic.and_then(|group| group.protocol_type.as_deref()).unwrap_or("") };

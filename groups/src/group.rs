@@ -3,9 +3,9 @@
 //! What outlives the coordinator changes only through [`Group::apply`], both when it is decided and when the log is replayed. So a
 //! replayed group is the group that was running.
 
-use crate::change::{ASIDE_RANK, Change, OFFSETS_RANK, PENDING_RANK, Position};
-use crate::classic::{Classic, Phase};
-use crate::consumer::Consumer;
+use crate::change::{Change, DELETED_TOPIC_RANK, OFFSETS_RANK, PENDING_RANK, Position};
+use crate::classic::{ClassicGroup, ClassicGroupState};
+use crate::consumer::ConsumerGroup;
 use crate::interests::Interest;
 use crate::limits::OFFSET_BYTES;
 use crate::pending::Pending;
@@ -22,13 +22,13 @@ type Offsets<K> = BTreeMap<K, BTreeMap<i32, OffsetCommitValue>>;
 pub(crate) struct Group {
     pub(crate) offsets: Offsets<String>,
     /// Those of deleted topics that can be restored, by their ids. Nobody sees them.
-    pub(crate) aside: Offsets<Uuid>,
+    pub(crate) deleted_topic_offsets: Offsets<Uuid>,
     /// Those that transactions commit which have not ended.
     pub(crate) pending: Offsets<Pending>,
     /// Its state under the classic protocol.
-    pub(crate) classic: Option<Classic>,
+    pub(crate) classic: Option<ClassicGroup>,
     /// Its state under the consumer protocol. Never there together with the other one.
-    pub(crate) consumer: Option<Consumer>,
+    pub(crate) consumer: Option<ConsumerGroup>,
     /// When it needs a step by itself, or earlier.
     pub(crate) wake: Option<u64>,
     /// What it has to know of topics, as the coordinator has it.
@@ -88,16 +88,16 @@ impl Group {
                 let changed = set(&mut self.offsets, topic, partition, value);
                 self.count_offset(changed);
             }
-            Change::Aside(topic, partition, value) => {
-                let changed = set(&mut self.aside, topic, partition, value);
+            Change::DeletedTopicOffset(topic, partition, value) => {
+                let changed = set(&mut self.deleted_topic_offsets, topic, partition, value);
                 self.count_offset(changed);
             }
             Change::Pending(of, partition, value) => {
                 let (took, takes, _) = set(&mut self.pending, of, partition, value);
                 self.count_offset((took, takes, false));
             }
-            Change::Classic(Some(value)) => self.classic = Some(Classic::restored(value)),
-            Change::Classic(None) => self.classic = None,
+            Change::ClassicGroup(Some(value)) => self.classic = Some(ClassicGroup::restored(value)),
+            Change::ClassicGroup(None) => self.classic = None,
             Change::Epoch(None) => self.consumer = None,
             change if change.deletes() && self.consumer.is_none() => {}
             change => self.consumer.get_or_insert_default().apply(change),
@@ -122,7 +122,7 @@ impl Group {
 
     /// Whether nothing is left of it.
     pub(crate) fn is_forgotten(&self) -> bool {
-        self.is_gone() && self.aside.is_empty()
+        self.is_gone() && self.deleted_topic_offsets.is_empty()
     }
 
     /// Ends a turn: forgets members that were only expected.
@@ -132,7 +132,7 @@ impl Group {
 
     /// Whether it has no members, and waits for none.
     pub(crate) fn is_empty(&self) -> bool {
-        self.classic.as_ref().is_none_or(|group| group.phase == Phase::Empty)
+        self.classic.as_ref().is_none_or(|group| group.phase == ClassicGroupState::Empty)
             && self.consumer.as_ref().is_none_or(|group| group.members.is_empty())
     }
 
@@ -143,17 +143,17 @@ impl Group {
 
     /// Counts the memory of its members.
     pub(crate) fn count(&mut self) {
-        let classic = self.classic.as_ref().map_or(0, Classic::bytes);
-        self.member_bytes = classic + self.consumer.as_ref().map_or(0, Consumer::bytes);
+        let classic = self.classic.as_ref().map_or(0, ClassicGroup::bytes);
+        self.member_bytes = classic + self.consumer.as_ref().map_or(0, ConsumerGroup::bytes);
     }
 
     /// Finds out what it has to know of topics. Returns what that was before, and what it is.
     pub(crate) fn renew_interests(&mut self) -> (BTreeSet<Interest>, &BTreeSet<Interest>) {
         let consumer = self.consumer.iter();
-        let subscribed = consumer.clone().flat_map(Consumer::subscribed_topics).map(str::to_owned);
+        let subscribed = consumer.clone().flat_map(ConsumerGroup::subscribed_topics).map(str::to_owned);
         let topics = self.offsets.keys().cloned().chain(subscribed).map(Interest::Topic);
         let names = consumer.filter(|consumer| !consumer.expressions.is_empty()).map(|_| Interest::Names);
-        let deleted = self.aside.keys().copied().map(Interest::Deleted);
+        let deleted = self.deleted_topic_offsets.keys().copied().map(Interest::Deleted);
         let interests = topics.chain(names).chain(deleted).collect();
         self.has_other_topics = false;
         (std::mem::replace(&mut self.interests, interests), &self.interests)
@@ -161,8 +161,8 @@ impl Group {
 
     /// When it needs a step by itself.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        let classic = self.classic.as_ref().and_then(Classic::next_deadline);
-        let consumer = self.consumer.as_ref().and_then(Consumer::next_deadline);
+        let classic = self.classic.as_ref().and_then(ClassicGroup::next_deadline);
+        let consumer = self.consumer.as_ref().and_then(ConsumerGroup::next_deadline);
         classic.into_iter().chain(consumer).min()
     }
 
@@ -173,21 +173,23 @@ impl Group {
         let members = if rank < OFFSETS_RANK { self.member_changes() } else { Vec::new() };
         let members = members.into_iter().filter(move |change| Some(change.position()) > after);
         let begun = (rank == OFFSETS_RANK).then(|| (topic.clone(), partition));
-        let offsets = (rank < ASIDE_RANK).then(|| in_order(&self.offsets, begun)).into_iter().flatten();
+        let offsets = (rank < DELETED_TOPIC_RANK).then(|| in_order(&self.offsets, begun)).into_iter().flatten();
         let offsets =
             offsets.map(|(topic, partition, value)| Change::Offset(topic.clone(), partition, Some(value.clone())));
-        let begun = (rank == ASIDE_RANK).then(|| (topic.parse().expect("it was made from an id"), partition));
-        let aside = (rank < PENDING_RANK).then(|| in_order(&self.aside, begun)).into_iter().flatten();
-        let aside = aside.map(|(topic, partition, value)| Change::Aside(*topic, partition, Some(value.clone())));
+        let begun = (rank == DELETED_TOPIC_RANK).then(|| (topic.parse().expect("it was made from an id"), partition));
+        let deleted_topic_offsets =
+            (rank < PENDING_RANK).then(|| in_order(&self.deleted_topic_offsets, begun)).into_iter().flatten();
+        let deleted_topic_offsets = deleted_topic_offsets
+            .map(|(topic, partition, value)| Change::DeletedTopicOffset(*topic, partition, Some(value.clone())));
         let begun = (rank == PENDING_RANK).then(|| Pending::read(&topic).expect("it was made from one"));
         let pending = in_order(&self.pending, begun.map(|of| (of, partition)));
         let pending = pending.map(|(of, partition, value)| Change::Pending(of.clone(), partition, Some(value.clone())));
-        members.chain(offsets).chain(aside).chain(pending)
+        members.chain(offsets).chain(deleted_topic_offsets).chain(pending)
     }
 
     fn member_changes(&self) -> Vec<Change> {
         let classic = self.classic.as_ref().and_then(|group| group.saved.clone());
-        let classic = classic.map(|saved| Change::Classic(Some(saved)));
-        classic.into_iter().chain(self.consumer.iter().flat_map(Consumer::changes)).collect()
+        let classic = classic.map(|saved| Change::ClassicGroup(Some(saved)));
+        classic.into_iter().chain(self.consumer.iter().flat_map(ConsumerGroup::changes)).collect()
     }
 }

@@ -2,8 +2,8 @@
 //! last one has left.
 
 use crate::change::Change;
-use crate::classic::{CONSUMER, Classic, Member};
-use crate::consumer::{self, Consumer, Current, State};
+use crate::classic::{CONSUMER, ClassicGroup, Member};
+use crate::consumer::{self, ConsumerGroup, CurrentAssignment, MemberState};
 use crate::group::Group;
 use crate::requests::Response;
 use crate::step::Step;
@@ -33,7 +33,7 @@ pub(crate) fn upgrade(group: &mut Group, step: &mut Step<'_>) -> Result<(), &'st
             step.reply_now(request, Response::Sync(SyncGroupResponse { error_code, ..SyncGroupResponse::default() }));
         }
     }
-    group.write(step, Change::Classic(None));
+    group.write(step, Change::ClassicGroup(None));
     let epoch = ConsumerGroupMetadataValue { epoch: generation, ..ConsumerGroupMetadataValue::default() };
     let target_epoch = ConsumerGroupTargetAssignmentMetadataValue {
         assignment_epoch: generation,
@@ -50,7 +50,7 @@ pub(crate) fn upgrade(group: &mut Group, step: &mut Step<'_>) -> Result<(), &'st
 }
 
 /// The members as the consumer protocol has them.
-fn converted(group: &Classic, topics: &dyn Topics) -> Option<Vec<[Change; 3]>> {
+fn converted(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<[Change; 3]>> {
     let generation = group.generation.max(1);
     let subscriptions = group.members.values().map(|member| subscription(group, member)).collect::<Option<Vec<_>>>()?;
     let assigned = group.members.values().map(|member| partitions(&member.assignment, topics));
@@ -60,24 +60,24 @@ fn converted(group: &Classic, topics: &dyn Topics) -> Option<Vec<[Change; 3]>> {
     for (((id, member), (name, subscription)), (assigned, revoking)) in
         group.members.iter().zip(subscriptions).zip(held)
     {
-        let current = Current {
+        let current = CurrentAssignment {
             epoch: generation,
             previous_epoch: generation,
-            state: if revoking.is_empty() { State::Settled } else { State::Revoking },
+            state: if revoking.is_empty() { MemberState::Stable } else { MemberState::UnrevokedPartitions },
             assigned: with_epoch(&assigned),
             revoking: with_epoch(&revoking),
         };
         members.push([
             Change::Member(id.clone(), Some(metadata(member, &name, subscription))),
             consumer::target_change(id, &assigned),
-            Change::Current(id.clone(), Some(current.written())),
+            Change::CurrentAssignment(id.clone(), Some(current.written())),
         ]);
     }
     Some(members)
 }
 
 /// The protocol that a member was told to use, with its subscription.
-fn subscription(group: &Classic, member: &Member) -> Option<(String, ConsumerProtocolSubscription)> {
+fn subscription(group: &ClassicGroup, member: &Member) -> Option<(String, ConsumerProtocolSubscription)> {
     let (name, metadata) = match &group.protocol {
         Some(protocol) => (protocol.clone(), member.metadata(protocol)),
         None => member.protocols.first()?.clone(),
@@ -158,7 +158,7 @@ pub(crate) fn downgrade(group: &mut Group, step: &mut Step<'_>) {
     let value = restored(consumer, step);
     let tombstones = consumer.tombstones();
     tombstones.into_iter().for_each(|change| group.write(step, change));
-    group.write(step, Change::Classic(Some(value)));
+    group.write(step, Change::ClassicGroup(Some(value)));
     if let Some(classic) = &mut group.classic {
         classic.begin(step.now);
         step.wake_at(step.now.mono);
@@ -168,7 +168,7 @@ pub(crate) fn downgrade(group: &mut Group, step: &mut Step<'_>) {
 }
 
 /// The group's record under the classic protocol.
-fn restored(group: &Consumer, step: &Step<'_>) -> GroupMetadataValue {
+fn restored(group: &ConsumerGroup, step: &Step<'_>) -> GroupMetadataValue {
     let names = |member: &consumer::Member| {
         member.classic_protocols().map(|protocol| protocol.name.clone()).collect::<Vec<_>>()
     };

@@ -4,7 +4,7 @@
 //! has them again.
 
 use crate::change::Change;
-use crate::classic::Phase;
+use crate::classic::ClassicGroupState;
 use crate::group::Group;
 use crate::pending::Pending;
 use crate::requests::Client;
@@ -50,7 +50,7 @@ pub(crate) fn commit(
         None => may_commit(group, client, &request, &committed).err(),
     };
     if refusal.is_none() && !committed.is_empty() {
-        note_life(group, step, &request.member_id);
+        refresh_session(group, step, &request.member_id);
     }
     let (now, retention_ms) = (step.now.wall, request.retention_time_ms);
     let mut topics = Vec::with_capacity(found.len());
@@ -144,7 +144,7 @@ fn may_commit(
     match classic.phase {
         _ if generation != classic.generation => Err(KafkaError::IllegalGeneration),
         // The partitions are being assigned anew, and the member may not have got these again.
-        Phase::Completing => Err(KafkaError::RebalanceInProgress),
+        ClassicGroupState::CompletingRebalance => Err(KafkaError::RebalanceInProgress),
         _ => Ok(()),
     }
 }
@@ -170,7 +170,7 @@ fn may_commit_in_transaction(
 }
 
 /// A commit of a classic member is a sign of life.
-fn note_life(group: &mut Group, step: &mut Step<'_>, member_id: &str) {
+fn refresh_session(group: &mut Group, step: &mut Step<'_>, member_id: &str) {
     if let Some(classic) = &mut group.classic {
         classic.touch(step, member_id);
     }
@@ -260,7 +260,8 @@ pub(crate) fn delete(
     let refuse =
         |error: KafkaError| OffsetDeleteResponse { error_code: error.code(), ..OffsetDeleteResponse::default() };
     let Some(group) = group else { return refuse(KafkaError::GroupIdNotFound) };
-    let is_other = |classic: &crate::classic::Classic| classic.phase != Phase::Empty && !classic.has_consumers();
+    let is_other =
+        |classic: &crate::classic::ClassicGroup| classic.phase != ClassicGroupState::Empty && !classic.has_consumers();
     if group.classic.as_ref().is_some_and(is_other) {
         return refuse(KafkaError::NonEmptyGroup);
     }
@@ -300,32 +301,34 @@ impl Group {
             return Some(consumer.subscribed_topics().into_iter().map(str::to_owned).collect());
         }
         match &self.classic {
-            Some(classic) if classic.phase != Phase::Empty => classic.topics.clone(),
+            Some(classic) if classic.phase != ClassicGroupState::Empty => classic.topics.clone(),
             _ => Some(BTreeSet::new()),
         }
     }
 
     /// Since when offsets of topics that nobody reads have aged. None while that is not clear.
-    fn ages_since(&self, value: &OffsetCommitValue) -> Option<i64> {
+    fn retention_start(&self, value: &OffsetCommitValue) -> Option<i64> {
         if let Some(consumer) = &self.consumer {
             return Some(if consumer.members.is_empty() { consumer.assigned_at } else { value.commit_timestamp });
         }
         match &self.classic {
-            Some(classic) if classic.phase == Phase::Empty && classic.saved.is_some() => Some(classic.since),
-            Some(classic) if classic.phase != Phase::Stable => None,
+            Some(classic) if classic.phase == ClassicGroupState::Empty && classic.saved.is_some() => {
+                Some(classic.since)
+            }
+            Some(classic) if classic.phase != ClassicGroupState::Stable => None,
             _ => Some(value.commit_timestamp),
         }
     }
 
     /// Deletes expired offsets, and the group if nothing else is left of it. Returns how many offsets it has looked at.
-    pub(crate) fn retire(&mut self, step: &mut Step<'_>) -> usize {
+    pub(crate) fn expire_offsets(&mut self, step: &mut Step<'_>) -> usize {
         let Some(in_use) = self.topics_in_use() else { return 1 };
         let (now, retention_ms) = (step.now.wall, step.settings.offsets_retention_ms);
         let is_expired = |value: &OffsetCommitValue| match value.expire_timestamp {
             -1 => self
-                .ages_since(value)
+                .retention_start(value)
                 .is_some_and(|since| now.saturating_sub(since.max(value.commit_timestamp)) >= retention_ms),
-            expires_at => self.ages_since(value).is_some() && now >= expires_at,
+            expires_at => self.retention_start(value).is_some() && now >= expires_at,
         };
         let mut seen = 1;
         let mut expired = Vec::new();
@@ -344,7 +347,7 @@ impl Group {
         // An empty group stays to be seen for a while, and as long as it may get offsets back: they age with it.
         if self.is_empty()
             && self.offsets.is_empty()
-            && self.aside.is_empty()
+            && self.deleted_topic_offsets.is_empty()
             && self.pending.is_empty()
             && empty_since.is_some_and(|since| now.saturating_sub(since) >= interval_ms)
         {
@@ -357,14 +360,16 @@ impl Group {
     fn offset_of(&self, topic: Topic<'_>, partition: i32) -> Option<&OffsetCommitValue> {
         let named = self.offsets.get(topic.name).and_then(|offsets| offsets.get(&partition));
         // The topic may have been restored a moment ago.
-        let aside = || self.aside.get(&topic.id).and_then(|offsets| offsets.get(&partition));
-        named.filter(|value| is_for(value, topic)).or_else(aside)
+        let deleted_topic_offsets =
+            || self.deleted_topic_offsets.get(&topic.id).and_then(|offsets| offsets.get(&partition));
+        named.filter(|value| is_for(value, topic)).or_else(deleted_topic_offsets)
     }
 
     /// All partitions for which something may be committed, as a request names them.
     fn committed_topics(&self, topics: &dyn Topics) -> Vec<OffsetFetchRequestTopics> {
         let mut found = BTreeMap::<&str, BTreeSet<i32>>::new();
-        let restored = self.aside.iter().filter_map(|(id, offsets)| Some((topics.by_id(*id)?.name, offsets)));
+        let restored =
+            self.deleted_topic_offsets.iter().filter_map(|(id, offsets)| Some((topics.by_id(*id)?.name, offsets)));
         let named = self.offsets.iter().map(|(name, offsets)| (name.as_str(), offsets));
         let pending = self.pending.iter().map(|(of, offsets)| (of.topic.as_str(), offsets));
         named
@@ -411,10 +416,10 @@ impl Group {
     pub(crate) fn place(&mut self, step: &mut Step<'_>, name: &str, partition: i32, value: OffsetCommitValue) {
         let (topics, id) = (step.topics, value.topic_id);
         if let Some(topic) = topics.by_name(name).filter(|topic| is_for(&value, *topic)) {
-            self.make_way(step, topic, partition);
+            self.preserve_deleted_topic_offset(step, topic, partition);
             self.write(step, Change::Offset(name.to_owned(), partition, Some(value)));
         } else if topics.by_id(id).is_some() || topics.is_restorable(id) {
-            self.write(step, Change::Aside(id, partition, Some(value)));
+            self.write(step, Change::DeletedTopicOffset(id, partition, Some(value)));
         }
     }
 
@@ -424,13 +429,13 @@ impl Group {
         let Some(value) = self.offsets.get(name).and_then(|offsets| offsets.get(&partition)).cloned() else { return };
         let id = value.topic_id;
         if topics.by_id(id).is_some() || topics.is_restorable(id) {
-            self.write(step, Change::Aside(id, partition, Some(value)));
+            self.write(step, Change::DeletedTopicOffset(id, partition, Some(value)));
         }
         self.write(step, Change::Offset(name.to_owned(), partition, None));
     }
 
     /// Something is about to be committed for this partition: what is there of a former topic with the same name must not get lost.
-    fn make_way(&mut self, step: &mut Step<'_>, topic: Topic<'_>, partition: i32) {
+    fn preserve_deleted_topic_offset(&mut self, step: &mut Step<'_>, topic: Topic<'_>, partition: i32) {
         let known = self.offsets.get(topic.name).and_then(|offsets| offsets.get(&partition));
         if known.is_some_and(|value| !is_for(value, topic)) {
             self.set_aside(step, topic.name, partition);
@@ -452,7 +457,10 @@ impl Group {
             self.set_aside(step, &name, partition);
             step.may_split();
         }
-        let decided = self.aside.iter().filter(|(id, _)| topics.by_id(**id).is_some() || !topics.is_restorable(**id));
+        let decided = self
+            .deleted_topic_offsets
+            .iter()
+            .filter(|(id, _)| topics.by_id(**id).is_some() || !topics.is_restorable(**id));
         let decided = decided.map(|(id, offsets)| (*id, offsets.clone())).collect::<Vec<_>>();
         for (id, offsets) in decided {
             let name = topics.by_id(id).map(|topic| topic.name);
@@ -463,7 +471,7 @@ impl Group {
                 if let Some(name) = name.filter(is_free) {
                     self.write(step, Change::Offset(name.to_owned(), partition, Some(value)));
                 }
-                self.write(step, Change::Aside(id, partition, None));
+                self.write(step, Change::DeletedTopicOffset(id, partition, None));
                 step.may_split();
             }
         }
@@ -482,12 +490,13 @@ impl Group {
         let named = self.offsets.iter();
         let named =
             named.flat_map(|(topic, offsets)| offsets.keys().map(move |at| Change::Offset(topic.clone(), *at, None)));
-        let aside = self.aside.iter();
-        let aside = aside.flat_map(|(id, offsets)| offsets.keys().map(move |at| Change::Aside(*id, *at, None)));
+        let deleted_topic_offsets = self.deleted_topic_offsets.iter();
+        let deleted_topic_offsets = deleted_topic_offsets
+            .flat_map(|(id, offsets)| offsets.keys().map(move |at| Change::DeletedTopicOffset(*id, *at, None)));
         let pending = self.pending.iter();
         let pending =
             pending.flat_map(|(of, offsets)| offsets.keys().map(move |at| Change::Pending(of.clone(), *at, None)));
-        for change in named.chain(aside).chain(pending).collect::<Vec<_>>() {
+        for change in named.chain(deleted_topic_offsets).chain(pending).collect::<Vec<_>>() {
             self.write(step, change);
             step.may_split();
         }
@@ -496,7 +505,7 @@ impl Group {
     /// Deletes the group except for its offsets. It has no members.
     pub(crate) fn delete_members(&mut self, step: &mut Step<'_>) {
         crate::classic::delete_empty(self, step);
-        let tombstones = self.consumer.as_ref().map(crate::consumer::Consumer::tombstones).unwrap_or_default();
+        let tombstones = self.consumer.as_ref().map(crate::consumer::ConsumerGroup::tombstones).unwrap_or_default();
         tombstones.into_iter().for_each(|change| self.write(step, change));
     }
 }

@@ -49,7 +49,8 @@ impl<'a> Step<'a> {
 
     /// Adds a record to the batch. The caller applies the change.
     pub(crate) fn record(&mut self, change: &Change) {
-        self.changed_members |= !matches!(change, Change::Offset(..) | Change::Aside(..) | Change::Pending(..));
+        self.changed_members |=
+            !matches!(change, Change::Offset(..) | Change::DeletedTopicOffset(..) | Change::Pending(..));
         self.changed_topics |= matches!(change, Change::Member(..) | Change::Expression(..) | Change::Epoch(_));
         let record = change.record(&self.group);
         self.batch_bytes += record.key.len() + record.value.as_ref().map_or(0, |value| value.len());

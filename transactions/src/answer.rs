@@ -12,19 +12,19 @@ use kafka::error::KafkaError;
 use kafka::messages::*;
 
 /// The first version of AddPartitionsToTxn that brokers send.
-const BROKERS_ASK_SINCE: i16 = 4;
+const SENT_BY_BROKERS_SINCE: i16 = 4;
 
 /// A request without an answer.
 #[derive(Debug)]
-pub(crate) struct Question {
+pub(crate) struct PendingRequest {
     pub(crate) id: RequestId,
     pub(crate) version: i16,
     pub(crate) request: Request,
     /// How long it may wait.
-    pub(crate) until: u64,
+    pub(crate) deadline: u64,
 }
 
-impl Question {
+impl PendingRequest {
     /// Answers with an error that tells nothing of the coordinator's state.
     pub(crate) fn refuse(self, step: &mut Step<'_>, error: KafkaError) {
         step.reply_now(self.id, self.response(Err(error)));
@@ -32,7 +32,7 @@ impl Question {
 
     /// The answer. `result` has the producer that may go on.
     pub(crate) fn response(&self, result: Result<Producer, KafkaError>) -> Response {
-        let error = result.err().map_or(KafkaError::None, |error| self.known(error));
+        let error = result.err().map_or(KafkaError::None, |error| self.error_for_version(error));
         let (error_code, throttle_time_ms) = (error.code(), 0);
         let Producer { id: producer_id, epoch: producer_epoch } = result.unwrap_or(Producer { id: -1, epoch: -1 });
         match &self.request {
@@ -52,7 +52,7 @@ impl Question {
     }
 
     /// The error as clients of this version know it.
-    fn known(&self, error: KafkaError) -> KafkaError {
+    fn error_for_version(&self, error: KafkaError) -> KafkaError {
         let (fenced_since, abortable_since) = match self.request {
             Request::InitProducerId(_) => (4, 5),
             Request::AddPartitions(_) => (2, 5),
@@ -79,7 +79,7 @@ pub(crate) fn transactional_id(request: &Request) -> &str {
 }
 
 /// Whether more has to be remembered once the request is granted.
-pub(crate) fn takes_room(request: &Request) -> bool {
+pub(crate) fn adds_state(request: &Request) -> bool {
     match request {
         Request::InitProducerId(_) | Request::AddOffsets(..) => true,
         Request::AddPartitions(request) => !request.verify_only,
@@ -103,19 +103,19 @@ pub(crate) fn check(request: &Request, settings: &Settings) -> Result<(), KafkaE
 }
 
 /// Answers a request about a transactional id, or leaves that to a later step.
-pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, question: Question) {
-    let result = match &question.request {
+pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending: PendingRequest) {
+    let result = match &pending.request {
         Request::InitProducerId(request) => transaction.init(step, request),
         Request::AddPartitions(request) => {
             let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
             if request.verify_only {
                 let error = |topic: &str, partition: i32| {
                     let verified = transaction.verify(producer, topic, partition);
-                    verified.err().map_or(KafkaError::None, |error| question.known(error))
+                    verified.err().map_or(KafkaError::None, |error| pending.error_for_version(error))
                 };
-                return step.reply(question.id, Response::AddPartitions(by_partition(request, error)));
+                return step.reply(pending.id, Response::AddPartitions(by_partition(request, error)));
             }
-            transaction.add(step, producer, &request.topics, question.version >= BROKERS_ASK_SINCE)
+            transaction.add(step, producer, &request.topics, pending.version >= SENT_BY_BROKERS_SINCE)
         }
         Request::AddOffsets(request, partition) => {
             let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
@@ -123,19 +123,19 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, questio
             let topic = AddPartitionsToTxnTopic { name: partition.topic.clone(), partitions };
             transaction.add(step, producer, &[topic], false)
         }
-        Request::End(request) => transaction.end(step, request, question.version),
+        Request::End(request) => transaction.end(step, request, pending.version),
         Request::Abort(_) => transaction.abort(step),
         Request::Describe(id) => {
-            return step.reply(question.id, Response::Describe(describe::one(id, transaction)));
+            return step.reply(pending.id, Response::Describe(describe::one(id, transaction)));
         }
         Request::List(_) => Err(KafkaError::InvalidRequest),
     };
-    let question = match result {
-        Err(KafkaError::ConcurrentTransactions) => transaction.postpone(step, question),
-        _ => Some(question),
+    let pending = match result {
+        Err(KafkaError::ConcurrentTransactions) => transaction.postpone(step, pending),
+        _ => Some(pending),
     };
-    if let Some(question) = question {
-        step.reply(question.id, question.response(result));
+    if let Some(pending) = pending {
+        step.reply(pending.id, pending.response(result));
     }
 }
 

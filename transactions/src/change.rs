@@ -4,7 +4,7 @@
 
 use crate::partitions::Partitions;
 use crate::requests::Record;
-use crate::transaction::{PHASES, Phase, Producer, Saved};
+use crate::transaction::{Producer, STATES, TransactionMetadata, TransactionState};
 use bytes::Bytes;
 use kafka::messages::*;
 use kafka::records::{self, RecordKey};
@@ -45,26 +45,26 @@ pub(crate) fn id(key: &Bytes) -> Result<Option<String>, ReplayError> {
 }
 
 /// The transactional id and what is known of it from here on, or None if the type of the record is not known here.
-pub(crate) fn read(record: &Record) -> Result<Option<(String, Option<Saved>)>, ReplayError> {
+pub(crate) fn read(record: &Record) -> Result<Option<(String, Option<TransactionMetadata>)>, ReplayError> {
     let Some(id) = id(&record.key)? else { return Ok(None) };
     let Some(value) = &record.value else { return Ok(Some((id, None))) };
     let value = records::read_value::<TransactionLogValue>(value);
     let value = value.map_err(|error| ReplayError::Damaged { kind: TransactionLogKey::KIND, error })?;
     let state = value.transaction_status;
-    match usize::try_from(state).ok().and_then(|state| PHASES.get(state)) {
-        Some((phase, _)) => Ok(Some((id, Some(restored(*phase, value))))),
+    match usize::try_from(state).ok().and_then(|state| STATES.get(state)) {
+        Some((state, _)) => Ok(Some((id, Some(from_log_value(*state, value))))),
         None => Err(ReplayError::State { id, state }),
     }
 }
 
-fn restored(phase: Phase, value: TransactionLogValue) -> Saved {
+fn from_log_value(state: TransactionState, value: TransactionLogValue) -> TransactionMetadata {
     let mut partitions = Partitions::default();
     for TransactionLogValuePartitions { topic, partition_ids } in value.transaction_partitions.unwrap_or_default() {
         partition_ids.iter().for_each(|index| partitions.add(&topic, *index));
     }
     let existing = |id: i64| (id >= 0).then_some(id);
-    Saved {
-        phase,
+    TransactionMetadata {
+        state,
         producer: Producer { id: value.producer_id, epoch: value.producer_epoch },
         next_id: existing(value.next_producer_id),
         previous_id: existing(value.previous_producer_id),
@@ -72,30 +72,31 @@ fn restored(phase: Phase, value: TransactionLogValue) -> Saved {
         partitions,
         started: value.transaction_start_timestamp_ms,
         updated: value.transaction_last_update_timestamp_ms,
-        epoch_rises: value.client_transaction_version >= 2,
+        bumps_epoch: value.client_transaction_version >= 2,
     }
 }
 
 /// The record that holds this. None deletes it.
-pub(crate) fn record(id: &str, saved: Option<&Saved>) -> Record {
+pub(crate) fn record(id: &str, metadata: Option<&TransactionMetadata>) -> Record {
     let key = records::write_key(&TransactionLogKey { transactional_id: id.to_owned() });
-    Record { key, value: saved.map(|saved| records::write_value(&written(saved), VERSION)) }
+    Record { key, value: metadata.map(|metadata| records::write_value(&to_log_value(metadata), VERSION)) }
 }
 
-fn written(saved: &Saved) -> TransactionLogValue {
+fn to_log_value(metadata: &TransactionMetadata) -> TransactionLogValue {
     let topic = |(topic, partition_ids)| TransactionLogValuePartitions { topic, partition_ids };
-    let partitions = (saved.phase != Phase::Empty).then(|| saved.partitions.topics().map(topic).collect());
+    let partitions =
+        (metadata.state != TransactionState::Empty).then(|| metadata.partitions.topics().map(topic).collect());
     TransactionLogValue {
-        producer_id: saved.producer.id,
-        producer_epoch: saved.producer.epoch,
-        transaction_timeout_ms: saved.timeout_ms,
-        transaction_status: saved.phase.number(),
+        producer_id: metadata.producer.id,
+        producer_epoch: metadata.producer.epoch,
+        transaction_timeout_ms: metadata.timeout_ms,
+        transaction_status: metadata.state.number(),
         transaction_partitions: partitions,
-        transaction_last_update_timestamp_ms: saved.updated,
-        transaction_start_timestamp_ms: saved.started,
-        previous_producer_id: saved.previous_id.unwrap_or(-1),
-        next_producer_id: saved.next_id.unwrap_or(-1),
-        client_transaction_version: if saved.epoch_rises { 2 } else { 0 },
+        transaction_last_update_timestamp_ms: metadata.updated,
+        transaction_start_timestamp_ms: metadata.started,
+        previous_producer_id: metadata.previous_id.unwrap_or(-1),
+        next_producer_id: metadata.next_id.unwrap_or(-1),
+        client_transaction_version: if metadata.bumps_epoch { 2 } else { 0 },
         next_producer_epoch: -1,
     }
 }
@@ -107,13 +108,13 @@ mod tests {
 
     const NOW: i64 = 1_700_000_000_000;
 
-    fn saved(phase: Phase, id: i64, epoch: i16) -> Saved {
+    fn metadata(state: TransactionState, id: i64, epoch: i16) -> TransactionMetadata {
         let mut partitions = Partitions::default();
-        if matches!(phase, Phase::Ongoing | Phase::Ending(_)) {
+        if matches!(state, TransactionState::Ongoing | TransactionState::Prepare(_)) {
             partitions.add("events", 3);
         }
-        Saved {
-            phase,
+        TransactionMetadata {
+            state,
             producer: Producer { id, epoch },
             next_id: None,
             previous_id: None,
@@ -121,38 +122,39 @@ mod tests {
             partitions,
             started: NOW,
             updated: NOW,
-            epoch_rises: true,
+            bumps_epoch: true,
         }
     }
 
     /// Compares records with the bytes that Apache Kafka 4.4 writes.
     #[test]
     fn records_have_the_bytes_that_kafka_writes() {
-        let empty = Saved { started: -1, epoch_rises: false, ..saved(Phase::Empty, 4_000, 7) };
-        let ending = saved(Phase::Ending(Outcome::Commit), 4_000, i16::MAX);
-        let ended = saved(Phase::Ended(Outcome::Abort), 5_000, 0);
+        let empty =
+            TransactionMetadata { started: -1, bumps_epoch: false, ..metadata(TransactionState::Empty, 4_000, 7) };
+        let ending = metadata(TransactionState::Prepare(Outcome::Commit), 4_000, i16::MAX);
+        let ended = metadata(TransactionState::Complete(Outcome::Abort), 5_000, 0);
         let cases = [
             (empty, "00010000000000000fa000070000ea6000000000018bcfe56800ffffffffffffffff00"),
             (
-                saved(Phase::Ongoing, 4_000, 7),
+                metadata(TransactionState::Ongoing, 4_000, 7),
                 "00010000000000000fa000070000ea600102076576656e74730200000003000000018bcfe568000000018bcfe568000102020002",
             ),
             (
-                Saved { previous_id: Some(4_000), next_id: Some(5_000), ..ending },
+                TransactionMetadata { previous_id: Some(4_000), next_id: Some(5_000), ..ending },
                 "00010000000000000fa07fff0000ea600202076576656e74730200000003000000018bcfe568000000018bcfe56800030008000000\
                  0000000fa00108000000000000138802020002",
             ),
             (
-                Saved { previous_id: Some(4_000), ..ended },
+                TransactionMetadata { previous_id: Some(4_000), ..ended },
                 "0001000000000000138800000000ea6005010000018bcfe568000000018bcfe568000200080000000000000fa002020002",
             ),
         ];
         let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        for (saved, expected) in cases {
-            let record = record("t", Some(&saved));
+        for (metadata, expected) in cases {
+            let record = record("t", Some(&metadata));
             let value = record.value.as_ref().map(hex).unwrap_or_default();
-            assert_eq!((hex(&record.key).as_str(), value.as_str()), ("0000000174", expected), "{saved:?}");
-            assert_eq!(read(&record), Ok(Some(("t".to_owned(), Some(saved)))));
+            assert_eq!((hex(&record.key).as_str(), value.as_str()), ("0000000174", expected), "{metadata:?}");
+            assert_eq!(read(&record), Ok(Some(("t".to_owned(), Some(metadata)))));
         }
         assert_eq!(read(&record("t", None)), Ok(Some(("t".to_owned(), None))));
     }

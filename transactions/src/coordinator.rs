@@ -1,6 +1,6 @@
 //! One coordinator: the transactional ids of one partition of `__transaction_state`.
 
-use crate::answer::{self, Question, answer};
+use crate::answer::{self, PendingRequest, answer};
 use crate::change::{self, ReplayError};
 use crate::describe;
 use crate::ids::ProducerIds;
@@ -22,11 +22,11 @@ pub struct Coordinator {
     ids: ProducerIds,
     transactions: BTreeMap<String, Transaction>,
     /// Transactional ids by the time at which they need a step.
-    wakes: BTreeSet<(u64, String)>,
+    timers: BTreeSet<(u64, String)>,
     /// Those without an open transaction, by the time of their last use.
     idle: BTreeSet<(i64, String)>,
     /// Records of types that are not known here, or that are damaged.
-    strange: BTreeMap<Bytes, Bytes>,
+    unknown_records: BTreeMap<Bytes, Bytes>,
     /// About how many bytes of memory the transactions take.
     bytes: usize,
     /// The same of those in `idle`.
@@ -34,7 +34,7 @@ pub struct Coordinator {
     /// How many transactions have ended here.
     ended: u64,
     /// When unused ids are looked for.
-    retire_at: u64,
+    next_expiry_at: u64,
 }
 
 impl Coordinator {
@@ -44,27 +44,27 @@ impl Coordinator {
             settings,
             ids: ProducerIds::default(),
             transactions: BTreeMap::new(),
-            wakes: BTreeSet::new(),
+            timers: BTreeSet::new(),
             idle: BTreeSet::new(),
-            strange: BTreeMap::new(),
+            unknown_records: BTreeMap::new(),
             bytes: 0,
             idle_bytes: 0,
             ended: 0,
-            retire_at: u64::MAX,
+            next_expiry_at: u64::MAX,
         }
     }
 
     /// Replays one record of the log. One that cannot be read is kept as it is, and changes nothing; the error is for the operator.
     pub fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
-        self.strange.remove(&record.key);
+        self.unknown_records.remove(&record.key);
         match change::read(record) {
-            Ok(Some((id, Some(saved)))) => self.transactions.entry(id).or_default().saved = Some(saved),
+            Ok(Some((id, Some(metadata)))) => self.transactions.entry(id).or_default().metadata = Some(metadata),
             Ok(Some((id, None))) => drop(self.transactions.remove(&id)),
-            strange => {
+            unreadable => {
                 if let Some(value) = &record.value {
-                    self.strange.insert(Bytes::copy_from_slice(&record.key), Bytes::copy_from_slice(value));
+                    self.unknown_records.insert(Bytes::copy_from_slice(&record.key), Bytes::copy_from_slice(value));
                 }
-                return strange.map(drop);
+                return unreadable.map(drop);
             }
         }
         Ok(())
@@ -72,13 +72,13 @@ impl Coordinator {
 
     /// Takes new settings. Producers keep the timeouts that they have.
     pub fn configure(&mut self, settings: Settings, now: Now) {
-        self.retire_at = self.retire_at.min(now.mono.saturating_add(settings.expiry_check_interval_ms));
+        self.next_expiry_at = self.next_expiry_at.min(now.mono.saturating_add(settings.expiry_check_interval_ms));
         self.settings = settings;
     }
 
     /// The whole log was replayed: transactions go on to their timeouts, and markers are sent again.
     pub fn begin(&mut self, now: Now) -> Vec<Effect> {
-        self.retire_at = now.mono.saturating_add(self.settings.expiry_check_interval_ms);
+        self.next_expiry_at = now.mono.saturating_add(self.settings.expiry_check_interval_ms);
         self.bytes = self.transactions.iter().map(|(id, transaction)| transaction.bytes(id)).sum();
         let idle =
             self.transactions.iter().filter_map(|(id, transaction)| Some((transaction.idle_since()?, id.clone())));
@@ -86,8 +86,8 @@ impl Coordinator {
         self.idle_bytes = self.idle.iter().filter_map(|(_, id)| Some(self.transactions.get(id)?.bytes(id))).sum();
         let open = self.transactions.iter().filter(|(_, transaction)| transaction.is_open());
         let open = open.map(|(id, _)| id.clone()).collect::<Vec<_>>();
-        let mut effects = open.iter().flat_map(|id| self.on(id, now, Transaction::resume)).collect::<Vec<_>>();
-        effects.extend(self.ids.run_short().then_some(Effect::NeedProducerIds));
+        let mut effects = open.iter().flat_map(|id| self.run_step(id, now, Transaction::resume)).collect::<Vec<_>>();
+        effects.extend(self.ids.should_request_more().then_some(Effect::NeedProducerIds));
         effects
     }
 
@@ -98,13 +98,14 @@ impl Coordinator {
             return vec![Effect::Reply(id, Response::List(listed))];
         }
         let refusal = answer::check(&request, &self.settings).err();
-        let question = Question { id, version, request, until: now.mono.saturating_add(ENDING_WAIT_MS_MAX) };
+        let pending = PendingRequest { id, version, request, deadline: now.mono.saturating_add(ENDING_WAIT_MS_MAX) };
         if let Some(error) = refusal {
-            return vec![Effect::ReplyNow(id, question.response(Err(error)))];
+            return vec![Effect::ReplyNow(id, pending.response(Err(error)))];
         }
-        let name = answer::transactional_id(&question.request).to_owned();
-        let mut effects = if answer::takes_room(&question.request) { self.make_room(&name, now) } else { Vec::new() };
-        effects.extend(self.on(&name, now, |transaction, step| answer(transaction, step, question)));
+        let name = answer::transactional_id(&pending.request).to_owned();
+        let mut effects =
+            if answer::adds_state(&pending.request) { self.evict_idle_ids(&name, now) } else { Vec::new() };
+        effects.extend(self.run_step(&name, now, |transaction, step| answer(transaction, step, pending)));
         effects
     }
 
@@ -118,22 +119,24 @@ impl Coordinator {
         if !self.transactions.contains_key(&id.transactional_id) {
             return Vec::new();
         }
-        self.on(&id.transactional_id, now, |transaction, step| transaction.markers_written(step, id.number, partitions))
+        self.run_step(&id.transactional_id, now, |transaction, step| {
+            transaction.markers_written(step, id.number, partitions)
+        })
     }
 
     /// Does what is due. Call it at `next_deadline`.
     pub fn tick(&mut self, now: Now) -> Vec<Effect> {
-        let due = self.wakes.iter().take_while(|(time, _)| *time <= now.mono);
+        let due = self.timers.iter().take_while(|(time, _)| *time <= now.mono);
         let due = due.map(|(_, id)| id.clone()).collect::<Vec<_>>();
-        let mut effects = due.iter().flat_map(|id| self.on(id, now, Transaction::tick)).collect::<Vec<_>>();
-        effects.extend(self.retire(now));
+        let mut effects = due.iter().flat_map(|id| self.run_step(id, now, Transaction::tick)).collect::<Vec<_>>();
+        effects.extend(self.expire_ids(now));
         effects
     }
 
     /// When `tick` has something to do, by the monotonic clock.
     pub fn next_deadline(&self) -> Option<u64> {
-        let wake = self.wakes.first().map(|(time, _)| *time);
-        wake.into_iter().chain([self.retire_at]).filter(|time| *time < u64::MAX).min()
+        let wake = self.timers.first().map(|(time, _)| *time);
+        wake.into_iter().chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
     }
 
     /// Everything that is alive, as records, in parts: to begin the log anew. `after` is the last record of the part before. An empty part
@@ -141,55 +144,56 @@ impl Coordinator {
     pub fn snapshot(&self, after: Option<&Record>, max_bytes: usize) -> Vec<Record> {
         let id = after.map(|last| change::id(&last.key));
         // An id can have a record that is understood and a later one that is not.
-        let strange_value = after.and_then(|last| self.strange.get(&last.key));
-        let is_strange = strange_value.is_some() && strange_value == after.and_then(|last| last.value.as_ref())
+        let unknown_value = after.and_then(|last| self.unknown_records.get(&last.key));
+        let is_unknown = unknown_value.is_some() && unknown_value == after.and_then(|last| last.value.as_ref())
             || matches!(id, Some(Ok(None) | Err(_)));
         let first = match id {
             Some(Ok(Some(id))) => Bound::Excluded(id),
             _ => Bound::Unbounded,
         };
-        let known = self.transactions.range((first, Bound::Unbounded)).take_while(|_| !is_strange);
-        let known = known.map(|(id, transaction)| change::record(id, transaction.saved.as_ref()));
-        let first = after.filter(|_| is_strange).map_or(Bound::Unbounded, |last| Bound::Excluded(&last.key));
-        let strange = self.strange.range::<Bytes, _>((first, Bound::Unbounded));
-        let strange = strange.map(|(key, value)| Record { key: key.clone(), value: Some(value.clone()) });
+        let known = self.transactions.range((first, Bound::Unbounded)).take_while(|_| !is_unknown);
+        let known = known.map(|(id, transaction)| change::record(id, transaction.metadata.as_ref()));
+        let first = after.filter(|_| is_unknown).map_or(Bound::Unbounded, |last| Bound::Excluded(&last.key));
+        let unknown_records = self.unknown_records.range::<Bytes, _>((first, Bound::Unbounded));
+        let unknown_records =
+            unknown_records.map(|(key, value)| Record { key: key.clone(), value: Some(value.clone()) });
         let mut bytes = 0;
         let size = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
         let fits = |record: &Record| {
             bytes += size(record);
             bytes <= max_bytes || bytes == size(record)
         };
-        known.chain(strange).take_while(fits).collect()
+        known.chain(unknown_records).take_while(fits).collect()
     }
 
     /// Gives a transactional id its turn.
-    fn on(&mut self, id: &str, now: Now, turn: impl FnOnce(&mut Transaction, &mut Step<'_>)) -> Vec<Effect> {
+    fn run_step(&mut self, id: &str, now: Now, action: impl FnOnce(&mut Transaction, &mut Step<'_>)) -> Vec<Effect> {
         let is_full = self.is_full_for(id);
         let mut step = Step::new(id, now, is_full, &mut self.ids, &mut self.ended);
         let transaction = self.transactions.entry(id.to_owned()).or_default();
         let (bytes, idle_since) = (transaction.bytes(id), transaction.idle_since());
         let idle_bytes = |transaction: &Transaction| transaction.idle_since().map_or(0, |_| transaction.bytes(id));
         let idle_before = idle_bytes(transaction);
-        turn(transaction, &mut step);
+        action(transaction, &mut step);
         self.bytes = (self.bytes + transaction.bytes(id)).saturating_sub(bytes);
         self.idle_bytes = (self.idle_bytes + idle_bytes(transaction)).saturating_sub(idle_before);
         if transaction.idle_since() != idle_since {
             idle_since.map(|since| self.idle.remove(&(since, id.to_owned())));
             self.idle.extend(transaction.idle_since().map(|since| (since, id.to_owned())));
         }
-        let mut effects = step.effects(transaction.saved.as_ref());
-        let (wake, is_known) = (transaction.next_deadline(), transaction.saved.is_some());
+        let mut effects = step.effects(transaction.metadata.as_ref());
+        let (wake, is_known) = (transaction.next_deadline(), transaction.metadata.is_some());
         if let Some(former) = std::mem::replace(&mut transaction.wake, wake) {
-            self.wakes.remove(&(former, id.to_owned()));
+            self.timers.remove(&(former, id.to_owned()));
         }
-        self.wakes.extend(wake.map(|wake| (wake, id.to_owned())));
+        self.timers.extend(wake.map(|wake| (wake, id.to_owned())));
         if !is_known {
             self.transactions.remove(id);
         }
-        if let (false, Some(Effect::Append(records))) = (self.strange.is_empty(), effects.first()) {
-            records.iter().for_each(|record| drop(self.strange.remove(&record.key)));
+        if let (false, Some(Effect::Append(records))) = (self.unknown_records.is_empty(), effects.first()) {
+            records.iter().for_each(|record| drop(self.unknown_records.remove(&record.key)));
         }
-        effects.extend(self.ids.run_short().then_some(Effect::NeedProducerIds));
+        effects.extend(self.ids.should_request_more().then_some(Effect::NeedProducerIds));
         effects
     }
 
@@ -200,33 +204,33 @@ impl Coordinator {
 
     /// If there is no room for this transactional id, forgets others: those that were not used for the longest time. Some applications
     /// take a new one for each transaction. Whoever still has a forgotten one cannot write with it, since leaders ask first.
-    fn make_room(&mut self, id: &str, now: Now) -> Vec<Effect> {
+    fn evict_idle_ids(&mut self, id: &str, now: Now) -> Vec<Effect> {
         let mut effects = Vec::new();
         // If open transactions take most of the memory, others would be forgotten in vain.
         while self.is_full_for(id) && (self.bytes < STATE_BYTES_MAX || self.idle_bytes > IDLE_BYTES_MIN) {
             let Some((_, unused)) = self.idle.iter().find(|(_, idle)| idle != id) else { break };
-            effects.extend(self.on(&unused.clone(), now, Transaction::forget));
+            effects.extend(self.run_step(&unused.clone(), now, Transaction::forget));
         }
-        in_few_appends(effects)
+        merge_appends(effects)
     }
 
     /// Forgets unused transactional ids, a part at a time.
-    fn retire(&mut self, now: Now) -> Vec<Effect> {
-        if now.mono < self.retire_at {
+    fn expire_ids(&mut self, now: Now) -> Vec<Effect> {
+        if now.mono < self.next_expiry_at {
             return Vec::new();
         }
         let is_unused = |since: i64| now.wall.saturating_sub(since) >= self.settings.id_expiration_ms;
         let unused = self.idle.iter().take_while(|(since, _)| is_unused(*since)).take(EXPIRY_STEP);
         let unused = unused.map(|(_, id)| id.clone()).collect::<Vec<_>>();
         if unused.len() < EXPIRY_STEP {
-            self.retire_at = now.mono.saturating_add(self.settings.expiry_check_interval_ms);
+            self.next_expiry_at = now.mono.saturating_add(self.settings.expiry_check_interval_ms);
         }
-        in_few_appends(unused.iter().flat_map(|id| self.on(id, now, Transaction::forget)).collect())
+        merge_appends(unused.iter().flat_map(|id| self.run_step(id, now, Transaction::forget)).collect())
     }
 }
 
 /// Joins the records of ids that are forgotten together. If too many appends wait, requests are refused.
-fn in_few_appends(effects: Vec<Effect>) -> Vec<Effect> {
+fn merge_appends(effects: Vec<Effect>) -> Vec<Effect> {
     let (mut appends, mut others) = (Vec::<Vec<Record>>::new(), Vec::new());
     for effect in effects {
         match effect {

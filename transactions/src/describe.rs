@@ -2,13 +2,13 @@
 
 use crate::limits::{PATTERN_BYTES_MAX, PATTERN_PROGRAM_BYTES_MAX};
 use crate::requests::Now;
-use crate::transaction::{PHASES, Transaction};
+use crate::transaction::{STATES, Transaction};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use kafka::pattern::{Alphabet, Options, Pattern};
 
 /// States that Kafka's tools know, and that no transaction is ever seen in here.
-const NEVER_SEEN: [&str; 2] = ["Dead", "PrepareEpochFence"];
+const UNUSED_KAFKA_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Transactional ids can be any text.
 const ID_PATTERNS: Options = Options {
@@ -19,17 +19,18 @@ const ID_PATTERNS: Options = Options {
 
 /// The state of one transactional id. While its transaction ends, it has the partitions without a marker.
 pub(crate) fn one(id: &str, transaction: &Transaction) -> DescribeTransactionsResponseTransactionState {
-    let Some(saved) = &transaction.saved else { return unknown(id, KafkaError::TransactionalIdNotFound) };
-    let partitions = transaction.marking.as_ref().map_or(&saved.partitions, |marking| &marking.left);
+    let Some(metadata) = &transaction.metadata else { return unknown(id, KafkaError::TransactionalIdNotFound) };
+    let partitions =
+        transaction.pending_markers.as_ref().map_or(&metadata.partitions, |pending_markers| &pending_markers.left);
     let topic = |(topic, partitions)| DescribeTransactionsResponseTopicData { topic, partitions };
     DescribeTransactionsResponseTransactionState {
         error_code: 0,
         transactional_id: id.to_owned(),
-        transaction_state: saved.phase.name().to_owned(),
-        transaction_timeout_ms: saved.timeout_ms,
-        transaction_start_time_ms: saved.started,
-        producer_id: saved.producer.id,
-        producer_epoch: saved.producer.epoch,
+        transaction_state: metadata.state.name().to_owned(),
+        transaction_timeout_ms: metadata.timeout_ms,
+        transaction_start_time_ms: metadata.started,
+        producer_id: metadata.producer.id,
+        producer_epoch: metadata.producer.epoch,
         topics: partitions.topics().map(topic).collect(),
     }
 }
@@ -56,19 +57,19 @@ pub(crate) fn list<'a>(
         transaction.is_open() && now.wall.saturating_sub(started) > request.duration_filter
     };
     let listed = transactions.filter_map(|(id, transaction)| {
-        let saved = transaction.saved.as_ref()?;
-        let state = saved.phase.name();
+        let metadata = transaction.metadata.as_ref()?;
+        let state = metadata.state.name();
         let is_wanted = (states.is_empty() || states.iter().any(|wanted| wanted == state))
-            && (producers.is_empty() || producers.contains(&saved.producer.id))
-            && (request.duration_filter < 0 || lasts(transaction, saved.started))
+            && (producers.is_empty() || producers.contains(&metadata.producer.id))
+            && (request.duration_filter < 0 || lasts(transaction, metadata.started))
             && pattern.as_ref().is_none_or(|pattern| pattern.matches(id));
         is_wanted.then(|| ListTransactionsResponseTransactionState {
             transactional_id: id.clone(),
-            producer_id: saved.producer.id,
+            producer_id: metadata.producer.id,
             transaction_state: state.to_owned(),
         })
     });
-    let is_known = |state: &str| PHASES.iter().any(|(_, name)| *name == state) || NEVER_SEEN.contains(&state);
+    let is_known = |state: &str| STATES.iter().any(|(_, name)| *name == state) || UNUSED_KAFKA_STATES.contains(&state);
     ListTransactionsResponse {
         transaction_states: listed.collect(),
         unknown_state_filters: states.iter().filter(|state| !is_known(state)).cloned().collect(),

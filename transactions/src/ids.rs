@@ -7,12 +7,12 @@ use std::ops::Range;
 pub(crate) struct ProducerIds {
     ranges: Vec<Range<i64>>,
     /// Whether more were asked for and have not come.
-    is_asked: bool,
+    is_requested: bool,
 }
 
 impl ProducerIds {
     pub(crate) fn add(&mut self, ids: Range<i64>) {
-        self.is_asked = false;
+        self.is_requested = false;
         self.ranges.push(ids);
     }
 
@@ -23,9 +23,9 @@ impl ProducerIds {
     }
 
     /// Whether it is time to ask for more. Says so once.
-    pub(crate) fn run_short(&mut self) -> bool {
+    pub(crate) fn should_request_more(&mut self) -> bool {
         let left = self.ranges.iter().map(|ids| ids.end.saturating_sub(ids.start)).fold(0, i64::saturating_add);
         let is_short = usize::try_from(left).is_ok_and(|left| left < PRODUCER_IDS_MIN);
-        is_short && !std::mem::replace(&mut self.is_asked, true)
+        is_short && !std::mem::replace(&mut self.is_requested, true)
     }
 }

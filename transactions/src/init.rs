@@ -1,9 +1,9 @@
 //! A producer begins. Whoever used its transactional id before is shut out, and its open transaction is aborted.
 
-use crate::end::Epoch;
+use crate::end::EpochChange;
 use crate::partitions::Partitions;
 use crate::step::Step;
-use crate::transaction::{EPOCH_LAST, Outcome, Phase, Producer, Saved, Transaction};
+use crate::transaction::{Outcome, PRODUCER_EPOCH_MAX, Producer, Transaction, TransactionMetadata, TransactionState};
 use kafka::error::KafkaError;
 use kafka::messages::InitProducerIdRequest;
 
@@ -17,30 +17,34 @@ impl Transaction {
         let (id, epoch, timeout_ms) = (request.producer_id, request.producer_epoch, request.transaction_timeout_ms);
         // A client that says who it is goes on after an error (KIP-360), unless another one has taken its place.
         let client = (id >= 0).then_some(Producer { id, epoch });
-        let Some(saved) = &self.saved else {
+        let Some(metadata) = &self.metadata else {
             if step.is_full {
                 return Err(KafkaError::PolicyViolation);
             }
             let producer = Producer { id: step.new_producer_id()?, epoch: 0 };
             return Ok(self.begin(step, producer, None, timeout_ms));
         };
-        let current = saved.current();
-        let is_repeated = client.is_some_and(|client| saved.was(client));
+        let current = metadata.current();
+        let is_repeated = client.is_some_and(|client| metadata.is_from_before_bump(client));
         if client.is_some_and(|client| client != current) && !is_repeated {
             return Err(KafkaError::ProducerFenced);
         }
-        match saved.phase {
-            Phase::Empty | Phase::Ended(_) => {}
-            Phase::Ending(_) => return Err(KafkaError::ConcurrentTransactions),
-            Phase::Ongoing => {
-                self.close(step, Outcome::Abort, if client.is_some() { Epoch::Rises } else { Epoch::ShutsOut })?;
+        match metadata.state {
+            TransactionState::Empty | TransactionState::Complete(_) => {}
+            TransactionState::Prepare(_) => return Err(KafkaError::ConcurrentTransactions),
+            TransactionState::Ongoing => {
+                self.close(
+                    step,
+                    Outcome::Abort,
+                    if client.is_some() { EpochChange::Bump } else { EpochChange::Fence },
+                )?;
                 return self.init(step, request);
             }
         }
         let producer = match current {
             // The answer with this epoch got lost.
             _ if is_repeated => current,
-            Producer { epoch: EPOCH_LAST.., .. } => Producer { id: step.new_producer_id()?, epoch: 0 },
+            Producer { epoch: PRODUCER_EPOCH_MAX.., .. } => Producer { id: step.new_producer_id()?, epoch: 0 },
             Producer { id, epoch } => Producer { id, epoch: epoch + 1 },
         };
         Ok(self.begin(step, producer, client.map(|client| client.id), timeout_ms))
@@ -53,8 +57,8 @@ impl Transaction {
         previous_id: Option<i64>,
         timeout_ms: i32,
     ) -> Producer {
-        self.saved = Some(Saved {
-            phase: Phase::Empty,
+        self.metadata = Some(TransactionMetadata {
+            state: TransactionState::Empty,
             producer,
             next_id: None,
             previous_id,
@@ -62,7 +66,7 @@ impl Transaction {
             partitions: Partitions::default(),
             started: -1,
             updated: step.changed(),
-            epoch_rises: false,
+            bumps_epoch: false,
         });
         producer
     }

@@ -3,7 +3,7 @@
 use crate::change;
 use crate::ids::ProducerIds;
 use crate::requests::{Effect, MarkerId, Now, RequestId, Response};
-use crate::transaction::{Outcome, Saved};
+use crate::transaction::{Outcome, TransactionMetadata};
 use kafka::error::KafkaError;
 
 pub(crate) struct Step<'a> {
@@ -30,7 +30,7 @@ impl<'a> Step<'a> {
         Self { now, is_full, transactional_id, ids, ended, is_changed: false, effects: Vec::new() }
     }
 
-    /// Says that [`Saved`] changes in this step, and returns the time of that. However often it does, one record is written: nobody sees
+    /// Says that [`TransactionMetadata`] changes in this step, and returns the time of that. However often it does, one record is written: nobody sees
     /// the states between.
     pub(crate) fn changed(&mut self) -> i64 {
         self.is_changed = true;
@@ -53,22 +53,22 @@ impl<'a> Step<'a> {
     }
 
     /// Sends the markers of a transaction, and returns its number.
-    pub(crate) fn mark(&mut self, saved: &Saved, outcome: Outcome) -> u64 {
+    pub(crate) fn send_markers(&mut self, metadata: &TransactionMetadata, outcome: Outcome) -> u64 {
         *self.ended += 1;
         let number = *self.ended;
         self.effects.push(Effect::WriteMarkers {
             id: MarkerId { transactional_id: self.transactional_id.to_owned(), number },
-            producer: saved.producer.id,
-            epoch: saved.producer.epoch,
+            producer: metadata.producer.id,
+            epoch: metadata.producer.epoch,
             commit: outcome == Outcome::Commit,
-            transaction_version: if saved.epoch_rises { 2 } else { 0 },
-            partitions: saved.partitions.list(),
+            transaction_version: if metadata.bumps_epoch { 2 } else { 0 },
+            partitions: metadata.partitions.list(),
         });
         number
     }
 
-    pub(crate) fn effects(self, saved: Option<&Saved>) -> Vec<Effect> {
-        let record = self.is_changed.then(|| Effect::Append(vec![change::record(self.transactional_id, saved)]));
+    pub(crate) fn effects(self, metadata: Option<&TransactionMetadata>) -> Vec<Effect> {
+        let record = self.is_changed.then(|| Effect::Append(vec![change::record(self.transactional_id, metadata)]));
         record.into_iter().chain(self.effects).collect()
     }
 }

@@ -19,7 +19,7 @@ mod known;
 
 pub use known::{KnownLogins, KnownLoginsError};
 
-use crate::bounded::Bounded;
+use crate::bounded::BoundedMap;
 use crate::credentials::Credentials;
 use crate::limits::{
     FAILURES_QUIET_MS, FIRST_FAILURES, GUESS_ALLOWANCE_MS, GUESS_PAUSE_MS, GUESS_WAIT_MS_MAX, GUESSED_MAX,
@@ -132,15 +132,15 @@ struct Failures {
 #[derive(Debug, Clone)]
 pub struct LoginThrottle {
     /// When each debt will have passed.
-    debts: Bounded<Account, u64>,
+    debts: BoundedMap<Account, u64>,
     /// From where users have logged in.
-    known: Bounded<(User, Source), Known>,
+    known: BoundedMap<(User, Source), Known>,
     /// From where users have failed to log in.
-    failed: Bounded<(User, Source), Failures>,
+    failed: BoundedMap<(User, Source), Failures>,
     /// Wrong passwords, and who has sent them.
-    wrong: Bounded<(Fingerprint, Source), ()>,
+    wrong: BoundedMap<(Fingerprint, Source), ()>,
     /// The same passwords, from whatever address.
-    wrong_anywhere: Bounded<Fingerprint, ()>,
+    wrong_anywhere: BoundedMap<Fingerprint, ()>,
     /// Whether [`Self::known_to_store`] has news.
     is_changed: bool,
 }
@@ -148,11 +148,11 @@ pub struct LoginThrottle {
 impl Default for LoginThrottle {
     fn default() -> Self {
         Self {
-            debts: Bounded::new(GUESSED_MAX),
-            known: Bounded::new(KNOWN_LOGINS_MAX),
-            failed: Bounded::new(GUESSED_MAX),
-            wrong: Bounded::new(GUESSED_MAX),
-            wrong_anywhere: Bounded::new(GUESSED_MAX),
+            debts: BoundedMap::new(GUESSED_MAX),
+            known: BoundedMap::new(KNOWN_LOGINS_MAX),
+            failed: BoundedMap::new(GUESSED_MAX),
+            wrong: BoundedMap::new(GUESSED_MAX),
+            wrong_anywhere: BoundedMap::new(GUESSED_MAX),
             is_changed: false,
         }
     }

@@ -150,7 +150,7 @@ impl Eq for Quotas {}
 
 /// Clients that use up a quota together.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Share {
+pub struct QuotaKey {
     pub(super) user: Option<String>,
     pub(super) client_id: Option<String>,
     pub(super) address: Option<IpAddr>,
@@ -160,7 +160,7 @@ pub struct Share {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Quota {
     pub(super) kind: QuotaKind,
-    pub(super) share: Share,
+    pub(super) key: QuotaKey,
     /// How much a second.
     pub(super) bound: f64,
 }
@@ -219,13 +219,13 @@ impl Quotas {
         let mut levels =
             users.into_iter().flat_map(|user| clients.iter().map(move |client| (user.clone(), client.clone())));
         levels.find_map(|(of_user, of_client)| {
-            let share = Share {
+            let key = QuotaKey {
                 user: of_user.as_ref().map(|_| user.to_owned()),
                 client_id: of_client.as_ref().map(|_| client_id.to_owned()),
                 address: None,
             };
             let bound = *quotas.get(&Entity { user: of_user, client_id: of_client, address: None })?;
-            Some(Quota { kind, share, bound })
+            Some(Quota { kind, key, bound })
         })
     }
 
@@ -235,7 +235,7 @@ impl Quotas {
         let names = [Name::Only(address.to_canonical().to_string()), Name::Default];
         let entities = names.map(|name| Entity { address: Some(name), ..Entity::default() });
         let bound = *entities.iter().find_map(|entity| quotas.get(entity))?;
-        Some(Quota { kind, share: Share { address: Some(address.to_canonical()), ..Share::default() }, bound })
+        Some(Quota { kind, key: QuotaKey { address: Some(address.to_canonical()), ..QuotaKey::default() }, bound })
     }
 
     /// The quotas of everybody whom the filter means, in order.

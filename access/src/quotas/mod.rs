@@ -8,6 +8,6 @@ mod entities;
 mod rate;
 mod usage;
 
-pub use entities::{Entity, EntityFilter, Name, NameFilter, Quota, QuotaError, QuotaKind, Quotas, Share};
+pub use entities::{Entity, EntityFilter, Name, NameFilter, Quota, QuotaError, QuotaKey, QuotaKind, Quotas};
 pub use rate::Rate;
 pub use usage::{Usage, thread_percent};

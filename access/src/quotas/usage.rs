@@ -1,7 +1,7 @@
 //! What clients use, and for how long to delay those that use too much.
 
 use super::bucket::Bucket;
-use super::entities::{Quota, QuotaKind, Share};
+use super::entities::{Quota, QuotaKey, QuotaKind};
 use super::rate::Rate;
 use crate::limits::{QUOTA_BURST_MS, QUOTA_FETCH_BURST_MS, QUOTA_WINDOW_MS, SHARES_MAX};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// What the clients of a broker have used lately.
 #[derive(Debug, Clone, Default)]
 pub struct Usage {
-    meters: BTreeMap<(QuotaKind, Share), Meter>,
+    meters: BTreeMap<(QuotaKind, QuotaKey), Meter>,
     /// When those that were not used lately were last forgotten.
     cleaned_at: u64,
 }
@@ -67,14 +67,14 @@ impl Usage {
 
     /// Clients choose their ids, so there can be any number of them. Those beyond the limit share one meter.
     fn meter(&mut self, quota: &Quota, now: u64) -> &mut Meter {
-        let mut key = (quota.kind, quota.share.clone());
+        let mut key = (quota.kind, quota.key.clone());
         if self.meters.len() >= SHARES_MAX && !self.meters.contains_key(&key) {
             if now >= self.cleaned_at + QUOTA_WINDOW_MS {
                 self.cleaned_at = now;
                 self.meters.retain(|_, meter| !meter.is_idle(now));
             }
             if self.meters.len() >= SHARES_MAX {
-                key.1 = Share::default();
+                key.1 = QuotaKey::default();
             }
         }
         self.meters.entry(key).or_insert_with(|| match quota.kind {

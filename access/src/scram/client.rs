@@ -17,7 +17,7 @@ pub struct Client {
 }
 
 /// A client that has sent its proof.
-pub struct Expecting {
+pub struct AwaitingServerFinal {
     signature: Vec<u8>,
 }
 
@@ -29,7 +29,7 @@ pub enum ClientError {
     Malformed,
     /// The server's nonce does not begin with the client's: somebody replays an old login.
     #[error("the server answers another login")]
-    Replayed,
+    NonceMismatch,
     /// With too few, somebody who listens could guess the password. With too many, the client would be busy for long.
     #[error("the server asks for {iterations} iterations, allowed are {ITERATIONS_MIN} to {CLIENT_ITERATIONS_MAX}")]
     Iterations {
@@ -44,7 +44,7 @@ pub enum ClientError {
     },
     /// The server does not know the password: it only pretends to be the cluster.
     #[error("the server cannot prove that it knows the password")]
-    Impostor,
+    InvalidServerSignature,
 }
 
 impl fmt::Debug for Client {
@@ -53,7 +53,7 @@ impl fmt::Debug for Client {
     }
 }
 
-impl fmt::Debug for Expecting {
+impl fmt::Debug for AwaitingServerFinal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Expecting").finish_non_exhaustive()
     }
@@ -72,14 +72,14 @@ impl Client {
     }
 
     /// Answers the server's question with a proof.
-    pub fn prove(self, question: &[u8]) -> Result<(Expecting, Vec<u8>), ClientError> {
+    pub fn prove(self, question: &[u8]) -> Result<(AwaitingServerFinal, Vec<u8>), ClientError> {
         let question = std::str::from_utf8(question).map_err(|_| ClientError::Malformed)?;
         if let Some(reason) = question.strip_prefix("e=") {
             return Err(ClientError::Refused { reason: reason.to_owned() });
         }
         let asked = ServerFirst::read(question).ok_or(ClientError::Malformed)?;
         if asked.nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
-            return Err(ClientError::Replayed);
+            return Err(ClientError::NonceMismatch);
         }
         let count = u32::try_from(asked.iterations).ok();
         let count = count.filter(|count| (ITERATIONS_MIN..=CLIENT_ITERATIONS_MAX).contains(count));
@@ -92,11 +92,11 @@ impl Client {
         let message = format!("{without_proof},p={}", encoded(&xor(&client_key, &signature)));
         let server_key = self.mechanism.sign(&salted, b"Server Key");
         let signature = self.mechanism.sign(&server_key, messages.as_bytes());
-        Ok((Expecting { signature }, message.into_bytes()))
+        Ok((AwaitingServerFinal { signature }, message.into_bytes()))
     }
 }
 
-impl Expecting {
+impl AwaitingServerFinal {
     /// Checks the server's last message. Until then the client may talk to anybody.
     pub fn check(&self, answer: &[u8]) -> Result<(), ClientError> {
         let answer = std::str::from_utf8(answer).map_err(|_| ClientError::Malformed)?;
@@ -105,6 +105,6 @@ impl Expecting {
         }
         let signature = answer.strip_prefix("v=").and_then(|text| text.split(',').next());
         let signature = signature.and_then(super::messages::decoded).ok_or(ClientError::Malformed)?;
-        if bool::from(signature.ct_eq(&self.signature)) { Ok(()) } else { Err(ClientError::Impostor) }
+        if bool::from(signature.ct_eq(&self.signature)) { Ok(()) } else { Err(ClientError::InvalidServerSignature) }
     }
 }

@@ -49,9 +49,9 @@ impl From<CredentialParts> for Credential {
 
 /// Which credential a client has logged in with. Another password makes another stamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stamp(Arc<Credential>);
+pub struct CredentialVersion(Arc<Credential>);
 
-impl Stamp {
+impl CredentialVersion {
     /// Whether this is the credential.
     pub(crate) fn is_of(&self, credential: &Credential) -> bool {
         *self.0 == *credential
@@ -201,7 +201,7 @@ impl Credential {
     }
 
     /// Which one this is.
-    pub fn stamp(&self) -> Stamp {
-        Stamp(Arc::new(self.clone()))
+    pub fn stamp(&self) -> CredentialVersion {
+        CredentialVersion(Arc::new(self.clone()))
     }
 }

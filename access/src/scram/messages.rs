@@ -45,7 +45,7 @@ pub(super) struct ClientFirst<'a> {
     pub(super) header: &'a str,
     pub(super) user: String,
     /// As whom the client wants to act, if it says so.
-    pub(super) acts_as: Option<String>,
+    pub(super) authorization_id: Option<String>,
     pub(super) nonce: &'a str,
     /// The message proper.
     pub(super) bare: &'a str,
@@ -57,8 +57,8 @@ impl<'a> ClientFirst<'a> {
     pub(super) fn read(message: &'a str) -> Option<Self> {
         // `n`: the client has no channel binding. `y`: it thinks that the server has none, which is right.
         let rest = message.strip_prefix("n,").or(message.strip_prefix("y,"))?;
-        let (acts_as, bare) = rest.split_once(',')?;
-        let acts_as = match acts_as {
+        let (authorization_id, bare) = rest.split_once(',')?;
+        let authorization_id = match authorization_id {
             "" => None,
             named => Some(unescaped(value(Some(named), "a")?)?),
         };
@@ -66,7 +66,7 @@ impl<'a> ClientFirst<'a> {
         let user = unescaped(value(parts.next(), "n")?)?;
         let nonce = value(parts.next(), "r").filter(|nonce| is_nonce(nonce))?;
         let is_token = parts.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"));
-        Some(Self { header: &message[..message.len() - bare.len()], user, acts_as, nonce, bare, is_token })
+        Some(Self { header: &message[..message.len() - bare.len()], user, authorization_id, nonce, bare, is_token })
     }
 }
 

@@ -11,8 +11,8 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub use client::{Client, ClientError, Expecting};
-pub use credential::{Credential, CredentialError, CredentialParts, Stamp};
+pub use client::{AwaitingServerFinal, Client, ClientError};
+pub use credential::{Credential, CredentialError, CredentialParts, CredentialVersion};
 pub(crate) use server::Server;
 
 use ring::{digest, hmac, pbkdf2};

@@ -45,7 +45,7 @@ impl Server {
         if first.is_token {
             return Err(LoginError::DelegationToken);
         }
-        if first.acts_as.as_ref().is_some_and(|other| *other != first.user) {
+        if first.authorization_id.as_ref().is_some_and(|other| *other != first.user) {
             return Err(LoginError::AnotherUser);
         }
         let Found { credential, is_known } = credentials.for_scram(&first.user, mechanism);

@@ -9,26 +9,26 @@ const SEPARATOR: char = '\u{1}';
 
 /// What a client presents.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Presented<'a> {
+pub(crate) struct InitialResponse<'a> {
     /// As whom it wants to act, if it says so.
-    pub(crate) acts_as: Option<&'a str>,
+    pub(crate) authorization_id: Option<&'a str>,
     pub(crate) token: &'a str,
 }
 
 /// Reads the first message: `n,a=USER,`, then fields between separators, of which one has the token.
-pub(crate) fn read(message: &[u8]) -> Result<Presented<'_>, LoginError> {
+pub(crate) fn read(message: &[u8]) -> Result<InitialResponse<'_>, LoginError> {
     let text = std::str::from_utf8(message).map_err(|_| LoginError::Malformed)?;
     presented(text).ok_or(LoginError::Malformed)
 }
 
-fn presented(text: &str) -> Option<Presented<'_>> {
+fn presented(text: &str) -> Option<InitialResponse<'_>> {
     let (header, fields) = text.split_once(SEPARATOR)?;
-    let acts_as = header.strip_prefix("n,").or(header.strip_prefix("y,"))?.strip_suffix(',')?;
-    let acts_as = if acts_as.is_empty() { None } else { Some(acts_as.strip_prefix("a=")?) };
+    let authorization_id = header.strip_prefix("n,").or(header.strip_prefix("y,"))?.strip_suffix(',')?;
+    let authorization_id = if authorization_id.is_empty() { None } else { Some(authorization_id.strip_prefix("a=")?) };
     let fields = fields.strip_suffix(SEPARATOR)?;
     let value = fields.split(SEPARATOR).find_map(|field| field.strip_prefix("auth="))?;
     let (scheme, token) = value.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| Presented { acts_as, token: token.trim() })
+    scheme.eq_ignore_ascii_case("bearer").then(|| InitialResponse { authorization_id, token: token.trim() })
 }
 
 #[cfg(test)]
@@ -38,8 +38,8 @@ mod tests {
     #[test]
     fn a_token_is_found_among_other_fields() {
         let message = b"n,a=ann,\x01host=b1\x01port=9092\x01auth=Bearer e30.e30.AA\x01\x01";
-        assert_eq!(read(message), Ok(Presented { acts_as: Some("ann"), token: "e30.e30.AA" }));
-        assert_eq!(read(b"n,,\x01auth=bearer  x\x01\x01"), Ok(Presented { acts_as: None, token: "x" }));
+        assert_eq!(read(message), Ok(InitialResponse { authorization_id: Some("ann"), token: "e30.e30.AA" }));
+        assert_eq!(read(b"n,,\x01auth=bearer  x\x01\x01"), Ok(InitialResponse { authorization_id: None, token: "x" }));
     }
 
     #[test]

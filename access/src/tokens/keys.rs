@@ -71,7 +71,7 @@ pub enum KeysError {
     #[error(
         "none of the {count} keys is an RSA key of 2048 bits or more, or one of the curves P-256, P-384, P-521 and Ed25519"
     )]
-    Useless {
+    NoUsableKey {
         /// How many it has.
         count: usize,
     },
@@ -85,7 +85,7 @@ struct KeySet {
 
 /// A key as it is published. Fields of other kinds of keys are skipped.
 #[derive(Deserialize)]
-struct Published {
+struct Jwk {
     kty: String,
     kid: Option<String>,
     alg: Option<String>,
@@ -112,7 +112,7 @@ fn number(field: Option<&str>) -> Option<Vec<u8>> {
     Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
-impl Published {
+impl Jwk {
     /// The point of an elliptic curve whose coordinates have this many bytes. Some issuers leave out zeros in front.
     fn point(&self, width: usize) -> Option<Vec<u8>> {
         let coordinate = |field: Option<&str>| {
@@ -179,9 +179,9 @@ impl Keys {
         if count > KEYS_MAX {
             return Err(KeysError::Count { count });
         }
-        let published = set.keys.into_iter().filter_map(|key| serde_json::from_value::<Published>(key).ok());
-        let keys: Vec<_> = published.filter_map(Published::key).collect();
-        if keys.is_empty() { Err(KeysError::Useless { count }) } else { Ok(Self(keys)) }
+        let published = set.keys.into_iter().filter_map(|key| serde_json::from_value::<Jwk>(key).ok());
+        let keys: Vec<_> = published.filter_map(Jwk::key).collect();
+        if keys.is_empty() { Err(KeysError::NoUsableKey { count }) } else { Ok(Self(keys)) }
     }
 
     /// Whether one of the keys has signed this. None: no key is for this algorithm and id.

@@ -103,9 +103,9 @@ fn decide(acls: &str, user: &str, operation: Operation, topic: &str) -> Decision
 
 #[test]
 fn what_is_not_permitted_is_forbidden_and_a_denial_counts_more_than_a_permission() {
-    assert_eq!(decide("", "ann", Operation::Read, "a"), Decision::Unmentioned);
+    assert_eq!(decide("", "ann", Operation::Read, "a"), Decision::NoMatchingAcl);
     assert_eq!(decide("+3t=*@ann@*", "ann", Operation::Read, "a"), Decision::Allowed);
-    assert_eq!(decide("+3t=*@ann@*", "bob", Operation::Read, "a"), Decision::Unmentioned);
+    assert_eq!(decide("+3t=*@ann@*", "bob", Operation::Read, "a"), Decision::NoMatchingAcl);
     assert_eq!(decide("+3t=a@ann@*;-3t^a@*@*", "ann", Operation::Read, "a"), Decision::Denied);
     assert_eq!(decide("+3t=a@ann@*;-8t=a@ann@*", "ann", Operation::Read, "a"), Decision::Allowed);
 }
@@ -185,7 +185,7 @@ fn decide_slowly(acls: &BTreeSet<Acl>, who: Requester<'_>, operation: Operation,
     };
     let effects = acls.iter().filter(counts).map(|acl| acl.effect).collect::<BTreeSet<_>>();
     match effects.first() {
-        None => Decision::Unmentioned,
+        None => Decision::NoMatchingAcl,
         Some(Effect::Deny) => Decision::Denied,
         Some(Effect::Allow) => Decision::Allowed,
     }

@@ -143,9 +143,9 @@ fn a_proof_counts_for_its_own_login_only() {
     let mut later = Login::new(Mechanism::Scram(mechanism));
     later.step(&first, with(&credentials), NOW_MS, &[8; 24]).expect("well formed");
     assert_eq!(step(&mut later, &last, &credentials), Err(LoginError::Malformed), "the server's nonce is another");
-    assert_eq!(step(&mut later, &last, &credentials), Err(LoginError::Over));
+    assert_eq!(step(&mut later, &last, &credentials), Err(LoginError::Finished));
     assert!(step(&mut login, &last, &credentials).is_ok());
-    assert_eq!(step(&mut login, &last, &credentials), Err(LoginError::Over));
+    assert_eq!(step(&mut login, &last, &credentials), Err(LoginError::Finished));
 }
 
 #[test]
@@ -247,8 +247,8 @@ fn a_client_notices_a_server_that_is_not_the_cluster() {
     let nonce = "CQkJCQkJCQkJCQkJCQkJCQkJCQkJCQkJ";
     assert!(begin().1.ends_with(nonce.as_bytes()));
     let refused = |question: String| begin().0.prove(question.as_bytes()).err();
-    assert_eq!(refused(format!("r={nonce},s=YQ==,i=4096")), Some(ClientError::Replayed), "it adds nothing");
-    assert_eq!(refused("r=other,s=YQ==,i=4096".to_owned()), Some(ClientError::Replayed));
+    assert_eq!(refused(format!("r={nonce},s=YQ==,i=4096")), Some(ClientError::NonceMismatch), "it adds nothing");
+    assert_eq!(refused("r=other,s=YQ==,i=4096".to_owned()), Some(ClientError::NonceMismatch));
     for iterations in [i64::from(ITERATIONS_MIN) - 1, 1_000_001, -1] {
         let expected = Some(ClientError::Iterations { iterations });
         assert_eq!(refused(format!("r={nonce}x,s=YQ==,i={iterations}")), expected);
@@ -256,7 +256,7 @@ fn a_client_notices_a_server_that_is_not_the_cluster() {
     let reason = "unknown-user".to_owned();
     assert_eq!(refused(format!("e={reason}")), Some(ClientError::Refused { reason }));
     let (expecting, _) = begin().0.prove(format!("r={nonce}x,s=YQ==,i=4096").as_bytes()).expect("well formed");
-    assert_eq!(expecting.check(b"v=YQ=="), Err(ClientError::Impostor));
+    assert_eq!(expecting.check(b"v=YQ=="), Err(ClientError::InvalidServerSignature));
     assert_eq!(expecting.check(b"ok"), Err(ClientError::Malformed));
 }
 

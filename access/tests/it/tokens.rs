@@ -164,18 +164,18 @@ fn a_client_with_a_good_token_is_known_after_one_message() {
 fn a_client_with_a_bad_token_is_told_so_and_refused_once_it_has_confirmed_that() {
     let steps = log_in(&Issuer::new(1).rules(), &[b"n,,\x01auth=Bearer e30.e30.AA\x01\x01", b"\x01", b"\x01"]);
     let told = Ok(Step::Answer(br#"{"status":"invalid_token"}"#.to_vec()));
-    assert_eq!(steps, [told, Err(LoginError::Token(TokenError::Form)), Err(LoginError::Over)]);
+    assert_eq!(steps, [told, Err(LoginError::Token(TokenError::Form)), Err(LoginError::Finished)]);
 }
 
 #[test]
 fn a_key_set_without_a_useful_key_is_refused() {
     let read = |text: &str| Keys::read(text.as_bytes()).map(drop);
     assert!(matches!(read("{}"), Err(KeysError::Form { .. })));
-    assert_eq!(read(r#"{"keys": []}"#), Err(KeysError::Useless { count: 0 }));
-    assert_eq!(read(r#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#), Err(KeysError::Useless { count: 1 }));
+    assert_eq!(read(r#"{"keys": []}"#), Err(KeysError::NoUsableKey { count: 0 }));
+    assert_eq!(read(r#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#), Err(KeysError::NoUsableKey { count: 1 }));
     let weak =
         KEYS.lines().find(|line| line.contains("small")).expect("a key of 1024 bits").trim().trim_end_matches(',');
-    assert_eq!(read(&format!(r#"{{"keys": [{weak}]}}"#)), Err(KeysError::Useless { count: 1 }));
+    assert_eq!(read(&format!(r#"{{"keys": [{weak}]}}"#)), Err(KeysError::NoUsableKey { count: 1 }));
     let encrypting = KEYS.replace(r#""use": "sig""#, r#""use": "enc""#);
     let rsa = TOKENS.lines().next().expect("signed with RSA");
     assert_eq!(rules(&encrypting).check(rsa, NOW_MS), Err(TokenError::NoKey));

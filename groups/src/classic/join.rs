@@ -1,8 +1,8 @@
 //! Requests to join a group of the classic protocol.
 
-use super::{CONSUMER, Classic, Member, Phase};
+use super::{CONSUMER, ClassicGroup, ClassicGroupState, Member};
 use crate::change::{Change, detached};
-use crate::consumer::{self, Consumer};
+use crate::consumer::{self, ConsumerGroup};
 use crate::group::Group;
 use crate::limits::{GROUP_BYTES_MAX, ID_BYTES_MAX, MEMBERS_MAX, NEW_MEMBER_JOIN_TIMEOUT_MS};
 use crate::requests::{Client, RequestId, Response};
@@ -16,13 +16,13 @@ const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 const SKIPS_ASSIGNMENT_SINCE: i16 = 9;
 
 /// A request to join, with what is needed to answer it.
-pub(crate) struct Joining<'a> {
+pub(crate) struct JoinAttempt<'a> {
     pub(crate) id: RequestId,
     pub(crate) client: &'a Client,
     pub(crate) request: JoinGroupRequest,
 }
 
-impl Joining<'_> {
+impl JoinAttempt<'_> {
     /// Refuses the request.
     pub(crate) fn refuse(&self, step: &mut Step<'_>, member_id: &str, error: KafkaError) {
         let refusal = JoinGroupResponse {
@@ -62,13 +62,13 @@ impl Joining<'_> {
             joining: Some(self.id),
             syncing: None,
             is_new: true,
-            owes_sync: false,
+            is_sync_pending: false,
         }
     }
 }
 
 /// Answers a request to join, perhaps only once all others have joined too.
-pub(crate) fn join(group: &mut Group, step: &mut Step<'_>, mut joining: Joining<'_>) {
+pub(crate) fn join(group: &mut Group, step: &mut Step<'_>, mut joining: JoinAttempt<'_>) {
     let request = &mut joining.request;
     if request.rebalance_timeout_ms < 0 {
         request.rebalance_timeout_ms = request.session_timeout_ms;
@@ -83,7 +83,7 @@ pub(crate) fn join(group: &mut Group, step: &mut Step<'_>, mut joining: Joining<
     joining.refuse(step, &joining.request.member_id, error);
 }
 
-fn admit(group: &mut Group, step: &mut Step<'_>, joining: Joining<'_>) {
+fn admit(group: &mut Group, step: &mut Step<'_>, joining: JoinAttempt<'_>) {
     step.changed_members = true;
     if group.consumer.as_ref().is_some_and(|group| !group.members.is_empty()) {
         return consumer::join(group, step, joining);
@@ -93,9 +93,9 @@ fn admit(group: &mut Group, step: &mut Step<'_>, joining: Joining<'_>) {
         return joining.refuse(step, &member_id, KafkaError::UnknownMemberId);
     }
     if let Some(consumer) = &group.consumer {
-        let (emptied, tombstones) = (Classic::emptied(consumer), consumer.tombstones());
+        let (emptied, tombstones) = (ClassicGroup::emptied(consumer), consumer.tombstones());
         tombstones.into_iter().for_each(|change| group.write(step, change));
-        group.write(step, Change::Classic(Some(emptied)));
+        group.write(step, Change::ClassicGroup(Some(emptied)));
     }
     let classic = group.classic.get_or_insert_default();
     if !classic.has_room_for(&joining) || (step.is_full && member_id.is_empty()) {
@@ -105,7 +105,7 @@ fn admit(group: &mut Group, step: &mut Step<'_>, joining: Joining<'_>) {
         return joining.refuse(step, &member_id, KafkaError::InconsistentGroupProtocol);
     }
     if member_id.is_empty() {
-        classic.join_anew(step, joining);
+        classic.join_new_member(step, joining);
     } else if classic.pending.remove(&member_id).is_some() {
         classic.add(step, member_id, joining);
     } else {
@@ -113,9 +113,9 @@ fn admit(group: &mut Group, step: &mut Step<'_>, joining: Joining<'_>) {
     }
 }
 
-impl Classic {
+impl ClassicGroup {
     /// The same group without members under this protocol. Its offsets age on.
-    fn emptied(group: &Consumer) -> GroupMetadataValue {
+    fn emptied(group: &ConsumerGroup) -> GroupMetadataValue {
         GroupMetadataValue {
             protocol_type: CONSUMER.to_owned(),
             generation: group.epoch,
@@ -124,7 +124,7 @@ impl Classic {
         }
     }
 
-    fn has_room_for(&self, joining: &Joining<'_>) -> bool {
+    fn has_room_for(&self, joining: &JoinAttempt<'_>) -> bool {
         let id = &joining.request.member_id;
         let is_known = self.members.contains_key(id) || self.pending.contains_key(id);
         let offered = joining.request.protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len());
@@ -134,7 +134,7 @@ impl Classic {
 
     /// Whether the member can take part in something that all others can take part in too.
     fn supports(&self, request: &JoinGroupRequest) -> bool {
-        if self.phase == Phase::Empty {
+        if self.phase == ClassicGroupState::Empty {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
         }
         let is_common = |name: &str| {
@@ -145,7 +145,7 @@ impl Classic {
             && request.protocols.iter().any(|protocol| is_common(&protocol.name))
     }
 
-    fn join_anew(&mut self, step: &mut Step<'_>, joining: Joining<'_>) {
+    fn join_new_member(&mut self, step: &mut Step<'_>, joining: JoinAttempt<'_>) {
         let member_id = joining.new_member_id(step);
         if joining.needs_id() {
             let deadline = step.after(millis(joining.request.session_timeout_ms));
@@ -159,7 +159,7 @@ impl Classic {
         }
     }
 
-    fn add(&mut self, step: &mut Step<'_>, member_id: String, joining: Joining<'_>) {
+    fn add(&mut self, step: &mut Step<'_>, member_id: String, joining: JoinAttempt<'_>) {
         if self.members.is_empty() {
             self.protocol_type = Some(joining.request.protocol_type.clone());
         }
@@ -171,7 +171,7 @@ impl Classic {
     }
 
     /// A member asks to join again, for example because the group rebalances.
-    fn rejoin(&mut self, step: &mut Step<'_>, joining: Joining<'_>) {
+    fn rejoin(&mut self, step: &mut Step<'_>, joining: JoinAttempt<'_>) {
         let request = &joining.request;
         let member_id = request.member_id.clone();
         if let Err(error) = self.check_member(&member_id, request.group_instance_id.as_deref()) {
@@ -185,9 +185,9 @@ impl Classic {
         let leads = self.leader.as_ref() == Some(&member_id);
         // Only a leader's request says something by itself: what it assigns may have changed, such as the partitions of a topic.
         let knows_generation = match self.phase {
-            Phase::Empty | Phase::Preparing => false,
-            Phase::Completing => is_unchanged,
-            Phase::Stable => is_unchanged && !leads,
+            ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
+            ClassicGroupState::CompletingRebalance => is_unchanged,
+            ClassicGroupState::Stable => is_unchanged && !leads,
         };
         if knows_generation {
             let response = self.joined(&member_id, leads);
@@ -197,7 +197,7 @@ impl Classic {
         self.rebalance_or_complete(step);
     }
 
-    fn update(&mut self, step: &mut Step<'_>, member_id: &str, joining: &Joining<'_>) {
+    fn update(&mut self, step: &mut Step<'_>, member_id: &str, joining: &JoinAttempt<'_>) {
         let offered = joining.member(step);
         let Some(member) = self.members.get_mut(member_id) else { return };
         if let Some(forgotten) = member.joining.replace(joining.id) {
@@ -213,7 +213,7 @@ impl Classic {
     }
 
     /// A member with an instance id has restarted: it takes the place of its former process.
-    fn replace(&mut self, step: &mut Step<'_>, replaced: &str, member_id: String, joining: Joining<'_>) {
+    fn replace(&mut self, step: &mut Step<'_>, replaced: &str, member_id: String, joining: JoinAttempt<'_>) {
         let Some(mut former) = self.members.remove(replaced) else { return };
         Self::fence(step, &mut former, replaced);
         let leads = self.leader.as_deref() == Some(replaced);
@@ -222,12 +222,12 @@ impl Classic {
         }
         let deadline = step.after(millis(joining.request.session_timeout_ms));
         let topics = self.topics_of(&former);
-        let (assignment, owes_sync) = (former.assignment, former.owes_sync);
-        let member = Member { assignment, owes_sync, deadline, is_new: false, ..joining.member(step) };
+        let (assignment, is_sync_pending) = (former.assignment, former.is_sync_pending);
+        let member = Member { assignment, is_sync_pending, deadline, is_new: false, ..joining.member(step) };
         let reads_the_same = self.topics_of(&member) == topics;
         self.members.insert(member_id.clone(), member);
         match self.phase {
-            Phase::Stable if reads_the_same && self.select_protocol() == self.protocol => {
+            ClassicGroupState::Stable if reads_the_same && self.select_protocol() == self.protocol => {
                 // Everybody keeps its partitions, so the others need not notice.
                 self.save(step);
                 let knows_better = joining.client.version >= SKIPS_ASSIGNMENT_SINCE;
@@ -242,7 +242,7 @@ impl Classic {
                 }
                 step.reply(joining.id, Response::Join(response));
             }
-            Phase::Preparing => self.complete_if_joined(step),
+            ClassicGroupState::PreparingRebalance => self.complete_if_joined(step),
             // The leader may be assigning to the former process.
             _ => self.prepare(step),
         }
@@ -284,7 +284,7 @@ impl Classic {
 /// Deletes a group that has no members, when a consumer joins it under the other protocol.
 pub(crate) fn delete_empty(group: &mut Group, step: &mut Step<'_>) {
     if group.classic.as_ref().is_some_and(|classic| classic.saved.is_some()) {
-        group.write(step, Change::Classic(None));
+        group.write(step, Change::ClassicGroup(None));
     }
     group.classic = None;
 }

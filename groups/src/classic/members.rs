@@ -1,13 +1,13 @@
 //! Members of a classic group say that they are alive, or that they leave.
 
-use super::{Classic, Phase};
+use super::{ClassicGroup, ClassicGroupState};
 use crate::step::Step;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 
 /// Notes that a member is alive, and tells it whether to join again.
 pub(crate) fn heartbeat(
-    group: &mut Classic,
+    group: &mut ClassicGroup,
     step: &mut Step<'_>,
     request: &HeartbeatRequest,
 ) -> Result<(), KafkaError> {
@@ -16,13 +16,17 @@ pub(crate) fn heartbeat(
         return Err(KafkaError::IllegalGeneration);
     }
     group.touch(step, &request.member_id);
-    if group.phase == Phase::Preparing { Err(KafkaError::RebalanceInProgress) } else { Ok(()) }
+    if group.phase == ClassicGroupState::PreparingRebalance { Err(KafkaError::RebalanceInProgress) } else { Ok(()) }
 }
 
 /// Removes members, and says what became of each.
-pub(crate) fn leave(group: &mut Classic, step: &mut Step<'_>, members: Vec<MemberIdentity>) -> Vec<MemberResponse> {
+pub(crate) fn leave(
+    group: &mut ClassicGroup,
+    step: &mut Step<'_>,
+    members: Vec<MemberIdentity>,
+) -> Vec<MemberResponse> {
     let mut has_changed = false;
-    let mut removed = |group: &mut Classic, member: MemberIdentity| {
+    let mut removed = |group: &mut ClassicGroup, member: MemberIdentity| {
         let result = group.leaving(&member);
         if let Ok(id) = &result {
             group.remove(step, id);
@@ -32,13 +36,13 @@ pub(crate) fn leave(group: &mut Classic, step: &mut Step<'_>, members: Vec<Membe
         MemberResponse { member_id: member.member_id, group_instance_id: member.group_instance_id, error_code }
     };
     let responses = members.into_iter().map(|member| removed(group, member)).collect();
-    if has_changed && group.phase != Phase::Empty {
+    if has_changed && group.phase != ClassicGroupState::Empty {
         group.rebalance_or_complete(step);
     }
     responses
 }
 
-impl Classic {
+impl ClassicGroup {
     /// The id of the member that is to leave. Operators name it by its instance id alone.
     fn leaving(&self, member: &MemberIdentity) -> Result<String, KafkaError> {
         let instance = member.group_instance_id.as_deref();

@@ -8,7 +8,7 @@ mod members;
 mod rebalance;
 mod sync;
 
-pub(crate) use join::{Joining, delete_empty, join};
+pub(crate) use join::{JoinAttempt, delete_empty, join};
 pub(crate) use members::{heartbeat, leave};
 pub(crate) use sync::sync;
 
@@ -26,24 +26,24 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const CONSUMER: &str = "consumer";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum ClassicGroupState {
     /// Nobody is there.
     Empty,
     /// Members are joining.
-    Preparing,
+    PreparingRebalance,
     /// All have joined, and the leader assigns.
-    Completing,
+    CompletingRebalance,
     /// Everybody can get its assignment.
     Stable,
 }
 
-impl Phase {
+impl ClassicGroupState {
     /// As Kafka's tools spell it.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
-            Self::Preparing => "PreparingRebalance",
-            Self::Completing => "CompletingRebalance",
+            Self::PreparingRebalance => "PreparingRebalance",
+            Self::CompletingRebalance => "CompletingRebalance",
             Self::Stable => "Stable",
         }
     }
@@ -69,7 +69,7 @@ pub(crate) struct Member {
     /// Whether it was never told that it is a member.
     pub(crate) is_new: bool,
     /// Whether it has to ask for its assignment.
-    pub(crate) owes_sync: bool,
+    pub(crate) is_sync_pending: bool,
 }
 
 impl Member {
@@ -94,8 +94,8 @@ impl Member {
 }
 
 #[derive(Debug)]
-pub(crate) struct Classic {
-    pub(crate) phase: Phase,
+pub(crate) struct ClassicGroup {
+    pub(crate) phase: ClassicGroupState,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<String>,
     pub(crate) protocol: Option<String>,
@@ -106,23 +106,23 @@ pub(crate) struct Classic {
     /// When the phase began, in milliseconds since 1970.
     pub(crate) since: i64,
     /// When joining ends.
-    join_by: Option<u64>,
-    /// While an empty group gathers its first members: how much longer it may wait after `join_by`.
-    gathering_ms: Option<u64>,
+    join_deadline: Option<u64>,
+    /// While an empty group gathers its first members: how much longer it may wait after `join_deadline`.
+    initial_delay_left_ms: Option<u64>,
     /// Whether somebody came during that time.
     has_grown: bool,
     /// When members that have not asked for their assignment are removed.
-    sync_by: Option<u64>,
+    sync_deadline: Option<u64>,
     /// The topics that consumers of this generation read, if they say so in a way that is understood.
     pub(crate) topics: Option<BTreeSet<String>>,
     /// What the log has of the group.
     pub(crate) saved: Option<GroupMetadataValue>,
 }
 
-impl Default for Classic {
+impl Default for ClassicGroup {
     fn default() -> Self {
         Self {
-            phase: Phase::Empty,
+            phase: ClassicGroupState::Empty,
             generation: 0,
             protocol_type: None,
             protocol: None,
@@ -130,17 +130,17 @@ impl Default for Classic {
             members: BTreeMap::new(),
             pending: BTreeMap::new(),
             since: 0,
-            join_by: None,
-            gathering_ms: None,
+            join_deadline: None,
+            initial_delay_left_ms: None,
             has_grown: false,
-            sync_by: None,
+            sync_deadline: None,
             topics: None,
             saved: None,
         }
     }
 }
 
-impl Classic {
+impl ClassicGroup {
     /// The group as the log has it.
     pub(crate) fn restored(mut saved: GroupMetadataValue) -> Self {
         let protocol = saved.protocol.clone().unwrap_or_default();
@@ -161,12 +161,12 @@ impl Classic {
                 joining: None,
                 syncing: None,
                 is_new: false,
-                owes_sync: false,
+                is_sync_pending: false,
             };
             (member.member_id.clone(), restored)
         };
         let mut group = Self {
-            phase: if saved.members.is_empty() { Phase::Empty } else { Phase::Stable },
+            phase: if saved.members.is_empty() { ClassicGroupState::Empty } else { ClassicGroupState::Stable },
             generation: saved.generation,
             protocol_type: Some(saved.protocol_type.clone()).filter(|kind| !kind.is_empty()),
             protocol: saved.protocol.clone(),
@@ -208,18 +208,18 @@ impl Classic {
             current_state_timestamp: self.since,
             members: self.members.iter().map(member).collect(),
         };
-        step.record(&Change::Classic(Some(saved.clone())));
+        step.record(&Change::ClassicGroup(Some(saved.clone())));
         self.saved = Some(saved);
     }
 
-    fn enter(&mut self, phase: Phase, now: Now) {
+    fn enter(&mut self, phase: ClassicGroupState, now: Now) {
         self.phase = phase;
         self.since = now.wall;
     }
 
     /// Whether nothing is left of it, in memory or in the log.
     pub(crate) fn is_gone(&self) -> bool {
-        self.phase == Phase::Empty && self.saved.is_none() && self.pending.is_empty()
+        self.phase == ClassicGroupState::Empty && self.saved.is_none() && self.pending.is_empty()
     }
 
     /// Whether it consists of consumers.
@@ -269,7 +269,7 @@ impl Classic {
     pub(crate) fn next_deadline(&self) -> Option<u64> {
         let members = self.members.values().filter(|member| !member.waits()).map(|member| member.deadline);
         let pending = self.pending.values().copied();
-        members.chain(pending).chain(self.join_by).chain(self.sync_by).min()
+        members.chain(pending).chain(self.join_deadline).chain(self.sync_deadline).min()
     }
 
     pub(crate) fn bytes(&self) -> usize {

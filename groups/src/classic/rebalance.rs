@@ -1,41 +1,45 @@
 //! How a group of the classic protocol comes from one generation to the next.
 
-use super::{Classic, Member, Phase};
+use super::{ClassicGroup, ClassicGroupState, Member};
 use crate::requests::Response;
 use crate::step::{Step, millis};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use std::collections::BTreeMap;
 
-impl Classic {
+impl ClassicGroup {
     /// After a change of members: begins a rebalance, or ends one for which only this was missing.
     pub(super) fn rebalance_or_complete(&mut self, step: &mut Step<'_>) {
-        if self.phase == Phase::Preparing { self.complete_if_joined(step) } else { self.prepare(step) }
+        if self.phase == ClassicGroupState::PreparingRebalance {
+            self.complete_if_joined(step)
+        } else {
+            self.prepare(step)
+        }
     }
 
     /// Asks all members to join again.
     pub(crate) fn prepare(&mut self, step: &mut Step<'_>) {
         for member in self.members.values_mut() {
-            member.owes_sync = false;
+            member.is_sync_pending = false;
             if let Some(id) = member.syncing.take() {
                 let error_code = KafkaError::RebalanceInProgress.code();
                 step.reply_now(id, Response::Sync(SyncGroupResponse { error_code, ..SyncGroupResponse::default() }));
                 member.deadline = step.after(millis(member.session_timeout_ms));
             }
         }
-        self.sync_by = None;
-        let was_empty = self.phase == Phase::Empty;
-        self.enter(Phase::Preparing, step.now);
+        self.sync_deadline = None;
+        let was_empty = self.phase == ClassicGroupState::Empty;
+        self.enter(ClassicGroupState::PreparingRebalance, step.now);
         if was_empty {
             // The group is new, and more members are probably on their way.
             let delay = step.settings.initial_rebalance_delay_ms;
-            self.gathering_ms = Some(self.rebalance_timeout_ms().saturating_sub(delay));
+            self.initial_delay_left_ms = Some(self.rebalance_timeout_ms().saturating_sub(delay));
             self.has_grown = false;
-            self.join_by = Some(step.after(delay));
+            self.join_deadline = Some(step.after(delay));
         } else if self.has_joined() {
             self.complete(step);
         } else {
-            self.join_by = Some(step.after(self.rebalance_timeout_ms()));
+            self.join_deadline = Some(step.after(self.rebalance_timeout_ms()));
         }
     }
 
@@ -45,7 +49,10 @@ impl Classic {
 
     /// Ends the rebalance if everybody is there. A group that gathers its first members waits for its time to be over.
     pub(super) fn complete_if_joined(&mut self, step: &mut Step<'_>) {
-        if self.phase == Phase::Preparing && self.gathering_ms.is_none() && self.has_joined() {
+        if self.phase == ClassicGroupState::PreparingRebalance
+            && self.initial_delay_left_ms.is_none()
+            && self.has_joined()
+        {
             self.complete(step);
         }
     }
@@ -53,12 +60,12 @@ impl Classic {
     /// The time for joining is over.
     pub(super) fn end_joining(&mut self, step: &mut Step<'_>) {
         let delay = step.settings.initial_rebalance_delay_ms;
-        match self.gathering_ms {
+        match self.initial_delay_left_ms {
             Some(remaining) if remaining > 0 && self.has_grown => {
                 let longer = delay.min(remaining);
                 self.has_grown = false;
-                self.gathering_ms = Some(remaining - longer);
-                self.join_by = Some(step.after(longer));
+                self.initial_delay_left_ms = Some(remaining - longer);
+                self.join_deadline = Some(step.after(longer));
             }
             _ => self.complete(step),
         }
@@ -66,7 +73,7 @@ impl Classic {
 
     /// Begins the next generation with those who have joined.
     fn complete(&mut self, step: &mut Step<'_>) {
-        (self.join_by, self.gathering_ms) = (None, None);
+        (self.join_deadline, self.initial_delay_left_ms) = (None, None);
         // Members with an instance id may be restarting, and keep their place until their session ends.
         self.members.retain(|_, member| member.joining.is_some() || member.instance.is_some());
         let has_joined = |id: &String| self.members.get(id).is_some_and(|member| member.joining.is_some());
@@ -74,7 +81,7 @@ impl Classic {
             let next = self.members.keys().find(|id| has_joined(id)).cloned();
             if next.is_none() && !self.members.is_empty() {
                 // Nobody is there to assign. The sessions of those who are away end this.
-                self.join_by = Some(step.after(self.rebalance_timeout_ms().max(1)));
+                self.join_deadline = Some(step.after(self.rebalance_timeout_ms().max(1)));
                 return;
             }
             self.leader = next;
@@ -83,18 +90,18 @@ impl Classic {
         self.protocol = self.select_protocol();
         self.topics = self.subscribed_topics();
         if self.members.is_empty() {
-            self.enter(Phase::Empty, step.now);
+            self.enter(ClassicGroupState::Empty, step.now);
             return self.save(step);
         }
-        self.enter(Phase::Completing, step.now);
-        self.sync_by = Some(step.after(self.rebalance_timeout_ms()));
+        self.enter(ClassicGroupState::CompletingRebalance, step.now);
+        self.sync_deadline = Some(step.after(self.rebalance_timeout_ms()));
         let ids = self.members.keys().cloned().collect::<Vec<_>>();
         for id in ids {
             let response = self.joined(&id, self.leader.as_ref() == Some(&id));
             let Some(member) = self.members.get_mut(&id) else { continue };
             member.is_new = false;
             if let Some(request) = member.joining.take() {
-                member.owes_sync = true;
+                member.is_sync_pending = true;
                 member.deadline = step.after(millis(member.session_timeout_ms));
                 step.reply(request, Response::Join(response));
             }
@@ -144,11 +151,11 @@ impl Classic {
         let pending = self.pending.len();
         self.pending.retain(|_, deadline| *deadline > now);
         let gone = |member: &Member| member.deadline <= now && !member.waits();
-        let late = is_due(self.sync_by);
-        let leaving = self.members.iter().filter(|(_, member)| gone(member) || late && member.owes_sync);
+        let late = is_due(self.sync_deadline);
+        let leaving = self.members.iter().filter(|(_, member)| gone(member) || late && member.is_sync_pending);
         let leaving = leaving.map(|(id, _)| id.clone()).collect::<Vec<_>>();
         if late {
-            self.sync_by = None;
+            self.sync_deadline = None;
         }
         for id in &leaving {
             self.remove(step, id);
@@ -158,7 +165,7 @@ impl Classic {
         } else if pending != self.pending.len() {
             self.complete_if_joined(step);
         }
-        if self.phase == Phase::Preparing && is_due(self.join_by) {
+        if self.phase == ClassicGroupState::PreparingRebalance && is_due(self.join_deadline) {
             self.end_joining(step);
         }
     }

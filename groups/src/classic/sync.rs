@@ -1,6 +1,6 @@
 //! Members ask for their assignment, and the leader brings it.
 
-use super::{Classic, Phase};
+use super::{ClassicGroup, ClassicGroupState};
 use crate::change::detached;
 use crate::limits::GROUP_BYTES_MAX;
 use crate::requests::{RequestId, Response};
@@ -11,7 +11,7 @@ use kafka::messages::*;
 use std::collections::BTreeMap;
 
 /// Answers a request for a member's assignment, perhaps only once the leader has brought it.
-pub(crate) fn sync(group: &mut Classic, step: &mut Step<'_>, id: RequestId, request: SyncGroupRequest) {
+pub(crate) fn sync(group: &mut ClassicGroup, step: &mut Step<'_>, id: RequestId, request: SyncGroupRequest) {
     step.changed_members = true;
     if let Err(error) = group.try_sync(step, id, request) {
         let response = SyncGroupResponse { error_code: error.code(), ..SyncGroupResponse::default() };
@@ -19,7 +19,7 @@ pub(crate) fn sync(group: &mut Classic, step: &mut Step<'_>, id: RequestId, requ
     }
 }
 
-impl Classic {
+impl ClassicGroup {
     fn try_sync(&mut self, step: &mut Step<'_>, id: RequestId, request: SyncGroupRequest) -> Result<(), KafkaError> {
         self.check_member(&request.member_id, request.group_instance_id.as_deref())?;
         if request.generation_id != self.generation {
@@ -30,16 +30,16 @@ impl Classic {
         if differs(&request.protocol_type, &self.protocol_type) || differs(&request.protocol_name, &self.protocol) {
             return Err(KafkaError::InconsistentGroupProtocol);
         }
-        if matches!(self.phase, Phase::Empty | Phase::Preparing) {
+        if matches!(self.phase, ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance) {
             return Err(KafkaError::RebalanceInProgress);
         }
         let leads = self.leader.as_ref() == Some(&request.member_id);
         let assigned = request.assignments.iter().map(|part| part.assignment.len()).sum::<usize>();
-        if leads && self.phase == Phase::Completing && self.bytes() + assigned > GROUP_BYTES_MAX {
+        if leads && self.phase == ClassicGroupState::CompletingRebalance && self.bytes() + assigned > GROUP_BYTES_MAX {
             return Err(KafkaError::UnknownServerError);
         }
         if let Some(member) = self.members.get_mut(&request.member_id) {
-            member.owes_sync = false;
+            member.is_sync_pending = false;
             if let Some(forgotten) = member.syncing.replace(id) {
                 // The client has sent it again, so nobody reads this answer.
                 let error_code = KafkaError::RebalanceInProgress.code();
@@ -47,14 +47,14 @@ impl Classic {
                 step.reply_now(forgotten, Response::Sync(response));
             }
         }
-        if self.members.values().all(|member| !member.owes_sync) {
-            self.sync_by = None;
+        if self.members.values().all(|member| !member.is_sync_pending) {
+            self.sync_deadline = None;
         }
-        if leads && self.phase == Phase::Completing {
+        if leads && self.phase == ClassicGroupState::CompletingRebalance {
             self.assign(step, request.assignments);
         }
-        if self.phase == Phase::Stable {
-            self.hand_out(step);
+        if self.phase == ClassicGroupState::Stable {
+            self.propagate_assignment(step);
         }
         Ok(())
     }
@@ -66,12 +66,12 @@ impl Classic {
         for (id, member) in &mut self.members {
             member.assignment = assignments.remove(id).unwrap_or_default();
         }
-        self.enter(Phase::Stable, step.now);
+        self.enter(ClassicGroupState::Stable, step.now);
         self.save(step);
     }
 
     /// Answers everybody who waits for its assignment.
-    fn hand_out(&mut self, step: &mut Step<'_>) {
+    fn propagate_assignment(&mut self, step: &mut Step<'_>) {
         for member in self.members.values_mut() {
             let Some(id) = member.syncing.take() else { continue };
             member.deadline = step.after(millis(member.session_timeout_ms));

@@ -1,9 +1,9 @@
 //! Members of the classic protocol in a group of the consumer protocol, while its clients are being migrated. They join, ask for their
 //! assignment and send heartbeats as ever; the coordinator assigns for them too.
 
-use super::{Consumer, Member, State};
+use super::{ConsumerGroup, Member, MemberState};
 use crate::change::{Change, detached};
-use crate::classic::{CONSUMER, Joining};
+use crate::classic::{CONSUMER, JoinAttempt};
 use crate::group::Group;
 use crate::limits::{GROUP_BYTES_MAX, MEMBERS_MAX};
 use crate::migration;
@@ -17,7 +17,7 @@ use kafka::records::{read_subscription, write_assignment};
 use std::collections::BTreeSet;
 
 /// Answers a request to join. Nobody has to wait for others.
-pub(crate) fn join(group: &mut Group, step: &mut Step<'_>, joining: Joining<'_>) {
+pub(crate) fn join(group: &mut Group, step: &mut Step<'_>, joining: JoinAttempt<'_>) {
     let Some(consumer) = &mut group.consumer else { return };
     let mut id = joining.request.member_id.clone();
     let subscription = match consumer.admit_classic(step, &joining) {
@@ -67,7 +67,7 @@ pub(crate) fn join(group: &mut Group, step: &mut Step<'_>, joining: Joining<'_>)
 }
 
 /// Answers a request for a member's assignment.
-pub(crate) fn sync(group: &mut Consumer, step: &mut Step<'_>, id: RequestId, request: SyncGroupRequest) {
+pub(crate) fn sync(group: &mut ConsumerGroup, step: &mut Step<'_>, id: RequestId, request: SyncGroupRequest) {
     let response = match group.try_sync(step, &request) {
         Ok(assignment) => SyncGroupResponse {
             protocol_type: request.protocol_type,
@@ -87,11 +87,11 @@ pub(crate) fn owned(subscription: &ConsumerProtocolSubscription, topics: &dyn To
     known.flat_map(|(topic, partitions)| partitions.iter().map(move |partition| (topic, *partition))).collect()
 }
 
-impl Consumer {
+impl ConsumerGroup {
     fn admit_classic(
         &self,
         step: &Step<'_>,
-        joining: &Joining<'_>,
+        joining: &JoinAttempt<'_>,
     ) -> Result<ConsumerProtocolSubscription, KafkaError> {
         let request = &joining.request;
         let instance = request.group_instance_id.as_deref();
@@ -119,7 +119,7 @@ impl Consumer {
         &mut self,
         step: &mut Step<'_>,
         id: &str,
-        joining: &Joining<'_>,
+        joining: &JoinAttempt<'_>,
         subscription: ConsumerProtocolSubscription,
     ) -> bool {
         let known = self.members.get(id);
@@ -177,7 +177,7 @@ impl Consumer {
         if differs(&request.protocol_type, CONSUMER) || differs(&request.protocol_name, protocol.0) {
             return Err(KafkaError::InconsistentGroupProtocol);
         }
-        if member.current.epoch < self.target_epoch && member.current.state != State::Revoking {
+        if member.current.epoch < self.target_epoch && member.current.state != MemberState::UnrevokedPartitions {
             self.await_join(step, &request.member_id);
             return Err(KafkaError::RebalanceInProgress);
         }
@@ -202,9 +202,9 @@ impl Consumer {
         };
         let has_news = match member.current.state {
             _ if member.current.epoch < self.target_epoch => true,
-            State::Revoking => true,
-            State::Waiting => member.target.iter().any(|partition| is_free(&partition)),
-            State::Settled => false,
+            MemberState::UnrevokedPartitions => true,
+            MemberState::UnreleasedPartitions => member.target.iter().any(|partition| is_free(&partition)),
+            MemberState::Stable => false,
         };
         if let Some(member) = self.members.get_mut(id) {
             member.touch(step);

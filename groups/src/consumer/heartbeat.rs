@@ -1,6 +1,8 @@
 //! Heartbeats of the consumer protocol: a member joins, says what it wants and what it has, and learns what it shall have.
 
-use super::{AWAY, Consumer, Current, Member, State, by_topic, target, target_change};
+use super::{
+    ConsumerGroup, CurrentAssignment, Member, MemberState, STATIC_MEMBER_LEFT_EPOCH, by_topic, target, target_change,
+};
 use crate::change::Change;
 use crate::expression::compile;
 use crate::group::Group;
@@ -83,7 +85,7 @@ fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<Option
             return invalid("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.");
         }
     }
-    if request.member_epoch < AWAY {
+    if request.member_epoch < STATIC_MEMBER_LEFT_EPOCH {
         return invalid("MemberEpoch is invalid.");
     }
     let ids = [Some(&request.member_id), request.instance_id.as_ref(), request.rack_id.as_ref()];
@@ -129,7 +131,7 @@ fn partitions(request: &ConsumerGroupHeartbeatRequest) -> Option<BTreeSet<Partit
     Some(parts.flat_map(|part| part.partitions.iter().map(|partition| (part.topic_id, *partition))).collect())
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Whether the member may go on, or join. Returns whose place it takes.
     fn admit(&self, request: &ConsumerGroupHeartbeatRequest) -> Result<Option<String>, Refusal> {
         let (id, instance) = (&request.member_id, request.instance_id.as_deref());
@@ -142,7 +144,7 @@ impl Consumer {
         if former == id {
             return Ok(None);
         }
-        let is_free = |member: &Member| member.is_classic() || member.current.epoch == AWAY;
+        let is_free = |member: &Member| member.is_classic() || member.current.epoch == STATIC_MEMBER_LEFT_EPOCH;
         if !self.members.get(former).is_some_and(is_free) {
             return refused(KafkaError::UnreleasedInstanceId, format!("the instance id is in use by member {former}"));
         }
@@ -155,10 +157,10 @@ impl Consumer {
         for change in super::member_tombstones(former) {
             self.write(step, change);
         }
-        let current = Current { epoch: 0, previous_epoch: 0, state: State::Settled, ..member.current };
+        let current = CurrentAssignment { epoch: 0, previous_epoch: 0, state: MemberState::Stable, ..member.current };
         self.write(step, Change::Member(id.to_owned(), Some(member.metadata)));
         self.write(step, target_change(id, &member.target));
-        self.write(step, Change::Current(id.to_owned(), Some(current.written())));
+        self.write(step, Change::CurrentAssignment(id.to_owned(), Some(current.written())));
     }
 
     fn update(
@@ -273,19 +275,20 @@ impl Consumer {
         has_changed_topics: bool,
     ) {
         let Some(member) = self.members.get(id) else { return };
-        if member.current.is_settled(self.target_epoch) && !has_changed_topics {
+        if member.current.is_reconciled(self.target_epoch) && !has_changed_topics {
             return;
         }
         let topics = self.topic_ids_of(member, step.topics);
         let (epoch, target) = (self.target_epoch, &member.target);
-        let goal = super::reconcile::Goal { epoch, target, topics: &topics, has_changed_topics, owned };
-        let current = member.current.towards(&goal, |partition| self.is_held_by_other(partition, id));
+        let goal = super::reconcile::ReconciliationTarget { epoch, target, topics: &topics, has_changed_topics, owned };
+        let current = member.current.reconcile_towards(&goal, |partition| self.is_held_by_other(partition, id));
         if current == member.current {
             return;
         }
-        let (is_revoking, timeout) = (current.state == State::Revoking, millis(member.metadata.rebalance_timeout_ms));
+        let (is_revoking, timeout) =
+            (current.state == MemberState::UnrevokedPartitions, millis(member.metadata.rebalance_timeout_ms));
         let has_timer = is_revoking && !member.is_classic();
-        self.write(step, Change::Current(id.to_owned(), Some(current.written())));
+        self.write(step, Change::CurrentAssignment(id.to_owned(), Some(current.written())));
         if let Some(member) = self.members.get_mut(id) {
             member.timers.revoke = has_timer.then(|| step.after(timeout));
         }

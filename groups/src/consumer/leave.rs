@@ -1,7 +1,7 @@
 //! How members leave a group of the consumer protocol: by themselves, or because they are gone.
 
 use super::heartbeat::Refusal;
-use super::{AWAY, Consumer, Current, member_tombstones};
+use super::{ConsumerGroup, CurrentAssignment, STATIC_MEMBER_LEFT_EPOCH, member_tombstones};
 use crate::change::Change;
 use crate::group::Group;
 use crate::migration;
@@ -16,7 +16,7 @@ pub(crate) fn leave(
     step: &mut Step<'_>,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
-    let is_temporary = request.member_epoch == AWAY;
+    let is_temporary = request.member_epoch == STATIC_MEMBER_LEFT_EPOCH;
     if request.member_id.is_empty() || is_temporary && request.instance_id.is_none() {
         return Err((
             KafkaError::InvalidRequest,
@@ -32,8 +32,13 @@ pub(crate) fn leave(
     if is_temporary {
         // Its partitions stay its own until its session ends. Whatever epoch it commits for them with was its own, too.
         let assigned = member.current.assigned.keys().map(|partition| (*partition, 0)).collect();
-        let current = Current { epoch: AWAY, assigned, revoking: BTreeMap::new(), ..member.current.clone() };
-        consumer.write(step, Change::Current(id.clone(), Some(current.written())));
+        let current = CurrentAssignment {
+            epoch: STATIC_MEMBER_LEFT_EPOCH,
+            assigned,
+            revoking: BTreeMap::new(),
+            ..member.current.clone()
+        };
+        consumer.write(step, Change::CurrentAssignment(id.clone(), Some(current.written())));
     } else {
         remove(group, step, &BTreeSet::from([id.clone()]));
     }
@@ -62,7 +67,7 @@ pub(crate) fn remove(group: &mut Group, step: &mut Step<'_>, ids: &BTreeSet<Stri
     }
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Whether the group need not have the consumer protocol any more.
     pub(crate) fn has_only_classic_members(&self) -> bool {
         !self.members.is_empty() && self.members.values().all(super::Member::is_classic)

@@ -13,7 +13,7 @@ mod target;
 pub(crate) use classic_members::{assignment, join, owned, sync};
 pub(crate) use heartbeat::heartbeat;
 pub(crate) use leave::{leave, remove};
-pub(crate) use reconcile::{Current, State};
+pub(crate) use reconcile::{CurrentAssignment, MemberState};
 
 use crate::change::{Change, detached};
 use crate::limits::MEMBER_BYTES;
@@ -27,13 +27,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// The epoch of a member with an instance id that has left and will be back.
-pub(crate) const AWAY: i32 = -2;
+pub(crate) const STATIC_MEMBER_LEFT_EPOCH: i32 = -2;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Member {
     pub(crate) metadata: ConsumerGroupMemberMetadataValue,
     /// What it holds.
-    pub(crate) current: Current,
+    pub(crate) current: CurrentAssignment,
     /// What it shall hold.
     pub(crate) target: BTreeSet<Partition>,
     pub(crate) timers: Timers,
@@ -87,7 +87,7 @@ impl Member {
 }
 
 #[derive(Debug)]
-pub(crate) struct Consumer {
+pub(crate) struct ConsumerGroup {
     /// Raised by each change that calls for an assignment.
     pub(crate) epoch: i32,
     /// A fingerprint of the topics that the group reads.
@@ -107,7 +107,7 @@ pub(crate) struct Consumer {
     assign_from: u64,
 }
 
-impl Default for Consumer {
+impl Default for ConsumerGroup {
     fn default() -> Self {
         Self {
             // A member in epoch 0 is one that joins, so that the first assignment is for a later one.
@@ -124,7 +124,7 @@ impl Default for Consumer {
     }
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Changes what outlives the coordinator.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
@@ -143,7 +143,7 @@ impl Consumer {
                 self.count_names(before.subscribed_topic_names, after);
             }
             Change::Member(id, None) => {
-                self.hold(&id, Current::default());
+                self.hold(&id, CurrentAssignment::default());
                 if let Some(member) = self.members.remove(&id) {
                     self.count_names(member.metadata.subscribed_topic_names, Vec::new());
                 }
@@ -154,16 +154,21 @@ impl Consumer {
                     parts.flat_map(|part| part.partitions.into_iter().map(move |index| (part.topic_id, index)));
                 self.members.entry(id).or_default().target = target.collect();
             }
-            Change::Current(id, value) => self.hold(&id, value.map(Current::read).unwrap_or_default()),
+            Change::CurrentAssignment(id, value) => {
+                self.hold(&id, value.map(CurrentAssignment::read).unwrap_or_default())
+            }
             Change::Expression(expression, Some(value)) => drop(self.expressions.insert(expression, value)),
             Change::Expression(expression, None) => drop(self.expressions.remove(&expression)),
-            Change::Epoch(None) | Change::Classic(_) | Change::Offset(..) | Change::Aside(..) | Change::Pending(..) => {
-            }
+            Change::Epoch(None)
+            | Change::ClassicGroup(_)
+            | Change::Offset(..)
+            | Change::DeletedTopicOffset(..)
+            | Change::Pending(..) => {}
         }
     }
 
     /// Notes what a member holds.
-    fn hold(&mut self, id: &str, current: Current) {
+    fn hold(&mut self, id: &str, current: CurrentAssignment) {
         let member = self.members.entry(id.to_owned()).or_default();
         for partition in member.current.held() {
             if self.owners.get(partition).is_some_and(|owner| owner == id) {
@@ -187,7 +192,7 @@ impl Consumer {
         for (id, member) in &self.members {
             changes.push(Change::Member(id.clone(), Some(member.metadata.clone())));
             changes.push(target_change(id, &member.target));
-            changes.push(Change::Current(id.clone(), Some(member.current.written())));
+            changes.push(Change::CurrentAssignment(id.clone(), Some(member.current.written())));
         }
         let expressions = self.expressions.iter();
         changes
@@ -236,11 +241,11 @@ impl Consumer {
 
     /// As Kafka's tools spell it.
     pub(crate) fn state_name(&self) -> &'static str {
-        let is_settled = |member: &Member| member.current.is_settled(self.target_epoch);
+        let is_reconciled = |member: &Member| member.current.is_reconciled(self.target_epoch);
         match () {
             () if self.members.is_empty() => "Empty",
             () if self.epoch > self.target_epoch => "Assigning",
-            () if !self.members.values().all(is_settled) => "Reconciling",
+            () if !self.members.values().all(is_reconciled) => "Reconciling",
             () => "Stable",
         }
     }
@@ -262,7 +267,7 @@ impl Consumer {
     pub(crate) fn begin(&mut self, settings: &Settings, now: Now) {
         for member in self.members.values_mut() {
             member.timers.session = Some(now.mono.saturating_add(member.session_timeout_ms(settings)));
-            if member.current.state == State::Revoking && !member.is_classic() {
+            if member.current.state == MemberState::UnrevokedPartitions && !member.is_classic() {
                 let timeout = millis(member.metadata.rebalance_timeout_ms);
                 member.timers.revoke = Some(now.mono.saturating_add(timeout));
             }
@@ -302,5 +307,9 @@ pub(crate) fn target_change(id: &str, target: &BTreeSet<Partition>) -> Change {
 }
 
 fn member_tombstones(id: &str) -> [Change; 3] {
-    [Change::Current(id.to_owned(), None), Change::Target(id.to_owned(), None), Change::Member(id.to_owned(), None)]
+    [
+        Change::CurrentAssignment(id.to_owned(), None),
+        Change::Target(id.to_owned(), None),
+        Change::Member(id.to_owned(), None),
+    ]
 }

@@ -6,24 +6,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum State {
+pub(crate) enum MemberState {
     /// It holds all of its target.
     #[default]
-    Settled,
+    Stable,
     /// It has to give up partitions before it gets others.
-    Revoking,
+    UnrevokedPartitions,
     /// It waits for partitions that others still hold.
-    Waiting,
+    UnreleasedPartitions,
 }
 
 /// What a member holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Current {
+pub(crate) struct CurrentAssignment {
     /// The epoch of the target that it has reached. 0 as long as it has joined no more.
     pub(crate) epoch: i32,
     /// The one before. The member may not know of the present one yet.
     pub(crate) previous_epoch: i32,
-    pub(crate) state: State,
+    pub(crate) state: MemberState,
     /// What it may read, each with the epoch in which it got it.
     pub(crate) assigned: BTreeMap<Partition, i32>,
     /// What it has to give up.
@@ -31,7 +31,7 @@ pub(crate) struct Current {
 }
 
 /// Where a member is to go.
-pub(crate) struct Goal<'a> {
+pub(crate) struct ReconciliationTarget<'a> {
     /// The epoch of the target assignment.
     pub(crate) epoch: i32,
     pub(crate) target: &'a BTreeSet<Partition>,
@@ -69,15 +69,15 @@ fn read(parts: Parts, epoch: i32) -> BTreeMap<Partition, i32> {
     parts.into_iter().flat_map(partitions).collect()
 }
 
-impl Current {
+impl CurrentAssignment {
     pub(crate) fn read(value: ConsumerGroupCurrentMemberAssignmentValue) -> Self {
         Self {
             epoch: value.member_epoch,
             previous_epoch: value.previous_member_epoch,
             state: match value.state {
-                1 => State::Revoking,
-                2 => State::Waiting,
-                _ => State::Settled,
+                1 => MemberState::UnrevokedPartitions,
+                2 => MemberState::UnreleasedPartitions,
+                _ => MemberState::Stable,
             },
             assigned: read(value.assigned_partitions, value.member_epoch),
             revoking: read(value.partitions_pending_revocation, value.member_epoch),
@@ -89,9 +89,9 @@ impl Current {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
             state: match self.state {
-                State::Settled => 0,
-                State::Revoking => 1,
-                State::Waiting => 2,
+                MemberState::Stable => 0,
+                MemberState::UnrevokedPartitions => 1,
+                MemberState::UnreleasedPartitions => 2,
             },
             assigned_partitions: written(&self.assigned),
             partitions_pending_revocation: written(&self.revoking),
@@ -104,36 +104,40 @@ impl Current {
     }
 
     /// Whether there is nothing left to do for this target.
-    pub(crate) fn is_settled(&self, target_epoch: i32) -> bool {
-        self.state == State::Settled && self.epoch == target_epoch
+    pub(crate) fn is_reconciled(&self, target_epoch: i32) -> bool {
+        self.state == MemberState::Stable && self.epoch == target_epoch
     }
 
     /// The next step towards the goal, as far as the member and others permit it.
-    pub(crate) fn towards(&self, goal: &Goal<'_>, is_taken: impl Fn(&Partition) -> bool) -> Self {
+    pub(crate) fn reconcile_towards(
+        &self,
+        goal: &ReconciliationTarget<'_>,
+        is_taken: impl Fn(&Partition) -> bool,
+    ) -> Self {
         let has_revoked = !goal.owns_any(self.revoking.keys());
         match self.state {
-            State::Settled if self.epoch != goal.epoch => self.advanced(goal, is_taken),
-            State::Revoking if has_revoked => self.advanced(goal, is_taken),
-            State::Waiting => self.advanced(goal, is_taken),
+            MemberState::Stable if self.epoch != goal.epoch => self.advanced(goal, is_taken),
+            MemberState::UnrevokedPartitions if has_revoked => self.advanced(goal, is_taken),
+            MemberState::UnreleasedPartitions => self.advanced(goal, is_taken),
             _ if goal.has_changed_topics => self.without_unsubscribed(goal),
             _ => self.clone(),
         }
     }
 
-    fn advanced(&self, goal: &Goal<'_>, is_taken: impl Fn(&Partition) -> bool) -> Self {
+    fn advanced(&self, goal: &ReconciliationTarget<'_>, is_taken: impl Fn(&Partition) -> bool) -> Self {
         let shall_have = |partition: &Partition| goal.target.contains(partition) && goal.topics.contains(&partition.0);
         let (mut assigned, revoking): (BTreeMap<_, _>, BTreeMap<_, _>) =
             self.assigned.iter().partition(|(partition, _)| shall_have(partition));
         if goal.owns_any(revoking.keys()) {
-            return self.at(self.epoch, State::Revoking, assigned, revoking);
+            return self.at(self.epoch, MemberState::UnrevokedPartitions, assigned, revoking);
         }
-        let mut state = State::Settled;
+        let mut state = MemberState::Stable;
         for partition in goal.target.iter().filter(|partition| shall_have(partition)) {
             if assigned.contains_key(partition) {
                 continue;
             }
             if is_taken(partition) {
-                state = State::Waiting;
+                state = MemberState::UnreleasedPartitions;
             } else {
                 assigned.insert(*partition, goal.epoch);
             }
@@ -142,7 +146,7 @@ impl Current {
     }
 
     /// Takes away the topics that the member no longer wants, before there is a target without them.
-    fn without_unsubscribed(&self, goal: &Goal<'_>) -> Self {
+    fn without_unsubscribed(&self, goal: &ReconciliationTarget<'_>) -> Self {
         let wanted = |partition: &Partition| goal.topics.contains(&partition.0);
         let (assigned, unwanted): (BTreeMap<_, _>, BTreeMap<_, _>) =
             self.assigned.iter().partition(|(partition, _)| wanted(partition));
@@ -153,13 +157,13 @@ impl Current {
             return Self { assigned, ..self.clone() };
         }
         let revoking = self.revoking.iter().map(|(partition, epoch)| (*partition, *epoch)).chain(unwanted).collect();
-        Self { state: State::Revoking, assigned, revoking, ..self.clone() }
+        Self { state: MemberState::UnrevokedPartitions, assigned, revoking, ..self.clone() }
     }
 
     fn at(
         &self,
         epoch: i32,
-        state: State,
+        state: MemberState,
         assigned: BTreeMap<Partition, i32>,
         revoking: BTreeMap<Partition, i32>,
     ) -> Self {
@@ -168,7 +172,7 @@ impl Current {
     }
 }
 
-impl Goal<'_> {
+impl ReconciliationTarget<'_> {
     /// Whether the member may still read one of these. If it does not say what it reads, it may.
     fn owns_any<'a>(&self, mut partitions: impl Iterator<Item = &'a Partition>) -> bool {
         match self.owned {

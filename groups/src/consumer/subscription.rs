@@ -3,7 +3,7 @@
 //! A regular expression stands for the topics that match it and that at least one of its members may see. Each member reads only those
 //! that it may see itself.
 
-use super::{Consumer, Member};
+use super::{ConsumerGroup, Member};
 use crate::change::Change;
 use crate::expression::compile;
 use crate::limits::EXPRESSION_TOPICS_MAX;
@@ -30,7 +30,7 @@ fn simplified(viewer: &Viewer, topics: &dyn Topics) -> Viewer {
 }
 
 /// The half of a fingerprint that does not depend on who may see what.
-const OF_TOPICS_ALONE: i64 = 0xffff_ffff;
+const TOPICS_HASH_MASK: i64 = 0xffff_ffff;
 
 fn mix(hash: &mut u64, bytes: &[u8]) {
     for byte in bytes {
@@ -38,7 +38,7 @@ fn mix(hash: &mut u64, bytes: &[u8]) {
     }
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// The existing topics that a member reads.
     pub(super) fn topic_ids_of(&self, member: &Member, topics: &dyn Topics) -> BTreeSet<Uuid> {
         let resolved = expression_of(member).and_then(|expression| self.expressions.get(expression));
@@ -90,12 +90,12 @@ impl Consumer {
                 }
             }
         }
-        of_topics.cast_signed() ^ (of_hidden.cast_signed() & !OF_TOPICS_ALONE)
+        of_topics.cast_signed() ^ (of_hidden.cast_signed() & !TOPICS_HASH_MASK)
     }
 
     /// Whether the last epoch began with other topics or permissions. Those can be compared only once all members are known.
     fn is_outdated(&self, topics: &dyn Topics) -> bool {
-        let compared = if self.has_unknown_viewers() { OF_TOPICS_ALONE } else { !0 };
+        let compared = if self.has_unknown_viewers() { TOPICS_HASH_MASK } else { !0 };
         (self.fingerprint(topics) ^ self.topics_hash) & compared != 0
     }
 
@@ -123,11 +123,11 @@ impl Consumer {
         let found = step.topics.names().filter(|name| expression.matches(name));
         let found = found.filter(is_visible).collect::<BTreeSet<_>>();
         let topics = found.into_iter().take(EXPRESSION_TOPICS_MAX).map(str::to_owned).collect();
-        self.stand_for(step, text, topics)
+        self.set_resolved_topics(step, text, topics)
     }
 
     /// Notes the topics of an expression. Returns whether they have changed.
-    fn stand_for(&mut self, step: &mut Step<'_>, text: &str, topics: Vec<String>) -> bool {
+    fn set_resolved_topics(&mut self, step: &mut Step<'_>, text: &str, topics: Vec<String>) -> bool {
         if self.expressions.get(text).is_some_and(|known| known.topics == topics) {
             return false;
         }
@@ -185,7 +185,7 @@ impl Consumer {
             }
             let is_kept = |name: &&String| viewers.iter().any(|viewer| keeps(viewer.as_ref(), name, step.topics));
             let kept = self.expressions[&text].topics.iter().filter(is_kept).cloned().collect();
-            self.stand_for(step, &text, kept);
+            self.set_resolved_topics(step, &text, kept);
         }
     }
 

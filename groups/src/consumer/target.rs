@@ -1,6 +1,6 @@
 //! Epochs of a group and their assignments.
 
-use super::{Consumer, target_change};
+use super::{ConsumerGroup, target_change};
 use crate::assignors::{Subscriber, range, uniform};
 use crate::change::Change;
 use crate::limits::{ASSIGNED_PER_PAUSE_MS, ASSIGNMENT_PAUSE_MS_MAX};
@@ -14,7 +14,7 @@ pub(crate) const UNIFORM: &str = "uniform";
 /// The assignor that divides each topic by itself.
 pub(crate) const RANGE: &str = "range";
 
-impl Consumer {
+impl ConsumerGroup {
     /// Begins the next epoch, and assigns for it.
     pub(crate) fn advance(&mut self, step: &mut Step<'_>) {
         let metadata_hash = self.fingerprint(step.topics);

@@ -76,15 +76,15 @@ fn records_that_are_not_understood_are_kept_as_they_are() {
         value: Some(Bytes::from_static(value)),
     };
     // A type of the future, a member record that ends too early, and a key that is none.
-    let strange =
+    let unknown_records =
         [record(b"\0\x63\0\x01g", b"\0\0?"), record(b"\0\x05\0\x01g\0\x01x", b"\0\0\x09"), record(b"!", b"?")];
-    let outcomes = strange.each_ref().map(|record| world.coordinator.replay(record).is_ok());
+    let outcomes = unknown_records.each_ref().map(|record| world.coordinator.replay(record).is_ok());
     assert_eq!(outcomes, [true, false, false]);
     let snapshot = in_parts(&world.coordinator, 200);
-    assert!(strange.iter().all(|record| snapshot.contains(record)));
-    let deleted = Record { key: strange[0].key.clone(), value: None };
+    assert!(unknown_records.iter().all(|record| snapshot.contains(record)));
+    let deleted = Record { key: unknown_records[0].key.clone(), value: None };
     world.coordinator.replay(&deleted).expect("it can always be deleted");
-    assert!(!world.coordinator.snapshot(None, usize::MAX).contains(&strange[0]));
+    assert!(!world.coordinator.snapshot(None, usize::MAX).contains(&unknown_records[0]));
 }
 
 #[test]

@@ -15,7 +15,7 @@
 //!
 //! 1. It reads the part that no earlier one has seen, and notes the latest offset of each key (`offset_map.rs`). Where
 //!    the memory for that is full, the compaction ends, and the next one goes on.
-//! 2. It reads the log from its beginning up to there, and writes what stays (`judge.rs`) into new segments, each in
+//! 2. It reads the log from its beginning up to there, and writes what stays (`cleaner.rs`) into new segments, each in
 //!    place of one or, if they have become small, of several old ones.
 //!
 //! Offsets never change, so some are missing between the batches of a compacted segment. Where a segment ends and where
@@ -40,7 +40,7 @@
 //! It may be appended to, read, flushed, and its head may be dropped. A truncation, a reset or a stop ends the
 //! compaction.
 
-mod judge;
+mod cleaner;
 mod offset_map;
 mod output;
 mod plan;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use protocol::batch::{self, Header};
 
-use super::judge::Fate;
+use super::cleaner::BatchRetention;
 use super::reader::Source;
 use crate::error::LogError;
 use crate::limits::{COMPACTION_SYNC_BYTES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
@@ -74,12 +74,12 @@ impl Output {
     }
 
     /// Takes the next batch of the old segments, as it was judged.
-    pub(super) fn take(&mut self, header: &Header, batch: &[u8], fate: Fate) -> Result<(), LogError> {
-        match fate {
-            Fate::Stays => self.add(header, batch),
-            Fate::Replaced(batch) => self.add(&Header::parse(&batch).map_err(LogError::Batch)?, &batch),
-            Fate::Goes if header.leader_epoch != self.index.epoch() => self.add_gap(header),
-            Fate::Goes => {
+    pub(super) fn take(&mut self, header: &Header, batch: &[u8], retention: BatchRetention) -> Result<(), LogError> {
+        match retention {
+            BatchRetention::Retain => self.add(header, batch),
+            BatchRetention::Rewrite(batch) => self.add(&Header::parse(&batch).map_err(LogError::Batch)?, &batch),
+            BatchRetention::Delete if header.leader_epoch != self.index.epoch() => self.add_gap(header),
+            BatchRetention::Delete => {
                 self.gone = Some(*header);
                 Ok(())
             }

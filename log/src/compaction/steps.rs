@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use protocol::batch::Header;
 
-use super::judge::{Judge, Learned, Seen};
+use super::cleaner::{Cleaner, FilterState, IndexOutcome};
 use super::output::{Finished, Output, TEMPORARY};
 use super::reader::{Pause, Reader, Source};
 use super::transactions::Transactions;
 use super::{CompactionRules, Progress};
 use crate::engine::config::LogConfig;
-use crate::engine::shared::Shared;
+use crate::engine::shared::SharedLogState;
 use crate::error::LogError;
 use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
 use crate::segment::{Dates, SegmentIndex, Times};
@@ -21,15 +21,15 @@ use crate::storage::{Shortage, StorageFile, remove_if_exists};
 /// A compaction under way. `Send`. Dropping it ends it; what it has finished stays.
 #[derive(Debug)]
 pub struct Compaction {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLogState>,
     generation: u64,
     config: LogConfig,
-    judge: Judge,
+    cleaner: Cleaner,
     /// Segments that are left, in order.
     sources: VecDeque<Source>,
     phase: Phase,
     /// Bases of segments that could not be read once, and not to their end since. That alone is no damage.
-    doubted: BTreeSet<u64>,
+    suspect_segments: BTreeSet<u64>,
     /// What is left to do after the last switch.
     after_switch: Option<AfterSwitch>,
     /// Bytes of the disk that are for others.
@@ -47,7 +47,7 @@ struct AfterSwitch {
 
 /// A place in the sources.
 #[derive(Debug, Default)]
-struct Place {
+struct SourcePosition {
     number: usize,
     /// `None`: at the beginning of the segment.
     reader: Option<Box<Reader>>,
@@ -55,12 +55,12 @@ struct Place {
 
 #[derive(Debug)]
 enum Phase {
-    Keys(Place),
+    Keys(SourcePosition),
     /// Reads how transactions ended, and then goes on with the keys.
     Transactions {
         found: Transactions,
-        place: Place,
-        keys: Place,
+        place: SourcePosition,
+        keys: SourcePosition,
     },
     /// `None`: with the next segment.
     Write(Option<Box<Group>>),
@@ -77,7 +77,7 @@ struct Group {
     first_file: Option<Arc<dyn StorageFile>>,
     sources: Vec<Source>,
     /// What the judge had seen before the first one.
-    before: Seen,
+    before: FilterState,
 }
 
 impl Group {
@@ -97,7 +97,7 @@ pub(crate) struct Ready {
     pub(crate) unreadable: Option<u64>,
     /// The file of the first one.
     pub(crate) first_file: Option<Arc<dyn StorageFile>>,
-    before: Seen,
+    before: FilterState,
 }
 
 impl Ready {
@@ -116,19 +116,30 @@ pub(crate) fn join_dates(one: Option<Dates>, other: Option<Dates>) -> Option<Dat
 impl Compaction {
     /// A compaction of these segments from `from` up to `upto`.
     pub(crate) fn new(
-        (shared, generation): (Arc<Shared>, u64),
+        (shared, generation): (Arc<SharedLogState>, u64),
         config: LogConfig,
         sources: VecDeque<Source>,
         (from, upto): (u64, u64),
         rules: CompactionRules,
         only: Arc<()>,
     ) -> Compaction {
-        let judge = Judge::new(rules, from, upto, config.max_batch_bytes);
+        let cleaner = Cleaner::new(rules, from, upto, config.max_batch_bytes);
         // The keys below `from` were compared with each other before.
         let number = sources.iter().take_while(|source| source.mark.next <= from).count();
-        let phase = Phase::Keys(Place { number, reader: None });
-        let (doubted, after_switch, keeps_free) = (BTreeSet::new(), None, 0);
-        Compaction { shared, generation, config, judge, sources, phase, doubted, after_switch, keeps_free, _only: only }
+        let phase = Phase::Keys(SourcePosition { number, reader: None });
+        let (suspect_segments, after_switch, keeps_free) = (BTreeSet::new(), None, 0);
+        Compaction {
+            shared,
+            generation,
+            config,
+            cleaner,
+            sources,
+            phase,
+            suspect_segments,
+            after_switch,
+            keeps_free,
+            _only: only,
+        }
     }
 
     /// From now on leaves so many bytes of the disk free. Where that is not possible, a step removes what is unfinished
@@ -180,7 +191,7 @@ impl Compaction {
         }
         drop(locked);
         match phase {
-            Phase::Keys(place) => self.learn(place, bytes),
+            Phase::Keys(place) => self.index_keys(place, bytes),
             Phase::Transactions { found, place, keys } => self.read_transactions(found, place, keys, bytes),
             Phase::Write(group) => group.map_or(Ok(Progress::Done), |group| self.write(group, bytes)),
             Phase::Ready(ready) => {
@@ -195,9 +206,9 @@ impl Compaction {
     /// there are no more batches.
     fn read(
         &mut self,
-        place: &mut Place,
+        place: &mut SourcePosition,
         bytes: u64,
-        visit: &mut dyn FnMut(&mut Judge, &Header, &[u8]) -> bool,
+        visit: &mut dyn FnMut(&mut Cleaner, &Header, &[u8]) -> bool,
     ) -> Result<Option<u64>, LogError> {
         let Some(source) = self.sources.get(place.number).copied() else { return Ok(None) };
         let dir = self.shared.dir();
@@ -205,12 +216,12 @@ impl Compaction {
             Some(reader) => reader,
             None => Box::new(Reader::open(self.shared.storage(), dir, source)?),
         };
-        let (from, judge) = (reader.position(), &mut self.judge);
-        let pause = reader.read(dir, bytes, &mut |header, batch| Ok(visit(judge, header, batch)))?;
+        let (from, cleaner) = (reader.position(), &mut self.cleaner);
+        let pause = reader.read(dir, bytes, &mut |header, batch| Ok(visit(cleaner, header, batch)))?;
         let read = reader.position() - from;
         if pause == Pause::End {
             place.number += 1;
-            self.doubted.remove(&source.identity.base);
+            self.suspect_segments.remove(&source.identity.base);
         } else {
             place.reader = Some(reader);
         }
@@ -223,37 +234,37 @@ impl Compaction {
     }
 
     /// Whether a segment should be read again, or left out if it has left the log. Returns the error if not.
-    fn excuse(&mut self, source: &Source, error: LogError) -> Result<(), LogError> {
+    fn tolerate_read_error(&mut self, source: &Source, error: LogError) -> Result<(), LogError> {
         let is_of_source = matches!(error, LogError::Damaged(_) | LogError::Read { .. });
-        let is_excused = is_of_source && (self.has_left(source) || self.doubted.insert(source.identity.base));
+        let is_excused = is_of_source && (self.has_left(source) || self.suspect_segments.insert(source.identity.base));
         if is_excused { Ok(()) } else { Err(error) }
     }
 
     /// Where to go on after an error at this place.
     fn after_error(&mut self, number: usize, error: LogError) -> Result<usize, LogError> {
         let source = self.sources[number];
-        self.excuse(&source, error)?;
+        self.tolerate_read_error(&source, error)?;
         Ok(if self.has_left(&source) { number + 1 } else { number })
     }
 
-    fn learn(&mut self, mut place: Place, bytes: u64) -> Result<Progress, LogError> {
-        let mut learned = Learned::Yes;
-        let read = self.read(&mut place, bytes, &mut |judge, header, batch| {
-            learned = judge.learn(header, batch);
-            learned == Learned::Yes
+    fn index_keys(&mut self, mut place: SourcePosition, bytes: u64) -> Result<Progress, LogError> {
+        let mut learned = IndexOutcome::Indexed;
+        let read = self.read(&mut place, bytes, &mut |cleaner, header, batch| {
+            learned = cleaner.index_keys(header, batch);
+            learned == IndexOutcome::Indexed
         });
         let (phase, read) = match (read, learned) {
             (Err(error), _) => {
                 let number = self.after_error(place.number, error)?;
-                (Phase::Keys(Place { number, reader: None }), 0)
+                (Phase::Keys(SourcePosition { number, reader: None }), 0)
             }
-            (Ok(Some(read)), Learned::Yes) => (Phase::Keys(place), read),
-            (Ok(Some(read)), Learned::OfTransaction) => {
-                let (found, from) = (Transactions::default(), Place { number: place.number, reader: None });
+            (Ok(Some(read)), IndexOutcome::Indexed) => (Phase::Keys(place), read),
+            (Ok(Some(read)), IndexOutcome::NeedsTransactionOutcome) => {
+                let (found, from) = (Transactions::default(), SourcePosition { number: place.number, reader: None });
                 (Phase::Transactions { found, place: from, keys: place }, read)
             }
-            (Ok(None), _) | (Ok(Some(_)), Learned::Enough) if self.judge.has_work() => (Phase::Write(None), 0),
-            (Ok(None), _) | (Ok(Some(_)), Learned::Enough) => (Phase::Done, 0),
+            (Ok(None), _) | (Ok(Some(_)), IndexOutcome::Stop) if self.cleaner.has_work() => (Phase::Write(None), 0),
+            (Ok(None), _) | (Ok(Some(_)), IndexOutcome::Stop) => (Phase::Done, 0),
         };
         self.phase = phase;
         Ok(Progress::Working(read))
@@ -262,13 +273,13 @@ impl Compaction {
     fn read_transactions(
         &mut self,
         mut found: Transactions,
-        mut place: Place,
-        keys: Place,
+        mut place: SourcePosition,
+        keys: SourcePosition,
         bytes: u64,
     ) -> Result<Progress, LogError> {
         let mut end = None;
-        let read = self.read(&mut place, bytes, &mut |judge, header, batch| {
-            let goes_on = judge.read_transaction(&mut found, header, batch);
+        let read = self.read(&mut place, bytes, &mut |cleaner, header, batch| {
+            let goes_on = cleaner.read_transaction(&mut found, header, batch);
             end = (!goes_on).then_some(header.base_offset);
             goes_on
         });
@@ -277,7 +288,7 @@ impl Compaction {
                 // From the beginning: a marker that is read twice would lose the first batches of its transaction.
                 let next = self.after_error(place.number, error)?;
                 let number = if next > place.number { next } else { keys.number };
-                let (found, place) = (Transactions::default(), Place { number, reader: None });
+                let (found, place) = (Transactions::default(), SourcePosition { number, reader: None });
                 self.phase = Phase::Transactions { found, place, keys };
                 return Ok(Progress::Working(0));
             }
@@ -286,7 +297,7 @@ impl Compaction {
         self.phase = if read.is_some() && end.is_none() {
             Phase::Transactions { found, place, keys }
         } else {
-            self.judge.know_transactions(found, end.unwrap_or(u64::MAX));
+            self.cleaner.know_transactions(found, end.unwrap_or(u64::MAX));
             Phase::Keys(keys)
         };
         Ok(Progress::Working(read.unwrap_or(0)))
@@ -305,12 +316,12 @@ impl Compaction {
         while self.sources.front().is_some_and(|source| source.mark.next <= start) {
             self.sources.pop_front();
         }
-        let upto = self.judge.upto();
+        let upto = self.cleaner.upto();
         let Some(first) = self.sources.pop_front().filter(|first| first.identity.base < upto) else {
             return Ok(Progress::Done);
         };
         let output = Output::create(storage, dir, &first, upto, self.config.index_interval_bytes)?;
-        let (sources, before) = (vec![first], self.judge.seen());
+        let (sources, before) = (vec![first], self.cleaner.seen());
         self.phase = Phase::Write(Some(Box::new(Group { output, reader: None, first_file: None, sources, before })));
         Ok(Progress::Working(0))
     }
@@ -321,7 +332,7 @@ impl Compaction {
             Err(error) => return self.give_up(*group, error),
         };
         if pause == Pause::End {
-            self.doubted.remove(&group.last().identity.base);
+            self.suspect_segments.remove(&group.last().identity.base);
             if !self.takes_next(&mut group, bytes) {
                 return self.finish(*group);
             }
@@ -339,9 +350,9 @@ impl Compaction {
             None => Box::new(Reader::open(self.shared.storage(), dir, source)?),
         };
         group.first_file.get_or_insert_with(|| reader.file().clone());
-        let (from, judge, output) = (reader.position(), &mut self.judge, &mut group.output);
+        let (from, cleaner, output) = (reader.position(), &mut self.cleaner, &mut group.output);
         let pause = reader.read(dir, bytes, &mut |header, batch| {
-            output.take(header, batch, judge.judge(header, batch)).map(|()| true)
+            output.take(header, batch, cleaner.filter_batch(header, batch)).map(|()| true)
         })?;
         let read = reader.position() - from;
         group.reader = Some(reader).filter(|_| pause != Pause::End);
@@ -351,7 +362,7 @@ impl Compaction {
     /// Whether the next segment goes into the same new one. Not if there may be too little room for it: what is
     /// finished frees some. `bytes`: those of a step.
     fn takes_next(&mut self, group: &mut Group, bytes: u64) -> bool {
-        let (upto, end, most) = (self.judge.upto(), group.output.end(), self.config.segment_bytes);
+        let (upto, end, most) = (self.cleaner.upto(), group.output.end(), self.config.segment_bytes);
         let fits = |next: &&Source| next.identity.base < upto && end + next.mark.end - SEGMENT_HEADER_BYTES <= most;
         let has_room = |next: &&Source| self.check_room(next.mark.end.saturating_add(bytes)).is_ok();
         let Some(next) = self.sources.front().filter(fits).filter(has_room).copied() else { return false };
@@ -363,12 +374,13 @@ impl Compaction {
     fn finish(&mut self, group: Group) -> Result<Progress, LogError> {
         let Group { output, sources, before, first_file, .. } = group;
         let path = output.path().to_owned();
-        let dates = sources.iter().map(|source| source.mark.believed_dates()).reduce(join_dates).flatten();
+        let dates = sources.iter().map(|source| source.mark.trusted_dates()).reduce(join_dates).flatten();
         let had_right_times = sources.iter().all(|source| source.mark.times == Times::InHeaders);
-        match output.finish(dates, had_right_times).and_then(|segment| self.note_forgotten().map(|()| segment)) {
+        match output.finish(dates, had_right_times).and_then(|segment| self.store_forgotten_offset().map(|()| segment))
+        {
             Ok(segment) => {
-                let (markers, forgotten) = (self.judge.take_markers(), self.judge.forgotten());
-                let unreadable = self.judge.unreadable();
+                let (markers, forgotten) = (self.cleaner.take_markers(), self.cleaner.forgotten());
+                let unreadable = self.cleaner.unreadable();
                 let ready = Ready { segment, sources, markers, forgotten, unreadable, first_file, before };
                 self.phase = Phase::Ready(Box::new(ready));
                 Ok(Progress::Ready)
@@ -381,8 +393,8 @@ impl Compaction {
     }
 
     /// Makes durable up to where tombstones are gone, before the log can switch to a segment without them.
-    fn note_forgotten(&self) -> Result<(), LogError> {
-        let forgotten = self.judge.forgotten();
+    fn store_forgotten_offset(&self) -> Result<(), LogError> {
+        let forgotten = self.cleaner.forgotten();
         match self.shared.lock_current(self.generation)? {
             Some(mut locked) if locked.state.forgotten < forgotten => {
                 self.shared.change_state(&mut locked, |state| state.forgotten = forgotten)
@@ -395,7 +407,7 @@ impl Compaction {
     /// Begins the group again if a segment could not be read once, or has left the log.
     fn give_up(&mut self, group: Group, error: LogError) -> Result<Progress, LogError> {
         self.remove(group.output.path(), &error)?;
-        self.excuse(group.last(), error)?;
+        self.tolerate_read_error(group.last(), error)?;
         let Group { sources, before, .. } = group;
         self.repeat(sources, before);
         Ok(Progress::Working(0))
@@ -410,14 +422,14 @@ impl Compaction {
         remove_if_exists(self.shared.storage(), path).map_err(LogError::io("remove", path))
     }
 
-    fn repeat(&mut self, sources: Vec<Source>, before: Seen) {
+    fn repeat(&mut self, sources: Vec<Source>, before: FilterState) {
         sources.into_iter().rev().for_each(|source| self.sources.push_front(source));
-        self.judge.rewind(before);
+        self.cleaner.rewind(before);
         self.phase = Phase::Write(None);
     }
 
     /// The new segment, if there is one and the log is still the same.
-    pub(crate) fn take_ready(&mut self, shared: &Arc<Shared>, generation: u64) -> Option<Box<Ready>> {
+    pub(crate) fn take_ready(&mut self, shared: &Arc<SharedLogState>, generation: u64) -> Option<Box<Ready>> {
         if !Arc::ptr_eq(shared, &self.shared) || generation != self.generation {
             return None;
         }

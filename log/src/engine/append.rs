@@ -79,7 +79,7 @@ impl Log {
             index.times = Times::InHeaders;
         }
         if let Some(now) = now {
-            index.note_arrival(header, now, self.config.retention_ms);
+            index.record_arrival(header, now, self.config.retention_ms);
         }
         index.add(header, self.config.index_interval_bytes);
         if let Some(epoch) = header.leader_epoch {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::Log;
 use super::segments::Active;
-use super::shared::Shared;
+use super::shared::SharedLogState;
 use crate::error::LogError;
 use crate::limits::INDEX_SNAPSHOT_BYTES;
 use crate::segment::{EndMark, SegmentFile, SegmentIndex};
@@ -20,7 +20,7 @@ use crate::spares::Spares;
 #[derive(Debug)]
 #[must_use = "bytes become durable only when the job is run and its outcome applied"]
 pub struct FlushJob {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedLogState>,
     pub(crate) generation: u64,
     /// Frozen segments that are not sealed, oldest first.
     frozen: Vec<(Arc<SegmentFile>, Arc<SegmentIndex>)>,

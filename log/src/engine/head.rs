@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Log;
 use super::flush::{FlushJob, Flushed};
-use super::shared::Shared;
+use super::shared::SharedLogState;
 use super::truncate::remove_file;
 use crate::epochs::EpochStart;
 use crate::error::LogError;
@@ -26,7 +26,7 @@ pub struct Dropped {
 #[derive(Debug)]
 #[must_use = "the head goes only when the job is run, and the log learns of it when the outcome is applied"]
 pub struct HeadJob {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLogState>,
     spares: Option<Arc<Spares>>,
     generation: u64,
     upto: u64,

@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use self::compact::CleanPart;
 use self::config::LogConfig;
 use self::segments::{Active, Frozen};
-use self::shared::Shared;
+use self::shared::SharedLogState;
 use self::times::TimesChecks;
 use crate::epochs::EpochTable;
 use crate::limits::SEGMENT_HEADER_BYTES;
@@ -45,7 +45,7 @@ pub struct Log {
     storage: Arc<dyn Storage>,
     dir: PathBuf,
     config: LogConfig,
-    shared: Arc<Shared>,
+    shared: Arc<SharedLogState>,
     frozen: BTreeMap<u64, Frozen>,
     active: Option<Active>,
     epochs: EpochTable,
@@ -150,7 +150,7 @@ impl Log {
             bytes: mark.end - SEGMENT_HEADER_BYTES,
             max_timestamp: mark.times.newest(mark.max_timestamp),
             began: mark.dates.map(|dates| dates.began),
-            newest: mark.believed_dates().map(|dates| dates.newest),
+            newest: mark.trusted_dates().map(|dates| dates.newest),
             compacted: identity.compacted_upto(&mark),
             sealed,
         };

@@ -67,10 +67,10 @@ impl Log {
 
     /// The same for a segment whose headers cannot be believed.
     fn newest_time_by_records(&self, segment: &Opened, upto: u64) -> Result<i64, Damage> {
-        let (mut stretches, mut newest) = (self.stretches(segment), i64::MIN);
-        stretches.retain(|stretch| stretch.entry.offset < upto);
-        stretches.sort_by_key(|stretch| std::cmp::Reverse(stretch.newest_at_most));
-        for stretch in stretches {
+        let (mut index_intervals, mut newest) = (self.index_intervals(segment), i64::MIN);
+        index_intervals.retain(|stretch| stretch.entry.offset < upto);
+        index_intervals.sort_by_key(|stretch| std::cmp::Reverse(stretch.newest_at_most));
+        for stretch in index_intervals {
             if stretch.newest_at_most <= newest {
                 break;
             }

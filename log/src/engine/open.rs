@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::config::LogConfig;
 use super::recovery::{Recovery, Scan, scan};
 use super::segments::Active;
-use super::shared::Shared;
+use super::shared::SharedLogState;
 use super::times::TimesChecks;
 use super::truncate::move_to_former;
 use super::{Log, dates};
@@ -48,7 +48,7 @@ impl Log {
         let Scan { durable_end, names_unsynced, garbage, of_former, .. } = scan;
         let closed = active.as_ref().is_none_or(|a| a.file.mark().closed);
         let mut log = Log {
-            shared: Arc::new(Shared::new(storage.clone(), dir, state.clone())),
+            shared: Arc::new(SharedLogState::new(storage.clone(), dir, state.clone())),
             storage,
             dir: dir.to_owned(),
             config,

@@ -451,7 +451,9 @@ impl Log {
         let limits = Limits { max_decompressed_bytes: SEARCH_DECOMPRESSED_BYTES_MAX, ..Limits::default() };
         let find = |bytes: &[u8]| batch::find_time(&Bytes::copy_from_slice(bytes), self.start, timestamp, &limits);
         if self.has_times_in_records(segment.index.base) {
-            for stretch in self.stretches(segment).into_iter().filter(|stretch| stretch.newest_at_most >= timestamp) {
+            for stretch in
+                self.index_intervals(segment).into_iter().filter(|stretch| stretch.newest_at_most >= timestamp)
+            {
                 let found = self.walk(segment, stretch.entry, stretch.end, |header, bytes| {
                     let may_have = header.next_offset() > self.start && newest_time(header, bytes).0 >= timestamp;
                     if may_have { find(bytes) } else { None }

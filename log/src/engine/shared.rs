@@ -80,7 +80,7 @@ pub(crate) struct Locked {
 }
 
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedLogState {
     storage: Arc<dyn Storage>,
     dir: PathBuf,
     /// The first failed write or sync.
@@ -95,9 +95,9 @@ pub(crate) struct Shared {
     journal: OnceLock<Arc<Journal>>,
 }
 
-impl Shared {
-    pub(crate) fn new(storage: Arc<dyn Storage>, dir: &Path, state: DirState) -> Shared {
-        Shared {
+impl SharedLogState {
+    pub(crate) fn new(storage: Arc<dyn Storage>, dir: &Path, state: DirState) -> SharedLogState {
+        SharedLogState {
             storage,
             dir: dir.to_owned(),
             poison: OnceLock::new(),

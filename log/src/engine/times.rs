@@ -66,7 +66,7 @@ impl Found {
 }
 
 /// The batches from one index entry to the next.
-pub(super) struct Stretch<'a> {
+pub(super) struct IndexInterval<'a> {
     /// No record there has a larger timestamp.
     pub(super) newest_at_most: i64,
     pub(super) entry: &'a Entry,
@@ -135,7 +135,7 @@ impl Log {
             let is_finished = check.found.next >= segment.index.next;
             drop(segment);
             if is_finished {
-                let noted = self.note_times(&check, now_ms);
+                let noted = self.apply_times_check(&check, now_ms);
                 self.shared.guard(noted)?;
                 self.keep_finished(check);
             } else {
@@ -208,7 +208,7 @@ impl Log {
         };
         let active = self.active.as_ref().filter(|active| active.index.times.needs_check());
         self.times_checks.running.as_ref().is_some_and(|check| check.found.has_wrong)
-            || active.is_some_and(|active| active.index.has_stretch_without_times())
+            || active.is_some_and(|active| active.index.has_interval_without_times())
             || self.readable_marks().any(|(_, mark)| shows(mark))
     }
 
@@ -234,7 +234,7 @@ impl Log {
     }
 
     /// Takes over what a finished check has found.
-    fn note_times(&mut self, check: &TimesCheck, now_ms: i64) -> Result<(), LogError> {
+    fn apply_times_check(&mut self, check: &TimesCheck, now_ms: i64) -> Result<(), LogError> {
         let (base, found_wrong) = (check.identity.base, check.found.has_wrong);
         let newest = check.found.newest.iter().map(|(_, newest)| *newest).max().unwrap_or(i64::MIN);
         let times = if found_wrong { Times::InRecords { newest } } else { Times::InHeaders };
@@ -277,8 +277,8 @@ impl Log {
     }
 
     /// The stretches of a segment with wrong headers, from the log start on.
-    pub(super) fn stretches<'a>(&self, segment: &'a Opened) -> Vec<Stretch<'a>> {
-        let (found, mut stretches) = (self.found_in(segment.index.base), Vec::new());
+    pub(super) fn index_intervals<'a>(&self, segment: &'a Opened) -> Vec<IndexInterval<'a>> {
+        let (found, mut index_intervals) = (self.found_in(segment.index.base), Vec::new());
         for (at, entry) in segment.index.entries.iter().enumerate() {
             let end = segment.index.chain_point_after(entry.offset);
             let newest_at_most = match found {
@@ -291,9 +291,9 @@ impl Log {
                 _ => i64::MAX,
             };
             if end.offset > self.start {
-                stretches.push(Stretch { newest_at_most, entry, end });
+                index_intervals.push(IndexInterval { newest_at_most, entry, end });
             }
         }
-        stretches
+        index_intervals
     }
 }

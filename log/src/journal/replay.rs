@@ -136,7 +136,7 @@ impl Journal {
         // An interrupted start may have removed older files, so what it could not put back cannot be put back from the
         // others.
         if loss.all.is_none() {
-            let found = self.put_back_from(&files, &|log| !loss.logs.contains(log))?;
+            let found = self.replay_files(&files, &|log| !loss.logs.contains(log))?;
             if !found.is_none() {
                 loss.all = found.all;
                 loss.logs.extend(found.logs);
@@ -158,7 +158,7 @@ impl Journal {
     /// the disk. Returns what could not be put back.
     pub fn replay_one(&self, dir: &Path) -> Result<JournalLoss, LogError> {
         let name = self.name(dir);
-        self.put_back_from(&self.files()?, &|log| Some(log) == name)
+        self.replay_files(&self.files()?, &|log| Some(log) == name)
     }
 
     /// The caller has recorded durably in which logs records may be missing.
@@ -171,7 +171,7 @@ impl Journal {
     }
 
     /// Puts nothing back from a damaged journal: the damaged part may have released a log.
-    fn put_back_from(&self, files: &[File], wanted: &dyn Fn(&str) -> bool) -> Result<JournalLoss, LogError> {
+    fn replay_files(&self, files: &[File], wanted: &dyn Fn(&str) -> bool) -> Result<JournalLoss, LogError> {
         let damaged = |damage: Damage| {
             tracing::error!(%damage, "the flush journal is damaged: the newest records may be missing");
             Ok(JournalLoss::all(&damage))
@@ -194,7 +194,7 @@ impl Journal {
         groups.flat_map(Found::frames).for_each(|frame| collect(&mut logs, frame));
         let mut loss = JournalLoss::default();
         for (log, ranges) in logs.iter().filter(|(log, _)| wanted(log)) {
-            if let Err(damage) = self.put_back_log(log, ranges)? {
+            if let Err(damage) = self.replay_log(log, ranges)? {
                 tracing::error!(log, %damage, "the flush journal cannot be put back into a log: its newest records may be missing");
                 loss.logs.insert((*log).to_owned());
             }
@@ -254,7 +254,7 @@ impl Journal {
 
     /// Puts bytes back into the segments of one log, with their end marks. The inner error: a segment cannot be read. A
     /// missing one was dropped, or opening the log will find that it is missing.
-    fn put_back_log(&self, log: &str, ranges: &[Range<'_>]) -> Result<Result<(), Damage>, LogError> {
+    fn replay_log(&self, log: &str, ranges: &[Range<'_>]) -> Result<Result<(), Damage>, LogError> {
         if !Path::new(log).components().all(|part| matches!(part, Component::Normal(_))) {
             return Ok(Err(Damage::new(&self.dir, 0, format!("the journal names {log:?}, which is no log"))));
         }

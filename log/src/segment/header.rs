@@ -77,7 +77,7 @@ pub(crate) struct EndMark {
 
 impl EndMark {
     /// The dates by which retention and compaction go.
-    pub(crate) fn believed_dates(&self) -> Option<Dates> {
+    pub(crate) fn trusted_dates(&self) -> Option<Dates> {
         self.dates.map(|dates| dates.believed(self.times))
     }
 }

@@ -115,7 +115,7 @@ impl SegmentIndex {
     }
 
     /// Updates the dates for a batch that arrives now and is about to be added.
-    pub(crate) fn note_arrival(&mut self, header: &Header, now: Arrival, retention_ms: Option<u64>) {
+    pub(crate) fn record_arrival(&mut self, header: &Header, now: Arrival, retention_ms: Option<u64>) {
         if header.record_count == 0 {
             return;
         }
@@ -163,7 +163,7 @@ impl SegmentIndex {
     }
 
     /// Whether the headers between two entries all lack their largest timestamp.
-    pub(crate) fn has_stretch_without_times(&self) -> bool {
+    pub(crate) fn has_interval_without_times(&self) -> bool {
         self.entries.iter().any(|entry| entry.newest == -1)
     }
 

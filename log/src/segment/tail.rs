@@ -17,7 +17,7 @@ use crate::storage::{StorageFile, read_up_to};
 
 /// Bytes that are not kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leftovers {
+pub(crate) struct DiscardedTail {
     /// How many, up to the last one that is not zero.
     pub(crate) bytes: u64,
     /// How many complete batches are among them.
@@ -26,46 +26,49 @@ pub(crate) struct Leftovers {
     pub(crate) one_unfinished: bool,
 }
 
-impl Leftovers {
-    const NONE: Leftovers = Leftovers { bytes: 0, whole_batches: 0, one_unfinished: true };
+impl DiscardedTail {
+    const NONE: DiscardedTail = DiscardedTail { bytes: 0, whole_batches: 0, one_unfinished: true };
 }
 
 /// What follows the end of `index` in its file, whose batches have this salt.
-pub(crate) fn behind(file: &dyn StorageFile, salt: Salt, index: &SegmentIndex) -> io::Result<Leftovers> {
+pub(crate) fn behind(file: &dyn StorageFile, salt: Salt, index: &SegmentIndex) -> io::Result<DiscardedTail> {
     if salt.is_none() { up_to_zeros(file, index.end) } else { unfinished_batch(file, salt, index) }
 }
 
 /// What a segment contains that is not kept at all, and whether its file is a reused one.
-pub(crate) fn in_dropped(file: &dyn StorageFile) -> io::Result<(Leftovers, bool)> {
+pub(crate) fn in_dropped(file: &dyn StorageFile) -> io::Result<(DiscardedTail, bool)> {
     let page = read_up_to(file, 0, SEGMENT_HEADER_BYTES as usize)?;
     match identity_of(&page) {
         Ok(identity) if !identity.salt.is_none() => Ok((all_batches(file, &identity)?, true)),
-        _ if is_spare(&page) => Ok((Leftovers::NONE, true)),
+        _ if is_spare(&page) => Ok((DiscardedTail::NONE, true)),
         _ => Ok((up_to_zeros(file, SEGMENT_HEADER_BYTES)?, false)),
     }
 }
 
 /// The next batch of a reused file, if its header was written.
-fn unfinished_batch(file: &dyn StorageFile, salt: Salt, index: &SegmentIndex) -> io::Result<Leftovers> {
+fn unfinished_batch(file: &dyn StorageFile, salt: Salt, index: &SegmentIndex) -> io::Result<DiscardedTail> {
     let mut front = read_up_to(file, index.end, Header::LEN)?;
     salt.restore(&mut front);
     let continues = |header: &Header| does_not_continue(header, index.next, index.epoch()).is_none();
     let header = Header::parse(&front).ok().filter(continues);
-    Ok(header.map_or(Leftovers::NONE, |header| Leftovers { bytes: header.total_len() as u64, ..Leftovers::NONE }))
+    Ok(header.map_or(DiscardedTail::NONE, |header| DiscardedTail {
+        bytes: header.total_len() as u64,
+        ..DiscardedTail::NONE
+    }))
 }
 
-fn all_batches(file: &dyn StorageFile, identity: &Identity) -> io::Result<Leftovers> {
+fn all_batches(file: &dyn StorageFile, identity: &Identity) -> io::Result<DiscardedTail> {
     let (mut index, mut whole_batches) = (SegmentIndex::new(identity), 0);
     let mut walker = Walker::new(file, identity, file.len()?);
     while let Ok((header, _)) = walker.next(&index)? {
         index.add(&header, u64::MAX);
         whole_batches += 1;
     }
-    Ok(Leftovers { bytes: index.end - SEGMENT_HEADER_BYTES, whole_batches, one_unfinished: false })
+    Ok(DiscardedTail { bytes: index.end - SEGMENT_HEADER_BYTES, whole_batches, one_unfinished: false })
 }
 
 /// Everything from `position` on in a file that was created for its segment.
-fn up_to_zeros(file: &dyn StorageFile, position: u64) -> io::Result<Leftovers> {
+fn up_to_zeros(file: &dyn StorageFile, position: u64) -> io::Result<DiscardedTail> {
     let len = file.len()?;
     let mut bytes = 0;
     let mut at = position;
@@ -80,7 +83,7 @@ fn up_to_zeros(file: &dyn StorageFile, position: u64) -> io::Result<Leftovers> {
         at += chunk.len() as u64;
     }
     if bytes == 0 {
-        return Ok(Leftovers::NONE);
+        return Ok(DiscardedTail::NONE);
     }
     let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
     let mut whole_batches = 0;
@@ -100,5 +103,5 @@ fn up_to_zeros(file: &dyn StorageFile, position: u64) -> io::Result<Leftovers> {
         at += header.total_len() as u64;
     }
     let fits = first_len.map_or(bytes < Header::LEN as u64, |len| bytes <= len);
-    Ok(Leftovers { bytes, whole_batches, one_unfinished: whole_batches == 0 && fits })
+    Ok(DiscardedTail { bytes, whole_batches, one_unfinished: whole_batches == 0 && fits })
 }

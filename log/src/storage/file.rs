@@ -22,7 +22,7 @@ use crate::limits::{DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES};
 #[derive(Debug, Clone)]
 pub struct FileStorage {
     root: PathBuf,
-    kept: Arc<KeptDescriptor>,
+    kept: Arc<ReserveDescriptor>,
 }
 
 /// An open file. While it is idle its descriptor can be closed, but only if everything is synced, or the error of a
@@ -52,7 +52,7 @@ fn created(file: &OwnedFd) -> Option<(i64, u32)> {
 /// A file descriptor in reserve, so that directories can be listed and synced when the process has no other left. It is
 /// closed during such a call.
 #[derive(Debug, Default)]
-struct KeptDescriptor(Mutex<Option<OwnedFd>>);
+struct ReserveDescriptor(Mutex<Option<OwnedFd>>);
 
 const OWNER_FILE: Mode = Mode::from_raw_mode(0o600);
 const OWNER_DIR: Mode = Mode::from_raw_mode(0o700);
@@ -110,7 +110,7 @@ impl FileStorage {
     }
 }
 
-impl KeptDescriptor {
+impl ReserveDescriptor {
     fn keep(kept: &mut Option<OwnedFd>) {
         if kept.is_none() {
             *kept = fs::open("/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok();
@@ -120,7 +120,7 @@ impl KeptDescriptor {
     /// Makes a call that opens something for a moment. If there is no descriptor left it uses the one in reserve, which
     /// another thread may take first. `call` must have closed everything on return, so that a descriptor can be
     /// reserved again.
-    fn lend<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn with_reserve<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let result = call();
         if !lacks_descriptor(&result) {
             return result;
@@ -132,17 +132,17 @@ impl KeptDescriptor {
         result
     }
 
-    /// As [`KeptDescriptor::lend`], but tries again, up to [`DESCRIPTOR_TRIES`] times: for calls that must not fail
+    /// As [`ReserveDescriptor::with_reserve`], but tries again, up to [`DESCRIPTOR_TRIES`] times: for calls that must not fail
     /// half way.
-    fn insist<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let mut result = self.lend(&call);
+    fn retry_with_reserve<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        let mut result = self.with_reserve(&call);
         for _ in 1..DESCRIPTOR_TRIES {
             if !lacks_descriptor(&result) {
                 break;
             }
             // The lock is free meanwhile.
             std::thread::sleep(Duration::from_millis(DESCRIPTOR_PAUSE_MS));
-            result = self.lend(&call);
+            result = self.with_reserve(&call);
         }
         result
     }
@@ -217,19 +217,19 @@ impl Storage for FileStorage {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.kept.lend(|| self.entries(path))
+        self.kept.with_reserve(|| self.entries(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.kept.insist(|| self.sync_names(path))
+        self.kept.retry_with_reserve(|| self.sync_names(path))
     }
 
     fn try_sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.kept.lend(|| self.sync_names(path))
+        self.kept.with_reserve(|| self.sync_names(path))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn StorageLock>> {
-        KeptDescriptor::keep(&mut self.kept.0.lock());
+        ReserveDescriptor::keep(&mut self.kept.0.lock());
         let fd = self.open_with(path, OFlags::CREATE)?;
         match fs::flock(&fd, FlockOperation::NonBlockingLockExclusive) {
             // Closing the descriptor releases the lock.
@@ -240,7 +240,8 @@ impl Storage for FileStorage {
     }
 
     fn boot_id(&self) -> io::Result<Option<String>> {
-        let id = if_exists(self.kept.insist(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id")))?;
+        let id =
+            if_exists(self.kept.retry_with_reserve(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id")))?;
         Ok(id.map(|id| id.trim().to_owned()).filter(|id| !id.is_empty()))
     }
 

@@ -25,7 +25,7 @@ struct Inner {
     waiters: usize,
     /// A permit for each further request that may wait.
     queue: Semaphore,
-    patience: Duration,
+    max_wait: Duration,
     /// The right of one part to grow although nothing is free.
     excess: Arc<Semaphore>,
     /// How many wait in [`Budget::reserve`].
@@ -42,12 +42,12 @@ impl Drop for Counted<'_> {
 }
 
 impl Budget {
-    /// A budget of `bytes`, for which at most `waiters` requests wait, each for `patience` at most.
-    pub fn new(name: &'static str, bytes: usize, waiters: usize, patience: Duration) -> Self {
+    /// A budget of `bytes`, for which at most `waiters` requests wait, each for `max_wait` at most.
+    pub fn new(name: &'static str, bytes: usize, waiters: usize, max_wait: Duration) -> Self {
         metrics::counter!(BUDGET_REFUSED, "budget" => name).increment(0);
         let (free, queue) = (Arc::new(Semaphore::new(bytes)), Semaphore::new(waiters));
         let (excess, reserving) = (Arc::new(Semaphore::new(1)), AtomicUsize::new(0));
-        Self(Arc::new(Inner { name, bytes, free, waiters, queue, patience, excess, reserving }))
+        Self(Arc::new(Inner { name, bytes, free, waiters, queue, max_wait, excess, reserving }))
     }
 
     /// Bytes that nobody holds.
@@ -76,7 +76,7 @@ impl Budget {
         }
         let coming = Arc::clone(&self.0.free).acquire_many_owned(permits(bytes.min(self.0.bytes)));
         if let Ok(_waiting) = self.0.queue.try_acquire()
-            && let Ok(Ok(permit)) = tokio::time::timeout(self.0.patience, coming).await
+            && let Ok(Ok(permit)) = tokio::time::timeout(self.0.max_wait, coming).await
         {
             return Ok(Held { permit, budget: self.clone(), excess: None });
         }
@@ -171,8 +171,8 @@ mod tests {
     use super::*;
     use std::pin::pin;
 
-    fn budget(patience: Duration) -> Budget {
-        Budget::new("test_bytes", 10, 1, patience)
+    fn budget(max_wait: Duration) -> Budget {
+        Budget::new("test_bytes", 10, 1, max_wait)
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@
 //! broken network. This never retries and never chooses a node.
 
 pub use super::liveness::slow_link_time;
-use super::liveness::{Watched, ping_timeout};
+use super::liveness::{WatchedStream, ping_timeout};
 use super::login::Login;
 use super::machine::{self, Wire};
 pub use super::sanitize::Channel;
@@ -62,9 +62,9 @@ impl Dialer {
         Self { login, ..self }
     }
 
-    /// Prepares connections to an address, where `whom` is expected.
+    /// Prepares connections to an address, where `expected_peer` is expected.
     /// Fails with `InvalidRequest` if host and port are no address.
-    pub fn route(&self, address: &Address, whom: ExpectedPeer, traffic: Traffic) -> Result<Route, ApiError> {
+    pub fn route(&self, address: &Address, expected_peer: ExpectedPeer, traffic: Traffic) -> Result<Route, ApiError> {
         if self.login.is_some() && self.tls.is_none() {
             let limit = "a CA to check the server with: without TLS, others could read the password or token";
             return Err(ApiError::bad(ErrorCode::InvalidRequest, "tls", "none", limit));
@@ -79,18 +79,23 @@ impl Dialer {
         let uri = format!("{scheme}://{authority}:{}", address.port);
         let endpoint = settings(Endpoint::from_shared(uri).map_err(bad)?, traffic).map_err(bad)?;
         let within = Duration::from_millis(l::CONNECT_TIMEOUT_MS);
-        Ok(Route { endpoint, whom, within, tls: self.tls.clone(), login: self.login.clone() })
+        Ok(Route { endpoint, expected_peer, within, tls: self.tls.clone(), login: self.login.clone() })
     }
 
     /// A channel that connects at its first call, and again after each loss.
-    pub fn lazy(&self, address: &Address, whom: ExpectedPeer, traffic: Traffic) -> Result<Channel, ApiError> {
-        Ok(self.route(address, whom, traffic)?.lazy())
+    pub fn lazy(&self, address: &Address, expected_peer: ExpectedPeer, traffic: Traffic) -> Result<Channel, ApiError> {
+        Ok(self.route(address, expected_peer, traffic)?.lazy())
     }
 
     /// A connected channel.
     /// Fails with `NotReachable` if there is none within [`l::CONNECT_TIMEOUT_MS`].
-    pub async fn connect(&self, address: &Address, whom: ExpectedPeer, traffic: Traffic) -> Result<Channel, ApiError> {
-        let connected = self.route(address, whom, traffic)?.open().await;
+    pub async fn connect(
+        &self,
+        address: &Address,
+        expected_peer: ExpectedPeer,
+        traffic: Traffic,
+    ) -> Result<Channel, ApiError> {
+        let connected = self.route(address, expected_peer, traffic)?.open().await;
         connected.map_err(|e| protocol::rpc::convert::unreachable(address, &e))
     }
 }
@@ -103,7 +108,7 @@ type Connecting = Pin<Box<dyn Future<Output = Result<Io, BoxError>> + Send>>;
 #[derive(Debug, Clone)]
 pub struct Route {
     endpoint: Endpoint,
-    whom: ExpectedPeer,
+    expected_peer: ExpectedPeer,
     within: Duration,
     tls: Option<Arc<Credentials>>,
     login: Option<Login>,
@@ -147,11 +152,11 @@ impl Route {
             return Ok(machine.connect(host, uri.port_u16().unwrap_or_default()).await?);
         }
         let Some(credentials) = self.tls else {
-            return Ok(Box::new(Watched::new(tcp(uri, Some(self.within)).await?)));
+            return Ok(Box::new(WatchedStream::new(tcp(uri, Some(self.within)).await?)));
         };
         let name = ServerName::try_from(host.trim_start_matches('[').trim_end_matches(']').to_owned())?;
         let stream = tcp(uri, None).await?;
-        Ok(Box::new(Watched::new(tls::connect(&credentials, self.whom, name, stream).await?)))
+        Ok(Box::new(WatchedStream::new(tls::connect(&credentials, self.expected_peer, name, stream).await?)))
     }
 }
 

@@ -4,11 +4,11 @@
 //! Invariant: every command has one outcome. If its stream ends first, that outcome is unknown for a command that was sent, and a
 //! definite refusal for one that was not.
 
-mod answering;
-mod asking;
+mod client;
+mod server;
 
-pub use answering::{Answers, CommandRunner};
-pub use asking::Calls;
+pub use client::Calls;
+pub use server::{Answers, CommandRunner};
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::commands::{AdminCommand, AdminOutcome, AdminRequest};

@@ -195,10 +195,10 @@ impl Connection {
     }
 
     /// Pends until the peer has taken nothing for too long.
-    fn poll_untaken(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+    fn poll_stalled_reader(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         match &mut self.state {
             State::Kafka(client) => {
-                let error = ready!(client.poll_untaken(cx));
+                let error = ready!(client.poll_stalled_reader(cx));
                 Poll::Ready(self.reported(Reason::UnreadResponse, error))
             }
             State::Grpc { .. } | State::Pages(_) => self.poll_timeout(cx),
@@ -255,7 +255,7 @@ impl AsyncWrite for Connection {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
         match written {
             Poll::Ready(Ok(length)) => self.sent(slices, length),
-            Poll::Pending => return self.poll_untaken(cx).map(Err),
+            Poll::Pending => return self.poll_stalled_reader(cx).map(Err),
             Poll::Ready(Err(_)) => {}
         }
         written
@@ -268,7 +268,7 @@ impl AsyncWrite for Connection {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.stream).poll_flush(cx) {
             // Under TLS, written bytes may still be here.
-            Poll::Pending => self.poll_untaken(cx).map(Err),
+            Poll::Pending => self.poll_stalled_reader(cx).map(Err),
             flushed => flushed,
         }
     }

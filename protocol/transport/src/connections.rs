@@ -9,7 +9,7 @@ use super::connection::Protocol;
 use super::connection_handle::Progress;
 use super::machine::Wire;
 use super::peer::Peer;
-use super::recognition::{Unread, await_first_byte, recognise};
+use super::recognition::{UnreadStream, await_first_byte, recognise};
 pub use super::reputation::source;
 use super::reputation::{Admission, Audience, ConnectionOutcome, Reputations};
 use super::socket::{Listener, Stream, set_options};
@@ -51,23 +51,23 @@ struct Counted {
 
 /// The limit that leaves no room for a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-enum NoRoom {
+enum LimitReached {
     #[error("{0} connections are open, which is the limit")]
-    InAll(usize),
+    Total(usize),
     #[error("{0} connections from its address are open, which is the limit for one address")]
-    ForAddress(usize),
+    PerAddress(usize),
 }
 
 impl Counted {
     /// Fails if `limit` connections are open, or `share` from this address.
-    fn new(open: &Arc<Mutex<Open>>, from: IpAddr, limit: usize, share: usize) -> Result<Self, NoRoom> {
+    fn new(open: &Arc<Mutex<Open>>, from: IpAddr, limit: usize, share: usize) -> Result<Self, LimitReached> {
         let mut counts = open.lock();
         let from_address = counts.by_address.get(&from).copied().unwrap_or(0);
         if counts.all >= limit {
-            return Err(NoRoom::InAll(limit));
+            return Err(LimitReached::Total(limit));
         }
         if from_address >= share {
-            return Err(NoRoom::ForAddress(share));
+            return Err(LimitReached::PerAddress(share));
         }
         counts.all += 1;
         counts.by_address.insert(from, from_address + 1);
@@ -114,7 +114,7 @@ impl ProcessLimit {
         }
     }
 
-    fn acquire(&self, from: IpAddr, audience: Audience) -> Result<Counted, NoRoom> {
+    fn acquire(&self, from: IpAddr, audience: Audience) -> Result<Counted, LimitReached> {
         let limit = self.of(audience);
         Counted::new(&self.open, from, limit, share(limit))
     }
@@ -203,7 +203,7 @@ impl ConnectionLimits {
     }
 
     fn acquire(&self, address: SocketAddr) -> Option<ConnectionPermit> {
-        let refused = |(whose, why): &(&str, NoRoom)| {
+        let refused = |(whose, why): &(&str, LimitReached)| {
             self.count_refused();
             let why = format_args!("too many connections for listener {}: {why} ({whose})", self.listener);
             report(Reason::TooManyConnections, Some(address), why);
@@ -212,7 +212,7 @@ impl ConnectionLimits {
     }
 
     /// The error says whose limit it is.
-    fn try_acquire(&self, address: IpAddr) -> Result<ConnectionPermit, (&'static str, NoRoom)> {
+    fn try_acquire(&self, address: IpAddr) -> Result<ConnectionPermit, (&'static str, LimitReached)> {
         let from = source(address);
         let share = if self.audience == Audience::Everybody { share(self.limit) } else { self.limit };
         let of_process = |why| ("set by the process's file descriptors, see `ulimit -n`", why);
@@ -383,10 +383,10 @@ impl Incoming {
                 Some(handshakes) => {
                     let (stream, certified) = handshakes.accept(stream).await?;
                     (peer.node, peer.subject) = (certified.node, certified.subject);
-                    peer.is_private = matches!(stream, Unread::Tls(_));
+                    peer.is_private = matches!(stream, UnreadStream::Tls(_));
                     stream
                 }
-                None => Unread::Plain(stream),
+                None => UnreadStream::Plain(stream),
             };
             let protocol = if recognises { recognise(&mut stream, listener, address).await? } else { protocol };
             Some((stream.into_wire(), protocol, peer, permit))

@@ -62,7 +62,7 @@ pub(super) enum Flood {
 
 /// Finds the heads of frames in a stream of bytes.
 #[derive(Debug, Default)]
-struct Heads {
+struct FrameScanner {
     /// Bytes until the next head: the rest of the preface or of a payload.
     skip: usize,
     head: [u8; HEAD],
@@ -70,7 +70,7 @@ struct Heads {
     passed: usize,
 }
 
-impl Heads {
+impl FrameScanner {
     /// Takes bytes up to the end of the next head and returns the frame's type; `skip` is then its length. None: the head is not complete.
     fn next(&mut self, bytes: &mut &[u8]) -> Option<u8> {
         let skipped = self.skip.min(bytes.len());
@@ -96,8 +96,8 @@ impl Heads {
 /// proportion to data.
 #[derive(Debug)]
 pub(super) struct Frames {
-    incoming: Heads,
-    outgoing: Heads,
+    incoming: FrameScanner,
+    outgoing: FrameScanner,
     /// Bytes sent that have not earned a token yet.
     sent: usize,
     /// Bytes of a GOAWAY frame's payload that were sent, while it is being sent.
@@ -110,8 +110,8 @@ impl Frames {
     pub(super) fn new() -> Self {
         let resets = TokenBucket::new(l::RESETS_MAX, l::RESETS_PER_SECOND);
         let idle = TokenBucket::new(l::IDLE_FRAMES_MAX, l::IDLE_FRAMES_PER_SECOND);
-        let incoming = Heads { skip: l::PREFACE_BYTES, ..Heads::default() };
-        Self { incoming, outgoing: Heads::default(), sent: 0, goaway: None, resets, idle }
+        let incoming = FrameScanner { skip: l::PREFACE_BYTES, ..FrameScanner::default() };
+        Self { incoming, outgoing: FrameScanner::default(), sent: 0, goaway: None, resets, idle }
     }
 
     /// Follows bytes that were sent. True if they end the connection because the peer broke the protocol: the library then sends a

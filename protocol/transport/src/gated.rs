@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 pub(super) struct Gated {
     held: watch::Sender<usize>,
     gate: Arc<Semaphore>,
-    performing: CommandRunner,
+    runner: CommandRunner,
     stop: Arc<Notify>,
 }
 
@@ -63,7 +63,7 @@ macro_rules! gated {
             ) -> Result<Response<Answers>, Status> {
                 let stop = self.stop.clone();
                 let stop = async move { stop.notified().await };
-                Ok(Response::new(self.performing.answers(self, request.into_inner(), stop)))
+                Ok(Response::new(self.runner.answers(self, request.into_inner(), stop)))
             }
 
             $(async fn $name(
@@ -101,7 +101,7 @@ pub(super) struct Running {
     pub(super) gate: Arc<Semaphore>,
     /// Asks for no more commands on one stream.
     pub(super) stop: Arc<Notify>,
-    pub(super) performing: CommandRunner,
+    pub(super) runner: CommandRunner,
 }
 
 impl Running {
@@ -119,10 +119,10 @@ pub(super) fn gated() -> (Gated, Running) {
         held: held.subscribe(),
         gate: Arc::clone(&gate),
         stop: Arc::clone(&stop),
-        performing: CommandRunner::default(),
+        runner: CommandRunner::default(),
     };
-    let performing = running.performing.clone();
-    (Gated { held, gate, performing, stop }, running)
+    let runner = running.runner.clone();
+    (Gated { held, gate, runner, stop }, running)
 }
 
 pub(super) async fn start(options: ServerOptions) -> Running {

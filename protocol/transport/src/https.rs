@@ -75,7 +75,7 @@ pub struct SourceError;
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum GetError {
     #[error("no answer within {DEADLINE:?}")]
-    Late,
+    TimedOut,
     #[error("the answer has status {0}")]
     Status(u16),
     #[error("the answer is longer than {limit} bytes")]
@@ -142,7 +142,7 @@ async fn get_with(source: &Source, limit: usize, variables: Variables<'_>) -> Re
         }
         Err(GetError::Redirects)
     };
-    tokio::time::timeout(DEADLINE, following).await.unwrap_or(Err(GetError::Late))
+    tokio::time::timeout(DEADLINE, following).await.unwrap_or(Err(GetError::TimedOut))
 }
 
 /// What a server says.

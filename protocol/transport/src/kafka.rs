@@ -60,7 +60,7 @@ pub(super) struct KafkaClient {
     arriving: Wait,
     pace: Pace,
     /// For room for more of a response.
-    untaken: Wait,
+    stalled: Wait,
     /// For anything at all.
     idle: Wait,
     /// What large requests hold while they arrive.
@@ -77,7 +77,7 @@ impl KafkaClient {
             request: MessageProgress::default(),
             arriving: Wait::in_steps_of(l::STALL_CHECK_MS),
             pace: Pace::default(),
-            untaken: Wait::in_steps_of(l::STALL_CHECK_MS),
+            stalled: Wait::in_steps_of(l::STALL_CHECK_MS),
             idle: Wait::in_steps_of(l::KAFKA_IDLE_CHECK_MS),
             received: received.clone(),
             huge: for_huge_messages().clone(),
@@ -93,7 +93,7 @@ impl KafkaClient {
     pub(super) fn received(&mut self, bytes: &[u8]) {
         self.idle.restart();
         self.request.follow(bytes);
-        let began_with_these = self.request.came_with_head() <= bytes.len();
+        let began_with_these = self.request.received_with_head() <= bytes.len();
         if began_with_these {
             self.arriving.restart();
             self.pace = Pace::default();
@@ -107,7 +107,7 @@ impl KafkaClient {
 
     pub(super) fn sent(&mut self) {
         self.idle.restart();
-        self.untaken.restart();
+        self.stalled.restart();
     }
 
     /// Pends until the client has kept a reader waiting for too long: for the rest of a request, or if none has begun, for anything at all.
@@ -129,27 +129,32 @@ impl KafkaClient {
     /// The error that ends the connection if its request takes too long: always after its time to arrive, and earlier if it is slow
     /// while other requests wait for the budget.
     fn overdue(&mut self) -> Option<io::Error> {
-        let (waited_ms, came, length) = (self.arriving.waited_ms(), self.request.came(), self.request.length);
+        let (waited_ms, bytes_received, length) =
+            (self.arriving.waited_ms(), self.request.bytes_received(), self.request.length);
         if waited_ms >= self.request.arrival_ms() {
-            return Some(timed_out(format!("only {came} of a request's {length} bytes came within {waited_ms} ms")));
+            return Some(timed_out(format!(
+                "only {bytes_received} of a request's {length} bytes came within {waited_ms} ms"
+            )));
         }
-        let is_slow = self.pace.is_slow(waited_ms, came);
+        let is_slow = self.pace.is_slow(waited_ms, bytes_received);
         let budget = if self.request.is_huge() { &self.huge } else { &self.received };
         let is_in_the_way = (self.request.is_huge() || self.request.charged() > 0) && budget.has_waiters();
         (is_in_the_way && is_slow).then(|| {
             let refusal = budget.refusal(length);
-            timed_out(format!("a request has stalled after {came} bytes while others wait for its memory ({refusal})"))
+            timed_out(format!(
+                "a request has stalled after {bytes_received} bytes while others wait for its memory ({refusal})"
+            ))
         })
     }
 
     /// Pends until the client has taken nothing of a response for too long: [`l::STALLED_READER_MS`], or less if others wait for what
     /// responses hold.
-    pub(super) fn poll_untaken(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+    pub(super) fn poll_stalled_reader(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         loop {
-            ready!(self.untaken.poll_step(cx));
+            ready!(self.stalled.poll_step(cx));
             let is_in_the_way = self.responses.as_ref().is_some_and(Budget::has_waiters);
             let patience_ms = if is_in_the_way { l::CONTENDED_STALL_MS } else { l::STALLED_READER_MS };
-            if self.untaken.waited_ms() >= patience_ms {
+            if self.stalled.waited_ms() >= patience_ms {
                 metrics::counter!(STALLED_READERS).increment(1);
                 return Poll::Ready(timed_out(format!("the client took nothing of a response for {patience_ms} ms")));
             }
@@ -190,9 +195,9 @@ mod tests {
     }
 
     /// The first bytes of a request of this length.
-    fn begins(length: usize, came: usize) -> Vec<u8> {
+    fn begins(length: usize, bytes_received: usize) -> Vec<u8> {
         let head = u32::try_from(length).expect("small").to_be_bytes();
-        [&head[..], &vec![0xee; came]].concat()
+        [&head[..], &vec![0xee; bytes_received]].concat()
     }
 
     /// Waits for a client. The time until it was given up, ms. None: it was not within `longest_ms`.
@@ -286,10 +291,14 @@ mod tests {
     async fn a_client_that_takes_nothing_is_cut_off_and_a_slow_one_is_not() {
         let mut client = KafkaClient::new(&budget());
         for _ in 0..3 {
-            assert_eq!(given_up(l::STALLED_READER_MS * 3 / 4, |cx| client.poll_untaken(cx)).await, None);
+            assert_eq!(given_up(l::STALLED_READER_MS * 3 / 4, |cx| client.poll_stalled_reader(cx)).await, None);
             client.sent();
         }
-        assert_about(given_up(HOUR_MS, |cx| client.poll_untaken(cx)).await, l::STALLED_READER_MS, l::STALL_CHECK_MS);
+        assert_about(
+            given_up(HOUR_MS, |cx| client.poll_stalled_reader(cx)).await,
+            l::STALLED_READER_MS,
+            l::STALL_CHECK_MS,
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -297,7 +306,7 @@ mod tests {
         let mut client = KafkaClient::new(&budget());
         client.responses_hold(&contended().await);
         assert_about(
-            given_up(l::STALLED_READER_MS, |cx| client.poll_untaken(cx)).await,
+            given_up(l::STALLED_READER_MS, |cx| client.poll_stalled_reader(cx)).await,
             l::CONTENDED_STALL_MS,
             l::STALL_CHECK_MS,
         );

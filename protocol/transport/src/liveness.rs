@@ -77,18 +77,18 @@ impl Liveness {
 
 /// A dialled connection that fails when its peer is silent for too long.
 #[derive(Debug)]
-pub(super) struct Watched<S> {
+pub(super) struct WatchedStream<S> {
     stream: S,
     liveness: Liveness,
 }
 
-impl<S> Watched<S> {
+impl<S> WatchedStream<S> {
     pub(super) fn new(stream: S) -> Self {
         Self { stream, liveness: Liveness::new(Duration::from_millis(l::KEEPALIVE_INTERVAL_MS)) }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WatchedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         match read {
@@ -101,7 +101,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WatchedStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
     }
@@ -145,7 +145,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_peer_is_given_up_when_its_answer_to_a_ping_is_overdue() {
         let (ours, mut theirs) = tokio::io::duplex(64);
-        let (mut ours, begun) = (Watched::new(ours), Instant::now());
+        let (mut ours, begun) = (WatchedStream::new(ours), Instant::now());
         let speaks = async {
             tokio::time::advance(ms(SILENCE - 1)).await;
             theirs.write_u8(7).await.expect("it is open");
@@ -163,7 +163,7 @@ mod tests {
             [(1_u64, l::MESSAGE_ARRIVAL_MS / 4), (4, l::MESSAGE_ARRIVAL_MS), (64, l::MESSAGE_ARRIVAL_MS)]
         {
             let (ours, _theirs) = tokio::io::duplex(32 << 20);
-            let (mut ours, begun) = (Watched::new(ours), Instant::now());
+            let (mut ours, begun) = (WatchedStream::new(ours), Instant::now());
             for _ in 0..pieces {
                 ours.write_all(&vec![0; 256 * 1024]).await.expect("it is open");
             }

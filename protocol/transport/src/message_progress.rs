@@ -9,7 +9,7 @@ use crate::limits::{
 pub(super) struct MessageProgress<const HEAD: usize> {
     /// The last four bytes of the head that have come.
     head: u32,
-    head_came: usize,
+    head_received: usize,
     /// Bytes of the message without its head. 0 until the head is complete.
     pub(super) length: usize,
     left: usize,
@@ -18,7 +18,7 @@ pub(super) struct MessageProgress<const HEAD: usize> {
 impl<const HEAD: usize> MessageProgress<HEAD> {
     /// Whether no message has begun since the last one was complete.
     pub(super) fn is_between(&self) -> bool {
-        self.head_came == 0
+        self.head_received == 0
     }
 
     /// Whether the message is charged by what has come of it.
@@ -36,28 +36,28 @@ impl<const HEAD: usize> MessageProgress<HEAD> {
         MESSAGE_ARRIVAL_MS * self.length.div_ceil(HUGE_MESSAGE_BYTES).max(1) as u64
     }
 
-    pub(super) fn came(&self) -> usize {
+    pub(super) fn bytes_received(&self) -> usize {
         self.length - self.left
     }
 
-    pub(super) fn came_with_head(&self) -> usize {
-        self.head_came + self.came()
+    pub(super) fn received_with_head(&self) -> usize {
+        self.head_received + self.bytes_received()
     }
 
     /// Bytes that the current message has to hold of the budget.
     pub(super) fn charged(&self) -> usize {
-        if self.is_large() { self.came() } else { 0 }
+        if self.is_large() { self.bytes_received() } else { 0 }
     }
 
     /// Follows these bytes. Returns how many of them belong to large messages.
     pub(super) fn follow(&mut self, mut data: &[u8]) -> usize {
         let mut charge = 0;
         while let [first, rest @ ..] = data {
-            if self.head_came < HEAD {
+            if self.head_received < HEAD {
                 self.head = (self.head << 8) | u32::from(*first);
-                self.head_came += 1;
+                self.head_received += 1;
                 data = rest;
-                if self.head_came == HEAD {
+                if self.head_received == HEAD {
                     self.length = self.head as usize;
                     self.left = self.length;
                     self.end_if_complete();
@@ -88,23 +88,23 @@ impl<const HEAD: usize> MessageProgress<HEAD> {
 pub(super) struct Pace {
     /// The age of the message at the end of the last stretch, and how much had come.
     age_ms: u64,
-    came: usize,
+    bytes_received: usize,
 }
 
 impl Pace {
     /// Begins a stretch.
-    pub(super) fn begin(&mut self, age_ms: u64, came: usize) {
-        *self = Self { age_ms, came };
+    pub(super) fn begin(&mut self, age_ms: u64, bytes_received: usize) {
+        *self = Self { age_ms, bytes_received };
     }
 
     /// Whether a stretch ends now in which too little has come.
-    pub(super) fn is_slow(&mut self, age_ms: u64, came: usize) -> bool {
+    pub(super) fn is_slow(&mut self, age_ms: u64, bytes_received: usize) -> bool {
         let passed_ms = age_ms.saturating_sub(self.age_ms);
         if passed_ms < CONTENDED_STALL_MS {
             return false;
         }
-        let bytes = u64::try_from(came.saturating_sub(self.came)).unwrap_or(u64::MAX);
-        self.begin(age_ms, came);
+        let bytes = u64::try_from(bytes_received.saturating_sub(self.bytes_received)).unwrap_or(u64::MAX);
+        self.begin(age_ms, bytes_received);
         bytes < passed_ms.saturating_mul(CONTENDED_BYTES_PER_MS_MIN)
     }
 }
@@ -151,8 +151,8 @@ mod tests {
     fn an_incomplete_message_is_charged_by_what_has_come() {
         let mut progress = MessageProgress::<4>::default();
         progress.follow(&message(&[], LARGE)[..3]);
-        assert_eq!((progress.is_between(), progress.charged(), progress.came_with_head()), (false, 0, 3));
+        assert_eq!((progress.is_between(), progress.charged(), progress.received_with_head()), (false, 0, 3));
         progress.follow(&message(&[], LARGE)[3..104]);
-        assert_eq!((progress.length, progress.charged(), progress.came_with_head()), (LARGE, 100, 104));
+        assert_eq!((progress.length, progress.charged(), progress.received_with_head()), (LARGE, 100, 104));
     }
 }

@@ -55,12 +55,12 @@ impl<F: FnMut(Connection) + Unpin> Stream for ByProtocol<F> {
 }
 
 /// An accepted connection from which nothing was read yet.
-pub(super) enum Unread {
+pub(super) enum UnreadStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-impl Unread {
+impl UnreadStream {
     pub(super) fn into_wire(self) -> Box<dyn Wire> {
         match self {
             Self::Plain(stream) => Box::new(stream),
@@ -76,23 +76,23 @@ impl Unread {
     }
 
     /// What the client seems to speak, once it has sent something. None: it has hung up.
-    async fn spoken(&mut self) -> io::Result<Option<Spoken>> {
+    async fn detected(&mut self) -> io::Result<Option<DetectedProtocol>> {
         match self {
             Self::Plain(stream) => {
                 let mut first = [0; 4];
                 let length = stream.peek(&mut first).await?;
-                Ok(Spoken::in_bytes(&first[..length]))
+                Ok(DetectedProtocol::in_bytes(&first[..length]))
             }
             // Only HTTP/2 can be agreed on in a handshake. Such a client may wait for the listener to speak first.
-            Self::Tls(stream) if stream.get_ref().1.alpn_protocol().is_some() => Ok(Some(Spoken::Grpc)),
-            Self::Tls(stream) => Ok(Spoken::in_bytes(stream.fill_buf().await?)),
+            Self::Tls(stream) if stream.get_ref().1.alpn_protocol().is_some() => Ok(Some(DetectedProtocol::Grpc)),
+            Self::Tls(stream) => Ok(DetectedProtocol::in_bytes(stream.fill_buf().await?)),
         }
     }
 }
 
 /// Waits for a client that has sent nothing yet. Some Kafka clients connect long before their first request, so it has as much time as an
 /// idle one. None: that has passed, or the connection has failed.
-async fn patiently<T>(client: SocketAddr, first_bytes: impl Future<Output = io::Result<T>>) -> Option<T> {
+async fn with_idle_timeout<T>(client: SocketAddr, first_bytes: impl Future<Output = io::Result<T>>) -> Option<T> {
     let came = timeout(Duration::from_millis(l::KAFKA_IDLE_MS), first_bytes).await;
     if came.is_err() {
         report(Reason::Silence, Some(client), format_args!("the client has sent nothing for {} ms", l::KAFKA_IDLE_MS));
@@ -102,19 +102,23 @@ async fn patiently<T>(client: SocketAddr, first_bytes: impl Future<Output = io::
 
 /// Waits until a client begins its handshake or hangs up. Until then it does not count among the handshakes that are under way.
 pub(super) async fn await_first_byte(stream: &TcpStream, client: SocketAddr) -> Option<()> {
-    patiently(client, stream.peek(&mut [0])).await.map(drop)
+    with_idle_timeout(client, stream.peek(&mut [0])).await.map(drop)
 }
 
 /// Waits for the first bytes of a connection, and prepares it for its protocol. None: they did not come in time.
-pub(super) async fn recognise(stream: &mut Unread, listener: &'static str, client: SocketAddr) -> Option<Protocol> {
-    let spoken = patiently(client, stream.spoken()).await??;
-    metrics::counter!(CONNECTIONS_RECOGNISED, "listener" => listener, "protocol" => spoken.label()).increment(1);
-    if let Some(mistake) = spoken.mistake()
-        && is_log_due(spoken)
+pub(super) async fn recognise(
+    stream: &mut UnreadStream,
+    listener: &'static str,
+    client: SocketAddr,
+) -> Option<Protocol> {
+    let detected = with_idle_timeout(client, stream.detected()).await??;
+    metrics::counter!(CONNECTIONS_RECOGNISED, "listener" => listener, "protocol" => detected.label()).increment(1);
+    if let Some(wrong_protocol_hint) = detected.wrong_protocol_hint()
+        && is_log_due(detected)
     {
-        tracing::warn!(listener, %client, "{mistake}");
+        tracing::warn!(listener, %client, "{wrong_protocol_hint}");
     }
-    if !matches!(spoken, Spoken::Kafka | Spoken::Unknown) {
+    if !matches!(detected, DetectedProtocol::Kafka | DetectedProtocol::Unknown) {
         return Some(Protocol::Grpc);
     }
     set_options(stream.socket(), Protocol::Kafka);
@@ -123,7 +127,7 @@ pub(super) async fn recognise(stream: &mut Unread, listener: &'static str, clien
 
 /// What a client seems to speak.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Spoken {
+enum DetectedProtocol {
     Grpc,
     Kafka,
     Http1,
@@ -131,7 +135,7 @@ enum Spoken {
     Unknown,
 }
 
-impl Spoken {
+impl DetectedProtocol {
     /// Judges by the first bytes, of which one is enough. None: there are none.
     fn in_bytes(first: &[u8]) -> Option<Self> {
         /// A Kafka request begins with its length. This is the first byte of the largest.
@@ -161,7 +165,7 @@ impl Spoken {
     }
 
     /// What whoever runs the client has to know. None: it is in the right place.
-    fn mistake(self) -> Option<&'static str> {
+    fn wrong_protocol_hint(self) -> Option<&'static str> {
         match self {
             Self::Grpc | Self::Kafka => None,
             Self::Http1 => Some("a client speaks HTTP/1, but this listener serves gRPC and Kafka"),
@@ -172,12 +176,12 @@ impl Spoken {
 }
 
 /// Whether a client that speaks this should be logged: not each one, since a probe may connect every second.
-fn is_log_due(spoken: Spoken) -> bool {
-    static LOGGED: Mutex<BTreeMap<Spoken, Instant>> = Mutex::new(BTreeMap::new());
+fn is_log_due(detected: DetectedProtocol) -> bool {
+    static LOGGED: Mutex<BTreeMap<DetectedProtocol, Instant>> = Mutex::new(BTreeMap::new());
     let (mut logged, interval) = (LOGGED.lock(), Duration::from_millis(l::WRONG_PROTOCOL_LOG_MS));
-    let is_due = logged.get(&spoken).is_none_or(|last| last.elapsed() >= interval);
+    let is_due = logged.get(&detected).is_none_or(|last| last.elapsed() >= interval);
     if is_due {
-        logged.insert(spoken, Instant::now());
+        logged.insert(detected, Instant::now());
     }
     is_due
 }
@@ -273,7 +277,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let _client = connect(listener.local_addr().expect("bound"), b"\0").await;
         let (stream, address) = listener.accept().await.expect("it is there");
-        let mut stream = Unread::Plain(stream);
+        let mut stream = UnreadStream::Plain(stream);
         assert_eq!(recognise(&mut stream, "test", address).await, Some(Protocol::Kafka));
         let timeout = SockRef::from(stream.socket()).tcp_user_timeout().expect("it has this option");
         assert!(timeout.is_some_and(|timeout| timeout > Duration::from_millis(l::STALLED_READER_MS)), "{timeout:?}");
@@ -281,25 +285,25 @@ mod tests {
 
     #[test]
     fn what_a_client_seems_to_speak_is_named() {
-        let cases: [(&[u8], Option<Spoken>); 9] = [
+        let cases: [(&[u8], Option<DetectedProtocol>); 9] = [
             (b"", None),
-            (b"PRI ", Some(Spoken::Grpc)),
-            (b"PRI * HTTP/2.0", Some(Spoken::Grpc)),
-            (b"POST", Some(Spoken::Http1)),
-            (b"GET ", Some(Spoken::Http1)),
-            (b"\x16\x03\x01\x02", Some(Spoken::Tls)),
-            (b"\x01\x0f\xff\xff", Some(Spoken::Kafka)),
-            (b"\x7f\xff\xff\xff", Some(Spoken::Unknown)),
-            (b"\xff\xff\xff\xff", Some(Spoken::Unknown)),
+            (b"PRI ", Some(DetectedProtocol::Grpc)),
+            (b"PRI * HTTP/2.0", Some(DetectedProtocol::Grpc)),
+            (b"POST", Some(DetectedProtocol::Http1)),
+            (b"GET ", Some(DetectedProtocol::Http1)),
+            (b"\x16\x03\x01\x02", Some(DetectedProtocol::Tls)),
+            (b"\x01\x0f\xff\xff", Some(DetectedProtocol::Kafka)),
+            (b"\x7f\xff\xff\xff", Some(DetectedProtocol::Unknown)),
+            (b"\xff\xff\xff\xff", Some(DetectedProtocol::Unknown)),
         ];
         for (first, expected) in cases {
-            assert_eq!(Spoken::in_bytes(first), expected, "{first:?}");
+            assert_eq!(DetectedProtocol::in_bytes(first), expected, "{first:?}");
         }
     }
 
     #[test]
     fn a_wrong_protocol_is_not_logged_for_each_connection() {
-        let due = (0..10).filter(|_| is_log_due(Spoken::Unknown)).count();
+        let due = (0..10).filter(|_| is_log_due(DetectedProtocol::Unknown)).count();
         assert_eq!(due, 1);
     }
 }

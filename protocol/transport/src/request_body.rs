@@ -46,12 +46,12 @@ fn budget(name: &'static str, bytes: usize) -> Budget {
 /// Bytes before each gRPC message: a flag and the message's length.
 const HEAD: usize = 5;
 
-type Taking = Pin<Box<dyn Future<Output = Result<Held, ApiError>> + Send>>;
+type PendingReservation = Pin<Box<dyn Future<Output = Result<Held, ApiError>> + Send>>;
 
 /// What a stream has of the budget for huge messages.
 enum Reservation {
     None,
-    Awaited(Taking),
+    Awaited(PendingReservation),
     /// For the current message.
     Held(Held),
     /// For a message that is complete, until the reader has taken it.
@@ -66,7 +66,7 @@ pub(super) struct RequestBody {
     /// What has come of large messages that the reader has not taken yet.
     held: Held,
     /// A frame that waits for its part of the budget.
-    waiting: Option<(Frame<Bytes>, Taking)>,
+    waiting: Option<(Frame<Bytes>, PendingReservation)>,
     /// The budget for huge messages.
     huge: Budget,
     reservation: Reservation,
@@ -101,8 +101,8 @@ impl RequestBody {
         if let Reservation::Awaited(taking) = &mut self.reservation {
             self.reservation = Reservation::Held(ready!(taking.as_mut().poll(cx))?);
             // The time that it had to wait does not count against it.
-            let (age_ms, came) = (self.age_ms(), self.message.came());
-            self.pace.begin(age_ms, came);
+            let (age_ms, bytes_received) = (self.age_ms(), self.message.bytes_received());
+            self.pace.begin(age_ms, bytes_received);
         }
         Poll::Ready(Ok(()))
     }
@@ -110,7 +110,7 @@ impl RequestBody {
     /// Follows the bytes of a frame. Returns how many of them are charged.
     fn follow(&mut self, data: &[u8]) -> usize {
         let charge = self.message.follow(data);
-        let is_another_message = self.message.came_with_head() <= data.len();
+        let is_another_message = self.message.received_with_head() <= data.len();
         if is_another_message {
             (self.begun, self.pace) = (Instant::now(), Pace::default());
             if let Reservation::Held(held) = std::mem::replace(&mut self.reservation, Reservation::None) {
@@ -128,13 +128,13 @@ impl RequestBody {
     /// The error that ends the stream, if its message takes too long: always after its time to arrive, and earlier if it is slow
     /// while other requests wait for the budget.
     fn overdue(&mut self) -> Option<ApiError> {
-        let (age_ms, came) = (self.age_ms(), self.message.came());
+        let (age_ms, bytes_received) = (self.age_ms(), self.message.bytes_received());
         if age_ms >= self.message.arrival_ms() {
-            let given = format!("{came} of {} bytes after {age_ms} ms", self.message.length);
+            let given = format!("{bytes_received} of {} bytes after {age_ms} ms", self.message.length);
             let limit = format!("{} ms", self.message.arrival_ms());
             return Some(ApiError::bad(ErrorCode::Timeout, "message", given, limit));
         }
-        let is_slow = self.pace.is_slow(age_ms, came);
+        let is_slow = self.pace.is_slow(age_ms, bytes_received);
         let held = if let Reservation::Held(reserved) = &self.reservation { reserved } else { &self.held };
         let is_in_the_way = held.bytes() > 0 && held.budget().has_waiters();
         (is_in_the_way && is_slow).then(|| held.budget().refusal(self.message.length))
@@ -174,8 +174,8 @@ impl http_body::Body for RequestBody {
                 Poll::Ready(Ok(part)) => {
                     self.held.merge(part);
                     // The time that it had to wait does not count against it.
-                    let (age_ms, came) = (self.age_ms(), self.message.came());
-                    self.pace.begin(age_ms, came);
+                    let (age_ms, bytes_received) = (self.age_ms(), self.message.bytes_received());
+                    self.pace.begin(age_ms, bytes_received);
                     Poll::Ready(Some(Ok(frame)))
                 }
                 Poll::Ready(Err(error)) => self.refuse(error),

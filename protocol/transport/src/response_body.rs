@@ -23,10 +23,10 @@ pub(super) const STALLED_READERS: &str = "seawall_stalled_readers_closed_total";
 
 /// The part of a budget that a response holds. A handler puts it among the extensions of its response.
 #[derive(Debug, Clone)]
-pub struct ResponseBudget(Arc<Shared>);
+pub struct ResponseBudget(Arc<ResponseState>);
 
 #[derive(Debug)]
-struct Shared {
+struct ResponseState {
     held: Held,
     /// Pieces handed to the HTTP library plus pieces sent: changes as long as the response makes progress.
     progress: AtomicUsize,
@@ -35,7 +35,7 @@ struct Shared {
 impl ResponseBudget {
     /// For a response that holds this part.
     pub fn new(held: Held) -> Self {
-        Self(Arc::new(Shared { held, progress: AtomicUsize::new(0) }))
+        Self(Arc::new(ResponseState { held, progress: AtomicUsize::new(0) }))
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn holding_budget(response: Response<Body>, connection: Option<Connec
     Response::from_parts(head, Body::new(ResponseBody { body, rest: Bytes::new(), budget }))
 }
 
-async fn close_if_stalled(response: Weak<Shared>, connection: ConnectionHandle) {
+async fn close_if_stalled(response: Weak<ResponseState>, connection: ConnectionHandle) {
     let (mut progress, mut since) = (0, Instant::now());
     loop {
         sleep(Duration::from_millis(l::STALL_CHECK_MS)).await;
@@ -59,8 +59,8 @@ async fn close_if_stalled(response: Weak<Shared>, connection: ConnectionHandle) 
             (progress, since) = (now, Instant::now());
             continue;
         }
-        let patience = if response.held.budget().has_waiters() { l::CONTENDED_STALL_MS } else { l::STALLED_READER_MS };
-        if since.elapsed() >= Duration::from_millis(patience) {
+        let max_wait = if response.held.budget().has_waiters() { l::CONTENDED_STALL_MS } else { l::STALLED_READER_MS };
+        if since.elapsed() >= Duration::from_millis(max_wait) {
             metrics::counter!(STALLED_READERS).increment(1);
             connection.close();
             return;

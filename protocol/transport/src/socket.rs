@@ -100,16 +100,16 @@ pub(super) fn set_options(stream: &TcpStream, protocol: Protocol) {
     let socket = SockRef::from(stream);
     let silence = Duration::from_millis(l::TCP_KEEPALIVE_MS);
     let keepalive = TcpKeepalive::new().with_time(silence).with_interval(silence);
-    let patience = if protocol == Protocol::Kafka { l::KAFKA_UNTAKEN_MS } else { l::TCP_UNTAKEN_MS };
-    let patience = Some(Duration::from_millis(patience));
+    let max_wait = if protocol == Protocol::Kafka { l::KAFKA_UNTAKEN_MS } else { l::TCP_UNTAKEN_MS };
+    let max_wait = Some(Duration::from_millis(max_wait));
     set("TCP_NODELAY", stream.set_nodelay(true));
     set("SO_KEEPALIVE", socket.set_tcp_keepalive(&keepalive));
     match protocol {
         // The kernel ends the connection when the other host acknowledges nothing, or has no room for more, for so long.
         #[cfg(target_os = "linux")]
-        Protocol::Grpc | Protocol::Kafka => set("TCP_USER_TIMEOUT", socket.set_tcp_user_timeout(patience)),
+        Protocol::Grpc | Protocol::Kafka => set("TCP_USER_TIMEOUT", socket.set_tcp_user_timeout(max_wait)),
         #[cfg(not(target_os = "linux"))]
-        Protocol::Grpc | Protocol::Kafka => drop(patience),
+        Protocol::Grpc | Protocol::Kafka => drop(max_wait),
         // Otherwise pages for a peer that reads none would fill megabytes of buffers.
         Protocol::Pages => set("SO_SNDBUF", socket.set_send_buffer_size(l::PAGE_UNREAD_BYTES)),
     }

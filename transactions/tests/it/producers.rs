@@ -5,7 +5,7 @@ use kafka::messages::*;
 use transactions::{Partition, Request};
 
 #[test]
-fn a_new_process_shuts_out_the_former_one_and_aborts_its_transaction() {
+fn a_new_process_fences_the_former_one_and_aborts_its_transaction() {
     for version in [3, 5] {
         let mut world = World::new();
         let old = world.init(None).expect("it is the first");

@@ -68,20 +68,20 @@ fn records_that_are_not_understood_are_kept_as_they_are_until_their_key_is_writt
     };
     let future = TransactionLogValue { transaction_status: 6, ..Default::default() };
     // A type of the future, a state of the future, a record that ends too early, and a key that is none.
-    let strange = [
+    let unknown_records = [
         record(b"\0\x63\0\x01t", b"\0\0?"),
         Record { key: Bytes::from_static(b"\0\0\0\x01s"), value: Some(write_value(&future, 1)) },
         record(b"\0\0\0\x01t", b"\0\x01?"),
         record(b"!", b"?"),
     ];
-    let outcomes = strange.each_ref().map(|record| world.coordinator.replay(record).is_ok());
+    let outcomes = unknown_records.each_ref().map(|record| world.coordinator.replay(record).is_ok());
     assert_eq!(outcomes, [true, false, false, false]);
     let kept = in_parts(&world.coordinator, 0);
     assert_eq!(kept.len(), 5);
-    assert!(whole.iter().chain(&strange).all(|record| kept.contains(record)));
+    assert!(whole.iter().chain(&unknown_records).all(|record| kept.contains(record)));
     world.init(None).expect("the id is known");
-    assert!(!world.coordinator.snapshot(None, usize::MAX).contains(&strange[2]));
-    let deleted = Record { key: strange[0].key.clone(), value: None };
+    assert!(!world.coordinator.snapshot(None, usize::MAX).contains(&unknown_records[2]));
+    let deleted = Record { key: unknown_records[0].key.clone(), value: None };
     world.coordinator.replay(&deleted).expect("it can always be deleted");
     assert_eq!(world.coordinator.snapshot(None, usize::MAX).len(), 3);
 }

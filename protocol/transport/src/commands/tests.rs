@@ -1,6 +1,6 @@
 //! Commands of many callers on one stream over loopback, and what becomes of them when it ends.
 
-use super::answering::charged;
+use super::server::charged;
 use super::*;
 use crate::budget::Budget;
 use crate::channel::{Channel, Dialer, Traffic, admin_client};
@@ -113,11 +113,11 @@ async fn a_caller_that_gives_up_after_sending_leaves_nothing_behind() {
 #[tokio::test]
 async fn a_command_is_worked_on_no_longer_than_its_caller_waits() {
     let (running, calls) = running().await;
-    let free = running.performing.free();
+    let free = running.runner.free();
     let late = calls.command(number(1), Duration::from_millis(20)).await.expect_err("the gate never opens");
     let late = from_status(&late);
     assert_eq!((late.code, late.code.effect()), (ErrorCode::Timeout, Effect::Unknown));
-    assert_eq!(running.performing.free(), free);
+    assert_eq!(running.runner.free(), free);
 }
 
 #[tokio::test]
@@ -130,9 +130,9 @@ async fn a_client_that_takes_no_responses_holds_up_no_other_commands() {
     commands.push(wire::CreateTopicRequest::default().into());
     let unread = admin_client(sanitized(channel, None)).commands(raw(commands)).await.expect("the stream is open");
     running.until_held(10).await;
-    let free = running.performing.free();
+    let free = running.runner.free();
     running.gate.add_permits(10);
-    while running.performing.free() < free + 10 {
+    while running.runner.free() < free + 10 {
         tokio::task::yield_now().await;
     }
     drop(unread);

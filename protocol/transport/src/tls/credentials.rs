@@ -203,22 +203,25 @@ impl Credentials {
 
     /// The settings for a new connection. An application reads its files again here, so that it survives a change of its certificate or CA
     /// without a restart. Nodes have [`watch`] for that.
-    pub(super) async fn client_now(self: &Arc<Self>, whom: ExpectedPeer) -> Result<Arc<ClientConfig>, TlsError> {
+    pub(super) async fn client_now(
+        self: &Arc<Self>,
+        expected_peer: ExpectedPeer,
+    ) -> Result<Arc<ClientConfig>, TlsError> {
         if self.purpose == Use::Application {
             let credentials = Arc::clone(self);
             // `reload` logs errors.
             tokio::task::spawn_blocking(move || credentials.reload().is_ok()).await.map_err(library)?;
         }
-        self.client(whom)
+        self.client(expected_peer)
     }
 
     /// The settings for one connection. A node checks the identity of the other side, an application its host name.
-    pub(super) fn client(&self, whom: ExpectedPeer) -> Result<Arc<ClientConfig>, TlsError> {
+    pub(super) fn client(&self, expected_peer: ExpectedPeer) -> Result<Arc<ClientConfig>, TlsError> {
         let loaded = self.loaded.load();
         let trust = loaded.trust.clone().ok_or(TlsError::Missing { what: "CA" })?;
         let verifier: Arc<dyn ServerCertVerifier> = match self.purpose {
             Use::Node(me) => {
-                let (role, id) = whom.node().ok_or(TlsError::Missing { what: "node to expect" })?;
+                let (role, id) = expected_peer.node().ok_or(TlsError::Missing { what: "node to expect" })?;
                 Arc::new(DialledNode { trust, cluster: me.cluster, role, id })
             }
             Use::Listener | Use::Application => Arc::new(DialledHost { trust }),

@@ -7,7 +7,7 @@ use super::trust::Refusal;
 use super::verify::{ExpectedPeer, identity, identity_fault};
 use crate::closures::{Reason, report};
 use crate::limits::{TLS_HANDSHAKE_MS, TLS_HANDSHAKES_MAX};
-use crate::recognition::Unread;
+use crate::recognition::UnreadStream;
 use protocol::identity::NodeIdentity;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
@@ -24,14 +24,14 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 pub const HANDSHAKES_FAILED: &str = "seawall_tls_handshakes_failed_total";
 
 /// An accepted connection whose peer was verified, if it speaks TLS.
-type Verified = (Unread, Certified);
+type Verified = (UnreadStream, PeerCertificate);
 
 /// The type of TLS records that belong to a handshake.
 const HANDSHAKE: u8 = 22;
 
 /// What the certificate of a peer says, if it has shown one.
 #[derive(Debug, Default)]
-pub(crate) struct Certified {
+pub(crate) struct PeerCertificate {
     /// The node that it names.
     pub(crate) node: Option<NodeIdentity>,
     /// Its subject, in DER.
@@ -69,50 +69,51 @@ impl Acceptor {
     }
 
     /// Whether a client begins a handshake.
-    async fn begins(&self, stream: &TcpStream) -> Result<bool, Failed> {
+    async fn begins(&self, stream: &TcpStream) -> Result<bool, HandshakeError> {
         let mut first = [0];
         let peeked = tokio::time::timeout(self.deadline, stream.peek(&mut first)).await;
-        peeked.map_err(|_| Failed::Late(self.deadline))?.map_err(Failed::Io)?;
+        peeked.map_err(|_| HandshakeError::TimedOut(self.deadline))?.map_err(HandshakeError::Io)?;
         Ok(first == [HANDSHAKE])
     }
 
-    async fn accept(&self, stream: TcpStream) -> Result<Verified, Failed> {
+    async fn accept(&self, stream: TcpStream) -> Result<Verified, HandshakeError> {
         if self.credentials.mode() != Mode::Require && !self.begins(&stream).await? {
-            return Ok((Unread::Plain(stream), Certified::default()));
+            return Ok((UnreadStream::Plain(stream), PeerCertificate::default()));
         }
-        let config = self.credentials.server(self.admits == AllowedPeers::Nodes).ok_or(Failed::Unset)?;
+        let config =
+            self.credentials.server(self.admits == AllowedPeers::Nodes).ok_or(HandshakeError::NoCertificate)?;
         let accepting = TlsAcceptor::from(config).accept(stream);
         let stream = match tokio::time::timeout(self.deadline, accepting).await {
-            Ok(accepted) => accepted.map_err(Failed::Io)?,
-            Err(_) => return Err(Failed::Late(self.deadline)),
+            Ok(accepted) => accepted.map_err(HandshakeError::Io)?,
+            Err(_) => return Err(HandshakeError::TimedOut(self.deadline)),
         };
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         // Applications may have names that are no node's. On a listener of nodes the handshake has refused those.
         let node = certificate.and_then(|cert| identity(cert).ok().flatten());
         let subject = certificate.and_then(|cert| subject(cert));
-        Ok((Unread::Tls(Box::new(stream)), Certified { node, subject }))
+        Ok((UnreadStream::Tls(Box::new(stream)), PeerCertificate { node, subject }))
     }
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failed {
+pub(super) enum HandshakeError {
     #[error("{0}")]
     Io(io::Error),
     #[error("not done within {0:?}")]
-    Late(Duration),
+    TimedOut(Duration),
     #[error("{TLS_HANDSHAKES_MAX} handshakes are under way")]
     Busy,
     #[error("the listener has no certificate")]
-    Unset,
+    NoCertificate,
 }
 
-impl Failed {
+impl HandshakeError {
     /// The label `reason` of [`HANDSHAKES_FAILED`].
     pub(super) fn reason(&self) -> &'static str {
         match self {
-            Self::Late(_) => "timeout",
+            Self::TimedOut(_) => "timeout",
             Self::Busy => "busy",
-            Self::Unset => "unset",
+            Self::NoCertificate => "unset",
             Self::Io(error) => match error.get_ref().and_then(|inner| inner.downcast_ref()) {
                 Some(error) => tls_reason(error),
                 None => "closed",
@@ -178,20 +179,22 @@ impl Handshakes {
         let peer = stream.peer_addr().ok();
         let accepted = match self.free.try_acquire() {
             Ok(_permit) => self.acceptor.accept(stream).await,
-            Err(_) => Err(Failed::Busy),
+            Err(_) => Err(HandshakeError::Busy),
         };
         accepted.inspect_err(|error| self.failed(peer, error)).ok()
     }
 
-    fn failed(&self, peer: Option<std::net::SocketAddr>, error: &Failed) {
+    fn failed(&self, peer: Option<std::net::SocketAddr>, error: &HandshakeError) {
         let (listener, reason) = (self.listener, error.reason());
         metrics::counter!(HANDSHAKES_FAILED, "listener" => listener, "reason" => reason).increment(1);
         // docs/operations/certificates.md names this target.
         tracing::debug!(target: "protocol", listener, ?peer, reason, %error, "no TLS connection came about");
         match error {
-            Failed::Late(_) => report(Reason::SlowRequest, peer, format_args!("its TLS handshake is {error}")),
-            Failed::Busy => report(Reason::TooManyConnections, peer, error),
-            Failed::Io(_) | Failed::Unset => {}
+            HandshakeError::TimedOut(_) => {
+                report(Reason::SlowRequest, peer, format_args!("its TLS handshake is {error}"))
+            }
+            HandshakeError::Busy => report(Reason::TooManyConnections, peer, error),
+            HandshakeError::Io(_) | HandshakeError::NoCertificate => {}
         }
     }
 }
@@ -216,11 +219,11 @@ fn explain(error: io::Error) -> BoxError {
 /// Makes the handshake on a new connection. The certificates are those of this moment, so a reload counts from the next connection on.
 pub(crate) async fn connect(
     credentials: &Arc<Credentials>,
-    whom: ExpectedPeer,
+    expected_peer: ExpectedPeer,
     name: ServerName<'static>,
     stream: TcpStream,
 ) -> Result<TlsStream<TcpStream>, BoxError> {
-    let connector = TlsConnector::from(credentials.client_now(whom).await?);
+    let connector = TlsConnector::from(credentials.client_now(expected_peer).await?);
     let mut stream = connector.connect(name, stream).await.map_err(explain)?;
     // In TLS 1.3 our handshake is done before the listener has checked our certificate. The listener speaks first (HTTP/2 settings), so
     // waiting for that shows a refusal while nothing has been sent.

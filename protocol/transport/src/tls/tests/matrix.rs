@@ -48,7 +48,7 @@ struct Case {
     shows: Spec,
     /// The certificate of the dialler, if it has one.
     dials: Option<Spec>,
-    whom: ExpectedPeer,
+    expected_peer: ExpectedPeer,
     outcome: Outcome,
 }
 
@@ -64,10 +64,10 @@ fn case(
     port: Port,
     shows: Spec,
     dials: Option<Spec>,
-    whom: ExpectedPeer,
+    expected_peer: ExpectedPeer,
     outcome: Outcome,
 ) -> Case {
-    Case { name, port, shows, dials, whom, outcome }
+    Case { name, port, shows, dials, expected_peer, outcome }
 }
 
 /// Broker 2 dials broker 1, its certificate changed.
@@ -266,13 +266,13 @@ async fn run(authorities: &Authorities, case: &Case) -> Result<(), String> {
         Port::Controller | Port::Client | Port::ClientAuth | Port::Plain => (Guard::open(), None),
     };
     let address = listen(acceptor, guard, role).await;
-    let purpose = match case.whom {
+    let purpose = match case.expected_peer {
         ExpectedPeer::Host => Use::Application,
         _ => Use::Node(identity(CLUSTER, NodeRole::Broker, 2)),
     };
     let files = authorities.files(case.dials.as_ref(), Some("ours.pem"));
     let dialer = Dialer::tls(Credentials::unchecked(files, purpose).expect("files of the test"));
-    let came = call(&dialer, &address, case.whom).await;
+    let came = call(&dialer, &address, case.expected_peer).await;
     if matches!(case.outcome, Outcome::Dialler(_)) && !matches!(case.port, Port::Plain) {
         counts.until_failed().await;
     }

@@ -65,8 +65,8 @@ async fn an_unfinished_handshake_ends_at_its_deadline_and_delays_nobody_else() {
     let counts = Counts::default();
     let _counting = metrics::set_default_local_recorder(&counts);
     let credentials = Credentials::load(authorities.files(Some(&broker(1)), Some("ours.pem")), node(1)).expect("good");
-    let patience = Duration::from_millis(300);
-    let acceptor = Acceptor::new(credentials, AllowedPeers::Nodes).within(patience);
+    let max_wait = Duration::from_millis(300);
+    let acceptor = Acceptor::new(credentials, AllowedPeers::Nodes).within(max_wait);
     let address = listen(Some(acceptor), Guard::open(), None).await;
     let mut silent = TcpStream::connect((address.host.as_str(), address.port)).await.expect("it listens");
     // The head of a handshake record that never comes.

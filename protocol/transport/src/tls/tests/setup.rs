@@ -154,6 +154,6 @@ pub(super) async fn ask(channel: Channel) -> Result<(), ApiError> {
 }
 
 /// Dials and asks once.
-pub(super) async fn call(dialer: &Dialer, address: &Endpoint, whom: ExpectedPeer) -> Result<(), ApiError> {
-    ask(dialer.connect(address, whom, Traffic::Control).await?).await
+pub(super) async fn call(dialer: &Dialer, address: &Endpoint, expected_peer: ExpectedPeer) -> Result<(), ApiError> {
+    ask(dialer.connect(address, expected_peer, Traffic::Control).await?).await
 }

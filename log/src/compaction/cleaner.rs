@@ -21,26 +21,26 @@ use crate::limits::COMPACTION_RECORDS_BYTES_MAX;
 
 /// What the judge does with a batch from which it is to learn keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Learned {
-    Yes,
+pub(super) enum IndexOutcome {
+    Indexed,
     /// It belongs to a transaction, and how that ended must be known first.
-    OfTransaction,
+    NeedsTransactionOutcome,
     /// There is no room for its keys, or it is behind the part that is compacted.
-    Enough,
+    Stop,
 }
 
 /// What becomes of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Fate {
-    Stays,
+pub(super) enum BatchRetention {
+    Retain,
     /// This one takes its place.
-    Replaced(Vec<u8>),
-    Goes,
+    Rewrite(Vec<u8>),
+    Delete,
 }
 
 /// What was seen so far while judging.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seen {
+pub(super) struct FilterState {
     /// Producers of a batch that belongs to a transaction whose marker comes later.
     open: BTreeSet<i64>,
     /// There was a batch with unknown keys.
@@ -48,14 +48,14 @@ pub(super) struct Seen {
 }
 
 #[derive(Debug)]
-pub(super) struct Judge {
+pub(super) struct Cleaner {
     rules: CompactionRules,
     limits: Limits,
     from: u64,
     upto: u64,
     latest: OffsetMap,
     transactions: Option<Transactions>,
-    seen: Seen,
+    seen: FilterState,
     /// Offsets of markers that are gone.
     markers: Vec<u64>,
     /// Offset behind the last tombstone or marker that is gone.
@@ -64,17 +64,17 @@ pub(super) struct Judge {
     unreadable: Option<u64>,
 }
 
-impl Judge {
+impl Cleaner {
     /// A judge for records below `upto`. Earlier compactions came up to `from`.
-    pub(super) fn new(rules: CompactionRules, from: u64, upto: u64, max_batch_bytes: usize) -> Judge {
-        Judge {
+    pub(super) fn new(rules: CompactionRules, from: u64, upto: u64, max_batch_bytes: usize) -> Cleaner {
+        Cleaner {
             limits: Limits { max_batch_bytes, max_decompressed_bytes: COMPACTION_RECORDS_BYTES_MAX },
             latest: OffsetMap::new(from, upto.saturating_sub(from), rules.keys_bytes),
             rules,
             from,
             upto,
             transactions: None,
-            seen: Seen::default(),
+            seen: FilterState::default(),
             markers: Vec::new(),
             forgotten: 0,
             unreadable: None,
@@ -91,16 +91,16 @@ impl Judge {
         self.upto > self.from
     }
 
-    pub(super) fn learn(&mut self, header: &Header, batch: &[u8]) -> Learned {
+    pub(super) fn index_keys(&mut self, header: &Header, batch: &[u8]) -> IndexOutcome {
         if header.base_offset >= self.upto {
-            return Learned::Enough;
+            return IndexOutcome::Stop;
         }
         if header.next_offset() <= self.from || header.attributes.is_control() {
-            return Learned::Yes;
+            return IndexOutcome::Indexed;
         }
         match &self.transactions {
-            None if header.attributes.is_transactional() => return Learned::OfTransaction,
-            Some(transactions) if transactions.is_aborted(header) => return Learned::Yes,
+            None if header.attributes.is_transactional() => return IndexOutcome::NeedsTransactionOutcome,
+            Some(transactions) if transactions.is_aborted(header) => return IndexOutcome::Indexed,
             _ => {}
         }
         let (from, mut full) = (self.from, None);
@@ -113,9 +113,9 @@ impl Judge {
             }
         })
         .ok();
-        let Some(full) = full else { return Learned::Yes };
+        let Some(full) = full else { return IndexOutcome::Indexed };
         self.upto = self.upto.min(full);
-        Learned::Enough
+        IndexOutcome::Stop
     }
 
     /// Reads how transactions ended. False: it does not need to see more.
@@ -129,23 +129,27 @@ impl Judge {
         self.transactions = Some(transactions);
     }
 
-    pub(super) fn judge(&mut self, header: &Header, batch: &[u8]) -> Fate {
+    pub(super) fn filter_batch(&mut self, header: &Header, batch: &[u8]) -> BatchRetention {
         if header.base_offset >= self.upto {
-            return Fate::Stays;
+            return BatchRetention::Retain;
         }
-        let fate = match header.attributes.is_control() {
-            true => self.judge_marker(header, batch),
-            false => self.judge_records(header, batch),
+        let retention = match header.attributes.is_control() {
+            true => self.filter_marker(header, batch),
+            false => self.filter_records(header, batch),
         };
         let is_needed = self.rules.producers.range(header.base_offset..=header.last_offset()).next().is_some();
-        if is_needed && fate == Fate::Goes { Fate::Replaced(batch::without_records(header)) } else { fate }
+        if is_needed && retention == BatchRetention::Delete {
+            BatchRetention::Rewrite(batch::without_records(header))
+        } else {
+            retention
+        }
     }
 
-    fn judge_records(&mut self, header: &Header, batch: &[u8]) -> Fate {
+    fn filter_records(&mut self, header: &Header, batch: &[u8]) -> BatchRetention {
         if header.attributes.is_transactional() {
             self.seen.open.insert(header.producer_id);
             if self.transactions.as_ref().is_some_and(|transactions| transactions.is_aborted(header)) {
-                return Fate::Goes;
+                return BatchRetention::Delete;
             }
         }
         let (upto, expired, mut forgotten) = (self.upto, self.is_expired(header), self.forgotten);
@@ -169,25 +173,26 @@ impl Judge {
             Err(_) => {
                 self.seen.unknown_keys = true;
                 self.unreadable.get_or_insert(header.base_offset);
-                Fate::Stays
+                BatchRetention::Retain
             }
         }
     }
 
-    fn judge_marker(&mut self, header: &Header, batch: &[u8]) -> Fate {
+    fn filter_marker(&mut self, header: &Header, batch: &[u8]) -> BatchRetention {
         let has_batches = self.seen.open.remove(&header.producer_id);
         if header.record_count == 0 {
-            return Fate::Goes;
+            return BatchRetention::Delete;
         }
         if has_batches || is_commit(batch, &self.limits).is_none() {
-            return Fate::Stays;
+            return BatchRetention::Retain;
         }
         if self.is_expired(header) {
             self.markers.push(header.base_offset);
             self.forgotten = self.forgotten.max(header.next_offset());
-            return Fate::Goes;
+            return BatchRetention::Delete;
         }
-        batch::compact(batch, &self.limits, Some(self.horizon()), |_| true).map_or(Fate::Stays, Fate::from)
+        batch::compact(batch, &self.limits, Some(self.horizon()), |_| true)
+            .map_or(BatchRetention::Retain, BatchRetention::from)
     }
 
     /// The time until which tombstones and markers stay that this compaction is the first to meet.
@@ -207,12 +212,12 @@ impl Judge {
     }
 
     /// What a repetition has to begin with.
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn seen(&self) -> FilterState {
         self.seen.clone()
     }
 
     /// Begins again where this had been seen.
-    pub(super) fn rewind(&mut self, seen: Seen) {
+    pub(super) fn rewind(&mut self, seen: FilterState) {
         self.seen = seen;
         self.markers.clear();
     }
@@ -228,12 +233,12 @@ impl Judge {
     }
 }
 
-impl From<batch::Compacted> for Fate {
-    fn from(compacted: batch::Compacted) -> Fate {
+impl From<batch::Compacted> for BatchRetention {
+    fn from(compacted: batch::Compacted) -> BatchRetention {
         match compacted {
-            batch::Compacted::Whole => Fate::Stays,
-            batch::Compacted::Part(batch) => Fate::Replaced(batch),
-            batch::Compacted::Nothing => Fate::Goes,
+            batch::Compacted::Whole => BatchRetention::Retain,
+            batch::Compacted::Part(batch) => BatchRetention::Rewrite(batch),
+            batch::Compacted::Nothing => BatchRetention::Delete,
         }
     }
 }

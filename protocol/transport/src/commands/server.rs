@@ -75,7 +75,7 @@ impl CommandRunner {
     ) -> Answers {
         let stream = Stream {
             executor: executor.clone(),
-            performing: self.clone(),
+            runner: self.clone(),
             requests: Some(requests),
             stop: stop.boxed().fuse(),
             begun: JoinSet::new(),
@@ -107,7 +107,7 @@ impl CommandRunner {
 
 struct Stream<E> {
     executor: E,
-    performing: CommandRunner,
+    runner: CommandRunner,
     /// None: they have ended.
     requests: Option<Streaming<CommandRequest>>,
     /// When the client has to be asked to send no more.
@@ -147,7 +147,7 @@ impl<E: Executor> Stream<E> {
 
     fn begin(&mut self, request: CommandRequest) {
         let id = request.id;
-        let outcome = self.performing.clone().outcome(self.executor.clone(), request);
+        let outcome = self.runner.clone().outcome(self.executor.clone(), request);
         self.begun.spawn(async move {
             // Whoever sent a command that fails so badly must not wait for its deadline.
             let outcome = AssertUnwindSafe(outcome).catch_unwind().await.unwrap_or_else(|_| {
