@@ -18,7 +18,6 @@ macro_rules! numbered {
         }
 
         impl $name {
-            /// All of them.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// Its number in Kafka's messages.
@@ -38,7 +37,6 @@ macro_rules! numbered {
                 }
             }
 
-            /// The one with this name.
             pub fn from_name(name: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|known| known.name() == name)
             }
@@ -49,15 +47,12 @@ macro_rules! numbered {
 numbered! {
     /// What an ACL protects.
     ResourceType {
-        /// Topics.
         Topic = 2, "topic";
-        /// Consumer groups.
         Group = 3, "group";
         /// The cluster as a whole. Its only name is [`CLUSTER`].
         Cluster = 4, "cluster";
         /// Producers that keep their identity.
         TransactionalId = 5, "transactional-id";
-        /// Delegation tokens.
         DelegationToken = 6, "delegation-token";
         /// Users for whom others act.
         User = 7, "user";
@@ -67,13 +62,11 @@ numbered! {
 numbered! {
     /// What somebody does with a resource.
     Operation {
-        /// Everything.
         All = 2, "all";
         /// Read records, or be a member of a group.
         Read = 3, "read";
         /// Write records.
         Write = 4, "write";
-        /// Create it.
         Create = 5, "create";
         /// Delete it, or its records.
         Delete = 6, "delete";
@@ -103,7 +96,6 @@ numbered! {
     Effect {
         /// It forbids, whatever others permit.
         Deny = 2, "deny";
-        /// It permits.
         Allow = 3, "allow";
     }
 }
@@ -127,7 +119,6 @@ pub const CLUSTER: &str = "kafka-cluster";
 /// Which resources an ACL is about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Pattern {
-    /// Of which type.
     pub resource: ResourceType,
     /// How to read the name.
     pub kind: PatternType,
@@ -168,25 +159,14 @@ impl fmt::Display for Host {
 pub enum AclError {
     /// Names of hosts are never looked up.
     #[error("host {value:?} is neither an IP address nor *")]
-    Host {
-        /// The text.
-        value: String,
-    },
-    /// The resource has no name.
+    Host { value: String },
     #[error("an ACL needs the name of a resource, or * for all")]
     Unnamed,
-    /// No resource has so long a name.
     #[error("the name of a resource has {bytes} bytes, at most {ACL_NAME_BYTES_MAX} are allowed")]
-    Length {
-        /// Its length.
-        bytes: usize,
-    },
+    Length { bytes: usize },
     /// There is one cluster.
     #[error("the cluster as a resource is called {CLUSTER}, not {value:?}")]
-    Cluster {
-        /// The name that was given.
-        value: String,
-    },
+    Cluster { value: String },
 }
 
 impl FromStr for Host {
@@ -204,11 +184,9 @@ impl FromStr for Host {
 /// A rule about a user and some resources.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Acl {
-    /// The resources.
     pub pattern: Pattern,
     /// The user, or [`Principal::everyone`].
     pub principal: Principal,
-    /// From where.
     pub host: Host,
     /// What it is about.
     pub operation: Operation,
@@ -217,7 +195,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// Refuses one that could never count.
+    /// Rejects an ACL that could never match a request.
     pub fn check(&self) -> Result<(), AclError> {
         let Pattern { resource, kind, name } = &self.pattern;
         if name.is_empty() {
@@ -262,7 +240,7 @@ impl Operations {
         Operation::ALL.iter().copied().filter(move |operation| self.meets(Self::of(&[*operation])))
     }
 
-    /// The operations of which each, if it is permitted, permits this one as well.
+    /// The operations that imply this one when they are allowed.
     pub(crate) fn implying(operation: Operation) -> Self {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         match operation {

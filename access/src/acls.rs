@@ -41,14 +41,13 @@ struct Rule {
     denied: Operations,
 }
 
-/// What ACLs say to a question.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
     /// One permits it, and none forbids it.
     Allowed,
     /// One forbids it.
     Denied,
-    /// None is about it, so it is forbidden.
+    /// No ACL applies, so the operation is denied.
     NoMatchingAcl,
 }
 
@@ -59,10 +58,9 @@ impl Decision {
     }
 }
 
-/// Who asks, and from where.
+/// The client whose request is being authorised.
 #[derive(Debug, Clone, Copy)]
 pub struct Requester<'a> {
-    /// The user.
     pub principal: &'a Principal,
     /// The other end of its connection. None: it is not known, so ACLs for one host do not count.
     pub address: Option<IpAddr>,
@@ -115,12 +113,10 @@ impl Acls {
         self.hosts.contains_key(&Host::Address(address.to_canonical()))
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -188,7 +184,7 @@ fn entry<'a, K: Ord + Clone, V: Default + Clone>(map: &'a mut RedBlackTreeMapSyn
     if !map.contains_key(key) {
         map.insert_mut(key.clone(), V::default());
     }
-    map.get_mut(key).expect("it was added")
+    map.get_mut(key).expect("the key is in the map: it was inserted above if it was missing")
 }
 
 impl Patterns {
@@ -228,7 +224,7 @@ impl Patterns {
     }
 }
 
-/// What both begin with, as a part of the second one.
+/// The common prefix, as a slice of the second argument.
 fn common_prefix<'a>(one: &str, other: &'a str) -> &'a str {
     let equal = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
     &other[..other.floor_char_boundary(equal)]

@@ -18,7 +18,6 @@ pub enum Authorization {
     Password {
         /// Who it wants to be.
         user: String,
-        /// The password.
         password: String,
     },
     /// `Bearer`: a token.
@@ -34,7 +33,7 @@ impl fmt::Debug for Authorization {
     }
 }
 
-/// By which a checked authorization can be remembered: nobody can read the password out of it.
+/// A hash under which a successful check can be cached. It does not reveal the password.
 pub fn fingerprint(text: &str) -> [u8; digest::SHA256_OUTPUT_LEN] {
     digest::digest(&digest::SHA256, text.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }

@@ -1,4 +1,4 @@
-//! Decides who may do what: super users may do everything, for all others the ACLs decide.
+//! The authorizer: super users may do everything, and for everybody else the ACLs decide.
 
 use crate::acl::{CLUSTER, Operation, ResourceType};
 use crate::acls::{Acls, Decision, Requester, hash};
@@ -7,12 +7,11 @@ use crate::principal::{Principal, PrincipalError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What decides in a cluster. A clone costs little.
+/// The ACLs and authorisation settings of a cluster. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Authorizer {
-    /// Its ACLs.
     pub acls: Acls,
-    /// Whom no ACL restricts. They can log in and repair the ACLs.
+    /// Users whom no ACL restricts, so that they can always repair the ACLs.
     pub super_users: Arc<BTreeSet<Principal>>,
     /// Everybody may do everything: the operator has not switched authorisation on.
     pub is_open: bool,
@@ -84,12 +83,12 @@ impl Authorizer {
         hash((self.acls.fingerprint, &self.super_users, self.is_open, self.allows_without_acl))
     }
 
-    /// Whether super users are known, but nothing is refused yet: the operator tries ACLs out.
+    /// Whether super users are configured while authorisation is still off: the operator is trying out ACLs, and nothing is denied yet.
     pub fn is_dry_run(&self) -> bool {
         self.is_open && !self.super_users.is_empty()
     }
 
-    /// The same once everybody is restricted.
+    /// A copy with authorisation switched on.
     #[must_use]
     pub fn enforcing(&self) -> Self {
         Self { is_open: false, ..self.clone() }

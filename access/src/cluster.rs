@@ -31,41 +31,32 @@ impl Default for Access {
 /// One change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    /// An ACL was added.
     AclAdded(Acl),
-    /// An ACL was removed.
     AclRemoved(Acl),
     /// A user has a new password, for one mechanism.
     CredentialSet {
-        /// Who.
         user: String,
         /// What is stored of the password.
         credential: Credential,
     },
     /// A user cannot log in by this mechanism any more.
     CredentialRemoved {
-        /// Who.
         user: String,
-        /// By which mechanism.
         mechanism: ScramMechanism,
     },
-    /// A quota has a new value.
     QuotaSet {
-        /// For whom.
         entity: Entity,
         /// What it limits.
         kind: QuotaKind,
         /// How much a second.
         value: f64,
     },
-    /// A quota was removed.
     QuotaRemoved {
-        /// For whom.
         entity: Entity,
         /// What it limited.
         kind: QuotaKind,
     },
-    /// The secret was chosen by which unknown users look like known ones. It comes before the first user.
+    /// The secret was chosen from which decoy credentials for unknown users are derived. This comes before the first user.
     SecretChosen(Secret),
 }
 
@@ -119,7 +110,7 @@ impl Access {
         }
     }
 
-    /// The changes that make this of nothing, always in the same order.
+    /// The changes that rebuild this state from an empty one, always in the same order.
     pub fn changes(&self) -> impl Iterator<Item = Change> {
         let secret = Some(self.credentials.secret()).filter(|secret| !secret.0.is_empty());
         let users = self.credentials.iter().flat_map(|(user, credentials)| {

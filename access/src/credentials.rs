@@ -27,7 +27,7 @@ impl fmt::Debug for Secret {
 pub struct Credentials {
     /// For each user at most one of each mechanism, in their order.
     users: RedBlackTreeMapSync<String, Vec<Credential>>,
-    /// What logins of users look like from outside, with the number of users.
+    /// How many users have each profile.
     profiles: BTreeMap<CredentialProfile, usize>,
     /// Decoys are derived from it.
     secret: Secret,
@@ -85,7 +85,7 @@ fn number(random: &[u8]) -> Vec<u8> {
     number[0] &= 0xff >> (8 - NUMBER_BITS % 8);
     let mut digits = Vec::new();
     while number.iter().any(|byte| *byte > 0) {
-        // One step of a division by hand: the quotient stays in `number`.
+        // One step of long division. The quotient replaces `number`.
         let mut rest = 0;
         for byte in &mut number {
             let dividend = rest * 256 + u32::from(*byte);
@@ -129,7 +129,6 @@ impl Credentials {
         self.users.size()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
     }
@@ -167,7 +166,7 @@ impl Credentials {
             context.update(&(part.len() as u64).to_be_bytes());
             context.update(part);
         }
-        context.sign().as_ref()[..N].try_into().expect("the slice has this length")
+        context.sign().as_ref()[..N].try_into().expect("a slice of N bytes fits an array of N bytes")
     }
 
     /// What decides a login with SCRAM.
@@ -209,13 +208,14 @@ impl Credentials {
     }
 
     fn decoy(&self, user: &str, asked: Option<ScramMechanism>) -> Credential {
-        // Each look has its chance. A user of a new kind changes few decoys: those for which its look comes first.
+        // Rendezvous hashing chooses the profile, so a user with a new profile changes only the few decoys for which that profile ranks
+        // first.
         let profiles = self.profiles.keys().filter(|profile| profile.asked == asked);
         let profile = profiles.max_by_key(|profile| self.random(user, &profile.text()));
         let profile = profile.copied().unwrap_or_else(|| CredentialProfile {
             asked,
             mechanism: asked.unwrap_or(ScramMechanism::Sha256),
-            iterations: NonZeroU32::new(ITERATIONS_MIN).expect("it is a positive constant"),
+            iterations: NonZeroU32::new(ITERATIONS_MIN).expect("ITERATIONS_MIN is not zero"),
             salt: SaltFormat::Bytes(DECOY_SALT_BYTES),
         });
         let name = profile.mechanism.name();

@@ -9,6 +9,7 @@
 //!
 //! All of it is pure: state, input, time and random bytes go in, an answer comes out. Nothing here opens a connection, reads a clock or
 //! writes a file. Secrets are never part of a `Debug` text or of an error.
+#![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod acl;

@@ -21,7 +21,6 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// All of them.
     pub const ALL: [Self; 4] =
         [Self::Plain, Self::Scram(ScramMechanism::Sha256), Self::Scram(ScramMechanism::Sha512), Self::OAuthBearer];
 
@@ -34,7 +33,6 @@ impl Mechanism {
         }
     }
 
-    /// The one with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
@@ -44,16 +42,12 @@ impl Mechanism {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     /// The client does not follow the mechanism's rules.
-    #[error("the client's message has not the form that its mechanism requires")]
+    #[error("the client's message does not have the format that its SASL mechanism requires")]
     Malformed,
-    /// The message is too long.
-    #[error("a login message of {bytes} bytes, at most {LOGIN_BYTES_MAX} are allowed")]
-    Length {
-        /// Its length.
-        bytes: usize,
-    },
-    /// Which of both it is must not be told.
-    #[error("there is no such user, or its password is another")]
+    #[error("the login message has {bytes} bytes, at most {LOGIN_BYTES_MAX} are allowed")]
+    Length { bytes: usize },
+    /// The client must not learn whether the user or the password was wrong.
+    #[error("unknown user or wrong password")]
     Password,
     /// The client has a delegation token. There are none.
     #[error("delegation tokens are not supported")]
@@ -61,7 +55,6 @@ pub enum LoginError {
     /// The client logs in as one user and wants to be another.
     #[error("a client may act only as the user that it logs in as")]
     AnotherUser,
-    /// The token is no good.
     #[error("the token is refused: {0}")]
     Token(#[from] TokenError),
     /// There are no keys to check a token with.
@@ -74,7 +67,7 @@ pub enum LoginError {
     #[error("the login cannot be checked now")]
     Unavailable,
     /// The client goes on after its login has ended.
-    #[error("the login is over")]
+    #[error("the client sent another message after its login had finished")]
     Finished,
 }
 
@@ -90,7 +83,7 @@ impl LoginError {
 pub struct Verifiers<'a> {
     /// Users with passwords.
     pub credentials: &'a Credentials,
-    /// Whose tokens are good. None: nobody's.
+    /// The rules for OAuth tokens. None: no token is accepted.
     pub tokens: Option<&'a TokenRules>,
 }
 
@@ -114,7 +107,7 @@ impl Session {
     /// Whether the client may go on: its token has not expired, and its password is still the user's.
     pub fn is_valid(&self, credentials: &Credentials, now_ms: i64) -> bool {
         let is_current = |stamp: &CredentialVersion| credentials.is_current(self.principal.name(), stamp);
-        // A token is accepted for as long after its end: the clock of its issuer may be late.
+        // A token stays valid for the allowed clock skew after it expires.
         self.expires_ms.is_none_or(|expires| now_ms < expires.saturating_add(CLOCK_SKEW_MS))
             && self.stamp.as_ref().is_none_or(is_current)
     }

@@ -25,7 +25,6 @@ pub enum Permission {
 /// What a client must be allowed to do with resources of one type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Need {
-    /// What.
     pub operation: Operation,
     /// With resources of which type.
     pub resource: ResourceType,

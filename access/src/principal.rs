@@ -19,16 +19,9 @@ const KIND: &str = "User:";
 pub enum PrincipalError {
     /// It does not begin as it should, or has no name.
     #[error("principal {value:?} is not of the form User:NAME")]
-    Form {
-        /// The text.
-        value: String,
-    },
-    /// It is too long.
+    Form { value: String },
     #[error("a principal's name has {bytes} bytes, at most {PRINCIPAL_BYTES_MAX} are allowed")]
-    Length {
-        /// Its length.
-        bytes: usize,
-    },
+    Length { bytes: usize },
 }
 
 impl Principal {

@@ -1,4 +1,4 @@
-//! Takes each request to the code that answers it, by the protocol of its group.
+//! Dispatches each request to its handler, according to the protocol of its group.
 
 use crate::classic::{self, JoinAttempt};
 use crate::consumer;

@@ -1,7 +1,7 @@
-//! Who gets which partitions: the assignors `uniform` and `range`.
+//! The server-side assignors `uniform` and `range`.
 //!
-//! Both leave partitions where they are unless that is unfair, and repeated without a change they change nothing. What has to move goes
-//! to a member in a rack with a replica, if there is one.
+//! Both are sticky: they move a partition only to improve the balance, so running one again on its own result changes nothing. A partition
+//! that has to move goes to a member in a rack with one of its replicas, if there is such a member.
 
 use crate::topics::Partition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,6 @@ use uuid::Uuid;
 pub(crate) struct Subscriber {
     pub(crate) rack: Option<String>,
     pub(crate) topics: BTreeSet<Uuid>,
-    /// Its part of the assignment before.
     pub(crate) previous_assignment: BTreeSet<Partition>,
 }
 
@@ -26,7 +25,7 @@ struct Pool {
 struct Item {
     /// The subscriber that has it.
     owner: Option<usize>,
-    /// Whether it had it before.
+    /// Whether the owner already had it in the previous assignment.
     is_kept: bool,
     /// The racks with a replica.
     racks: Vec<String>,

@@ -1,4 +1,4 @@
-//! Changes of a group that outlive the coordinator, and the records that hold them.
+//! The durable changes of a group, and their records in `__consumer_offsets`.
 //!
 //! Records have the versions that Kafka 4.4 writes, since tools read the topic.
 
@@ -16,11 +16,10 @@ use uuid::Uuid;
 pub struct ReplayError {
     /// The type of the record, or -1.
     pub kind: i16,
-    /// What is wrong.
     pub error: WireError,
 }
 
-/// What one record changes in its group. None deletes.
+/// What one record changes in its group. None is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Change {
     ClassicGroup(Option<GroupMetadataValue>),
@@ -37,9 +36,9 @@ pub(crate) enum Change {
     Pending(Pending, i32, Option<OffsetCommitValue>),
 }
 
-/// What stands in that name before the topic's id.
+/// Prefix of the pseudo topic name of [`Change::DeletedTopicOffset`]. The topic's id follows.
 const DELETED_TOPIC_PREFIX: &str = "deleted:";
-/// What stands in that name before the producer, its epoch and the topic.
+/// Prefix of the pseudo topic name of [`Change::Pending`]. The producer, its epoch and the topic follow.
 const PENDING_PREFIX: &str = "pending:";
 
 /// Where a change stands among those of its group: by its type, then by what it is about.
@@ -186,12 +185,12 @@ impl Change {
 
 /// Offsets come after everything about members.
 pub(crate) const OFFSETS_RANK: u8 = 7;
-/// Those that are set aside come behind them.
+/// Offsets of deleted topics come next.
 pub(crate) const DELETED_TOPIC_RANK: u8 = 8;
 /// Pending ones come last.
 pub(crate) const PENDING_RANK: u8 = 9;
 
-/// The same bytes in memory of their own. Parts of a request or of a read batch would keep all of it alive.
+/// Copies the bytes, because a slice would keep the whole request or fetched batch in memory.
 pub(crate) fn detached(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

@@ -26,15 +26,15 @@ pub struct Coordinator {
     settings: Settings,
     ids: Ids,
     groups: BTreeMap<String, Group>,
-    /// Groups by the time at which they need a step.
+    /// Groups by their next deadline.
     timers: BTreeSet<(u64, String)>,
-    /// Records of types that are not known here, or that are damaged.
+    /// Records of unknown types, and damaged ones. They are kept so that snapshots do not lose them.
     unknown_records: BTreeMap<Bytes, Bytes>,
     /// About how many bytes of memory the groups take.
     bytes: usize,
     interests: Interests,
     transactions: Transactions,
-    /// When expired offsets are looked for, and the last group that was.
+    /// When the next scan for expired offsets is due. `expiry_cursor` is the last group that the running scan has visited.
     next_expiry_at: u64,
     expiry_cursor: Option<String>,
     /// Sessions were begun with the usual timeout, although groups may have their own.
@@ -194,8 +194,8 @@ impl Coordinator {
         wake.into_iter().chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
     }
 
-    /// Everything that is alive, as records, in parts: to begin the log anew. `after` is the last record of the part before. An empty
-    /// part is the end. A part has at least one record, and not many more bytes than allowed.
+    /// Returns the next part of a snapshot: all live state as records, with which the log can be rewritten. `after` is the last record of
+    /// the previous part. A part has at least one record and about `max_bytes` at most. An empty part marks the end.
     pub fn snapshot(&self, after: Option<&Record>, max_bytes: usize) -> Vec<Record> {
         let position = after.map(|last| Change::read(&Record { key: last.key.clone(), value: None }));
         // A key can have a record that is understood and a later one that is not.
@@ -236,7 +236,7 @@ impl Coordinator {
         }
     }
 
-    /// Gives a group its turn.
+    /// Runs one step of a group, and returns its effects.
     fn on_group(
         &mut self,
         id: &str,
@@ -273,7 +273,7 @@ impl Coordinator {
         effects
     }
 
-    /// Gives a group a step at this time, and not at the one before.
+    /// Replaces the group's entry in the timers.
     fn schedule(&mut self, id: &str, wake: Option<u64>) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if let Some(former) = group.wake.take() {
@@ -285,7 +285,7 @@ impl Coordinator {
         }
     }
 
-    /// Has groups look at topics that came, went or grew, if they use them.
+    /// Updates the groups that use topics which were created, deleted or given more partitions.
     fn notify_topic_changes(&mut self, topics: &dyn Topics, now: Now) -> Vec<Effect> {
         let mut effects = Vec::new();
         for id in self.interests.see(topics) {

@@ -21,19 +21,19 @@ type Offsets<K> = BTreeMap<K, BTreeMap<i32, OffsetCommitValue>>;
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub(crate) offsets: Offsets<String>,
-    /// Those of deleted topics that can be restored, by their ids. Nobody sees them.
+    /// The offsets of deleted topics that can still be restored, by topic id. Clients do not see them.
     pub(crate) deleted_topic_offsets: Offsets<Uuid>,
-    /// Those that transactions commit which have not ended.
+    /// The offsets of open transactions.
     pub(crate) pending: Offsets<Pending>,
     /// Its state under the classic protocol.
     pub(crate) classic: Option<ClassicGroup>,
     /// Its state under the consumer protocol. Never there together with the other one.
     pub(crate) consumer: Option<ConsumerGroup>,
-    /// When it needs a step by itself, or earlier.
+    /// The time of its entry in the coordinator's timers: its next deadline, or earlier.
     pub(crate) wake: Option<u64>,
     /// What it has to know of topics, as the coordinator has it.
     interests: BTreeSet<Interest>,
-    /// Whether it has offsets of other topics since then.
+    /// Whether the set of topics with offsets may have changed since `interests` was computed.
     pub(crate) has_other_topics: bool,
     offset_bytes: usize,
     member_bytes: usize,
@@ -81,7 +81,7 @@ fn in_order<K: Ord + Clone>(
 }
 
 impl Group {
-    /// Changes what outlives the coordinator.
+    /// Applies a durable change, both when it is decided and when the log is replayed.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
             Change::Offset(topic, partition, value) => {
@@ -109,7 +109,7 @@ impl Group {
         self.has_other_topics |= has_other_topics;
     }
 
-    /// Decides a change.
+    /// Applies a change and appends its record.
     pub(crate) fn write(&mut self, step: &mut Step<'_>, change: Change) {
         step.record(&change);
         self.apply(change);
@@ -159,7 +159,6 @@ impl Group {
         (std::mem::replace(&mut self.interests, interests), &self.interests)
     }
 
-    /// When it needs a step by itself.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
         let classic = self.classic.as_ref().and_then(ClassicGroup::next_deadline);
         let consumer = self.consumer.as_ref().and_then(ConsumerGroup::next_deadline);
@@ -176,12 +175,14 @@ impl Group {
         let offsets = (rank < DELETED_TOPIC_RANK).then(|| in_order(&self.offsets, begun)).into_iter().flatten();
         let offsets =
             offsets.map(|(topic, partition, value)| Change::Offset(topic.clone(), partition, Some(value.clone())));
-        let begun = (rank == DELETED_TOPIC_RANK).then(|| (topic.parse().expect("it was made from an id"), partition));
+        let begun = (rank == DELETED_TOPIC_RANK)
+            .then(|| (topic.parse().expect("a position of this rank holds a topic id"), partition));
         let deleted_topic_offsets =
             (rank < PENDING_RANK).then(|| in_order(&self.deleted_topic_offsets, begun)).into_iter().flatten();
         let deleted_topic_offsets = deleted_topic_offsets
             .map(|(topic, partition, value)| Change::DeletedTopicOffset(*topic, partition, Some(value.clone())));
-        let begun = (rank == PENDING_RANK).then(|| Pending::read(&topic).expect("it was made from one"));
+        let begun = (rank == PENDING_RANK)
+            .then(|| Pending::read(&topic).expect("a position of this rank holds a formatted `Pending`"));
         let pending = in_order(&self.pending, begun.map(|of| (of, partition)));
         let pending = pending.map(|(of, partition, value)| Change::Pending(of.clone(), partition, Some(value.clone())));
         members.chain(offsets).chain(deleted_topic_offsets).chain(pending)

@@ -15,7 +15,7 @@ pub(crate) enum Interest {
     Deleted(Uuid),
 }
 
-/// What there is of an interest. It changes with all that concerns its groups.
+/// The state of whatever an interest refers to. It changes whenever the interested groups have to be updated.
 type State = (Uuid, u64);
 
 impl Interest {
@@ -42,7 +42,6 @@ struct Watched {
     groups: BTreeSet<String>,
 }
 
-/// The interests of all groups. See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Interests {
     watched: BTreeMap<Interest, Watched>,
@@ -77,7 +76,7 @@ impl Interests {
         }
     }
 
-    /// Takes note of the topics. Returns the groups that have to look at them.
+    /// Compares the topics with those that were seen last. Returns the groups that the changes concern.
     pub(crate) fn see(&mut self, topics: &dyn Topics) -> BTreeSet<String> {
         if self.version == Some(topics.version()) {
             return BTreeSet::new();

@@ -4,6 +4,7 @@
 //! answer. All that must not get lost is in these records: replayed, they give the same coordinator on another broker.
 //!
 //! Requests, responses and records are Kafka's (crate `kafka`). Nothing here opens a connection, reads a clock or writes a file.
+#![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod answer;

@@ -125,7 +125,7 @@ fn may_commit(
         if !member.is_classic() && client.version < MEMBER_EPOCHS_SINCE {
             return Err(KafkaError::UnsupportedVersion);
         }
-        // An older epoch will do for partitions that the member had then and still has.
+        // An older epoch is accepted for partitions that the member had in that epoch and still has.
         let held =
             |partition| member.current.assigned.get(partition).or_else(|| member.current.revoking.get(partition));
         let had_all = || partitions.iter().all(|partition| held(partition).is_some_and(|since| *since <= generation));
@@ -149,8 +149,8 @@ fn may_commit(
     }
 }
 
-/// The same for offsets of a transaction. Older clients do not say who they are: the transaction's coordinator has shut out their
-/// predecessors.
+/// Validates a transactional commit. Older clients send no member id or generation: for them, the transaction coordinator has already
+/// fenced earlier producers.
 fn may_commit_in_transaction(
     group: &Group,
     client: &Client,
@@ -169,7 +169,7 @@ fn may_commit_in_transaction(
     }
 }
 
-/// A commit of a classic member is a sign of life.
+/// A commit restarts the session timeout of a classic member.
 fn refresh_session(group: &mut Group, step: &mut Step<'_>, member_id: &str) {
     if let Some(classic) = &mut group.classic {
         classic.touch(step, member_id);
@@ -306,7 +306,7 @@ impl Group {
         }
     }
 
-    /// Since when offsets of topics that nobody reads have aged. None while that is not clear.
+    /// When the retention time began for the offsets of topics that no member reads. None if that cannot be told yet.
     fn retention_start(&self, value: &OffsetCommitValue) -> Option<i64> {
         if let Some(consumer) = &self.consumer {
             return Some(if consumer.members.is_empty() { consumer.assigned_at } else { value.commit_timestamp });
@@ -477,7 +477,6 @@ impl Group {
         }
     }
 
-    /// Deletes these offsets.
     pub(crate) fn delete_offsets(&mut self, step: &mut Step<'_>, offsets: Vec<(String, i32)>) {
         for (topic, partition) in offsets {
             self.write(step, Change::Offset(topic, partition, None));

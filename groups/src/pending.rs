@@ -1,4 +1,4 @@
-//! Offsets that are committed by a transaction: they are pending until its marker comes, and then count or are gone.
+//! Transactional offset commits. They are pending until the transaction's marker arrives, which commits or discards them.
 //!
 //! A marker comes only if the transaction's coordinator knows that the transaction has written here. So the first offsets of a
 //! transaction need its confirmation, and one that no marker has overtaken. What is known of markers ends with this coordinator; the next
@@ -17,13 +17,11 @@ use std::fmt;
 /// Ends a producer's transaction in one partition of `__consumer_offsets`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// Id of the producer.
     pub producer: i64,
-    /// Its epoch.
     pub epoch: i16,
-    /// Counts the coordinators of the producer. What an earlier one sends comes too late.
+    /// The epoch of the transaction coordinator. Markers with an older one are rejected.
     pub coordinator_epoch: i32,
-    /// Whether the offsets count.
+    /// True for a commit marker, false for an abort marker.
     pub commit: bool,
     /// Whether `epoch` is above that of the transaction, as under `transaction.version` 2.
     pub epoch_rises: bool,
@@ -185,7 +183,7 @@ impl Group {
         self.pending.keys().map(|of| of.producer)
     }
 
-    /// Whether the committed offset of a partition may change without anybody committing one.
+    /// Whether an open transaction has a pending offset for the partition.
     pub(crate) fn is_unstable(&self, topic: Topic<'_>, partition: i32) -> bool {
         let mut of_topic = self.pending.iter().filter(|(of, _)| of.topic == topic.name);
         of_topic.any(|(_, offsets)| offsets.get(&partition).is_some_and(|value| value.topic_id == topic.id))
@@ -199,7 +197,7 @@ impl Group {
         }
     }
 
-    /// Ends a transaction: its pending offsets count, or are gone.
+    /// Commits or discards the pending offsets of a transaction.
     pub(crate) fn end_transaction(&mut self, step: &mut Step<'_>, marker: &Marker) {
         let ended = self.pending_of(marker.producer).filter(|(of, _)| of.is_ended_by(marker));
         let ended = ended.flat_map(|(of, offsets)| offsets.iter().map(move |(at, value)| (of, *at, value)));

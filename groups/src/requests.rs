@@ -22,19 +22,16 @@ pub struct RequestId(pub u64);
 /// What is known of a client besides its request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
-    /// What it calls itself.
+    /// Its `client.id`.
     pub id: String,
     /// Its address, as groups show it.
     pub host: String,
-    /// Who it is to ACLs.
     pub viewer: Viewer,
     /// The version of the request. Older clients know fewer error codes.
     pub version: i16,
 }
 
-/// A question or command of a client.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(missing_docs, reason = "each is named after the API that it answers")]
 pub enum Request {
     Join(JoinGroupRequest),
     Sync(SyncGroupRequest),
@@ -58,7 +55,6 @@ pub enum Request {
 
 /// The answer to the request of the same name.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(missing_docs, reason = "each is named after its request")]
 pub enum Response {
     Join(JoinGroupResponse),
     Sync(SyncGroupResponse),

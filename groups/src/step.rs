@@ -12,11 +12,11 @@ pub(crate) struct Step<'a> {
     pub(crate) topics: &'a dyn Topics,
     pub(crate) now: Now,
     pub(crate) ids: &'a mut Ids,
-    /// The group whose turn it is.
+    /// The group that this step is for.
     pub(crate) group: String,
     /// Whether the coordinator has no room for more groups, members and offsets.
     pub(crate) is_full: bool,
-    /// The earliest time at which the group needs a step by itself, as far as this step has set one.
+    /// The earliest deadline that this step has set for the group.
     pub(crate) wake: Option<u64>,
     /// Whether members came, went or changed, so that their memory has to be counted again.
     pub(crate) changed_members: bool,

@@ -10,9 +10,7 @@ use uuid::Uuid;
 /// They must be at least as recent as the metadata that made this broker the leader of the coordinator's partition: offsets of topics
 /// that are missing here are deleted, unless they can be restored.
 pub trait Topics {
-    /// The topic with this name.
     fn by_name(&self, name: &str) -> Option<Topic<'_>>;
-    /// The topic with this id.
     fn by_id(&self, id: Uuid) -> Option<Topic<'_>>;
     /// Whether this topic is deleted and can be restored. Offsets of any other topic that is missing are deleted.
     fn is_restorable(&self, id: Uuid) -> bool;
@@ -38,7 +36,6 @@ pub trait Topics {
 /// A client as ACLs know it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Viewer {
-    /// Its user.
     pub principal: Principal,
     /// Where it connects from, if that is known.
     pub address: Option<IpAddr>,
@@ -50,12 +47,10 @@ impl Default for Viewer {
     }
 }
 
-/// A topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Topic<'a> {
     /// Its id, which no later topic with the same name has.
     pub id: Uuid,
-    /// Its name.
     pub name: &'a str,
     /// How many partitions it has.
     pub partitions: u32,

@@ -34,7 +34,6 @@ use crate::storage::{DirEntry, Storage, StorageLock, create_dir_durably, ensure_
 /// Which node a directory belongs to. Formatting writes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The cluster.
     pub cluster_id: Uuid,
     /// The node's configured number.
     pub node_id: u32,
@@ -70,7 +69,6 @@ pub struct BrokerState {
 
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the messages say it")]
 #[non_exhaustive]
 pub enum DataDirError {
     #[error("data directory {} is not formatted; run `seawall format` for it first", path.display())]
@@ -296,7 +294,6 @@ impl DataDir {
         &self.storage
     }
 
-    /// Its path.
     pub fn root(&self) -> &Path {
         &self.root
     }

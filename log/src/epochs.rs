@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// Where an epoch begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochStart {
-    /// The leader epoch.
     pub epoch: u32,
     /// Offset of its first batch.
     pub start: u64,

@@ -12,11 +12,9 @@ use crate::storage::Shortage;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("damage in {} at byte {position}: {what}", file.display())]
 pub struct Damage {
-    /// The file.
     pub file: PathBuf,
     /// Position in it, in bytes.
     pub position: u64,
-    /// What is wrong.
     pub what: String,
 }
 
@@ -27,9 +25,7 @@ impl Damage {
     }
 }
 
-/// Errors of the storage engine.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the messages say it")]
 #[non_exhaustive]
 pub enum LogError {
     #[error(transparent)]

@@ -19,7 +19,6 @@ pub struct StoredBatch<'a> {
     pub file: &'a Path,
     /// Position in it, in bytes.
     pub position: u64,
-    /// The batch's header.
     pub header: Header,
     /// The whole batch. Its checksum is right.
     pub bytes: &'a [u8],
@@ -30,7 +29,6 @@ pub struct StoredBatch<'a> {
 /// What a segment contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentReport {
-    /// The file.
     pub file: PathBuf,
     /// Offset of its first record.
     pub base: u64,
@@ -51,7 +49,6 @@ pub struct SegmentReport {
 /// What a log directory contains.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogReport {
-    /// Log start.
     pub start: u64,
     /// Segments in offset order, without those whose header cannot be read.
     pub segments: Vec<SegmentReport>,

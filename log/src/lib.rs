@@ -9,6 +9,7 @@
 //! ```
 //! The log never repeats a sync and never cuts off damaged bytes below an end mark. After a failed write or sync every
 //! call returns [`LogError::Poisoned`].
+#![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 
 pub mod compaction;
 pub mod data_dir;

@@ -27,7 +27,6 @@ use crate::storage::{Storage, remove_tree};
 pub struct PartitionKey {
     /// Topic id.
     pub topic: Uuid,
-    /// Partition number.
     pub partition: u32,
 }
 

@@ -59,7 +59,6 @@ impl StateFile {
         StateFile { storage, path: path.into() }
     }
 
-    /// Path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }

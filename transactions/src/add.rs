@@ -1,4 +1,4 @@
-//! Partitions become part of a transaction. The first one begins it.
+//! AddPartitionsToTxn. Adding the first partition opens the transaction.
 
 use crate::limits::{PARTITION_BYTES, PARTITIONS_BYTES_MAX, TOPIC_BYTES};
 use crate::step::Step;
@@ -21,7 +21,8 @@ impl Transaction {
             TransactionState::Prepare(Outcome::Abort) | TransactionState::Complete(Outcome::Abort)
         ) && metadata.is_from_before_bump(producer)
         {
-            // Its time was over. Once the client aborts, too, it hears its new epoch.
+            // The coordinator has already aborted the transaction (timeout or operator). The client learns its new epoch when it aborts,
+            // too.
             return Err(KafkaError::TransactionAbortable);
         }
         metadata.validate_producer(producer)?;

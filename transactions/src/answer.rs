@@ -1,6 +1,6 @@
-//! Takes each request to the code that answers it, or lets it wait until the last transaction has ended.
+//! Dispatches each request to its handler, or holds it until the previous transaction is complete.
 //!
-//! Kafka tells clients to ask again in that case. They pause before they do, for longer than it usually takes.
+//! Kafka answers `CONCURRENT_TRANSACTIONS` in that case, and clients then back off for longer than completion usually takes.
 
 use crate::describe;
 use crate::limits::ID_BYTES_MAX;
@@ -14,23 +14,22 @@ use kafka::messages::*;
 /// The first version of AddPartitionsToTxn that brokers send.
 const SENT_BY_BROKERS_SINCE: i16 = 4;
 
-/// A request without an answer.
 #[derive(Debug)]
 pub(crate) struct PendingRequest {
     pub(crate) id: RequestId,
     pub(crate) version: i16,
     pub(crate) request: Request,
-    /// How long it may wait.
+    /// Until when it may wait for the previous transaction.
     pub(crate) deadline: u64,
 }
 
 impl PendingRequest {
-    /// Answers with an error that tells nothing of the coordinator's state.
+    /// Answers at once with an error. The error must not depend on uncommitted state.
     pub(crate) fn refuse(self, step: &mut Step<'_>, error: KafkaError) {
         step.reply_now(self.id, self.response(Err(error)));
     }
 
-    /// The answer. `result` has the producer that may go on.
+    /// Builds the response. On success, `result` has the producer id and epoch with which the client continues.
     pub(crate) fn response(&self, result: Result<Producer, KafkaError>) -> Response {
         let error = result.err().map_or(KafkaError::None, |error| self.error_for_version(error));
         let (error_code, throttle_time_ms) = (error.code(), 0);
@@ -51,7 +50,7 @@ impl PendingRequest {
         }
     }
 
-    /// The error as clients of this version know it.
+    /// Replaces errors that this request version does not have by their older equivalents.
     fn error_for_version(&self, error: KafkaError) -> KafkaError {
         let (fenced_since, abortable_since) = match self.request {
             Request::InitProducerId(_) => (4, 5),
@@ -78,7 +77,7 @@ pub(crate) fn transactional_id(request: &Request) -> &str {
     }
 }
 
-/// Whether more has to be remembered once the request is granted.
+/// Whether granting the request can increase the coordinator's memory use.
 pub(crate) fn adds_state(request: &Request) -> bool {
     match request {
         Request::InitProducerId(_) | Request::AddOffsets(..) => true,

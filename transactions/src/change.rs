@@ -16,22 +16,14 @@ const VERSION: i16 = 1;
 /// Why a record could not be read. It is kept as it is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    /// Its bytes are no record.
     #[error("a record of type {kind} is damaged: {error}")]
     Damaged {
         /// The type of the record, or -1.
         kind: i16,
-        /// What is wrong.
         error: WireError,
     },
-    /// It has a state that transactions do not have.
     #[error("transactional id {id} is in state {state}, and only 0 to 5 exist")]
-    State {
-        /// The transactional id.
-        id: String,
-        /// The number of the state.
-        state: i8,
-    },
+    State { id: String, state: i8 },
 }
 
 /// The transactional id that a record with this key is about, or None if the type of the record is not known here.
@@ -76,7 +68,7 @@ fn from_log_value(state: TransactionState, value: TransactionLogValue) -> Transa
     }
 }
 
-/// The record that holds this. None deletes it.
+/// The record for a transactional id. Without metadata it is a tombstone.
 pub(crate) fn record(id: &str, metadata: Option<&TransactionMetadata>) -> Record {
     let key = records::write_key(&TransactionLogKey { transactional_id: id.to_owned() });
     Record { key, value: metadata.map(|metadata| records::write_value(&to_log_value(metadata), VERSION)) }

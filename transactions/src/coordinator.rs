@@ -21,15 +21,15 @@ pub struct Coordinator {
     settings: Settings,
     ids: ProducerIds,
     transactions: BTreeMap<String, Transaction>,
-    /// Transactional ids by the time at which they need a step.
+    /// Transactional ids by their next deadline.
     timers: BTreeSet<(u64, String)>,
     /// Those without an open transaction, by the time of their last use.
     idle: BTreeSet<(i64, String)>,
-    /// Records of types that are not known here, or that are damaged.
+    /// Records of unknown types, and damaged ones. They are kept so that snapshots do not lose them.
     unknown_records: BTreeMap<Bytes, Bytes>,
     /// About how many bytes of memory the transactions take.
     bytes: usize,
-    /// The same of those in `idle`.
+    /// The part of `bytes` that the ids in `idle` take.
     idle_bytes: usize,
     /// How many transactions have ended here.
     ended: u64,
@@ -109,7 +109,7 @@ impl Coordinator {
         effects
     }
 
-    /// Takes producer ids that nobody has or had.
+    /// Adds a block of producer ids that have never been used.
     pub fn producer_ids(&mut self, ids: Range<i64>) {
         self.ids.add(ids);
     }
@@ -124,7 +124,7 @@ impl Coordinator {
         })
     }
 
-    /// Does what is due. Call it at `next_deadline`.
+    /// Handles timeouts and expires unused ids. Call it at `next_deadline`.
     pub fn tick(&mut self, now: Now) -> Vec<Effect> {
         let due = self.timers.iter().take_while(|(time, _)| *time <= now.mono);
         let due = due.map(|(_, id)| id.clone()).collect::<Vec<_>>();
@@ -139,8 +139,8 @@ impl Coordinator {
         wake.into_iter().chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
     }
 
-    /// Everything that is alive, as records, in parts: to begin the log anew. `after` is the last record of the part before. An empty part
-    /// is the end. A part has at least one record, and not many more bytes than allowed.
+    /// Returns the next part of a snapshot: all live state as records, with which the log can be rewritten. `after` is the last record of
+    /// the previous part. A part has at least one record and about `max_bytes` at most. An empty part marks the end.
     pub fn snapshot(&self, after: Option<&Record>, max_bytes: usize) -> Vec<Record> {
         let id = after.map(|last| change::id(&last.key));
         // An id can have a record that is understood and a later one that is not.
@@ -166,7 +166,7 @@ impl Coordinator {
         known.chain(unknown_records).take_while(fits).collect()
     }
 
-    /// Gives a transactional id its turn.
+    /// Runs `action` on a transactional id, and updates the timers, the memory accounting and the list of idle ids.
     fn run_step(&mut self, id: &str, now: Now, action: impl FnOnce(&mut Transaction, &mut Step<'_>)) -> Vec<Effect> {
         let is_full = self.is_full_for(id);
         let mut step = Step::new(id, now, is_full, &mut self.ids, &mut self.ended);
@@ -202,11 +202,11 @@ impl Coordinator {
         self.bytes >= STATE_BYTES_MAX || self.transactions.len() >= IDS_MAX && !self.transactions.contains_key(id)
     }
 
-    /// If there is no room for this transactional id, forgets others: those that were not used for the longest time. Some applications
-    /// take a new one for each transaction. Whoever still has a forgotten one cannot write with it, since leaders ask first.
+    /// Evicts the least recently used idle ids until there is room for `id`. Some applications use a new id for each transaction. A
+    /// producer whose id was evicted cannot write with it, because leaders check with the coordinator first.
     fn evict_idle_ids(&mut self, id: &str, now: Now) -> Vec<Effect> {
         let mut effects = Vec::new();
-        // If open transactions take most of the memory, others would be forgotten in vain.
+        // If open transactions take most of the memory, evicting idle ids would not help.
         while self.is_full_for(id) && (self.bytes < STATE_BYTES_MAX || self.idle_bytes > IDLE_BYTES_MIN) {
             let Some((_, unused)) = self.idle.iter().find(|(_, idle)| idle != id) else { break };
             effects.extend(self.run_step(&unused.clone(), now, Transaction::forget));
@@ -229,7 +229,7 @@ impl Coordinator {
     }
 }
 
-/// Joins the records of ids that are forgotten together. If too many appends wait, requests are refused.
+/// Merges the tombstones of ids that expire together into few appends, because requests are rejected while too many appends are pending.
 fn merge_appends(effects: Vec<Effect>) -> Vec<Effect> {
     let (mut appends, mut others) = (Vec::<Vec<Record>>::new(), Vec::new());
     for effect in effects {

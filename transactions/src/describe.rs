@@ -35,7 +35,7 @@ pub(crate) fn one(id: &str, transaction: &Transaction) -> DescribeTransactionsRe
     }
 }
 
-/// Says why nothing can be told of a transactional id.
+/// A description that consists only of an error.
 pub(crate) fn unknown(id: &str, error: KafkaError) -> DescribeTransactionsResponseTransactionState {
     let transactional_id = id.to_owned();
     DescribeTransactionsResponseTransactionState { error_code: error.code(), transactional_id, ..Default::default() }

@@ -1,4 +1,5 @@
-//! A transaction ends: its outcome is decided once, and then each of its partitions gets a marker. Only after that the next one begins.
+//! Ends a transaction: the outcome is decided once, and then a marker is written to each of its partitions. The next transaction can begin
+//! only after that.
 
 use crate::answer::answer;
 use crate::partitions::Partitions;
@@ -11,18 +12,18 @@ use kafka::messages::EndTxnRequest;
 /// The first version of EndTxn that raises the producer's epoch.
 const EPOCH_BUMP_SINCE: i16 = 5;
 
-/// What becomes of the producer's epoch when its transaction ends.
+/// What happens to the producer's epoch when its transaction ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EpochChange {
     Keep,
-    /// The client goes on with the new one.
+    /// The epoch is bumped, and the client continues with the new epoch.
     Bump,
-    /// It rises, and the client does not hear of it.
+    /// The epoch is bumped without telling the client, which fences it.
     Fence,
 }
 
 impl Transaction {
-    /// A client ends its transaction. Returns the id and epoch with which it goes on, and the same again if it asks again.
+    /// Handles EndTxn. Returns the producer id and epoch with which the client continues. A retry gets the same answer.
     pub(crate) fn end(
         &mut self,
         step: &mut Step<'_>,
@@ -33,7 +34,7 @@ impl Transaction {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
         let asked = if request.committed { Outcome::Commit } else { Outcome::Abort };
         let bumps_epoch = version >= EPOCH_BUMP_SINCE;
-        // A client of an older version may repeat what a newer one has asked: Flink does after a restore.
+        // An older client version may retry an EndTxn that was first sent with a newer one. Flink does that after a restore.
         let is_repeated = |outcome| match bumps_epoch {
             true => metadata.is_from_before_bump(producer),
             false => metadata.current() == producer || outcome == asked && metadata.is_from_before_bump(producer),
@@ -43,7 +44,8 @@ impl Transaction {
         {
             return match outcome {
                 _ if outcome == asked => Ok(metadata.current()),
-                // Its time was over. Once the client aborts, too, it hears its new epoch.
+                // The coordinator has already aborted the transaction (timeout or operator). The client learns its new epoch when it
+                // aborts, too.
                 Outcome::Abort if bumps_epoch && !self.is_ended_by_client => Err(KafkaError::TransactionAbortable),
                 _ => Err(KafkaError::InvalidTxnState),
             };
@@ -52,7 +54,7 @@ impl Transaction {
         match metadata.state {
             TransactionState::Ongoing => {}
             TransactionState::Prepare(_) => return Err(KafkaError::ConcurrentTransactions),
-            // Records may be on their way that would begin a transaction. The new epoch keeps them out.
+            // No transaction is open, but records that would open one may be in flight. Bumping the epoch fences them.
             _ if bumps_epoch && asked == Outcome::Abort => {}
             _ => return Err(KafkaError::InvalidTxnState),
         }
@@ -61,8 +63,8 @@ impl Transaction {
         Ok(next)
     }
 
-    /// Aborts the open transaction without its client. That may go on if its epoch rises with each transaction: it hears the new one when
-    /// it ends this one itself.
+    /// Aborts the open transaction after a timeout or for an operator. A client under `transaction.version` 2 can continue: it learns its
+    /// new epoch when it aborts the transaction itself. Other clients are fenced.
     pub(crate) fn abort(&mut self, step: &mut Step<'_>) -> Result<Producer, KafkaError> {
         let metadata = self.metadata.as_ref().ok_or(KafkaError::TransactionalIdNotFound)?;
         match metadata.state {
@@ -75,7 +77,7 @@ impl Transaction {
         }
     }
 
-    /// Decides the outcome, and sends the markers. Returns the producer that may go on.
+    /// Decides the outcome and sends the markers. Returns the producer id and epoch that are valid afterwards.
     pub(crate) fn close(
         &mut self,
         step: &mut Step<'_>,
@@ -109,7 +111,7 @@ impl Transaction {
             Some(PendingMarkers { number: step.send_markers(metadata, outcome), left: metadata.partitions.clone() });
     }
 
-    /// These partitions have their markers.
+    /// Records that these partitions have their markers, and completes the transaction if no others are left.
     pub(crate) fn markers_written(&mut self, step: &mut Step<'_>, number: u64, partitions: &[Partition]) {
         let Some(pending_markers) =
             self.pending_markers.as_mut().filter(|pending_markers| pending_markers.number == number)
@@ -124,7 +126,7 @@ impl Transaction {
         }
     }
 
-    /// All have them. Whoever has waited for that gets an answer.
+    /// Completes the transaction once every partition has its marker, and answers the requests that were waiting for that.
     fn complete(&mut self, step: &mut Step<'_>, outcome: Outcome) {
         self.pending_markers = None;
         if let Some(metadata) = &mut self.metadata {

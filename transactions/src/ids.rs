@@ -1,4 +1,4 @@
-//! Producer ids in stock.
+//! The blocks of unused producer ids that this coordinator has been given.
 
 use crate::limits::PRODUCER_IDS_MIN;
 use std::ops::Range;
@@ -16,13 +16,12 @@ impl ProducerIds {
         self.ranges.push(ids);
     }
 
-    /// An id that nobody has, if there is one.
     pub(crate) fn take(&mut self) -> Option<i64> {
         self.ranges.retain(|ids| !ids.is_empty());
         self.ranges.first_mut()?.next()
     }
 
-    /// Whether it is time to ask for more. Says so once.
+    /// Whether few ids are left and no more have been requested. Returns true only once for each refill.
     pub(crate) fn should_request_more(&mut self) -> bool {
         let left = self.ranges.iter().map(|ids| ids.end.saturating_sub(ids.start)).fold(0, i64::saturating_add);
         let is_short = usize::try_from(left).is_ok_and(|left| left < PRODUCER_IDS_MIN);

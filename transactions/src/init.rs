@@ -1,4 +1,4 @@
-//! A producer begins. Whoever used its transactional id before is shut out, and its open transaction is aborted.
+//! InitProducerId: fences the previous producer with the same transactional id, and aborts its open transaction.
 
 use crate::end::EpochChange;
 use crate::partitions::Partitions;
@@ -8,14 +8,15 @@ use kafka::error::KafkaError;
 use kafka::messages::InitProducerIdRequest;
 
 impl Transaction {
-    /// Gives a client the id and epoch with which it begins.
+    /// Assigns the producer id and epoch.
     pub(crate) fn init(
         &mut self,
         step: &mut Step<'_>,
         request: &InitProducerIdRequest,
     ) -> Result<Producer, KafkaError> {
         let (id, epoch, timeout_ms) = (request.producer_id, request.producer_epoch, request.transaction_timeout_ms);
-        // A client that says who it is goes on after an error (KIP-360), unless another one has taken its place.
+        // A client that sends its current id and epoch is recovering from an error (KIP-360). That works unless another producer has fenced
+        // it.
         let client = (id >= 0).then_some(Producer { id, epoch });
         let Some(metadata) = &self.metadata else {
             if step.is_full {
@@ -42,7 +43,7 @@ impl Transaction {
             }
         }
         let producer = match current {
-            // The answer with this epoch got lost.
+            // A retry: the response with the current epoch was lost.
             _ if is_repeated => current,
             Producer { epoch: PRODUCER_EPOCH_MAX.., .. } => Producer { id: step.new_producer_id()?, epoch: 0 },
             Producer { id, epoch } => Producer { id, epoch: epoch + 1 },

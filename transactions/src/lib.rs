@@ -5,6 +5,7 @@
 //! and where to write markers. All that must not get lost is in the records: replayed, they give the same coordinator on another broker.
 //!
 //! Requests, responses and records are Kafka's (crate `kafka`). Nothing here opens a connection, reads a clock or writes a file.
+#![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod add;

@@ -36,7 +36,8 @@ pub const ENDING_WAIT_MS_MAX: u64 = 1_000;
 /// leaders asks.
 pub const WAITING_MAX: usize = 1_000;
 
-/// Producer ids in stock at which more are asked for. Each new transactional id needs one, and each after 32,767 epochs.
+/// More producer ids are requested when fewer than this are left. A transactional id needs one when it is new, and another after every
+/// 32,767 epochs.
 pub const PRODUCER_IDS_MIN: usize = 100;
 
 /// Pause before a timed-out transaction is ended that needs a new producer id while there is none, ms.

@@ -26,10 +26,10 @@ pub struct Partition {
     pub index: i32,
 }
 
-/// A question or command. Whoever hands it over has checked that topics and partitions exist.
+/// A request to the coordinator. The caller has checked that its topics and partitions exist.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Request {
-    /// A producer begins, or begins anew. It has a transactional id: others need no coordinator.
+    /// Only for producers with a transactional id: others need no coordinator.
     InitProducerId(InitProducerIdRequest),
     /// A partition belongs to the transaction from here on, or `verify_only` asks whether it does. Up to version 3 the client asks; it
     /// follows `transaction.version` 1, and its epoch stays the same from transaction to transaction. From version 4 on the partition's
@@ -39,17 +39,15 @@ pub enum Request {
     AddOffsets(AddOffsetsToTxnRequest, Partition),
     /// From version 5 on the client follows `transaction.version` 2: its epoch rises.
     End(EndTxnRequest),
-    /// Tells about one transactional id.
+    /// Describes one transactional id.
     Describe(String),
-    /// Lists transactional ids.
     List(ListTransactionsRequest),
-    /// An operator ends the open transaction of a transactional id, as if its time were over.
+    /// An operator aborts the open transaction of a transactional id, as a timeout would.
     Abort(String),
 }
 
 /// The answer to the request of the same name.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(missing_docs, reason = "each is named after its request")]
 pub enum Response {
     InitProducerId(InitProducerIdResponse),
     AddPartitions(AddPartitionsToTxnResult),
@@ -81,20 +79,19 @@ pub enum Effect {
     /// Write markers once every `Append` so far is committed, and try until each partition has its one, or exists no longer. Then call
     /// [`crate::Coordinator::markers_written`].
     WriteMarkers {
-        /// To name the transaction then.
+        /// Identifies the transaction in that call.
         id: MarkerId,
         /// The producer whose transaction ends.
         producer: i64,
         /// Batches of lower epochs are refused behind the marker.
         epoch: i16,
-        /// Whether the records count.
+        /// True for a commit marker, false for an abort marker.
         commit: bool,
         /// 2: `epoch` is above that of the transaction's records, so that a marker that comes twice ends no other transaction. With 0 it
         /// may be the same. Then a marker must never be on its way any more when `markers_written` is called for its partition.
         transaction_version: i8,
-        /// Where.
         partitions: Vec<Partition>,
     },
-    /// Call [`crate::Coordinator::producer_ids`] with a range that nobody has or had, soon.
+    /// Few producer ids are left: call [`crate::Coordinator::producer_ids`] with a block that has never been used.
     NeedProducerIds,
 }

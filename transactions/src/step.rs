@@ -10,7 +10,6 @@ pub(crate) struct Step<'a> {
     pub(crate) now: Now,
     /// Whether the coordinator has no room for more ids and partitions.
     pub(crate) is_full: bool,
-    /// Whose turn it is.
     transactional_id: &'a str,
     ids: &'a mut ProducerIds,
     /// How many transactions have ended here.
@@ -30,14 +29,14 @@ impl<'a> Step<'a> {
         Self { now, is_full, transactional_id, ids, ended, is_changed: false, effects: Vec::new() }
     }
 
-    /// Says that [`TransactionMetadata`] changes in this step, and returns the time of that. However often it does, one record is written: nobody sees
-    /// the states between.
+    /// Marks the [`TransactionMetadata`] as changed and returns the update timestamp. A step writes one record with the final state,
+    /// however many changes it makes.
     pub(crate) fn changed(&mut self) -> i64 {
         self.is_changed = true;
         self.now.wall
     }
 
-    /// A producer id that nobody has. If there is none, the client asks again soon.
+    /// Allocates a producer id. If none is left, the error makes the client retry.
     pub(crate) fn new_producer_id(&mut self) -> Result<i64, KafkaError> {
         self.ids.take().ok_or(KafkaError::CoordinatorLoadInProgress)
     }

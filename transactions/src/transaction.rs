@@ -1,7 +1,7 @@
-//! What is known of a transactional id: its producer, and the transaction that is open or was the last.
+//! The state of one transactional id: its producer, and its open or most recent transaction.
 //!
-//! What outlives the coordinator is [`TransactionMetadata`]. It changes only together with its record, so a replayed transaction is the one that was
-//! running.
+//! The durable part is [`TransactionMetadata`]. It changes only together with its record in the log, so replaying the log restores it
+//! exactly.
 
 use crate::answer::PendingRequest;
 use crate::limits::{ID_BYTES, PRODUCER_ID_WAIT_MS, WAITING_MAX};
@@ -9,10 +9,9 @@ use crate::partitions::Partitions;
 use crate::step::Step;
 use kafka::error::KafkaError;
 
-/// The last epoch that a producer gets. Only markers have the one above it; then the producer gets another id.
+/// The highest epoch that a producer can have. The one above is reserved for markers, after which the producer gets a new id.
 pub(crate) const PRODUCER_EPOCH_MAX: i16 = i16::MAX - 1;
 
-/// An id and epoch, by which a producer is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(crate) id: i64,
@@ -48,24 +47,24 @@ pub(crate) const STATES: [(TransactionState, &str); 6] = [
 
 impl TransactionState {
     pub(crate) fn number(self) -> i8 {
-        let number = STATES.iter().position(|(state, _)| *state == self).expect("all are listed");
-        i8::try_from(number).expect("the table of phases is short")
+        let number = STATES.iter().position(|(state, _)| *state == self).expect("STATES lists every state");
+        i8::try_from(number).expect("STATES has fewer than 128 entries")
     }
 
     pub(crate) fn name(self) -> &'static str {
-        STATES.iter().find(|(state, _)| *state == self).expect("all are listed").1
+        STATES.iter().find(|(state, _)| *state == self).expect("STATES lists every state").1
     }
 }
 
-/// What outlives the coordinator.
+/// The durable state of a transactional id, as stored in `__transaction_state`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TransactionMetadata {
     pub(crate) state: TransactionState,
-    /// The producer of the transaction. While that ends, with the epoch of its markers.
+    /// The producer of the transaction. In the prepare states it has the epoch of the markers.
     pub(crate) producer: Producer,
-    /// The id that the producer gets next, while a transaction ends that has used up its epochs.
+    /// The producer's new id, while the transaction that exhausted its epochs is being completed.
     pub(crate) next_id: Option<i64>,
-    /// The id that the producer had before its epoch was raised last. None if that was done to shut the client out.
+    /// The producer's id before the last epoch bump. None if that bump fenced the client.
     pub(crate) previous_id: Option<i64>,
     /// How long a transaction may be open, ms.
     pub(crate) timeout_ms: i32,
@@ -79,12 +78,13 @@ pub(crate) struct TransactionMetadata {
 }
 
 impl TransactionMetadata {
-    /// The producer that may go on.
+    /// The producer id and epoch that requests must have.
     pub(crate) fn current(&self) -> Producer {
         self.next_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
     }
 
-    /// Whether this is the same client as the current producer, and has not heard that its epoch was raised.
+    /// Whether `producer` is the current producer as it was before the last epoch bump: the same client, which has not learned its new
+    /// epoch yet.
     pub(crate) fn is_from_before_bump(&self, producer: Producer) -> bool {
         let current = self.current();
         let is_next = if producer.id == current.id {
@@ -95,7 +95,7 @@ impl TransactionMetadata {
         self.previous_id == Some(producer.id) && is_next
     }
 
-    /// Refuses everybody but the current producer.
+    /// Rejects any producer id or epoch but the current one.
     pub(crate) fn validate_producer(&self, producer: Producer) -> Result<(), KafkaError> {
         let current = self.current();
         match producer {
@@ -119,13 +119,13 @@ pub(crate) struct Transaction {
     /// None: the transactional id is not known.
     pub(crate) metadata: Option<TransactionMetadata>,
     pub(crate) pending_markers: Option<PendingMarkers>,
-    /// When the open transaction is aborted.
+    /// When the open transaction times out.
     pub(crate) timeout_at: Option<u64>,
     /// Whether the last transaction was ended by its client, and not by a timeout or an operator. A new coordinator does not know that.
     pub(crate) is_ended_by_client: bool,
     /// Requests that wait until the transaction has ended.
     pub(crate) waiting: Vec<PendingRequest>,
-    /// When it gets a step by itself.
+    /// The time of its entry in the coordinator's timers.
     pub(crate) wake: Option<u64>,
 }
 
@@ -134,12 +134,12 @@ impl Transaction {
         self.metadata.as_ref().map(|metadata| metadata.state)
     }
 
-    /// Whether a new coordinator has something to do for it.
+    /// Whether the transaction is ongoing or its markers are being written.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self.state(), Some(TransactionState::Ongoing | TransactionState::Prepare(_)))
     }
 
-    /// Goes on after the log was replayed.
+    /// After the log was replayed: restarts the timeout of an ongoing transaction, or sends the markers of a prepared one again.
     pub(crate) fn resume(&mut self, step: &mut Step<'_>) {
         match &self.metadata {
             Some(metadata) if metadata.state == TransactionState::Ongoing => {
@@ -152,7 +152,7 @@ impl Transaction {
         }
     }
 
-    /// Does what is due.
+    /// Rejects requests that have waited too long, and aborts the transaction if it has timed out.
     pub(crate) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.mono;
         for pending in self.waiting.extract_if(.., |pending| pending.deadline <= now) {
@@ -163,12 +163,12 @@ impl Transaction {
         }
     }
 
-    /// When it needs a step by itself.
+    /// When `tick` has to be called next.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
         self.waiting.iter().map(|pending| pending.deadline).chain(self.timeout_at).min()
     }
 
-    /// Lets a request wait until the transaction has ended, or gives it back.
+    /// Queues a request until the transaction is complete. Returns the request if its deadline has passed or the queue is full.
     pub(crate) fn postpone(&mut self, step: &Step<'_>, pending: PendingRequest) -> Option<PendingRequest> {
         if pending.deadline <= step.now.mono || self.waiting.len() >= WAITING_MAX {
             return Some(pending);
@@ -182,7 +182,6 @@ impl Transaction {
         self.metadata.as_ref().filter(|_| !self.is_open()).map(|metadata| metadata.updated)
     }
 
-    /// Forgets the transactional id.
     pub(crate) fn forget(&mut self, step: &mut Step<'_>) {
         step.changed();
         self.metadata = None;

@@ -40,39 +40,22 @@ enum Case {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MappingError {
     /// The text is no list of rules.
-    #[error("{rule:?} is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/ with L, U or nothing behind it")]
+    #[error("{rule:?} is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/ with an optional L or U at the end")]
     Form {
         /// From the faulty rule on.
         rule: String,
     },
     /// The pattern is no regular expression that is supported.
     #[error("the pattern {pattern:?} cannot be used: {reason}")]
-    Pattern {
-        /// The pattern.
-        pattern: String,
-        /// What is wrong with it.
-        reason: String,
-    },
+    Pattern { pattern: String, reason: String },
     /// A dollar sign in the replacement is not followed by the number of a group.
     #[error("the replacement {replacement:?} has a $ without a number: write \\$ if it belongs to the name")]
-    Group {
-        /// The replacement.
-        replacement: String,
-    },
-    /// No rule fits.
-    #[error("no mapping rule fits the certificate of {subject:?}")]
-    NoRule {
-        /// The subject.
-        subject: String,
-    },
+    Group { replacement: String },
+    #[error("no mapping rule matches the certificate of {subject:?}")]
+    NoRule { subject: String },
     /// The rules leave nothing, or too much.
-    #[error("the certificate of {subject:?} leads to a name of {bytes} bytes, allowed are 1 to {PRINCIPAL_BYTES_MAX}")]
-    Length {
-        /// The subject.
-        subject: String,
-        /// The length of the name.
-        bytes: usize,
-    },
+    #[error("the certificate of {subject:?} maps to a name of {bytes} bytes; 1 to {PRINCIPAL_BYTES_MAX} are allowed")]
+    Length { subject: String, bytes: usize },
 }
 
 impl Default for MappingRules {

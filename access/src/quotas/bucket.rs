@@ -7,10 +7,10 @@ use crate::limits::QUOTA_DEBT_MS_MAX;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Bucket {
-    /// What had not passed yet at the time `at`.
+    /// The usage that had not drained yet at the time `at`.
     level: f64,
     at: u64,
-    /// How much passes in a second.
+    /// How much drains in a second.
     bound: f64,
 }
 

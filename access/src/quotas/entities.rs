@@ -22,7 +22,6 @@ pub enum QuotaKind {
 }
 
 impl QuotaKind {
-    /// All of them.
     pub const ALL: [Self; 5] = [Self::BytesIn, Self::BytesOut, Self::RequestTime, Self::Connections, Self::Mutations];
 
     /// Its name in Kafka's messages and tools.
@@ -36,7 +35,6 @@ impl QuotaKind {
         }
     }
 
-    /// The one with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
@@ -74,7 +72,6 @@ impl Name {
 /// For whom a quota is set: a user, a client id, a client id of a user, or an address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entity {
-    /// The user.
     pub user: Option<Name>,
     /// What the client calls itself.
     pub client_id: Option<Name>,
@@ -88,32 +85,16 @@ pub enum QuotaError {
     /// The quota is for nobody, or for something that does not exist.
     #[error("a quota is for a user, a client id, a client id of a user, or an address")]
     Entity,
-    /// The kind of quota is for others.
-    #[error("{} is for {}, and for nothing else", kind.name(), kind.holders())]
-    Kind {
-        /// The kind.
-        kind: QuotaKind,
-    },
-    /// The address is none, or has a longer spelling than it needs.
-    #[error("{value:?} is no IP address in its shortest spelling")]
-    Address {
-        /// The text.
-        value: String,
-    },
+    /// This kind of quota does not apply to this type of entity.
+    #[error("{} can only be set for {}", kind.name(), kind.holders())]
+    Kind { kind: QuotaKind },
+    #[error("{value:?} is not an IP address in canonical form")]
+    Address { value: String },
     /// The name is empty or too long.
     #[error("a name of {bytes} bytes, allowed are 1 to {PRINCIPAL_BYTES_MAX}")]
-    Name {
-        /// Its length.
-        bytes: usize,
-    },
-    /// The number is not one that can be kept to.
+    Name { bytes: usize },
     #[error("{} is {value}, allowed are {}", kind.name(), kind.values())]
-    Value {
-        /// The kind.
-        kind: QuotaKind,
-        /// The number.
-        value: String,
-    },
+    Value { kind: QuotaKind, value: String },
 }
 
 impl Entity {
@@ -148,7 +129,7 @@ pub struct Quotas(BTreeMap<QuotaKind, RedBlackTreeMapSync<Entity, f64>>);
 /// Every value has passed [`Entity::check`], so it is equal to itself.
 impl Eq for Quotas {}
 
-/// Clients that use up a quota together.
+/// Identifies the clients that share one quota.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaKey {
     pub(super) user: Option<String>,
@@ -195,17 +176,14 @@ impl Quotas {
         self.0.contains_key(&kind)
     }
 
-    /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = (QuotaKind, &Entity, f64)> {
         self.0.iter().flat_map(|(kind, quotas)| quotas.iter().map(|(entity, value)| (*kind, entity, *value)))
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.values().map(RedBlackTreeMapSync::size).sum()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -262,11 +240,8 @@ pub enum NameFilter {
 /// Selects for whom quotas are set. None: the filter says nothing about it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EntityFilter {
-    /// The user.
     pub user: Option<NameFilter>,
-    /// The client id.
     pub client_id: Option<NameFilter>,
-    /// The address.
     pub address: Option<NameFilter>,
     /// Whether what the filter says nothing about must be missing.
     pub strict: bool,

@@ -18,7 +18,7 @@ struct Window {
 /// What was used in the last seconds.
 #[derive(Debug, Clone, Default)]
 pub struct Rate {
-    /// One more than count in full, in a ring.
+    /// A ring of the complete windows and the current one.
     windows: Vec<Window>,
     current: usize,
 }

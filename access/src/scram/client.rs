@@ -28,20 +28,14 @@ pub enum ClientError {
     #[error("the server's message is malformed")]
     Malformed,
     /// The server's nonce does not begin with the client's: somebody replays an old login.
-    #[error("the server answers another login")]
+    #[error("the server's nonce does not begin with the client's")]
     NonceMismatch,
     /// With too few, somebody who listens could guess the password. With too many, the client would be busy for long.
     #[error("the server asks for {iterations} iterations, allowed are {ITERATIONS_MIN} to {CLIENT_ITERATIONS_MAX}")]
-    Iterations {
-        /// How many it asks for.
-        iterations: i64,
-    },
+    Iterations { iterations: i64 },
     /// The server has refused the login.
     #[error("the server refuses the login: {reason}")]
-    Refused {
-        /// What it says.
-        reason: String,
-    },
+    Refused { reason: String },
     /// The server does not know the password: it only pretends to be the cluster.
     #[error("the server cannot prove that it knows the password")]
     InvalidServerSignature,
@@ -71,7 +65,7 @@ impl Client {
         (Self { mechanism, password: password.to_owned(), nonce, first }, message)
     }
 
-    /// Answers the server's question with a proof.
+    /// Answers the server-first message with the client's proof.
     pub fn prove(self, question: &[u8]) -> Result<(AwaitingServerFinal, Vec<u8>), ClientError> {
         let question = std::str::from_utf8(question).map_err(|_| ClientError::Malformed)?;
         if let Some(reason) = question.strip_prefix("e=") {
@@ -97,7 +91,7 @@ impl Client {
 }
 
 impl AwaitingServerFinal {
-    /// Checks the server's last message. Until then the client may talk to anybody.
+    /// Verifies the server-final message. Until then the server is not authenticated.
     pub fn check(&self, answer: &[u8]) -> Result<(), ClientError> {
         let answer = std::str::from_utf8(answer).map_err(|_| ClientError::Malformed)?;
         if let Some(reason) = answer.strip_prefix("e=") {

@@ -47,7 +47,7 @@ impl From<CredentialParts> for Credential {
     }
 }
 
-/// Which credential a client has logged in with. Another password makes another stamp.
+/// Identifies the credential with which a client has logged in, so that a change of password can end its session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CredentialVersion(Arc<Credential>);
 
@@ -63,20 +63,13 @@ impl CredentialVersion {
 pub enum CredentialError {
     /// Too few are guessed quickly, too many cost the cluster too much.
     #[error("{iterations} iterations, allowed are {ITERATIONS_MIN} to {ITERATIONS_MAX}")]
-    Iterations {
-        /// How many were asked for.
-        iterations: i64,
-    },
+    Iterations { iterations: i64 },
     /// The salt is missing or too long.
     #[error("a salt of {bytes} bytes, allowed are 1 to {SALT_BYTES_MAX}")]
-    Salt {
-        /// Its length.
-        bytes: usize,
-    },
+    Salt { bytes: usize },
     /// A key belongs to another mechanism.
-    #[error("a key of {bytes} bytes, {} has {}", mechanism.name(), mechanism.key_bytes())]
+    #[error("the key has {bytes} bytes, but {} needs {}", mechanism.name(), mechanism.key_bytes())]
     Key {
-        /// Its length.
         bytes: usize,
         /// The mechanism that it was given for.
         mechanism: ScramMechanism,
@@ -188,7 +181,7 @@ impl Credential {
         bool::from(is_key) && proof.len() == signature.len()
     }
 
-    /// By which the client sees that the cluster knows its password.
+    /// The server signature, which proves to the client that the cluster has its credential.
     pub(crate) fn signature(&self, messages: &[u8]) -> Vec<u8> {
         self.mechanism.sign(&self.server_key, messages)
     }
@@ -200,7 +193,6 @@ impl Credential {
         key.ct_eq(&self.stored_key).into()
     }
 
-    /// Which one this is.
     pub fn stamp(&self) -> CredentialVersion {
         CredentialVersion(Arc::new(self.clone()))
     }

@@ -41,13 +41,13 @@ fn is_nonce(text: &str) -> bool {
 /// The client begins.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ClientFirst<'a> {
-    /// What comes before the message proper. The last message has to repeat it, so that nobody can change it on its way.
+    /// The GS2 header. The client-final message repeats it, so that the proof covers it.
     pub(super) header: &'a str,
     pub(super) user: String,
     /// As whom the client wants to act, if it says so.
     pub(super) authorization_id: Option<String>,
     pub(super) nonce: &'a str,
-    /// The message proper.
+    /// `client-first-message-bare` in RFC 5802.
     pub(super) bare: &'a str,
     /// The client wants to log in with a delegation token, not a password.
     pub(super) is_token: bool,

@@ -22,9 +22,7 @@ use std::num::NonZeroU32;
 /// A hash with which SCRAM can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ScramMechanism {
-    /// SCRAM-SHA-256.
     Sha256 = 1,
-    /// SCRAM-SHA-512.
     Sha512 = 2,
 }
 
@@ -32,7 +30,6 @@ pub enum ScramMechanism {
 pub type Nonce = [u8; 24];
 
 impl ScramMechanism {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
     /// Its number in Kafka's messages.
@@ -40,7 +37,6 @@ impl ScramMechanism {
         self as i8
     }
 
-    /// The one with this number.
     pub fn from_code(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.code() == code)
     }
@@ -73,7 +69,7 @@ impl ScramMechanism {
         hmac::sign(&hmac::Key::new(self.algorithm(), key), message).as_ref().to_vec()
     }
 
-    /// What a password becomes. This takes a millisecond or more, so that guessing takes long.
+    /// SCRAM's `SaltedPassword`. Computing it takes a millisecond or more, which slows down guessing.
     fn salted(self, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,

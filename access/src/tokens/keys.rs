@@ -49,19 +49,10 @@ enum Material {
 /// Why a key set cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeysError {
-    /// It is too long.
     #[error("the key set has {bytes} bytes, at most {KEY_SET_BYTES_MAX} are allowed")]
-    Length {
-        /// Its length.
-        bytes: usize,
-    },
-    /// It has too many keys.
+    Length { bytes: usize },
     #[error("the key set has {count} keys, at most {KEYS_MAX} are allowed")]
-    Count {
-        /// How many it has.
-        count: usize,
-    },
-    /// It is no key set.
+    Count { count: usize },
     #[error("the key set cannot be read: {reason}")]
     Form {
         /// What is wrong, and where.
@@ -71,10 +62,7 @@ pub enum KeysError {
     #[error(
         "none of the {count} keys is an RSA key of 2048 bits or more, or one of the curves P-256, P-384, P-521 and Ed25519"
     )]
-    NoUsableKey {
-        /// How many it has.
-        count: usize,
-    },
+    NoUsableKey { count: usize },
 }
 
 #[derive(Deserialize)]

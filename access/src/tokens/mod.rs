@@ -14,7 +14,7 @@ use keys::decoded;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// Whose tokens are good, and for what.
+/// Which OAuth tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenRules {
     /// Who has to have issued a token: its claim `iss`.
@@ -24,21 +24,19 @@ pub struct TokenRules {
     pub audiences: Vec<String>,
     /// The claim that has the user's name, usually `sub`.
     pub user_claim: String,
-    /// The issuer's keys.
     pub keys: Keys,
 }
 
 /// Why a token is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It is no signed JSON Web Token.
-    #[error("it is no signed JSON Web Token")]
+    #[error("it is not a signed JSON Web Token")]
     Form,
     /// It has header fields that have to be understood and are not.
     #[error("it needs extensions that are not supported")]
     Extensions,
     /// The issuer may have new keys.
-    #[error("no key of the issuer is for its algorithm and key id")]
+    #[error("no key of the issuer matches its algorithm and key id")]
     NoKey,
     /// Somebody else has signed it, or it was changed.
     #[error("its signature is wrong")]
@@ -46,9 +44,7 @@ pub enum TokenError {
     /// A claim is missing or has a wrong value.
     #[error("its claim {claim} is {found}, expected {expected}")]
     Claim {
-        /// Which.
         claim: String,
-        /// Its value.
         found: String,
         /// What it should be.
         expected: String,

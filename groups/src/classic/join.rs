@@ -12,7 +12,7 @@ use kafka::messages::*;
 
 /// The first version whose clients join a second time with the id that they got.
 const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
-/// The first version whose clients know that they need not assign although they lead.
+/// The first version of JoinGroup with `skip_assignment`.
 const SKIPS_ASSIGNMENT_SINCE: i16 = 9;
 
 /// A request to join, with what is needed to answer it.
@@ -23,7 +23,6 @@ pub(crate) struct JoinAttempt<'a> {
 }
 
 impl JoinAttempt<'_> {
-    /// Refuses the request.
     pub(crate) fn refuse(&self, step: &mut Step<'_>, member_id: &str, error: KafkaError) {
         let refusal = JoinGroupResponse {
             error_code: error.code(),
@@ -33,7 +32,8 @@ impl JoinAttempt<'_> {
         step.reply_now(self.id, Response::Join(refusal));
     }
 
-    /// Whether the client has to learn its id before it joins. Members with an instance id are found by that.
+    /// Whether the client must first get a member id and then join again with it (KIP-394). Static members are identified by their instance
+    /// id instead.
     pub(crate) fn needs_id(&self) -> bool {
         let request = &self.request;
         let is_nameless = request.member_id.is_empty() && request.group_instance_id.is_none();
@@ -114,7 +114,7 @@ fn admit(group: &mut Group, step: &mut Step<'_>, joining: JoinAttempt<'_>) {
 }
 
 impl ClassicGroup {
-    /// The same group without members under this protocol. Its offsets age on.
+    /// An empty classic group in place of this one. The retention time of its offsets keeps running.
     fn emptied(group: &ConsumerGroup) -> GroupMetadataValue {
         GroupMetadataValue {
             protocol_type: CONSUMER.to_owned(),
@@ -132,7 +132,7 @@ impl ClassicGroup {
             && self.bytes() + offered.sum::<usize>() <= GROUP_BYTES_MAX
     }
 
-    /// Whether the member can take part in something that all others can take part in too.
+    /// Whether the member supports a protocol that all other members support, too.
     fn supports(&self, request: &JoinGroupRequest) -> bool {
         if self.phase == ClassicGroupState::Empty {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
@@ -183,7 +183,8 @@ impl ClassicGroup {
         };
         let is_unchanged = self.members.get(&member_id).is_some_and(offers);
         let leads = self.leader.as_ref() == Some(&member_id);
-        // Only a leader's request says something by itself: what it assigns may have changed, such as the partitions of a topic.
+        // In a stable group, a rejoin of the leader causes a rebalance even if its request is unchanged: the input of its assignment may
+        // have changed, such as the partitions of a topic.
         let knows_generation = match self.phase {
             ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
             ClassicGroupState::CompletingRebalance => is_unchanged,
@@ -201,7 +202,7 @@ impl ClassicGroup {
         let offered = joining.member(step);
         let Some(member) = self.members.get_mut(member_id) else { return };
         if let Some(forgotten) = member.joining.replace(joining.id) {
-            // The client has sent it again, so nobody reads this answer.
+            // The client has retried the request, so it no longer waits for this answer.
             let error_code = KafkaError::RebalanceInProgress.code();
             let response =
                 JoinGroupResponse { error_code, member_id: member_id.to_owned(), ..JoinGroupResponse::default() };
@@ -212,7 +213,7 @@ impl ClassicGroup {
         member.session_timeout_ms = offered.session_timeout_ms;
     }
 
-    /// A member with an instance id has restarted: it takes the place of its former process.
+    /// A static member has restarted: the new process replaces the old one.
     fn replace(&mut self, step: &mut Step<'_>, replaced: &str, member_id: String, joining: JoinAttempt<'_>) {
         let Some(mut former) = self.members.remove(replaced) else { return };
         Self::fence(step, &mut former, replaced);
@@ -234,7 +235,7 @@ impl ClassicGroup {
                 let mut response = self.joined(&member_id, leads && knows_better);
                 response.skip_assignment = leads && knows_better;
                 if leads && !knows_better {
-                    // It would assign anew if it knew that it leads.
+                    // If it were told that it is the leader, it would compute a new assignment.
                     response.leader = replaced.to_owned();
                 }
                 if let Some(member) = self.members.get_mut(&member_id) {
@@ -243,12 +244,12 @@ impl ClassicGroup {
                 step.reply(joining.id, Response::Join(response));
             }
             ClassicGroupState::PreparingRebalance => self.complete_if_joined(step),
-            // The leader may be assigning to the former process.
+            // The leader may be computing an assignment with the old member id.
             _ => self.prepare(step),
         }
     }
 
-    /// Tells the former process of a member that another one has its instance id.
+    /// Answers the open requests of a replaced static member with `FENCED_INSTANCE_ID`.
     fn fence(step: &mut Step<'_>, former: &mut Member, member_id: &str) {
         let error_code = KafkaError::FencedInstanceId.code();
         if let Some(id) = former.joining.take() {
@@ -261,7 +262,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member learns once the group has joined. Whoever assigns also gets the list of members.
+    /// The JoinGroup response of a member. The leader also gets the list of members.
     pub(super) fn joined(&self, member_id: &str, with_members: bool) -> JoinGroupResponse {
         let protocol = self.protocol.clone().unwrap_or_default();
         let members = self.members.iter().filter(|_| with_members).map(|(id, member)| JoinGroupResponseMember {

@@ -1,4 +1,4 @@
-//! Members of a classic group say that they are alive, or that they leave.
+//! Heartbeat and LeaveGroup under the classic protocol.
 
 use super::{ClassicGroup, ClassicGroupState};
 use crate::step::Step;

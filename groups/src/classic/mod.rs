@@ -27,7 +27,6 @@ pub(crate) const CONSUMER: &str = "consumer";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClassicGroupState {
-    /// Nobody is there.
     Empty,
     /// Members are joining.
     PreparingRebalance,
@@ -56,29 +55,30 @@ pub(crate) struct Member {
     pub(crate) client_host: String,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) session_timeout_ms: i32,
-    /// What it can take part in, by preference, with what it tells the leader for each.
+    /// The protocols that it supports, in order of preference, each with its metadata for the leader.
     pub(crate) protocols: Vec<(String, Bytes)>,
     /// Its part of the last assignment.
     pub(crate) assignment: Bytes,
-    /// When it counts as gone, unless it waits for an answer.
+    /// When its session expires, unless it is waiting for a JoinGroup or SyncGroup response.
     pub(crate) deadline: u64,
-    /// Its unanswered request to join.
+    /// Its pending JoinGroup request.
     pub(crate) joining: Option<RequestId>,
-    /// Its unanswered request for its assignment.
+    /// Its pending SyncGroup request.
     pub(crate) syncing: Option<RequestId>,
     /// Whether it was never told that it is a member.
     pub(crate) is_new: bool,
-    /// Whether it has to ask for its assignment.
+    /// Whether it has yet to send SyncGroup in this generation.
     pub(crate) is_sync_pending: bool,
 }
 
 impl Member {
-    /// Whether silence is no sign of death: the coordinator owes it an answer. A new one may have given up and joined anew.
+    /// Whether its session is kept alive because it is waiting for a response. That does not apply to a new member, which may have given up
+    /// and joined again under another id.
     fn waits(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }
 
-    /// What it tells the leader under this protocol.
+    /// Its metadata for this protocol.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
         self.protocols
             .iter()
@@ -101,15 +101,15 @@ pub(crate) struct ClassicGroup {
     pub(crate) protocol: Option<String>,
     pub(crate) leader: Option<String>,
     pub(crate) members: BTreeMap<String, Member>,
-    /// Ids that were given out, with the time until which somebody may join with them.
+    /// Member ids that were handed out and have not been used to join yet, with their expiry times.
     pub(crate) pending: BTreeMap<String, u64>,
     /// When the phase began, in milliseconds since 1970.
     pub(crate) since: i64,
     /// When joining ends.
     join_deadline: Option<u64>,
-    /// While an empty group gathers its first members: how much longer it may wait after `join_deadline`.
+    /// During the initial rebalance delay: by how much `join_deadline` may still be extended.
     initial_delay_left_ms: Option<u64>,
-    /// Whether somebody came during that time.
+    /// Whether a member has joined since the delay was last extended.
     has_grown: bool,
     /// When members that have not asked for their assignment are removed.
     sync_deadline: Option<u64>,
@@ -180,7 +180,7 @@ impl ClassicGroup {
         group
     }
 
-    /// The log was replayed, or the group was made from one of the other protocol: every member gets its full time.
+    /// Gives every member a full session timeout, after the log was replayed or the group was converted from the other protocol.
     pub(crate) fn begin(&mut self, now: Now) {
         for member in self.members.values_mut() {
             member.deadline = now.mono.saturating_add(millis(member.session_timeout_ms));
@@ -238,7 +238,6 @@ impl ClassicGroup {
         Some(all.into_iter().flatten().collect())
     }
 
-    /// The member with this instance id.
     pub(crate) fn id_of_instance(&self, instance: &str) -> Option<&String> {
         self.members.iter().find(|(_, member)| member.instance.as_deref() == Some(instance)).map(|(id, _)| id)
     }
@@ -254,14 +253,14 @@ impl ClassicGroup {
         }
     }
 
-    /// Notes a sign of life.
+    /// Restarts the member's session timeout.
     pub(crate) fn touch(&mut self, step: &mut Step<'_>, id: &str) {
         if let Some(member) = self.members.get_mut(id) {
             member.deadline = step.after(millis(member.session_timeout_ms));
         }
     }
 
-    /// The longest time that a member wants to join again.
+    /// The largest rebalance timeout of any member.
     fn rebalance_timeout_ms(&self) -> u64 {
         self.members.values().map(|member| millis(member.rebalance_timeout_ms)).max().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! How a group of the classic protocol comes from one generation to the next.
+//! Rebalances of a classic group, which lead from one generation to the next.
 
 use super::{ClassicGroup, ClassicGroupState, Member};
 use crate::requests::Response;
@@ -8,7 +8,7 @@ use kafka::messages::*;
 use std::collections::BTreeMap;
 
 impl ClassicGroup {
-    /// After a change of members: begins a rebalance, or ends one for which only this was missing.
+    /// After a change of members: starts a rebalance, or completes the running one if all remaining members have joined.
     pub(super) fn rebalance_or_complete(&mut self, step: &mut Step<'_>) {
         if self.phase == ClassicGroupState::PreparingRebalance {
             self.complete_if_joined(step)
@@ -47,7 +47,7 @@ impl ClassicGroup {
         self.pending.is_empty() && self.members.values().all(|member| member.joining.is_some())
     }
 
-    /// Ends the rebalance if everybody is there. A group that gathers its first members waits for its time to be over.
+    /// Completes the join phase if all members have joined, except during the initial rebalance delay.
     pub(super) fn complete_if_joined(&mut self, step: &mut Step<'_>) {
         if self.phase == ClassicGroupState::PreparingRebalance
             && self.initial_delay_left_ms.is_none()
@@ -80,7 +80,7 @@ impl ClassicGroup {
         if !self.leader.as_ref().is_some_and(has_joined) {
             let next = self.members.keys().find(|id| has_joined(id)).cloned();
             if next.is_none() && !self.members.is_empty() {
-                // Nobody is there to assign. The sessions of those who are away end this.
+                // No member has joined that could be the leader. The wait ends when the sessions of the absent static members expire.
                 self.join_deadline = Some(step.after(self.rebalance_timeout_ms().max(1)));
                 return;
             }

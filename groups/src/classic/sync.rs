@@ -1,4 +1,4 @@
-//! Members ask for their assignment, and the leader brings it.
+//! SyncGroup: the leader sends the assignment, and each member fetches its part.
 
 use super::{ClassicGroup, ClassicGroupState};
 use crate::change::detached;
@@ -41,7 +41,7 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&request.member_id) {
             member.is_sync_pending = false;
             if let Some(forgotten) = member.syncing.replace(id) {
-                // The client has sent it again, so nobody reads this answer.
+                // The client has retried the request, so it no longer waits for this answer.
                 let error_code = KafkaError::RebalanceInProgress.code();
                 let response = SyncGroupResponse { error_code, ..SyncGroupResponse::default() };
                 step.reply_now(forgotten, Response::Sync(response));

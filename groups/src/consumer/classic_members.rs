@@ -114,7 +114,7 @@ impl ConsumerGroup {
         read_subscription(&first.metadata).map_err(|_| KafkaError::InconsistentGroupProtocol)
     }
 
-    /// Notes what the member has said about itself. Returns whether it reads other topics than before.
+    /// Updates the member's metadata from the request. Returns whether its subscription has changed.
     fn subscribe_classic(
         &mut self,
         step: &mut Step<'_>,

@@ -23,7 +23,7 @@ fn refused<T>(error: KafkaError, why: impl Into<String>) -> Result<T, Refusal> {
     Err((error, why.into()))
 }
 
-/// Answers a heartbeat that is no farewell.
+/// Handles any heartbeat but one that leaves the group.
 pub(crate) fn heartbeat(
     group: &mut Group,
     step: &mut Step<'_>,
@@ -57,14 +57,14 @@ pub(crate) fn heartbeat(
     }
     let id = request.member_id.clone();
     let mut response = consumer.update(step, client, request, expression);
-    // Usually no member's time is over before the next heartbeat, and nobody has to be looked at.
+    // Usually no session expires before the next heartbeat, so the members need not be scanned.
     if wake.is_some_and(|wake| wake < step.now.mono + millis(response.heartbeat_interval_ms)) {
         response.heartbeat_interval_ms = consumer.heartbeat_interval_ms(step, &id);
     }
     Ok(response)
 }
 
-/// Refuses what no member would send. Returns its regular expression, ready to use.
+/// Validates the request. Returns its compiled regular expression, if it has one.
 fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<Option<Pattern>, Refusal> {
     let invalid = |why: &str| refused(KafkaError::InvalidRequest, why);
     let is_empty = |text: &Option<String>| text.as_deref() == Some("");
@@ -132,7 +132,7 @@ fn partitions(request: &ConsumerGroupHeartbeatRequest) -> Option<BTreeSet<Partit
 }
 
 impl ConsumerGroup {
-    /// Whether the member may go on, or join. Returns whose place it takes.
+    /// Checks that the member may stay or join. Returns the id of the static member that it replaces, if any.
     fn admit(&self, request: &ConsumerGroupHeartbeatRequest) -> Result<Option<String>, Refusal> {
         let (id, instance) = (&request.member_id, request.instance_id.as_deref());
         if request.member_epoch != 0 {
@@ -151,7 +151,7 @@ impl ConsumerGroup {
         Ok(Some(former.clone()))
     }
 
-    /// A member with an instance id is back as another process: it gets the place of the former one.
+    /// A static member has restarted: the new process takes over the place of the old one.
     pub(super) fn replace(&mut self, step: &mut Step<'_>, former: &str, id: &str) {
         let Some(member) = self.members.get(former).cloned() else { return };
         for change in super::member_tombstones(former) {
@@ -183,7 +183,7 @@ impl ConsumerGroup {
         let member = self.members.entry(id.clone()).or_default();
         member.touch(step);
         let current = &member.current;
-        // Whoever names an older epoch has missed an answer.
+        // A member that sends an older epoch has missed a response.
         let tells = received != before.epoch || is_full || !before.assigned.keys().eq(current.assigned.keys());
         let parts = by_topic(current.assigned.keys()).into_iter();
         let topic_partitions =
@@ -208,7 +208,7 @@ impl ConsumerGroup {
         until.and_then(|until| i32::try_from(until).ok()).map_or(usual, |until| until.min(usual))
     }
 
-    /// Notes what the member has said about itself. Returns whether it reads other topics than before.
+    /// Updates the member's metadata from the request. Returns whether its subscription has changed.
     fn subscribe(
         &mut self,
         step: &mut Step<'_>,
@@ -296,7 +296,7 @@ impl ConsumerGroup {
 }
 
 impl Member {
-    /// Refuses a member that has missed something, or knows of something that was lost.
+    /// Fences a member whose epoch is too old, or newer than the coordinator's.
     fn check_epoch(&self, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
         let (received, current) = (request.member_epoch, &self.current);
         // The answer with the present epoch may have been lost.

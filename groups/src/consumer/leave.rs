@@ -30,7 +30,8 @@ pub(crate) fn leave(
     let known = consumer.check_member(id, request.instance_id.as_deref());
     let member = known.map_err(|error| (error, format!("group {} has no member {id} like this", step.group)))?;
     if is_temporary {
-        // Its partitions stay its own until its session ends. Whatever epoch it commits for them with was its own, too.
+        // A static member keeps its partitions until its session expires. Its commits for them stay valid, whichever of its epochs they
+        // have.
         let assigned = member.current.assigned.keys().map(|partition| (*partition, 0)).collect();
         let current = CurrentAssignment {
             epoch: STATIC_MEMBER_LEFT_EPOCH,

@@ -26,31 +26,30 @@ use kafka::messages::*;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// The epoch of a member with an instance id that has left and will be back.
+/// The epoch of a static member that has left temporarily.
 pub(crate) const STATIC_MEMBER_LEFT_EPOCH: i32 = -2;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Member {
     pub(crate) metadata: ConsumerGroupMemberMetadataValue,
-    /// What it holds.
     pub(crate) current: CurrentAssignment,
-    /// What it shall hold.
+    /// Its part of the target assignment.
     pub(crate) target: BTreeSet<Partition>,
     pub(crate) timers: Timers,
     /// Who has sent its last heartbeat with an expression. The log does not say, so a new coordinator knows only after the next one.
     pub(crate) viewer: Option<Viewer>,
 }
 
-/// When a member is removed. Nothing of this is in the log.
+/// The deadlines at which a member is removed. They are not stored in the log.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Timers {
-    /// Unless it says that it is alive.
+    /// For its next heartbeat.
     pub(crate) session: Option<u64>,
-    /// Unless it gives up the partitions that it has to.
+    /// For revoking its partitions.
     pub(crate) revoke: Option<u64>,
-    /// Unless it joins again. Only for members of the classic protocol.
+    /// For its next JoinGroup. Only members of the classic protocol have it.
     pub(crate) join: Option<u64>,
-    /// Unless it asks for its assignment. Only for members of the classic protocol.
+    /// For its SyncGroup. Only members of the classic protocol have it.
     pub(crate) sync: Option<u64>,
 }
 
@@ -66,7 +65,6 @@ impl Member {
         self.metadata.classic_member_metadata.is_some()
     }
 
-    /// How long its silence is accepted.
     fn session_timeout_ms(&self, settings: &Settings) -> u64 {
         let classic = self.metadata.classic_member_metadata.as_ref();
         classic.map_or(settings.consumer_session_timeout_ms, |classic| millis(classic.session_timeout_ms))
@@ -125,7 +123,7 @@ impl Default for ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// Changes what outlives the coordinator.
+    /// Applies a durable change, both when it is decided and when the log is replayed.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
             Change::Epoch(Some(value)) => (self.epoch, self.topics_hash) = (value.epoch, value.metadata_hash),
@@ -179,7 +177,7 @@ impl ConsumerGroup {
         member.current = current;
     }
 
-    /// Decides a change.
+    /// Applies a change and appends its record.
     pub(crate) fn write(&mut self, step: &mut Step<'_>, change: Change) {
         step.record(&change);
         self.apply(change);
@@ -215,7 +213,6 @@ impl ConsumerGroup {
         members.chain(expressions).chain([Change::TargetEpoch(None), Change::Epoch(None)]).collect()
     }
 
-    /// The member with this instance id.
     pub(crate) fn id_of_instance(&self, instance: &str) -> Option<&String> {
         let has = |member: &Member| member.metadata.instance_id.as_deref() == Some(instance);
         self.members.iter().find(|(_, member)| has(member)).map(|(id, _)| id)
@@ -263,7 +260,7 @@ impl ConsumerGroup {
         members.chain(assign).min()
     }
 
-    /// The log was replayed, or the group was made from one of the other protocol: every member gets its full time.
+    /// Gives every member a full session timeout, after the log was replayed or the group was converted from the other protocol.
     pub(crate) fn begin(&mut self, settings: &Settings, now: Now) {
         for member in self.members.values_mut() {
             member.timers.session = Some(now.mono.saturating_add(member.session_timeout_ms(settings)));
@@ -274,7 +271,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Members whose time is over.
+    /// The members that have missed a deadline.
     pub(crate) fn expired(&self, now: Now) -> BTreeSet<String> {
         let is_gone = |member: &Member| member.timers.next().is_some_and(|deadline| deadline <= now.mono);
         self.members.iter().filter(|(_, member)| is_gone(member)).map(|(id, _)| id.clone()).collect()

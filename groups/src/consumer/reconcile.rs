@@ -1,4 +1,4 @@
-//! How one member moves from what it holds to what it shall hold.
+//! Reconciliation: how one member gets from its current assignment to its target assignment.
 
 use crate::topics::Partition;
 use kafka::messages::*;
@@ -19,9 +19,9 @@ pub(crate) enum MemberState {
 /// What a member holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct CurrentAssignment {
-    /// The epoch of the target that it has reached. 0 as long as it has joined no more.
+    /// The member epoch: that of the last target assignment that the member has reached. 0 right after it has joined.
     pub(crate) epoch: i32,
-    /// The one before. The member may not know of the present one yet.
+    /// The previous member epoch. The member may not have learned the current one yet.
     pub(crate) previous_epoch: i32,
     pub(crate) state: MemberState,
     /// What it may read, each with the epoch in which it got it.
@@ -30,7 +30,6 @@ pub(crate) struct CurrentAssignment {
     pub(crate) revoking: BTreeMap<Partition, i32>,
 }
 
-/// Where a member is to go.
 pub(crate) struct ReconciliationTarget<'a> {
     /// The epoch of the target assignment.
     pub(crate) epoch: i32,
@@ -98,7 +97,7 @@ impl CurrentAssignment {
         }
     }
 
-    /// All that nobody else may have.
+    /// The partitions that the member owns, including those that it is revoking.
     pub(crate) fn held(&self) -> impl Iterator<Item = &Partition> {
         self.assigned.keys().chain(self.revoking.keys())
     }

@@ -19,12 +19,13 @@ pub(super) fn expression_of(member: &Member) -> Option<&String> {
     member.metadata.subscribed_topic_regex.as_ref().filter(|expression| !expression.is_empty())
 }
 
-/// Whether a member goes on reading a topic that its expression has found. One that has not called since a failover does.
+/// Whether a member keeps a topic that its regular expression matches. After a failover its principal is unknown until its next heartbeat,
+/// and it keeps the topic meanwhile.
 fn keeps(viewer: Option<&Viewer>, name: &str, topics: &dyn Topics) -> bool {
     viewer.is_none_or(|viewer| topics.is_visible(name, viewer))
 }
 
-/// The same viewer for all members that see the same: a user's many machines then cost as little as one.
+/// Drops the address unless an ACL depends on it, so that all machines of one user share one permission check.
 fn simplified(viewer: &Viewer, topics: &dyn Topics) -> Viewer {
     Viewer { address: viewer.address.filter(|address| topics.is_address_relevant(*address)), ..viewer.clone() }
 }
@@ -160,11 +161,11 @@ impl ConsumerGroup {
         let read_before = member.viewer.is_some().then(|| self.topic_ids_of(member, step.topics));
         let has_looked = self.viewers(&text, step.topics).contains(&Some(simplified(viewer, step.topics)));
         self.members.entry(id.to_owned()).or_default().viewer = Some(viewer.clone());
-        // Only expressions that could be read are in the log.
+        // The log has only expressions that have compiled before.
         if !has_looked && let Ok(expression) = compile(&text) {
             self.resolve(step, &text, &expression);
         }
-        // Most members tell nothing new about the group as a whole.
+        // For most members this changes nothing for the group as a whole.
         let is_news = !has_looked || !self.has_unknown_viewers();
         if is_news {
             self.trim_expressions(step);
@@ -195,12 +196,12 @@ impl ConsumerGroup {
             return;
         }
         for text in self.expressions.keys().cloned().collect::<Vec<_>>() {
-            // Only expressions that could be read are in the log.
+            // The log has only expressions that have compiled before.
             if let Ok(expression) = compile(&text) {
                 self.resolve(step, &text, &expression);
             }
         }
-        // Members that are known lose a permission at once, whoever else has yet to call.
+        // Members whose principal is known lose access at once, even if others have sent no heartbeat since the failover.
         let has_lost = |member: &Member| member.viewer.is_some() && self.has_wrong_target(member, step.topics);
         if self.is_outdated(step.topics) || self.has_unknown_viewers() && self.members.values().any(has_lost) {
             self.advance(step);

@@ -1,5 +1,5 @@
-//! What becomes of each batch. First the judge learns the latest offset of each key, then it judges all batches from
-//! the beginning of the log on, in order.
+//! The log cleaner's decisions. It first indexes the latest offset of each key, and then filters all batches in order,
+//! from the beginning of the log.
 //!
 //! * A record stays if no later one has its key. One without a key goes, as in Kafka: it can only be older than the
 //!   compaction of its topic, and would stay for ever.
@@ -19,7 +19,7 @@ use super::offset_map::OffsetMap;
 use super::transactions::{Transactions, is_commit};
 use crate::limits::COMPACTION_RECORDS_BYTES_MAX;
 
-/// What the judge does with a batch from which it is to learn keys.
+/// The result of indexing the keys of one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IndexOutcome {
     Indexed,
@@ -29,16 +29,15 @@ pub(super) enum IndexOutcome {
     Stop,
 }
 
-/// What becomes of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum BatchRetention {
     Retain,
-    /// This one takes its place.
+    /// The batch is replaced by these bytes.
     Rewrite(Vec<u8>),
     Delete,
 }
 
-/// What was seen so far while judging.
+/// What filtering has seen so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FilterState {
     /// Producers of a batch that belongs to a transaction whose marker comes later.
@@ -65,7 +64,7 @@ pub(super) struct Cleaner {
 }
 
 impl Cleaner {
-    /// A judge for records below `upto`. Earlier compactions came up to `from`.
+    /// A cleaner for the records below `upto`. Earlier compactions have reached `from`.
     pub(super) fn new(rules: CompactionRules, from: u64, upto: u64, max_batch_bytes: usize) -> Cleaner {
         Cleaner {
             limits: Limits { max_batch_bytes, max_decompressed_bytes: COMPACTION_RECORDS_BYTES_MAX },
@@ -211,12 +210,12 @@ impl Cleaner {
         self.forgotten
     }
 
-    /// What a repetition has to begin with.
+    /// The state to pass to `rewind` if batches have to be filtered again.
     pub(super) fn seen(&self) -> FilterState {
         self.seen.clone()
     }
 
-    /// Begins again where this had been seen.
+    /// Goes back to an earlier state.
     pub(super) fn rewind(&mut self, seen: FilterState) {
         self.seen = seen;
         self.markers.clear();

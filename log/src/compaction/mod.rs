@@ -100,7 +100,6 @@ pub enum Progress {
 /// Segments that were replaced by a compacted one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Switched {
-    /// How many.
     pub segments: usize,
     /// Bytes of their batches.
     pub bytes_before: u64,

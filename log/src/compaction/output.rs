@@ -31,7 +31,7 @@ pub(super) struct Output {
     held: Vec<u8>,
     /// Position up to which the file is synced.
     synced: u64,
-    /// The last batch, if it went.
+    /// The header of the last batch, if that batch was deleted.
     gone: Option<Header>,
 }
 
@@ -73,7 +73,7 @@ impl Output {
         self.index.end
     }
 
-    /// Takes the next batch of the old segments, as it was judged.
+    /// Keeps, replaces or drops the next batch of the old segments, as the cleaner has decided.
     pub(super) fn take(&mut self, header: &Header, batch: &[u8], retention: BatchRetention) -> Result<(), LogError> {
         match retention {
             BatchRetention::Retain => self.add(header, batch),
@@ -88,7 +88,7 @@ impl Output {
 
     /// Adds a batch without records in place of this one.
     fn add_gap(&mut self, header: &Header) -> Result<(), LogError> {
-        let epoch = header.leader_epoch.expect("a reader returns no batch without one");
+        let epoch = header.leader_epoch.expect("a reader returns no batch without a leader epoch");
         let batch = batch::gap(header.base_offset, header.next_offset(), epoch);
         self.add(&Header::parse(&batch).map_err(LogError::Batch)?, &batch)
     }

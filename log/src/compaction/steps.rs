@@ -76,14 +76,14 @@ struct Group {
     reader: Option<Box<Reader>>,
     first_file: Option<Arc<dyn StorageFile>>,
     sources: Vec<Source>,
-    /// What the judge had seen before the first one.
+    /// The cleaner's state before the first source segment.
     before: FilterState,
 }
 
 impl Group {
     /// The segment that is being read.
     fn last(&self) -> &Source {
-        self.sources.last().expect("a group begins with one")
+        self.sources.last().expect("a group has at least one source segment")
     }
 }
 
@@ -392,7 +392,8 @@ impl Compaction {
         }
     }
 
-    /// Makes durable up to where tombstones are gone, before the log can switch to a segment without them.
+    /// Durably stores the offset below which tombstones are removed, before the log can switch to a segment without
+    /// them.
     fn store_forgotten_offset(&self) -> Result<(), LogError> {
         let forgotten = self.cleaner.forgotten();
         match self.shared.lock_current(self.generation)? {

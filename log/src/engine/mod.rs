@@ -58,7 +58,7 @@ pub struct Log {
     reset_count: u64,
     forgotten: u64,
     dir_exists: bool,
-    /// See [`Log::former`].
+    /// The directory still has the segments that this log had before it became a copy.
     has_former: bool,
     parent_unsynced: bool,
     /// Number of changes of names in the directory, and how many of them are durable.
@@ -125,7 +125,6 @@ impl Log {
         &self.epochs
     }
 
-    /// Directory of the log.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -135,9 +134,9 @@ impl Log {
         self.generation
     }
 
-    /// Tombstones and markers of transactions below this offset may be gone, so older records can no longer be judged
-    /// by this log. 0: none is. It falls only when the log begins anew, and counts for the log that this one was copied
-    /// from as well.
+    /// Compaction may have removed tombstones and transaction markers below this offset, so this log cannot tell
+    /// whether older records were deleted or aborted. 0: it has removed none. A copy inherits the value from its
+    /// source. It decreases only when the log is reset.
     pub fn forgotten(&self) -> u64 {
         self.forgotten
     }

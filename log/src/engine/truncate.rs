@@ -189,7 +189,7 @@ impl Log {
         self.has_former.then(|| self.dir.join(FORMER))
     }
 
-    /// That directory was moved away.
+    /// Tells the log that the directory returned by [`Log::former`] was moved away.
     pub fn former_is_gone(&mut self) {
         self.has_former = false;
     }

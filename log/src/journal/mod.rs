@@ -104,7 +104,7 @@ struct State {
     /// The journal of the last process was put back, so this one may be written.
     ready: bool,
     failed: Option<String>,
-    /// Another file would be of use.
+    /// Another journal file should be created.
     wanted: bool,
     /// There was no space for a file at the last attempt.
     no_space: bool,
@@ -205,7 +205,7 @@ impl Journal {
     /// Writes a group into the open file, which has room for it, and syncs it.
     fn append(&self, state: &mut State, group: &Group) -> Result<(), LogError> {
         let before = state.position;
-        let open = state.open.as_mut().expect("there is room in it");
+        let open = state.open.as_mut().expect("the caller has made room, so a journal file is open");
         let (bytes, position) = group.seal(open.number, before);
         let written = open.file.write_at(open.at, &bytes).map_err(LogError::io("write", &open.path));
         let synced = written.and_then(|()| open.file.sync().map_err(LogError::io("sync", &open.path)));

@@ -37,7 +37,7 @@ impl Journal {
         self.check(&state)?;
         self.append(&mut state, &group)?;
         // If this group looked torn, a start would ignore it. So the empty group behind it must be durable, too.
-        let open = state.open.as_ref().expect("it was just written to");
+        let open = state.open.as_ref().expect("the journal file that was just appended to is open");
         let synced = open.file.sync().map_err(LogError::io("sync", &open.path));
         self.guard(&mut state, synced)?;
         for file in state.files() {

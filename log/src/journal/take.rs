@@ -120,7 +120,7 @@ impl Journal {
         if !group.is_empty() {
             self.append(&mut state, &group)?;
         }
-        let open = state.open.as_mut().expect("there was room in it");
+        let open = state.open.as_mut().expect("room was made above, so a journal file is open");
         for (name, write_back) in copied {
             // An older job may come after a newer one. The newer end covers both.
             match open.logs.get_mut(name) {

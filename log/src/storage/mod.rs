@@ -44,7 +44,6 @@ pub trait Storage: Send + Sync + Debug {
     /// Renames a file or directory and replaces a file that has the new name. Atomic; durable after `sync_dir` of both
     /// directories.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Creates a directory whose parent exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;

@@ -4,14 +4,12 @@ macro_rules! codes {
     ($($name:ident = $number:literal;)*) => {
         /// An error code of a response.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[expect(missing_docs, reason = "they have the names and the meaning that Kafka documents")]
         #[repr(i16)]
         pub enum KafkaError {
             $($name = $number,)*
         }
 
         impl KafkaError {
-            /// Every code.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
         }
     };

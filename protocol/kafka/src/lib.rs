@@ -2,11 +2,11 @@
 //! anything.
 //!
 //! Foreign bytes never cause a panic, and never more memory than [`wire::ELEMENTS_MAX`] elements take.
+#![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod error;
 pub mod frame;
-#[expect(missing_docs, reason = "fields have the names and the meaning of Kafka's message definitions")]
 pub mod messages;
 pub mod pattern;
 pub mod records;
@@ -17,5 +17,4 @@ pub mod vary;
 pub mod wire;
 
 #[cfg(test)]
-#[expect(missing_docs, reason = "only other tests use it")]
 pub mod tests;

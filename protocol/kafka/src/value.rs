@@ -16,13 +16,10 @@ pub enum Value {
     Number(i64),
     /// An id of 16 bytes.
     Id(Uuid),
-    /// A text.
     Text(String),
     /// Bytes with a meaning of their own, such as record batches.
     Blob(Bytes),
-    /// An array.
     List(Vec<Value>),
-    /// A structure.
     Fields(Vec<(&'static str, Value)>),
 }
 
@@ -127,7 +124,6 @@ impl<T: Valued> Valued for Option<T> {
 pub struct Received {
     /// What stood before it.
     pub header: RequestHeader,
-    /// The message.
     pub request: Value,
     /// Bytes behind it.
     pub left: usize,
@@ -136,9 +132,7 @@ pub struct Received {
 /// One kind of request, for code that treats all kinds alike.
 #[derive(Debug, Clone, Copy)]
 pub struct Api {
-    /// Its number.
     pub key: i16,
-    /// Its name.
     pub name: &'static str,
     /// A request in which nothing is null and every array has an element.
     pub example: fn() -> Value,

@@ -25,7 +25,6 @@ pub enum WireError {
     /// The message ends within a field.
     #[error("{field} needs {need} bytes, and {have} are left")]
     Truncated {
-        /// The field.
         field: &'static str,
         /// Bytes that it takes by its length.
         need: usize,
@@ -35,7 +34,6 @@ pub enum WireError {
     /// There are too many elements.
     #[error("{field} has {count} elements, and the message may have {limit} more")]
     TooMany {
-        /// The array.
         field: &'static str,
         /// How many it has by its length.
         count: usize,
@@ -44,30 +42,15 @@ pub enum WireError {
     },
     /// A string is longer than Kafka permits.
     #[error("{field} has {bytes} bytes, the limit is {STRING_BYTES_MAX}")]
-    TooLong {
-        /// The field.
-        field: &'static str,
-        /// Its length.
-        bytes: usize,
-    },
+    TooLong { field: &'static str, bytes: usize },
     /// Null, or a negative length, where a value must be.
     #[error("{field} is null")]
-    Null {
-        /// The field.
-        field: &'static str,
-    },
-    /// A text that is not UTF-8.
+    Null { field: &'static str },
     #[error("{field} is not UTF-8")]
-    NotText {
-        /// The field.
-        field: &'static str,
-    },
+    NotText { field: &'static str },
     /// A varint of more than 32 bits.
     #[error("{field} has a length of more than 32 bits")]
-    Length {
-        /// The field.
-        field: &'static str,
-    },
+    Length { field: &'static str },
 }
 
 /// Reads one message.
@@ -228,7 +211,9 @@ impl Writer {
         if self.flexible {
             self.varint(length.map_or(0, |length| u32::try_from(length + 1).expect(fits)));
         } else if short {
-            self.head.put_i16(length.map_or(-1, |length| i16::try_from(length).expect("longer texts were cut")));
+            self.head.put_i16(length.map_or(-1, |length| {
+                i16::try_from(length).expect("strings are truncated to STRING_BYTES_MAX before they are written")
+            }));
         } else {
             self.head.put_i32(length.map_or(-1, |length| i32::try_from(length).expect(fits)));
         }
@@ -295,7 +280,6 @@ impl<T: Field> Write for T {
 
 /// A type that fields can have.
 pub trait Field: Sized {
-    /// Reads a field.
     fn read(reader: &mut Reader) -> Result<Self, WireError>;
 
     /// Writes a field.

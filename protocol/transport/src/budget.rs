@@ -26,13 +26,13 @@ struct Inner {
     /// A permit for each further request that may wait.
     queue: Semaphore,
     max_wait: Duration,
-    /// The right of one part to grow although nothing is free.
+    /// A single permit, whose holder may exceed the budget.
     excess: Arc<Semaphore>,
     /// How many wait in [`Budget::reserve`].
     reserving: AtomicUsize,
 }
 
-/// Counts somebody who waits, until it is dropped.
+/// Counts as one waiter until it is dropped.
 struct Counted<'a>(&'a AtomicUsize);
 
 impl Drop for Counted<'_> {
@@ -116,7 +116,6 @@ pub struct Held {
 }
 
 impl Held {
-    /// Its size.
     pub fn bytes(&self) -> usize {
         self.permit.num_permits()
     }

@@ -11,7 +11,6 @@ use std::path::PathBuf;
 
 /// Why a configuration is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages say it")]
 pub enum ConfigError {
     #[error("config key {key:?} is unknown; keys of a {role} are {}", keys.join(", "))]
     UnknownKey { key: String, role: NodeRole, keys: &'static [&'static str] },

@@ -54,9 +54,9 @@ impl TokenBucket {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Flood {
-    #[error("the peer resets streams faster than it may")]
+    #[error("the peer resets streams faster than the limit allows")]
     Resets,
-    #[error("the peer sends frames that carry nothing faster than it may")]
+    #[error("the peer sends frames without data faster than the limit allows")]
     Idle,
 }
 

@@ -72,7 +72,6 @@ pub struct SourceError;
 
 /// Why a document was not read.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages say it")]
 pub enum GetError {
     #[error("no answer within {DEADLINE:?}")]
     TimedOut,
@@ -82,10 +81,10 @@ pub enum GetError {
     Length { limit: usize },
     #[error("more than {REDIRECTS_MAX} redirects")]
     Redirects,
-    #[error("a redirect to {location:?}, which is no https address")]
+    #[error("a redirect to {location:?}, which is not an https address")]
     Redirect { location: String },
     #[error(
-        "{variable} is no address of a proxy: expected http://, socks5:// or socks5h:// and [USER:PASSWORD@]HOST[:PORT]"
+        "{variable} is not a valid proxy address: expected http://, socks5:// or socks5h:// and [USER:PASSWORD@]HOST[:PORT]"
     )]
     ProxyAddress { variable: &'static str },
     #[error("no CA certificates are configured, SSL_CERT_FILE is not set, and none of these exists: {SYSTEM_CAS:?}")]

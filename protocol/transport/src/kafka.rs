@@ -56,12 +56,12 @@ impl Wait {
 #[derive(Debug)]
 pub(super) struct KafkaClient {
     request: MessageProgress<HEAD>,
-    /// For the rest of a request.
+    /// Waits for the rest of a request.
     arriving: Wait,
     pace: Pace,
-    /// For room for more of a response.
+    /// Waits for the client to read more of a response.
     stalled: Wait,
-    /// For anything at all.
+    /// Waits for any activity of the client.
     idle: Wait,
     /// What large requests hold while they arrive.
     received: Budget,

@@ -14,6 +14,7 @@
 //! memory for messages on their way. Whenever a limit ends a connection, [`closures`] says so in the log.
 //!
 //! Controllers and brokers also share how they read their configuration ([`config`]) and the time ([`clock`]), and their HTTP listener ([`http`]).
+#![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 
 pub mod budget;
 pub mod bulk;

@@ -25,7 +25,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// The text makes no header, which is not shown either.
+/// The text is not a valid header value. The error does not show it, since it is a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("printable ASCII without line breaks")]
 pub struct LoginError;

@@ -21,7 +21,7 @@ pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin + fmt::Debug {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + fmt::Debug> Wire for T {}
 
-/// A result that comes later.
+/// A boxed future, as the traits of a simulated machine return it.
 pub type MachineFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A connection and its peer.
@@ -48,13 +48,11 @@ pub struct Clocks {
 
 /// A simulated machine.
 pub trait Machine: Send + Sync {
-    /// Its clocks.
     fn clocks(&self) -> Clocks;
     /// Random bits from the simulation's seed.
     fn random(&self) -> u128;
     /// How long the next piece of blocking work (a sync, say) takes.
     fn work_time(&self) -> Duration;
-    /// Binds a socket.
     fn bind(&self, address: &str) -> io::Result<Arc<dyn Accept>>;
     /// Connects to a node by name or address.
     fn connect(&self, host: &str, port: u16) -> MachineFuture<io::Result<Box<dyn Wire>>>;
@@ -97,7 +95,6 @@ mod enabled {
     }
 }
 
-/// A random UUID.
 pub fn uuid_v4() -> Uuid {
     match simulated() {
         Some(machine) => uuid::Builder::from_random_bytes(machine.random().to_be_bytes()).into_uuid(),
@@ -163,13 +160,11 @@ enum Kind {
     Task(tokio::task::JoinHandle<()>),
 }
 
-/// A worker got no thread or no runtime.
+/// The thread or the runtime of a worker could not be created.
 #[derive(Debug, thiserror::Error)]
 #[error("thread {name}: {source}")]
 pub struct SpawnError {
-    /// The worker's name.
     pub name: String,
-    /// The operating system's error.
     pub source: io::Error,
 }
 

@@ -164,7 +164,7 @@ impl DetectedProtocol {
         }
     }
 
-    /// What whoever runs the client has to know. None: it is in the right place.
+    /// A hint for the log if the client speaks a protocol that this listener does not serve.
     fn wrong_protocol_hint(self) -> Option<&'static str> {
         match self {
             Self::Grpc | Self::Kafka => None,

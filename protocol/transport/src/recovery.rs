@@ -31,7 +31,7 @@ impl Consent {
     }
 }
 
-/// An image on its way.
+/// The chunks of a metadata image.
 pub type ImageStream = BoxStream<'static, Result<ImageChunk, Status>>;
 
 /// Answers a request for an image.

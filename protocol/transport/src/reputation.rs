@@ -1,4 +1,5 @@
-//! Delays new connections from addresses whose connections come to nothing. Open connections are never touched.
+//! Delays new connections from addresses whose earlier ones got no request answered, broke the protocol or flooded. Open connections are
+//! not affected.
 //!
 //! A delay and not a ban, since many clients, or nodes, may share one address (NAT, a proxy): a client that connects once waits once,
 //! while a flood waits for each of its connections.

@@ -28,7 +28,8 @@ pub struct ResponseBudget(Arc<ResponseState>);
 #[derive(Debug)]
 struct ResponseState {
     held: Held,
-    /// Pieces handed to the HTTP library plus pieces sent: changes as long as the response makes progress.
+    /// Counts the pieces that were handed to the HTTP library and those that were sent, so it changes as long as the response makes
+    /// progress.
     progress: AtomicUsize,
 }
 

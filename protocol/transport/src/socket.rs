@@ -22,7 +22,6 @@ enum Bound {
 }
 
 impl Socket {
-    /// Binds `address`.
     pub fn bind(address: &str) -> io::Result<Self> {
         if let Some(machine) = machine::simulated() {
             return machine.bind(address).map(|socket| Self(Bound::Simulated(socket)));
@@ -90,7 +89,7 @@ pub(super) enum Stream {
     Simulated(Box<dyn Wire>),
 }
 
-/// Sets the options of an accepted connection. It works without them, if not as well.
+/// Sets the socket options of an accepted connection. Failures are ignored: the connection still works without them.
 pub(super) fn set_options(stream: &TcpStream, protocol: Protocol) {
     let set = |option: &str, outcome: io::Result<()>| {
         if let Err(error) = outcome {

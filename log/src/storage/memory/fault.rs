@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 /// Which method is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "named after the methods of the traits")]
 pub enum Op {
     Create,
     Open,

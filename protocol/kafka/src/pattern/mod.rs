@@ -46,10 +46,8 @@ pub struct Options {
 /// Why a pattern is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
-    /// The text is too long.
     #[error("the expression has {bytes} bytes, at most {limit} are allowed")]
     TooLong {
-        /// Its length.
         bytes: usize,
         /// [`Options::text_bytes_max`].
         limit: usize,
@@ -67,7 +65,6 @@ pub enum PatternError {
 pub struct Pattern(Regex);
 
 impl Pattern {
-    /// Compiles a pattern.
     pub fn new(text: &str, options: Options) -> Result<Self, PatternError> {
         if text.len() > options.text_bytes_max {
             return Err(PatternError::TooLong { bytes: text.len(), limit: options.text_bytes_max });

@@ -93,7 +93,6 @@ impl Bulk for FetchResponse {
 /// A leader's message to a follower, in which a push may have its batches in two parts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SplitLeaderMessage {
-    /// The message.
     pub message: leader_message::Message,
     /// Continues the batches of a push. Otherwise empty.
     pub rest: Bytes,

@@ -18,7 +18,6 @@ pub struct Expiry {
     pub file: PathBuf,
     /// It is a CA that peers are checked against, and not part of the chain that this side presents.
     pub is_trusted_ca: bool,
-    /// Its subject.
     pub subject: String,
     /// The first second at which it is valid, since 1970.
     pub not_before: i64,

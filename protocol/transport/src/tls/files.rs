@@ -42,7 +42,6 @@ pub enum Mode {
 pub struct KeyPair {
     /// The certificate, then those of intermediate CAs.
     pub cert: PathBuf,
-    /// Its private key.
     pub key: PathBuf,
 }
 
@@ -61,7 +60,6 @@ pub struct Files {
 
 /// Why certificates cannot be used. Names the file.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages say it")]
 #[non_exhaustive]
 pub enum TlsError {
     #[error("{}: {source}", path.display())]
@@ -72,7 +70,7 @@ pub enum TlsError {
     Content { path: PathBuf, what: &'static str, reason: String },
     #[error("{} is {format}, and Seawall reads only PEM files without a password; convert it with {command}", path.display())]
     Format { path: PathBuf, format: &'static str, command: String },
-    #[error("the key in {} is not that of the certificate in {}", key.display(), cert.display())]
+    #[error("the key in {} does not match the certificate in {}", key.display(), cert.display())]
     KeyMismatch { key: PathBuf, cert: PathBuf },
     #[error("the certificate in {} expired at {}", path.display(), date(*at))]
     Expired { path: PathBuf, at: i64 },
@@ -98,7 +96,6 @@ impl TlsError {
 /// The contents of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateInfo {
-    /// Its subject.
     pub subject: String,
     /// The subject of the CA that signed it.
     pub issuer: String,

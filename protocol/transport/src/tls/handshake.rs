@@ -38,7 +38,7 @@ pub(crate) struct PeerCertificate {
     pub(crate) subject: Option<Arc<[u8]>>,
 }
 
-/// Whom a listener lets in.
+/// Which peers a listener accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AllowedPeers {
     /// Nodes of the cluster, by certificate.

@@ -28,11 +28,11 @@ pub(super) enum Purpose<'a> {
 pub(super) enum Refusal {
     #[error("the certificate was not signed by the trusted CA that it names: it is forged, or two CAs have one name")]
     Signature,
-    #[error("the certificate or a CA of it uses an algorithm that is not supported, such as SHA-1, DSA or Ed448")]
+    #[error("the certificate or one of its CAs uses an algorithm that is not supported, such as SHA-1, DSA or Ed448")]
     Algorithm,
-    #[error("the certificate or a CA of it has an RSA key of {0} bits, and at least {RSA_BITS_MIN} are needed")]
+    #[error("the certificate or one of its CAs has an RSA key of {0} bits, and at least {RSA_BITS_MIN} are needed")]
     ShortKey(usize),
-    #[error("the certificate was issued by one that is not a CA")]
+    #[error("the certificate was issued by a certificate that is not a CA")]
     Issuer,
     #[error("the certificate does not allow extended key usage for {0} authentication")]
     Purpose(&'static str),

@@ -15,7 +15,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Whom a dialler expects. Without TLS nothing is checked.
+/// The identity that a caller expects of the server. Without TLS it is not checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpectedPeer {
     /// Whoever the host name belongs to: for applications.
