@@ -15,7 +15,7 @@ pub const USERS_MAX: usize = 100_000;
 /// Quotas of a cluster.
 pub const QUOTAS_MAX: usize = 10_000;
 
-/// Bytes of the secret by which unknown users look like known ones.
+/// Bytes of the secret from which decoy credentials for unknown users are derived.
 pub const SECRET_BYTES: usize = 32;
 
 /// Bytes of one message of a login. Tokens with many claims have some thousand.

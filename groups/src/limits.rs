@@ -21,8 +21,8 @@ pub const OFFSET_BYTES: usize = 160;
 /// What a member takes besides its texts, in bytes of memory, roughly.
 pub const MEMBER_BYTES: usize = 512;
 
-/// Producers whose last markers a coordinator remembers. One whose marker it has forgotten has to be confirmed again, which takes a question
-/// to another broker.
+/// Producers whose last markers a coordinator remembers. The transaction of any other producer has to be verified again, which
+/// takes a request to its transaction coordinator.
 pub const MARKERS_MAX: usize = 10_000;
 
 /// Bytes of the id of a group, a member or an instance. Ids are part of every record's key.

@@ -1,12 +1,12 @@
 //! Limits of what one coordinator keeps and does, with their reasons. A broker has a coordinator for each partition of
 //! `__transaction_state` that it leads.
 
-/// Transactional ids of a coordinator. With 50 partitions a cluster has five million. For one more, that which was not used for the longest
-/// time is forgotten.
+/// Transactional ids of a coordinator. With 50 partitions a cluster has five million. Beyond that, the least recently used id is
+/// evicted.
 pub const IDS_MAX: usize = 100_000;
 
-/// Bytes that all transactions of a coordinator may take, roughly, before it forgets unused ids, and without any refuses more ids and
-/// partitions. Those that are there can still end.
+/// Approximate memory for all transactions of a coordinator, in bytes. Beyond it idle ids are evicted, and if that does not help, new ids
+/// and partitions are rejected. Open transactions can still end.
 pub const STATE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Bytes of unused ids that are kept however much memory open transactions take.
@@ -40,14 +40,14 @@ pub const WAITING_MAX: usize = 1_000;
 /// 32,767 epochs.
 pub const PRODUCER_IDS_MIN: usize = 100;
 
-/// Pause before a timed-out transaction is ended that needs a new producer id while there is none, ms.
+/// Time until the abort of a timed-out transaction is retried if it needs a new producer id and none is left, ms.
 pub const PRODUCER_ID_WAIT_MS: u64 = 100;
 
 /// Unused transactional ids that one step forgets. The rest waits for the next step, so that requests get their turn. Their records are one
 /// append, which fits a batch even if the ids are as long as they can be.
 pub const EXPIRY_STEP: usize = 1_000;
 
-/// Bytes of the regular expression in a request for a list. People write some dozen.
+/// Bytes of the regular expression in a ListTransactions request. Real ones have a few dozen.
 pub const PATTERN_BYTES_MAX: usize = 1_024;
 
 /// Bytes of that expression once it is compiled: enough for `.{0,249}`, and quick to build.
