@@ -28,7 +28,8 @@ pub(crate) fn leave(
     };
     let id = &request.member_id;
     let known = consumer.check_member(id, request.instance_id.as_deref());
-    let member = known.map_err(|error| (error, format!("group {} has no member {id} with this instance id", step.group)))?;
+    let member =
+        known.map_err(|error| (error, format!("group {} has no member {id} with this instance id", step.group)))?;
     if is_temporary {
         // A static member keeps its partitions until its session expires. Its commits for them stay valid, whichever of its epochs they
         // have.

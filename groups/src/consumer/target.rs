@@ -52,7 +52,7 @@ impl ConsumerGroup {
                 partitions.insert(topic.id, i32::try_from(topic.partitions).unwrap_or(i32::MAX));
             }
             let rack = member.metadata.rack_id.clone();
-            members.push(Subscriber { rack, topics: subscribed, had: member.target.clone() });
+            members.push(Subscriber { rack, topics: subscribed, previous_assignment: member.target.clone() });
         }
         let knows_racks = members.iter().any(|member| member.rack.is_some());
         let racks =
@@ -62,7 +62,7 @@ impl ConsumerGroup {
         let size = members.len() + assignment.iter().map(|part| part.len()).sum::<usize>();
         let ids = self.members.keys().cloned().collect::<Vec<_>>();
         for ((id, member), target) in ids.iter().zip(&members).zip(assignment) {
-            if target != member.had {
+            if target != member.previous_assignment {
                 self.write(step, target_change(id, &target));
             }
         }
