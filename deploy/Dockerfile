@@ -14,7 +14,7 @@ LABEL seawall.stage=build
 WORKDIR /src
 COPY . .
 RUN if [ -f seawall-prebuilt ]; then install -m 0755 seawall-prebuilt /seawall; \
-    else cargo build --locked --profile dist -p seawall && install -m 0755 target/dist/seawall /seawall; fi
+    else cargo build --locked --release && install -m 0755 target/release/seawall /seawall; fi
 
 FROM ${BASE}
 # Brokers check the issuer of tokens against this file, unless oauth.keys.ca names another.

@@ -4,7 +4,7 @@
 use crate::config::check::CheckArgs;
 use crate::node::Role;
 use crate::role::RoleArgs;
-use crate::{bench, cert, dev, format, healthcheck, log_tool, role, standalone};
+use crate::{bench, cert, dev, docs, format, healthcheck, log_tool, role, standalone};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use client::cli::{EXIT_CODES, Exit, Failure, Globals};
 use std::ffi::OsString;
@@ -17,7 +17,7 @@ process), 70 (internal error) or 74 (disk failure). A controller that does so en
 
 /// A replicated, partitioned log. To try it out, `seawall standalone` runs a single node and `seawall dev` a whole cluster
 #[derive(Debug, Parser)]
-#[command(name = "seawall", version, about, after_help = format!("{EXIT_CODES}.\n{NODE_CODES}"))]
+#[command(name = "seawall", version, after_help = format!("{EXIT_CODES}.\n{NODE_CODES}"))]
 #[command(arg_required_else_help = true)]
 struct Cli {
     #[command(flatten)]
@@ -51,6 +51,8 @@ enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Write the manual pages, or the reference of commands, settings, errors and metrics
+    Docs(docs::DocsArgs),
 }
 
 /// All commands. Adds `config check`, and makes `broker` also run a node.
@@ -106,8 +108,8 @@ pub(crate) fn check(arguments: impl IntoIterator<Item = OsString>) -> Result<(),
 }
 
 /// Parses the arguments of this process and runs the command. Errors are printed to stderr.
-pub(crate) fn main() -> ExitCode {
-    let action = match commands().try_get_matches().and_then(|matches| parse(&matches)) {
+pub(crate) fn main(version: &'static str) -> ExitCode {
+    let action = match commands().version(version).try_get_matches().and_then(|matches| parse(&matches)) {
         Ok(action) => action,
         Err(error) => {
             let _ = error.print();
@@ -127,6 +129,7 @@ pub(crate) fn main() -> ExitCode {
             Command::Log(args) => log_tool::run(&args, globals.output),
             Command::Bench(args) => bench::run(&args, &globals),
             Command::Completions { shell } => completions(shell),
+            Command::Docs(args) => docs::run(&args, commands().version(version)),
             Command::Client(command) => {
                 if let client::cli::Command::Quorum(verb) = &command
                     && let Some(arguments) = verb.recovery()

@@ -8,6 +8,7 @@ pub mod cert;
 mod cli;
 pub mod config;
 pub mod dev;
+mod docs;
 mod few_brokers;
 mod format;
 mod healthcheck;
@@ -23,9 +24,14 @@ mod role;
 mod signals;
 mod standalone;
 
-/// Runs the program with the arguments of this process.
+/// Runs the program with the arguments of this process. `version` is what `--version` prints after the program's name.
+pub fn main_with_version(version: &'static str) -> std::process::ExitCode {
+    cli::main(version)
+}
+
+/// The same for test programs, which do not know their commit.
 pub fn main() -> std::process::ExitCode {
-    cli::main()
+    cli::main(concat!(env!("CARGO_PKG_VERSION"), " (commit unknown)"))
 }
 
 /// Parses arguments, of which the first is the program's name, and runs nothing. Errors: the error or help text that the program would

@@ -3,6 +3,7 @@
 use crate::limits::METRICS_PAGE_AGE;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
 use parking_lot::Mutex;
+use protocol::metrics::Kind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use transport::http::Render;
@@ -22,6 +23,7 @@ pub(crate) fn install() -> Result<Render, String> {
     let recorder = builder.build_recorder();
     let handle = recorder.handle();
     metrics::set_global_recorder(recorder).map_err(|error| error.to_string())?;
+    describe();
     let upkeep = handle.clone();
     std::thread::Builder::new()
         .name("metrics-upkeep".to_owned())
@@ -34,6 +36,17 @@ pub(crate) fn install() -> Result<Render, String> {
         .map_err(|error| error.to_string())?;
     let page = Page::default();
     Ok(Arc::new(move || page.at(Instant::now(), || handle.render())))
+}
+
+/// Gives each metric its HELP text.
+fn describe() {
+    for metric in protocol::metrics::all() {
+        match metric.kind {
+            Kind::Counter => metrics::describe_counter!(metric.name, metric.help),
+            Kind::Gauge => metrics::describe_gauge!(metric.name, metric.help),
+            Kind::Histogram | Kind::Summary => metrics::describe_histogram!(metric.name, metric.help),
+        }
+    }
 }
 
 /// The last rendered page, and when it was rendered.

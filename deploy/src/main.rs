@@ -1,5 +1,0 @@
-//! The `seawall` program.
-
-fn main() -> std::process::ExitCode {
-    deploy::main()
-}
