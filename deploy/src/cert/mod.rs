@@ -11,7 +11,7 @@ use log::data_dir::DataDir;
 use log::storage::Storage;
 use log::storage::file::FileStorage;
 use protocol::identity::NodeIdentity;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -181,8 +181,9 @@ fn client(args: &ClientArgs) -> Result<(), CertError> {
 
 fn show(file: &Path, output: Format) -> Result<Exit, Failure> {
     let found = read_chain(file).map_err(|error| Failure::new(Exit::Usage, format!("certificates: {error}")))?;
-    let documents: Vec<Value> = found.iter().map(as_json).collect();
-    Output::new(output).print(&Value::from(documents), || found.iter().map(as_text).collect())?;
+    let views: Vec<CertificateView> = found.iter().map(CertificateView::of).collect();
+    let document = serde_json::to_value(views).expect("texts and lists are JSON");
+    Output::new(output).print(&document, || found.iter().map(as_text).collect())?;
     Ok(Exit::Ok)
 }
 
@@ -210,15 +211,32 @@ fn time(seconds: i64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + since).to_string()
 }
 
-fn as_json(certificate: &CertificateInfo) -> Value {
-    json!({
-        "subject": certificate.subject,
-        "issuer": certificate.issuer,
-        "not_before": time(certificate.not_before),
-        "not_after": time(certificate.not_after),
-        "authority": certificate.is_ca,
-        "node": certificate.identity().ok().flatten().map(|node| node.to_string()),
-        "hosts": certificate.hosts,
-        "usages": certificate.usages,
-    })
+/// A certificate in the output of `cert show -o json`.
+#[derive(Debug, Serialize)]
+struct CertificateView<'a> {
+    subject: &'a str,
+    issuer: &'a str,
+    not_before: String,
+    not_after: String,
+    /// Whether it is a CA.
+    authority: bool,
+    /// The node that it identifies, if any.
+    node: Option<String>,
+    hosts: &'a [String],
+    usages: &'a [&'static str],
+}
+
+impl<'a> CertificateView<'a> {
+    fn of(certificate: &'a CertificateInfo) -> Self {
+        Self {
+            subject: &certificate.subject,
+            issuer: &certificate.issuer,
+            not_before: time(certificate.not_before),
+            not_after: time(certificate.not_after),
+            authority: certificate.is_ca,
+            node: certificate.identity().ok().flatten().map(|node| node.to_string()),
+            hosts: &certificate.hosts,
+            usages: &certificate.usages,
+        }
+    }
 }

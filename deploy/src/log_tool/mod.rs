@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use client::cli::{Exit, Failure, Format};
 use protocol::batch::{Header, Limits, records};
-use serde_json::json;
+use serde::Serialize;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -171,32 +171,51 @@ fn dump(dir: &Path, args: &DumpArgs, output: Format) -> Exit {
     }
 }
 
-/// Prints a batch, whose checksum is right. Fails if stdout was closed.
+/// A batch in the output of `log dump`. The JSON has its keys in this order, which is alphabetical.
+#[derive(Debug, Serialize)]
+struct BatchView {
+    base_offset: u64,
+    base_timestamp: i64,
+    bytes: usize,
+    compression: String,
+    crc: String,
+    last_offset: u64,
+    leader_epoch: Option<u32>,
+    log: String,
+    max_timestamp: i64,
+    records: u32,
+    /// Only with `--records`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    values: Option<Vec<String>>,
+}
+
+/// Prints a batch whose checksum has been verified. Fails if stdout was closed.
 fn print_batch(dir: &Path, header: &Header, batch: &Bytes, with_records: bool, output: Format) -> std::io::Result<()> {
+    let compression = header.attributes.compression();
+    let view = BatchView {
+        base_offset: header.base_offset,
+        base_timestamp: time_of(header),
+        bytes: batch.len(),
+        compression: compression.map_or_else(|error| error.to_string(), |known| known.name().to_owned()),
+        crc: format!("{:08x}", header.crc),
+        last_offset: header.last_offset(),
+        leader_epoch: header.leader_epoch,
+        log: dir.display().to_string(),
+        max_timestamp: header.max_timestamp,
+        records: header.record_count,
+        values: with_records.then(|| values(batch)),
+    };
     let mut out = std::io::stdout().lock();
-    let Header { base_offset, leader_epoch, record_count, max_timestamp, attributes, .. } = header;
-    let (last_offset, bytes, crc) = (header.last_offset(), batch.len(), format!("{:08x}", header.crc));
-    let time = time_of(header);
-    let compression = attributes.compression();
-    let compression = compression.map_or_else(|error| error.to_string(), |known| known.name().to_owned());
-    let values = if with_records { values(batch) } else { vec![] };
     if output == Format::Json {
-        let mut object = json!({
-            "log": dir.display().to_string(), "base_offset": base_offset, "last_offset": last_offset,
-            "leader_epoch": leader_epoch, "records": record_count, "bytes": bytes, "compression": compression,
-            "base_timestamp": time, "max_timestamp": max_timestamp, "crc": crc,
-        });
-        if with_records {
-            object["values"] = values.into();
-        }
-        return writeln!(out, "{object}");
+        return writeln!(out, "{}", serde_json::to_string(&view).expect("numbers and texts are JSON"));
     }
-    let epoch = leader_epoch.unwrap_or_default();
+    let BatchView { base_offset, last_offset, records, bytes, compression, base_timestamp: time, crc, .. } = &view;
+    let epoch = view.leader_epoch.unwrap_or_default();
     writeln!(
         out,
-        "  {base_offset}..{last_offset} epoch {epoch} records {record_count} bytes {bytes} {compression} time {time} crc {crc}"
+        "  {base_offset}..{last_offset} epoch {epoch} records {records} bytes {bytes} {compression} time {time} crc {crc}"
     )?;
-    values.iter().try_for_each(|value| writeln!(out, "    {value}"))
+    view.values.iter().flatten().try_for_each(|value| writeln!(out, "    {value}"))
 }
 
 /// The time of a batch's first record, or that of its last one if the batch does not say: compaction overwrites it with
