@@ -10,7 +10,7 @@ pub(crate) fn settings(brokers: u32) -> Vec<(String, String)> {
     let replicas = brokers.to_string();
     let settings = [
         ("default.replication.factor", replicas.as_str()),
-        // Of two brokers, one can then be stopped.
+        // So that a cluster of two brokers still accepts writes while one is stopped.
         ("min.insync.replicas", "1"),
         (AUTO_CREATE_TOPICS, "true"),
         ("group.initial.rebalance.delay.ms", "0"),

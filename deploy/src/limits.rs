@@ -56,7 +56,8 @@ pub const DEV_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of file descriptors that a node asks the system for: two for each connection it would ever accept, and those for segments.
 pub const DESCRIPTORS_MAX: u64 = 131_072;
 
-/// One of so many descriptors can be an accepted connection. The others are for segments and for connections to other nodes.
+/// The limit of file descriptors, divided by this, is the limit of accepted connections. The rest is kept for segments and for connections
+/// to other nodes.
 pub const CONNECTIONS_SHARE: u64 = 2;
 
 /// How long tasks that are left after a clean stop may delay the end of the process.

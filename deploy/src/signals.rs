@@ -2,7 +2,7 @@
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// These signals no longer end the process by themselves once this was installed.
+/// Handlers for the three signals. Once they are installed, the signals do not end the process by themselves.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,

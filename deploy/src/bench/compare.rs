@@ -174,7 +174,7 @@ struct Ready<'a> {
     load: Load,
     /// The cluster, and for most loads the ideal pipeline.
     systems: Vec<System<'a>>,
-    /// Each has a run of each system.
+    /// One entry for each repetition, with a run of each system.
     rounds: Vec<Vec<Run>>,
 }
 

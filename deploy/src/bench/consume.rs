@@ -63,7 +63,7 @@ pub(super) fn run(target: &Target, args: &ConsumeArgs, window: Window) -> Result
     })
 }
 
-/// Writes so many batches; the partitions take turns.
+/// Writes this many batches; the partitions take turns.
 async fn fill(target: &Target, topic: &Topic, batch: &Bytes, batches: u64) -> Result<(), BenchError> {
     let mut streams = Streams::open(target, topic, batch).await?;
     for number in 0..batches {

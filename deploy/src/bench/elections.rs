@@ -56,7 +56,7 @@ async fn watch(target: &Target, seconds: u64) -> Result<(u64, Duration), BenchEr
     let admin = target.admin();
     let topic = format!("bench-elections-{}", std::process::id());
     create_topic(&admin, &topic, 1, 1).await?;
-    // The term of the controller that answers. It may be an old one, which is not counted.
+    // The controller that answers may still be in an older term, which does not count as an election.
     let term = async || admin.describe_quorum().await.map(|quorum| quorum.term);
     let first = term().await?;
     let (begin, mut newest, mut longest) = (Instant::now(), first, Duration::ZERO);

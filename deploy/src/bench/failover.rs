@@ -62,7 +62,7 @@ pub(super) async fn run(cluster: &Cluster, args: &FailoverArgs) -> Result<Outcom
     let timers = rtt.and_then(|rtt| rtt.value.parse().ok()).map_or_else(Timers::default, Timers::from_rtt);
     let session_timeout_ms = u32::try_from(timers.session_timeout_ms).unwrap_or(u32::MAX);
     let bench = Bench::start(cluster, args.partitions.max(1)).await?;
-    // One less, because a topic is created after some faults, and the cluster may have a limit.
+    // Leaves room below the cluster's limit of partitions for the topic that some scenarios create.
     let idle = bench.create_idle(args.total_partitions.saturating_sub(bench.partitions + 1)).await?;
     let mut outcome = Outcome::default();
     for scenario in scenarios {
@@ -134,7 +134,7 @@ impl<'a> Bench<'a> {
                 let follower = described.isr.iter().find(|broker| **broker != described.leader_id);
                 let follower = follower.ok_or_else(|| impossible(scenario, "the partition has no follower in sync"))?;
                 self.kill(&[NodeName::broker(*follower)], partition).await?;
-                // Up to now, so that the return of the node is included.
+                // Measured up to this moment, so that pauses caused by the node's return count, too.
                 Ok(vec![self.gap(partition)])
             }
             Scenario::ControllerKill => self.kill_controller().await,
@@ -176,7 +176,7 @@ impl<'a> Bench<'a> {
 
     async fn restart(&self, victims: &[NodeName]) -> Result<(), BenchError> {
         for victim in victims {
-            // It was killed before; this waits until the process has ended and its ports are free.
+            // The node has been killed already. This waits until its process has ended and its ports are free.
             match self.cluster.kill(*victim) {
                 Ok(()) | Err(DevError::NotRunning(_)) => {}
                 Err(error) => return Err(error.into()),

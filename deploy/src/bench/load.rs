@@ -31,7 +31,7 @@ impl Flush {
 pub(super) enum Pace {
     /// One for each acknowledged batch.
     Full,
-    /// So many a second.
+    /// At a fixed rate, in batches per second.
     PerSecond(u32),
 }
 

@@ -48,7 +48,7 @@ pub(super) fn run(target: &Target, folder: &Path, args: &MetadataArgs) -> Result
     Report::of(&args.length, None, &systems)
 }
 
-/// Measures so many clients. Each one changes a config of its own topic. A change counts as a record.
+/// Measures with this number of clients. Each one changes a config of its own topic. A change counts as a record.
 fn change(target: &Target, through_brokers: bool, clients: u32, window: Window) -> Result<Run, BenchError> {
     let runtime = runtime()?;
     let names: Vec<String> =
@@ -107,7 +107,8 @@ fn syncs(folder: &Path, window: Window) -> Result<Run, BenchError> {
             for (voter, file) in files.into_iter().enumerate() {
                 scope.spawn(move || {
                     let mut begin = Instant::now();
-                    // The first thread decides for all between the two barriers, so that no thread waits for ever.
+                    // Between the two barriers, the first thread decides whether all stop. If each decided for itself, one could be left
+                    // waiting at a barrier.
                     while !over.load(Ordering::Relaxed) {
                         if let Err(error) = append(&file) {
                             meter.fail(error);

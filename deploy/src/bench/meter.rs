@@ -26,7 +26,7 @@ pub(super) struct Window {
     pub(super) warm_up: Duration,
     /// Longest time of the measurement.
     pub(super) length: Duration,
-    /// The measurement ends earlier after so many acknowledged bytes.
+    /// The measurement ends early once this many bytes have been acknowledged.
     pub(super) bytes: u64,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn measure(
 
 impl Meter {
     pub(super) fn acknowledged(&self, records: u64, bytes: u64, took: Duration) {
-        // Latency first, so that there is one if records were counted.
+        // The latency is recorded first, so that a reader who sees counted records also finds a latency.
         self.add_latency(took);
         self.count(records, bytes);
     }
@@ -94,7 +94,7 @@ impl Meter {
         let (records, bytes) = self.counts();
         self.counting.store(true, Ordering::Relaxed);
         self.wait(window.length, || self.counts().1 - bytes >= window.bytes)?;
-        // Without any acknowledgement there would be no latency, which looks like the best one.
+        // A run without acknowledgements has no latency, which would be reported as a perfect one.
         self.wait(limits::BENCH_PATIENCE, || self.counts().0 > records)?;
         if self.counts().0 == records {
             return Err(BenchError::never(format!("{system}: nothing more was acknowledged")));

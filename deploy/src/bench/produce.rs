@@ -35,11 +35,11 @@ pub(super) struct ProduceArgs {
     /// Number of partitions
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = value_parser!(u32).range(1..=10_000))]
     partitions: u32,
-    /// Send so many batches a second. Latency counts from the planned time
+    /// Send this many batches a second. Latency is measured from the time at which each was due
     #[arg(long, value_name = "PER_SECOND", conflicts_with = "single",
         value_parser = value_parser!(u32).range(1..=100_000))]
     rate: Option<u32>,
-    /// Send single records with the producer of the client. --in-flight is then for each partition
+    /// Send single records through the client's producer; --in-flight then counts for each partition
     #[arg(long)]
     single: bool,
     #[command(flatten)]
@@ -53,7 +53,8 @@ pub(super) struct ProduceArgs {
 }
 
 impl ProduceArgs {
-    /// The load, and what runs it: the cluster, and the ideal pipeline if there is one. That cannot send single records.
+    /// The load, and the systems that run it: the cluster, and the ideal pipeline if it is wanted. The ideal pipeline cannot send single
+    /// records.
     pub(super) fn systems<'a>(
         &self,
         target: &'a Target,
@@ -71,7 +72,7 @@ impl ProduceArgs {
         };
         let pace = self.rate.map_or(Pace::Full, Pace::PerSecond);
         let fill_memory = move |window: Window| {
-            // Only if much is written.
+            // Preparing the machine's memory is only worth its time for runs that write a lot.
             if pace != Pace::Full || window.bytes < limits::BENCH_MUCH_BYTES { Ok(()) } else { memory.fill() }
         };
         let mut systems: Vec<System<'a>> = vec![Box::new(move |window: Window| {

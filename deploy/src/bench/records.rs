@@ -12,7 +12,7 @@ use client::{Producer, ProducerConfig, ProducerRecord};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Latency is measured for one of so many records, because that costs much processor time.
+/// Latency is sampled once in this many records, because measuring it costs a lot of processor time.
 const LATENCY_EVERY: u64 = 256;
 
 /// Sends records to a new topic for the window, and measures it. The load sets `batch.size` and `max.in.flight` of the producer.

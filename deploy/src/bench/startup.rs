@@ -6,7 +6,7 @@ use super::run::median;
 use super::target::{self, Target, create_topic, runtime, say, wait_for};
 use std::time::Instant;
 
-/// Measures clusters of three controllers and three brokers, so many times.
+/// Measures a cluster of three controllers and three brokers, once for each run.
 pub(super) fn run(runs: u32) -> Result<Vec<Goal>, BenchError> {
     let figures =
         ["first start: every node ready", "first start: a record acknowledged", "second start: every node ready"];

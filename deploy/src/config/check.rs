@@ -12,7 +12,7 @@ pub(crate) struct CheckArgs {
     /// Configuration file (TOML)
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Role of the node: controller or broker [default: found by the keys]
+    /// Role of the node: controller or broker [default: guessed from the file's keys]
     #[arg(long, value_enum, hide_possible_values = true)]
     role: Option<Role>,
     /// Set or override a key; can be repeated

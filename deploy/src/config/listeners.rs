@@ -60,7 +60,7 @@ fn load(files: &Files, purpose: Use) -> Result<Vec<String>, TlsError> {
     Ok(Credentials::load(files.clone(), purpose)?.expiring().iter().map(ToString::to_string).collect())
 }
 
-/// Only the data directory knows the node's cluster, so the one in the certificate is taken to be right.
+/// The cluster id is stored in the data directory, which is not read here, so the id in the certificate is assumed to be right.
 fn load_as_node(files: &Files, role: NodeRole, id: u32) -> Result<Vec<String>, TlsError> {
     let chain = files.pair.as_ref().map(|pair| read_chain(&pair.cert)).transpose()?.unwrap_or_default();
     let named = chain.first().and_then(|certificate| certificate.identity().ok().flatten());

@@ -21,7 +21,7 @@ pub struct Spec {
     pub dcs: u32,
     /// The ports of all nodes follow this one.
     pub port_base: u16,
-    /// Settings that `seawall dev` does not make itself.
+    /// Settings from `-X`, in addition to those that `seawall dev` chooses.
     pub settings: Vec<Setting>,
     pub tls: bool,
     /// Clients have to log in, and ACLs say what they may do.

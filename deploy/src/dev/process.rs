@@ -46,7 +46,7 @@ pub fn spawn(program: &Path, arguments: &[&str], log: &Path) -> io::Result<Proce
     }
     let mut child = command.spawn()?;
     let pid = i32::try_from(child.id()).map_err(|_| io::Error::other("the process id is out of range"))?;
-    // Its entry in /proc exists until the thread below waits for it.
+    // The child's entry in /proc exists until the thread below has reaped it, even if the child ends at once.
     let stat = read_stat(pid)?.ok_or_else(|| io::Error::other("the process has no entry in /proc"))?;
     std::thread::Builder::new().name(format!("reap-{pid}")).spawn(move || child.wait())?;
     Ok(ProcessId { pid, start_ticks: stat.start_ticks, boot_id: boot_id()? })
@@ -112,7 +112,7 @@ fn parse_stat(text: &str) -> Option<Stat> {
     let (_, rest) = text.rsplit_once(')')?;
     let mut fields = rest.split_whitespace();
     let state = fields.next()?.chars().next()?;
-    // Field 22 of the line; the state above is field 3.
+    // The start time is field 22 of the line, and the state that was read above is field 3.
     let start_ticks = fields.nth(18)?.parse().ok()?;
     Some(Stat { state, start_ticks })
 }

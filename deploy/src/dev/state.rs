@@ -22,10 +22,10 @@ pub struct State {
     pub nodes: Vec<Node>,
     /// Whether all folders are complete. Before that no node has run, and the folders can be created again.
     pub formatted: bool,
-    /// Whether its users were created. What became of them since is up to its owner.
+    /// Whether its users have been created. They are created only once, so later changes to them stay.
     #[serde(default)]
     pub has_users: bool,
-    /// Whether it still lacks the settings that fit its number of brokers. It gets them once, so that later changes stay.
+    /// Whether the defaults for a cluster with few brokers still have to be set. They are set only once, so later changes to them stay.
     #[serde(default)]
     pub lacks_settings: bool,
     /// The last process of each node, by the name of the node.
@@ -93,12 +93,12 @@ impl State {
         })
     }
 
-    /// Notes that the users were created.
+    /// Records that the users have been created.
     pub(super) fn add_users(root: &Path) -> Result<(), DevError> {
         Self::change(root, |state| state.has_users = true)
     }
 
-    /// Notes that the cluster has the settings that fit its number of brokers.
+    /// Records that the defaults for a cluster with few brokers have been set.
     pub(super) fn add_settings(root: &Path) -> Result<(), DevError> {
         Self::change(root, |state| state.lacks_settings = false)
     }

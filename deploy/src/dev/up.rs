@@ -33,7 +33,7 @@ pub(super) struct UpArgs {
     /// First port P: controller i uses P+10*i, broker i uses P+100+10*i, the last one 9092 if that is free [default: 19090]
     #[arg(long, value_name = "PORT")]
     port_base: Option<u16>,
-    /// Leave port 9092 alone, even if it is free
+    /// Do not use port 9092, even if it is free
     #[arg(long)]
     no_kafka_port: bool,
     /// Return once the cluster is ready, and leave it running
@@ -42,7 +42,7 @@ pub(super) struct UpArgs {
     /// Use TLS for all connections; other commands find the certificates by themselves
     #[arg(long)]
     tls: bool,
-    /// Use TLS, let clients log in with passwords, and let ACLs say what they may do
+    /// Use TLS, require passwords, and enforce ACLs
     #[arg(long)]
     secure: bool,
     /// Set a configuration key of all nodes, or of one role as in broker:KEY=VALUE; can be repeated

@@ -26,7 +26,7 @@ pub(super) struct ClusterArgs {
     /// Configuration file of a broker; can be repeated
     #[arg(long, value_name = "FILE")]
     broker: Vec<PathBuf>,
-    /// Format the directory of this node again although it had data, which is lost: controller-ID or broker-ID
+    /// Format the directory of a node that has lost its data: controller-ID or broker-ID
     #[arg(long, value_name = "NODE")]
     replace: Vec<NodeName>,
 }

@@ -54,7 +54,8 @@ pub fn open(dir: &Path) -> Result<(Log, Recovery), LogError> {
             return Ok(opened);
         }
     }
-    // The journal cannot be read, for example because a running broker writes to it. Then the log itself is complete.
+    // If the journal cannot be read, for example because a running broker writes to it, the log is read without it. While a broker runs,
+    // its logs are complete.
     Log::open(overlay(), dir, config())
 }
 
@@ -67,7 +68,7 @@ pub fn walk(log: &Log, from: u64, mut each: impl FnMut(&Header, &Bytes) -> bool)
             return Ok(());
         }
         for batch in batches(&bytes) {
-            // Does not happen: the log has checked the batches.
+            // Parsing cannot fail here, since the log has checked these batches.
             let bad = |error: BatchError| LogError::from(Damage::new(log.dir(), 0, error.to_string()));
             let batch = batch.map_err(bad)?;
             let header = Header::parse(&batch).map_err(bad)?;
@@ -80,7 +81,7 @@ pub fn walk(log: &Log, from: u64, mut each: impl FnMut(&Header, &Bytes) -> bool)
     Ok(())
 }
 
-/// How often a log is read if it has a different damage each time.
+/// Most attempts to read a log in which each attempt finds different damage.
 pub(super) const TRIES: usize = 3;
 
 /// Reads the whole log in `dir`. Damage is part of the result.

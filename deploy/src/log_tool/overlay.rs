@@ -39,7 +39,7 @@ const FIRST_PAGE_BYTES: usize = 4096;
 
 impl OpenFile {
     fn new(file: Arc<dyn StorageFile>) -> io::Result<Self> {
-        // The length is read later, so that it includes all that the end marks refer to.
+        // The length is read after the first page, so that it covers everything that the end marks on that page refer to.
         let first_page = log::storage::read_up_to(&*file, 0, FIRST_PAGE_BYTES)?;
         let len = file.len()?.max(first_page.len() as u64);
         Ok(Self { file, len, first_page })

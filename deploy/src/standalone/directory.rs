@@ -22,7 +22,8 @@ const RECORD: &str = "standalone";
 const LOCK: &str = "standalone.lock";
 const VERSION: u32 = 1;
 
-/// Files that show that the folder has other data, and whose that is. Starting empty beside it would look as if that data was lost.
+/// Files that show that the folder holds something else's data, each with a description of its owner. Starting empty beside such data
+/// would look like losing it.
 const FOREIGN: [(&str, &str); 3] = [
     ("meta.properties", "Kafka, which Seawall cannot read"),
     ("data/meta.properties", "Kafka, which Seawall cannot read"),
@@ -37,7 +38,7 @@ struct Record {
     broker_id: u32,
     /// Whether both directories were formatted. Before that, no node has run.
     formatted: bool,
-    /// The settings of the cluster according to the configuration at the last start.
+    /// The cluster settings that the configuration had at the last start.
     applied: BTreeMap<String, String>,
 }
 
@@ -152,7 +153,7 @@ impl Directory {
         self.record.broker_id
     }
 
-    /// The settings of the cluster according to the configuration at the last start.
+    /// The cluster settings that the configuration had at the last start.
     pub(super) fn applied(&self) -> &BTreeMap<String, String> {
         &self.record.applied
     }

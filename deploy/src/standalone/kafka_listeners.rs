@@ -79,7 +79,7 @@ pub(super) fn read(given: &mut Given, host_name: &str, setup: &mut KafkaSetup) -
         // Kafka's default listener has this name, whatever its protocol is.
         listeners.push(Listener { name: "PLAINTEXT".to_owned(), host: String::new(), port: KAFKA_PORT });
     }
-    // The only broker has no other one to talk to. For clients, this listener is like all others.
+    // A single node has no traffic between brokers, so Kafka's listener for that serves clients like any other.
     given.get("inter.broker.listener.name");
     let mut prefixes = BTreeSet::new();
     for (at, listener) in listeners.iter().enumerate() {

@@ -42,7 +42,7 @@ impl Ideal {
             let end = thread::scope(|scope| {
                 let nodes: Vec<_> = nodes.into_iter().map(|node| scope.spawn(move || node.run())).collect();
                 let end = producer::run(&upstream, load, pace, meter);
-                // The end of the producer ends all nodes. They may have ended before.
+                // Closing the producer's connection ends all nodes, unless they have ended already.
                 let _ = upstream.shutdown(Shutdown::Write);
                 let panicked = |_| Err(io::Error::other("a thread panicked"));
                 nodes.into_iter().map(|node| node.join().unwrap_or_else(panicked)).fold(end, io::Result::and)

@@ -17,7 +17,7 @@ pub(super) struct Node {
     pub(super) sync: bool,
 }
 
-/// The number of batches of this node and of each follower, and the number of acknowledged ones.
+/// How many batches this node and each follower have stored, and how many have been acknowledged.
 struct Positions<'a> {
     upstream: &'a TcpStream,
     state: Mutex<(Vec<u64>, u64)>,
