@@ -1,6 +1,6 @@
 //! Applies the rules of `integration_tests::tidy` to this repository.
 
-use integration_tests::tidy::{self, dependencies, documents, layout, limits, patches, rules, settings};
+use integration_tests::tidy::{self, dependencies, documents, layout, limits, patches, rules};
 use planted::Bug;
 use std::path::PathBuf;
 use std::process::Command;
@@ -129,7 +129,6 @@ fn docs_limits_agrees_with_the_code() {
     let code = limits::from_code(&files());
     assert!(code.len() > 5, "only {} limits found in the code", code.len());
     none(limits::differences(&code, &document));
-    none(settings::differences(&document));
 }
 
 #[test]
@@ -196,7 +195,7 @@ fn every_planted_bug_has_a_patch_that_applies() {
 fn markdown() -> Vec<PathBuf> {
     let root = tidy::root();
     let mut found = Vec::new();
-    for folder in ["", "docs", "docs/decisions", "docs/operations"] {
+    for folder in ["", "docs", "docs/decisions", "docs/operations", "docs/reference"] {
         for entry in std::fs::read_dir(root.join(folder)).into_iter().flatten().flatten() {
             let path = entry.path();
             if path.extension().is_some_and(|extension| extension == "md") {

@@ -1,8 +1,8 @@
 //! Compares tables in `docs/limits.md` with the constants of every `limits.rs`.
 //!
 //! A row has the form `| what | 16 MiB | \`crate::path::NAME\` |`. Constants can be compared if they are integer
-//! arithmetic or a `Duration`. Not every constant needs a row. Tests in `protocol` and [`super::settings`] compare the
-//! other tables.
+//! arithmetic or a `Duration`. Not every constant needs a row. A test in `protocol` compares the table of
+//! timers.
 
 use super::RustFile;
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ pub fn differences(code: &BTreeMap<String, i128>, document: &str) -> Vec<String>
     for table in tables(document) {
         match (table.header[0], table.header.last()) {
             (_, Some(&"constant")) => found.extend(table.rows.iter().filter_map(|row| difference(code, row))),
-            ("key" | "timer", _) => {}
+            ("timer", _) => {}
             _ => found.push(format!("{:?}: nothing compares this table with the code", table.header)),
         }
     }
@@ -247,10 +247,10 @@ mod tests {
         );
         let code = from_code(std::slice::from_ref(&file));
         assert_eq!(code["log::a::limits::A"], 1024);
-        let good = "| what | at most | constant |\n|---|---|---|\n| a | 1 KiB | `log::a::limits::A` |\n| b | 2 s | `log::a::limits::B` |\n| c | 1/4 | `log::a::limits::C` |\n\n| key | default |\n|---|---|\n| `k` | 7 |\n";
+        let good = "| what | at most | constant |\n|---|---|---|\n| a | 1 KiB | `log::a::limits::A` |\n| b | 2 s | `log::a::limits::B` |\n| c | 1/4 | `log::a::limits::C` |\n\n| timer | formula |\n|---|---|\n| t | 7 R |\n";
         assert_eq!(differences(&code, good), Vec::<String>::new());
         for (right, wrong) in
-            [("1 KiB", "1 MiB"), ("2 s", "2 days"), ("::C`", "::E`"), ("| b | 2 s", "| 2 s"), ("| key |", "| name |")]
+            [("1 KiB", "1 MiB"), ("2 s", "2 days"), ("::C`", "::E`"), ("| b | 2 s", "| 2 s"), ("| timer |", "| name |")]
         {
             assert_eq!(differences(&code, &good.replace(right, wrong)).len(), 1, "{wrong}");
         }

@@ -1,7 +1,7 @@
 //! The rules of CONTRIBUTING.md as code. `tests/tidy.rs` applies them to the repository.
 //!
 //! [`source`]: reads Rust files. [`rules`]: single files. [`layout`]: pure code and boundaries between crates.
-//! [`dependencies`]: dependencies. [`limits`], [`settings`]: docs/limits.md. [`documents`]: paths in documents.
+//! [`dependencies`]: dependencies. [`limits`]: docs/limits.md. [`documents`]: paths in documents.
 //! [`patches`]: planted bugs.
 //!
 //! No rule has a list of exceptions, and each has a test that makes it fail.
@@ -12,7 +12,6 @@ pub mod layout;
 pub mod limits;
 pub mod patches;
 pub mod rules;
-pub mod settings;
 pub mod source;
 
 use std::path::{Path, PathBuf};
