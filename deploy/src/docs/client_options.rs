@@ -19,7 +19,8 @@ pub(super) fn page() -> Page {
     let mut page = Page::new("Client options", "the tables in the client's config.rs");
     page.paragraph(
         "These are the options of Seawall's own Rust client and command line. Most have Kafka's names. Give them with `-X`, as in \
-         `seawall produce events -X linger.ms=50`, or in Rust with `ProducerConfig::new(bootstrap)?.set(\"linger.ms\", \"50\")?`.",
+         `seawall produce events -X linger.ms=50`, or in Rust with `ProducerConfig::new(bootstrap)?.set(\"linger.ms\", \"50\")?`. \
+         The defaults are those of the Rust client. Commands change some of them, for example the timeouts, to suit their own flags.",
     );
     let client = ClientConfig::new("localhost:9092").expect("this is a host and a port");
     let (producer, consumer) =

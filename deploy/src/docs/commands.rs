@@ -3,6 +3,7 @@
 use super::markdown::{Page, code, code_list, escape, sentence};
 use clap::builder::PossibleValue;
 use clap::{Arg, ArgAction, Command};
+use client::cli::EXIT_CODES;
 
 pub(super) fn page(program: Command) -> Page {
     let mut program = program.disable_help_subcommand(true);
@@ -46,6 +47,8 @@ fn describe(page: &mut Page, command: &Command, parent: &str, level: usize) {
     });
     page.table(["argument", "meaning"], own.map(row));
     match command.get_after_long_help().or(command.get_after_help()).map(ToString::to_string) {
+        // The page of errors has these.
+        Some(notes) if notes == EXIT_CODES => {}
         // Such texts are laid out for a terminal.
         Some(notes) if notes.contains('\n') => page.paragraph(&format!("```text\n{}\n```", notes.trim_end())),
         Some(notes) => page.paragraph(&sentence(&notes)),

@@ -57,7 +57,7 @@ pub(super) fn escape(text: &str) -> String {
 
 /// The same with a full stop at the end.
 pub(super) fn sentence(text: &str) -> String {
-    let stop = if text.ends_with(['.', ']']) { "" } else { "." };
+    let stop = if text.ends_with('.') { "" } else { "." };
     escape(text) + stop
 }
 

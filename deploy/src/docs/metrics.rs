@@ -9,7 +9,7 @@ pub(super) fn page() -> Page {
     let mut page = Page::new("Metrics", "protocol/src/metrics.rs");
     page.paragraph(
         "Each node serves its metrics for Prometheus at `/metrics` on its `metrics.listen` address. Many counters appear only when \
-         there is something to count. [Health](../operations/health.md) explains the alerts that are based on them.",
+         there is something to count. [Alerts](../operations/alerts.md) explains the rules that are based on them.",
     );
     page.heading(2, "Brokers");
     page.paragraph(

@@ -212,7 +212,7 @@ const BROKER: &[Setting] = &[
         "client.authentication",
         Word("none"),
         Text("a list of `none`, `certificate`, `scram-sha-256`, `scram-sha-512`, `plain`, `oauthbearer`"),
-        "The ways in which applications may [log in](../operations/security.md). If they have to show a \
+        "The ways in which applications may [log in](../operations/logins.md). If they have to show a \
          certificate, the default is `certificate`",
     ),
     setting(
