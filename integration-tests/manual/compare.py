@@ -11,6 +11,7 @@ ALWAYS_VARIES = [
     r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z| UTC)?)?",
     r"\b\d+(?:\.\d+)? ?(?:[nuµm]?s|min|m|h)\b(?: \d+(?:\.\d+)? ?(?:[nuµm]?s|min|m)\b)*",
     r"\b\d+(?:\.\d+)? ?\w+/s\b",
+    r"retried batches \d+",
 ]
 
 

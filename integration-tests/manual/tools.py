@@ -216,6 +216,13 @@ def lose_disk(machines: list[str]) -> None:
         shutil.rmtree(folder(SCRATCH, machine) / "var/lib/seawall" / ROLES[machine[0]])
 
 
+def small_disk(arguments: list[str]) -> None:
+    """Mounts in the page's namespace, because that of a command ends with the command."""
+    machine, size = arguments
+    mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "small-disk", str(folder(SCRATCH, machine) / "var/lib/seawall")]
+    subprocess.run(["nsenter", "--target", "1", "--mount", *mount], check=True)
+
+
 def wait_for(arguments: list[str]) -> None:
     pattern, command = (arguments[1], arguments[2:]) if arguments[0] == "--output" else (None, arguments)
     deadline = time.monotonic() + WAIT_SECONDS
@@ -238,6 +245,7 @@ COMMANDS: dict[str, Callable[[list[str]], None]] = {
     "roll": roll,
     "crash": crash,
     "lose-disk": lose_disk,
+    "small-disk": small_disk,
     "wait-for": wait_for,
 }
 
