@@ -30,6 +30,7 @@ mod settings;
 mod snapshot;
 mod stage;
 mod state_machine;
+mod stored;
 pub(crate) mod transport;
 mod types;
 mod voter_state;

@@ -1,6 +1,7 @@
 //! The types that Raft is used with. A voter is a controller id plus the uuid of its data directory, so a controller whose disk was
 //! wiped is another voter. An entry carries one encoded `MetadataBatch`, which Raft does not look into.
 
+use super::stored::{StoredVoterId, StoredVoterNode, StoredVoterSpec};
 use alias::{SnapshotMeta, Vote};
 use bytes::Bytes;
 use protocol::ids::BatchNo;
@@ -21,6 +22,7 @@ openraft::declare_raft_types!(
 
 /// Identity of a voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[serde(from = "StoredVoterId", into = "StoredVoterId")]
 pub struct VoterId {
     /// Controller id, 1 or more.
     pub id: u32,
@@ -44,6 +46,7 @@ impl From<u64> for VoterId {
 
 /// Address and locality of a voter.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(from = "StoredVoterNode", into = "StoredVoterNode")]
 pub struct VoterNode {
     /// Advertised host.
     pub host: String,
@@ -61,6 +64,7 @@ impl fmt::Display for VoterNode {
 
 /// A voter with its address, as in `format` and in changes of the voters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredVoterSpec", into = "StoredVoterSpec")]
 pub struct VoterSpec {
     /// Identity.
     pub voter: VoterId,
