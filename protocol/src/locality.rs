@@ -1,12 +1,12 @@
 //! Where a node is: `region/dc/rack`. Placement of replicas and the durability rule count data centres by it.
 
 pub use crate::limits::LOCALITY_PART_MAX;
-use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
 /// Where a node is. Two nodes are in the same data centre if both `region` and `dc` are equal.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct Locality {
     /// Region, for example `eu`.
     pub region: String,

@@ -7,8 +7,9 @@ use access::{Access, Acl, AclFilter, Change};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::SUPER_USERS;
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{ACCESS_VERSION, Fact, KAFKA_CONFIGS_VERSION};
+use protocol::metadata::record::Fact;
 use protocol::rpc::access as convert;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -60,7 +61,7 @@ fn alter_acls(
 
 impl Decide for wire::AlterAclsRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::AlterAclsResponse, ApiError> {
-        upgrade::require(on.draft.state(), ACCESS_VERSION, "ACLs")?;
+        upgrade::require(on.draft.state(), Feature::AccessControl, "ACLs")?;
         let add: Vec<Acl> = self.add.iter().map(convert::acl).collect::<Result<_, _>>()?;
         let remove: Vec<AclFilter> = self.remove.iter().map(convert::acl_filter).collect::<Result<_, _>>()?;
         let removed = trial(on.draft, self.validate_only, |draft| alter_acls(draft, &add, &remove))?;
@@ -70,7 +71,7 @@ impl Decide for wire::AlterAclsRequest {
 
 impl Decide for wire::AlterUsersRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::AlterUsersResponse, ApiError> {
-        upgrade::require(on.draft.state(), ACCESS_VERSION, "users")?;
+        upgrade::require(on.draft.state(), Feature::AccessControl, "users")?;
         for wire::Credential { user, mechanism, .. } in &self.remove {
             let mechanism = (!mechanism.is_empty()).then(|| convert::mechanism(mechanism)).transpose()?;
             let credentials = on.draft.state().access.credentials.of(user);
@@ -109,7 +110,7 @@ fn alter_quotas(draft: &mut Draft<MetadataImage>, request: &wire::AlterQuotasReq
     for quota in &request.set {
         let ((entity, kind), value) = (convert::quota_key(quota)?, quota.value);
         if kind == QuotaKind::Mutations {
-            upgrade::require(draft.state(), KAFKA_CONFIGS_VERSION, kind.name())?;
+            upgrade::require(draft.state(), Feature::MutationQuota, kind.name())?;
         }
         entity.check(kind, value).map_err(|error| {
             ApiError::bad(ErrorCode::InvalidRequest, "quota", format!("{} {value}", kind.name()), error)
@@ -123,7 +124,7 @@ fn alter_quotas(draft: &mut Draft<MetadataImage>, request: &wire::AlterQuotasReq
 
 impl Decide for wire::AlterQuotasRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::AlterQuotasResponse, ApiError> {
-        upgrade::require(on.draft.state(), ACCESS_VERSION, "quotas")?;
+        upgrade::require(on.draft.state(), Feature::AccessControl, "quotas")?;
         trial(on.draft, self.validate_only, |draft| alter_quotas(draft, self))?;
         Ok(wire::AlterQuotasResponse { batch_no: position(on.draft).0 })
     }

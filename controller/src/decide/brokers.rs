@@ -11,8 +11,9 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerEpoch, Millis};
 use protocol::metadata::brokers::{Broker, BrokerState};
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{ACCESS_VERSION, BrokerRef, BrokerRegistered, Fact, ListenersAnnounced};
+use protocol::metadata::record::{BrokerRef, BrokerRegistered, Fact, ListenersAnnounced};
 use std::collections::BTreeSet;
 
 /// Registers a broker process.
@@ -68,7 +69,7 @@ pub(super) fn register(
         seen: command.seen,
         proof_admissible,
     }));
-    let is_known = draft.state().cluster.metadata_version >= ACCESS_VERSION;
+    let is_known = draft.state().cluster.allows(Feature::NamedListeners);
     if is_known && !command.listeners.is_empty() {
         let at = BrokerRef { broker: command.broker, epoch };
         draft.push(Fact::ListenersAnnounced(ListenersAnnounced { at, listeners: command.listeners.clone() }));

@@ -9,6 +9,7 @@ use super::progress::ScanReason;
 use super::{Decide, Deciding, fencing, position, upgrade};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicId};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
 use protocol::metadata::record::{
@@ -19,14 +20,11 @@ use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use uuid::Uuid;
 
-/// The first `metadata.version` with restored and discarded topics.
-const RESTORES_SINCE: u16 = 2;
-
 /// Restores a topic by name or id. Its partitions get leaders as background work.
 impl Decide for wire::RestoreTopicRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::RestoreTopicResponse, ApiError> {
         let image = on.draft.state();
-        upgrade::require(image, RESTORES_SINCE, "restoring a topic")?;
+        upgrade::require(image, Feature::TopicRestore, "restoring a topic")?;
         let topic = find(image, &self.topic)?;
         let name = if self.new_name.is_empty() { topic.name.clone() } else { self.new_name.clone() };
         names::check(&name)?;
@@ -94,7 +92,7 @@ fn find<'i>(image: &'i MetadataImage, wanted: &str) -> Result<&'i Topic, ApiErro
 /// Takes a restarted broker out of ISR and ELR of deleted partitions whose data it has not proved. True: done.
 pub(super) fn drop_unproved(work: &mut Work<'_>, at: BrokerRef) -> bool {
     let image = work.draft.state();
-    if image.cluster.metadata_version < RESTORES_SINCE {
+    if !image.cluster.allows(Feature::TopicRestore) {
         return true;
     }
     let position = work.sessions.progress.scan_of(at, ScanReason::UnprovedDeleted);
@@ -137,7 +135,7 @@ pub(super) fn make_room(work: &mut Work<'_>) -> bool {
     // One topic may be enough, but thousands may be empty: twice as many each time.
     let count = (2 * work.sessions.progress.given_up).clamp(1, PURGES_MAX);
     let given_up: Vec<TopicId> = oldest.iter().take(count).map(|t| t.id).collect();
-    let can_discard = image.cluster.metadata_version >= RESTORES_SINCE;
+    let can_discard = image.cluster.allows(Feature::TopicRestore);
     for topic in given_up.iter().copied() {
         if work.budget.is_spent() {
             return false;

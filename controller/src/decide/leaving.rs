@@ -12,15 +12,13 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::brokers::{Broker, BrokerState};
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{BrokerRef, Fact};
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::BTreeSet;
-
-/// The first `metadata.version` with removed brokers.
-const REMOVES_SINCE: u16 = 2;
 
 /// Asks a broker to stop. It sees that in its image, and stops once others lead its partitions.
 impl Decide for wire::ShutdownBrokerRequest {
@@ -89,7 +87,7 @@ impl Decide for wire::RemoveBrokerRequest {
 
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::RemoveBrokerResponse, ApiError> {
         let (image, broker) = (on.draft.state(), BrokerId(self.broker_id));
-        upgrade::require(image, REMOVES_SINCE, "removing a broker")?;
+        upgrade::require(image, Feature::BrokerRemoval, "removing a broker")?;
         let known = lookup::broker(image, broker)?;
         let at = BrokerRef { broker, epoch: known.epoch };
         let refused = |text: String| Err(ApiError::new(ErrorCode::RefusedBySafetyRule, text));

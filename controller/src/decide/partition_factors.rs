@@ -12,10 +12,9 @@ use super::replication::{count, goal, least, listed, next, waits_for_moves};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{
-    Fact, KAFKA_CONFIGS_VERSION, PartitionChange, PartitionReplicationChanged, TopicReplicationChanged,
-};
+use protocol::metadata::record::{Fact, PartitionChange, PartitionReplicationChanged, TopicReplicationChanged};
 use protocol::metadata::topics::{Partition, Topic, changed};
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -43,9 +42,10 @@ pub(super) fn obstacle(image: &MetadataImage, topic: &Topic, old: &Partition, wa
     let (has, least) = (old.before_move().len(), least(image, topic));
     let factor = usize::from(topic.replication_factor);
     let follows_topic = old.own_factor.is_none() && (count(old) != factor || has != factor);
-    if image.cluster.metadata_version < KAFKA_CONFIGS_VERSION {
+    if !image.cluster.allows(Feature::PartitionReplicationFactor) {
+        let since = Feature::PartitionReplicationFactor.since();
         Some(format!(
-            "{has} brokers until metadata.version is {KAFKA_CONFIGS_VERSION} (`seawall cluster upgrade`), unless all \
+            "{has} brokers until metadata.version is {since} (`seawall cluster upgrade`), unless all \
              partitions of the topic get the same new number at once"
         ))
     } else if wanted > REPLICATION_MAX as usize {

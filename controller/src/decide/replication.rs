@@ -20,6 +20,7 @@ use protocol::limits::INTERNAL_REPLICAS_MAX;
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::INTERNAL_TOPICS;
 use protocol::metadata::record::{Fact, PartitionChange, TopicReplicationChanged};
@@ -28,9 +29,6 @@ use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-
-/// The first `metadata.version` with changes of the replication factor.
-const CHANGES_SINCE: u16 = 2;
 
 /// How many replicas the partition has once its present move is done.
 pub(super) fn count(partition: &Partition) -> usize {
@@ -82,7 +80,7 @@ fn alter(
     command: &wire::AlterReplicationRequest,
 ) -> Result<wire::AlterReplicationResponse, ApiError> {
     let image = draft.state();
-    upgrade::require(image, CHANGES_SINCE, "a change of the replication factor")?;
+    upgrade::require(image, Feature::ReplicationFactorChange, "a change of the replication factor")?;
     let topic = lookup::topic(image, &command.topic)?;
     let (id, before) = (topic.id, topic.replication_factor);
     let wanted = topics::replication(image, Some(command.replicas))?;
@@ -206,7 +204,7 @@ pub(super) fn listed(topic: &Topic, partition: u32, change: Option<&PartitionCha
 /// Continues every change that is under way, as far as more moves may begin.
 pub(super) fn carry_out(work: &mut Work<'_>) {
     let (progress, now) = (&mut work.sessions.progress.replication, work.now.mono);
-    if now < progress.check_at || work.draft.state().cluster.metadata_version < CHANGES_SINCE {
+    if now < progress.check_at || !work.draft.state().cluster.allows(Feature::ReplicationFactorChange) {
         return;
     }
     progress.check_at = now + REPLICATION_CHECK_MS;

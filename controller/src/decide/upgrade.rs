@@ -5,6 +5,7 @@
 
 use super::{Decide, Deciding, position};
 use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Fact, METADATA_VERSION_MAX, MetadataVersionFinalized};
 use protocol::rpc::pb::admin::v1 as wire;
@@ -38,11 +39,11 @@ impl Decide for wire::UpgradeClusterRequest {
 }
 
 /// Refuses a command that needs a higher `metadata.version`.
-pub(super) fn require(image: &MetadataImage, since: u16, what: &str) -> Result<(), ApiError> {
-    let version = image.cluster.metadata_version;
-    if version >= since {
+pub(super) fn require(image: &MetadataImage, feature: Feature, what: &str) -> Result<(), ApiError> {
+    if image.cluster.allows(feature) {
         return Ok(());
     }
+    let (since, version) = (feature.since(), image.cluster.metadata_version);
     let limit = format!("{since} or more for {what}: run `seawall cluster upgrade` once every node supports it");
     Err(ApiError::bad(ErrorCode::UnsupportedVersion, "metadata.version", version, limit))
 }

@@ -17,9 +17,10 @@ pub struct MetadataBatch {
     pub facts: Vec<Fact>,
 }
 
+/// A batch as it is stored. Its layout is frozen.
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    base: BatchNo,
+    base: u64,
     facts: Vec<Envelope>,
 }
 
@@ -37,7 +38,7 @@ pub enum BatchDecodeError {
 impl MetadataBatch {
     /// The bytes that Raft entries and the feed contain.
     pub fn encode(&self) -> Vec<u8> {
-        let stored = Stored { base: self.base, facts: self.facts.iter().map(Fact::to_envelope).collect() };
+        let stored = Stored { base: self.base.0, facts: self.facts.iter().map(Fact::to_envelope).collect() };
         postcard::to_stdvec(&stored).expect("envelopes hold only types that postcard can always write")
     }
 
@@ -55,7 +56,7 @@ impl MetadataBatch {
             return Err(BatchDecodeError::Malformed(format!("{} bytes left over", rest.len())));
         }
         let facts = stored.facts.iter().map(Fact::from_envelope).collect::<Result<_, _>>()?;
-        Ok(Self { base: stored.base, facts })
+        Ok(Self { base: BatchNo(stored.base), facts })
     }
 }
 

@@ -6,11 +6,11 @@ use super::record::{BrokerRegistered, Endpoint, ListenersAnnounced, NamedListene
 use crate::ids::{BrokerEpoch, BrokerId};
 use crate::locality::Locality;
 use rpds::RedBlackTreeMapSync;
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// Whether a broker takes part.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum BrokerState {
     /// It may not lead or be in an ISR.
     Fenced,
@@ -19,8 +19,9 @@ pub enum BrokerState {
     ShuttingDown,
 }
 
-/// One broker. Snapshots store it as it is, so the order of its fields must not change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// One broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct Broker {
     pub id: BrokerId,
     /// Its current registration.
@@ -46,7 +47,7 @@ pub struct Broker {
     /// The registration under which it was last unfenced. None: never.
     pub last_unfenced_epoch: Option<BrokerEpoch>,
     /// Its other listeners for applications. Snapshots have them as facts of their own.
-    #[serde(skip)]
+    #[cfg_attr(feature = "testing", serde(skip))]
     pub listeners: Vec<NamedListener>,
 }
 

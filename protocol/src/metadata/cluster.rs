@@ -1,11 +1,11 @@
 //! The cluster as a whole: identity, incarnation, finalized version, counters.
 
 use crate::ids::BrokerEpoch;
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Identity and counters of the cluster. Snapshots store it as it is, so the order of its fields must not change.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// Identity and counters of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct ClusterImage {
     /// Identity. Nil before the cluster was formed.
     pub cluster_id: Uuid,
@@ -16,7 +16,7 @@ pub struct ClusterImage {
     /// Highest broker epoch given out.
     pub last_broker_epoch: BrokerEpoch,
     /// Controllers that voted before the latest recovery of the quorum. 0: there was none, or the number was not known.
-    #[serde(skip)]
+    #[cfg_attr(feature = "testing", serde(skip))]
     pub former_voters: u16,
 }
 

@@ -18,7 +18,9 @@ impl ConfigsImage {
 
     /// All values, ordered by resource and key.
     pub fn iter(&self) -> impl Iterator<Item = (ConfigResource, &str, &str)> {
-        self.values.iter().flat_map(|(r, values)| values.iter().map(|(k, v)| (*r, k.as_str(), v.as_str())))
+        // Snapshots are written from this: a new field has to be stored, too.
+        let Self { values } = self;
+        values.iter().flat_map(|(r, values)| values.iter().map(|(k, v)| (*r, k.as_str(), v.as_str())))
     }
 
     /// The values of this resource, ordered by key.
@@ -84,7 +86,9 @@ impl GroupConfigsImage {
 
     /// Facts that set all values, ordered by group and key.
     pub(super) fn facts(&self) -> impl Iterator<Item = GroupConfigChanged> {
-        self.values.iter().flat_map(|(group, values)| {
+        // Snapshots are written from this: a new field has to be stored, too.
+        let Self { values } = self;
+        values.iter().flat_map(|(group, values)| {
             values.iter().map(|(key, value)| GroupConfigChanged {
                 group: group.clone(),
                 key: key.clone(),

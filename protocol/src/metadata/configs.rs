@@ -8,8 +8,9 @@ pub mod synonyms;
 pub mod throttles;
 
 pub use super::config_values::{ConfigsImage, GroupConfigsImage};
+use super::features::{Feature, METADATA_VERSION_MIN};
 use super::image::MetadataImage;
-use super::record::{ACCESS_VERSION, COMPACTION_VERSION, ConfigResource, KAFKA_CONFIGS_VERSION, METADATA_VERSION_MIN};
+use super::record::ConfigResource;
 use super::topics::Topic;
 use crate::batch::Compression;
 use crate::error::{ApiError, ErrorCode};
@@ -42,17 +43,30 @@ pub struct Definition {
     pub broker: bool,
     /// Whether it can be set for the cluster, as the default of all topics or brokers if it is for those.
     pub cluster: bool,
-    /// The lowest `metadata.version` at which it can be set. Builds that support only older ones do not know it.
+    /// The feature that introduced it. Older builds do not know the key.
+    pub feature: Feature,
+    /// The lowest `metadata.version` at which it can be set: that of `feature`.
     pub since: u16,
-    /// The smallest and the largest number that builds before [`KAFKA_CONFIGS_VERSION`] know, if they know fewer than `kind` allows.
+    /// The smallest and the largest number that builds before [`Feature::KafkaConfigs`] know, if they know fewer than `kind` allows.
     pub older_range: Option<(i64, i64)>,
     /// Its meaning, for operators, without a full stop at the end. It begins with `No effect: ` if the key is only stored.
     pub doc: &'static str,
 }
 
 const fn cluster(key: &'static str, kind: Kind, default: &'static str) -> Definition {
-    let since = METADATA_VERSION_MIN;
-    Definition { key, kind, default, topic: false, broker: false, cluster: true, since, older_range: None, doc: "" }
+    let (feature, since) = (Feature::Base, Feature::Base.since());
+    Definition {
+        key,
+        kind,
+        default,
+        topic: false,
+        broker: false,
+        cluster: true,
+        feature,
+        since,
+        older_range: None,
+        doc: "",
+    }
 }
 
 const fn topic(key: &'static str, kind: Kind, default: &'static str) -> Definition {
@@ -68,9 +82,9 @@ const fn broker_only(key: &'static str, kind: Kind, default: &'static str) -> De
     broker(key, kind, default).without_cluster_default()
 }
 
-/// A key that has the same name in Kafka, and can be set from [`KAFKA_CONFIGS_VERSION`] on.
+/// A key that has the same name in Kafka, and can be set from [`Feature::KafkaConfigs`] on.
 const fn kafka(definition: Definition) -> Definition {
-    definition.since(KAFKA_CONFIGS_VERSION)
+    definition.needs(Feature::KafkaConfigs)
 }
 
 const fn range(min: i64, max: i64) -> Kind {
@@ -159,33 +173,33 @@ pub const SCHEMA: &[Definition] = &[
         .doc("Records whose timestamp is further ahead of the broker's clock are refused"),
     topic("message.timestamp.before.max.ms", range(0, i64::MAX), "9223372036854775807")
         .doc("Records whose timestamp is further behind the broker's clock are refused; records without one are accepted")
-        .since(2),
+        .needs(Feature::KafkaClientSettings),
     topic("message.timestamp.type", Kind::Word(&["CreateTime", "LogAppendTime"]), "CreateTime")
         .doc("Whether records keep the producer's timestamp (CreateTime), or get the leader's time (LogAppendTime)")
-        .since(2),
+        .needs(Feature::KafkaClientSettings),
     topic("compression.type", Kind::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer")
         .doc("How stored batches are compressed. With producer they stay as they were sent; otherwise the leader \
          recompresses those that differ")
-        .since(2),
+        .needs(Feature::KafkaClientSettings),
     topic(
         CLEANUP_POLICY,
         Kind::Text { allowed: "delete, compact, both with a comma, or nothing", accepts: is_policy },
         "delete",
     )
     .doc("With delete, retention removes old segments. With compact, only the latest record of each key is kept")
-    .since(COMPACTION_VERSION),
+    .needs(Feature::Compaction),
     topic(DIRTY_RATIO, Kind::Text { allowed: "0 to 1", accepts: is_share }, "0.5")
         .doc("Compaction of a log begins when more than this share of its bytes has not been compacted yet")
-        .since(COMPACTION_VERSION),
+        .needs(Feature::Compaction),
     topic(COMPACTION_LAG, range(0, i64::MAX), "0")
         .doc("Compaction never removes records that are younger than this")
-        .since(COMPACTION_VERSION),
+        .needs(Feature::Compaction),
     topic(COMPACTION_LAG_MAX, range(1, i64::MAX), "9223372036854775807")
         .doc("Records of this age are compacted even if min.cleanable.dirty.ratio has not been reached")
-        .since(COMPACTION_VERSION),
+        .needs(Feature::Compaction),
     topic("delete.retention.ms", range(0, i64::MAX), "86400000")
         .doc("How long a compacted topic keeps tombstones, the records that delete a key; no effect on other topics")
-        .since(2),
+        .needs(Feature::KafkaClientSettings),
     topic("unclean.recovery.policy", Kind::Word(&["manual", "longest"]), "manual")
         .doc("What happens when no replica is known to have every committed record: the partition waits for an operator \
          (manual), or the replica with the longest log is elected, which can lose records (longest)"),
@@ -196,18 +210,18 @@ pub const SCHEMA: &[Definition] = &[
         .doc("Limit on the bytes per second that a broker, as leader, copies to new replicas while partitions move"),
     broker(COMPACTION_RATE, range(1 << 20, 1_000_000_000_000), "104857600")
         .doc("Limit on the bytes per second that a broker reads for compaction; it writes no more than it reads")
-        .since(COMPACTION_VERSION),
+        .needs(Feature::Compaction),
     broker_only(PLACEMENT, Kind::Word(&["open", "closed", "drain"]), "open")
         .doc("Whether the broker gets new replicas (open), only keeps those that it has (closed), or has them moved to \
          other brokers (drain)"),
     cluster("default.replication.factor", range(1, 32), "3").doc("Number of replicas of a new topic, if its creator gives none"),
     cluster("num.partitions", range(1, 10_000), "1")
         .doc("Number of partitions of a new topic, if the Kafka client that creates it gives none")
-        .since(2),
+        .needs(Feature::KafkaClientSettings),
     cluster(AUTO_CREATE_TOPICS, BOOLEAN, "false")
         .doc("Whether a missing topic is created when a Kafka client asks for it. Names that begin with a single \
          underscore are excepted")
-        .since(2),
+        .needs(Feature::KafkaClientSettings),
     cluster(LEASE_GRACE, range(0, DAY_MS), "600000")
         .doc("How long a leader that has lost contact with the controllers still serves writes with acks=all and reads of \
          committed records"),
@@ -216,14 +230,14 @@ pub const SCHEMA: &[Definition] = &[
          broker may still be using that"),
     cluster(AUTHORIZATION, BOOLEAN, "false")
         .doc("Whether clients may do only what ACLs permit; otherwise everybody may do everything")
-        .since(ACCESS_VERSION),
+        .needs(Feature::AccessControl),
     cluster(
         SUPER_USERS,
         Kind::Text { allowed: "users with semicolons between them, as User:ann;User:bob", accepts: are_users },
         "",
     )
     .doc("Users who may do everything, whatever the ACLs say")
-    .since(ACCESS_VERSION),
+    .needs(Feature::AccessControl),
     cluster("delete.grace.ms", range(0, 365 * DAY_MS), "86400000").doc("How long a deleted topic can be restored"),
     kafka(cluster(ALLOW_WITHOUT_ACL, BOOLEAN, "false"))
         .doc("Whether everybody may use a resource for which there is no ACL at all"),
@@ -335,9 +349,9 @@ impl Definition {
         Self { doc, ..self }
     }
 
-    /// The same key, but it can be set only from this `metadata.version` on.
-    pub const fn since(self, version: u16) -> Self {
-        Self { since: version, ..self }
+    /// The same key, but it can be set only once `metadata.version` allows this feature.
+    const fn needs(self, feature: Feature) -> Self {
+        Self { feature, since: feature.since(), ..self }
     }
 
     const fn older_range(self, min: i64, max: i64) -> Self {
@@ -351,7 +365,7 @@ impl Definition {
     /// The lowest `metadata.version` at which the key can have this value.
     pub fn version_for(&self, value: &str) -> u16 {
         match (self.older_range, value.parse::<i64>()) {
-            (Some((min, max)), Ok(number)) if !(min..=max).contains(&number) => KAFKA_CONFIGS_VERSION,
+            (Some((min, max)), Ok(number)) if !(min..=max).contains(&number) => Feature::KafkaConfigs.since(),
             _ => self.since,
         }
     }

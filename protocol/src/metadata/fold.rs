@@ -5,6 +5,7 @@ use super::config_values::ConfigsImage;
 use super::configs::AUTHORIZATION_KEYS;
 use super::delta::Delta;
 use super::durability::{DurabilityRule, RULE_KEYS};
+use super::features::Feature;
 use super::image::MetadataImage;
 use super::record::{
     BrokerRef, BrokerRegistered, ConfigResource, Fact, GroupConfigChanged, LeaderChange, PartitionChange,
@@ -103,10 +104,10 @@ impl MetadataImage {
         delta.partitions.insert(at);
     }
 
-    /// Version 2 takes brokers that come back without their data out of the ISR of deleted partitions, too. So it has to empty the ISR and
-    /// ELR of partitions that were deleted earlier: their members may have lost records.
+    /// From [`Feature::TopicRestore`] on, a broker that comes back without its data also leaves the ISR of deleted partitions. Partitions
+    /// that were deleted earlier may have such members, so their ISR and ELR are emptied when the feature becomes available.
     fn raise_version(&mut self, version: u16, delta: &mut Delta) {
-        let begins = self.cluster.metadata_version < 2 && version >= 2;
+        let begins = !self.cluster.allows(Feature::TopicRestore) && Feature::TopicRestore.is_allowed_at(version);
         self.cluster.metadata_version = version;
         delta.cluster = true;
         let deleted = self.topics.deleted_partitions_after(None).filter(|_| begins);

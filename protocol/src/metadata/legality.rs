@@ -6,6 +6,7 @@
 
 use super::brokers::Broker;
 use super::configs::groups::{check_group_id, check_group_value};
+use super::features::Feature;
 use super::image::MetadataImage;
 use super::record::{
     Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, ConfigSet, Fact, GroupConfigChanged,
@@ -26,11 +27,7 @@ pub(super) fn ensure(holds: bool, reason: impl FnOnce() -> String) -> Verdict {
 impl MetadataImage {
     /// Checks whether a fact is legal in this image, and says why if not.
     pub fn check(&self, fact: &Fact) -> Verdict {
-        if !matches!(fact, Fact::ClusterFormed(_)) {
-            ensure(self.cluster.is_formed(), || "no cluster was formed yet".to_owned())?;
-            let (since, version) = (fact.since(), self.cluster.metadata_version);
-            ensure(since <= version, || format!("{} needs metadata.version {since}, it is {version}", fact.name()))?;
-        }
+        self.check_readable(fact)?;
         match fact {
             Fact::ClusterFormed(f) => self.check_formed(f),
             Fact::MetadataVersionFinalized(f) => self.check_version(f.version),
@@ -91,6 +88,17 @@ impl MetadataImage {
                 ensure(names.len() == f.listeners.len(), || "two listeners have one name".to_owned())
             }
         }
+    }
+
+    /// Checks that every node can read the fact. Drafts and `apply` both pass through here, so no batch holds a fact that is too new.
+    fn check_readable(&self, fact: &Fact) -> Verdict {
+        let version = if let Fact::ClusterFormed(formed) = fact {
+            formed.metadata_version.max(METADATA_VERSION_MIN)
+        } else {
+            ensure(self.cluster.is_formed(), || "no cluster was formed yet".to_owned())?;
+            self.cluster.metadata_version
+        };
+        fact.check_allowed_at(version).map_err(|error| error.to_string())
     }
 
     fn check_formed(&self, fact: &ClusterFormed) -> Verdict {
@@ -200,7 +208,8 @@ impl MetadataImage {
     }
 
     fn check_changed(&self, fact: &PartitionsChanged) -> Verdict {
-        let deleted = self.topics.get(fact.topic).filter(|t| !t.is_live() && self.cluster.metadata_version >= 2);
+        let deleted =
+            self.topics.get(fact.topic).filter(|t| !t.is_live() && self.cluster.allows(Feature::TopicRestore));
         let topic = deleted.map_or_else(|| self.live_topic(fact.topic), Ok)?;
         let mut seen = BTreeSet::new();
         for change in &fact.changes {

@@ -2,6 +2,9 @@
 //!
 //! The active controller writes [`record::Fact`]s in [`batch::MetadataBatch`]es. Every node applies them to its [`image::MetadataImage`];
 //! this needs none of the code that decided them. A node that does not know a fact stops, since images would otherwise differ.
+//!
+//! Facts and image are types in memory, and may change. `stored` has the frozen types that are written to disk and sent to other nodes.
+//! The types in memory implement serde's traits only under the feature `testing`, where the fuzzer uses them to vary single fields.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 #![expect(missing_docs, reason = "most names of facts and their fields say enough")]
@@ -15,6 +18,7 @@ pub mod delta;
 pub mod draft;
 pub mod durability;
 mod envelope;
+pub mod features;
 mod fold;
 pub mod image;
 mod legality;
@@ -24,6 +28,7 @@ mod reassignment;
 pub mod record;
 pub mod recovery;
 pub mod snapshot;
+mod stored;
 pub mod topics;
 
 #[cfg(test)]

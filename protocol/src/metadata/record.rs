@@ -1,30 +1,24 @@
-//! Facts: what has happened. Each is stored with its kind and version; the bytes of version 1 are fixed by golden files.
+//! Facts: the changes of metadata that the log records, as types in memory. `stored` says how each one is written.
 //!
-//! A fact whose effect changes needs a new version, which is written only once `metadata.version` allows it. Facts group partitions by
-//! topic, so that one partition takes at most 32 bytes.
+//! The effect of a stored fact never changes. A new effect needs a new field or a new kind, which is written only once `metadata.version`
+//! allows it. Facts group partitions by topic, so that one partition takes at most 32 bytes.
 
-use super::envelope::kinds;
-pub use super::envelope::{Envelope, FactError};
+pub use super::envelope::{Envelope, FactError, FactTooNew, Format};
+use super::features::Feature;
+pub use super::features::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
 use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use crate::locality::Locality;
 use access::Change;
-use access::quotas::QuotaKind;
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The first `metadata.version` at which topics can be compacted: every node then takes logs with gaps between offsets.
-pub const COMPACTION_VERSION: u16 = 3;
-/// The first `metadata.version` with users, ACLs and quotas, and with several listeners of a broker.
-pub const ACCESS_VERSION: u16 = 4;
-/// The first `metadata.version` with all of Kafka's configs, and with batches as large as Kafka takes them.
-pub const KAFKA_CONFIGS_VERSION: u16 = 5;
-/// Highest `metadata.version` that this build supports. docs/protocol.md lists which facts each version added.
-pub const METADATA_VERSION_MAX: u16 = KAFKA_CONFIGS_VERSION;
-/// Lowest `metadata.version` that this build supports.
-pub const METADATA_VERSION_MIN: u16 = 1;
+/// The `metadata.version` of [`Feature::Compaction`].
+pub const COMPACTION_VERSION: u16 = Feature::Compaction.since();
+/// The `metadata.version` of [`Feature::KafkaConfigs`].
+pub const KAFKA_CONFIGS_VERSION: u16 = Feature::KafkaConfigs.since();
 
 /// One thing that happened.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum Fact {
     /// The cluster was formed. The first fact of every cluster.
     ClusterFormed(ClusterFormed),
@@ -75,30 +69,14 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// The lowest `metadata.version` at which this fact may be written. Builds that support only older ones do not know it.
-    pub fn since(&self) -> u16 {
-        match self {
-            Self::BrokerRemoved(_)
-            | Self::TopicUndeleted(_)
-            | Self::TopicDiscarded(_)
-            | Self::TopicReplicationChanged(_) => 2,
-            Self::AccessChanged(
-                Change::QuotaSet { kind: QuotaKind::Mutations, .. }
-                | Change::QuotaRemoved { kind: QuotaKind::Mutations, .. },
-            ) => KAFKA_CONFIGS_VERSION,
-            Self::AccessChanged(_) | Self::ListenersAnnounced(_) => ACCESS_VERSION,
-            Self::GroupConfigChanged(_) | Self::PartitionReplicationChanged(_) => KAFKA_CONFIGS_VERSION,
-            _ => METADATA_VERSION_MIN,
-        }
-    }
-
     /// Whether brokers will have more free disk space because of it. Such facts are written on a full disk, too.
     pub fn frees_room(&self) -> bool {
         matches!(self, Self::TopicDeleted(_) | Self::TopicPurged(_) | Self::TopicDiscarded(_))
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct ClusterFormed {
     pub cluster_id: Uuid,
     /// Incarnation of the cluster, from 1. A recovery of the quorum begins the next.
@@ -107,19 +85,22 @@ pub struct ClusterFormed {
     pub metadata_version: u16,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct MetadataVersionFinalized {
     pub version: u16,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct Endpoint {
     /// Host name or address as advertised.
     pub host: String,
     pub port: u16,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct BrokerRegistered {
     pub broker: BrokerId,
     /// Its new epoch: the highest one given out, plus 1.
@@ -144,7 +125,8 @@ pub struct BrokerRegistered {
 
 /// What an image shows of a broker, as far as a registration depends on it. A registration names the view that it was made on, and is
 /// refused if the image has another.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct BrokerView {
     /// Its registration. None: it never registered.
     pub registered: Option<BrokerEpoch>,
@@ -160,14 +142,16 @@ impl std::fmt::Display for BrokerView {
 }
 
 /// One registration of a broker.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct BrokerRef {
     pub broker: BrokerId,
     /// Its registration. The fact is illegal if the image has another.
     pub epoch: BrokerEpoch,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopicCreated {
     pub topic: TopicId,
     /// Name, unique among live topics.
@@ -177,7 +161,8 @@ pub struct TopicCreated {
     pub created_ms: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct PartitionsCreated {
     pub topic: TopicId,
     /// Number of the first new partition. Equals the number of partitions before.
@@ -187,7 +172,8 @@ pub struct PartitionsCreated {
 }
 
 /// The replicas of a new partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct Assignment {
     /// Replicas in order of preference.
     pub replicas: Vec<BrokerId>,
@@ -197,7 +183,8 @@ pub struct Assignment {
     pub leader: Option<BrokerId>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct PartitionsChanged {
     pub topic: TopicId,
     /// Changes, each partition at most once.
@@ -206,7 +193,8 @@ pub struct PartitionsChanged {
 
 /// New state of one partition. `None` and `Unchanged` leave a field as it was. Each change raises the partition epoch by one, and the
 /// leader epoch if it names a leader or sets `bump_leader_epoch`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct PartitionChange {
     pub partition: u32,
     pub leader: LeaderChange,
@@ -224,7 +212,8 @@ pub struct PartitionChange {
 }
 
 /// Leadership part of a [`PartitionChange`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum LeaderChange {
     #[default]
     Unchanged,
@@ -234,7 +223,8 @@ pub enum LeaderChange {
 }
 
 /// Whether the leader of a partition is known to hold every committed record.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum RecoveryState {
     /// It is.
     #[default]
@@ -243,51 +233,59 @@ pub enum RecoveryState {
     Recovering,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopicDeleted {
     pub topic: TopicId,
     /// When, ms since 1970.
     pub at_ms: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopicPurged {
     pub topic: TopicId,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopicReplicationChanged {
     pub topic: TopicId,
     pub replication_factor: u16,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct PartitionReplicationChanged {
     pub at: TopicPartition,
     /// None: that of the topic.
     pub replication_factor: Option<u16>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopicUndeleted {
     pub topic: TopicId,
     /// Its new name. No live topic has it.
     pub name: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopicDiscarded {
     pub topic: TopicId,
 }
 
 /// A listener for applications with a name of its own, by which brokers know that they mean the same one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct NamedListener {
     pub name: String,
     pub endpoint: Endpoint,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct ListenersAnnounced {
     pub at: BrokerRef,
     /// Each name once.
@@ -295,7 +293,8 @@ pub struct ListenersAnnounced {
 }
 
 /// What a config value belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum ConfigResource {
     /// Defaults for the whole cluster.
     Cluster,
@@ -303,7 +302,8 @@ pub enum ConfigResource {
     Topic(TopicId),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct ConfigSet {
     pub resource: ConfigResource,
     /// A key of `configs::SCHEMA`.
@@ -312,13 +312,15 @@ pub struct ConfigSet {
     pub value: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct ConfigUnset {
     pub resource: ConfigResource,
     pub key: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct GroupConfigChanged {
     /// Id of the group, which need not exist.
     pub group: String,
@@ -329,7 +331,8 @@ pub struct GroupConfigChanged {
 }
 
 /// See [`Fact::UncleanElection`]. The partition's new state follows in a `PartitionsChanged` of the same batch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct UncleanElection {
     pub topic: TopicId,
     pub partition: u32,
@@ -343,30 +346,4 @@ pub struct UncleanElection {
     pub forced_now: bool,
     /// When, ms since 1970.
     pub at_ms: u64,
-}
-
-kinds! { Fact
-    1 ClusterFormed;
-    2 MetadataVersionFinalized;
-    3 BrokerRegistered;
-    4 BrokerFenced;
-    5 BrokerUnfenced;
-    6 BrokerProved;
-    7 BrokerShutdownBegan;
-    8 TopicCreated;
-    9 PartitionsCreated;
-    10 PartitionsChanged;
-    11 TopicDeleted;
-    12 TopicPurged;
-    13 ConfigSet;
-    14 ConfigUnset;
-    15 UncleanElection;
-    16 BrokerRemoved;
-    17 TopicUndeleted;
-    18 TopicDiscarded;
-    19 TopicReplicationChanged;
-    20 AccessChanged;
-    21 ListenersAnnounced;
-    22 GroupConfigChanged;
-    23 PartitionReplicationChanged;
 }

@@ -15,13 +15,21 @@ use stream::{ChunkWriter, hashed};
 
 /// The image as chunks of at most [`SNAPSHOT_CHUNK_BYTES`], unless a single fact is larger. A decoder takes their bytes in pieces of any
 /// size.
+///
+/// # Panics
+/// If the image holds something that its `metadata.version` does not allow, since older nodes could not read the snapshot.
 pub fn encode(image: &MetadataImage) -> Vec<Bytes> {
     encode_in(image, ChunkWriter::new(SNAPSHOT_CHUNK_BYTES))
 }
 
 fn encode_in(image: &MetadataImage, writer: ChunkWriter) -> Vec<Bytes> {
     let began = SnapshotBegan { batch_no: image.batch_no, chain_hash: image.chain_hash };
-    write(began, records(image), writer)
+    let readable = records(image).inspect(|fact| {
+        if let Err(error) = restored::check_readable(&image.cluster, fact) {
+            panic!("the image holds something that no legal fact can have put there: {error}");
+        }
+    });
+    write(began, readable, writer)
 }
 
 /// A snapshot of facts that may make no image. Its checksums are right all the same.
@@ -53,7 +61,8 @@ pub fn decode<B: AsRef<[u8]>>(pieces: impl IntoIterator<Item = B>) -> Result<Met
 }
 
 /// A hash of the image, for comparing nodes (`seawall metadata hash`). Batch number and chain hash do not count, so images that result from
-/// the same facts in other batches have the same hash.
+/// the same facts in other batches have the same hash. It is computed from the stored facts, so builds with different types in memory
+/// agree on it.
 pub fn image_hash(image: &MetadataImage) -> u64 {
     records(image).fold(0, |hash, record| hashed(hash, &record.to_envelope()))
 }

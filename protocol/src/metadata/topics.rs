@@ -6,11 +6,11 @@
 use super::record::{Assignment, LeaderChange, PartitionChange, RecoveryState, TopicCreated, UncleanElection};
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync, VectorSync};
-use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
-/// State of one partition. Snapshots store it as it is, so the order of its fields must not change.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// State of one partition.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct Partition {
     /// Replicas in order of preference, including those being added or removed.
     pub replicas: Vec<BrokerId>,
@@ -35,7 +35,7 @@ pub struct Partition {
     pub unclean_epoch: Option<LeaderEpoch>,
     /// The replication factor that counts here instead of the topic's, from the beginning of a reassignment that changes the number of
     /// replicas. During a reassignment it is the number before it. Snapshots have a fact of its own for it.
-    #[serde(skip)]
+    #[cfg_attr(feature = "testing", serde(skip))]
     pub own_factor: Option<u16>,
 }
 
@@ -46,7 +46,8 @@ impl From<Assignment> for Partition {
 }
 
 /// Whether a topic can be used. `at_ms`: when it was deleted, ms since 1970.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum TopicState {
     /// In use.
     Live,
@@ -56,8 +57,8 @@ pub enum TopicState {
     Discarded { at_ms: u64 },
 }
 
-/// One topic. Snapshots store it as it is, so the order of its fields must not change. Its partitions follow it there.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct Topic {
     pub id: TopicId,
     pub name: String,
@@ -67,7 +68,7 @@ pub struct Topic {
     pub created_ms: u64,
     pub state: TopicState,
     /// By partition number.
-    #[serde(skip)]
+    #[cfg_attr(feature = "testing", serde(skip))]
     pub partitions: VectorSync<Partition>,
 }
 
@@ -289,6 +290,12 @@ impl TopicsImage {
     /// How many partitions live topics have.
     pub fn partition_count(&self) -> usize {
         self.live.count
+    }
+
+    /// What a snapshot has to store: the topics, and the latest unclean elections. The indexes are rebuilt from the topics.
+    pub(super) fn stored_parts(&self) -> (impl Iterator<Item = &Topic>, impl Iterator<Item = &UncleanElection>) {
+        let Self { topics, unclean, names: _, live: _, deleted: _ } = self;
+        (topics.values(), unclean.values())
     }
 
     pub(super) fn create(&mut self, fact: &TopicCreated) {

@@ -5,11 +5,10 @@ use crate::decide::command::Reply;
 use crate::decide::tests::world::{World, execute};
 use access::scram::{Credential, ScramMechanism};
 use access::{NameMatch, Principal};
-use protocol::metadata::record::ACCESS_VERSION;
 use protocol::rpc::commands::{AdminOutcome, AdminRequest};
 
 fn world() -> World {
-    World::formed(ACCESS_VERSION)
+    World::formed(Feature::AccessControl.since())
 }
 
 fn done<R: AdminRequest>(world: &mut World, request: R) -> Result<R::Response, ApiError> {
@@ -139,7 +138,7 @@ fn a_quota_of_mutations_waits_until_every_node_knows_it() {
     assert_eq!(done(&mut old, set()).expect_err("some nodes do not know it").code, ErrorCode::UnsupportedVersion);
     let remove = wire::AlterQuotasRequest { remove: vec![quota.clone()], ..Default::default() };
     done(&mut old, remove).expect("nobody has it");
-    let mut new = World::formed(KAFKA_CONFIGS_VERSION);
+    let mut new = World::formed(Feature::MutationQuota.since());
     done(&mut new, set()).expect("it is sound");
     let described = done(&mut new, wire::DescribeAccessRequest { quotas: true, ..Default::default() });
     assert_eq!(described.expect("a description").quotas, [quota]);
@@ -149,10 +148,10 @@ fn a_quota_of_mutations_waits_until_every_node_knows_it() {
 fn kinds_of_quotas_keep_their_numbers_in_the_log_and_the_last_needs_version_5() {
     let entity = access::quotas::Entity { user: Some(access::quotas::Name::Default), ..Default::default() };
     for (number, kind) in (0..).zip(QuotaKind::ALL) {
-        let change = Change::QuotaRemoved { entity: entity.clone(), kind };
-        assert_eq!(postcard::to_stdvec(&change).expect("it can be written"), [5, 1, 0, 0, 0, number]);
-        let since = if number == 4 { KAFKA_CONFIGS_VERSION } else { ACCESS_VERSION };
-        assert_eq!(Fact::AccessChanged(change).since(), since);
+        let fact = Fact::AccessChanged(Change::QuotaRemoved { entity: entity.clone(), kind });
+        assert_eq!(fact.to_envelope().bytes, [5, 1, 0, 0, 0, number]);
+        let since = if number == 4 { Feature::MutationQuota.since() } else { Feature::AccessControl.since() };
+        assert_eq!(fact.since(), since);
     }
 }
 
@@ -171,7 +170,7 @@ fn authorisation_needs_somebody_who_can_repair_it() {
 
 #[test]
 fn a_cluster_that_is_not_upgraded_has_no_acls() {
-    let mut world = World::formed(ACCESS_VERSION - 1);
+    let mut world = World::formed(Feature::AccessControl.since() - 1);
     let Err(refused) = world.run(execute(wire::AlterAclsRequest::default())) else {
         panic!("some nodes do not know them")
     };

@@ -8,11 +8,12 @@ use protocol::metadata::configs::groups::{
 };
 use protocol::metadata::configs::synonyms::Changes;
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{Fact, GroupConfigChanged, KAFKA_CONFIGS_VERSION};
+use protocol::metadata::record::{Fact, GroupConfigChanged};
 
 pub(super) fn alter(draft: &mut Draft<MetadataImage>, group: &str, changes: Changes) -> Result<(), ApiError> {
-    upgrade::require(draft.state(), KAFKA_CONFIGS_VERSION, "configs of groups")?;
+    upgrade::require(draft.state(), Feature::GroupConfigs, "configs of groups")?;
     for (key, value) in changes {
         let definition = group_definition(&key)?;
         let value = value.map(|value| definition.normalized(&value));

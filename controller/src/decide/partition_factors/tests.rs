@@ -176,7 +176,7 @@ fn another_number_is_refused_where_it_is_not_allowed_or_not_safe() {
     world.execute(alter).expect("altered");
     says(refusal(&mut world, request("growing", 1, &[1, 2, 3])), "is changing");
 
-    let mut old = World::formed(KAFKA_CONFIGS_VERSION - 1);
+    let mut old = World::formed(Feature::PartitionReplicationFactor.since() - 1);
     old.start(1, "eu/dc1/r1", 1);
     old.start(2, "eu/dc2/r1", 1);
     old.topic("t", 2, 1, &[]);

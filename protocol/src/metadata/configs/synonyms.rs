@@ -6,9 +6,10 @@
 
 use super::{NEVER, check, check_at, definition};
 use crate::error::{ApiError, ErrorCode};
+use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::names::TRANSACTIONS_TOPIC;
-use crate::metadata::record::{ConfigResource, KAFKA_CONFIGS_VERSION};
+use crate::metadata::record::ConfigResource;
 use std::collections::BTreeMap;
 
 pub const FLUSH_MESSAGES: &str = "flush.messages";
@@ -55,7 +56,7 @@ pub fn resolve(image: &MetadataImage, resource: ConfigResource, mut changes: Cha
     let before = Before { image, resource };
     before.follow_flush(&mut changes)?;
     before.follow_unclean(&mut changes)?;
-    if version < KAFKA_CONFIGS_VERSION {
+    if !Feature::KafkaConfigs.is_allowed_at(version) {
         changes.retain(|key, _| stands_for(key).is_empty());
     }
     Ok(changes)

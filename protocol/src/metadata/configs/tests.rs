@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ids::BrokerId;
+use crate::metadata::record::{COMPACTION_VERSION, KAFKA_CONFIGS_VERSION};
 use uuid::Uuid;
 
 #[test]

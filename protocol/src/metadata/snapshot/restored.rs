@@ -1,27 +1,25 @@
 //! The facts of a snapshot: how an image is written as such facts, and restored from them.
 //!
-//! Their kinds begin at 1001, so that none can be taken for a fact of a batch. What no image can contain is refused, although the checksums
-//! of the stream were right.
+//! A fact that no image can contain is refused, even if the checksums of the stream were right.
 
-use super::super::brokers::Broker;
+use super::super::brokers::{Broker, BrokersImage};
 use super::super::cluster::ClusterImage;
 use super::super::configs::{self, AUTHORIZATION_KEYS};
-use super::super::envelope::{Envelope, FactError, kinds};
 use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
 use super::super::record::{
-    BrokerRef, ConfigResource, ConfigSet, GroupConfigChanged, ListenersAnnounced, METADATA_VERSION_MAX,
-    PartitionReplicationChanged, UncleanElection,
+    BrokerRef, ConfigResource, ConfigSet, FactTooNew, GroupConfigChanged, ListenersAnnounced, METADATA_VERSION_MAX,
+    METADATA_VERSION_MIN, PartitionReplicationChanged, UncleanElection,
 };
 use super::super::topics::{Partition, Topic, number};
 use crate::ids::{BatchNo, TopicId, TopicPartition};
 use crate::limits::SNAPSHOT_PARTITIONS_PER_FACT;
-use access::Change;
+use access::{Access, Change};
 use rpds::VectorSync;
-use serde::{Deserialize, Serialize};
 
 /// One fact of a snapshot. Each restores a part of the image as it was.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum Restored {
     /// The first one.
     SnapshotBegan(SnapshotBegan),
@@ -50,23 +48,8 @@ pub enum Restored {
     FactorRestored(PartitionReplicationChanged),
 }
 
-kinds! { Restored
-    1001 SnapshotBegan;
-    1002 ClusterRestored;
-    1003 BrokerRestored;
-    1004 TopicRestored;
-    1005 PartitionsRestored;
-    1006 ConfigRestored;
-    1007 UncleanRestored;
-    1008 SnapshotEnded;
-    1009 RecoveryRestored;
-    1010 AccessRestored;
-    1011 ListenersRestored;
-    1012 GroupConfigRestored;
-    1013 FactorRestored;
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct SnapshotBegan {
     /// Batches that the image contains.
     pub batch_no: BatchNo,
@@ -74,7 +57,8 @@ pub struct SnapshotBegan {
     pub chain_hash: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct SnapshotEnded {
     /// Number of facts between the first and the last one.
     pub records: u64,
@@ -82,13 +66,15 @@ pub struct SnapshotEnded {
     pub image_hash: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct RecoveryRestored {
     /// Controllers that voted before it, at least one.
     pub former_voters: u16,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct PartitionsRestored {
     pub topic: TopicId,
     /// Number of the first one. Equals the number of partitions restored before.
@@ -99,27 +85,42 @@ pub struct PartitionsRestored {
 
 /// The facts of an image in the order in which they are restored, without the first and the last one.
 pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
-    let cluster = Restored::ClusterRestored(ClusterImage { former_voters: 0, ..image.cluster.clone() });
-    let recovery = RecoveryRestored { former_voters: image.cluster.former_voters };
+    // These patterns name every field, so that a new part of the image does not compile until it is written here. `SnapshotBegan` has
+    // the batch number and the chain hash, and `Access::changes` covers the three parts of `Access`.
+    let MetadataImage { batch_no: _, chain_hash: _, cluster, brokers, topics, configs, group_configs, access } = image;
+    let BrokersImage { brokers } = brokers;
+    let Access { authorizer: _, credentials: _, quotas: _ } = access;
+    let (topics, unclean) = topics.stored_parts();
+
+    let recovery = RecoveryRestored { former_voters: cluster.former_voters };
     let recovery = (recovery.former_voters > 0).then_some(Restored::RecoveryRestored(recovery));
-    let brokers = image.brokers.iter().cloned().map(Restored::BrokerRestored);
-    let topics = image
-        .topics
-        .iter()
-        .flat_map(|topic| std::iter::once(head(topic)).chain(partitions(topic)).chain(own_factors(topic)));
-    let configs = image.configs.iter().map(|(resource, key, value)| {
-        Restored::ConfigRestored(ConfigSet { resource, key: key.to_owned(), value: value.to_owned() })
-    });
-    let unclean = image.topics.unclean_elections().cloned().map(Restored::UncleanRestored);
-    let access = image.access.changes().map(Restored::AccessRestored);
-    let several = image.brokers.iter().filter(|broker| !broker.listeners.is_empty());
-    let listeners = several.map(|broker| {
+    let cluster = Restored::ClusterRestored(ClusterImage { former_voters: 0, ..cluster.clone() });
+    let listeners = brokers.values().filter(|broker| !broker.listeners.is_empty()).map(|broker| {
         let at = BrokerRef { broker: broker.id, epoch: broker.epoch };
         Restored::ListenersRestored(ListenersAnnounced { at, listeners: broker.listeners.clone() })
     });
-    let of_groups = image.group_configs.facts().map(Restored::GroupConfigRestored);
-    let cluster = std::iter::once(cluster).chain(recovery).chain(brokers);
-    cluster.chain(topics).chain(configs).chain(unclean).chain(access).chain(listeners).chain(of_groups)
+    let brokers =
+        brokers.values().map(|broker| Restored::BrokerRestored(Broker { listeners: Vec::new(), ..broker.clone() }));
+    let topics =
+        topics.flat_map(|topic| std::iter::once(head(topic)).chain(partitions(topic)).chain(own_factors(topic)));
+    let configs = configs.iter().map(|(resource, key, value)| {
+        Restored::ConfigRestored(ConfigSet { resource, key: key.to_owned(), value: value.to_owned() })
+    });
+    std::iter::once(cluster)
+        .chain(recovery)
+        .chain(brokers)
+        .chain(topics)
+        .chain(configs)
+        .chain(unclean.cloned().map(Restored::UncleanRestored))
+        .chain(access.changes().map(Restored::AccessRestored))
+        .chain(listeners)
+        .chain(group_configs.facts().map(Restored::GroupConfigRestored))
+}
+
+/// Checks that every node of a cluster can read a fact of its snapshot.
+pub(super) fn check_readable(cluster: &ClusterImage, fact: &Restored) -> Result<(), FactTooNew> {
+    // A cluster that was not formed yet has version 0, and has snapshots too.
+    fact.check_allowed_at(cluster.metadata_version.max(METADATA_VERSION_MIN))
 }
 
 fn head(topic: &Topic) -> Restored {
@@ -127,8 +128,9 @@ fn head(topic: &Topic) -> Restored {
 }
 
 fn partitions(topic: &Topic) -> impl Iterator<Item = Restored> {
-    (0..topic.partitions.len()).step_by(SNAPSHOT_PARTITIONS_PER_FACT).map(|first| {
-        let group = topic.partitions.iter().skip(first).take(SNAPSHOT_PARTITIONS_PER_FACT);
+    let mut rest = topic.partitions.iter();
+    (0..topic.partitions.len()).step_by(SNAPSHOT_PARTITIONS_PER_FACT).map(move |first| {
+        let group = rest.by_ref().take(SNAPSHOT_PARTITIONS_PER_FACT);
         Restored::PartitionsRestored(PartitionsRestored {
             topic: topic.id,
             first: number(first),
@@ -144,15 +146,11 @@ fn own_factors(topic: &Topic) -> impl Iterator<Item = Restored> {
 
 /// Adds what a fact restores to the image. Fails if no image can contain it.
 pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
+    let cluster = if let Restored::ClusterRestored(cluster) = &fact { cluster } else { &image.cluster };
+    check_readable(cluster, &fact).map_err(|error| error.to_string())?;
     match fact {
         Restored::ClusterRestored(f) => restore_cluster(image, f),
-        Restored::RecoveryRestored(f) => {
-            let (cluster, voters) = (&mut image.cluster, f.former_voters);
-            ensure(cluster.is_formed() && voters > 0, || format!("a recovery from {voters} voters"))?;
-            ensure(cluster.former_voters == 0, || "the last recovery twice".to_owned())?;
-            cluster.former_voters = voters;
-            Ok(())
-        }
+        Restored::RecoveryRestored(f) => restore_recovery(&mut image.cluster, f.former_voters),
         Restored::BrokerRestored(f) => {
             ensure(image.brokers.get(f.id).is_none(), || format!("broker {} twice", f.id))?;
             let newest = image.cluster.last_broker_epoch;
@@ -220,6 +218,13 @@ fn restore_cluster(image: &mut MetadataImage, cluster: ClusterImage) -> Verdict 
         format!("metadata.version {version}; this build supports up to {METADATA_VERSION_MAX}")
     })?;
     image.cluster = cluster;
+    Ok(())
+}
+
+fn restore_recovery(cluster: &mut ClusterImage, voters: u16) -> Verdict {
+    ensure(cluster.is_formed() && voters > 0, || format!("a recovery from {voters} voters"))?;
+    ensure(cluster.former_voters == 0, || "the last recovery twice".to_owned())?;
+    cluster.former_voters = voters;
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use super::*;
 use crate::ids::{BatchNo, BrokerId};
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_PARTITIONS_PER_FACT};
 use crate::metadata::envelope::{Envelope, FactError};
+use crate::metadata::features::Feature;
 use crate::metadata::record::{Fact, METADATA_VERSION_MAX, TopicPurged};
 use crate::metadata::topics::Partition;
 use crate::testing::{FactGen, applied};
@@ -172,6 +173,28 @@ fn facts_that_no_image_can_contain_are_refused() {
         f.metadata_version = METADATA_VERSION_MAX + 1;
     });
     assert!(version.contains(&format!("up to {METADATA_VERSION_MAX}")), "{version}");
+}
+
+/// An image with a secret for logins, which no legal fact brings about before [`Feature::AccessControl`].
+fn with_secret_at(metadata_version: u16) -> MetadataImage {
+    let mut image = MetadataImage::default();
+    image.cluster.metadata_version = metadata_version;
+    image.access.change(&access::Change::SecretChosen(access::Secret(vec![1])));
+    image
+}
+
+#[test]
+#[should_panic(expected = "AccessRestored needs metadata.version 4, it is 3")]
+fn a_snapshot_that_older_nodes_could_not_read_is_never_written() {
+    encode(&with_secret_at(Feature::AccessControl.since() - 1));
+}
+
+#[test]
+fn a_fact_is_restored_only_if_the_metadata_version_allows_it() {
+    let allowed = with_secret_at(Feature::AccessControl.since());
+    assert_eq!(decode(encode(&allowed)), Ok(allowed));
+    let reason = refusal(|facts| *facts = records(&with_secret_at(Feature::AccessControl.since() - 1)).collect());
+    assert_eq!(reason, "AccessRestored needs metadata.version 4, it is 3");
 }
 
 #[test]

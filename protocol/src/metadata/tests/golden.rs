@@ -1,5 +1,5 @@
-//! Golden files: `testdata/facts/v1/KIND.bin` holds one fact of every kind, as version 1 writes it. These bytes are on users' disks and
-//! never change. `SEAWALL_GOLDEN=write` makes files for new kinds and never overwrites one.
+//! Golden files: `testdata/facts/vN/KIND.bin` holds one fact for version N of every kind. These bytes are on users' disks and never
+//! change. `SEAWALL_GOLDEN=write` makes the files for new kinds and versions, and never overwrites one.
 
 use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
 use crate::locality::Locality;
@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use uuid::Uuid;
 
 mod size;
+mod variants;
 
 fn topic() -> TopicId {
     TopicId(Uuid::from_u128(0x7070_1c00_0000_4000_8000_0000_0000_0001))
@@ -219,6 +220,7 @@ fn path(name: &str) -> PathBuf {
 fn stored(name: &str, make: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     let path = path(name);
     if !path.exists() && std::env::var("SEAWALL_GOLDEN").is_ok_and(|v| v == "write") {
+        std::fs::create_dir_all(path.parent().expect("it is below testdata")).expect("testdata can be written");
         std::fs::write(&path, make()).expect("testdata can be written");
     }
     std::fs::read(&path).unwrap_or_else(|e| panic!("{}: {e}; SEAWALL_GOLDEN=write makes it", path.display()))
@@ -226,28 +228,32 @@ fn stored(name: &str, make: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
 
 fn golden(name: &str, envelope: &Envelope) -> Envelope {
     let bytes = postcard::to_stdvec(envelope).expect("postcard writes envelopes");
-    let stored = stored(&format!("facts/v1/{name}.bin"), || bytes.clone());
-    assert_eq!(stored, bytes, "{name}: this build writes other bytes than version 1 did");
+    let version = envelope.version;
+    let stored = stored(&format!("facts/v{version}/{name}.bin"), || bytes.clone());
+    assert_eq!(stored, bytes, "{name}: the bytes of version {version} have changed");
     postcard::from_bytes(&stored).expect("a golden file holds one envelope")
+}
+
+fn assert_covers(formats: &[Format], examples: impl Iterator<Item = Envelope>) {
+    let found: Vec<_> = examples.map(|envelope| (envelope.kind, envelope.version)).collect();
+    let expected: Vec<_> = formats.iter().map(|format| (format.kind, format.version)).collect();
+    assert_eq!(found, expected, "one example for every version of every kind, in order");
 }
 
 #[test]
 fn every_kind_of_fact_reads_and_writes_its_golden_file() {
     let facts = facts();
-    let kinds: Vec<_> = facts.iter().map(|f| (f.kind(), f.name())).collect();
-    assert_eq!(kinds, Fact::KINDS, "one example of every kind, in order");
+    assert_covers(Fact::FORMATS, facts.iter().map(Fact::to_envelope));
     for fact in &facts {
         let envelope = golden(fact.name(), &fact.to_envelope());
         assert_eq!(Fact::from_envelope(&envelope).as_ref(), Ok(fact));
-        assert_eq!((envelope.kind, envelope.version), (fact.kind(), 1));
     }
 }
 
 #[test]
 fn every_kind_of_restoring_fact_reads_and_writes_its_golden_file() {
     let facts = restored();
-    let kinds: Vec<_> = facts.iter().map(|f| (f.kind(), f.name())).collect();
-    assert_eq!(kinds, Restored::KINDS, "one example of every kind, in order");
+    assert_covers(Restored::FORMATS, facts.iter().map(Restored::to_envelope));
     for fact in &facts {
         let envelope = golden(fact.name(), &fact.to_envelope());
         assert_eq!(Restored::from_envelope(&envelope).as_ref(), Ok(fact));
@@ -256,10 +262,13 @@ fn every_kind_of_restoring_fact_reads_and_writes_its_golden_file() {
 
 #[test]
 fn every_golden_file_has_a_kind() {
-    let known: Vec<String> = Fact::KINDS.iter().chain(Restored::KINDS).map(|(_, name)| format!("{name}.bin")).collect();
-    for file in std::fs::read_dir(path("facts/v1")).expect("testdata is there") {
-        let name = file.expect("testdata can be listed").file_name().into_string().expect("names are ASCII");
-        assert!(known.contains(&name), "{name}: kinds are never removed");
+    let formats = || Fact::FORMATS.iter().chain(Restored::FORMATS);
+    let known: Vec<PathBuf> = formats().map(|f| path(&format!("facts/v{}/{}.bin", f.version, f.name))).collect();
+    let list = |folder: PathBuf| {
+        std::fs::read_dir(folder).expect("testdata is there").map(|entry| entry.expect("it can be listed").path())
+    };
+    for file in list(path("facts")).filter(|entry| entry.is_dir()).flat_map(list) {
+        assert!(known.contains(&file), "{}: kinds and versions are never removed", file.display());
     }
 }
 
@@ -286,10 +295,11 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
 #[test]
 fn an_unknown_version_halts_with_a_message_that_says_so() {
     for fact in facts() {
-        for version in [0, 2, u16::MAX] {
+        let known = Fact::FORMATS.iter().rfind(|format| format.kind == fact.kind()).expect("it has a format").version;
+        for version in [0, known + 1, u16::MAX] {
             let envelope = Envelope { version, ..fact.to_envelope() };
             let error = Fact::from_envelope(&envelope).expect_err("no such version");
-            assert_eq!(error, FactError::UnknownVersion { name: fact.name(), version, known: 1 });
+            assert_eq!(error, FactError::UnknownVersion { name: fact.name(), version, known });
             assert!(error.to_string().contains(&format!("fact {} of unknown version {version}", fact.name())));
         }
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ids::TopicId;
+use crate::metadata::record::KAFKA_CONFIGS_VERSION;
 
 const TOPIC: ConfigResource = ConfigResource::Topic(TopicId(uuid::Uuid::nil()));
 

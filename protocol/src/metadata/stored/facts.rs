@@ -1,0 +1,108 @@
+//! How the facts of batches are stored: their kinds, the versions of each kind, and the stored types. The types are frozen: a change
+//! needs a new type and a new version.
+
+use super::access::AccessChangeV1;
+use super::shared::{
+    BrokerRefV1, ConfigResourceV1, ConfigSetV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
+    PartitionReplicationChangedV1, RecoveryStateV1, UncleanElectionV1,
+};
+use super::{Stores, stored_enums, stored_structs};
+use crate::metadata::envelope::kinds;
+use crate::metadata::features::Feature;
+use crate::metadata::record::{
+    Assignment, BrokerRegistered, BrokerView, ClusterFormed, ConfigUnset, Fact, LeaderChange, MetadataVersionFinalized,
+    PartitionChange, PartitionsChanged, PartitionsCreated, TopicCreated, TopicDeleted, TopicDiscarded, TopicPurged,
+    TopicReplicationChanged, TopicUndeleted,
+};
+use uuid::Uuid;
+
+kinds! { pub Fact, values need feature_of_value;
+    1 ClusterFormed [1: ClusterFormedV1, Base];
+    2 MetadataVersionFinalized [1: MetadataVersionFinalizedV1, Base];
+    3 BrokerRegistered [1: BrokerRegisteredV1, Base];
+    4 BrokerFenced [1: BrokerRefV1, Base];
+    5 BrokerUnfenced [1: BrokerRefV1, Base];
+    6 BrokerProved [1: BrokerRefV1, Base];
+    7 BrokerShutdownBegan [1: BrokerRefV1, Base];
+    8 TopicCreated [1: TopicCreatedV1, Base];
+    9 PartitionsCreated [1: PartitionsCreatedV1, Base];
+    10 PartitionsChanged [1: PartitionsChangedV1, Base];
+    11 TopicDeleted [1: TopicDeletedV1, Base];
+    12 TopicPurged [1: TopicPurgedV1, Base];
+    13 ConfigSet [1: ConfigSetV1, Base];
+    14 ConfigUnset [1: ConfigUnsetV1, Base];
+    15 UncleanElection [1: UncleanElectionV1, Base];
+    16 BrokerRemoved [1: BrokerRefV1, BrokerRemoval];
+    17 TopicUndeleted [1: TopicUndeletedV1, TopicRestore];
+    18 TopicDiscarded [1: TopicDiscardedV1, TopicRestore];
+    19 TopicReplicationChanged [1: TopicReplicationChangedV1, ReplicationFactorChange];
+    20 AccessChanged [1: AccessChangeV1, AccessControl];
+    21 ListenersAnnounced [1: ListenersAnnouncedV1, NamedListeners];
+    22 GroupConfigChanged [1: GroupConfigChangedV1, GroupConfigs];
+    23 PartitionReplicationChanged [1: PartitionReplicationChangedV1, PartitionReplicationFactor];
+}
+
+fn feature_of_value(fact: &Fact) -> Option<Feature> {
+    match fact {
+        Fact::AccessChanged(change) => super::access::feature_of(change),
+        _ => None,
+    }
+}
+
+stored_structs! {
+    struct ClusterFormedV1 for ClusterFormed { cluster_id: Uuid, incarnation: u64, metadata_version: u16 }
+
+    struct MetadataVersionFinalizedV1 for MetadataVersionFinalized { version: u16 }
+
+    struct BrokerRegisteredV1 for BrokerRegistered {
+        broker: u32,
+        epoch: u64,
+        process_id: Uuid,
+        internal: EndpointV1,
+        client: EndpointV1,
+        locality: LocalityV1,
+        directories: Vec<Uuid>,
+        min_metadata_version: u16,
+        max_metadata_version: u16,
+        seen: BrokerViewV1,
+        proof_admissible: bool,
+    }
+
+    struct BrokerViewV1 for BrokerView { registered: Option<u64>, last_unfenced: Option<u64> }
+
+    struct TopicCreatedV1 for TopicCreated { topic: Uuid, name: String, replication_factor: u16, created_ms: u64 }
+
+    struct PartitionsCreatedV1 for PartitionsCreated { topic: Uuid, first: u32, assignments: Vec<AssignmentV1> }
+
+    struct AssignmentV1 for Assignment { replicas: Vec<u32>, isr: Vec<u32>, leader: Option<u32> }
+
+    struct PartitionsChangedV1 for PartitionsChanged { topic: Uuid, changes: Vec<PartitionChangeV1> }
+
+    struct PartitionChangeV1 for PartitionChange {
+        partition: u32,
+        leader: LeaderChangeV1,
+        isr: Option<Vec<u32>>,
+        elr: Option<Vec<u32>>,
+        replicas: Option<Vec<u32>>,
+        adding: Option<Vec<u32>>,
+        removing: Option<Vec<u32>>,
+        recovery: Option<RecoveryStateV1>,
+        bump_leader_epoch: bool,
+    }
+
+    struct TopicDeletedV1 for TopicDeleted { topic: Uuid, at_ms: u64 }
+
+    struct TopicPurgedV1 for TopicPurged { topic: Uuid }
+
+    struct ConfigUnsetV1 for ConfigUnset { resource: ConfigResourceV1, key: String }
+
+    struct TopicUndeletedV1 for TopicUndeleted { topic: Uuid, name: String }
+
+    struct TopicDiscardedV1 for TopicDiscarded { topic: Uuid }
+
+    struct TopicReplicationChangedV1 for TopicReplicationChanged { topic: Uuid, replication_factor: u16 }
+}
+
+stored_enums! {
+    enum LeaderChangeV1 for LeaderChange { Unchanged, Nobody, Broker(id: u32) }
+}

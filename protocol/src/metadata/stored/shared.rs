@@ -1,0 +1,49 @@
+//! Stored types that occur both in batches and in snapshots. They are frozen: a change needs a new type.
+
+use super::{Stores, stored_enums, stored_structs};
+use crate::ids::TopicPartition;
+use crate::locality::Locality;
+use crate::metadata::record::{
+    BrokerRef, ConfigResource, ConfigSet, Endpoint, GroupConfigChanged, ListenersAnnounced, NamedListener,
+    PartitionReplicationChanged, RecoveryState, UncleanElection,
+};
+use uuid::Uuid;
+
+stored_structs! {
+    struct EndpointV1 for Endpoint { host: String, port: u16 }
+
+    struct LocalityV1 for Locality { region: String, dc: String, rack: String }
+
+    struct BrokerRefV1 for BrokerRef { broker: u32, epoch: u64 }
+
+    struct NamedListenerV1 for NamedListener { name: String, endpoint: EndpointV1 }
+
+    struct ListenersAnnouncedV1 for ListenersAnnounced { at: BrokerRefV1, listeners: Vec<NamedListenerV1> }
+
+    struct TopicPartitionV1 for TopicPartition { topic: Uuid, partition: u32 }
+
+    struct PartitionReplicationChangedV1 for PartitionReplicationChanged {
+        at: TopicPartitionV1,
+        replication_factor: Option<u16>,
+    }
+
+    struct ConfigSetV1 for ConfigSet { resource: ConfigResourceV1, key: String, value: String }
+
+    struct GroupConfigChangedV1 for GroupConfigChanged { group: String, key: String, value: Option<String> }
+
+    struct UncleanElectionV1 for UncleanElection {
+        topic: Uuid,
+        partition: u32,
+        leader: u32,
+        last_epoch: Option<u32>,
+        log_end: u64,
+        forced_now: bool,
+        at_ms: u64,
+    }
+}
+
+stored_enums! {
+    enum RecoveryStateV1 for RecoveryState { Recovered, Recovering }
+
+    enum ConfigResourceV1 for ConfigResource { Cluster, Broker(id: u32), Topic(id: Uuid) }
+}

@@ -1,0 +1,107 @@
+//! How the facts of snapshots are stored: their kinds, the versions of each kind, and the stored types. The types are frozen: a change
+//! needs a new type and a new version.
+//!
+//! The kinds begin at 1001, so that none can be mistaken for a fact of a batch.
+
+use super::access::AccessChangeV1;
+use super::shared::{
+    ConfigSetV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1, PartitionReplicationChangedV1,
+    RecoveryStateV1, UncleanElectionV1,
+};
+use super::{Stores, stored_enums, stored_structs};
+use crate::metadata::brokers::{Broker, BrokerState};
+use crate::metadata::cluster::ClusterImage;
+use crate::metadata::envelope::kinds;
+use crate::metadata::features::Feature;
+use crate::metadata::snapshot::{PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded};
+use crate::metadata::topics::{Partition, Topic, TopicState};
+use rpds::VectorSync;
+use uuid::Uuid;
+
+kinds! { pub Restored, values need feature_of_value;
+    1001 SnapshotBegan [1: SnapshotBeganV1, Base];
+    1002 ClusterRestored [1: ClusterV1, Base];
+    1003 BrokerRestored [1: BrokerV1, Base];
+    1004 TopicRestored [1: TopicV1, Base];
+    1005 PartitionsRestored [1: PartitionsRestoredV1, Base];
+    1006 ConfigRestored [1: ConfigSetV1, Base];
+    1007 UncleanRestored [1: UncleanElectionV1, Base];
+    1008 SnapshotEnded [1: SnapshotEndedV1, Base];
+    1009 RecoveryRestored [1: RecoveryRestoredV1, Base];
+    1010 AccessRestored [1: AccessChangeV1, AccessControl];
+    1011 ListenersRestored [1: ListenersAnnouncedV1, NamedListeners];
+    1012 GroupConfigRestored [1: GroupConfigChangedV1, GroupConfigs];
+    1013 FactorRestored [1: PartitionReplicationChangedV1, PartitionReplicationFactor];
+}
+
+fn feature_of_value(fact: &Restored) -> Option<Feature> {
+    match fact {
+        Restored::AccessRestored(change) => super::access::feature_of(change),
+        _ => None,
+    }
+}
+
+stored_structs! {
+    struct SnapshotBeganV1 for SnapshotBegan { batch_no: u64, chain_hash: u64 }
+
+    struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
+
+    /// `RecoveryRestored` stores the number of former voters.
+    struct ClusterV1 for ClusterImage {
+        cluster_id: Uuid,
+        incarnation: u64,
+        metadata_version: u16,
+        last_broker_epoch: u64,
+    } without { former_voters: 0 }
+
+    struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }
+
+    /// `ListenersRestored` stores the named listeners.
+    struct BrokerV1 for Broker {
+        id: u32,
+        epoch: u64,
+        process_id: Uuid,
+        internal: EndpointV1,
+        client: EndpointV1,
+        locality: LocalityV1,
+        directories: Vec<Uuid>,
+        min_metadata_version: u16,
+        max_metadata_version: u16,
+        state: BrokerStateV1,
+        proved: bool,
+        proof_admissible: bool,
+        last_unfenced_epoch: Option<u64>,
+    } without { listeners: Vec::new() }
+
+    /// `PartitionsRestored` stores the partitions.
+    struct TopicV1 for Topic {
+        id: Uuid,
+        name: String,
+        replication_factor: u16,
+        created_ms: u64,
+        state: TopicStateV1,
+    } without { partitions: VectorSync::new_sync() }
+
+    struct PartitionsRestoredV1 for PartitionsRestored { topic: Uuid, first: u32, partitions: Vec<PartitionV1> }
+
+    /// `FactorRestored` stores a partition's own replication factor.
+    struct PartitionV1 for Partition {
+        replicas: Vec<u32>,
+        adding: Vec<u32>,
+        removing: Vec<u32>,
+        isr: Vec<u32>,
+        elr: Vec<u32>,
+        observers: Vec<u32>,
+        leader: Option<u32>,
+        leader_epoch: u32,
+        partition_epoch: u32,
+        recovery: RecoveryStateV1,
+        unclean_epoch: Option<u32>,
+    } without { own_factor: None }
+}
+
+stored_enums! {
+    enum BrokerStateV1 for BrokerState { Fenced, Active, ShuttingDown }
+
+    enum TopicStateV1 for TopicState { Live, Deleted { at_ms: u64 }, Discarded { at_ms: u64 } }
+}
