@@ -1,4 +1,4 @@
-//! The time as decisions take it.
+//! Reads the clocks for the deciding code, which takes the time as an argument.
 
 use crate::decide::command::Now;
 use protocol::ids::Millis;
@@ -8,7 +8,7 @@ pub(crate) fn wall() -> Millis {
     u64::try_from(transport::clock::wall_ms()).unwrap_or(0)
 }
 
-/// Both times, for a decision.
+/// The monotonic and the wall-clock time.
 pub(crate) fn now() -> Now {
     Now { mono: transport::clock::now(), wall: wall() }
 }

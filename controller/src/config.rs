@@ -52,7 +52,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Bind address of the gRPC listener.
     pub listen: String,
-    /// The address that commands put into a list of voters. Others dial the one in the cluster's present list.
+    /// The address that `format` and other commands record for this voter. Other nodes dial the address in the current membership instead.
     pub advertise: Option<Endpoint>,
     /// Bind address of the HTTP listener.
     pub metrics_listen: String,
@@ -60,7 +60,7 @@ pub struct Config {
     pub tls: Option<Files>,
     /// Timers, from `max.inter.dc.rtt.ms`.
     pub timers: Timers,
-    /// Voters whose address is not the one in the membership.
+    /// Addresses of voters that override those in the membership.
     pub voters: Vec<VoterSpec>,
     /// Entries between snapshots.
     pub snapshot_every: u64,

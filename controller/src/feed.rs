@@ -52,7 +52,7 @@ struct Ring {
 }
 
 impl Ring {
-    /// Hashes whose last one is not the image's belong to another image, and are ignored.
+    /// `hashes` are ignored unless they end with the image's chain hash, since they belong to another image otherwise.
     fn begin_at(image: &MetadataImage, hashes: &[u64]) -> Self {
         let own = [image.chain_hash];
         let hashes = if hashes.last() == own.last() { hashes } else { &own };

@@ -31,11 +31,10 @@ pub enum FormatError {
     /// The first voters name this controller with another directory.
     #[error("voter {id} of the first voter set has directory {named}, this directory is {directory}")]
     AnotherDirectory {
-        /// Controller id.
         id: u32,
-        /// As in the first voters.
+        /// The directory id in the list of first voters.
         named: Uuid,
-        /// As formatted.
+        /// The id of the directory being formatted.
         directory: Uuid,
     },
 }

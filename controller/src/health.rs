@@ -56,7 +56,8 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
 }
 
 impl Health {
-    /// Takes the report in a broker's heartbeat. False: the broker has another registration, and its report is ignored.
+    /// Records the report in a broker's heartbeat. Returns false, and ignores the report, if it comes from another registration than the
+    /// current one.
     pub(crate) fn heard(
         &self,
         image: &MetadataImage,
@@ -71,7 +72,7 @@ impl Health {
         counts
     }
 
-    /// Takes the answers of the controllers. If one did not answer, its last report stays.
+    /// Records the answers of the controllers. A controller that did not answer keeps its last report.
     fn update_controllers(&self, members: &[Member]) {
         let now = clock::wall();
         let mut known = self.controllers.lock();

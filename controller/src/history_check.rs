@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The last batch that a broker applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppliedReport {
-    /// Which broker.
     pub broker: BrokerId,
     /// Its registration. None: it is about to register.
     pub epoch: Option<BrokerEpoch>,
@@ -57,7 +56,6 @@ pub struct HistoryCheck {
 }
 
 impl HistoryCheck {
-    /// A check that knows of no loss.
     pub fn new(quorum: Arc<Quorum>) -> Arc<Self> {
         Arc::new(Self { quorum, lost: Mutex::default(), checking: AtomicBool::new(false) })
     }

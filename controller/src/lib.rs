@@ -2,6 +2,8 @@
 //! `decide` (pure) says what a command or the passing of time changes, `decider` writes that to the Raft log in `quorum`, and `feed` has
 //! the result. `node` starts a controller in a directory made by `format` or `recovery`.
 
+#![allow(missing_docs, reason = "the crate is internal, and a comment that only repeats a name helps nobody")]
+
 mod clock;
 pub mod config;
 pub mod decide;

@@ -68,8 +68,8 @@ pub const FEED_STEP_BYTES: usize = 4 << 20;
 /// The slowest link that deadlines allow for, in bytes per second.
 pub const SLOWEST_LINK_BYTES_PER_SEC: u64 = 1 << 20;
 
-/// A difference up to this between the clocks that do and do not count suspended time is no suspend, but is added to the age of an
-/// acknowledgement. A thread may be interrupted between reading the two clocks.
+/// Largest difference between CLOCK_BOOTTIME and CLOCK_MONOTONIC that does not count as a suspend, since a thread may be interrupted
+/// between reading the two. Such a difference is added to the age of an acknowledgement instead.
 pub const SUSPEND_TOLERANCE: Duration = Duration::from_millis(10);
 
 /// Unanswered append requests to one follower: a commit notice, and the entries after it. Further entries wait for an answer.
@@ -87,10 +87,10 @@ pub const APPEND_BYTES_MAX: usize = 1 << 20;
 /// Entries in one append request.
 pub const APPEND_ENTRIES_MAX: u64 = 300;
 
-/// Time for an append beyond that for its bytes: slow syncs of the follower.
+/// Deadline of an append, in addition to the time for sending its bytes. It allows for slow syncs on the follower.
 pub const APPEND_DEADLINE_BASE: Duration = Duration::from_secs(2);
 
-/// Time for a snapshot beyond that for its bytes: the receiver verifies and syncs it.
+/// Deadline of a snapshot, in addition to the time for sending its bytes. The receiver has to verify and sync it.
 pub const SNAPSHOT_DEADLINE_BASE: Duration = Duration::from_secs(10);
 
 /// Bytes in one chunk of a snapshot.
@@ -149,7 +149,7 @@ pub const RAFT_SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Appends and votes that may wait for the flush thread. openraft limits what is in flight.
 pub const FLUSH_QUEUE_MAX: usize = 8192;
 
-/// Idle time after which the log's end mark is made durable. Above it, damage cannot be told from an interrupted write.
+/// Idle time after which the log's end mark is made durable. Beyond the end mark, damage cannot be told from an interrupted write.
 pub const IDLE_MARK_AFTER: Duration = Duration::from_millis(800);
 
 /// Default of `scrub.interval.ms`: time between two checks of vote, log and snapshot for damage.
@@ -175,7 +175,8 @@ pub const DISK_RESERVE_BYTES: u64 = 8 << 20;
 /// How often free disk space is checked, and a call is repeated that failed without it.
 pub const DISK_CHECK: Duration = Duration::from_millis(500);
 
-/// Checks in a row without a leader after which a voter with a full disk stands for election: no voter has space.
+/// Number of consecutive checks without a leader after which a voter stands for election despite its full disk, assuming that no voter has
+/// space.
 pub const LEADERLESS_CHECKS: u32 = 10;
 
 // Members of the quorum.
@@ -195,7 +196,7 @@ pub const MEMBERSHIP_CHECK: Duration = Duration::from_millis(500);
 /// How long a new cluster waits for all its controllers before the log names the missing ones.
 pub const FORMING_PATIENCE: Duration = Duration::from_secs(3);
 
-/// How often the log repeats that.
+/// How often the warning about missing controllers is repeated.
 pub const FORMING_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often a controller with a new disk asks to vote again.
@@ -210,7 +211,7 @@ pub const MEMBER_ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 /// Longest wait until every broker has applied a batch: one that needs longer is in trouble, and the caller should go on without it.
 pub const APPLIED_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Time between two looks at what the brokers have applied. Their heartbeats say it, which come every 25 ms at most.
+/// How often to check what the brokers have applied. They report that in heartbeats, which are at least 25 ms apart.
 pub const APPLIED_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How often a controller asks the others for their clocks, disks and settings.

@@ -51,9 +51,7 @@ pub enum StartError {
     /// A listener does not start.
     #[error("config {key} is {address}: cannot listen there: {source}")]
     Listen {
-        /// Config key.
         key: &'static str,
-        /// As configured.
         address: String,
         /// Cause, for example a port in use.
         source: std::io::Error,
@@ -93,7 +91,7 @@ impl Controller {
         Box::pin(Self::start_with(config, storage, render, Halt::abort()))
     }
 
-    /// The same with another reaction to fatal errors.
+    /// Like [`Self::start`], with another reaction to fatal errors.
     pub async fn start_with(
         config: Config,
         storage: Arc<dyn Storage>,
@@ -263,7 +261,8 @@ impl RunningController {
     pub fn stop(self) -> LocalBoxFuture<'static, ()> {
         // Boxed for the same reason as `Controller::start`.
         Box::pin(async move {
-            // Brokers can then continue with the next leader at once. To them, a stream that ends before is a failure.
+            // Stop the quorum first, so that brokers can continue with the next leader at once. They would treat a stream that ends earlier
+            // as a failure.
             self.context.quorum.stop().await;
             self.context.stopping.cancel();
             drop(self.loops);

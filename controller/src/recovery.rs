@@ -23,9 +23,8 @@ pub enum RecoveryError {
     /// An earlier recovery made it, and its controller has started since.
     #[error("data directory {} belongs to {} {}, which has led its cluster since a recovery made it", path.display(), found.role, found.node_id)]
     HasLed {
-        /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The identity found in the directory.
         found: Identity,
     },
     /// It has a Raft directory that no recovery made.

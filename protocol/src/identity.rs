@@ -49,7 +49,7 @@ impl fmt::Display for NodeIdentity {
 pub enum IdentityError {
     #[error("URI name {value:?} is no node's identity: {limit}, expected spiffe://CLUSTER-ID/(controller|broker)/N")]
     Form { value: String, limit: &'static str },
-    #[error("{count} URI names, allowed: one, so that nobody is two nodes")]
+    #[error("{count} URI names, allowed: one, because a certificate identifies a single node")]
     Several { count: usize },
     #[error("no URI name: the certificate is no node's")]
     Missing,
@@ -70,7 +70,7 @@ impl FromStr for NodeIdentity {
         else {
             return Err(wrong("not three parts"));
         };
-        let parsed = Uuid::try_parse(cluster).map_err(|_| wrong("the cluster id is no UUID"))?;
+        let parsed = Uuid::try_parse(cluster).map_err(|_| wrong("the cluster id is not a UUID"))?;
         let role = match role {
             "controller" => NodeRole::Controller,
             "broker" => NodeRole::Broker,
@@ -78,7 +78,7 @@ impl FromStr for NodeIdentity {
         };
         let id = id.parse().ok().filter(|id| *id > 0).ok_or_else(|| wrong("the number is not from 1 to 4294967295"))?;
         let identity = Self { cluster: parsed, role, id };
-        if identity.to_string() == text { Ok(identity) } else { Err(wrong("not the one spelling")) }
+        if identity.to_string() == text { Ok(identity) } else { Err(wrong("it is not in its canonical spelling")) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The language that all Seawall processes speak.
+//! The types and formats that all Seawall processes share: ids, errors, record batches, metadata and gRPC messages.
 //!
 //! Everything except `rpc` is pure: no async, files, sockets, clocks or randomness. The crate `transport` opens connections.
 

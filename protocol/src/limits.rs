@@ -18,7 +18,7 @@ pub const CONFIGURED_GROUPS_MAX: usize = 10_000;
 /// Longest list of super users, bytes: a hundred names of the length that certificates have.
 pub const SUPER_USERS_BYTES_MAX: usize = 8 * 1024;
 
-/// Replicas of an internal topic, where there are so many brokers: without it no consumer group goes on.
+/// Replication factor of internal topics, if the cluster has that many brokers. Consumer groups stop when such a topic is unavailable.
 pub const INTERNAL_REPLICAS_MAX: u32 = 3;
 
 /// Largest encoded metadata batch, bytes: a larger entry of the Raft log would hold up the heartbeats behind it.
@@ -28,8 +28,8 @@ pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// them.
 pub const PARTITION_CHANGE_BYTES_MAX: usize = 32;
 
-/// How much a recovery of the quorum adds to epochs and batch numbers: none may be given out twice, and the image that it begins from may
-/// lack the last ones.
+/// How much a recovery of the quorum adds to epochs and batch numbers. The surviving image may lack the latest ones, and none may be given
+/// out twice.
 pub const RECOVERY_GAP: u32 = 10_000;
 
 /// Chain hashes that a controller sends to a recovery, which compares histories by them.

@@ -1,4 +1,4 @@
-//! Users, ACLs and quotas. What a command asks for and is there already changes nothing.
+//! Commands that change users, ACLs and quotas. They are idempotent: asking for something that already exists changes nothing.
 
 use super::{Decide, Deciding, position, trial, upgrade};
 use access::limits::{ACLS_MAX, PRINCIPAL_BYTES_MAX, QUOTAS_MAX, USERS_MAX};
@@ -17,7 +17,7 @@ fn push(draft: &mut Draft<MetadataImage>, change: Change) {
     draft.push(Fact::AccessChanged(change));
 }
 
-/// Refuses what would be too many in all.
+/// Refuses a change that would take the cluster's total above its limit.
 fn check_room(field: &str, count: usize, limit: usize) -> Result<(), ApiError> {
     if count <= limit {
         return Ok(());
@@ -78,7 +78,12 @@ impl Decide for wire::AlterUsersRequest {
             let named = credentials.iter().map(|credential| credential.mechanism());
             let named: Vec<_> = named.filter(|known| mechanism.is_none_or(|wanted| wanted == *known)).collect();
             if named.is_empty() {
-                return Err(ApiError::bad(ErrorCode::UnknownUser, "user", user, "a user with such a password"));
+                return Err(ApiError::bad(
+                    ErrorCode::UnknownUser,
+                    "user",
+                    user,
+                    "a user who has a password for this mechanism",
+                ));
             }
             named.into_iter().for_each(|mechanism| {
                 push(on.draft, Change::CredentialRemoved { user: user.clone(), mechanism });

@@ -10,7 +10,7 @@ use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::common::v1::Error;
 
-/// What configs belong to, as a request names it.
+/// The resource whose configs a request reads or changes.
 pub(crate) enum ConfigTarget<'a> {
     /// Defaults for the whole cluster.
     Cluster,
@@ -19,7 +19,7 @@ pub(crate) enum ConfigTarget<'a> {
     Group(&'a str),
 }
 
-/// What a request about configs names.
+/// Parses the kind and name of the resource in a request about configs.
 pub(crate) fn config_target(kind: i32, name: &str) -> Result<ConfigTarget<'_>, ApiError> {
     match wire::ResourceKind::try_from(kind) {
         Ok(wire::ResourceKind::ResourceTopic) => Ok(ConfigTarget::Topic(name)),
@@ -46,7 +46,7 @@ pub(super) fn error_and_text(outcome: Result<String, ApiError>) -> (Option<Error
     }
 }
 
-/// A number of things in a response.
+/// Converts a count for a response.
 pub(crate) fn to_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

@@ -10,7 +10,7 @@ use super::{deleted, demotion, drain, elections, fencing, grace, moves, replicat
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 
-/// Adds work to the batch. True: there may be more of it.
+/// Adds background work to the batch. Returns true if there may be more.
 pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Sessions, now: Now, bytes: usize) -> bool {
     let work = &mut Work { draft, sessions, now, budget: Budget::new(bytes) };
     fencing::fence_expired(work);

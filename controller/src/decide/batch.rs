@@ -25,8 +25,8 @@ pub struct Plan {
     pub more: bool,
 }
 
-/// Decides on as many commands as fit, then adds background work. This order counts if the quorum was slow: brokers
-/// whose requests waited for it are not fenced first.
+/// Decides as many commands as fit, then adds background work. The order matters if the quorum was slow: a broker whose request was waiting
+/// for the quorum has it handled before it could be fenced.
 pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, commands: &[Command]) -> Plan {
     let mut draft = Draft::new(committed.clone());
     let mut replies = Vec::new();
@@ -57,7 +57,8 @@ pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, c
     Plan { facts: draft.into_facts(), replies, more: more || waiting }
 }
 
-/// The same on a full disk. Only facts that free space are written; commands that need others are refused with `full`.
+/// Like [`run_batch`], for a controller whose disk is full. Only facts that free space are written; commands that need others are refused
+/// with `full`.
 pub fn run_on_full_disk(
     committed: &MetadataImage,
     sessions: &mut Sessions,
@@ -91,7 +92,7 @@ fn too_large(bytes: usize) -> ApiError {
     ApiError::bad(ErrorCode::InvalidRequest, "request", format!("{bytes} bytes of facts"), limit)
 }
 
-/// Tells the sessions what the batch does to brokers, from its facts behind `from`.
+/// Tells the sessions how the draft's facts, from index `from` on, affect brokers.
 fn record(committed: &MetadataImage, draft: &Draft<MetadataImage>, sessions: &mut Sessions, from: usize, now: Now) {
     let batch = committed.batch_no.next();
     for fact in &draft.facts()[from..] {

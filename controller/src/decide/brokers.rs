@@ -77,9 +77,9 @@ pub(super) fn register(
     Ok(Reply::Registered(Registered { epoch, batch_no: position(draft), proof_admissible }))
 }
 
-/// Whether the process may prove its data: its disk must be the same, and hold the epoch under which the broker was
-/// last unfenced. An old copy of the disk does not. Nor does the disk of a process that crashed before it was unfenced,
-/// which may have repaired what the proof would have to report.
+/// Whether the process may send a restart proof. It needs the same disk as before, and that disk must hold the epoch under which the broker
+/// was last unfenced. This excludes an old copy of the disk. It also excludes a process that crashed before it was unfenced, because that
+/// may have repaired the very damage that the proof has to report.
 fn admits_proof(old: &Broker, command: &Register) -> bool {
     same_directory(old, command)
         && old.last_unfenced_epoch.is_some()
@@ -174,7 +174,7 @@ pub(super) fn heartbeat(
     Ok(Reply::Heartbeat { at, answer })
 }
 
-/// Why a fenced broker cannot be unfenced yet, in words. Empty: it can.
+/// The reasons why a fenced broker cannot be unfenced yet, for operators. Empty if it can.
 pub fn why_fenced(image: &MetadataImage, sessions: &Sessions, broker: &Broker, now: Millis) -> Vec<String> {
     let mut why = Vec::new();
     if !broker.proved {
@@ -182,7 +182,7 @@ pub fn why_fenced(image: &MetadataImage, sessions: &Sessions, broker: &Broker, n
     }
     let contact = sessions.contact(broker.id, broker.epoch);
     match contact {
-        None => why.push("this controller has received no heartbeat of it".to_owned()),
+        None => why.push("this controller has received no heartbeat from it".to_owned()),
         Some(contact) if contact.regressed => {
             why.push("its metadata went back, as if a copy of it were running; it must register again".to_owned());
         }

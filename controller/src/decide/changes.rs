@@ -24,7 +24,6 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// With this many bytes of facts left.
     pub(super) fn new(bytes: usize) -> Self {
         Self { bytes, changes: WORK_PARTITIONS_MAX, scans: WORK_SCAN_MAX }
     }
@@ -33,12 +32,10 @@ impl Budget {
         self.bytes < FACT_BYTES || self.changes == 0 || self.scans == 0
     }
 
-    /// A partition was examined.
     pub(super) fn count_scan(&mut self) {
         self.scans = self.scans.saturating_sub(1);
     }
 
-    /// A partition is changed.
     pub(super) fn count_change(&mut self, change: &PartitionChange) {
         let list = |list: &Option<Vec<BrokerId>>| list.as_ref().map_or(1, |l| 2 + 5 * l.len());
         let lists = [&change.isr, &change.elr, &change.replicas, &change.adding, &change.removing];
@@ -47,14 +44,13 @@ impl Budget {
         self.changes = self.changes.saturating_sub(1);
     }
 
-    /// Another small fact is written.
     pub(super) fn count_fact(&mut self) {
         self.bytes = self.bytes.saturating_sub(FACT_BYTES);
         self.changes = self.changes.saturating_sub(1);
     }
 }
 
-/// What background work needs.
+/// The state that background work reads and changes during one batch.
 pub(super) struct Work<'a> {
     pub(super) draft: &'a mut Draft<MetadataImage>,
     pub(super) sessions: &'a mut Sessions,
@@ -79,7 +75,7 @@ impl Work<'_> {
 /// Changes of partitions, each named once.
 pub(super) type Changes = Vec<(TopicPartition, PartitionChange)>;
 
-/// Examines the partitions behind `after` until the budget is spent. `partitions`: those behind a given one, in order.
+/// Examines the partitions that follow `after` until the budget is spent. `partitions` lists, in order, those that follow a given one.
 pub(super) fn scan<I: Iterator<Item = TopicPartition>>(
     budget: &mut Budget,
     after: Option<TopicPartition>,

@@ -29,7 +29,7 @@ pub enum Command {
     Register(Box<Register>),
     /// A registered broker names the partitions that lost nothing in its restart.
     ProveRestart(ProveRestart),
-    /// A heartbeat that asks for something only a batch can give (see [`super::sessions::HeartbeatDecision`]).
+    /// A heartbeat whose request, to be unfenced or to shut down, needs a batch (see [`super::sessions::HeartbeatDecision`]).
     Heartbeat(Heartbeat),
     /// A leader proposes new ISRs.
     AlterPartitions(AlterPartitions),
@@ -48,10 +48,9 @@ impl Command {
     }
 }
 
-/// See [`Command::Execute`]. Besides the command: what deciding code may not make itself.
+/// An admin command, with the ids, randomness and time that pure code cannot produce itself.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Execute {
-    /// What to do.
     pub command: AdminCommand,
     /// An id for what the command creates.
     pub id: Uuid,
@@ -65,7 +64,7 @@ pub struct Execute {
     pub secret: Secret,
 }
 
-/// See [`Command::Register`]. The service has checked cluster id and incarnation.
+/// The registration of a broker process. The service has checked cluster id and incarnation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Register {
     /// Its configured id, 1 or more.
@@ -76,7 +75,7 @@ pub struct Register {
     pub internal: Endpoint,
     /// Listener for applications.
     pub client: Endpoint,
-    /// Others for applications.
+    /// Further, named listeners for applications.
     pub listeners: Vec<NamedListener>,
     /// Region, data centre and rack.
     pub locality: Locality,
@@ -88,16 +87,14 @@ pub struct Register {
     pub max_metadata_version: u16,
     /// Epoch of its previous process, as stored in its directory; None if there was none.
     pub previous_epoch: Option<BrokerEpoch>,
-    /// What its image shows of this broker. `previous_epoch` was chosen by that.
+    /// What the broker's own image shows about it. The broker chose `previous_epoch` on that basis.
     pub seen: BrokerView,
 }
 
-/// See [`Command::ProveRestart`]. A proof may come in several parts; the one with `last` completes it.
+/// A broker's restart proof. It may come in several parts; the one with `last` completes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProveRestart {
-    /// The broker.
     pub broker: BrokerId,
-    /// Its registration.
     pub epoch: BrokerEpoch,
     /// Partitions that lost nothing.
     pub proved: Vec<TopicPartition>,
@@ -108,9 +105,7 @@ pub struct ProveRestart {
 /// One heartbeat as received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The broker.
     pub broker: BrokerId,
-    /// Its registration.
     pub epoch: BrokerEpoch,
     /// Number of the stream on which it came. Later streams have higher numbers.
     pub stream: u64,
@@ -122,12 +117,11 @@ pub struct Heartbeat {
     pub wants_shutdown: bool,
 }
 
-/// See [`Command::AlterPartitions`].
+/// A leader's proposals for new ISRs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterPartitions {
     /// The leader that asks.
     pub broker: BrokerId,
-    /// Its registration.
     pub epoch: BrokerEpoch,
     /// Proposals. Each is refused if the partition has changed meanwhile.
     pub partitions: Vec<AlterPartition>,
@@ -136,7 +130,6 @@ pub struct AlterPartitions {
 /// One proposed ISR.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterPartition {
-    /// Which partition.
     pub at: TopicPartition,
     /// Leader epoch of the proposing leader.
     pub leader_epoch: LeaderEpoch,
@@ -146,12 +139,10 @@ pub struct AlterPartition {
     pub isr: Vec<(BrokerId, BrokerEpoch)>,
 }
 
-/// See [`Command::ReportLogEnds`].
+/// A broker's report on its replicas of leaderless partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReportLogEnds {
-    /// The broker.
     pub broker: BrokerId,
-    /// Its registration.
     pub epoch: BrokerEpoch,
     /// What its replicas hold.
     pub ends: Vec<ReportedEnd>,
@@ -160,7 +151,6 @@ pub struct ReportLogEnds {
 /// What one replica of a leaderless partition holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReportedEnd {
-    /// Which partition.
     pub at: TopicPartition,
     /// Leader epoch at which the partition had no leader. A report for another epoch is out of date.
     pub leader_epoch: LeaderEpoch,
@@ -174,32 +164,27 @@ pub struct ReportedEnd {
     pub damaged: bool,
 }
 
-/// What a command led to. Sent only once the batch that it belongs to was applied.
+/// The result of a command. It is sent only after the command's batch has been applied.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
     /// Nothing to say (`Tick`, `ReportLogEnds`).
     Done,
     /// The broker is registered.
     Registered(Registered),
-    /// A part of a proof was taken, or the proof is complete. The image then shows the registration as `proved`.
+    /// A part of a restart proof was accepted. Once the proof is complete and processed, the image shows the registration as `proved`.
     ProofNoted {
         /// Number of an image that includes everything decided so far.
         batch_no: BatchNo,
     },
     /// A second answer for the heartbeat stream, after the one that was sent at once.
-    Heartbeat {
-        /// To which registration.
-        at: BrokerRef,
-        /// What to say.
-        answer: HeartbeatAnswer,
-    },
+    Heartbeat { at: BrokerRef, answer: HeartbeatAnswer },
     /// One result for each proposal, in order.
     Altered(Vec<AlterResult>),
     /// The response to an admin command that came as [`Command::Execute`].
     Executed(AdminOutcome),
 }
 
-/// The only numbers with a fraction in [`AdminOutcome`] are quotas, and each is equal to itself.
+/// The only floating-point numbers in [`AdminOutcome`] are quotas, which are never NaN.
 impl Eq for Reply {}
 
 impl Reply {
@@ -209,7 +194,6 @@ impl Reply {
     }
 }
 
-/// See [`Reply::Registered`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Registered {
     /// The broker's epoch.
@@ -225,8 +209,8 @@ pub struct Registered {
 pub struct HeartbeatAnswer {
     /// Number of the image that this controller has applied.
     pub committed: BatchNo,
-    /// The lease is renewed once the broker has applied this batch. It is the one being written if that takes a partition from the
-    /// broker, since others may apply it before this controller does; otherwise `committed`.
+    /// The lease is renewed once the broker has applied this batch. Usually that is `committed`. If the batch being written takes a
+    /// partition away from the broker, it is that batch, because other nodes may apply it before this controller does.
     pub renews_at: BatchNo,
     /// The broker is fenced in the committed image.
     pub fenced: bool,
@@ -239,16 +223,11 @@ pub struct HeartbeatAnswer {
 /// Result of one ISR proposal, with the partition's state after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterResult {
-    /// Which partition.
     pub at: TopicPartition,
-    /// None: committed.
+    /// None if the new ISR was committed.
     pub error: Option<ErrorCode>,
-    /// Current leader.
     pub leader: Option<BrokerId>,
-    /// Current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Current partition epoch.
     pub partition_epoch: PartitionEpoch,
-    /// Current ISR.
     pub isr: Vec<BrokerId>,
 }

@@ -96,7 +96,7 @@ fn check_distinct<'k>(keys: impl Iterator<Item = &'k String>) -> Result<(), ApiE
     Ok(())
 }
 
-/// Refuses to take the configs from an internal topic that it has to keep.
+/// Refuses to change or unset the configs that an internal topic must keep.
 pub(super) fn check_internal(topic: &str, set: &[wire::ConfigEntry], unset: &[String]) -> Result<(), ApiError> {
     let policy = (CLEANUP_POLICY, names::INTERNAL_CLEANUP_POLICY);
     let unset = |key: &str| key != CLEANUP_POLICY && unset.iter().any(|k| k == key);
@@ -104,7 +104,7 @@ pub(super) fn check_internal(topic: &str, set: &[wire::ConfigEntry], unset: &[St
         let other = set.iter().find(|entry| entry.key == key && entry.value != value);
         let other = other.map(|entry| entry.value.as_str()).or(unset(key).then_some("unset"));
         if let Some(other) = other {
-            let limit = format!("{value} for {topic}, whose records go once nobody needs them");
+            let limit = format!("{value} for {topic}, because its coordinators remove obsolete records themselves");
             return Err(ApiError::bad(ErrorCode::InvalidConfig, key, other, limit));
         }
     }

@@ -89,7 +89,7 @@ fn find<'i>(image: &'i MetadataImage, wanted: &str) -> Result<&'i Topic, ApiErro
     }
 }
 
-/// Takes a restarted broker out of ISR and ELR of deleted partitions whose data it has not proved. True: done.
+/// Takes a restarted broker out of ISR and ELR of deleted partitions whose data it has not proved. Returns true when it has finished.
 pub(super) fn drop_unproved(work: &mut Work<'_>, at: BrokerRef) -> bool {
     let image = work.draft.state();
     if !image.cluster.allows(Feature::TopicRestore) {
@@ -115,8 +115,8 @@ fn without(partition: u32, old: &Partition, broker: BrokerId) -> PartitionChange
     PartitionChange { partition, leader, isr: others(&old.isr), elr: others(&old.elr), ..PartitionChange::default() }
 }
 
-/// Gives up the data of deleted topics while a live broker that has some says that its disk is short of space, which it
-/// does before it refuses records. Topics that were deleted first go first. False: the budget is spent.
+/// Discards deleted topics, oldest first, while a live broker that stores them reports low disk space. Brokers report that before they
+/// start to refuse records. Returns false if the budget is spent.
 pub(super) fn make_room(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
     let is_alive =
@@ -132,7 +132,7 @@ pub(super) fn make_room(work: &mut Work<'_>) -> bool {
     let is_held = |t: &&Topic| t.partitions.iter().any(|p| p.replicas.iter().any(|b| short.contains(b)));
     let mut oldest: Vec<_> = image.topics.deleted().filter(|t| t.is_restorable()).filter(is_held).collect();
     oldest.sort_by_key(|t| (t.deleted_ms(), t.id));
-    // One topic may be enough, but thousands may be empty: twice as many each time.
+    // Discarding one topic may free enough, but there may also be thousands of empty ones, so the number doubles with each step.
     let count = (2 * work.sessions.progress.given_up).clamp(1, PURGES_MAX);
     let given_up: Vec<TopicId> = oldest.iter().take(count).map(|t| t.id).collect();
     let can_discard = image.cluster.allows(Feature::TopicRestore);
@@ -150,8 +150,7 @@ pub(super) fn make_room(work: &mut Work<'_>) -> bool {
     true
 }
 
-/// Purges topics that were deleted `delete.grace.ms` ago, even if the clock of some node is wrong. False: there are
-/// more.
+/// Purges topics that were deleted `delete.grace.ms` ago, even if the clock of some node is wrong. Returns false if there are more.
 pub(super) fn purge(work: &mut Work<'_>) -> bool {
     if work.now.mono < work.sessions.progress.purge_check_at || !work.sessions.has_all_changes(work.now.mono) {
         return true;

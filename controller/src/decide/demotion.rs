@@ -10,7 +10,7 @@ use protocol::metadata::brokers::{Broker, BrokerState};
 use protocol::metadata::record::{BrokerRef, Fact};
 use std::collections::BTreeSet;
 
-/// Demotes each broker that needs it. False: the budget is spent.
+/// Demotes each broker that needs it. Returns false if the budget is spent.
 ///
 /// * Brokers that are fenced or shutting down leave every ISR.
 /// * Brokers that have restarted leave each ISR and ELR for which they do not prove their data. Then they count as
@@ -35,7 +35,7 @@ pub(super) fn demote(work: &mut Work<'_>) -> bool {
     })
 }
 
-/// Acts on a complete restart proof. True: done, or there is none.
+/// Acts on a complete restart proof. Returns true when it has finished, or if there is none.
 fn finish_restart(work: &mut Work<'_>, broker: &Broker, lagging: &BTreeSet<BrokerId>) -> bool {
     let at = BrokerRef { broker: broker.id, epoch: broker.epoch };
     let complete = work.sessions.complete_proof(at).is_some();
@@ -50,7 +50,7 @@ fn finish_restart(work: &mut Work<'_>, broker: &Broker, lagging: &BTreeSet<Broke
     done
 }
 
-/// Takes a broker out of every ISR, and so of its leaderships. True: done.
+/// Takes a broker out of every ISR, and so of its leaderships. Returns true when it has finished.
 fn leave_isrs(work: &mut Work<'_>, broker: BrokerId, lagging: &BTreeSet<BrokerId>) -> bool {
     let image = work.draft.state();
     let in_sync = |after| image.topics.in_sync_replicas_on_after(broker, after);
@@ -62,7 +62,7 @@ fn leave_isrs(work: &mut Work<'_>, broker: BrokerId, lagging: &BTreeSet<BrokerId
     work.draft.state().topics.in_sync_replicas_on(broker).next().is_none()
 }
 
-/// Continues the scan over a broker's replicas. True: done, once for each registration and reason.
+/// Continues the scan over a broker's replicas. Returns true when it has finished, once for each registration and reason.
 fn scan_replicas(work: &mut Work<'_>, at: BrokerRef, reason: ScanReason, lagging: &BTreeSet<BrokerId>) -> bool {
     let position = work.sessions.progress.scan_of(at, reason);
     if position.done {

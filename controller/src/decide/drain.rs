@@ -41,7 +41,7 @@ pub(super) fn drain(work: &mut Work<'_>) {
     let (mut scans_left, from) = (DRAIN_SCAN_MAX, work.sessions.progress.drain.last);
     for broker in brokers.iter().filter(|b| from.is_none_or(|(at, _)| **b >= at)) {
         let after = from.filter(|(at, _)| at == broker).map(|(_, after)| after);
-        // One more than may be examined, to see whether the pass is complete.
+        // Fetch one more than the limit, to find out whether this pass is complete.
         let found: Vec<_> = image.topics.replicas_on_after(*broker, after).take(scans_left + 1).collect();
         for at in found {
             if moves_left == 0 || scans_left == 0 || work.budget.is_spent() {
@@ -75,7 +75,7 @@ fn next_move(
 ) -> Option<PartitionChange> {
     let (topic, old) = live(image, at)?;
     if old.is_moving() {
-        // Other moves come first. The drain's own move goes to another broker if the new one stays away.
+        // A move that somebody else began is left to finish. The drain's own move is redirected if its target broker stays away.
         let keeps_count = old.before_move().len() == old.target().len();
         let is_own = keeps_count && old.adding.len() == 1 && old.removing.contains(&broker);
         if !is_own || !old.adding.iter().all(|b| is_gone(image, sessions, now, *b)) {
@@ -134,7 +134,7 @@ impl<'i> Targets<'i> {
     }
 }
 
-/// Every drain of an image.
+/// The progress of every drain that is under way.
 pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Draining> {
     let targets = Targets::new(image);
     let (mut scans_left, mut names_left) = (DRAIN_COUNTED_MAX, MOVES_LISTED_MAX);

@@ -106,8 +106,8 @@ fn result(
     }
 }
 
-/// Elects leaders for leaderless partitions, if other brokers are active than at the last scan. Nothing else gives such
-/// a partition a candidate. False: the budget is spent.
+/// Elects leaders for leaderless partitions, if other brokers are active than at the last scan. Nothing else gives such a partition a
+/// candidate. Returns false if the budget is spent.
 pub(super) fn elect_leaderless(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
     let active: Vec<_> = image.brokers.iter().filter(|b| b.is_active()).map(|b| (b.id, b.epoch)).collect();

@@ -9,7 +9,7 @@ use protocol::ids::Millis;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::record::{BrokerRef, Fact};
 
-/// Fences brokers whose session has ended, or whose metadata went back.
+/// Fences brokers whose session has expired, or that reported an older batch than before.
 pub(super) fn fence_expired(work: &mut Work<'_>) {
     let now = work.now.mono;
     work.sessions.check_own_pause(now);

@@ -34,7 +34,7 @@ pub(super) fn current(image: &MetadataImage) -> Millis {
     number(image, LEASE_GRACE)
 }
 
-/// Keeps the grace time from before a config change if the change has lowered it.
+/// If a config change has lowered the grace time, records the old value, which brokers may still be using.
 pub(super) fn keep_larger(draft: &mut Draft<MetadataImage>, before: Millis) {
     let image = draft.state();
     let kept = number(image, LEASE_GRACE_LOWERED_FROM);
@@ -48,7 +48,7 @@ pub(super) fn keep_larger(draft: &mut Draft<MetadataImage>, before: Millis) {
     }));
 }
 
-/// The grace time was changed on this image: the wait begins again.
+/// Restarts the wait, because the grace time was changed on this image.
 pub(super) fn begin_again(sessions: &mut Sessions, image: BatchNo) {
     sessions.progress.grace = GraceProgress { decided_on: Some(image), since: None };
 }
@@ -62,8 +62,8 @@ pub(super) fn check_key(key: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Removes the old value when no broker can apply it any more: one lease and this grace time after the active
-/// controller first saw the change committed. False: the budget is spent.
+/// Removes the old value when no broker can apply it any more: one lease and this grace time after the active controller first saw the
+/// change committed. Returns false if the budget is spent.
 pub(super) fn end(work: &mut Work<'_>) -> bool {
     let now = work.now.mono;
     let image = work.draft.state();

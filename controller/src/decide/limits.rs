@@ -49,20 +49,20 @@ pub const PARTITIONS_NAMED_MAX: usize = 5;
 pub const ALTERATIONS_MAX: usize = 10_000;
 /// Commands in one batch: heartbeats wait while it is decided.
 pub const COMMANDS_MAX: usize = 1_000;
-/// Commands in one batch that may examine many partitions without writing anything, such as dry runs: no limit on bytes
-/// stops them, and heartbeats wait.
+/// Commands in one batch that may scan many partitions without writing anything, such as dry runs. The limit on a batch's bytes does not
+/// bound them, and heartbeats wait meanwhile.
 pub const UNWRITTEN_MAX: usize = 8;
 /// Partitions that one request may move.
 pub const MOVES_MAX: usize = 5_000;
-/// Moves under way at which the controller begins no others by itself: even with tiny partitions, 50 are enough to hide
-/// the round trips.
+/// The controller starts no moves of its own while this many are under way. Even with tiny partitions, 50 are enough to hide the round
+/// trips.
 pub const DRAIN_MOVES_MAX: usize = 50;
 /// Time between two checks for replicas on draining brokers: short, because a drain of many small partitions waits for
 /// it.
 pub const DRAIN_CHECK_MS: Millis = 100;
 /// Time until the next check if no replica on a draining broker could move.
 pub const DRAIN_BLOCKED_MS: Millis = 5_000;
-/// Silence of a broker after which a replica that it should copy goes to another one: longer than a restart.
+/// How long the target broker of a move may be silent before the move is redirected to another one: longer than a restart takes.
 pub const DRAIN_TURNED_MS: Millis = 60_000;
 /// Time between two checks of topics whose replication factor is being changed: each examines all of their partitions.
 pub const REPLICATION_CHECK_MS: Millis = 500;
@@ -88,11 +88,11 @@ pub const CONTROLLER_DOUBTED_MS: Millis = 500;
 pub const CONTROLLER_LAG_MAX: u64 = 1_000;
 /// Partitions named in one finding about the cluster's health.
 pub const HEALTH_NAMED_MAX: usize = 5;
-/// Difference between wall clocks that is still tolerated: far more than NTP leaves and than a report takes.
+/// Largest tolerated difference between wall clocks: far more than the error of NTP plus the delay of a report.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 10_000;
 /// Free bytes below which a disk counts as almost full, if they are also less than [`DISK_LOW_PERCENT`].
 pub const DISK_LOW_BYTES: u64 = 1 << 30;
 /// Free space in percent, so that a small empty disk does not count as almost full.
 pub const DISK_LOW_PERCENT: u64 = 10;
-/// Open file descriptors, in percent of those allowed, from which on there is a warning.
+/// Share of the allowed file descriptors, in percent, at which health starts to warn.
 pub const DESCRIPTORS_USED_PERCENT: u64 = 80;

@@ -26,7 +26,7 @@ pub(super) fn live(image: &MetadataImage, at: TopicPartition) -> Option<(&Topic,
     topic.partition(at.partition).map(|p| (topic, p))
 }
 
-/// The same, or a refusal.
+/// Like [`live`], with an error for a partition that does not exist.
 pub(super) fn live_partition(image: &MetadataImage, at: TopicPartition) -> Result<(&Topic, &Partition), ApiError> {
     let unknown = || ApiError::bad(ErrorCode::UnknownPartition, "partition", at, "a partition of a live topic");
     live(image, at).ok_or_else(unknown)

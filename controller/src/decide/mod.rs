@@ -69,7 +69,7 @@ pub fn decide(
 /// The decision of one kind of admin command. An `impl` for its request, in the file where it belongs, is all that a new kind needs in
 /// this crate.
 trait Decide: AdminRequest {
-    /// Refuses fields that have no meaning, whatever the image is. Comes before [`Decide::decide`].
+    /// Refuses fields that are invalid regardless of the image. Called before [`Decide::decide`].
     fn check_fields(&self) -> Result<(), ApiError> {
         Ok(())
     }
@@ -89,7 +89,7 @@ struct Deciding<'a> {
 
 macro_rules! dispatch {
     ($($name:ident($request:ident) -> $response:ident;)*) => {
-        /// Refuses a command with fields that have no meaning. The service does that before it queues the command.
+        /// Refuses a command with invalid fields. The service calls this before it queues the command.
         pub(crate) fn check_fields(command: &AdminCommand) -> Result<(), ApiError> {
             match command {
                 $(AdminCommand::$name(request) => Decide::check_fields(request),)*
@@ -109,8 +109,8 @@ macro_rules! dispatch {
 
 protocol::admin_commands!(dispatch);
 
-/// Decides on the draft or, if `only` validating, on a copy of it. Either way, [`position`] of the draft belongs into the
-/// response.
+/// Runs a decision on the draft, or on a copy of it if the request `only` validates. In both cases the response should carry the draft's
+/// [`position`].
 fn trial<T>(
     draft: &mut Draft<MetadataImage>,
     only: bool,

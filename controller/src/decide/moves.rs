@@ -58,7 +58,7 @@ fn paired(before: &[BrokerId], to: &[BrokerId], adding: &[BrokerId]) -> Vec<Brok
     pairs
 }
 
-/// Ends moves whose new replicas are in sync. False: the budget is spent.
+/// Ends moves whose new replicas are in sync. Returns false if the budget is spent.
 pub(super) fn finish(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
     let lagging = work.sessions.lagging(image, work.now.mono);
@@ -95,7 +95,7 @@ pub(super) fn moving(image: &MetadataImage) -> impl Iterator<Item = (&Topic, u32
     first.filter_map(move |at| live(image, at).map(|(topic, state)| (topic, at.partition, state)))
 }
 
-/// The same, and what each move waits for.
+/// The partitions that are moving, each with what its move is waiting for.
 pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Moving> {
     let described = moving(image).map(|(topic, number, state)| wire::Moving {
         topic: topic.name.clone(),

@@ -37,7 +37,7 @@ pub(super) fn factor_after_move(partition: &Partition) -> Option<u16> {
     partition.own_factor.map(|_| as_factor(count(partition)))
 }
 
-/// What a move has to name instead, if this partition cannot get `wanted` replicas.
+/// If this partition cannot get `wanted` replicas, says what is allowed instead, for the error message.
 pub(super) fn obstacle(image: &MetadataImage, topic: &Topic, old: &Partition, wanted: usize) -> Option<String> {
     let (has, least) = (old.before_move().len(), least(image, topic));
     let factor = usize::from(topic.replication_factor);
@@ -76,8 +76,8 @@ pub(super) fn push_move(
     push_changes(draft, vec![(at, change)]);
 }
 
-/// Lets the new number of replicas count for a partition whose move has just ended. This belongs in the same batch: the
-/// ISR was judged by the new rule.
+/// Makes the new number of replicas the factor of a partition whose move has just ended. This has to be in the same batch, because the ISR
+/// was checked against the new durability rule.
 pub(super) fn move_ended(work: &mut Work<'_>, at: TopicPartition) {
     let Some(partition) = work.draft.state().topics.partition(at) else { return };
     let (before, after) = (partition.own_factor, factor_after_move(partition));
@@ -89,8 +89,8 @@ pub(super) fn move_ended(work: &mut Work<'_>, at: TopicPartition) {
     }
 }
 
-/// For a topic in which nothing moves: if all its partitions have the same factor, makes that the topic's. Partitions
-/// then drop factors that equal the topic's. No partition's durability rule changes. False: the budget is spent.
+/// For a topic in which nothing moves: if all its partitions have the same factor, makes that the topic's. Partitions then drop factors
+/// that equal the topic's. No partition's durability rule changes. Returns false if the budget is spent.
 pub(super) fn settle(work: &mut Work<'_>, topic: &Topic) -> bool {
     let mut factors = topic.partitions.iter().map(|partition| topic.factor_of(partition));
     let common = factors.next().filter(|first| factors.all(|factor| factor == *first));

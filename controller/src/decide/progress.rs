@@ -22,11 +22,11 @@ pub(super) enum ScanReason {
 pub(super) struct ScanPosition {
     /// The last partition examined.
     pub(super) last: Option<TopicPartition>,
-    /// None is left behind it.
+    /// The scan has reached the end.
     pub(super) done: bool,
 }
 
-/// See the module's text. Times are monotonic, in ms.
+/// Times are monotonic, in ms.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ScanProgress {
     /// Scans of one broker's partitions, by broker and epoch.
@@ -41,7 +41,7 @@ pub(super) struct ScanProgress {
     pub(super) unclean_check_at: Millis,
     pub(super) purge_check_at: Millis,
     pub(super) room_check_at: Millis,
-    /// Deleted topics that the last check for disk room gave up; the next one gives up twice as many.
+    /// How many deleted topics the last check for disk space discarded. The next one discards twice as many.
     pub(super) given_up: usize,
     pub(super) drain: DrainProgress,
     pub(super) replication: ReplicationProgress,

@@ -108,7 +108,7 @@ fn describe_cancelled(image: &MetadataImage, topic: &Topic, new: &Partition, dra
     text
 }
 
-/// Refuses another number of replicas than the partition has or is getting, unless `may_change` and that is possible.
+/// Refuses a move that changes the number of replicas, unless `may_change` is set and the change is possible.
 fn check_count(
     image: &MetadataImage,
     topic: &Topic,

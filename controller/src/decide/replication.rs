@@ -35,8 +35,8 @@ pub(super) fn count(partition: &Partition) -> usize {
     partition.replicas.len().saturating_sub(partition.removing.len())
 }
 
-/// How many replicas every partition of the topic is to have. Fewer than the topic's factor are no goal: some are
-/// missing, because the topic was restored after brokers had been removed.
+/// How many replicas every partition of the topic should have. Never fewer than the topic's factor: a partition that has fewer is missing
+/// some, because the topic was restored after brokers had been removed.
 pub(super) fn goal(image: &MetadataImage, topic: &Topic) -> usize {
     let first = topic.partition(0).filter(|first| first.own_factor.is_none());
     first.map_or(0, count).max(usize::from(topic.replication_factor)).max(least(image, topic))
@@ -60,7 +60,7 @@ pub(super) fn least(image: &MetadataImage, topic: &Topic) -> usize {
     image.brokers.iter().filter(|b| is_open(image, b)).take(INTERNAL_REPLICAS_MAX as usize).count()
 }
 
-/// How many replicas this partition is to have, if it does not have as many.
+/// How many replicas this partition should have, or None if it has that many.
 pub(super) fn missing_goal(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<usize> {
     Some(goal_of(image, topic, partition, goal(image, topic))).filter(|goal| *goal != count(partition))
 }
@@ -117,7 +117,7 @@ fn alter(
     Ok(wire::AlterReplicationResponse { batch_no: 0, before: before.into(), total: to_u32(total), moves })
 }
 
-/// The moves to the replicas that the command names for each partition. Empty: it names none, or they are there.
+/// The moves to the replicas that the command names for each partition. Empty if it names none, or if the replicas are there already.
 fn assigned(
     image: &MetadataImage,
     id: TopicId,
@@ -163,7 +163,7 @@ fn check_rule(image: &MetadataImage, id: TopicId, wanted: u16) -> Result<(), Api
     }
     let least = least(image, topic);
     if usize::from(wanted) < least {
-        let limit = format!("at least {least}: without {}, no consumer group goes on", topic.name);
+        let limit = format!("at least {least}: consumer groups stop while {} is unavailable", topic.name);
         return Err(ApiError::bad(ErrorCode::InvalidReplication, "replicas", wanted, limit));
     }
     configs::check_rule(image, topic)
@@ -185,7 +185,7 @@ fn plan(draft: &mut Draft<MetadataImage>, id: TopicId, wanted: usize) -> (usize,
     (total, moves)
 }
 
-/// What a partition will get. None: its present move has to end first.
+/// The planned move of one partition, for the response. `change` is None if its current move has to end first.
 pub(super) fn listed(topic: &Topic, partition: u32, change: Option<&PartitionChange>) -> wire::MoveResult {
     let list = |of: fn(&PartitionChange) -> Option<&Vec<BrokerId>>| change.and_then(of).cloned().unwrap_or_default();
     let present = || topic.partition(partition).map(|old| old.replicas.clone()).unwrap_or_default();
@@ -233,8 +233,7 @@ fn unfinished(image: &MetadataImage) -> BTreeSet<TopicId> {
     image.topics.iter().filter(changes).map(|topic| topic.id).collect()
 }
 
-/// Begins as many moves of one topic as possible. True: every partition has its replicas, and the topic has the new
-/// factor.
+/// Begins as many moves of one topic as possible. Returns true if every partition has its replicas, and the topic has the new factor.
 fn change_topic(work: &mut Work<'_>, id: TopicId, moves_left: &mut usize) -> bool {
     let Some(topic) = work.draft.state().topics.get(id).filter(|t| t.is_live()).cloned() else { return true };
     let (goal, mut done) = (goal(work.draft.state(), &topic), true);
@@ -320,9 +319,9 @@ fn next_to_join(image: &MetadataImage, number: u32, others: &[BrokerId]) -> Opti
     replacement(candidates.map(|b| (b, image.topics.replica_count_on(b.id))), &localities(image, others), number)
 }
 
-/// The replica to remove: if possible not the leader, not one that holds every committed record, from where the most
-/// others are, and from the broker with the most replicas. The others must cover the data centres that the durability
-/// rule asks for.
+/// Chooses the replica to remove. It avoids the leader and replicas that hold every committed record, and then prefers the location with
+/// the most other replicas, and the broker with the most replicas overall. The remaining replicas must cover the data centres that the
+/// durability rule asks for.
 fn next_to_leave(
     image: &MetadataImage,
     topic: &Topic,
@@ -341,7 +340,7 @@ fn next_to_leave(
         let same_dc = near(|a, b| a.data_centre() == b.data_centre());
         let holds_all = old.isr.contains(b) || old.elr.contains(b);
         let spread = (Reverse(same_dc), Reverse(near(|a, b| a == b)), Reverse(image.topics.replica_count_on(*b)));
-        // All else being equal, one of the last in preference order, and another one in each partition.
+        // Break ties towards the end of the preference order, and differently for each partition.
         let last = members.iter().position(|m| m == b).map(|at| Reverse((at + number as usize) % members.len()));
         (old.leader == Some(*b), holds_all, spread, last)
     };

@@ -29,7 +29,6 @@ pub enum HeartbeatDecision {
     Silent,
     /// Send this.
     Answer {
-        /// The answer.
         answer: HeartbeatAnswer,
         /// Also queue [`super::command::Command::Heartbeat`]: the broker asks for something that needs a batch.
         submit: bool,
@@ -44,7 +43,6 @@ pub(super) struct RestartProof {
     pub(super) complete: bool,
 }
 
-/// See the module's text.
 #[derive(Debug, Clone, Default)]
 pub struct Sessions {
     timers: Timers,
@@ -56,16 +54,16 @@ pub struct Sessions {
     contacts: BTreeMap<BrokerId, Contact>,
     /// Registrations in the batch that is being written, each with the contact that it replaced.
     registering: BTreeMap<BrokerId, (BrokerEpoch, Option<Contact>)>,
-    /// Registrations that this batch fences. Their heartbeats get no answer.
+    /// Registrations that the batch being written fences. Their heartbeats get no answer.
     fencing: BTreeSet<(BrokerId, BrokerEpoch)>,
-    /// Leaders from which it takes a partition, with its number. They renew their lease only by applying it. That holds
-    /// until this controller has applied it, since others may know earlier that it is committed.
+    /// Leaders that lose a partition in the batch being written, with the number of that batch. They can renew their lease only by applying
+    /// it. An entry stays until this controller has applied the batch, since other nodes may learn earlier that it is committed.
     deposing: BTreeMap<BrokerId, BatchNo>,
     /// The image with which this controller took over.
     base: BatchNo,
-    /// A broker has confirmed the history up to there.
+    /// A broker has confirmed that its history matches this controller's up to `base`.
     is_confirmed: bool,
-    /// The takeover that counts for that, and the highest broker epoch given out before it.
+    /// The time of the takeover, and the highest broker epoch given out before it. Only brokers up to that epoch can confirm the history.
     independent_before: Option<(Millis, BrokerEpoch)>,
     /// The batch in which each broker was last registered or fenced, if this controller has decided it.
     fenced_in: BTreeMap<BrokerId, BatchNo>,
@@ -94,8 +92,8 @@ impl Sessions {
     pub fn takeover(&mut self, image: &MetadataImage, now: Millis) {
         self.forget_commands();
         (self.base, self.is_confirmed) = (image.batch_no, false);
-        // It may have been active until a moment ago, before a batch failed. Brokers that it registered then count no
-        // more than later ones.
+        // This controller may have been active a moment ago, until a batch failed. Brokers that it registered then cannot confirm its
+        // history, any more than those that register later.
         if self.independent_before.is_none_or(|(at, _)| now.saturating_sub(at) >= self.timers.session_timeout_ms) {
             self.independent_before = Some((now, image.cluster.last_broker_epoch));
         }
@@ -132,8 +130,8 @@ impl Sessions {
         self.deposing.clear();
     }
 
-    /// Forgets registrations that may never commit. Compared with them, heartbeats of the committed registration would
-    /// be outdated. If one commits after all, its first heartbeat makes a new contact.
+    /// Forgets registrations that may never commit, because they would make heartbeats of the committed registration look outdated. If one
+    /// commits after all, its first heartbeat creates a new contact.
     fn forget_registrations(&mut self) {
         for (broker, (epoch, replaced)) in std::mem::take(&mut self.registering) {
             if self.contact(broker, epoch).is_some() {
@@ -170,7 +168,7 @@ impl Sessions {
         self.contacts.get(&broker).filter(|c| c.epoch == epoch)
     }
 
-    /// Records a heartbeat. False: it does not count, because a later registration or stream has replaced its own.
+    /// Records a heartbeat. Returns false if it does not count, because a later registration or stream has replaced its own.
     pub fn on_heartbeat(&mut self, image: &MetadataImage, heartbeat: &Heartbeat, now: Millis) -> bool {
         self.check_own_pause(now);
         if self.contacts.len() >= BROKERS_MAX {
@@ -248,13 +246,13 @@ impl Sessions {
         self.yet_to_apply(image, free).iter().all(|other| *other == broker.id)
     }
 
-    /// Brokers that take part and are not known to have applied this batch.
+    /// Unfenced brokers that are not known to have applied this batch.
     pub fn yet_to_apply(&self, image: &MetadataImage, batch_no: BatchNo) -> Vec<BrokerId> {
         let has = |b: &Broker| self.contact(b.id, b.epoch).is_some_and(|c| c.applied >= batch_no);
         image.brokers.iter().filter(|b| !b.is_fenced() && !has(b)).map(|b| b.id).collect()
     }
 
-    /// A heartbeat stream broke. If another one has replaced it, that means nothing.
+    /// Records that a heartbeat stream broke. Ignored if a newer stream has replaced it.
     pub fn on_reset(&mut self, broker: BrokerId, stream: u64) {
         if let Some(contact) = self.contacts.get_mut(&broker).filter(|c| c.stream == stream) {
             contact.reset = true;
@@ -271,7 +269,7 @@ impl Sessions {
         }
     }
 
-    /// Another node's wall clock shows this time, in ms since 1970. 0: it does not say.
+    /// Records another node's wall clock, in ms since 1970. 0 means that it was not reported.
     pub fn on_clock(&mut self, owner: ClockOwner, wall: Millis, now: Millis) {
         self.clocks.set(owner, wall, now);
     }
@@ -355,8 +353,8 @@ impl Sessions {
         self.contacts.get(&broker).map(|c| c.last).max(self.active_since)
     }
 
-    /// After a pause of its own of more than a lease, this controller listens for one lease before it fences anybody:
-    /// it may have missed heartbeats.
+    /// If this controller was itself paused for more than a lease, it may have missed heartbeats. It then listens for one lease before it
+    /// fences anybody.
     pub(super) fn check_own_pause(&mut self, now: Millis) {
         if now.saturating_sub(self.last_awake) > self.timers.lease_ms {
             self.fences_from = self.fences_from.max(now + self.timers.lease_ms);

@@ -117,7 +117,7 @@ fn counts(request: &wire::CreateTopicRequest, named: Option<&[Vec<BrokerId>]>) -
     let given = (request.partitions, request.replicas);
     let Some(named) = named else { return Ok(given) };
     if given != (0, 0) {
-        let limit = "no numbers of partitions and replicas beside them";
+        let limit = "either assignments, or numbers of partitions and replicas, but not both";
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "assignments", counted(named.len(), "partition"), limit));
     }
     Ok((to_u32(named.len()), to_u32(named.first().map_or(0, Vec::len))))
@@ -140,7 +140,7 @@ fn named_replicas(
         } else if replicas.iter().collect::<BTreeSet<_>>().len() != count {
             "each broker once".to_owned()
         } else if let Some(other) = replicas.iter().find(is_refused) {
-            format!("registered brokers that take replicas; broker {other} is none")
+            format!("registered brokers that take replicas; broker {other} is not one of them")
         } else {
             return Ok(replicas);
         };
@@ -231,7 +231,7 @@ fn check_writable(image: &MetadataImage, topic: &Topic, first: u32) -> Result<()
     Err(ApiError { message, ..ApiError::bad(ErrorCode::InvalidReplication, "replicas", replicas, limit) })
 }
 
-/// Whether the broker is active and gets new replicas.
+/// Whether the broker is active and accepts new replicas.
 pub(super) fn takes_replicas(image: &MetadataImage, broker: &Broker) -> bool {
     broker.is_active() && is_open(image, broker)
 }
@@ -241,7 +241,7 @@ pub(super) fn is_open(image: &MetadataImage, broker: &Broker) -> bool {
     image.placement(broker.id) == Placement::Open
 }
 
-/// Active brokers, and the others, too, if those are fewer than `replicas`.
+/// The brokers on which replicas may be placed: the active ones, and the inactive ones too if fewer than `replicas` are active.
 fn candidates(image: &MetadataImage, topic: &Topic, replicas: usize) -> Vec<Candidate> {
     let mut in_topic: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
     for partition in topic.partitions.iter() {

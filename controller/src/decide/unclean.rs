@@ -20,7 +20,8 @@ use protocol::metadata::topics::Partition;
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 
-/// Records what a broker holds of leaderless partitions. It repeats reports that come too early or too late.
+/// Records a broker's log ends for leaderless partitions. A report that comes too early or too late can be ignored, because the broker
+/// repeats it.
 pub(super) fn report(
     image: &MetadataImage,
     sessions: &mut Sessions,
@@ -44,7 +45,7 @@ fn reported(sessions: &Sessions, at: TopicPartition, state: &Partition, broker: 
     (end.leader_epoch == state.leader_epoch).then_some(*end)
 }
 
-/// Elects a leader for one partition. If there is one that holds every committed record after all, it is taken.
+/// Elects a leader for one partition. If some replica turns out to hold every committed record, the election is a clean one.
 pub(super) fn elect(
     draft: &mut Draft<MetadataImage>,
     sessions: &Sessions,
@@ -159,7 +160,7 @@ fn waits(
     old.replicas.iter().filter_map(left).collect()
 }
 
-/// Every replica of a partition without a leader, with what it has reported. Nobody reports while there is one.
+/// Every replica of a leaderless partition, with what it has reported. Replicas do not report while the partition has a leader.
 pub(super) fn survivors(image: &MetadataImage, sessions: &Sessions, at: TopicPartition) -> Vec<wire::Survivor> {
     let Some((_, partition)) = live(image, at).filter(|(_, p)| p.leader.is_none()) else { return Vec::new() };
     let survivor = |broker: &BrokerId| {
@@ -176,7 +177,7 @@ pub(super) fn survivors(image: &MetadataImage, sessions: &Sessions, at: TopicPar
     partition.replicas.iter().map(survivor).collect()
 }
 
-/// Elects leaders where `unclean.recovery.policy` is `longest`. False: the budget is spent.
+/// Elects leaders where `unclean.recovery.policy` is `longest`. Returns false if the budget is spent.
 pub(super) fn elect_by_policy(work: &mut Work<'_>) -> bool {
     if work.now.mono < work.sessions.progress.unclean_check_at {
         return true;

@@ -53,7 +53,10 @@ impl DeciderHandle {
         match tokio::time::timeout(REQUEST_DEADLINE, outcome).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(ApiError::new(ErrorCode::OutcomeUnknown, "the controller is stopping")),
-            Err(_) => Err(ApiError::new(ErrorCode::Timeout, format!("no verdict within {REQUEST_DEADLINE:?}"))),
+            Err(_) => Err(ApiError::new(
+                ErrorCode::Timeout,
+                format!("the command was not decided within {REQUEST_DEADLINE:?}"),
+            )),
         }
     }
 

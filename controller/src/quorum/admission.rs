@@ -108,7 +108,7 @@ pub(super) fn snapshot(head: &SnapshotHead, batch_no: BatchNo, local: &Local) ->
     Ok(())
 }
 
-/// What an append covers. Its answer is checked against it.
+/// The entries of an append request that was sent, against which its answer is checked.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Asked {
     pub(super) me: VoterId,
@@ -146,8 +146,8 @@ pub(super) fn voted(answer: &VoteResponse<TypeConfig>, me: VoterId, term: u64) -
     id_within("answer.last_log_id", answer.last_log_id.as_ref(), RAFT_TERM_MAX)
 }
 
-/// Checks the vote that a peer answered with to a request in `term`. It may be for this node, `me`, but not in a later term. (That can
-/// happen after an old request, but nobody waits for the answer then.)
+/// Checks the vote in a peer's answer to a request of `term`. A vote for this node, `me`, must not be of a later term. (That can happen
+/// with an old request, but then nobody is waiting for the answer.)
 pub(super) fn another_vote(field: &'static str, vote: &Vote, me: VoterId, term: u64) -> Admitted {
     if term_of(field, vote)? > term && vote.leader_id.voted_for == me {
         return refuse(field, vote, format!("a vote for another, or in a term up to {term}"));

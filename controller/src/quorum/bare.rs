@@ -26,9 +26,7 @@ use uuid::Uuid;
 /// Term and index of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct At {
-    /// Index.
     pub index: u64,
-    /// Term.
     pub term: u64,
 }
 

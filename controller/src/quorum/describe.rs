@@ -51,7 +51,7 @@ fn wire(stage: Stage) -> MemberStage {
 }
 
 impl Quorum {
-    /// From here on this member's description says which of these certificates expire soon.
+    /// Includes in this member's description which of these certificates expire soon.
     pub(crate) fn report_expiry_of(&self, certificates: &Arc<Credentials>) {
         self.certificates.get_or_init(|| Arc::clone(certificates));
     }

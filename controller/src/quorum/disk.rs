@@ -173,7 +173,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Hides all entries up to `upto`; [`Disk::head_job`] removes them. False: the log ends before `upto`, and has to be reset.
+    /// Hides all entries up to `upto`; [`Disk::head_job`] removes them. Returns false if the log ends before `upto`, and has to be reset.
     pub(super) fn hide(&mut self, upto: LogId) -> bool {
         if upto.index >= self.log.end_offset() {
             return false;

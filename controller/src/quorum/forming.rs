@@ -66,7 +66,7 @@ impl ProgressLog {
     }
 }
 
-/// Asks the other first voters until this one may vote. False: it never may.
+/// Asks the other first voters until this one may vote. Returns false if it never may.
 async fn form(quorum: &Weak<Quorum>, others: &[VoterSpec], halt: &Halt) -> bool {
     let mut progress = ProgressLog { begun: Instant::now(), last: None };
     let mut confirms = false;
@@ -102,8 +102,8 @@ async fn form(quorum: &Weak<Quorum>, others: &[VoterSpec], halt: &Halt) -> bool 
     }
 }
 
-/// Forms a new cluster with the other first voters and starts Raft in it. Each voter has its turn to do that, in the order of their ids,
-/// and does nothing if another has done it before.
+/// Forms a new cluster with the other first voters and initialises Raft. The voters take turns in the order of their ids, and each does
+/// nothing if an earlier one has succeeded.
 pub(super) async fn begin(quorum: Weak<Quorum>, first: Vec<VoterSpec>, halt: Halt) {
     let Some((me, timers, started)) = quorum.upgrade().map(|q| (q.me, q.timers, q.started)) else { return };
     let others: Vec<_> = first.iter().filter(|spec| spec.voter != me).cloned().collect();
@@ -123,6 +123,6 @@ pub(super) async fn begin(quorum: Weak<Quorum>, first: Vec<VoterSpec>, halt: Hal
     }
     match raft.initialize(members).await {
         Ok(()) => tracing::info!("the cluster begins with the formatted voters"),
-        Err(error) => tracing::info!(%error, "the formatted voter set was not needed"),
+        Err(error) => tracing::info!(%error, "this controller did not have to initialise the quorum"),
     }
 }

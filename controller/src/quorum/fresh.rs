@@ -1,6 +1,6 @@
-//! How long ago a majority acknowledged this leader: until the minimum election timeout has passed since, nobody else can lead. That ends
-//! at once with a new term, with a hand-over (it tells the voters to forget the leader's lease), and when the machine was suspended. Raft
-//! counts on CLOCK_MONOTONIC, which stands still in suspend; comparing it with CLOCK_BOOTTIME shows the gap.
+//! Tracks how long ago a majority acknowledged this leader. Until the minimum election timeout has passed since then, no other node can
+//! lead. This guarantee ends at once with a new term, with a hand-over (which tells the voters to forget the leader's lease), and when the
+//! machine is suspended. Raft uses CLOCK_MONOTONIC, which stands still during a suspend; comparing it with CLOCK_BOOTTIME reveals the gap.
 
 use super::types::{TypeConfig, VoterId};
 use crate::limits::SUSPEND_TOLERANCE;
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use transport::clock;
 
-/// What may end a leader's certainty at once.
+/// Tracks the events that end a leader's lease early: a hand-over, or a suspend of the machine.
 pub(super) struct Freshness {
     awake: Mutex<Awake>,
     /// Term in which this node hands its leadership over; 0 = none.
@@ -82,7 +82,7 @@ impl Clocks {
 /// Since when the machine has not been suspended, as far as the two clocks show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Awake {
-    /// CLOCK_BOOTTIME minus CLOCK_MONOTONIC, at least, at `since`.
+    /// A lower bound of CLOCK_BOOTTIME minus CLOCK_MONOTONIC, measured at `since`.
     ahead: Duration,
     /// CLOCK_MONOTONIC at the start or after the last suspend.
     since: Duration,

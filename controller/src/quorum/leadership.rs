@@ -104,7 +104,7 @@ impl Quorum {
         }
     }
 
-    /// Measures free space and takes the reserve if there is enough. Returns whether the disk is nearly full.
+    /// Measures free space, and creates the reserve file if there is room for it. Returns whether the disk is nearly full.
     fn check_disk(&self, storage: &dyn Storage, reserve: &Reserve, dir: &Path) -> bool {
         let free = storage.free_space(dir);
         if let (Ok(free), Ok(total)) = (&free, storage.total_space(dir)) {
@@ -118,14 +118,15 @@ impl Quorum {
             && free.as_ref().is_ok_and(|free| *free >= 2 * DISK_FLOOR_BYTES)
             && let Err(error) = reserve.hold()
         {
-            tracing::warn!(%error, "the reserve cannot be taken");
+            tracing::warn!(%error, "the file that reserves disk space cannot be created");
         }
         full
     }
 }
 
-/// Lets this member stand for election once its first maximum election timeout has passed, and while its disk has room. Deleting topics
-/// on full disks needs a leader, too: if there has been none for a while, no voter has room, and this one stands all the same.
+/// Lets this member stand for election once its first maximum election timeout has passed, and as long as its disk has room. If there has
+/// been no leader for a while, all disks are presumably full. The member then stands anyway, because deleting topics to free space needs a
+/// leader.
 pub(super) async fn stand(quorum: Weak<Quorum>, storage: Arc<dyn Storage>, reserve: Arc<Reserve>, dir: PathBuf) {
     let mut checks = tokio::time::interval(DISK_CHECK);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);

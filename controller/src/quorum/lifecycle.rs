@@ -44,7 +44,7 @@ pub struct QuorumConfig {
     pub segment_bytes: u64,
     /// Time between two checks of everything on the disk.
     pub scrub_every: Duration,
-    /// Addresses of voters that have moved. They come before those in the membership.
+    /// Addresses of voters that have moved. They override those in the membership.
     pub addresses: BTreeMap<VoterId, VoterNode>,
     /// The voters that the cluster was formatted with. If they include this one, it forms the cluster with them. If they name its
     /// controller id with another directory, it replaces that disk. Otherwise it waits to be added.

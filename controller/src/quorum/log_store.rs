@@ -27,7 +27,7 @@ type Work = Box<dyn FnOnce(&Flusher) -> io::Result<()> + Send>;
 enum Job {
     /// Entries were appended. Call this when they are durable.
     Appended(IOFlushed),
-    /// Other work, and who waits for it.
+    /// Other work, with the channel for its result if a caller is waiting.
     Run(Work, Option<Done>),
 }
 
@@ -80,7 +80,7 @@ impl LogStore {
         self.jobs.send(job).await.map_err(|_| io::Error::other("the flush thread ended"))
     }
 
-    /// False: the disk is full, and nothing has changed.
+    /// Returns false, and changes nothing, if the disk is full.
     fn append_one(&self, entry: &Entry) -> io::Result<bool> {
         self.flusher.with(|disk| match disk.append(entry) {
             Err(error) if error.shortage().is_some() => {
@@ -128,7 +128,7 @@ impl Flusher {
         }
     }
 
-    /// Does one sync for all waiting appends, and the job after them. False: the thread ends.
+    /// Does one sync for all waiting appends, and the job after them. Returns false if the thread ends.
     fn turn(&self, job: Job, queue: &mut mpsc::Receiver<Job>) -> bool {
         let mut appended = Vec::new();
         let mut next = Some(job);
@@ -217,7 +217,7 @@ impl Flusher {
         std::thread::sleep(DISK_CHECK);
     }
 
-    /// False: a resource was missing, and a new job has to be made.
+    /// Returns false if a resource such as disk space was missing. The caller then has to create a new job.
     fn run_job(&self, job: FlushJob) -> io::Result<bool> {
         let begun = std::time::Instant::now();
         let done = match job.run() {

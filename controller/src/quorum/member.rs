@@ -128,8 +128,9 @@ impl Quorum {
         *heard = (*heard).max(Some(arrived));
     }
 
-    /// Leads with the timers for `rtt_ms`, the smallest `max.inter.dc.rtt.ms` of any member, if it is below this node's own. That member
-    /// waits least for a silent leader, so the leader has to send heartbeats as often, and trust its leadership as briefly, as it expects.
+    /// Uses the timers for `rtt_ms`, the smallest `max.inter.dc.rtt.ms` of any member, while leading, if that is below this node's own
+    /// value. The member with the smallest value has the shortest election timeout, so the leader has to send heartbeats often enough for
+    /// it, and must not rely on its lease for longer.
     pub fn use_least_rtt(&self, rtt_ms: Millis) {
         self.least_rtt_ms.store(rtt_ms.min(self.timers.rtt_ms), Ordering::SeqCst);
     }
@@ -151,7 +152,6 @@ impl Quorum {
         self.quorum_ack_age(term).is_some_and(|age| age < Duration::from_millis(self.timers_to_lead().election_min_ms))
     }
 
-    /// The state now.
     pub fn status(&self) -> QuorumStatus {
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched().clone();

@@ -39,7 +39,7 @@ use tokio_stream::wrappers::ReceiverStream;
 pub(super) struct Factory {
     pub(super) me: VoterId,
     pub(super) transport: Arc<dyn Transport>,
-    /// Addresses from the configuration. They come before those in the membership.
+    /// Addresses from the configuration. They override those in the membership.
     pub(super) addresses: BTreeMap<VoterId, VoterNode>,
 }
 
@@ -54,13 +54,13 @@ impl Factory {
         Client { me: self.me, peer, transport, heartbeats: Mutex::default() }
     }
 
-    /// Whoever has the controller id of `known`: its disk may have been replaced.
+    /// Addresses whichever node has the controller id of `known`, even if its disk was replaced.
     pub(super) fn anyone(&self, known: &VoterSpec) -> VoterSpec {
         let node = self.addresses.get(&known.voter).unwrap_or(&known.node).clone();
         VoterSpec { voter: VoterId { directory: uuid::Uuid::nil(), ..known.voter }, node }
     }
 
-    /// Asks a member what Raft itself does not ask. Such requests and answers are Protobuf.
+    /// Sends a member a request that is not part of Raft. Such requests and their answers are Protobuf.
     pub(super) async fn ask<A: Message + Default>(
         &self,
         voter: VoterId,
@@ -371,9 +371,9 @@ where
                     return None;
                 }
             }
-            // openraft takes an answer for the answer to a later request without entries, too, and would believe that the follower has
-            // heard that one. So no request is accepted while entries are under way, and when a commit notice is accepted, the answers to
-            // earlier ones are hidden.
+            // openraft would treat an answer as also acknowledging a later request without entries, and believe that the follower has
+            // received that one. So no request is accepted while entries are in flight, and when a commit notice is accepted, the answers
+            // to earlier ones are hidden.
             let entries_under_way = this.deadlines.iter().any(|(_, _, asked)| asked.prev != asked.last);
             let may_send = this.input.is_some() && !entries_under_way && this.deadlines.len() < APPENDS_IN_FLIGHT;
             let oldest = this.deadlines.front().copied();

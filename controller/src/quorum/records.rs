@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What the log should hold.
+/// What the log is expected to contain, so that lost entries can be told from purged ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Marker {
     /// Entries up to this one may be gone.
@@ -31,8 +31,8 @@ struct Held {
 pub(super) struct Records {
     vote: StateFile,
     marker: StateFile,
-    /// Lies next to the directory and says that entries were durable in it: if the directory is emptied, this voter must not vote as
-    /// if it were new.
+    /// A file outside the Raft directory which records that entries were once durable there. If the directory is emptied, it keeps this
+    /// voter from voting as if it were new.
     log_began: StateFile,
     held: Mutex<Held>,
 }

@@ -103,7 +103,7 @@ pub(crate) fn is_untouched(storage: &Arc<dyn Storage>, dir: &Path) -> Result<boo
     Ok(Records::open(storage, dir)?.vote().is_some_and(|vote| vote.leader_id.term == FIRST))
 }
 
-/// Leaves the vote that a start of the controller would leave.
+/// Writes the vote that starting the controller would write.
 #[cfg(test)]
 pub(crate) fn lead_again(storage: &Arc<dyn Storage>, dir: &Path, me: super::types::VoterId) -> Result<(), LogError> {
     Records::open(storage, dir)?.save_vote(&Vote::new(FIRST + 1, me))

@@ -49,7 +49,8 @@ impl Quorum {
             Some(known) if known.voter == newcomer.voter => return answer(JoinOutcome::Votes, ""),
             Some(known) => known,
             None => {
-                let reason = format!("controller {id} is no voter of this cluster: add it with `seawall quorum add`");
+                let reason =
+                    format!("controller {id} is not a voter of this cluster: add it with `seawall quorum add`");
                 return answer(JoinOutcome::Refused, reason);
             }
         };

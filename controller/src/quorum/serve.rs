@@ -65,7 +65,7 @@ impl Quorum {
         Err(ServeError::AnotherDirectory { id: from.id, known, given: from.directory })
     }
 
-    /// Refuses everything of Raft while this disk may lack what this voter has acknowledged.
+    /// Refuses all Raft messages while this disk may lack entries that this voter has acknowledged.
     fn check_takes_part(&self) -> Result<(), ServeError> {
         if self.state.takes_part() { Ok(()) } else { Err(ServeError::NotVoting) }
     }
@@ -176,7 +176,7 @@ impl Quorum {
         let head: SnapshotHead = decode(head)?;
         let data = ImageBytes(data);
         let checked = data.clone();
-        // Up to a GiB: not on a thread that answers heartbeats.
+        // A snapshot can be as large as 1 GiB, so it must not be decoded on a thread that answers heartbeats.
         let decoded = transport::machine::blocking(move || checked.decode().map(|image| image.batch_no))
             .await
             .map_err(stopped)?;

@@ -203,7 +203,7 @@ pub(super) fn name_of(last: Option<LogId>) -> String {
     }
 }
 
-/// Without room or file descriptors the call may be repeated: the snapshot before is still valid.
+/// If disk space or file descriptors ran out, the call may be repeated, since the previous snapshot is still valid.
 fn io_error(path: &Path, call: &'static str) -> impl FnOnce(io::Error) -> LogError {
     LogError::room(call, path, 0)
 }

@@ -100,7 +100,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: ImageBytes) -> io::Result<()> {
-        // It may have a GiB: not on the thread that answers heartbeats.
+        // A snapshot can be as large as 1 GiB, so it must not be decoded on the thread that answers heartbeats.
         let decoding = data.clone();
         let image = transport::machine::blocking(move || decoding.decode()).await;
         let image = image.map_err(|e| self.halt.now(&format!("snapshot decoder: {e}")))?;

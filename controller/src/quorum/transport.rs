@@ -34,9 +34,9 @@ pub enum Call {
     /// A question whether a vote would be granted.
     PreVote,
     TransferLeader,
-    /// A question whether it would take leadership over. Request and answer are empty; a refusal means no.
+    /// Asks whether the peer would take over leadership. Request and answer are empty; a refusal means no.
     WouldLead,
-    /// A question for its description of itself. The request is empty; see `describe` for the answer.
+    /// Asks the peer to describe itself. The request is empty; see `describe` for the answer.
     Describe,
     /// A request to vote with a new disk; see `rejoin`.
     Join,

@@ -66,7 +66,6 @@ impl fmt::Display for VoterNode {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredVoterSpec", into = "StoredVoterSpec")]
 pub struct VoterSpec {
-    /// Identity.
     pub voter: VoterId,
     /// Address and locality.
     pub node: VoterNode,
@@ -120,19 +119,9 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lead {
     /// This node.
-    Me {
-        /// Raft term.
-        term: u64,
-    },
+    Me { term: u64 },
     /// Another one.
-    Other {
-        /// Raft term.
-        term: u64,
-        /// Which voter.
-        voter: VoterId,
-        /// Where it is.
-        node: VoterNode,
-    },
+    Other { term: u64, voter: VoterId, node: VoterNode },
     /// Nobody known.
     Nobody,
 }

@@ -39,7 +39,7 @@ impl VoterState {
             Some(b"forming") => Stage::Forming,
             Some(b"voting") => Stage::Voting,
             Some(other) => {
-                return Err(Damage::new(file.path(), 0, format!("{other:?} is no stage of a voter")).into());
+                return Err(Damage::new(file.path(), 0, format!("{other:?} is not a valid stage of a voter")).into());
             }
         };
         let stage = if has_state && is_first { Stage::Voting } else { saved };
@@ -55,7 +55,7 @@ impl VoterState {
         !self.is_first || self.stage() == Stage::Voting
     }
 
-    /// Moves on to `stage`, durable on return. False: the disk failed, and the controller halts.
+    /// Moves on to `stage`, durable on return. Returns false if the disk failed, and the controller halts.
     pub(super) async fn reach(self: &Arc<Self>, stage: Stage, halt: &Halt) -> bool {
         let state = Arc::clone(self);
         let saved = transport::machine::blocking(move || state.save(stage)).await;

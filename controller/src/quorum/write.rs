@@ -21,7 +21,7 @@ pub enum WriteError {
     /// It was not appended: this controller's disk is nearly full.
     #[error("the controller's disk has less than {DISK_FLOOR_BYTES} bytes of room: free some, nothing was written")]
     DiskFull,
-    /// It may be committed, or may be later.
+    /// The batch may have been committed, or may still be committed later.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
 }
@@ -39,7 +39,7 @@ impl Quorum {
         self.write_on_full_disk(term, batch).await
     }
 
-    /// The same on a disk that is nearly full, for a batch that frees space.
+    /// Like [`Self::write`], but allowed on a nearly full disk. For batches that free space.
     pub async fn write_on_full_disk(&self, term: u64, batch: Bytes) -> Result<Verdict, WriteError> {
         let limit = Duration::from_millis(self.timers.write_deadline_ms(batch.len()));
         let limit = limit.max(deadline_for(WRITE_DEADLINE_BASE, batch.len()));
@@ -50,12 +50,13 @@ impl Quorum {
                 Ok(Ok(None)) if Instant::now() + LEASE_RETRY < deadline => tokio::time::sleep(LEASE_RETRY).await,
                 Ok(Ok(None)) => return Err(WriteError::NotLeader { term }),
                 Ok(Err(error)) => return Err(error),
-                Err(_) => return Err(WriteError::Unknown(format!("no verdict within {limit:?}"))),
+                Err(_) => return Err(WriteError::Unknown(format!("the batch was not applied within {limit:?}"))),
             }
         }
     }
 
-    /// None: the leader has no valid lease, and has refused the write before it appended it. It may be repeated while the term lasts.
+    /// Returns None if the leader had no valid lease and refused the write before appending it. The write may then be repeated in the same
+    /// term.
     async fn write_once(&self, term: u64, batch: Bytes) -> Result<Option<Verdict>, WriteError> {
         let (responder, answer) = ProgressResponder::complete_only();
         self.raft

@@ -157,7 +157,7 @@ impl Admin for AdminService {
     async fn describe_cluster(&self, _: Request<DescribeClusterRequest>) -> Answer<DescribeClusterResponse> {
         self.0.readable()?;
         let (image, counts) = self.0.walks.census.of(&self.0.feed, admin_wire::census).await?;
-        // Again: counting takes a while, and the response must not be older than the question.
+        // Check leadership again: counting takes a while, and another controller may have become active meanwhile.
         self.0.readable()?;
         let sessions = self.0.decider.sessions().lock().clone();
         let now = transport::clock::now();

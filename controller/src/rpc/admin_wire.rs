@@ -90,7 +90,7 @@ pub(super) fn config_values(image: &MetadataImage, resource: ConfigResource) -> 
     configs::SCHEMA.iter().filter(|d| d.allowed_on(resource)).map(value).collect()
 }
 
-/// The same for a consumer group.
+/// Like [`config_values`], for a consumer group.
 pub(super) fn group_config_values(image: &MetadataImage, group: &str) -> Vec<wire::ConfigValue> {
     let value = |d: &Definition| {
         let own = image.group_configs.get(group, d.key).map(|value| (value, "group"));

@@ -45,7 +45,7 @@ impl Context {
         }
     }
 
-    /// Has a command decided. Adds the active controller's address to a refusal because another one is active.
+    /// Submits a command to the decider. If another controller is active, the error carries its address.
     pub(super) async fn ask(&self, command: Command) -> Result<Reply, ApiError> {
         self.decider.ask(command).await.map_err(|e| self.with_hint(e))
     }
@@ -231,13 +231,13 @@ impl Heartbeats {
                 }
                 Ok(other) => tracing::error!(error = %other.unexpected(), "heartbeat"),
                 Err(error) => {
-                    tracing::info!(broker = %heartbeat.broker, %error, "what a heartbeat asked for was refused")
+                    tracing::info!(broker = %heartbeat.broker, %error, "a broker's request to be unfenced or to shut down was refused")
                 }
             }
         });
     }
 
-    /// Drops the answer if the queue is full: the broker does not read, and a later answer says more.
+    /// Drops the answer if the queue is full. The broker is not reading then, and a later answer supersedes this one.
     fn send(&self, answer: HeartbeatResponse) {
         let _stream_may_be_full = self.answers.try_send(Ok(answer));
     }

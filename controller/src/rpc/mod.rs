@@ -62,7 +62,7 @@ pub(crate) struct Context {
     pub(crate) stopping: tokio_util::sync::CancellationToken,
 }
 
-/// Answers for which the whole image is scanned.
+/// Cached results that take a scan of the whole image.
 #[derive(Default)]
 pub(crate) struct Walks {
     census: Derived<Census>,
@@ -79,7 +79,7 @@ impl Context {
         convert::check_cluster(given, self.cluster_id, expected)
     }
 
-    /// The same for commands, which only the active controller takes.
+    /// Like [`Self::check`], for commands, which only the active controller accepts.
     fn check_command(&self, given: Option<&ClusterRef>) -> Result<(), ApiError> {
         if !self.feed.image().cluster.is_formed() {
             return Err(self.decider.not_controller());

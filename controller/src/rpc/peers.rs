@@ -31,7 +31,7 @@ impl Peers {
         }
     }
 
-    /// A heartbeat or vote request ended like this.
+    /// Records the outcome of a heartbeat or vote request.
     pub(crate) fn tried<T, E: Borrow<LinkError>>(&self, peer: VoterId, outcome: &Result<T, E>) {
         match (self.count(peer, outcome.is_ok()), outcome) {
             (Some(Change::Lost), Err(error)) => {

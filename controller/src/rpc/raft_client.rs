@@ -127,7 +127,7 @@ impl Transport for GrpcTransport {
     fn appends(&self, to: Peer, requests: BoxStream<'static, Bytes>, setup: Duration) -> Reply<Replies> {
         let client = self.client(&to);
         let head = self.message(to.voter, Bytes::new());
-        // On other lanes a peer may be silent although it is well.
+        // Only the control lane shows whether a peer is alive: on the others, a healthy peer may be silent.
         let watch = (to.lane == Lane::Control).then(|| Watch {
             peers: Arc::clone(&self.peers),
             voter: to.voter,

@@ -98,8 +98,8 @@ pub(super) fn set_append_time(head: &mut [u8], len: usize, time_ms: i64) {
     });
 }
 
-/// Writes the largest timestamp of a batch's records into its header, and says that they have their producer's times. Panics if `batch`
-/// has no whole header.
+/// Writes the largest timestamp of a batch's records into its header, and sets the timestamp type to CreateTime. Panics if `batch` is
+/// shorter than a header.
 pub fn set_max_timestamp(batch: &mut [u8], time_ms: i64) {
     assert!(batch.len() >= Header::LEN, "a batch whose records were read has a header");
     let len = batch.len();
@@ -109,8 +109,8 @@ pub fn set_max_timestamp(batch: &mut [u8], time_ms: i64) {
     });
 }
 
-/// A producer's batch without what Kafka never looks at, and [`check`] would refuse: attribute bits without a meaning, and an impossible
-/// leader epoch, which the leader overwrites. Any other bytes are returned as they are, and a wrong checksum stays wrong.
+/// Clears the parts of a producer's batch that Kafka ignores and [`check`] would refuse: unknown attribute bits, and an invalid leader
+/// epoch, which the leader overwrites anyway. All other bytes stay as they are, and a wrong checksum stays wrong.
 pub fn clear_ignored_fields(batch: Bytes) -> Bytes {
     let Some(head) = batch.get(..Header::LEN).filter(|head| head[Header::MAGIC_AT] == 2) else { return batch };
     let epoch = i32::from_be_bytes([head[12], head[13], head[14], head[15]]);

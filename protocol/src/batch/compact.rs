@@ -90,7 +90,7 @@ fn take_nullable<'a>(input: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     Some(Some(taken))
 }
 
-/// The header of a batch, and its records without compression.
+/// Parses the header of a batch and decompresses its records.
 fn open<'a>(batch: &'a [u8], limits: &Limits) -> Result<(Header, Cow<'a, [u8]>), BatchError> {
     let header = Header::parse(batch)?;
     header.check_len(batch.len())?;
@@ -102,7 +102,7 @@ fn open<'a>(batch: &'a [u8], limits: &Limits) -> Result<(Header, Cow<'a, [u8]>),
     Ok((header, records))
 }
 
-/// Shows `look` the key of every record in a batch whose checksum was checked.
+/// Calls `look` with the key of every record in a batch whose checksum has been verified.
 pub fn keys(batch: &[u8], limits: &Limits, mut look: impl FnMut(RecordKey<'_>)) -> Result<(), BatchError> {
     let (header, records) = open(batch, limits)?;
     let mut walk = Walk::new(&header, &records);
@@ -187,14 +187,14 @@ fn finish(header: Header, body: Vec<u8>, limits: &Limits) -> Result<Vec<u8>, Bat
     if size > limit { Err(BatchError::TooLarge { size, limit }) } else { Ok(assemble(header, &body).0) }
 }
 
-/// The batch without its records. It still says how far its producer has come.
+/// An empty batch with this header, which preserves the producer's last sequence number.
 pub fn without_records(header: &Header) -> Vec<u8> {
     let attributes = Attributes(header.attributes.0 & !(CODEC | DELETE_HORIZON));
     assemble(Header { attributes, base_timestamp: header.max_timestamp, record_count: 0, ..*header }, &[]).0
 }
 
-/// A batch without records and without a producer, for offsets from `base_offset` on whose records are gone: up to
-/// `next_offset`, which is higher, or as many as one batch can have.
+/// An empty batch without a producer, which stands for offsets that compaction has removed. It covers `base_offset` up to `next_offset`, or
+/// as many offsets as one batch can span.
 pub fn gap(base_offset: u64, next_offset: u64, leader_epoch: u32) -> Vec<u8> {
     let last_offset_delta = (next_offset - 1 - base_offset).min(i32::MAX as u64) as u32;
     let header = Header {

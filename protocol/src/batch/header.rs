@@ -172,8 +172,8 @@ impl Header {
         }
     }
 
-    /// Whether the header alone suggests that its largest timestamp is wrong: that is earlier than the first record's. Some producers
-    /// leave it at -1.
+    /// Whether the header's largest timestamp is evidently wrong, because it is earlier than the first record's. Some producers leave it at
+    /// -1.
     pub fn has_doubtful_max_timestamp(&self) -> bool {
         let base_is_a_record = !self.attributes.is_log_append_time() && !self.attributes.has_delete_horizon();
         self.max_timestamp < self.base_timestamp && base_is_a_record && self.record_count > 0

@@ -1,4 +1,5 @@
-//! Limits of record batches. Readers have none that are not checked when a producer's batch arrives, so whatever is stored can be read.
+//! Limits of record batches. Every limit that a reader has is also checked when a producer's batch arrives, so whatever is stored can be
+//! read.
 
 /// Largest stored batch by default, bytes. Kafka's clients build batches of up to 1 MiB by default, and this fits an HTTP/2 frame of the
 /// size that costs the least CPU.
@@ -8,7 +9,7 @@ pub const DEFAULT_MAX_BATCH_BYTES: usize = 1024 * 1024 + 4096;
 /// memory.
 pub const MAX_BATCH_BYTES_CEILING: usize = 100 * 1024 * 1024;
 
-/// Records that the refusal of a batch names. A compressed batch of a few bytes can have millions that break a rule.
+/// Most records that an error lists when a batch is refused. A compressed batch of a few bytes can hold millions of invalid ones.
 pub const VIOLATIONS_NAMED_MAX: usize = 32;
 
 /// Largest zstd window of a producer's batch, bytes: the most that Kafka's Java clients decode.

@@ -12,7 +12,7 @@ use twox_hash::XxHash32;
 const MAGIC: u32 = 0x184d_2204;
 /// This bit of a block's length says that the block is not compressed.
 const STORED: u32 = 1 << 31;
-/// One byte decompresses to at most so many.
+/// Upper bound of the compression ratio.
 const GROWTH_MAX: usize = 255;
 
 /// Decompresses a frame, one block at a time.

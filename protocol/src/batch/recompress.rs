@@ -19,8 +19,8 @@ pub fn recompress(batch: &Bytes, codec: Compression, limits: &Limits) -> Result<
     pack(header, plain, codec, limits)
 }
 
-/// A producer's batch in which each record has the offset of its place. Kafka does this for compressed batches, in which some old clients
-/// number the records wrongly. `limits` are as for [`recompress`]. The records still have to be checked.
+/// Renumbers the records of a producer's batch by their position. Kafka does this for compressed batches, which some old clients number
+/// wrongly. `limits` are as for [`recompress`]. The records still have to be checked.
 pub fn renumber(batch: &Bytes, limits: &Limits) -> Result<(Bytes, BatchInfo), BatchError> {
     let header = Header::parse(batch)?;
     header.check_len(batch.len())?;

@@ -7,7 +7,7 @@ use super::limits::VIOLATIONS_NAMED_MAX;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
-/// What a topic demands of each record. Timestamps are in ms since 1970, and a record without one is always in time.
+/// What a topic requires of each record. Timestamps are in ms since 1970. A record without a timestamp satisfies any bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordRules {
     /// Whether it needs a key.
@@ -19,7 +19,7 @@ pub struct RecordRules {
 }
 
 impl RecordRules {
-    /// Every record keeps these.
+    /// Rules that every record satisfies.
     pub const NONE: Self = Self { needs_key: false, earliest: i64::MIN, latest: i64::MAX };
 }
 
@@ -34,7 +34,7 @@ pub enum Violation {
     TooLate(i64),
 }
 
-/// What the records of a batch turned out to be.
+/// The results of checking the records of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Findings {
     /// Their largest timestamp, whatever the header of the batch says.

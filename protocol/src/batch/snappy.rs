@@ -12,7 +12,7 @@ const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 /// Uncompressed size of a block, as by default in snappy-java.
 const BLOCK_BYTES: usize = 32 << 10;
-/// One byte decompresses to fewer than so many: the best element has 3 bytes for 64.
+/// Upper bound of the compression ratio: at best, an element of 3 bytes expands to 64.
 const GROWTH_MAX: usize = 32;
 
 fn failed(what: impl ToString) -> BatchError {

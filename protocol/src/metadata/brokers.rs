@@ -19,7 +19,6 @@ pub enum BrokerState {
     ShuttingDown,
 }
 
-/// One broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct Broker {
@@ -42,7 +41,7 @@ pub struct Broker {
     pub state: BrokerState,
     /// Whether it was taken out of every ISR and ELR whose records it could not prove to have. Before that it is never unfenced.
     pub proved: bool,
-    /// Whether this registration may prove anything.
+    /// Whether this registration may send a restart proof.
     pub proof_admissible: bool,
     /// The registration under which it was last unfenced. None: never.
     pub last_unfenced_epoch: Option<BrokerEpoch>,
@@ -79,7 +78,7 @@ impl BrokersImage {
         self.brokers.get(&id)
     }
 
-    /// What a registration of this broker must have seen.
+    /// The view that a new registration of this broker has to be based on.
     pub fn view(&self, id: BrokerId) -> BrokerView {
         let known = self.get(id);
         BrokerView { registered: known.map(|b| b.epoch), last_unfenced: known.and_then(|b| b.last_unfenced_epoch) }

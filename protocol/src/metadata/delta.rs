@@ -5,7 +5,8 @@ use super::record::ConfigResource;
 use crate::ids::{BrokerId, TopicId, TopicPartition};
 use std::collections::BTreeSet;
 
-/// What was changed. The deltas of batches may name more than [`Delta::between`] their images: things that were changed and changed back.
+/// The ids of what was changed. The merged deltas of several batches may name more than [`Delta::between`] does for their images, namely
+/// things that were changed and then changed back.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Delta {
     /// State of the cluster as a whole.

@@ -1,6 +1,8 @@
-//! The one durability rule. `satisfies(isr)` = at least min(RF, `min.insync.replicas`) members AND at least
-//! `min.insync.dcs` data centres covered. Used by the produce check, the high watermark, ELR, describe and explain.
-//! Why only here: of two versions of the rule, one would acknowledge what the other considers lost.
+//! The durability rule. An ISR satisfies it if it has at least min(replication factor, `min.insync.replicas`) members, and these are in at
+//! least `min.insync.dcs` data centres.
+//!
+//! Producing, the high watermark, the ELR, `describe` and `explain` all use this one implementation. With two, one of them might
+//! acknowledge a record that the other considers lost.
 
 use super::image::MetadataImage;
 use super::record::ConfigResource;
@@ -36,7 +38,7 @@ impl DurabilityRule {
         distinct.len() >= self.min_replicas && dcs.len() >= self.min_dcs
     }
 
-    /// The same by an image; for callers that ask for many partitions of one topic.
+    /// Like [`Self::satisfied_by`], with the data centres looked up in an image. For callers that check many partitions of one topic.
     pub fn holds(&self, image: &MetadataImage, members: &[BrokerId]) -> bool {
         let dc = |b: &BrokerId| image.brokers.get(*b).map(|b| b.locality.data_centre());
         self.satisfied_by(members.iter().map(|b| (*b, dc(b))))

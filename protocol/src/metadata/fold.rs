@@ -136,7 +136,7 @@ impl MetadataImage {
         self.clear_outdated_elr(fact.topic, before, delta);
     }
 
-    /// The same for the factor of one partition.
+    /// Like [`Self::fold_replication`], for the factor of a single partition.
     fn fold_own_factor(&mut self, fact: &PartitionReplicationChanged, delta: &mut Delta) {
         let at = fact.at;
         let rule = |image: &Self| Some(image.partition_rule(image.topics.get(at.topic)?, image.topics.partition(at)?));

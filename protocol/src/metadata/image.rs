@@ -21,7 +21,6 @@ pub struct MetadataImage {
     pub chain_hash: u64,
     /// The cluster as a whole.
     pub cluster: ClusterImage,
-    /// Brokers.
     pub brokers: BrokersImage,
     /// Topics and partitions.
     pub topics: TopicsImage,

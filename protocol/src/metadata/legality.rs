@@ -132,8 +132,8 @@ impl MetadataImage {
         ensure(range.contains(&version), || format!("it supports {range:?}, metadata.version is {version}"))?;
         let old = self.brokers.get(fact.broker);
         ensure(old.is_none_or(Broker::is_fenced), || format!("broker {} is registered and not fenced", fact.broker))?;
-        // What it claims is only true for the view that it was made on. And a late request of an ended process must not replace the
-        // running one.
+        // The broker's claims hold only for the view that they were based on. This also keeps a late request of a dead process from
+        // replacing the running one.
         let view = self.brokers.view(fact.broker);
         ensure(fact.seen == view, || format!("made on \"{}\", the image has \"{view}\"", fact.seen))?;
         let known =
@@ -178,7 +178,9 @@ impl MetadataImage {
         for assignment in &fact.assignments {
             check_lists(&assignment.clone().into())?;
             let Assignment { replicas, isr, .. } = assignment;
-            ensure(replicas.iter().all(|b| self.brokers.get(*b).is_some()), || format!("unknown in {replicas:?}"))?;
+            ensure(replicas.iter().all(|b| self.brokers.get(*b).is_some()), || {
+                format!("unknown broker in {replicas:?}")
+            })?;
             ensure(isr.iter().all(|b| self.takes_part(*b)), || format!("fenced in the first ISR {isr:?}"))?;
         }
         Ok(())
@@ -202,7 +204,7 @@ impl MetadataImage {
         let moved = replicas.is_some() || adding.is_some() || removing.is_some() || recovery.is_some();
         let led = matches!(leader, LeaderChange::Broker(_)) || *bump_leader_epoch;
         ensure(still(isr, &old.isr) && still(elr, &old.elr) && !moved && !led, || {
-            format!("partition {partition} of a deleted topic gains something: {change:?}")
+            format!("partition {partition} of a deleted topic may only lose members of its ISR and ELR: {change:?}")
         })?;
         check_lists(&changed(old, change))
     }
@@ -250,7 +252,7 @@ impl MetadataImage {
             format!("{left:?} leaves in the same leader epoch")
         })?;
         let known = |b: &BrokerId| old.replicas.contains(b) || self.brokers.get(*b).is_some();
-        ensure(replicas.iter().all(known), || format!("unknown in {replicas:?}"))?;
+        ensure(replicas.iter().all(known), || format!("unknown broker in {replicas:?}"))?;
         let joins_fit = isr.iter().all(|b| old.isr.contains(b) || self.takes_part(*b));
         ensure(joins_fit, || format!("a fenced broker enters the ISR: {:?} to {isr:?}", old.isr))?;
         let held = |b: &BrokerId| old.isr.contains(b) || old.elr.contains(b);

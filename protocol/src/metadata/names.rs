@@ -11,7 +11,7 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic in which the coordinators of transactions keep their producers.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// The topic to which brokers write their audit logs. No coordinator needs it, so it is none of the [`INTERNAL_TOPICS`].
+/// The topic to which brokers write their audit logs. No coordinator needs it, so it is not among the [`INTERNAL_TOPICS`].
 pub const AUDIT_TOPIC: &str = "__audit_log";
 
 /// The topics that belong to the cluster itself.
@@ -32,7 +32,7 @@ pub fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
-/// Whether only brokers write to a topic with this name. Patterns do not find such a one.
+/// Whether only brokers may write to a topic with this name.
 pub fn is_written_by_brokers(name: &str) -> bool {
     is_internal(name) || name == AUDIT_TOPIC
 }

@@ -1,5 +1,5 @@
-//! What the properties of a Kafka broker come to here. `seawall config import`, `seawall config set` and the `KAFKA_*`
-//! variables of `seawall standalone` all ask this module, so that they agree.
+//! Translates the properties of a Kafka broker into Seawall's settings. `seawall config import`, `seawall config set` and the `KAFKA_*`
+//! variables of `seawall standalone` all use this module, so that they agree.
 //!
 //! Values may be passwords, so only those that become settings of the cluster are ever returned.
 
@@ -86,7 +86,7 @@ pub fn defaults(properties: &Properties) -> Vec<KafkaDefault> {
 fn synonym(name: &str) -> Option<Synonym> {
     let of_cluster = |key: &str| configs::definition(key).filter(|definition| definition.cluster);
     if let Some(synonym) = table::synonyms().find(|synonym| synonym.name == name) {
-        // Kafka's limits on unsynced data hold anyway. Taking them over would only make records less safe than they are.
+        // Seawall syncs every record by default, which meets any of Kafka's flush limits. Importing them would only weaken durability.
         return of_cluster(synonym.key).filter(|_| !name.starts_with(table::FLUSH)).map(|_| synonym);
     }
     let key = of_cluster(name).filter(|_| broker_name(name).is_none_or(|on_brokers| on_brokers == name))?.key;
@@ -136,7 +136,7 @@ fn convert(synonym: Synonym, name: &str, written: &str) -> Result<String, ApiErr
     match configs::check(ConfigResource::Cluster, synonym.key, &value) {
         Ok(()) => Ok(value),
         Err(error) if name == synonym.key => Err(refuse(error.limit)),
-        Err(error) => Err(refuse(format!("what makes {} {}", synonym.key, error.limit))),
+        Err(error) => Err(refuse(format!("a value that converts to {}, which must be {}", synonym.key, error.limit))),
     }
 }
 

@@ -16,7 +16,7 @@ pub const COMPACTION_VERSION: u16 = Feature::Compaction.since();
 /// The `metadata.version` of [`Feature::KafkaConfigs`].
 pub const KAFKA_CONFIGS_VERSION: u16 = Feature::KafkaConfigs.since();
 
-/// One thing that happened.
+/// One change of the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum Fact {
@@ -24,11 +24,11 @@ pub enum Fact {
     ClusterFormed(ClusterFormed),
     /// `metadata.version` was raised.
     MetadataVersionFinalized(MetadataVersionFinalized),
-    /// A broker process registered. It begins fenced, and has yet to prove what it kept.
+    /// A broker process registered. It starts fenced, and has yet to prove which of its data survived the restart.
     BrokerRegistered(BrokerRegistered),
     /// A broker was fenced. The elections that this requires follow in later batches.
     BrokerFenced(BrokerRef),
-    /// A broker may take part again.
+    /// A broker may lead partitions and join ISRs again.
     BrokerUnfenced(BrokerRef),
     /// A broker was taken out of every ISR and ELR whose records it could not prove to have.
     BrokerProved(BrokerRef),
@@ -60,7 +60,7 @@ pub enum Fact {
     TopicReplicationChanged(TopicReplicationChanged),
     /// A user, an ACL or a quota changed.
     AccessChanged(Change),
-    /// A broker that has just registered has these listeners, besides the one of its registration.
+    /// The further client listeners of a broker that has just registered, besides the one in its registration.
     ListenersAnnounced(ListenersAnnounced),
     /// A config value of a consumer group was set or removed.
     GroupConfigChanged(GroupConfigChanged),
@@ -117,9 +117,9 @@ pub struct BrokerRegistered {
     pub min_metadata_version: u16,
     /// Highest `metadata.version` that it supports.
     pub max_metadata_version: u16,
-    /// What its sender saw of the broker. The fact is illegal if the image shows something else.
+    /// What the broker's own image showed about it when it asked to register. The fact is illegal if the current image differs.
     pub seen: BrokerView,
-    /// Whether it may prove partitions: its directory is the same, and holds the epoch under which it was last unfenced.
+    /// Whether it may send a restart proof: its data directory is the same as before, and holds the epoch under which it was last unfenced.
     pub proof_admissible: bool,
 }
 
@@ -226,7 +226,7 @@ pub enum LeaderChange {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub enum RecoveryState {
-    /// It is.
+    /// The leader holds every committed record.
     #[default]
     Recovered,
     /// The last election was unclean, and the ISR does not satisfy the durability rule yet.
@@ -276,7 +276,7 @@ pub struct TopicDiscarded {
     pub topic: TopicId,
 }
 
-/// A listener for applications with a name of its own, by which brokers know that they mean the same one.
+/// An additional listener for applications. Listeners with the same name on different brokers serve the same clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct NamedListener {
@@ -330,7 +330,8 @@ pub struct GroupConfigChanged {
     pub value: Option<String>,
 }
 
-/// See [`Fact::UncleanElection`]. The partition's new state follows in a `PartitionsChanged` of the same batch.
+/// Records an unclean election and where records may have been lost. The partition's new state follows in a `PartitionsChanged` of the same
+/// batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct UncleanElection {

@@ -14,13 +14,13 @@ fn invalid(field: &str, value: &str, limit: impl fmt::Display) -> ApiError {
     ApiError::bad(ErrorCode::InvalidRequest, field, value, limit)
 }
 
-/// Reads the name of something that there is a list of.
+/// Finds the item of `all` that has this name.
 fn named<T: Copy>(field: &str, text: &str, all: &[T], name: fn(T) -> &'static str) -> Result<T, ApiError> {
     let known = all.iter().copied().find(|one| name(*one) == text);
     known.ok_or_else(|| invalid(field, text, all.iter().map(|one| name(*one)).collect::<Vec<_>>().join(", ")))
 }
 
-/// The same for a field that may be empty.
+/// Reads a field that may be empty.
 fn optional<T>(text: &str, read: impl FnOnce(&str) -> Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     if text.is_empty() { Ok(None) } else { read(text).map(Some) }
 }
@@ -111,7 +111,7 @@ pub fn acl_filter(filter: &wire::AclFilter) -> Result<AclFilter, ApiError> {
     })
 }
 
-/// Its keys would let others guess the password, or pretend to be the cluster.
+/// Omits the keys, which would let others guess the password or impersonate the cluster.
 impl fmt::Debug for wire::Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { user, mechanism, iterations, .. } = self;
@@ -127,7 +127,7 @@ pub fn credential_wire(user: &str, credential: &Credential) -> wire::Credential 
     wire::Credential { salt, stored_key, server_key, ..described_credential(user, credential) }
 }
 
-/// The same without anything that only the cluster may know.
+/// A user's credential without its salt and keys, for descriptions.
 pub fn described_credential(user: &str, credential: &Credential) -> wire::Credential {
     wire::Credential {
         user: user.to_owned(),

@@ -92,8 +92,8 @@ fn cut(text: &mut String) {
     }
 }
 
-/// What a failed call means. Certainly without effect are only calls that the peer has refused with such an error, calls without a
-/// connection, calls that were refused for overload before they were read, and calls of a missing service.
+/// Converts the status of a failed call. The error says "no effect" only if the peer itself said so, if there was no connection, if the
+/// call was shed for overload before it was read, or if the service does not exist.
 pub fn from_status(status: &Status) -> ApiError {
     if let Some(error) = details::decode(status) {
         return error.into();

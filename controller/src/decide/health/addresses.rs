@@ -1,5 +1,4 @@
-//! Findings about the addresses that nodes advertise, on every listener: those that lead nowhere, and those that two
-//! listeners share.
+//! Findings about advertised addresses: those that other machines cannot reach, and those that two listeners share.
 
 use super::finding::{Finding, Kind};
 use super::reports::Reports;
@@ -94,7 +93,7 @@ fn normalized(Endpoint { host, port }: &Endpoint) -> String {
 fn shared(image: &MetadataImage, found: &mut Vec<Finding>) {
     let mut users: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
     for broker in image.brokers.iter().filter(|broker| !broker.is_fenced()) {
-        // An address that leads nowhere has a finding already.
+        // An unreachable address has a finding already.
         for (key, endpoint) in advertised(broker).filter(|(_, endpoint)| reach(&endpoint.host) != Reach::Nowhere) {
             users.entry(normalized(endpoint)).or_default().push((format!("broker {}", broker.id), key));
         }

@@ -67,7 +67,7 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
     }));
 }
 
-/// Of one or two voters none may fail. That may be intended, unless there were more before a recovery.
+/// A quorum of one or two voters survives no failure. That may be intended, unless there were more voters before a recovery.
 fn no_spare(image: &MetadataImage, voters: usize) -> Option<Finding> {
     let former = usize::from(image.cluster.former_voters);
     let few = if voters == 1 { "there is only one" } else { "there are two, and every change needs both" };

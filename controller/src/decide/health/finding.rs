@@ -104,7 +104,7 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
-    /// About this node, which `what` says something of.
+    /// A finding about one node. `what` continues a sentence that begins with the node's name.
     pub(super) fn of(kind: Kind, node: &str, what: &str) -> Self {
         Self { nodes: vec![node.to_owned()], ..Self::new(kind, format!("{node} {what}")) }
     }

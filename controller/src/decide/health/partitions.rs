@@ -10,7 +10,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::pb::admin::v1 as wire;
 
-/// The number of some partitions, and the names of the first.
+/// How many partitions have some problem, and the names of the first few.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Named {
     count: usize,
@@ -42,7 +42,7 @@ pub(crate) struct Trouble {
 
 /// Whether a partition lacks an in-sync replica. More replicas than registered brokers are not expected.
 pub(crate) fn lacks_a_copy(topic: &Topic, partition: &Partition, brokers: usize) -> bool {
-    // A move does not count: its new replicas come in addition (KIP-352).
+    // Replicas that a reassignment is adding do not count as missing (KIP-352).
     let missing = |b: &BrokerId| !partition.isr.contains(b) && !partition.adding.contains(b);
     // A restored topic may lack replicas that were on removed brokers.
     let placed = partition.replicas.len().saturating_sub(partition.adding.len());

@@ -7,7 +7,6 @@ use protocol::timers::Timers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// See the module's text.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reports {
     /// Since when this controller is active. All times are monotonic, in ms.
@@ -48,7 +47,7 @@ pub(crate) struct BrokerReport {
     pub(crate) condition: Condition,
 }
 
-/// What only the node itself knows. None: it does not report it, such as older releases.
+/// What a node reports about its own condition. A field is None if the node does not report it, as older releases do not.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
     /// Its wall clock minus that of the active controller, in ms, when its report arrived.
@@ -58,7 +57,7 @@ pub(crate) struct Condition {
     pub(crate) descriptors: Option<Descriptors>,
     /// Its `max.inter.dc.rtt.ms`.
     pub(crate) rtt_ms: Option<Millis>,
-    /// Partitions that a broker leads in which a transaction is open for longer than any may be.
+    /// How many partitions led by the broker have a transaction that has been open for longer than the maximum timeout.
     pub(crate) stalled_transactions: u64,
     /// Its certificates and CAs that have expired, or expire soon.
     pub(crate) certificates: Vec<Certificate>,

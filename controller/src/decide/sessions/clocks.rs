@@ -9,9 +9,7 @@ use std::collections::BTreeMap;
 /// Another node, as the owner of a wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClockOwner {
-    /// A controller.
     Controller(ControllerId),
-    /// A broker.
     Broker(BrokerId),
 }
 
@@ -30,7 +28,7 @@ fn signed(ms: Millis) -> i64 {
 }
 
 impl Clocks {
-    /// Another node's clock shows `wall` at the monotonic time `now`. 0: it does not say.
+    /// Records that another node's clock showed `wall` at the monotonic time `now`. 0 means that it was not reported.
     pub(super) fn set(&mut self, owner: ClockOwner, wall: Millis, now: Millis) {
         if wall > 0 && (self.offsets.len() < BROKERS_MAX || self.offsets.contains_key(&owner)) {
             self.offsets.insert(owner, signed(wall).saturating_sub(signed(now)));
@@ -41,7 +39,7 @@ impl Clocks {
         self.offsets.remove(&owner);
     }
 
-    /// The median of all clocks, this controller's included. An even number of clocks has two, the earlier one first.
+    /// The lower and the upper median of all clocks, this controller's included. They are equal if the number of clocks is odd.
     fn medians(&self, now: Now) -> (Millis, Millis) {
         let others = self.offsets.values().map(|offset| offset.saturating_add(signed(now.mono)));
         let mut clocks: Vec<i64> = others.chain([signed(now.wall)]).collect();
@@ -77,8 +75,8 @@ impl Clocks {
         found
     }
 
-    /// The date to record for something that happened when this controller's clock showed `read`: that time, unless
-    /// other clocks differ from it.
+    /// The timestamp to record for an event at which this controller's clock showed `read`. It is corrected if the other nodes' clocks
+    /// disagree.
     pub(in crate::decide) fn date(&self, now: Now, read: Millis) -> Millis {
         let median = self.medians(now).1;
         let agrees = self.offsets.is_empty() || read.abs_diff(median) <= CLOCK_AHEAD_MS_MAX;

@@ -18,20 +18,20 @@ pub struct Contact {
     pub wants_unfence: bool,
     /// It once reported an earlier batch than before: a copy of the process or of its disk is running.
     pub regressed: bool,
-    /// Its last stream. 0: that one broke.
+    /// The number of its latest heartbeat stream, or 0 if that stream broke.
     pub(super) stream: u64,
     /// When its last request was queued.
     pub(super) queued_at: Option<Millis>,
     /// The batch that it has yet to apply, and since when.
     pub(super) behind: Option<(BatchNo, Millis)>,
-    /// Since when it has taken part, as far as this controller knows.
+    /// Since when it has been unfenced, as far as this controller knows.
     pub(super) active_since: Option<Millis>,
     /// The first image in which it was shutting down, led nothing and was in no ISR.
     pub(super) free_since: Option<BatchNo>,
 }
 
 impl Contact {
-    /// False: the heartbeat does not count, since a later stream has replaced its own.
+    /// Returns false if the heartbeat does not count, since a later stream has replaced its own.
     pub(super) fn on_heartbeat(&mut self, committed: BatchNo, heartbeat: &Heartbeat, now: Millis) -> bool {
         if heartbeat.stream < self.stream {
             return false;
@@ -50,7 +50,7 @@ impl Contact {
         true
     }
 
-    /// Whether it has not applied, for this long, what was committed when it last caught up.
+    /// Whether the broker has been failing to catch up with the committed metadata for this long.
     pub(super) fn is_behind_for(&self, ms: Millis, now: Millis) -> bool {
         self.behind.is_some_and(|(_, since)| now.saturating_sub(since) >= ms)
     }

@@ -152,8 +152,8 @@ fn receive(request: AppendEntriesRequest<TypeConfig>) -> Depth {
     if request.vote.leader_id.term >= TERM && append(request) { Depth::Accepted } else { Depth::Decoded }
 }
 
-/// Appends the entries as Raft does: keeps those that are committed or known, and truncates the log at the first one that differs. False:
-/// there was nothing to append.
+/// Appends the entries as Raft does: keeps those that are committed or known, and truncates the log at the first one that differs. Returns
+/// false if there was nothing to append.
 fn append(request: AppendEntriesRequest<TypeConfig>) -> bool {
     let known = |log_id: &LogId| log_id.index <= COMMITTED || LOG.contains(&(log_id.leader_id.term, log_id.index));
     if request.prev_log_id.is_some_and(|prev| !known(&prev)) {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 const CLUSTERS_MAX: u32 = 20;
 
 /// Switches voters while answers arrive after the leader's lease: the joint membership commits, the entry that ends it is refused. Checks
-/// that the final outcome agrees with what the caller was told. None: the leader did not get to the switch. True: it was interrupted,
-/// and completed later.
+/// that the final outcome agrees with what the caller was told. None: the leader did not get to the switch. Returns true if it was
+/// interrupted, and completed later.
 async fn switch_under_late_answers() -> Option<bool> {
     let mut cluster = Cluster::start(3).await;
     cluster.set(&ALL, 1000).await;

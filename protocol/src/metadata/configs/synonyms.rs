@@ -75,8 +75,8 @@ fn fits_older_versions(key: &str, value: &str) -> bool {
 /// Values of `flush.policy` and `flush.interval.ms`. None: not set.
 type Flush = (Option<&'static str>, Option<i64>);
 
-/// The settings that keep the promises of `flush.messages` and `flush.ms`. Brokers do not count records between syncs, so every limit on
-/// their number is kept by syncing all of them.
+/// The settings that guarantee at least what `flush.messages` and `flush.ms` ask for. Brokers do not count records between syncs, so any
+/// limit on their number is met by syncing every record.
 fn demanded(messages: Option<&str>, ms: Option<&str>) -> Flush {
     let limit = |value: Option<&str>| value?.parse::<i64>().ok().filter(|limit| *limit < i64::MAX);
     let (shortest, longest) = FLUSH_INTERVAL_MS;
@@ -147,7 +147,7 @@ impl Before<'_> {
         const NAMES: [&str; 2] = [FLUSH_MESSAGES, FLUSH_MS];
         let asked = NAMES.map(|name| changes.get(name).cloned().flatten());
         if self.is_changed(changes, FLUSH_POLICY) || self.is_changed(changes, FLUSH_INTERVAL) {
-            // What was set under Kafka's names before is not true any more.
+            // Values that were stored under Kafka's names are now out of date.
             for name in NAMES {
                 changes.entry(name.to_owned()).or_default();
             }
@@ -169,7 +169,8 @@ impl Before<'_> {
         let kept = |name| if is_os { self.stored(name) } else { own(name) }.map(str::to_owned);
         let [messages, ms] = NAMES.map(|name| changes.entry(name.to_owned()).or_insert_with(|| kept(name)).clone());
         let (policy, interval) = demanded(messages.as_deref(), ms.as_deref());
-        // Tools copy Kafka's defaults from other clusters. These ask for nothing, so they never undo what somebody has chosen.
+        // Tools copy Kafka's defaults from other clusters. Those values demand no syncs, so they never weaken a policy that somebody has
+        // chosen.
         let sets_defaults = asked.iter().any(Option::is_some) && asked.iter().flatten().all(|value| value == NEVER);
         let is_stricter = !is_os && self.is_strengthened_by((policy, interval));
         if !sets_defaults || is_stricter {
@@ -209,7 +210,8 @@ impl MetadataImage {
         })
     }
 
-    /// What holds for a topic in spite of its stored settings, because the cluster has one of Kafka's names and Kafka is stricter there.
+    /// The value that overrides a topic's stored settings, where the cluster has a config under Kafka's name and Kafka's semantics are
+    /// stricter.
     fn stricter_config(&self, resource: ConfigResource, key: &str) -> Option<&str> {
         let ConfigResource::Topic(topic) = resource else { return None };
         let own = |key: &str| self.configs.get(resource, key);

@@ -59,7 +59,7 @@ fn a_setting_is_set_once_even_if_both_of_its_names_are_used() {
 fn refusals_name_the_property_and_hide_passwords() {
     for (text, part) in [
         ("log.retention.hours=168 # a week", "168 # a week, allowed: a whole number"),
-        ("log.roll.hours=0", "segment.ms a whole number from"),
+        ("log.roll.hours=0", "segment.ms, which must be a whole number from"),
         ("unclean.leader.election.enable=yes", "one of false, true"),
         ("authorizer.class.name=com.example.Opa", "plugins do not run here"),
         ("num.partitions=3\\\nssl.key.password=hunter2", "(hidden)"),

@@ -206,7 +206,9 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             image.group_configs.change(&f);
             Ok(())
         }
-        Restored::SnapshotBegan(_) | Restored::SnapshotEnded(_) => Err("it is not where it belongs".to_owned()),
+        Restored::SnapshotBegan(_) | Restored::SnapshotEnded(_) => {
+            Err("only the first and the last fact may be of this kind".to_owned())
+        }
     }
 }
 
