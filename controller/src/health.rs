@@ -4,14 +4,14 @@
 use crate::clock;
 use crate::decide::brokers::why_fenced;
 use crate::decide::health::{
-    BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Finding, Reports, Trouble, trouble,
-    verdict,
+    BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Finding, PartitionProblems, Reports,
+    problems, verdict,
 };
 use crate::decide::sessions::ClockOwner;
-use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBERS_ASKED};
+use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBER_POLL_INTERVAL};
 use crate::quorum::{Member, VoterId};
 use crate::rpc::Context;
-use crate::rpc::derived::Derived;
+use crate::rpc::derived::CachedScan;
 use parking_lot::Mutex;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerEpoch, BrokerId, ControllerId, Millis};
@@ -27,7 +27,7 @@ pub(crate) struct Health {
     controllers: Mutex<BTreeMap<VoterId, Condition>>,
     /// The last findings about each broker.
     of_brokers: Mutex<BTreeMap<BrokerId, Vec<String>>>,
-    trouble: Derived<Arc<Trouble>>,
+    problems: CachedScan<Arc<PartitionProblems>>,
 }
 
 /// `arrived`: by this controller's wall clock.
@@ -101,7 +101,7 @@ impl Health {
     }
 }
 
-fn reports(context: &Context, image: &MetadataImage, trouble: Arc<Trouble>, now: Millis) -> Reports {
+fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProblems>, now: Millis) -> Reports {
     let sessions = context.decider.sessions().lock().clone();
     let status = context.quorum.status();
     let (own, others) = (context.health.brokers.lock().clone(), context.health.controllers.lock().clone());
@@ -128,17 +128,17 @@ fn reports(context: &Context, image: &MetadataImage, trouble: Arc<Trouble>, now:
         timers: context.timers,
         controllers: controllers.collect(),
         joint: status.joint,
-        fatal_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
+        critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
         brokers: brokers.collect(),
-        trouble,
+        problems,
     }
 }
 
 /// Everything that is wrong in the cluster, as the active controller sees it.
 pub(crate) async fn findings(context: &Context) -> Result<Vec<Finding>, ApiError> {
-    let (image, trouble) = context.health.trouble.of(&context.feed, |image| Arc::new(trouble(image))).await?;
+    let (image, problems) = context.health.problems.of(&context.feed, |image| Arc::new(problems(image))).await?;
     let now = transport::clock::now();
-    let found = verdict(&image, &reports(context, &image, trouble, now), now);
+    let found = verdict(&image, &reports(context, &image, problems, now), now);
     context.health.save_findings(&image, &found);
     Ok(found)
 }
@@ -166,7 +166,7 @@ pub(crate) async fn watch(context: Arc<Context>) {
             return;
         }
         tokio::select! {
-            () = tokio::time::sleep(MEMBERS_ASKED) => {}
+            () = tokio::time::sleep(MEMBER_POLL_INTERVAL) => {}
             changed = active.changed() => if changed.is_err() { return },
         }
     }

@@ -194,7 +194,7 @@ pub const MEMBERSHIP_REPAIR_DEADLINE: Duration = Duration::from_secs(5);
 pub const MEMBERSHIP_CHECK: Duration = Duration::from_millis(500);
 
 /// How long a new cluster waits for all its controllers before the log names the missing ones.
-pub const FORMING_PATIENCE: Duration = Duration::from_secs(3);
+pub const FORMING_WARNING_DELAY: Duration = Duration::from_secs(3);
 
 /// How often the warning about missing controllers is repeated.
 pub const FORMING_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -215,7 +215,7 @@ pub const APPLIED_WAIT_MAX: Duration = Duration::from_secs(10);
 pub const APPLIED_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How often a controller asks the others for their clocks, disks and settings.
-pub const MEMBERS_ASKED: Duration = Duration::from_secs(5);
+pub const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 // Connections and services.
 

@@ -13,7 +13,7 @@ use crate::quorum::transport::Transport;
 use crate::quorum::{Halt, Quorum, QuorumConfig, QuorumStartError, VoterId, VoterStatus};
 use crate::rpc::http::{not_ready, router};
 use crate::rpc::raft_client::GrpcTransport;
-use crate::rpc::{Context, Reception, Walks, routes};
+use crate::rpc::{Context, ImageScans, IncomingSnapshot, routes};
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use log::data_dir::{DataDir, DataDirError, Expected, Role};
 use log::storage::Storage;
@@ -123,9 +123,9 @@ impl Controller {
             feed,
             decider: handle,
             timers: config.timers,
-            walks: Walks::default(),
+            scans: ImageScans::default(),
             health: Health::default(),
-            reception: Reception::default(),
+            reception: IncomingSnapshot::default(),
             consent: Consent::default(),
             performing: CommandRunner::default(),
             streams: AtomicU64::new(0),

@@ -1,6 +1,6 @@
 //! Commands that change users, ACLs and quotas. They are idempotent: asking for something that already exists changes nothing.
 
-use super::{Decide, Deciding, position, trial, upgrade};
+use super::{Decide, Deciding, decide_or_validate, position, upgrade};
 use access::limits::{ACLS_MAX, PRINCIPAL_BYTES_MAX, QUOTAS_MAX, USERS_MAX};
 use access::quotas::{EntityFilter, QuotaKind};
 use access::{Access, Acl, AclFilter, Change};
@@ -18,7 +18,7 @@ fn push(draft: &mut Draft<MetadataImage>, change: Change) {
 }
 
 /// Refuses a change that would take the cluster's total above its limit.
-fn check_room(field: &str, count: usize, limit: usize) -> Result<(), ApiError> {
+fn check_cluster_limit(field: &str, count: usize, limit: usize) -> Result<(), ApiError> {
     if count <= limit {
         return Ok(());
     }
@@ -55,7 +55,7 @@ fn alter_acls(
             push(draft, Change::AclAdded(acl.clone()));
         }
     }
-    check_room("acls", draft.state().access.authorizer.acls.len(), ACLS_MAX)?;
+    check_cluster_limit("acls", draft.state().access.authorizer.acls.len(), ACLS_MAX)?;
     Ok(removed)
 }
 
@@ -64,7 +64,7 @@ impl Decide for wire::AlterAclsRequest {
         upgrade::require(on.draft.state(), Feature::AccessControl, "ACLs")?;
         let add: Vec<Acl> = self.add.iter().map(convert::acl).collect::<Result<_, _>>()?;
         let remove: Vec<AclFilter> = self.remove.iter().map(convert::acl_filter).collect::<Result<_, _>>()?;
-        let removed = trial(on.draft, self.validate_only, |draft| alter_acls(draft, &add, &remove))?;
+        let removed = decide_or_validate(on.draft, self.validate_only, |draft| alter_acls(draft, &add, &remove))?;
         Ok(wire::AlterAclsResponse { batch_no: position(on.draft).0, removed })
     }
 }
@@ -100,7 +100,7 @@ impl Decide for wire::AlterUsersRequest {
             }
             push(on.draft, Change::CredentialSet { user, credential });
         }
-        check_room("users", on.draft.state().access.credentials.len(), USERS_MAX)?;
+        check_cluster_limit("users", on.draft.state().access.credentials.len(), USERS_MAX)?;
         Ok(wire::AlterUsersResponse { batch_no: position(on.draft).0 })
     }
 }
@@ -124,13 +124,13 @@ fn alter_quotas(draft: &mut Draft<MetadataImage>, request: &wire::AlterQuotasReq
             push(draft, Change::QuotaSet { entity, kind, value });
         }
     }
-    check_room("quotas", draft.state().access.quotas.len(), QUOTAS_MAX)
+    check_cluster_limit("quotas", draft.state().access.quotas.len(), QUOTAS_MAX)
 }
 
 impl Decide for wire::AlterQuotasRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::AlterQuotasResponse, ApiError> {
         upgrade::require(on.draft.state(), Feature::AccessControl, "quotas")?;
-        trial(on.draft, self.validate_only, |draft| alter_quotas(draft, self))?;
+        decide_or_validate(on.draft, self.validate_only, |draft| alter_quotas(draft, self))?;
         Ok(wire::AlterQuotasResponse { batch_no: position(on.draft).0 })
     }
 }

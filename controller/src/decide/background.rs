@@ -18,12 +18,12 @@ pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Session
         return true;
     }
     drain::drain(work);
-    replication::carry_out(work);
+    replication::continue_changes(work);
     if !unclean::elect_by_policy(work) {
         return true;
     }
     elections::return_leadership(work);
-    !(deleted::make_room(work) && deleted::purge(work) && grace::end(work))
+    !(deleted::discard_for_disk_space(work) && deleted::purge(work) && grace::end(work))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 use super::background::find_work;
 use super::changes::{Budget, Work};
 use super::command::{Command, Now, Reply};
-use super::limits::{BATCH_FACT_BYTES_MAX, COMMANDS_MAX, UNWRITTEN_MAX};
+use super::limits::{BATCH_FACT_BYTES_MAX, COMMANDS_MAX, READ_ONLY_SCANS_MAX};
 use super::sessions::Sessions;
 use super::{decide, deleted};
 use protocol::error::{ApiError, ErrorCode};
@@ -44,8 +44,8 @@ pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, c
         used += if outcome.is_ok() { bytes } else { 0 };
         replies.push(outcome);
         record(committed, &draft, sessions, before, now);
-        unwritten += usize::from(command.looks_far() && draft.facts().len() == before);
-        if unwritten == UNWRITTEN_MAX {
+        unwritten += usize::from(command.may_scan_many_partitions() && draft.facts().len() == before);
+        if unwritten == READ_ONLY_SCANS_MAX {
             break;
         }
     }
@@ -77,7 +77,7 @@ pub fn run_on_full_disk(
     }
     let budget = Budget::new(BATCH_FACT_BYTES_MAX.saturating_sub(encoded_len(draft.facts())));
     let work = &mut Work { draft: &mut draft, sessions, now, budget };
-    let done = deleted::make_room(work) && deleted::purge(work);
+    let done = deleted::discard_for_disk_space(work) && deleted::purge(work);
     record(committed, work.draft, work.sessions, 0, now);
     let waiting = replies.len() < commands.len();
     Plan { facts: draft.into_facts(), replies, more: !done || waiting }

@@ -41,7 +41,7 @@ pub enum Command {
 
 impl Command {
     /// Whether deciding it may scan many partitions, even if it changes nothing.
-    pub fn looks_far(&self) -> bool {
+    pub fn may_scan_many_partitions(&self) -> bool {
         use AdminCommand as Admin;
         let Self::Execute(request) = self else { return false };
         !matches!(request.command, Admin::DeleteTopic(_) | Admin::RestoreTopic(_) | Admin::UpgradeCluster(_))

@@ -1,7 +1,7 @@
 //! Config changes. A durability rule that the replicas of some partition could never satisfy is refused.
 
 use super::admin::{ConfigTarget, config_target};
-use super::{Decide, Deciding, access, grace, lookup, placement, position, trial};
+use super::{Decide, Deciding, access, decide_or_validate, grace, lookup, placement, position};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::groups::check_group_settings;
 use protocol::metadata::configs::synonyms::{Changes, resolve};
@@ -24,9 +24,9 @@ impl Decide for wire::AlterConfigsRequest {
     }
 
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::AlterConfigsResponse, ApiError> {
-        trial(on.draft, self.validate_only, |draft| alter(draft, self))?;
+        decide_or_validate(on.draft, self.validate_only, |draft| alter(draft, self))?;
         if !self.validate_only && keys(self).any(|key| key == LEASE_GRACE) {
-            grace::begin_again(on.sessions, on.draft.state().batch_no);
+            grace::restart_wait(on.sessions, on.draft.state().batch_no);
         }
         Ok(wire::AlterConfigsResponse { batch_no: position(on.draft).0 })
     }

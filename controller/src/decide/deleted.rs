@@ -117,13 +117,13 @@ fn without(partition: u32, old: &Partition, broker: BrokerId) -> PartitionChange
 
 /// Discards deleted topics, oldest first, while a live broker that stores them reports low disk space. Brokers report that before they
 /// start to refuse records. Returns false if the budget is spent.
-pub(super) fn make_room(work: &mut Work<'_>) -> bool {
+pub(super) fn discard_for_disk_space(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
     let is_alive =
         |id: &&BrokerId| image.brokers.get(**id).is_some_and(|b| fencing::is_alive(work.sessions, b, work.now.mono));
     let short: Vec<BrokerId> = work.sessions.short_of_room.iter().filter(is_alive).copied().collect();
     if short.is_empty() {
-        work.sessions.progress.given_up = 0;
+        work.sessions.progress.last_discarded = 0;
         return true;
     }
     if work.now.mono < work.sessions.progress.room_check_at || !work.sessions.has_all_changes(work.now.mono) {
@@ -133,10 +133,10 @@ pub(super) fn make_room(work: &mut Work<'_>) -> bool {
     let mut oldest: Vec<_> = image.topics.deleted().filter(|t| t.is_restorable()).filter(is_held).collect();
     oldest.sort_by_key(|t| (t.deleted_ms(), t.id));
     // Discarding one topic may free enough, but there may also be thousands of empty ones, so the number doubles with each step.
-    let count = (2 * work.sessions.progress.given_up).clamp(1, PURGES_MAX);
-    let given_up: Vec<TopicId> = oldest.iter().take(count).map(|t| t.id).collect();
+    let count = (2 * work.sessions.progress.last_discarded).clamp(1, PURGES_MAX);
+    let last_discarded: Vec<TopicId> = oldest.iter().take(count).map(|t| t.id).collect();
     let can_discard = image.cluster.allows(Feature::TopicRestore);
-    for topic in given_up.iter().copied() {
+    for topic in last_discarded.iter().copied() {
         if work.budget.is_spent() {
             return false;
         }
@@ -145,7 +145,7 @@ pub(super) fn make_room(work: &mut Work<'_>) -> bool {
             false => Fact::TopicPurged(TopicPurged { topic }),
         });
     }
-    work.sessions.progress.given_up = given_up.len();
+    work.sessions.progress.last_discarded = last_discarded.len();
     work.sessions.progress.room_check_at = work.now.mono + ROOM_CHECK_MS;
     true
 }

@@ -49,7 +49,7 @@ pub(super) fn keep_larger(draft: &mut Draft<MetadataImage>, before: Millis) {
 }
 
 /// Restarts the wait, because the grace time was changed on this image.
-pub(super) fn begin_again(sessions: &mut Sessions, image: BatchNo) {
+pub(super) fn restart_wait(sessions: &mut Sessions, image: BatchNo) {
     sessions.progress.grace = GraceProgress { decided_on: Some(image), since: None };
 }
 

@@ -51,7 +51,7 @@ pub const ALTERATIONS_MAX: usize = 10_000;
 pub const COMMANDS_MAX: usize = 1_000;
 /// Commands in one batch that may scan many partitions without writing anything, such as dry runs. The limit on a batch's bytes does not
 /// bound them, and heartbeats wait meanwhile.
-pub const UNWRITTEN_MAX: usize = 8;
+pub const READ_ONLY_SCANS_MAX: usize = 8;
 /// Partitions that one request may move.
 pub const MOVES_MAX: usize = 5_000;
 /// The controller starts no moves of its own while this many are under way. Even with tiny partitions, 50 are enough to hide the round
@@ -63,7 +63,7 @@ pub const DRAIN_CHECK_MS: Millis = 100;
 /// Time until the next check if no replica on a draining broker could move.
 pub const DRAIN_BLOCKED_MS: Millis = 5_000;
 /// How long the target broker of a move may be silent before the move is redirected to another one: longer than a restart takes.
-pub const DRAIN_TURNED_MS: Millis = 60_000;
+pub const MOVE_REDIRECT_MS: Millis = 60_000;
 /// Time between two checks of topics whose replication factor is being changed: each examines all of their partitions.
 pub const REPLICATION_CHECK_MS: Millis = 500;
 /// Partitions named in the reply to a change of the replication factor.
@@ -83,7 +83,7 @@ pub const UNCLEAN_MAX: usize = 1_000;
 pub const CONTROLLER_SILENT_MS: Millis = 3_000;
 /// Silence after which it is unknown whether a controller runs, unless its maximum election timeout is longer. A busy machine delays a few
 /// heartbeats.
-pub const CONTROLLER_DOUBTED_MS: Millis = 500;
+pub const CONTROLLER_SUSPECT_MS: Millis = 500;
 /// Entries by which a controller may be behind: about a second of steady changes.
 pub const CONTROLLER_LAG_MAX: u64 = 1_000;
 /// Partitions named in one finding about the cluster's health.

@@ -111,7 +111,7 @@ protocol::admin_commands!(dispatch);
 
 /// Runs a decision on the draft, or on a copy of it if the request `only` validates. In both cases the response should carry the draft's
 /// [`position`].
-fn trial<T>(
+fn decide_or_validate<T>(
     draft: &mut Draft<MetadataImage>,
     only: bool,
     decision: impl FnOnce(&mut Draft<MetadataImage>) -> Result<T, ApiError>,

@@ -6,7 +6,7 @@
 use super::admin::partition_state;
 use super::changes::{Work, push_changes, scan};
 use super::election::Electorate;
-use super::limits::{DRAIN_MOVES_MAX, DRAIN_TURNED_MS, MOVES_LISTED_MAX};
+use super::limits::{DRAIN_MOVES_MAX, MOVE_REDIRECT_MS, MOVES_LISTED_MAX};
 use super::lookup::live;
 use super::partition_factors;
 use super::sessions::Sessions;
@@ -85,7 +85,7 @@ pub(super) fn under_way(image: &MetadataImage) -> usize {
 
 /// Whether a broker has been away for so long that another one should get the replica that is being copied to it.
 pub(super) fn is_gone(image: &MetadataImage, sessions: &Sessions, now: Millis, broker: BrokerId) -> bool {
-    let heard = sessions.last_heard(broker).is_some_and(|at| now.saturating_sub(at) < DRAIN_TURNED_MS);
+    let heard = sessions.last_heard(broker).is_some_and(|at| now.saturating_sub(at) < MOVE_REDIRECT_MS);
     !image.brokers.is_active(broker) && !heard
 }
 

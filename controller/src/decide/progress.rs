@@ -42,7 +42,7 @@ pub(super) struct ScanProgress {
     pub(super) purge_check_at: Millis,
     pub(super) room_check_at: Millis,
     /// How many deleted topics the last check for disk space discarded. The next one discards twice as many.
-    pub(super) given_up: usize,
+    pub(super) last_discarded: usize,
     pub(super) drain: DrainProgress,
     pub(super) replication: ReplicationProgress,
     pub(super) grace: GraceProgress,

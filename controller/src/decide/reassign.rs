@@ -7,7 +7,7 @@ use super::moves::begin;
 use super::placement::coverage;
 use super::text::broker_list;
 use super::topics::takes_replicas;
-use super::{Decide, Deciding, lookup, partition_factors, position, replication, trial};
+use super::{Decide, Deciding, decide_or_validate, lookup, partition_factors, position, replication};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::configs::Placement;
@@ -29,7 +29,7 @@ impl Decide for wire::ReassignRequest {
         if !(1..=MOVES_MAX).contains(&count) {
             return Err(ApiError::bad(ErrorCode::InvalidRequest, "moves", count, format!("1 to {MOVES_MAX}")));
         }
-        let results = trial(on.draft, self.validate_only, |draft| {
+        let results = decide_or_validate(on.draft, self.validate_only, |draft| {
             let results = self.moves.iter().map(|wanted| {
                 let outcome = decide_move(draft, wanted, self);
                 result(draft.state(), wanted, outcome)

@@ -13,7 +13,7 @@ use super::reassign::check_target;
 use super::sessions::Sessions;
 use super::text::{broker_list, counted};
 use super::topics::{self, is_open, takes_replicas};
-use super::{Decide, Deciding, configs, partition_factors, position, trial, upgrade};
+use super::{Decide, Deciding, configs, decide_or_validate, partition_factors, position, upgrade};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::limits::INTERNAL_REPLICAS_MAX;
@@ -67,7 +67,7 @@ pub(super) fn missing_goal(image: &MetadataImage, topic: &Topic, partition: &Par
 
 impl Decide for wire::AlterReplicationRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::AlterReplicationResponse, ApiError> {
-        let altered = trial(on.draft, self.validate_only, |draft| alter(draft, on.sessions, self))?;
+        let altered = decide_or_validate(on.draft, self.validate_only, |draft| alter(draft, on.sessions, self))?;
         Ok(wire::AlterReplicationResponse { batch_no: position(on.draft).0, ..altered })
     }
 }
@@ -202,7 +202,7 @@ pub(super) fn listed(topic: &Topic, partition: u32, change: Option<&PartitionCha
 }
 
 /// Continues every change that is under way, as far as more moves may begin.
-pub(super) fn carry_out(work: &mut Work<'_>) {
+pub(super) fn continue_changes(work: &mut Work<'_>) {
     let (progress, now) = (&mut work.sessions.progress.replication, work.now.mono);
     if now < progress.check_at || !work.draft.state().cluster.allows(Feature::ReplicationFactorChange) {
         return;

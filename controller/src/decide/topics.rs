@@ -8,7 +8,7 @@ use super::command::Execute;
 use super::limits::{CLUSTER_PARTITIONS_MAX, REPLICATION_MAX, TOPIC_PARTITIONS_MAX};
 use super::placement::{Candidate, place};
 use super::text::{broker_list, counted};
-use super::{Decide, Deciding, configs, lookup, partition_factors, position, trial};
+use super::{Decide, Deciding, configs, decide_or_validate, lookup, partition_factors, position};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::brokers::Broker;
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl Decide for wire::CreateTopicRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::CreateTopicResponse, ApiError> {
-        let partitions = trial(on.draft, self.validate_only, |draft| create(draft, on.request, self))?;
+        let partitions = decide_or_validate(on.draft, self.validate_only, |draft| create(draft, on.request, self))?;
         let topic_id = convert::uuid_bytes(on.request.id);
         Ok(wire::CreateTopicResponse { topic_id, batch_no: position(on.draft).0, partitions })
     }
@@ -82,7 +82,7 @@ impl Decide for wire::DeleteTopicRequest {
 /// Adds partitions, up to the requested total.
 impl Decide for wire::CreatePartitionsRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::CreatePartitionsResponse, ApiError> {
-        trial(on.draft, self.validate_only, |draft| grow(draft, self, on.request.seed))?;
+        decide_or_validate(on.draft, self.validate_only, |draft| grow(draft, self, on.request.seed))?;
         Ok(wire::CreatePartitionsResponse { batch_no: position(on.draft).0 })
     }
 }

@@ -28,7 +28,7 @@ type Admitted = Result<(), Inadmissible>;
 
 /// What this node knows when a message arrives. It may be slightly out of date, but stays true.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Local {
+pub(super) struct LocalState {
     pub(super) me: VoterId,
     /// Term of its vote.
     pub(super) term: u64,
@@ -43,7 +43,7 @@ fn refuse<T>(field: &'static str, found: impl ToString, rule: impl ToString) -> 
 }
 
 /// Checks an append of entries, or a heartbeat, which has none.
-pub(super) fn append(request: &AppendEntriesRequest<TypeConfig>, local: &Local) -> Admitted {
+pub(super) fn append(request: &AppendEntriesRequest<TypeConfig>, local: &LocalState) -> Admitted {
     let term = leader("vote", &request.vote, local.me)?;
     let prev = request.prev_log_id;
     id_within("prev_log_id", prev.as_ref(), term)?;
@@ -69,7 +69,7 @@ pub(super) fn append(request: &AppendEntriesRequest<TypeConfig>, local: &Local) 
 }
 
 /// Checks a request for a vote or a pre-vote.
-pub(super) fn vote(request: &VoteRequest<TypeConfig>, local: &Local) -> Admitted {
+pub(super) fn vote(request: &VoteRequest<TypeConfig>, local: &LocalState) -> Admitted {
     let term = term_of("vote", &request.vote)?;
     if request.vote.committed {
         return refuse("vote.committed", true, "false: a leader does not ask for votes");
@@ -79,13 +79,13 @@ pub(super) fn vote(request: &VoteRequest<TypeConfig>, local: &Local) -> Admitted
 }
 
 /// Checks a leader's request to take over.
-pub(super) fn transfer(request: &TransferLeaderRequest<TypeConfig>, local: &Local) -> Admitted {
+pub(super) fn transfer(request: &TransferLeaderRequest<TypeConfig>, local: &LocalState) -> Admitted {
     let term = leader("from_leader", request.from_leader(), local.me)?;
     id_within("last_log_id", request.last_log_id(), term)
 }
 
 /// Checks a snapshot that decoded to an image whose last batch is `batch_no`.
-pub(super) fn snapshot(head: &SnapshotHead, batch_no: BatchNo, local: &Local) -> Admitted {
+pub(super) fn snapshot(head: &SnapshotHead, batch_no: BatchNo, local: &LocalState) -> Admitted {
     let term = leader("vote", &head.vote, local.me)?;
     let Some(last) = head.meta.last_log_id else {
         return refuse("meta.last_log_id", "missing", "the last entry in the snapshot");
@@ -110,14 +110,14 @@ pub(super) fn snapshot(head: &SnapshotHead, batch_no: BatchNo, local: &Local) ->
 
 /// The entries of an append request that was sent, against which its answer is checked.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked {
+pub(super) struct SentAppend {
     pub(super) me: VoterId,
     pub(super) term: u64,
     pub(super) prev: Option<LogId>,
     pub(super) last: Option<LogId>,
 }
 
-impl Asked {
+impl SentAppend {
     pub(super) fn of(me: VoterId, request: &AppendEntriesRequest<TypeConfig>) -> Self {
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         Self { me, term: request.vote.leader_id.term, prev: request.prev_log_id, last }
@@ -125,7 +125,7 @@ impl Asked {
 }
 
 /// Checks an answer on a stream of appends. `asked` is None if no request is unanswered.
-pub(super) fn streamed(answer: &StreamAppendResult<TypeConfig>, asked: Option<&Asked>) -> Admitted {
+pub(super) fn streamed(answer: &StreamAppendResult<TypeConfig>, asked: Option<&SentAppend>) -> Admitted {
     let Some(asked) = asked else { return refuse("answer", "one more", "one for each request") };
     let text = |id: &Option<LogId>| id.map_or_else(|| "nothing".to_owned(), |id| id.to_string());
     match answer {

@@ -7,7 +7,7 @@ use super::member::Quorum;
 use super::stage::{Stage, Step, next};
 use super::transport::Call;
 use super::types::{VoterId, VoterNode, VoterSpec};
-use crate::limits::{FORMING_LOG_INTERVAL, FORMING_PATIENCE, MEMBER_ANSWER_DEADLINE};
+use crate::limits::{FORMING_LOG_INTERVAL, FORMING_WARNING_DELAY, MEMBER_ANSWER_DEADLINE};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use protocol::rpc::pb::raft::v1::MemberDescription;
@@ -54,7 +54,7 @@ impl ProgressLog {
             others.iter().zip(answers).filter_map(|(o, a)| a.as_ref().err().map(|e| (o, e))).collect();
         let ids: Vec<u32> = missing.iter().map(|(other, _)| other.voter.id).collect();
         let logged = self.last.as_ref().is_some_and(|(last, at)| *last == ids && at.elapsed() < FORMING_LOG_INTERVAL);
-        if ids.is_empty() || logged || self.begun.elapsed() < FORMING_PATIENCE {
+        if ids.is_empty() || logged || self.begun.elapsed() < FORMING_WARNING_DELAY {
             return;
         }
         let names: Vec<String> = missing
@@ -87,7 +87,7 @@ async fn form(quorum: &Weak<Quorum>, others: &[VoterSpec], halt: &Halt) -> bool 
                     return false;
                 }
             }
-            Step::JoinAnew => {
+            Step::JoinAsNewVoter => {
                 tracing::warn!("the cluster runs, but this disk is empty: this controller joins it as a new voter");
                 quorum.state.wiped.cancel();
                 return false;

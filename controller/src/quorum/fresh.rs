@@ -14,14 +14,14 @@ use transport::clock;
 
 /// Tracks the events that end a leader's lease early: a hand-over, or a suspend of the machine.
 pub(super) struct Freshness {
-    awake: Mutex<Awake>,
+    awake: Mutex<SuspendDetector>,
     /// Term in which this node hands its leadership over; 0 = none.
     leaving: AtomicU64,
 }
 
 impl Freshness {
     pub(super) fn new() -> Self {
-        Self { awake: Mutex::new(Awake::new(Clocks::read())), leaving: AtomicU64::new(0) }
+        Self { awake: Mutex::new(SuspendDetector::new(Clocks::read())), leaving: AtomicU64::new(0) }
     }
 
     /// No acknowledgement up to this term counts from now on.
@@ -81,14 +81,14 @@ impl Clocks {
 
 /// Since when the machine has not been suspended, as far as the two clocks show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Awake {
+struct SuspendDetector {
     /// A lower bound of CLOCK_BOOTTIME minus CLOCK_MONOTONIC, measured at `since`.
     ahead: Duration,
     /// CLOCK_MONOTONIC at the start or after the last suspend.
     since: Duration,
 }
 
-impl Awake {
+impl SuspendDetector {
     fn new(clocks: Clocks) -> Self {
         Self { ahead: clocks.boot.saturating_sub(clocks.mono_after), since: clocks.mono_after }
     }
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn what_was_sent_before_a_suspend_does_not_count() {
-        let mut awake = Awake::new(at(1_000, 500));
+        let mut awake = SuspendDetector::new(at(1_000, 500));
         assert_eq!(awake.check(at(1_400, 500)), (Duration::from_millis(400), Duration::ZERO));
         assert_eq!(awake.check(at(1_410, 60_500)), (Duration::ZERO, Duration::ZERO), "suspended for a minute");
         assert_eq!(
@@ -127,14 +127,14 @@ mod tests {
 
     #[test]
     fn short_suspends_add_up_and_a_delay_between_two_readings_is_none() {
-        let mut awake = Awake::new(at(1_000, 0));
+        let mut awake = SuspendDetector::new(at(1_000, 0));
         let half = SUSPEND_TOLERANCE / 2;
         let suspended = |times: u32| Clocks { boot: Duration::from_millis(2_000) + half * times, ..at(2_000, 0) };
         assert_eq!(awake.check(suspended(1)), (Duration::from_secs(1), half));
         assert_eq!(awake.check(suspended(2)), (Duration::from_secs(1), half * 2), "both count");
         assert_eq!(awake.check(suspended(3)).0, Duration::ZERO);
         // A thread that does not run between two readings may be too careful once, but still notices a suspend.
-        let mut awake = Awake::new(Clocks { mono_after: Duration::from_millis(1_300), ..at(1_000, 0) });
+        let mut awake = SuspendDetector::new(Clocks { mono_after: Duration::from_millis(1_300), ..at(1_000, 0) });
         assert_eq!(awake.check(at(1_300, 400)).0, Duration::ZERO, "a suspend is noticed all the same");
     }
 

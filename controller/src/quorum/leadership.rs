@@ -127,7 +127,12 @@ impl Quorum {
 /// Lets this member stand for election once its first maximum election timeout has passed, and as long as its disk has room. If there has
 /// been no leader for a while, all disks are presumably full. The member then stands anyway, because deleting topics to free space needs a
 /// leader.
-pub(super) async fn stand(quorum: Weak<Quorum>, storage: Arc<dyn Storage>, reserve: Arc<Reserve>, dir: PathBuf) {
+pub(super) async fn manage_candidacy(
+    quorum: Weak<Quorum>,
+    storage: Arc<dyn Storage>,
+    reserve: Arc<Reserve>,
+    dir: PathBuf,
+) {
     let mut checks = tokio::time::interval(DISK_CHECK);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let Some(wait) = quorum.upgrade().map(|q| Duration::from_millis(q.timers.election_max_ms)) else { return };

@@ -147,7 +147,7 @@ impl Quorum {
         tasks.spawn(scrubbing);
         tasks.spawn(membership::finish_leftovers(quorum()));
         tasks.spawn(snapshotting);
-        tasks.spawn(leadership::stand(quorum(), storage, reserve, config.dir));
+        tasks.spawn(leadership::manage_candidacy(quorum(), storage, reserve, config.dir));
     }
 
     /// Hands leadership over if this node leads, then stops Raft and closes the log cleanly.

@@ -74,7 +74,7 @@ type Members = BTreeMap<VoterId, VoterNode>;
 
 /// The state that a step of a change relies on.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Basis {
+pub(super) struct ExpectedMembership {
     /// Term of this node's leadership.
     pub(super) term: u64,
     /// Entry of the membership that was checked, or that the step before wrote.
@@ -131,14 +131,14 @@ impl Quorum {
 
     /// The present term and membership. Read before the voters are checked, so that a change in between makes the first step fail.
     /// A leader that was removed from the voters still leads for a moment, but must not change them any more.
-    pub(super) fn basis(&self) -> Result<Basis, ChangeError> {
+    pub(super) fn basis(&self) -> Result<ExpectedMembership, ChangeError> {
         let Lead::Me { term } = *self.lead.borrow() else { return Err(ChangeError::NotLeader) };
         let metrics = self.raft.metrics();
         let seen = metrics.borrow_watched();
         if seen.membership_config.membership().voter_ids().all(|voter| voter != self.me) {
             return Err(ChangeError::NotLeader);
         }
-        Ok(Basis { term, membership: *seen.membership_config.log_id() })
+        Ok(ExpectedMembership { term, membership: *seen.membership_config.log_id() })
     }
 
     /// Adds new voters as learners and waits until they have the log. Updates the addresses of known ones.
@@ -146,7 +146,7 @@ impl Quorum {
         &self,
         voters: &Members,
         target: &Members,
-        basis: &mut Basis,
+        basis: &mut ExpectedMembership,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
         for (voter, node) in target.iter().filter(|(voter, node)| voters.get(voter) != Some(*node)) {
@@ -191,7 +191,7 @@ impl Quorum {
     pub(super) async fn switch(
         &self,
         target: BTreeSet<VoterId>,
-        basis: &mut Basis,
+        basis: &mut ExpectedMembership,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
         let from = basis.membership;
@@ -230,7 +230,7 @@ impl Quorum {
         &self,
         members: ChangeMembers<VoterId, VoterNode>,
         retain: bool,
-        basis: &mut Basis,
+        basis: &mut ExpectedMembership,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
         let on = [

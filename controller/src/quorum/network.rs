@@ -2,7 +2,7 @@
 //! Heartbeats to a member share one stream. Entries have another, on which a request without entries (it only says what is committed)
 //! waits a moment for one with entries.
 
-use super::admission::{self, Asked, Inadmissible};
+use super::admission::{self, Inadmissible, SentAppend};
 use super::snapshot::{ImageBytes, Snapshot};
 use super::transport::{Call, Lane, LinkError, Peer, Replies, Transport};
 use super::types::alias::{RPCError, Vote};
@@ -219,7 +219,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError> {
         let answer = self.heartbeat(encode(&request), option.soft_ttl().max(APPEND_DEADLINE_BASE)).await;
         let bytes = answer.map_err(|e| self.rpc_error(RPCTypes::AppendEntries, e))?;
-        let asked = Asked::of(self.me, &request);
+        let asked = SentAppend::of(self.me, &request);
         let answer: StreamAppendResult<TypeConfig> =
             admitted(&bytes, |answer| admission::streamed(answer, Some(&asked)))?;
         Ok(answer.into())
@@ -300,18 +300,18 @@ struct Pipeline<S> {
     requests: mpsc::Sender<Bytes>,
     answers: Replies,
     /// For each unanswered request its deadline, the time that it was given, and what it covers.
-    deadlines: VecDeque<(Instant, Duration, Asked)>,
+    deadlines: VecDeque<(Instant, Duration, SentAppend)>,
     /// A commit notice, which is a request without entries, and when it is sent. A request with entries replaces it.
     held: Option<(Instant, AppendEntriesRequest<TypeConfig>)>,
     /// Number of answers to hide from openraft: those to requests that were sent before it gave us the last commit notice.
     hidden: usize,
-    alarm: Alarm,
+    alarm: LazyTimer,
 }
 
 /// A timer that is reset only if it would fire too late. Resetting it for each entry would cost two system calls each.
-struct Alarm(Pin<Box<Sleep>>);
+struct LazyTimer(Pin<Box<Sleep>>);
 
-impl Alarm {
+impl LazyTimer {
     /// Fires at `moment` or earlier.
     async fn fires(&mut self, moment: Instant) {
         if self.0.is_elapsed() || self.0.deadline() > moment {
@@ -352,7 +352,7 @@ where
         deadlines: VecDeque::new(),
         held: None,
         hidden: 0,
-        alarm: Alarm(Box::pin(tokio::time::sleep(APPEND_DEADLINE_BASE))),
+        alarm: LazyTimer(Box::pin(tokio::time::sleep(APPEND_DEADLINE_BASE))),
     };
     pipeline.send(&first);
     futures_util::stream::unfold(Some(pipeline), Pipeline::next).boxed()
@@ -424,7 +424,7 @@ where
     fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) {
         let bytes = encode(request);
         let time = deadline_for(APPEND_DEADLINE_BASE, bytes.len());
-        self.deadlines.push_back((Instant::now() + time, time, Asked::of(self.me, request)));
+        self.deadlines.push_back((Instant::now() + time, time, SentAppend::of(self.me, request)));
         // The channel has room for every request under way. If it is closed, the answers end too.
         if self.requests.try_send(bytes).is_err() {
             tracing::debug!(target = %self.target, "append stream closed while sending");

@@ -1,7 +1,7 @@
 //! Answers the Raft messages of other members. `admission` checks their contents; who may send them was checked before. A voter that
 //! has just started neither votes nor takes over leadership, since it may have forgotten a lease that it gave.
 
-use super::admission::{self, Inadmissible, Local};
+use super::admission::{self, Inadmissible, LocalState};
 use super::member::Quorum;
 use super::snapshot::{ImageBytes, Snapshot};
 use super::transport::Call;
@@ -71,12 +71,12 @@ impl Quorum {
     }
 
     /// What messages are checked against.
-    fn local(&self) -> Local {
+    fn local(&self) -> LocalState {
         // The metrics may lag behind the image for a moment. A snapshot from between the two is refused, and not needed.
         let batch_no = self.feed.image().batch_no;
         let metrics = self.raft.metrics();
         let seen = metrics.borrow_watched();
-        Local { me: self.me, term: seen.current_term, committed: seen.local_committed, batch_no }
+        LocalState { me: self.me, term: seen.current_term, committed: seen.local_committed, batch_no }
     }
 
     /// Answers one unary message.

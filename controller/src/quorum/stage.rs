@@ -29,7 +29,7 @@ pub(super) enum Step {
     /// Move to this stage.
     Reach(Stage),
     /// This disk is new, but the cluster is not: join it with a new identity.
-    JoinAnew,
+    JoinAsNewVoter,
 }
 
 /// The next step of a voter in stage `me`. `others` has the stages of the other first voters, None for those that did not answer.
@@ -38,7 +38,7 @@ pub(super) fn next(me: Stage, confirms: bool, others: &[Option<Stage>]) -> Step 
     let votes = others.contains(&Some(Stage::Voting));
     let all = |least: Stage| others.iter().all(|other| other.is_some_and(|stage| stage >= least));
     match me {
-        Stage::Blank if votes => Step::JoinAnew,
+        Stage::Blank if votes => Step::JoinAsNewVoter,
         Stage::Blank if all(Stage::Blank) && confirms => Step::Reach(Stage::Forming),
         Stage::Blank if all(Stage::Blank) => Step::Confirm,
         Stage::Forming if votes || all(Stage::Forming) => Step::Reach(Stage::Voting),
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn a_blank_voter_that_meets_a_voting_one_joins_anew_whoever_else_is_silent() {
-        assert_eq!(next(Stage::Blank, true, &[Some(Stage::Voting), None]), Step::JoinAnew);
+        assert_eq!(next(Stage::Blank, true, &[Some(Stage::Voting), None]), Step::JoinAsNewVoter);
         assert_eq!(next(Stage::Blank, true, &[Some(Stage::Forming), None]), Step::Wait);
     }
 
@@ -110,7 +110,7 @@ mod tests {
                     let voter = &mut state.0[me];
                     (voter.stage, voter.heard, voter.confirms) = (stage, [None; 3], false);
                 }),
-                Step::JoinAnew => push(&|state| state.0[me] = Voter { gone: true, ..NEW }),
+                Step::JoinAsNewVoter => push(&|state| state.0[me] = Voter { gone: true, ..NEW }),
             }
             // A crash: answers are lost, the stage is not.
             push(&|state| (state.0[me].heard, state.0[me].confirms) = ([None; 3], false));

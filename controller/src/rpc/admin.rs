@@ -156,7 +156,7 @@ impl Admin for AdminService {
 
     async fn describe_cluster(&self, _: Request<DescribeClusterRequest>) -> Answer<DescribeClusterResponse> {
         self.0.readable()?;
-        let (image, counts) = self.0.walks.census.of(&self.0.feed, admin_wire::census).await?;
+        let (image, counts) = self.0.scans.cluster_counts.of(&self.0.feed, admin_wire::cluster_counts).await?;
         // Check leadership again: counting takes a while, and another controller may have become active meanwhile.
         self.0.readable()?;
         let sessions = self.0.decider.sessions().lock().clone();
@@ -228,7 +228,7 @@ impl Admin for AdminService {
     }
 
     async fn metadata_hash(&self, _: Request<MetadataHashRequest>) -> Answer<MetadataHashResponse> {
-        let (image, image_hash) = self.0.walks.image_hash.of(&self.0.feed, snapshot::image_hash).await?;
+        let (image, image_hash) = self.0.scans.image_hash.of(&self.0.feed, snapshot::image_hash).await?;
         Ok(Response::new(MetadataHashResponse {
             node_id: self.0.quorum.me().id,
             batch_no: image.batch_no.0,

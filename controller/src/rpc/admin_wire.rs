@@ -2,7 +2,7 @@
 
 use crate::decide::admin::{partition_states, to_u32};
 use crate::decide::brokers::why_fenced;
-use crate::decide::health::{Finding, lacks_a_copy};
+use crate::decide::health::{Finding, is_under_replicated};
 use crate::decide::sessions::Sessions;
 use crate::decide::{drain, moves};
 use crate::quorum::guard::DcVerdict;
@@ -108,7 +108,7 @@ pub(super) fn group_config_values(image: &MetadataImage, group: &str) -> Vec<wir
 
 /// Counts over the whole image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Census {
+pub(crate) struct ClusterCounts {
     pub(crate) topics: u32,
     pub(crate) partitions: u32,
     pub(crate) offline: u32,
@@ -117,14 +117,14 @@ pub(crate) struct Census {
     pub(crate) not_preferred: u32,
 }
 
-pub(crate) fn census(image: &MetadataImage) -> Census {
-    let (mut found, brokers) = (Census::default(), image.brokers.iter().count());
+pub(crate) fn cluster_counts(image: &MetadataImage) -> ClusterCounts {
+    let (mut found, brokers) = (ClusterCounts::default(), image.brokers.iter().count());
     for topic in image.topics.iter().filter(|t| t.is_live()) {
         found.topics += 1;
         for partition in topic.partitions.iter() {
             found.partitions += 1;
             found.offline += u32::from(partition.leader.is_none());
-            found.under_replicated += u32::from(lacks_a_copy(topic, partition, brokers));
+            found.under_replicated += u32::from(is_under_replicated(topic, partition, brokers));
             found.under_min_isr += u32::from(!image.satisfies(topic, partition, &partition.isr));
             let preferred = partition.replicas.first().copied();
             found.not_preferred += u32::from(partition.leader.is_some() && partition.leader != preferred);

@@ -10,9 +10,9 @@ use tokio::sync::Mutex;
 
 /// The last result of one computation, with batch number and chain hash of its image.
 #[derive(Default)]
-pub(crate) struct Derived<T>(Mutex<Option<((BatchNo, u64), T)>>);
+pub(crate) struct CachedScan<T>(Mutex<Option<((BatchNo, u64), T)>>);
 
-impl<T: Clone + Send + 'static> Derived<T> {
+impl<T: Clone + Send + 'static> CachedScan<T> {
     /// The committed image and its value.
     ///
     /// # Errors
@@ -54,7 +54,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_image_is_scanned_once_for_all_callers() {
-        let (feed, derived) = (Feed::default(), Derived::default());
+        let (feed, derived) = (Feed::default(), CachedScan::default());
         let asked = futures_util::future::join_all((0..50).map(|_| derived.of(&feed, scan))).await;
         assert!(asked.into_iter().all(|answer| answer.is_ok_and(|(image, value)| value == image.batch_no.0)));
         assert_eq!(SCANS.load(Ordering::SeqCst), 1);

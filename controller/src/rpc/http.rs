@@ -1,7 +1,7 @@
 //! The HTTP listener: `/metrics`, `/healthz` (the process runs), `/readyz` (it knows a leader and has applied what is committed).
 
 use super::Context;
-use super::admin_wire::census;
+use super::admin_wire::cluster_counts;
 use crate::decide::health::{Finding, Kind};
 use crate::health;
 use crate::history_check::HistoryCheck;
@@ -41,7 +41,7 @@ pub(crate) fn not_ready(context: &Context) -> Vec<String> {
 /// Sets the gauges.
 pub(crate) fn report(context: &Context, found: &[Finding]) {
     let image = context.feed.image();
-    let counts = census(&image);
+    let counts = cluster_counts(&image);
     let set = |name: &'static str, value: f64| metrics::gauge!(name).set(value);
     set(name::ACTIVE_CONTROLLER_COUNT, f64::from(u8::from(context.decider.may_read())));
     set(name::BROKER_COUNT, image.brokers.iter().count() as f64);

@@ -40,7 +40,7 @@ struct Follower {
 }
 
 /// The follower has disconnected, or is too slow.
-struct Gone;
+struct FollowerGone;
 
 impl Follower {
     async fn run(mut self) {
@@ -79,7 +79,7 @@ impl Follower {
                 }
                 FeedStep::Idle => match tokio::time::timeout(FEED_POSITION_INTERVAL, position.changed()).await {
                     Ok(Ok(())) => Ok(()),
-                    Ok(Err(_)) => Err(Gone),
+                    Ok(Err(_)) => Err(FollowerGone),
                     Err(_) => {
                         self.send(Item::Position(FeedPosition { batch_no: self.context.feed.image().batch_no.0 })).await
                     }
@@ -91,20 +91,20 @@ impl Follower {
         }
     }
 
-    async fn send(&self, item: Item) -> Result<(), Gone> {
+    async fn send(&self, item: Item) -> Result<(), FollowerGone> {
         let item = Ok(FeedItem { item: Some(item) });
         match self.items.send_timeout(item, FEED_FOLLOWER_STALL).await {
             Ok(()) => Ok(()),
             Err(mpsc::error::SendTimeoutError::Timeout(_)) => {
                 metrics::counter!(crate::metrics::FEED_FOLLOWERS_DROPPED).increment(1);
                 tracing::warn!(node = self.node, "feed follower does not keep up and is dropped");
-                Err(Gone)
+                Err(FollowerGone)
             }
-            Err(mpsc::error::SendTimeoutError::Closed(_)) => Err(Gone),
+            Err(mpsc::error::SendTimeoutError::Closed(_)) => Err(FollowerGone),
         }
     }
 
-    async fn send_batches(&mut self, batches: Vec<crate::feed::AppliedBatch>) -> Result<(), Gone> {
+    async fn send_batches(&mut self, batches: Vec<crate::feed::AppliedBatch>) -> Result<(), FollowerGone> {
         for batch in batches {
             let item = FeedBatch { batch_no: batch.batch_no.0, chain_hash: batch.chain_hash, data: batch.data };
             self.send(Item::Batch(item)).await?;
@@ -113,14 +113,14 @@ impl Follower {
         Ok(())
     }
 
-    async fn send_snapshot(&mut self, image: Arc<MetadataImage>) -> Result<(), Gone> {
+    async fn send_snapshot(&mut self, image: Arc<MetadataImage>) -> Result<(), FollowerGone> {
         let encoding = Arc::clone(&image);
         let encoded = machine::blocking(move || {
             let chunks = snapshot::encode(&encoding);
             let crc = chunks.iter().fold(0, |crc, chunk| crc32c::crc32c_append(crc, chunk));
             (chunks, crc)
         });
-        let (chunks, crc) = encoded.await.map_err(|_| Gone)?;
+        let (chunks, crc) = encoded.await.map_err(|_| FollowerGone)?;
         let count = chunks.len();
         for (number, data) in chunks.into_iter().enumerate() {
             let last = number + 1 == count;

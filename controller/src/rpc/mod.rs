@@ -17,14 +17,14 @@ use crate::decider::DeciderHandle;
 use crate::feed::Feed;
 use crate::health::Health;
 use crate::quorum::Quorum;
-use admin_wire::Census;
-use derived::Derived;
+use admin_wire::ClusterCounts;
+use derived::CachedScan;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::identity::NodeRole;
 use protocol::rpc::convert;
 use protocol::rpc::pb::common::v1::ClusterRef;
 use protocol::timers::Timers;
-pub(crate) use raft::Reception;
+pub(crate) use raft::IncomingSnapshot;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Semaphore;
@@ -47,9 +47,9 @@ pub(crate) struct Context {
     pub(crate) feed: Arc<Feed>,
     pub(crate) decider: DeciderHandle,
     pub(crate) timers: Timers,
-    pub(crate) walks: Walks,
+    pub(crate) scans: ImageScans,
     pub(crate) health: Health,
-    pub(crate) reception: Reception,
+    pub(crate) reception: IncomingSnapshot,
     /// The recovery of lost controllers that this node has consented to.
     pub(crate) consent: Consent,
     /// Carries out admin commands that come on streams.
@@ -64,9 +64,9 @@ pub(crate) struct Context {
 
 /// Cached results that take a scan of the whole image.
 #[derive(Default)]
-pub(crate) struct Walks {
-    census: Derived<Census>,
-    image_hash: Derived<u64>,
+pub(crate) struct ImageScans {
+    cluster_counts: CachedScan<ClusterCounts>,
+    image_hash: CachedScan<u64>,
 }
 
 impl Context {

@@ -87,9 +87,9 @@ impl Context {
 
 /// The snapshot that is being received. A newer one replaces it: its sender no longer leads or has given up, and memory is limited.
 #[derive(Debug, Default)]
-pub(crate) struct Reception(parking_lot::Mutex<CancellationToken>);
+pub(crate) struct IncomingSnapshot(parking_lot::Mutex<CancellationToken>);
 
-impl Reception {
+impl IncomingSnapshot {
     fn begin(&self) -> CancellationToken {
         let begun = CancellationToken::new();
         std::mem::replace(&mut *self.0.lock(), begun.clone()).cancel();
@@ -168,7 +168,7 @@ async fn chunk_by(
 }
 
 /// Checks the head of each message on a stream of appends.
-struct Gate {
+struct AppendChecker {
     context: Arc<Context>,
     caller: Caller,
     messages: Streaming<RaftMessage>,
@@ -177,7 +177,7 @@ struct Gate {
     refused: oneshot::Sender<ApiError>,
 }
 
-impl Gate {
+impl AppendChecker {
     async fn next(gate: Option<Self>) -> Option<(Bytes, Option<Self>)> {
         let mut gate = gate?;
         let message = gate.messages.message().await.ok()??;
@@ -201,8 +201,9 @@ impl Raft for RaftService {
         // The first message that is refused ends the requests, and its error ends the responses.
         let (refused, refusals) = oneshot::channel();
         let (heads, mut answers_to) = watch::channel(RaftMessage::default());
-        let gate = Gate { context: Arc::clone(&self.0), caller, messages: request.into_inner(), heads, refused };
-        let admitted = futures_util::stream::unfold(Some(gate), Gate::next).boxed();
+        let gate =
+            AppendChecker { context: Arc::clone(&self.0), caller, messages: request.into_inner(), heads, refused };
+        let admitted = futures_util::stream::unfold(Some(gate), AppendChecker::next).boxed();
         let context = Arc::clone(&self.0);
         let answers = self.0.quorum.serve_appends(admitted).map(move |answer| match answer {
             Ok(payload) => Ok(context.answer(&answers_to.borrow_and_update(), payload)),
@@ -281,7 +282,7 @@ mod tests {
     #[tokio::test]
     async fn a_newer_snapshot_replaces_the_one_being_received() {
         let (long, running) = (Duration::from_secs(3600), CancellationToken::new());
-        let reception = Reception::default();
+        let reception = IncomingSnapshot::default();
         let chunks = || futures_util::stream::iter([Ok(first(10))]).chain(futures_util::stream::pending());
         let mut older = Box::pin(collect(chunks(), |_| Ok(reception.begin()), long, &running));
         assert!(futures_util::poll!(&mut older).is_pending());

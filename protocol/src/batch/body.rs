@@ -18,11 +18,11 @@ pub(super) enum Body {
     /// Not compressed: each record is a slice of the batch.
     Plain(Bytes),
     /// Compressed.
-    Packed(Packed),
+    Compressed(Compressed),
 }
 
 /// A decompressor, and the bytes that it has returned and nobody has taken yet.
-pub(super) struct Packed {
+pub(super) struct Compressed {
     codec: Compression,
     source: Box<dyn Read + Send>,
     compressed: usize,
@@ -33,9 +33,9 @@ pub(super) struct Packed {
     ended: bool,
 }
 
-impl fmt::Debug for Packed {
+impl fmt::Debug for Compressed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Packed").field("codec", &self.codec).field("held", &self.held.len()).finish_non_exhaustive()
+        f.debug_struct("Compressed").field("codec", &self.codec).field("held", &self.held.len()).finish_non_exhaustive()
     }
 }
 
@@ -45,19 +45,19 @@ impl Body {
         let (compressed, limit) = (stored.len(), limits.max_decompressed_bytes);
         let Some(source) = codec.decoder(stored.clone())? else { return Ok(Body::Plain(stored)) };
         let held = BytesMut::new();
-        Ok(Body::Packed(Packed { codec, source, compressed, held, left: limit, limit, ended: false }))
+        Ok(Body::Compressed(Compressed { codec, source, compressed, held, left: limit, limit, ended: false }))
     }
 
     /// The next record without its length field. `None` if that is wrong or the record is incomplete.
     pub(super) fn take_record(&mut self) -> Result<Option<Bytes>, BatchError> {
         match self {
             Body::Plain(rest) => Ok(record_at(rest).map(|(from, to)| rest.split_to(to).split_off(from))),
-            Body::Packed(packed) => packed.take_record(),
+            Body::Compressed(packed) => packed.take_record(),
         }
     }
 }
 
-impl Packed {
+impl Compressed {
     fn take_record(&mut self) -> Result<Option<Bytes>, BatchError> {
         self.fill(LENGTH_BYTES_MAX)?;
         let Some((from, len)) = length_at(&self.held) else { return Ok(None) };

@@ -38,7 +38,7 @@ pub enum Compacted {
 }
 
 /// A record as it is stored.
-struct Stored<'a> {
+struct RawRecord<'a> {
     key: RecordKey<'a>,
     timestamp: i64,
     /// All of its bytes, with its length.
@@ -49,19 +49,19 @@ struct Stored<'a> {
 }
 
 /// The records of a batch, which are not compressed.
-struct Walk<'a> {
+struct RawRecords<'a> {
     header: &'a Header,
     rest: &'a [u8],
     index: u32,
     last_delta: Option<u32>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> RawRecords<'a> {
     fn new(header: &'a Header, records: &'a [u8]) -> Self {
-        Walk { header, rest: records, index: 0, last_delta: None }
+        RawRecords { header, rest: records, index: 0, last_delta: None }
     }
 
-    fn take(&mut self) -> Result<Stored<'a>, BatchError> {
+    fn take(&mut self) -> Result<RawRecord<'a>, BatchError> {
         let index = self.index;
         let wrong = |what| BatchError::Record { index, what };
         let (from, to) = record_at(self.rest).ok_or(wrong("length is cut off or past the end"))?;
@@ -78,7 +78,7 @@ impl<'a> Walk<'a> {
         let is_tombstone = take_nullable_len(&mut fields).ok_or(wrong("bad value length"))?.is_none();
         (self.rest, self.index, self.last_delta) = (behind, index + 1, Some(delta));
         let key = RecordKey { offset: self.header.base_offset + u64::from(delta), key, is_tombstone };
-        Ok(Stored { key, timestamp, bytes, attributes: *attributes, rest })
+        Ok(RawRecord { key, timestamp, bytes, attributes: *attributes, rest })
     }
 }
 
@@ -105,7 +105,7 @@ fn open<'a>(batch: &'a [u8], limits: &Limits) -> Result<(Header, Cow<'a, [u8]>),
 /// Calls `look` with the key of every record in a batch whose checksum has been verified.
 pub fn keys(batch: &[u8], limits: &Limits, mut look: impl FnMut(RecordKey<'_>)) -> Result<(), BatchError> {
     let (header, records) = open(batch, limits)?;
-    let mut walk = Walk::new(&header, &records);
+    let mut walk = RawRecords::new(&header, &records);
     (0..header.record_count).try_for_each(|_| walk.take().map(|record| look(record.key)))
 }
 
@@ -124,9 +124,9 @@ pub fn compact(
     let mut kept = Vec::new();
     let (mut count, mut expires) = (0, header.attributes.is_control());
     let (mut oldest, mut newest) = (i64::MAX, i64::MIN);
-    let mut walk = Walk::new(&header, &records);
+    let mut walk = RawRecords::new(&header, &records);
     for _ in 0..header.record_count {
-        let Stored { key, timestamp, .. } = walk.take()?;
+        let RawRecord { key, timestamp, .. } = walk.take()?;
         let stays = stays(key);
         kept.push(stays);
         if stays {
@@ -150,7 +150,7 @@ pub fn compact(
         return Ok(Compacted::Part(corrected));
     }
     let mut body = Vec::new();
-    let mut walk = Walk::new(&header, &records);
+    let mut walk = RawRecords::new(&header, &records);
     for stays in kept {
         let record = walk.take()?;
         match horizon {
@@ -165,7 +165,7 @@ pub fn compact(
 }
 
 /// Writes a record whose timestamp is relative to `base_timestamp`.
-fn put(out: &mut Vec<u8>, record: &Stored<'_>, base_timestamp: i64) {
+fn put(out: &mut Vec<u8>, record: &RawRecord<'_>, base_timestamp: i64) {
     let delta = record.timestamp - base_timestamp;
     put_i64(out, (1 + len_i64(delta) + record.rest.len()) as i64);
     out.push(record.attributes);

@@ -167,7 +167,7 @@ impl MetadataImage {
         self.topics.get(topic).filter(|t| t.is_live()).ok_or_else(|| format!("no live topic {topic}"))
     }
 
-    fn takes_part(&self, broker: BrokerId) -> bool {
+    fn is_unfenced(&self, broker: BrokerId) -> bool {
         self.brokers.get(broker).is_some_and(|b| !b.is_fenced())
     }
 
@@ -181,7 +181,7 @@ impl MetadataImage {
             ensure(replicas.iter().all(|b| self.brokers.get(*b).is_some()), || {
                 format!("unknown broker in {replicas:?}")
             })?;
-            ensure(isr.iter().all(|b| self.takes_part(*b)), || format!("fenced in the first ISR {isr:?}"))?;
+            ensure(isr.iter().all(|b| self.is_unfenced(*b)), || format!("fenced in the first ISR {isr:?}"))?;
         }
         Ok(())
     }
@@ -253,7 +253,7 @@ impl MetadataImage {
         })?;
         let known = |b: &BrokerId| old.replicas.contains(b) || self.brokers.get(*b).is_some();
         ensure(replicas.iter().all(known), || format!("unknown broker in {replicas:?}"))?;
-        let joins_fit = isr.iter().all(|b| old.isr.contains(b) || self.takes_part(*b));
+        let joins_fit = isr.iter().all(|b| old.isr.contains(b) || self.is_unfenced(*b));
         ensure(joins_fit, || format!("a fenced broker enters the ISR: {:?} to {isr:?}", old.isr))?;
         let held = |b: &BrokerId| old.isr.contains(b) || old.elr.contains(b);
         ensure(elr.iter().all(held), || format!("ELR {elr:?} out of ISR {:?}, ELR {:?}", old.isr, old.elr))?;
@@ -261,7 +261,7 @@ impl MetadataImage {
             let unclean = change.recovery == Some(RecoveryState::Recovering);
             return ensure(!unclean, || "an unclean election without a leader".to_owned());
         };
-        ensure(self.takes_part(leader), || format!("leader {leader} is fenced or unknown"))?;
+        ensure(self.is_unfenced(leader), || format!("leader {leader} is fenced or unknown"))?;
         let clean = held(&leader) || change.recovery == Some(RecoveryState::Recovering);
         ensure(clean, || format!("leader {leader} was in neither ISR nor ELR, and the election is not marked unclean"))
     }

@@ -66,8 +66,8 @@ fn the_number_of_expensive_commands_that_write_nothing_is_limited() {
     let commands: Vec<_> = (0..20).flat_map(|_| [validate.clone(), Command::Tick, refused.clone()]).collect();
     let plan = world.batch(&commands);
     assert!(plan.more && plan.facts.is_empty());
-    let expensive = commands.iter().take(plan.replies.len()).filter(|c| c.looks_far()).count();
-    assert_eq!(expensive, UNWRITTEN_MAX);
+    let expensive = commands.iter().take(plan.replies.len()).filter(|c| c.may_scan_many_partitions()).count();
+    assert_eq!(expensive, READ_ONLY_SCANS_MAX);
     let written: Vec<_> = (0..20).map(|n| execute(create(&format!("t{n}"), 1, 3, &[]))).collect();
     assert_eq!(world.batch(&written).replies.len(), 20, "commands that write are limited by their bytes");
 }

@@ -29,7 +29,7 @@ fn advertised(broker: &Broker) -> impl Iterator<Item = (String, &Endpoint)> {
 
 /// From where an address can be reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reach {
+enum Reachability {
     Nowhere,
     OwnMachine,
     OtherMachines,
@@ -39,12 +39,12 @@ fn ip_address(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[').trim_end_matches(']').parse().ok().map(|address: IpAddr| address.to_canonical())
 }
 
-fn reach(host: &str) -> Reach {
+fn reach(host: &str) -> Reachability {
     match ip_address(host) {
-        Some(address) if address.is_unspecified() => Reach::Nowhere,
-        Some(address) if address.is_loopback() => Reach::OwnMachine,
-        None if host.eq_ignore_ascii_case("localhost") => Reach::OwnMachine,
-        _ => Reach::OtherMachines,
+        Some(address) if address.is_unspecified() => Reachability::Nowhere,
+        Some(address) if address.is_loopback() => Reachability::OwnMachine,
+        None if host.eq_ignore_ascii_case("localhost") => Reachability::OwnMachine,
+        _ => Reachability::OtherMachines,
     }
 }
 
@@ -64,11 +64,11 @@ fn unreachable(image: &MetadataImage, reports: &Reports, found: &mut Vec<Finding
         voters.map(|voter| (format!("controller {}", voter.id), voter.host.as_str(), VOTER_ADDRESS.to_owned()));
     listeners.entry(INTERNAL.to_owned()).or_default().extend(voters);
     for (key, nodes) in listeners {
-        let is_spread = nodes.iter().any(|(_, host, _)| reach(host) == Reach::OtherMachines);
+        let is_spread = nodes.iter().any(|(_, host, _)| reach(host) == Reachability::OtherMachines);
         let wrong = nodes.into_iter().filter(|(_, host, _)| match reach(host) {
-            Reach::Nowhere => true,
-            Reach::OwnMachine => is_spread,
-            Reach::OtherMachines => false,
+            Reachability::Nowhere => true,
+            Reachability::OwnMachine => is_spread,
+            Reachability::OtherMachines => false,
         });
         let to = if key == INTERNAL { "to other nodes".to_owned() } else { format!("to applications ({key})") };
         found.extend(wrong.map(|(name, host, next)| Finding {
@@ -94,7 +94,8 @@ fn shared(image: &MetadataImage, found: &mut Vec<Finding>) {
     let mut users: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
     for broker in image.brokers.iter().filter(|broker| !broker.is_fenced()) {
         // An unreachable address has a finding already.
-        for (key, endpoint) in advertised(broker).filter(|(_, endpoint)| reach(&endpoint.host) != Reach::Nowhere) {
+        for (key, endpoint) in advertised(broker).filter(|(_, endpoint)| reach(&endpoint.host) != Reachability::Nowhere)
+        {
             users.entry(normalized(endpoint)).or_default().push((format!("broker {}", broker.id), key));
         }
     }

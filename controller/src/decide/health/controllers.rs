@@ -2,14 +2,14 @@
 
 use super::finding::{Finding, Kind};
 use super::reports::{ControllerReport, Reports};
-use crate::decide::limits::{CONTROLLER_DOUBTED_MS, CONTROLLER_LAG_MAX, CONTROLLER_SILENT_MS};
+use crate::decide::limits::{CONTROLLER_LAG_MAX, CONTROLLER_SILENT_MS, CONTROLLER_SUSPECT_MS};
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
 
 pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, found: &mut Vec<Finding>) {
     let voters = &reports.controllers;
     let patience = reports.timers.election_max_ms.max(CONTROLLER_SILENT_MS);
-    let doubted = reports.timers.election_max_ms.max(CONTROLLER_DOUBTED_MS);
+    let doubted = reports.timers.election_max_ms.max(CONTROLLER_SUSPECT_MS);
     // A controller that has never answered is given the same time after the takeover.
     let silence = |c: &ControllerReport| now.saturating_sub(c.heard.unwrap_or(reports.active_since));
     let others = || voters.iter().filter(|c| !c.active);
@@ -50,7 +50,7 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
             });
         }
     }
-    found.extend(no_spare(image, voters.len()));
+    found.extend(no_fault_tolerance(image, voters.len()));
     if reports.joint {
         found.push(Finding {
             why: "both the old and the new set of voters are in force".to_owned(),
@@ -60,7 +60,7 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
             ..Finding::new(Kind::VotersChanging, "a change of voters is not complete")
         });
     }
-    found.extend(reports.fatal_centres.iter().map(|(centre, why)| Finding {
+    found.extend(reports.critical_data_centres.iter().map(|(centre, why)| Finding {
         why: why.clone(),
         next: "spread the voters: `seawall quorum add`".to_owned(),
         ..Finding::new(Kind::VotersInOneCentre, format!("the loss of data centre {centre} would stop the controllers"))
@@ -68,7 +68,7 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
 }
 
 /// A quorum of one or two voters survives no failure. That may be intended, unless there were more voters before a recovery.
-fn no_spare(image: &MetadataImage, voters: usize) -> Option<Finding> {
+fn no_fault_tolerance(image: &MetadataImage, voters: usize) -> Option<Finding> {
     let former = usize::from(image.cluster.former_voters);
     let few = if voters == 1 { "there is only one" } else { "there are two, and every change needs both" };
     let (kind, why) = match voters < former {

@@ -13,8 +13,8 @@ mod partitions;
 mod reports;
 
 pub(crate) use finding::{Finding, Kind};
-pub(crate) use partitions::lacks_a_copy;
-pub(crate) use partitions::{Trouble, trouble};
+pub(crate) use partitions::is_under_replicated;
+pub(crate) use partitions::{PartitionProblems, problems};
 pub(crate) use reports::{BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Reports};
 
 use protocol::ids::Millis;
@@ -27,7 +27,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     brokers::findings(image, reports, now, &mut found);
     nodes::findings(image, reports, &mut found);
     addresses::findings(image, reports, &mut found);
-    partitions::findings(&reports.trouble, &mut found);
+    partitions::findings(&reports.problems, &mut found);
     found.sort_by_key(|finding| (finding.kind.severity(), finding.kind));
     found
 }

@@ -12,12 +12,12 @@ use protocol::rpc::pb::admin::v1 as wire;
 
 /// How many partitions have some problem, and the names of the first few.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Named {
+pub(super) struct PartitionSample {
     count: usize,
     names: Vec<String>,
 }
 
-impl Named {
+impl PartitionSample {
     fn add(&mut self, name: impl FnOnce() -> String) {
         self.count += 1;
         if self.names.len() < HEALTH_NAMED_MAX {
@@ -28,20 +28,20 @@ impl Named {
 
 /// What is wrong with the partitions of one image.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Trouble {
-    offline: Named,
-    under_min_isr: Named,
-    under_replicated: Named,
+pub(crate) struct PartitionProblems {
+    offline: PartitionSample,
+    under_min_isr: PartitionSample,
+    under_replicated: PartitionSample,
     /// How many of these would refuse `acks=all` if another replica was lost.
     at_the_limit: usize,
-    stuck_moves: Named,
+    stuck_moves: PartitionSample,
     /// What the first of them waits for.
     stuck_on: String,
     draining: Vec<wire::Draining>,
 }
 
 /// Whether a partition lacks an in-sync replica. More replicas than registered brokers are not expected.
-pub(crate) fn lacks_a_copy(topic: &Topic, partition: &Partition, brokers: usize) -> bool {
+pub(crate) fn is_under_replicated(topic: &Topic, partition: &Partition, brokers: usize) -> bool {
     // Replicas that a reassignment is adding do not count as missing (KIP-352).
     let missing = |b: &BrokerId| !partition.isr.contains(b) && !partition.adding.contains(b);
     // A restored topic may lack replicas that were on removed brokers.
@@ -50,8 +50,8 @@ pub(crate) fn lacks_a_copy(topic: &Topic, partition: &Partition, brokers: usize)
 }
 
 /// Checks every partition.
-pub(crate) fn trouble(image: &MetadataImage) -> Trouble {
-    let (mut found, brokers) = (Trouble::default(), image.brokers.iter().count());
+pub(crate) fn problems(image: &MetadataImage) -> PartitionProblems {
+    let (mut found, brokers) = (PartitionProblems::default(), image.brokers.iter().count());
     for topic in image.topics.iter().filter(|t| t.is_live()) {
         for (number, partition) in (0u32..).zip(topic.partitions.iter()) {
             let name = || format!("{}/{number}", topic.name);
@@ -59,7 +59,7 @@ pub(crate) fn trouble(image: &MetadataImage) -> Trouble {
                 found.offline.add(name);
             } else if !image.satisfies(topic, partition, &partition.isr) {
                 found.under_min_isr.add(name);
-            } else if lacks_a_copy(topic, partition, brokers) {
+            } else if is_under_replicated(topic, partition, brokers) {
                 found.under_replicated.add(name);
                 found.at_the_limit += usize::from(is_at_the_limit(image, topic, partition));
             }
@@ -83,33 +83,33 @@ fn is_at_the_limit(image: &MetadataImage, topic: &Topic, partition: &Partition) 
     })
 }
 
-pub(super) fn findings(trouble: &Trouble, found: &mut Vec<Finding>) {
-    let first = |named: &Named| named.names.first().cloned().unwrap_or_default();
-    let explain = |named: &Named| format!("`seawall explain partition {}`", first(named));
-    let about = |kind, named: &Named, why: &str| {
+pub(super) fn findings(problems: &PartitionProblems, found: &mut Vec<Finding>) {
+    let first = |named: &PartitionSample| named.names.first().cloned().unwrap_or_default();
+    let explain = |named: &PartitionSample| format!("`seawall explain partition {}`", first(named));
+    let about = |kind, named: &PartitionSample, why: &str| {
         let finding = Finding::new(kind, some_of(&named.names, named.count));
         (named.count > 0).then(|| Finding { why: why.to_owned(), next: explain(named), ..finding })
     };
     let offline =
-        about(Kind::PartitionsOffline, &trouble.offline, "no leader: no active broker has every committed record");
+        about(Kind::PartitionsOffline, &problems.offline, "no leader: no active broker has every committed record");
     found.extend(offline.map(|f| Finding { cost: "nothing can be written or read there".to_owned(), ..f }));
     let refusing =
-        about(Kind::PartitionsUnderMinIsr, &trouble.under_min_isr, "the ISR does not satisfy the durability rule");
+        about(Kind::PartitionsUnderMinIsr, &problems.under_min_isr, "the ISR does not satisfy the durability rule");
     found.extend(refusing.map(|f| Finding { cost: "acks=all is refused there".to_owned(), ..f }));
-    let next_loss = match trouble.at_the_limit {
+    let next_loss = match problems.at_the_limit {
         0 => "all of them would still accept acks=all".to_owned(),
         count => format!("{count} of them would refuse acks=all"),
     };
     let missing =
-        about(Kind::PartitionsUnderReplicated, &trouble.under_replicated, "a replica is missing or not in sync");
+        about(Kind::PartitionsUnderReplicated, &problems.under_replicated, "a replica is missing or not in sync");
     found.extend(missing.map(|f| Finding { cost: "their records have fewer copies".to_owned(), next_loss, ..f }));
-    let stuck = about(Kind::ReassignmentsStuck, &trouble.stuck_moves, &format!("waits for {}", trouble.stuck_on));
+    let stuck = about(Kind::ReassignmentsStuck, &problems.stuck_moves, &format!("waits for {}", problems.stuck_on));
     found.extend(stuck.map(|f| Finding {
-        what: format!("{} reassignments are stuck: {}", trouble.stuck_moves.count, f.what),
-        next: format!("start the missing brokers, or `seawall partition cancel {}`", first(&trouble.stuck_moves)),
+        what: format!("{} reassignments are stuck: {}", problems.stuck_moves.count, f.what),
+        next: format!("start the missing brokers, or `seawall partition cancel {}`", first(&problems.stuck_moves)),
         ..f
     }));
-    found.extend(trouble.draining.iter().map(drained));
+    found.extend(problems.draining.iter().map(drained));
 }
 
 fn drained(drain: &wire::Draining) -> Finding {

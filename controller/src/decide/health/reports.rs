@@ -1,7 +1,7 @@
 //! What the active controller knows about the nodes, as input for the verdict. Another active controller collects it
 //! anew.
 
-use super::partitions::Trouble;
+use super::partitions::PartitionProblems;
 use protocol::ids::{BrokerId, Millis};
 use protocol::timers::Timers;
 use std::collections::BTreeMap;
@@ -17,11 +17,11 @@ pub(crate) struct Reports {
     /// A change of voters is not complete.
     pub(crate) joint: bool,
     /// Data centres whose loss would stop the controllers, each with the reason.
-    pub(crate) fatal_centres: Vec<(String, String)>,
+    pub(crate) critical_data_centres: Vec<(String, String)>,
     /// Brokers that have sent a heartbeat to this controller, and fenced ones.
     pub(crate) brokers: BTreeMap<BrokerId, BrokerReport>,
     /// Problems with partitions and moves in the same image.
-    pub(crate) trouble: Arc<Trouble>,
+    pub(crate) problems: Arc<PartitionProblems>,
 }
 
 /// A voter as the active controller sees it.

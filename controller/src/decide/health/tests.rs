@@ -50,7 +50,7 @@ impl Case {
     }
 
     fn found(&mut self) -> Vec<Finding> {
-        self.reports.trouble = Arc::new(trouble(&self.world.image));
+        self.reports.problems = Arc::new(problems(&self.world.image));
         verdict(&self.world.image, &self.reports, NOW)
     }
 

@@ -1,7 +1,7 @@
 //! Topics whose partitions have different numbers of replicas.
 
 use super::*;
-use crate::decide::health::lacks_a_copy;
+use crate::decide::health::is_under_replicated;
 use crate::decide::limits::REPLICATION_CHECK_MS;
 use crate::decide::sessions::Sessions;
 use crate::decide::tests::world::*;
@@ -74,7 +74,7 @@ fn each_partition_has_the_rule_of_its_own_number_of_replicas() {
     assert_eq!(reassign(&mut world, 1, &[4]), None);
     arrive(&mut world);
     assert_eq!(counts(&world), (3, vec![(3, 2), (1, 1)]), "the other partition keeps its rule");
-    assert!(!topic(&world).partitions.iter().any(|p| lacks_a_copy(topic(&world), p, ALL.len())));
+    assert!(!topic(&world).partitions.iter().any(|p| is_under_replicated(topic(&world), p, ALL.len())));
     assert_eq!(reassign(&mut world, 0, &[5]), None);
     arrive(&mut world);
     assert_eq!((counts(&world), has_any(topic(&world))), ((1, vec![(1, 1), (1, 1)]), false));

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::decide::explain::explain_partition;
-use crate::decide::limits::{DRAIN_BLOCKED_MS, DRAIN_MOVES_MAX, DRAIN_SCAN_MAX, DRAIN_TURNED_MS};
+use crate::decide::limits::{DRAIN_BLOCKED_MS, DRAIN_MOVES_MAX, DRAIN_SCAN_MAX, MOVE_REDIRECT_MS};
 use crate::decide::sessions::Sessions;
 use crate::decide::tests::world::*;
 use crate::decide::{drain, moves};
@@ -310,9 +310,9 @@ fn a_dead_broker_can_be_drained_and_a_move_to_a_dead_one_is_redirected() {
     world.kill(&[2, 5]);
     assert!(moves::describe(&world.image)[0].waits_for.contains("broker 5, which is not active"));
     world.start(8, "eu/dc2/r1", 1);
-    world.pass(DRAIN_TURNED_MS / 2, &[1, 3, 4, 6, 8]);
+    world.pass(MOVE_REDIRECT_MS / 2, &[1, 3, 4, 6, 8]);
     assert_eq!(lists(&world, at).1, vec![5], "broker 5 may return");
-    world.pass(DRAIN_TURNED_MS, &[1, 3, 4, 6, 8]);
+    world.pass(MOVE_REDIRECT_MS, &[1, 3, 4, 6, 8]);
     assert_eq!(lists(&world, at), (vec![1, 8, 3, 2], vec![8], vec![2]), "broker 8 replaces it");
     world.place(2, "open");
     cancelled(&mut world);

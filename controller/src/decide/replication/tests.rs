@@ -1,7 +1,7 @@
 //! Changes of the replication factor. Partitions accept `acks=all` throughout.
 
 use super::*;
-use crate::decide::limits::DRAIN_TURNED_MS;
+use crate::decide::limits::MOVE_REDIRECT_MS;
 use crate::decide::placement::coverage;
 use crate::decide::tests::world::*;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -166,7 +166,7 @@ fn a_replica_for_a_broker_that_stays_away_goes_to_another_one() {
     assert_eq!(world.partition(at).adding, bs(&[third]), "it waits for the broker");
     world.start(4, "eu/dc1/r4", 1);
     let alive = [alive, vec![4]].concat();
-    world.pass(DRAIN_TURNED_MS + REPLICATION_CHECK_MS, &alive);
+    world.pass(MOVE_REDIRECT_MS + REPLICATION_CHECK_MS, &alive);
     assert_eq!(world.partition(at).adding, bs(&[4]));
     arrive(&mut world, &alive);
     assert_eq!(topic(&world).replication_factor, 3);

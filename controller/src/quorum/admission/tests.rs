@@ -22,8 +22,8 @@ fn led(term: u64, by: u32) -> Vote {
 }
 
 /// Voter 2 in term 7; committed up to (6, 10).
-fn local() -> Local {
-    Local { me: voter(2), term: 7, committed: Some(id(6, 10)), batch_no: BatchNo(9) }
+fn local() -> LocalState {
+    LocalState { me: voter(2), term: 7, committed: Some(id(6, 10)), batch_no: BatchNo(9) }
 }
 
 fn batch() -> Bytes {
@@ -75,7 +75,7 @@ fn what_controllers_send_is_accepted() {
         entries: vec![Entry::new_membership(id(0, 0), voters(&[1])), Entry::new_blank(id(1, 1))],
         leader_commit: Some(id(0, 0)),
     };
-    assert_eq!(append(&first, &Local { term: 0, committed: None, ..local() }), Ok(()));
+    assert_eq!(append(&first, &LocalState { term: 0, committed: None, ..local() }), Ok(()));
     let question = VoteRequest::new(Vote::new(8, voter(1)), Some(id(7, 20)));
     assert_eq!(vote(&question, &local()), Ok(()));
     assert_eq!(transfer(&TransferLeaderRequest::new(led(7, 1), voter(2), Some(id(7, 20))), &local()), Ok(()));
@@ -213,7 +213,7 @@ fn snapshots_that_no_leader_sends_are_refused() {
 
 #[test]
 fn answers_that_do_not_fit_the_request_are_refused() {
-    let asked = Asked::of(voter(2), &legal());
+    let asked = SentAppend::of(voter(2), &legal());
     let good = [Ok(Some(id(7, 14))), Err(StreamAppendError::Conflict(id(6, 11)))];
     assert!(good.iter().all(|answer| streamed(answer, Some(&asked)).is_ok()));
     assert_eq!(streamed(&Err(StreamAppendError::HigherVote(led(9, 3))), Some(&asked)), Ok(()));
@@ -224,7 +224,7 @@ fn answers_that_do_not_fit_the_request_are_refused() {
     assert_eq!(field(streamed(&Err(StreamAppendError::Conflict(id(6, 9))), Some(&asked))), "answer.conflict");
     let mine = StreamAppendError::HigherVote(led(9, 2));
     assert_eq!(field(streamed(&Err(mine), Some(&asked))), "answer.vote", "this node knows its own votes");
-    let from_nothing = Asked { prev: None, ..asked };
+    let from_nothing = SentAppend { prev: None, ..asked };
     let conflict = Err(StreamAppendError::Conflict(id(6, 11)));
     assert_eq!(field(streamed(&conflict, Some(&from_nothing))), "answer.conflict");
     let answer = |vote| VoteResponse { vote, vote_granted: false, last_log_id: None };

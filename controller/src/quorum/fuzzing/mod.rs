@@ -10,7 +10,7 @@ pub use files::{raft_directories, raft_directory, snapshot_body, snapshot_file, 
 pub use vary::raft_message;
 
 use super::Halt;
-use super::admission::{self, Asked, Inadmissible, Local};
+use super::admission::{self, Inadmissible, LocalState, SentAppend};
 use super::disk::Disk;
 use super::snapshot::{ImageBytes, Snapshot, SnapshotStore};
 use super::state_machine::StateMachine;
@@ -61,8 +61,8 @@ fn voters(ids: &[u32]) -> Membership<VoterId, VoterNode> {
     Membership::new(vec![ids], nodes).expect("voters with their nodes")
 }
 
-fn local() -> Local {
-    Local { me: voter(2), term: TERM, committed: Some(id(3, COMMITTED)), batch_no: BatchNo(0) }
+fn local() -> LocalState {
+    LocalState { me: voter(2), term: TERM, committed: Some(id(3, COMMITTED)), batch_no: BatchNo(0) }
 }
 
 /// A member's disk with [`LOG`] on it.
@@ -122,7 +122,7 @@ fn checked<T: DeserializeOwned + Serialize>(bytes: &[u8], check: impl FnOnce(&T)
 #[must_use]
 pub fn raft_payload(kind: u8, bytes: &[u8]) -> Depth {
     let (me, local) = (voter(2), local());
-    let asked = Asked { me, term: TERM, prev: Some(id(3, 3)), last: Some(id(3, 6)) };
+    let asked = SentAppend { me, term: TERM, prev: Some(id(3, 3)), last: Some(id(3, 6)) };
     match kind % KINDS {
         0 => round_trip::<AppendEntriesRequest<TypeConfig>>(bytes).map_or(Depth::Refused, receive),
         1 => checked::<VoteRequest<TypeConfig>>(bytes, |question| admission::vote(question, &local)),

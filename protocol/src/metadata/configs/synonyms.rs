@@ -77,7 +77,7 @@ type Flush = (Option<&'static str>, Option<i64>);
 
 /// The settings that guarantee at least what `flush.messages` and `flush.ms` ask for. Brokers do not count records between syncs, so any
 /// limit on their number is met by syncing every record.
-fn demanded(messages: Option<&str>, ms: Option<&str>) -> Flush {
+fn flush_settings_for(messages: Option<&str>, ms: Option<&str>) -> Flush {
     let limit = |value: Option<&str>| value?.parse::<i64>().ok().filter(|limit| *limit < i64::MAX);
     let (shortest, longest) = FLUSH_INTERVAL_MS;
     let interval = limit(ms).filter(|ms| *ms >= shortest).map(|ms| ms.min(longest));
@@ -153,7 +153,7 @@ impl Before<'_> {
             }
         }
         if changes.contains_key(FLUSH_POLICY) || changes.contains_key(FLUSH_INTERVAL) {
-            let (policy, interval) = demanded(asked[0].as_deref(), asked[1].as_deref());
+            let (policy, interval) = flush_settings_for(asked[0].as_deref(), asked[1].as_deref());
             let implied =
                 [(FLUSH_POLICY, policy.map(str::to_owned)), (FLUSH_INTERVAL, interval.map(|ms| ms.to_string()))];
             let mut implied = implied.into_iter().filter_map(|(key, value)| Some((key, value?)));
@@ -168,7 +168,7 @@ impl Before<'_> {
         let is_os = self.stored(FLUSH_POLICY) == Some("os");
         let kept = |name| if is_os { self.stored(name) } else { own(name) }.map(str::to_owned);
         let [messages, ms] = NAMES.map(|name| changes.entry(name.to_owned()).or_insert_with(|| kept(name)).clone());
-        let (policy, interval) = demanded(messages.as_deref(), ms.as_deref());
+        let (policy, interval) = flush_settings_for(messages.as_deref(), ms.as_deref());
         // Tools copy Kafka's defaults from other clusters. Those values demand no syncs, so they never weaken a policy that somebody has
         // chosen.
         let sets_defaults = asked.iter().any(Option::is_some) && asked.iter().flatten().all(|value| value == NEVER);
@@ -251,7 +251,7 @@ impl MetadataImage {
     /// The configs of a resource as clients have set them: without the settings that merely follow from Kafka's names.
     pub fn configs_as_set(&self, resource: ConfigResource) -> impl Iterator<Item = (&str, &str)> {
         let stored = move |key: &str| self.configs.get(resource, key);
-        let (policy, interval) = demanded(stored(FLUSH_MESSAGES), stored(FLUSH_MS));
+        let (policy, interval) = flush_settings_for(stored(FLUSH_MESSAGES), stored(FLUSH_MS));
         self.configs.of(resource).filter(move |(key, value)| match *key {
             FLUSH_POLICY => policy != Some(*value),
             FLUSH_INTERVAL => interval.is_none(),
