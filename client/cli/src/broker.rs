@@ -4,14 +4,14 @@
 use super::arguments::duration_ms;
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
-use super::moves::{await_moves, blocked_json, blocked_text, cancel_moves};
-use super::output::{cells, confirm, endpoint, known, known_json, table, uuid};
+use super::moves::{await_moves, blocked_text, cancel_moves};
+use super::output::{cells, confirm, known, table};
+use crate::views::broker::{Broker, BrokerChange, BrokerList, DrainResult, UndrainResult};
 use clap::{Args, Subcommand};
 use client_core::Error;
 use client_core::admin::{Admin, wire};
 use client_core::limits::POLL_PAUSE_MS;
 use protocol::error::{ApiError, ErrorCode};
-use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -90,9 +90,8 @@ pub struct Undrain {
 pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> {
     match verb {
         Verb::List => {
-            let cluster = context.admin()?.describe_cluster().await?;
-            let brokers: Vec<Value> = cluster.brokers.iter().map(to_json).collect();
-            context.done(&json!({ "brokers": brokers }), || text(&cluster.brokers))
+            let view = BrokerList::gather(&context.admin()?).await?;
+            context.done(&view, || text(&view.brokers))
         }
         Verb::Drain(arguments) => drain(arguments, context).await,
         Verb::Undrain(arguments) => undrain(arguments, context).await,
@@ -105,8 +104,8 @@ async fn remove(id: u32, force: bool, yes: bool, context: &Context) -> Result<Ex
     let plan = format!("This removes broker {id} from the cluster. If it starts again, it is a new, empty broker.");
     confirm(&plan, yes)?;
     let answer = context.admin()?.remove_broker(id, force).await?;
-    let document = json!({ "broker": id, "state": "removed", "batch_no": answer.batch_no });
-    context.done(&document, || format!("broker {id} removed"))
+    let view = BrokerChange { broker: id, state: "removed", batch_no: answer.batch_no };
+    context.done(&view, || format!("broker {id} removed"))
 }
 
 async fn shutdown(id: u32, wait: Option<u64>, force: bool, yes: bool, context: &Context) -> Result<Exit, Failure> {
@@ -137,11 +136,11 @@ async fn shutdown(id: u32, wait: Option<u64>, force: bool, yes: bool, context: &
         }
         state = "stopped";
     }
-    let document = json!({ "broker": id, "state": state, "batch_no": answer.batch_no });
-    context.done(&document, || format!("broker {id} {state}"))
+    let view = BrokerChange { broker: id, state, batch_no: answer.batch_no };
+    context.done(&view, || format!("broker {id} {state}"))
 }
 
-/// Brokers of older builds lose the flag when they pass the command on.
+/// Explains a refusal in spite of `--force`: brokers of older builds drop the flag when they forward the command.
 fn not_forced(error: Error) -> Failure {
     let refused = error.code() == Some(ErrorCode::RefusedBySafetyRule);
     let failure = Failure::from(error);
@@ -179,18 +178,16 @@ async fn drain(arguments: Drain, context: &Context) -> Result<Exit, Failure> {
     if !no_wait {
         let leaves = |m: &wire::Moving| m.state.as_ref().is_some_and(|s| s.removing.contains(&id));
         // Do not wait for replicas that no other broker can take: a broker has to be added first.
-        let more = |answer: &wire::ListReassignmentsResponse| {
-            let mine = answer.draining.iter().find(|d| d.broker_id == id);
-            mine.is_some_and(|d| d.replicas > d.blocked_total)
+        let expects_more = |answer: &wire::ListReassignmentsResponse| {
+            let drain = answer.draining.iter().find(|d| d.broker_id == id);
+            drain.is_some_and(|d| d.replicas > d.blocked_total)
         };
-        await_moves(&admin, wait, leaves, more).await?;
+        await_moves(&admin, wait, leaves, expects_more).await?;
     }
-    let answer = admin.list_reassignments().await?;
-    let blocked = answer.draining.into_iter().find(|d| d.broker_id == id).map(|d| d.blocked).unwrap_or_default();
+    let moves = admin.list_reassignments().await?;
     let left = replicas(&admin, id).await?;
-    let document =
-        json!({ "broker": id, "replicas_before": before, "replicas": left, "blocked": blocked_json(&blocked) });
-    context.out.print(&document, || {
+    let view = DrainResult::new(id, before, left, &moves);
+    context.out.show(&view, || {
         let text = match (left, no_wait) {
             (0, _) => format!("broker {id} has no replicas left; `seawall broker shutdown {id}` stops it"),
             (_, true) => {
@@ -198,7 +195,7 @@ async fn drain(arguments: Drain, context: &Context) -> Result<Exit, Failure> {
             }
             _ => format!("broker {id} still has {left} replicas"),
         };
-        text + &blocked_text(&blocked)
+        text + &blocked_text(&view.blocked)
     })?;
     Ok(if no_wait || left == 0 { Exit::Ok } else { Exit::Partial })
 }
@@ -220,17 +217,16 @@ async fn undrain(arguments: Undrain, context: &Context) -> Result<Exit, Failure>
         cancel_moves(&admin, |state| drains(state, id)).await?.iter().filter(|r| r.error.is_none()).count()
     };
     let left = replicas(&admin, id).await?;
-    let document = json!({ "broker": id, "replicas": left, "taken_back": cancelled });
-    context.done(&document, || {
-        format!("broker {id} gets replicas again; it has {left}, and {cancelled} moves were cancelled")
-    })
+    let view = UndrainResult { broker: id, replicas: left, cancelled_moves: cancelled };
+    context
+        .done(&view, || format!("broker {id} gets replicas again; it has {left}, and {cancelled} moves were cancelled"))
 }
 
 /// A table of brokers, followed by the reasons why some are not active.
-pub(super) fn text(brokers: &[wire::BrokerDescription]) -> String {
-    let row = |b: &wire::BrokerDescription| {
-        let (address, contact) = (endpoint(b.client.as_ref()), known(b.last_contact_ms));
-        cells(&[&b.id, &b.state, &b.locality, &address, &b.leaders, &b.replicas, &b.epoch, &contact])
+pub(super) fn text(brokers: &[Broker]) -> String {
+    let row = |b: &Broker| {
+        let contact = known(b.last_contact_ms);
+        cells(&[&b.id, &b.state, &b.locality, &b.client, &b.leaders, &b.replicas, &b.epoch, &contact])
     };
     let columns = ["id", "state", "locality", "address", "leaders", "replicas", "epoch", "contact ms"];
     let mut text = table(&columns, brokers.iter().map(row));
@@ -239,23 +235,6 @@ pub(super) fn text(brokers: &[wire::BrokerDescription]) -> String {
         broker.why.iter().for_each(|why| text.push_str(&format!("\n  {why}")));
     }
     text
-}
-
-pub(super) fn to_json(b: &wire::BrokerDescription) -> Value {
-    json!({
-        "id": b.id,
-        "state": b.state,
-        "epoch": b.epoch,
-        "client": endpoint(b.client.as_ref()),
-        "internal": endpoint(b.internal.as_ref()),
-        "locality": b.locality,
-        "leaders": b.leaders,
-        "replicas": b.replicas,
-        "last_contact_ms": known_json(b.last_contact_ms),
-        "applied_batch_no": b.applied_batch_no,
-        "incarnation": uuid(&b.incarnation),
-        "why": b.why,
-    })
 }
 
 #[cfg(test)]

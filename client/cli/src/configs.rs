@@ -7,9 +7,9 @@ use super::arguments::pair;
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
 use super::output::{cells, table};
+use crate::views::config::{Config, ConfigChange, ConfigList};
 use clap::{Args, Subcommand};
 use client_core::admin::wire;
-use serde_json::{Value, json};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
@@ -99,17 +99,12 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
 
 async fn list(of: &Of, context: &Context) -> Result<Exit, Failure> {
     let (kind, name, _) = of.resource();
-    let entries = context.admin()?.describe_configs(kind, &name).await?.entries;
-    context.done(&json!({ "configs": to_json(&entries) }), || text(&entries))
+    let view = ConfigList::gather(&context.admin()?, kind, &name).await?;
+    context.done(&view, || text(&view.configs))
 }
 
-/// Configs as JSON, with their meaning and where their value is set.
-pub(super) fn to_json(configs: &[wire::ConfigValue]) -> Vec<Value> {
-    configs.iter().map(|c| json!({ "key": c.key, "value": c.value, "source": c.source, "doc": c.doc })).collect()
-}
-
-pub(super) fn text(configs: &[wire::ConfigValue]) -> String {
-    let row = |c: &wire::ConfigValue| cells(&[&c.key, &c.value, &c.source, &c.doc]);
+pub(super) fn text(configs: &[Config]) -> String {
+    let row = |c: &Config| cells(&[&c.key, &c.value, &c.source, &c.doc]);
     table(&["key", "value", "source", "meaning"], configs.iter().map(row))
 }
 
@@ -122,10 +117,8 @@ async fn alter(
 ) -> Result<Exit, Failure> {
     let (kind, name, resource) = of.resource();
     let answer = context.admin()?.alter_configs(kind, &name, set, unset, dry_run).await?;
-    let values: serde_json::Map<String, Value> =
-        set.iter().map(|(key, value)| (key.clone(), value.clone().into())).collect();
-    let document = json!({ "dry_run": dry_run, "batch_no": answer.batch_no, "set": values, "unset": unset });
-    context.done(&document, || {
+    let view = ConfigChange { dry_run, batch_no: answer.batch_no, set: set.to_vec(), unset: unset.to_vec() };
+    context.done(&view, || {
         let done = if dry_run { "could be changed" } else { "changed" };
         format!("configs of {resource} {done}")
     })

@@ -4,12 +4,12 @@ use super::arguments::{pair, start};
 use super::context::Context;
 use super::exit::{Exit, Failure};
 use super::format::{LANGUAGE, RecordFormat};
+use crate::views::record::Record;
 use clap::Args;
 use client_core::Error;
 use client_core::config::{ConsumerConfig, OffsetReset};
 use client_core::consumer::{Consumer, ConsumerRecord, Start};
 use client_core::limits::AUTO_COMMIT_INTERVAL_MS;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::sync::Arc;
@@ -226,7 +226,7 @@ async fn print_records(
         if !beyond {
             match format {
                 Some(format) => format.print(&record, &mut out)?,
-                None => writeln!(out, "{}", record_json(&record))?,
+                None => print_json(&record, &mut out)?,
             }
             if let Some(left) = &mut stop.left {
                 *left -= 1;
@@ -267,47 +267,9 @@ impl Stop {
     }
 }
 
-fn record_json(record: &ConsumerRecord) -> Value {
-    let mut document = json!({
-        "topic": &*record.topic,
-        "partition": record.partition,
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        "leader_epoch": record.leader_epoch,
-    });
-    put(&mut document, "key", record.key.as_deref());
-    put(&mut document, "value", record.value.as_deref());
-    if !record.headers.is_empty() {
-        let header = |h: &client_core::RecordHeader| {
-            let mut entry = json!({ "key": h.key });
-            put(&mut entry, "value", h.value.as_deref());
-            entry
-        };
-        document["headers"] = record.headers.iter().map(header).collect();
-    }
-    document
-}
-
-/// Adds bytes as text, or in base64 as `NAME_base64` if they are not UTF-8.
-fn put(document: &mut Value, name: &str, bytes: Option<&[u8]>) {
-    match bytes.map(|b| (std::str::from_utf8(b), b)) {
-        None => document[name] = Value::Null,
-        Some((Ok(text), _)) => document[name] = text.into(),
-        Some((Err(_), bytes)) => document[format!("{name}_base64")] = base64(bytes).into(),
-    }
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let word = chunk.iter().fold(0_u32, |word, byte| word << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        for digit in 0..4 {
-            let letter = LETTERS[(word >> (18 - 6 * digit)) as usize & 63];
-            out.push(if digit <= chunk.len() { char::from(letter) } else { '=' });
-        }
-    }
-    out
+fn print_json(record: &ConsumerRecord, out: &mut impl Write) -> std::io::Result<()> {
+    serde_json::to_writer(&mut *out, &Record::from(record))?;
+    writeln!(out)
 }
 
 #[cfg(test)]
@@ -328,16 +290,11 @@ mod tests {
     }
 
     #[test]
-    fn json_has_text_or_base64_or_null() {
-        let text = record_json(&record(0, 1, b"a\"b")).to_string();
-        assert_eq!(
-            text,
-            r#"{"key":null,"leader_epoch":1,"offset":1,"partition":0,"timestamp":5,"topic":"t","value":"a\"b"}"#
-        );
-        let document = record_json(&record(0, 1, &[0xff, 0, 1, 2]));
-        assert_eq!(document["value_base64"], "/wABAg==");
-        assert_eq!(base64(b"Man"), "TWFu");
-        assert_eq!(base64(b"Ma"), "TWE=");
+    fn a_record_is_one_line_of_json_with_sorted_keys() {
+        let mut out = Vec::new();
+        print_json(&record(0, 1, b"a\"b"), &mut out).expect("a vector accepts all bytes");
+        let line = r#"{"key":null,"leader_epoch":1,"offset":1,"partition":0,"timestamp":5,"topic":"t","value":"a\"b"}"#;
+        assert_eq!(String::from_utf8_lossy(&out), format!("{line}\n"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use clap::Args;
 use client_core::admin::Admin;
 use client_core::config::ClientConfig;
 use client_core::limits::CLI_TIMEOUT_MS;
-use serde_json::Value;
+use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use transport::tls::{Files, KeyPair};
@@ -128,8 +128,8 @@ impl Context {
     }
 
     /// Prints the result of a command that has succeeded.
-    pub(super) fn done(&self, json: &Value, text: impl FnOnce() -> String) -> Result<Exit, Failure> {
-        self.out.print(json, text)?;
+    pub(super) fn done(&self, view: &impl Serialize, text: impl FnOnce() -> String) -> Result<Exit, Failure> {
+        self.out.show(view, text)?;
         Ok(Exit::Ok)
     }
 

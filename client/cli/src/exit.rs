@@ -1,6 +1,7 @@
 //! Exit codes and error messages of commands. A code means the same for every command, so that scripts can rely on it.
 
-use client_core::admin::wire_common;
+use crate::views::ItemError;
+use crate::views::partition::LookupError;
 use client_core::config::ConfigError;
 use client_core::{Effect, Error};
 use protocol::error::ErrorCode;
@@ -125,6 +126,17 @@ impl From<Error> for Failure {
     }
 }
 
+impl From<LookupError> for Failure {
+    fn from(error: LookupError) -> Self {
+        match error {
+            LookupError::Request(error) => error.into(),
+            LookupError::NotFound(error) => {
+                Self::new(exit_of(error.code), error.to_string()).advise("`seawall topic list` lists the topics")
+            }
+        }
+    }
+}
+
 /// The exit code of a refusal.
 pub(super) fn exit_of(code: ErrorCode) -> Exit {
     use ErrorCode as E;
@@ -153,9 +165,9 @@ pub(super) fn exit_of(code: ErrorCode) -> Exit {
 }
 
 /// The exit code of a command with several results, each of which may be an error. Elections that are not needed do not count as such.
-pub(super) fn exit_of_all<'a>(results: impl ExactSizeIterator<Item = Option<&'a wire_common::Error>>) -> Exit {
+pub(super) fn exit_of_all<'a>(results: impl ExactSizeIterator<Item = Option<&'a ItemError>>) -> Exit {
     let count = results.len();
-    let codes = results.flatten().map(|error| ErrorCode::from_wire(error.code));
+    let codes = results.flatten().map(|error| error.code);
     let codes: Vec<ErrorCode> = codes.filter(|code| *code != ErrorCode::ElectionNotNeeded).collect();
     match codes.first() {
         None => Exit::Ok,

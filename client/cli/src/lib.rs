@@ -1,5 +1,7 @@
 //! The client commands of `seawall`, with one file for each noun. Data goes to stdout and everything else to stderr; all
 //! commands can print JSON, and their exit codes are those of [`Exit`].
+//!
+//! A command gathers or builds one of the [`views`], and prints it as JSON or as a table.
 
 mod access;
 mod arguments;
@@ -15,7 +17,6 @@ pub mod format;
 mod group;
 mod group_reset;
 mod health;
-mod health_before;
 mod lines;
 mod metadata;
 mod moves;
@@ -29,6 +30,7 @@ pub mod text;
 mod topic;
 mod transaction;
 mod upgrade;
+pub mod views;
 
 pub use context::Globals;
 pub use exit::{EXIT_CODES, Exit, Failure};

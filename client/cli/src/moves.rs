@@ -1,19 +1,18 @@
 //! `seawall partition move`, `status` and `cancel`: replicas that move to other brokers, and their progress.
-//! A follower reports its progress as an offset; the bytes copied are estimated from that and the size of the leader's log.
 
 use super::arguments::{TopicPartition, duration_ms, partition};
 use super::context::Context;
 use super::exit::{Exit, Failure, exit_of_all};
-use super::output::{cells, error_json, id, ids, size, table};
+use super::output::{cells, id, ids, size, table};
 use super::status_line::StatusLine;
-use super::topic::{find_partition, partition_json};
+use crate::views::moves::{
+    self as views, BlockedReplica, Copied, FinishedMove, MoveResult, MoveResults, MoveStatus, Progress, bytes_left,
+    measure, name,
+};
 use clap::Args;
 use client_core::admin::{Admin, wire};
-use client_core::limits::{MOVE_LOOK_MS, MOVES_MEASURED_MAX};
-use protocol::error::ApiError;
-use protocol::rpc::pb::data::v1::DescribeReplicaResponse;
-use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use client_core::limits::MOVE_LOOK_MS;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -63,18 +62,19 @@ pub(super) async fn begin(arguments: Move, context: &Context) -> Result<Exit, Fa
     let answer = admin
         .reassign(wire::ReassignRequest { moves, fewer_dcs, validate_only: dry_run, change_replica_count })
         .await?;
-    if let (Some(wait_ms), false, Exit::Ok) = (wait, dry_run, exit_of_results(&answer.results)) {
-        let mine = |m: &wire::Moving| {
+    let view = MoveResults::new(dry_run, &answer.results);
+    if let (Some(wait_ms), false, Exit::Ok) = (wait, dry_run, exit_of_results(&view)) {
+        let is_selected = |m: &wire::Moving| {
             m.topic == partition.topic && m.state.as_ref().is_some_and(|s| s.partition == partition.partition)
         };
-        await_moves(&admin, wait_ms, mine, is_cut).await?;
+        await_moves(&admin, wait_ms, is_selected, is_truncated).await?;
         return print_end(&admin, &partition, &wanted, context).await;
     }
-    print_results(&answer.results, dry_run, context)
+    print_results(&view, context)
 }
 
 /// Whether there are more moves than the answer lists.
-fn is_cut(answer: &wire::ListReassignmentsResponse) -> bool {
+fn is_truncated(answer: &wire::ListReassignmentsResponse) -> bool {
     answer.total as usize > answer.moving.len()
 }
 
@@ -85,16 +85,12 @@ async fn print_end(
     wanted: &[u32],
     context: &Context,
 ) -> Result<Exit, Failure> {
-    let (_, state) = find_partition(admin, partition).await?;
-    let there = state.replicas == wanted && state.adding.is_empty() && state.removing.is_empty();
-    let mut document = partition_json(&state);
-    document["topic"] = partition.topic.clone().into();
-    document["moved"] = there.into();
-    context.out.print(&document, || {
-        let verdict = if there { "moved" } else { "NOT moved: the move was cancelled or replaced by another one" };
-        format!("{partition} {verdict}; its replicas are {}", ids(&state.replicas))
+    let view = FinishedMove::gather(admin, &partition.topic, partition.partition, wanted).await?;
+    context.out.show(&view, || {
+        let verdict = if view.moved { "moved" } else { "NOT moved: the move was cancelled or replaced by another one" };
+        format!("{partition} {verdict}; its replicas are {}", ids(&view.state.replicas))
     })?;
-    Ok(if there { Exit::Ok } else { Exit::Partial })
+    Ok(if view.moved { Exit::Ok } else { Exit::Partial })
 }
 
 pub(super) async fn cancel(arguments: Cancel, context: &Context) -> Result<Exit, Failure> {
@@ -105,35 +101,36 @@ pub(super) async fn cancel(arguments: Cancel, context: &Context) -> Result<Exit,
         let moves = arguments.partitions.into_iter().map(|p| cancelled(p.topic, p.partition)).collect();
         admin.reassign(wire::ReassignRequest { moves, fewer_dcs: true, ..Default::default() }).await?.results
     };
-    if results.is_empty() {
-        return context.done(&json!({ "results": [] }), || "nothing is moving".to_owned());
+    let view = MoveResults::new(false, &results);
+    if view.results.is_empty() {
+        return context.done(&view, || "nothing is moving".to_owned());
     }
-    print_results(&results, false, context)
+    print_results(&view, context)
 }
 
 fn cancelled(topic: String, partition: u32) -> wire::Move {
     wire::Move { topic, partition, to: Vec::new(), take_back: true }
 }
 
-/// Cancels all moves that `mine` selects. An answer lists only some thousands, so this asks until there are no others.
+/// Cancels all moves that `is_selected` selects. An answer lists only some thousands, so this asks until there are no others.
 pub(super) async fn cancel_moves(
     admin: &Admin,
-    mine: impl Fn(&wire::PartitionState) -> bool,
+    is_selected: impl Fn(&wire::PartitionState) -> bool,
 ) -> Result<Vec<wire::MoveResult>, Failure> {
     let (mut results, mut seen) = (Vec::new(), BTreeSet::new());
     loop {
         let answer = admin.list_reassignments().await?;
-        let cut = is_cut(&answer);
-        let moves = unseen(answer.moving, &mine, &mut seen);
+        let truncated = is_truncated(&answer);
+        let moves = unseen(answer.moving, &is_selected, &mut seen);
         if !moves.is_empty() {
             let request = wire::ReassignRequest { moves, fewer_dcs: true, ..Default::default() };
             results.extend(admin.reassign(request).await?.results);
-        } else if cut {
+        } else if truncated {
             // A cancelled move stays in the list until enough of the old replicas are in sync, and can hide others.
             let text = "there are more moves than the controller lists, and all that it lists are cancelled";
             return Err(Failure::new(Exit::Partial, text).advise("repeat the command when some of them have ended"));
         }
-        if !cut {
+        if !truncated {
             return Ok(results);
         }
     }
@@ -142,167 +139,84 @@ pub(super) async fn cancel_moves(
 /// Requests to cancel the moves in an answer that were not seen before.
 fn unseen(
     moving: Vec<wire::Moving>,
-    mine: impl Fn(&wire::PartitionState) -> bool,
+    is_selected: impl Fn(&wire::PartitionState) -> bool,
     seen: &mut BTreeSet<(String, u32)>,
 ) -> Vec<wire::Move> {
     let states = moving.into_iter().filter_map(|m| Some((m.topic, m.state?)));
-    let wanted = states.filter(|(_, state)| mine(state)).map(|(topic, state)| (topic, state.partition));
+    let wanted = states.filter(|(_, state)| is_selected(state)).map(|(topic, state)| (topic, state.partition));
     wanted.filter(|at| seen.insert(at.clone())).map(|(topic, partition)| cancelled(topic, partition)).collect()
 }
 
-fn print_results(results: &[wire::MoveResult], dry_run: bool, context: &Context) -> Result<Exit, Failure> {
-    let document = |r: &wire::MoveResult| {
-        json!({ "topic": r.topic, "partition": r.partition, "replicas": r.replicas, "adding": r.adding,
-            "removing": r.removing, "text": r.text, "error": error_json(r.error.as_ref()) })
-    };
-    let documents: Vec<Value> = results.iter().map(document).collect();
-    context.out.print(&json!({ "dry_run": dry_run, "results": documents }), || {
-        let row = |r: &wire::MoveResult| {
-            let outcome = r.error.clone().map_or_else(|| r.text.clone(), |error| ApiError::from(error).to_string());
+fn print_results(view: &MoveResults, context: &Context) -> Result<Exit, Failure> {
+    context.out.show(view, || {
+        let row = |r: &MoveResult| {
+            let outcome = r.error.as_ref().map_or_else(|| r.text.clone(), ToString::to_string);
             vec![format!("{}/{}", r.topic, r.partition), ids(&r.replicas), ids(&r.adding), ids(&r.removing), outcome]
         };
-        table(&["partition", "replicas", "adding", "removing", "result"], results.iter().map(row))
+        table(&["partition", "replicas", "adding", "removing", "result"], view.results.iter().map(row))
     })?;
-    Ok(exit_of_results(results))
+    Ok(exit_of_results(view))
 }
 
-fn exit_of_results(results: &[wire::MoveResult]) -> Exit {
-    exit_of_all(results.iter().map(|result| result.error.as_ref()))
-}
-
-/// How much of a move is copied, in bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Copied {
-    done: u64,
-    total: u64,
-}
-
-/// How much the new replica on this broker has copied, by the leader's description of its log and followers.
-fn copied(leader: &DescribeReplicaResponse, newcomer: u32) -> Copied {
-    let total = leader.size_bytes;
-    let offsets = leader.log_end.saturating_sub(leader.log_start);
-    let follower = leader.followers.iter().find(|f| f.broker_id == newcomer);
-    let reached = follower.map_or(leader.log_start, |f| f.log_end.clamp(leader.log_start, leader.log_end));
-    let part = u128::from(reached - leader.log_start) * u128::from(total);
-    let done = part.checked_div(u128::from(offsets)).unwrap_or_else(|| u128::from(total));
-    Copied { done: u64::try_from(done).unwrap_or(total), total }
-}
-
-fn name(moving: &wire::Moving) -> String {
-    format!("{}/{}", moving.topic, moving.state.as_ref().map_or(0, |s| s.partition))
-}
-
-/// The progress of moves, by partition.
-type Progress = BTreeMap<String, Copied>;
-
-/// Asks the leaders for the progress of the first [`MOVES_MEASURED_MAX`] moves.
-async fn measure(admin: &Admin, moving: &[wire::Moving]) -> Result<Progress, Failure> {
-    let routing = admin.routing().await?;
-    let mut progress = Progress::new();
-    for moving in moving.iter().take(MOVES_MEASURED_MAX) {
-        let Some(state) = &moving.state else { continue };
-        let Some(broker) = routing.brokers().get(&state.leader_id) else { continue };
-        let leader = admin.describe_replica(&broker.address, &moving.topic_id, state.partition).await;
-        let Ok(leader) = leader else { continue };
-        let mut sum = Copied::default();
-        for part in state.adding.iter().map(|newcomer| copied(&leader, *newcomer)) {
-            sum = Copied { done: sum.done + part.done, total: sum.total + part.total };
-        }
-        progress.insert(name(moving), sum);
-    }
-    Ok(progress)
-}
-
-/// Bytes that are left to copy.
-fn left(progress: &Progress) -> u64 {
-    progress.values().map(|copied| copied.total.saturating_sub(copied.done)).sum()
+fn exit_of_results(view: &MoveResults) -> Exit {
+    exit_of_all(view.results.iter().map(|result| result.error.as_ref()))
 }
 
 pub(super) async fn status(context: &Context) -> Result<Exit, Failure> {
-    let admin = context.admin()?;
-    let answer = admin.list_reassignments().await?;
-    let begin = Instant::now();
-    let progress = measure(&admin, &answer.moving).await?;
-    let mut rate = None;
-    if !answer.moving.is_empty() {
-        tokio::time::sleep(Duration::from_millis(MOVE_LOOK_MS)).await;
-        let later = measure(&admin, &answer.moving).await?;
-        let sum = |progress: &Progress| progress.values().map(|copied| copied.done).sum::<u64>();
-        rate = Some((sum(&later).saturating_sub(sum(&progress)) as f64 / begin.elapsed().as_secs_f64()) as u64);
-    }
-    let left = left(&progress);
-    let estimate = rate.and_then(|rate| left.checked_div(rate));
-    let moving = |m: &wire::Moving| {
-        let copied = progress.get(&name(m));
-        json!({ "topic": m.topic, "state": m.state.as_ref().map(partition_json), "waits_for": m.waits_for,
-            "copied_bytes": copied.map(|c| c.done), "copy_bytes": copied.map(|c| c.total) })
-    };
-    let draining = |d: &wire::Draining| json!({ "broker": d.broker_id, "replicas": d.replicas, "blocked": blocked_json(&d.blocked) });
-    let document = json!({ "moving": answer.moving.iter().map(moving).collect::<Vec<_>>(), "total": answer.total,
-        "draining": answer.draining.iter().map(draining).collect::<Vec<_>>(),
-        "bytes_left": left, "bytes_per_second": rate, "seconds_left": estimate });
-    context.done(&document, || text(&answer, &progress, rate, estimate))
+    let view = MoveStatus::gather(&context.admin()?).await?;
+    context.done(&view, || status_text(&view))
 }
 
-fn text(
-    answer: &wire::ListReassignmentsResponse,
-    progress: &Progress,
-    rate: Option<u64>,
-    estimate: Option<u64>,
-) -> String {
-    let mut text = if answer.moving.is_empty() {
+fn status_text(view: &MoveStatus) -> String {
+    let mut text = if view.moving.is_empty() {
         "nothing is moving".to_owned()
     } else {
-        let row = |m: &wire::Moving| {
+        let row = |m: &views::Move| {
             let state = m.state.clone().unwrap_or_default();
-            let copied = progress.get(&name(m));
-            let copied = copied.map(|c| format!("{} of {}", size(c.done), size(c.total)));
-            let copied = copied.unwrap_or_else(|| "unknown".to_owned());
+            let copied = match m.copied_bytes.zip(m.copy_bytes) {
+                Some((done, total)) => format!("{} of {}", size(done), size(total)),
+                None => "unknown".to_owned(),
+            };
+            let partition = format!("{}/{}", m.topic, state.partition);
             let [isr, adding, removing] = [&state.isr, &state.adding, &state.removing].map(|list| ids(list));
-            cells(&[&name(m), &id(state.leader_id), &isr, &adding, &removing, &copied, &m.waits_for])
+            cells(&[&partition, &id(state.leader), &isr, &adding, &removing, &copied, &m.waits_for])
         };
         let columns = ["partition", "leader", "isr", "adding", "removing", "copied", "waits for"];
-        let table = table(&columns, answer.moving.iter().map(row));
-        let pace = rate.map(|rate| format!(", {}/s", size(rate))).unwrap_or_default();
-        let left = estimate.map(|s| format!(", about {s} s left")).unwrap_or_default();
-        format!("{table}\n\n{} partitions are moving{pace}{left}", answer.total)
+        let table = table(&columns, view.moving.iter().map(row));
+        let speed = view.bytes_per_second.map(|rate| format!(", {}/s", size(rate))).unwrap_or_default();
+        let left = view.seconds_left.map(|s| format!(", about {s} s left")).unwrap_or_default();
+        format!("{table}\n\n{} partitions are moving{speed}{left}", view.total)
     };
-    for drain in &answer.draining {
-        let blocked = blocked_text(&drain.blocked);
-        text.push_str(&format!("\nbroker {} is being drained: {} replicas left", drain.broker_id, drain.replicas));
-        text.push_str(&blocked);
+    for drain in &view.draining {
+        text.push_str(&format!("\nbroker {} is being drained: {} replicas left", drain.broker, drain.replicas));
+        text.push_str(&blocked_text(&drain.blocked));
     }
     text
 }
 
-/// Replicas that no other broker can take.
-pub(super) fn blocked_json(blocked: &[wire::BlockedReplica]) -> Vec<Value> {
-    blocked.iter().map(|b| json!({ "topic": b.topic, "partition": b.partition, "why": b.why })).collect()
-}
-
-pub(super) fn blocked_text(blocked: &[wire::BlockedReplica]) -> String {
+pub(super) fn blocked_text(blocked: &[BlockedReplica]) -> String {
     blocked.iter().map(|b| format!("\n  {}/{} cannot move: {}", b.topic, b.partition, b.why)).collect()
 }
 
-/// Waits until no move that `mine` selects is left, and `more` says that no other will come. Shows the progress on stderr.
+/// Waits until no move that `is_selected` selects is left, and `expects_more` says that no other will come. Shows the progress on stderr.
 pub(super) async fn await_moves(
     admin: &Admin,
     wait_ms: u64,
-    mine: impl Fn(&wire::Moving) -> bool,
-    more: impl Fn(&wire::ListReassignmentsResponse) -> bool,
+    is_selected: impl Fn(&wire::Moving) -> bool,
+    expects_more: impl Fn(&wire::ListReassignmentsResponse) -> bool,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + Duration::from_millis(wait_ms);
     let line = StatusLine::new();
-    let mut pace = Pace::default();
+    let mut speed = Speed::default();
     loop {
         match admin.list_reassignments().await {
             Ok(answer) => {
-                let moving: Vec<_> = answer.moving.iter().filter(|m| mine(m)).cloned().collect();
-                if moving.is_empty() && !more(&answer) {
+                let moving: Vec<_> = answer.moving.iter().filter(|m| is_selected(m)).cloned().collect();
+                if moving.is_empty() && !expects_more(&answer) {
                     return Ok(());
                 }
                 let progress = measure(admin, &moving).await.unwrap_or_default();
-                line.show(&pace.line(moving.len(), progress, &answer));
+                line.show(&speed.line(moving.len(), progress, &answer));
                 if Instant::now() >= deadline {
                     let why = moving.iter().take(3).map(|m| format!("{} waits for {}", name(m), m.waits_for));
                     let why = why.collect::<Vec<_>>().join("; ");
@@ -321,13 +235,13 @@ pub(super) async fn await_moves(
 
 /// The speed of copies, from one measurement to the next.
 #[derive(Debug, Default)]
-struct Pace {
+struct Speed {
     last: Progress,
     at: Option<Instant>,
     rate: f64,
 }
 
-impl Pace {
+impl Speed {
     fn line(&mut self, moving: usize, progress: Progress, answer: &wire::ListReassignmentsResponse) -> String {
         let arrived = |(name, copied): (&String, &Copied)| {
             self.last.get(name).map_or(0, |before| copied.done.saturating_sub(before.done))
@@ -338,7 +252,7 @@ impl Pace {
             let seconds = (now - at).as_secs_f64().max(0.001);
             self.rate = 0.5 * self.rate + 0.5 * (arrived as f64 / seconds);
         }
-        let left = left(&progress);
+        let left = bytes_left(&progress);
         self.last = progress;
         let waiting: u32 = answer.draining.iter().map(|d| d.replicas).sum();
         let behind = if waiting > 0 { format!(", {waiting} replicas on drained brokers") } else { String::new() };
@@ -352,28 +266,6 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::rpc::pb::data::v1::FollowerState;
-
-    #[test]
-    fn progress_is_measured_in_offsets() {
-        let follower = |log_end| FollowerState { broker_id: 4, log_end, ..FollowerState::default() };
-        let leader = |followers| DescribeReplicaResponse {
-            log_start: 100,
-            log_end: 200,
-            size_bytes: 1_000,
-            followers,
-            ..DescribeReplicaResponse::default()
-        };
-        assert_eq!(copied(&leader(vec![follower(150)]), 4), Copied { done: 500, total: 1_000 });
-        assert_eq!(
-            copied(&leader(vec![follower(0)]), 4),
-            Copied { done: 0, total: 1_000 },
-            "a copy begins at the start of the log"
-        );
-        assert_eq!(copied(&leader(vec![]), 4), Copied { done: 0, total: 1_000 }, "it has not begun");
-        let empty = DescribeReplicaResponse { log_start: 7, log_end: 7, ..DescribeReplicaResponse::default() };
-        assert_eq!(copied(&empty, 4), Copied { done: 0, total: 0 });
-    }
 
     #[test]
     fn each_move_is_cancelled_once_however_often_it_is_listed() {

@@ -1,10 +1,10 @@
 //! How commands print: tables for people, JSON for programs. The output is the same on a terminal and in a pipe.
 
 use super::exit::{Exit, Failure};
+use super::views;
 use clap::ValueEnum;
-use client_core::admin::wire_common::{self, Endpoint};
-use protocol::error::ApiError;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
 
@@ -34,17 +34,26 @@ impl Output {
         self.format == Format::Json
     }
 
-    /// Prints the JSON document or the text, as the format says.
-    pub fn print(self, json: &Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
-        let text = match self.format {
-            Format::Json => format!("{json:#}"),
-            Format::Table => text(),
-        };
-        let mut out = std::io::stdout().lock();
-        writeln!(out, "{}", text.trim_end())?;
-        out.flush()?;
-        Ok(())
+    /// Prints a view as JSON with sorted keys, or prints the text, as the format says.
+    pub fn show(self, view: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        match self.format {
+            Format::Json => print_text(&format!("{:#}", views::to_json(view))),
+            Format::Table => print_text(&text()),
+        }
     }
+
+    /// Like [`Output::show`], for a document that is JSON already.
+    pub fn print(self, json: &Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        self.show(json, text)
+    }
+}
+
+/// Prints text to stdout, ending in exactly one line break.
+pub(super) fn print_text(text: &str) -> Result<(), Failure> {
+    let mut out = std::io::stdout().lock();
+    writeln!(out, "{}", text.trim_end())?;
+    out.flush()?;
+    Ok(())
 }
 
 /// A table with a head in capitals.
@@ -98,45 +107,14 @@ pub(super) fn ids(list: &[u32]) -> String {
     if list.is_empty() { "-".to_owned() } else { list.iter().map(u32::to_string).collect::<Vec<_>>().join(",") }
 }
 
-/// A broker id; `none` for 0.
-pub(super) fn id(id: u32) -> String {
-    if id == 0 { "none".to_owned() } else { id.to_string() }
+/// The id of a node, or `none`.
+pub(super) fn id(id: Option<u32>) -> String {
+    id.map_or_else(|| "none".to_owned(), |id| id.to_string())
 }
 
-/// A number; null for 0.
-pub(super) fn id_json(id: u32) -> Value {
-    if id == 0 { Value::Null } else { id.into() }
-}
-
-/// A number; `unknown` for -1.
-pub(super) fn known(number: i64) -> String {
-    if number < 0 { "unknown".to_owned() } else { number.to_string() }
-}
-
-/// A number; null for -1.
-pub(super) fn known_json(number: i64) -> Value {
-    if number < 0 { Value::Null } else { number.into() }
-}
-
-/// 16 bytes as a uuid; nothing for other bytes.
-pub(super) fn uuid(bytes: &[u8]) -> String {
-    uuid::Uuid::from_slice(bytes).map_or_else(|_| String::new(), |id| id.to_string())
-}
-
-/// `HOST:PORT`; `-` if missing.
-pub(super) fn endpoint(endpoint: Option<&Endpoint>) -> String {
-    match endpoint {
-        Some(Endpoint { host, port }) if host.contains(':') => format!("[{host}]:{port}"),
-        Some(Endpoint { host, port }) => format!("{host}:{port}"),
-        None => "-".to_owned(),
-    }
-}
-
-pub(super) fn error_json(error: Option<&wire_common::Error>) -> Value {
-    error.cloned().map_or(Value::Null, |error| {
-        let error = ApiError::from(error);
-        json!({ "code": error.code.name(), "message": error.message })
-    })
+/// A number, or `unknown`.
+pub(super) fn known(number: Option<u64>) -> String {
+    number.map_or_else(|| "unknown".to_owned(), |number| number.to_string())
 }
 
 /// Prints the plan and asks for a confirmation, unless `yes` was given or no person sits at a terminal. Fails if the answer is no.

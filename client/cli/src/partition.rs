@@ -3,14 +3,10 @@
 use super::arguments::{TopicPartition, maybe_partition, partition};
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure, exit_of_all};
-use super::output::{cells, confirm, error_json, id, id_json, ids, known, known_json, table};
-use super::topic::{find_partition, partition_json};
+use super::output::{cells, confirm, id, ids, known, table};
+use crate::views::partition::{Election, Elections, PartitionDetails, Replica, ReplicaAnswer, Survivor};
 use clap::{Args, Subcommand};
-use client_core::admin::{Admin, wire};
-use client_core::config::show_address;
-use protocol::error::ApiError;
-use protocol::rpc::pb::data::v1::DescribeReplicaResponse;
-use serde_json::{Value, json};
+use client_core::admin::wire;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
@@ -72,71 +68,23 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
     }
 }
 
-/// The state of each replica as its broker describes it, or why the broker does not.
-pub(super) async fn replicas(
-    admin: &Admin,
-    topic_id: &[u8],
-    state: &wire::PartitionState,
-) -> Vec<(u32, Result<DescribeReplicaResponse, String>)> {
-    let routing = match admin.routing().await {
-        Ok(routing) => routing,
-        Err(error) => return state.replicas.iter().map(|id| (*id, Err(error.to_string()))).collect(),
-    };
-    let ask = |broker: u32| {
-        let address = routing.brokers().get(&broker).map(|b| b.address.clone());
-        async move {
-            let Some(address) = address else { return (broker, Err("its address is not known".to_owned())) };
-            let answer = admin.describe_replica(&address, topic_id, state.partition).await;
-            (broker, answer.map_err(|error| format!("{}: {error}", show_address(&address))))
-        }
-    };
-    futures_util::future::join_all(state.replicas.iter().map(|broker| ask(*broker))).await
-}
-
 async fn describe(wanted: TopicPartition, context: &Context) -> Result<Exit, Failure> {
-    let admin = context.admin()?;
-    let (topic, state) = find_partition(&admin, &wanted).await?;
-    let replicas = replicas(&admin, &topic.topic_id, &state).await;
-    let mut document = partition_json(&state);
-    document["topic"] = wanted.topic.clone().into();
-    document["replica_states"] = replicas.iter().map(|(broker, answer)| replica_json(*broker, answer)).collect();
-    context.done(&document, || {
-        let (leader, epoch, isr, elr) = (id(state.leader_id), state.leader_epoch, ids(&state.isr), ids(&state.elr));
-        let replicas = replicas_text(&replicas);
+    let view = PartitionDetails::gather(&context.admin()?, &wanted.topic, wanted.partition).await?;
+    context.done(&view, || {
+        let state = &view.state;
+        let (leader, epoch, isr, elr) = (id(state.leader), state.leader_epoch, ids(&state.isr), ids(&state.elr));
+        let replicas = replicas_text(&view.replica_states);
         format!("{wanted}: leader {leader}, epoch {epoch}, isr {isr}, elr {elr}\n\n{replicas}")
     })
 }
 
-pub(super) fn replica_json(broker: u32, answer: &Result<DescribeReplicaResponse, String>) -> Value {
-    match answer {
-        Err(why) => json!({ "broker": broker, "error": why }),
-        Ok(r) => json!({
-            "broker": broker,
-            "role": r.role,
-            "leader_epoch": r.leader_epoch,
-            "log_start": r.log_start,
-            "log_end": r.log_end,
-            "durable_end": r.durable_end,
-            "high_watermark": known_json(r.high_watermark),
-            "flush_policy": r.flush_policy,
-            "isr_state": r.isr_state,
-            "size_bytes": r.size_bytes,
-            "notes": r.notes,
-            "followers": r.followers.iter().map(|f| json!({
-                "broker": f.broker_id, "log_end": f.log_end, "durable_end": f.durable_end,
-                "in_isr": f.in_isr, "caught_up_ms_ago": f.caught_up_ms_ago,
-            })).collect::<Vec<_>>(),
-        }),
-    }
-}
-
-fn replicas_text(replicas: &[(u32, Result<DescribeReplicaResponse, String>)]) -> String {
+fn replicas_text(replicas: &[Replica]) -> String {
     let mut notes = String::new();
     let mut rows = Vec::new();
-    for (broker, answer) in replicas {
+    for Replica { broker, answer } in replicas {
         match answer {
-            Err(why) => notes.push_str(&format!("\nbroker {broker}: {why}")),
-            Ok(r) => {
+            ReplicaAnswer::Failed { error } => notes.push_str(&format!("\nbroker {broker}: {error}")),
+            ReplicaAnswer::Described(r) => {
                 let (epoch, begin, end, durable) = (r.leader_epoch, r.log_start, r.log_end, r.durable_end);
                 let (high_watermark, policy, bytes) = (known(r.high_watermark), &r.flush_policy, r.size_bytes);
                 rows.push(cells(&[broker, &r.role, &epoch, &begin, &end, &durable, &high_watermark, policy, &bytes]));
@@ -170,57 +118,43 @@ async fn elect(arguments: Elect, context: &Context) -> Result<Exit, Failure> {
         (false, false) => admin.elect_leaders(execute).await?,
         (false, true) => {
             let plan = admin.elect_leaders(request).await?;
-            // With a leader there is nothing to confirm. It must not be done either: the leader may fail meanwhile.
+            // If the partition has a leader, only report the dry run. The leader might fail before a real request arrives, and the
+            // election would then lose records without a confirmation.
             if plan.results.iter().all(|result| result.leader_id != 0) {
                 plan
             } else {
-                let survivors = results_text(&plan.results);
+                let survivors = results_text(&Elections::new(true, &plan).results);
                 confirm(&format!("{survivors}\nThis election may lose acknowledged records."), yes)?;
                 admin.elect_leaders(execute).await?
             }
         }
     };
-    let results: Vec<Value> = answer.results.iter().map(result_json).collect();
-    context.out.print(&json!({ "dry_run": dry_run, "results": results }), || {
-        if answer.results.is_empty() { "no leader has to move".to_owned() } else { results_text(&answer.results) }
+    let view = Elections::new(dry_run, &answer);
+    context.out.show(&view, || {
+        if view.results.is_empty() { "no leader has to move".to_owned() } else { results_text(&view.results) }
     })?;
-    Ok(exit_of_all(answer.results.iter().map(|result| result.error.as_ref())))
+    Ok(exit_of_all(view.results.iter().map(|result| result.error.as_ref())))
 }
 
-fn results_text(results: &[wire::ElectionResult]) -> String {
-    let row = |r: &wire::ElectionResult| {
-        let outcome = r.error.clone().map_or_else(|| r.text.clone(), |error| ApiError::from(error).to_string());
-        vec![format!("{}/{}", r.topic, r.partition), id(r.leader_id), r.leader_epoch.to_string(), outcome]
+fn results_text(results: &[Election]) -> String {
+    let row = |r: &Election| {
+        let outcome = r.error.as_ref().map_or_else(|| r.text.clone(), ToString::to_string);
+        vec![format!("{}/{}", r.topic, r.partition), id(r.leader), r.leader_epoch.to_string(), outcome]
     };
     let mut text = table(&["partition", "leader", "epoch", "result"], results.iter().map(row));
     for result in results.iter().filter(|r| !r.survivors.is_empty()) {
-        let row = |s: &wire::Survivor| {
+        let row = |s: &Survivor| {
             let state = match (s.answered, s.damaged) {
                 (false, _) => "no answer",
                 (true, true) => "damaged",
                 (true, false) => "ok",
             };
             let offset = |offset: u64| if s.answered { offset.to_string() } else { "unknown".to_owned() };
-            cells(&[&s.broker_id, &known(s.last_epoch), &offset(s.log_end), &offset(s.log_start), &state])
+            cells(&[&s.broker, &known(s.last_epoch), &offset(s.log_end), &offset(s.log_start), &state])
         };
         let columns = ["broker", "last epoch", "log end", "log start", "state"];
         let survivors = table(&columns, result.survivors.iter().map(row));
         text.push_str(&format!("\n\n{}/{}:\n{survivors}", result.topic, result.partition));
     }
     text
-}
-
-pub(super) fn result_json(r: &wire::ElectionResult) -> Value {
-    json!({
-        "topic": r.topic,
-        "partition": r.partition,
-        "error": error_json(r.error.as_ref()),
-        "leader": id_json(r.leader_id),
-        "leader_epoch": r.leader_epoch,
-        "text": r.text,
-        "survivors": r.survivors.iter().map(|s| json!({
-            "broker": s.broker_id, "last_epoch": known_json(s.last_epoch), "log_end": s.log_end,
-            "log_start": s.log_start, "damaged": s.damaged, "answered": s.answered,
-        })).collect::<Vec<_>>(),
-    })
 }

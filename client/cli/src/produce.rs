@@ -7,13 +7,13 @@ use super::exit::{Exit, Failure};
 use super::format::delimiter;
 use super::lines::{Lines, Stop};
 use super::status_line::StatusLine;
+use crate::views::record::ProduceSummary;
 use bytes::Bytes;
 use clap::Args;
 use client_core::config::ProducerConfig;
 use client_core::limits::CLI_TIMEOUT_MS;
 use client_core::producer::{BatchReport, Producer, ProducerRecord, SendError};
 use client_core::{Effect, Error};
-use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -183,9 +183,10 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     }
     eprintln!("{} in {seconds:.2} s ({:.0} lines/s)", counts.text(), counts.acked as f64 / seconds.max(0.001));
     if context.out.is_json() {
-        let document = json!({ "topic": arguments.topic, "read": counts.read, "acked": counts.acked,
-            "failed": counts.failed, "unknown": counts.unknown, "retried_batches": counts.retried, "seconds": seconds });
-        context.out.print(&document, String::new)?;
+        let Counts { read, acked, failed, unknown, retried: retried_batches, .. } = counts;
+        let view =
+            ProduceSummary { topic: arguments.topic.clone(), read, acked, failed, unknown, retried_batches, seconds };
+        context.out.show(&view, String::new)?;
     }
     conclude(stopped, counts)
 }

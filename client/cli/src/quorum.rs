@@ -2,12 +2,13 @@
 
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
-use super::output::{cells, confirm, endpoint, facts, id, id_json, known, known_json, table, uuid};
+use super::output::{cells, confirm, facts, id, known, table};
 use super::recover;
+use crate::views::quorum::{DataCentreLoss, QuorumStatus, Voter, VoterChange};
+use crate::views::uuid;
 use clap::{Args, Subcommand};
 use client_core::admin::{self, Admin, wire, wire_common};
 use protocol::locality::Locality;
-use serde_json::{Value, json};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -130,18 +131,13 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
         confirm(&plan, how.yes)?;
     }
     let request = wire::ChangeVotersRequest { add, remove, force: how.force, dry_run: how.dry_run };
-    let patient = match context.globals.timeout {
+    let admin = match context.globals.timeout {
         Some(_) => admin,
         // A new voter has to copy the whole log first.
         None => admin.with_timeout(Duration::from_millis(transport::limits::SERVER_DEADLINE_MS)),
     };
-    let answer = patient.change_voters(request).await?;
-    let document = json!({
-        "dry_run": how.dry_run,
-        "voters": answer.voters.iter().map(voter_json).collect::<Vec<_>>(),
-        "verdicts": answer.verdicts.iter().map(verdict_json).collect::<Vec<_>>(),
-    });
-    context.done(&document, || format!("{}\n\n{}", voters_text(&answer.voters), verdicts_text(&answer.verdicts)))
+    let view = VoterChange::new(how.dry_run, &admin.change_voters(request).await?);
+    context.done(&view, || format!("{}\n\n{}", voters_text(&view.voters), verdicts_text(&view.verdicts)))
 }
 
 fn plan(add: &[wire::VoterSpec], remove: &[wire::VoterSpec], how: How) -> String {
@@ -189,24 +185,11 @@ fn find(wanted: &Removed, voters: &[wire::VoterDescription]) -> Result<wire::Vot
 }
 
 async fn status(admin: &Admin, context: &Context) -> Result<Exit, Failure> {
-    let quorum = admin.describe_quorum().await?;
-    let document = json!({
-        "leader": id_json(quorum.leader_id),
-        "term": quorum.term,
-        "last_log_index": quorum.last_log_index,
-        "committed_index": quorum.committed_index,
-        "snapshot_index": quorum.snapshot_index,
-        "last_quorum_ack_ms": known_json(quorum.last_quorum_ack_ms),
-        "joint": quorum.joint,
-        "answered_by_leader": quorum.answered_by_leader,
-        "voters": quorum.voters.iter().map(voter_json).collect::<Vec<_>>(),
-        "learners": quorum.learners.iter().map(voter_json).collect::<Vec<_>>(),
-        "verdicts": quorum.verdicts.iter().map(verdict_json).collect::<Vec<_>>(),
-    });
-    context.out.print(&document, || {
+    let quorum = QuorumStatus::gather(admin).await?;
+    context.out.show(&quorum, || {
         let (last, committed, snapshot) = (quorum.last_log_index, quorum.committed_index, quorum.snapshot_index);
         let head = facts(&[
-            ("leader", id(quorum.leader_id)),
+            ("leader", id(quorum.leader)),
             ("term", quorum.term.to_string()),
             ("log", format!("last entry {last}, committed {committed}, snapshot {snapshot}")),
             ("majority answered", format!("{} ms ago", known(quorum.last_quorum_ack_ms))),
@@ -218,34 +201,21 @@ async fn status(admin: &Admin, context: &Context) -> Result<Exit, Failure> {
         }
         format!("{text}\n\n{}", verdicts_text(&quorum.verdicts))
     })?;
-    Ok(if quorum.leader_id == 0 { Exit::ConditionFalse } else { Exit::Ok })
+    Ok(if quorum.leader.is_none() { Exit::ConditionFalse } else { Exit::Ok })
 }
 
-fn voters_text(voters: &[wire::VoterDescription]) -> String {
-    let row = |v: &wire::VoterDescription| {
-        let (directory, address) = (uuid(&v.directory), endpoint(v.endpoint.as_ref()));
-        cells(&[&v.id, &directory, &address, &v.locality, &known(v.matched_index)])
-    };
+fn voters_text(voters: &[Voter]) -> String {
+    let row = |v: &Voter| cells(&[&v.id, &v.directory, &v.endpoint, &v.locality, &known(v.matched_index)]);
     table(&["id", "directory id", "address", "locality", "log end"], voters.iter().map(row))
 }
 
-fn verdicts_text(verdicts: &[wire::DataCentreVerdict]) -> String {
-    let row = |v: &wire::DataCentreVerdict| {
+fn verdicts_text(verdicts: &[DataCentreLoss]) -> String {
+    let row = |v: &DataCentreLoss| {
         let lossless = if v.provably_lossless { "yes" } else { "no" };
         let then = if v.continues { "continues" } else { "STOPS" };
         cells(&[&v.dc, &v.voters, &then, &lossless, &v.text])
     };
     table(&["if lost", "voters", "quorum", "lossless", "because"], verdicts.iter().map(row))
-}
-
-pub(super) fn voter_json(v: &wire::VoterDescription) -> Value {
-    json!({ "id": v.id, "directory": uuid(&v.directory), "endpoint": endpoint(v.endpoint.as_ref()),
-        "locality": v.locality, "matched_index": known_json(v.matched_index) })
-}
-
-pub(super) fn verdict_json(v: &wire::DataCentreVerdict) -> Value {
-    json!({ "dc": v.dc, "voters": v.voters, "continues": v.continues,
-        "provably_lossless": v.provably_lossless, "text": v.text })
 }
 
 #[cfg(test)]

@@ -5,7 +5,9 @@ mod verdict;
 
 use super::context::{Context, Globals};
 use super::exit::{Exit, Failure};
-use super::output::{Output, cells, confirm, facts, table, uuid};
+use super::output::{Output, cells, confirm, facts, table};
+use crate::views::recovery::{RecoveryReport, SilentNode, SurvivingNode};
+use crate::views::uuid;
 use clap::Args;
 use client_core::config::{ClientConfig, show_address};
 use client_core::limits::{RECOVERY_NODES_MAX, RECOVERY_QUIET_MS, RECOVERY_TIMEOUT_MS};
@@ -16,7 +18,6 @@ use protocol::metadata::record::Endpoint;
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::convert::endpoint;
 use protocol::rpc::pb::recovery::v1::{SurveyRequest, SurveyResponse};
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -56,7 +57,7 @@ const TOO_OLD: &str = "its release is too old to be asked";
 /// The nodes that answered, and for the others their address and the error.
 struct Survivors {
     answers: Vec<(Node, SurveyResponse)>,
-    silent: Vec<(String, String)>,
+    silent: Vec<SilentNode>,
 }
 
 /// Asks the bootstrap nodes and all nodes that they know. If `recovery` is not empty, it also asks for consent to that recovery.
@@ -95,7 +96,7 @@ async fn ask_survivors(config: &ClientConfig, recovery: &str) -> Survivors {
                 Err((address, error)) => {
                     let too_old = error.code == ErrorCode::InvalidRequest;
                     let why = if too_old { TOO_OLD.to_owned() } else { error.message };
-                    survivors.silent.push((address, why));
+                    survivors.silent.push(SilentNode { address, why });
                 }
             }
         }
@@ -150,8 +151,8 @@ fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
     }
     let nodes: Vec<_> = survivors.answers.iter().map(survivor).collect();
     let mut decided = decide(&nodes, RECOVERY_QUIET_MS);
-    let old = survivors.silent.iter().find(|(_, why)| why == TOO_OLD);
-    if let (Ok(_), Some((address, _))) = (&decided, old) {
+    let old = survivors.silent.iter().find(|node| node.why == TOO_OLD);
+    if let (Ok(_), Some(SilentNode { address, .. })) = (&decided, old) {
         decided =
             Err(Refusal::Alive(format!("the node at {address} is of an older release: upgrade or stop it first")));
     }
@@ -179,38 +180,55 @@ fn at(ms_ago: u64) -> String {
     humantime::format_rfc3339_seconds(then).to_string()
 }
 
-fn show(out: Output, assessment: &Assessment, survivors: &Survivors) -> Result<(), Failure> {
-    let Assessment { nodes, decided, verdict } = assessment;
-    let since = |n: &Survivor| n.complete_ms_ago.map(at);
-    let document = |n: &Survivor| {
-        json!({ "node": n.name, "address": n.address, "incarnation": n.incarnation, "batch_no": n.batch_no,
-            "last_term": n.log.as_ref().map(|l| l.last.0), "last_index": n.log.as_ref().map(|l| l.last.1),
-            "complete_at": since(n) })
+fn report(assessment: &Assessment, survivors: &Survivors) -> RecoveryReport {
+    let node = |node: &Survivor| {
+        let (last_term, last_index) = node.log.as_ref().map(|log| log.last).unzip();
+        SurvivingNode {
+            node: node.name.clone(),
+            address: node.address.clone(),
+            incarnation: node.incarnation,
+            batch_no: node.batch_no,
+            last_term,
+            last_index,
+            complete_at: node.complete_ms_ago.map(at),
+        }
     };
-    let documents: Vec<Value> = nodes.iter().map(document).collect();
-    let silent: Vec<Value> = survivors.silent.iter().map(|(at, why)| json!({ "address": at, "why": why })).collect();
-    let document = json!({ "recoverable": decided.is_ok(), "verdict": verdict, "nodes": documents, "silent": silent });
-    out.print(&document, || {
-        let row = |n: &Survivor| {
-            let log = n.log.as_ref().map_or("-".to_owned(), |l| format!("term {}, entry {}", l.last.0, l.last.1));
-            let since = since(n).unwrap_or_else(|| "unknown".to_owned());
-            cells(&[&n.name, &n.address, &n.incarnation, &n.batch_no, &log, &since])
+    RecoveryReport {
+        recoverable: assessment.decided.is_ok(),
+        verdict: assessment.verdict.clone(),
+        nodes: assessment.nodes.iter().map(node).collect(),
+        silent: survivors.silent.clone(),
+    }
+}
+
+/// Asks all reachable nodes what can be saved, and changes nothing. Fails if they belong to different clusters.
+pub async fn gather(config: &ClientConfig) -> Result<RecoveryReport, Failure> {
+    let survivors = ask_survivors(config, "").await;
+    Ok(report(&assess(&survivors)?, &survivors))
+}
+
+fn show(out: Output, view: &RecoveryReport) -> Result<(), Failure> {
+    out.show(view, || {
+        let row = |n: &SurvivingNode| {
+            let last = n.last_term.zip(n.last_index);
+            let log = last.map_or("-".to_owned(), |(term, index)| format!("term {term}, entry {index}"));
+            let since = n.complete_at.as_deref().unwrap_or("unknown");
+            cells(&[&n.node, &n.address, &n.incarnation, &n.batch_no, &log, &since])
         };
         let head = ["node", "address", "incarnation", "batch", "log ends at", "complete at"];
-        let mut text = table(&head, nodes.iter().map(row));
-        for (address, why) in &survivors.silent {
+        let mut text = table(&head, view.nodes.iter().map(row));
+        for SilentNode { address, why } in &view.silent {
             text.push_str(&format!("\n{address} did not answer: {why}"));
         }
-        format!("{}\n{text}", facts(&[("verdict", verdict.clone())]))
+        format!("{}\n{text}", facts(&[("verdict", view.verdict.clone())]))
     })
 }
 
 /// Shows what can be saved, and changes nothing.
 pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
-    let survivors = ask_survivors(&context.client_config()?, "").await;
-    let assessment = assess(&survivors)?;
-    show(context.out, &assessment, &survivors)?;
-    if assessment.decided.is_err() {
+    let view = gather(&context.client_config()?).await?;
+    show(context.out, &view)?;
+    if !view.recoverable {
         return Ok(Exit::ConditionFalse);
     }
     eprintln!("next: `seawall quorum recover --execute --config FILE` on the machine of a new controller");
@@ -251,10 +269,11 @@ fn allowed(survivors: &Survivors, recovery: &str) -> Result<Plan, Failure> {
 pub async fn prepare(arguments: &Arguments, globals: Globals, recovery: &str) -> Result<MetadataImage, Failure> {
     let context = Context { out: Output::new(globals.output), globals };
     let config = context.client_config()?;
-    let survivors = ask_survivors(&config, "").await;
-    let assessment = assess(&survivors)?;
-    show(context.out, &assessment, &survivors)?;
-    assessment.decided.map_err(|_| refused(assessment.verdict))?;
+    let view = gather(&config).await?;
+    show(context.out, &view)?;
+    if !view.recoverable {
+        return Err(refused(view.verdict));
+    }
     confirm(
         "this begins a new incarnation of the cluster: controllers of the old one can only return with empty directories",
         arguments.yes,

@@ -1,16 +1,19 @@
-//! `seawall topic`: creates, lists, describes, changes, trims, deletes and restores topics; also how other commands find and print
-//! a partition.
+//! `seawall topic`: creates, lists, describes, changes, trims, deletes and restores topics.
 
-use super::arguments::{TopicPartition, duration_ms, pair};
+use super::arguments::{duration_ms, pair};
 use super::configs;
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure, exit_of};
-use super::output::{cells, confirm, facts, id, id_json, ids, table, uuid};
+use super::output::{cells, confirm, facts, id, ids, table};
+use crate::views::partition::Partition;
+use crate::views::topic::{
+    DeletedTopic, DeletedTopicList, ReplicaChange, ReplicationChange, Topic, TopicChange, TopicCreation, TopicDeletion,
+    TopicIdentity, TopicList, TopicRestoration, TrimmedPartition,
+};
 use clap::{Args, Subcommand};
 use client_core::admin::{Admin, NewTopic, wire};
 use client_core::limits::LEADERS_WAIT_MS;
-use protocol::error::{ApiError, ErrorCode};
-use serde_json::{Value, json};
+use protocol::error::ErrorCode;
 use std::time::{Duration, UNIX_EPOCH};
 use wire::ResourceKind;
 
@@ -176,14 +179,11 @@ async fn create(arguments: Create, context: &Context) -> Result<Exit, Failure> {
         }
         outcome => outcome?,
     };
-    let state = if dry_run { "could be created" } else { "created" };
-    let partitions: Vec<Value> = created.partitions.iter().map(partition_json).collect();
-    let document = json!({ "name": name, "topic_id": uuid(&created.topic_id), "state": state,
-        "batch_no": created.batch_no, "partitions": partitions });
+    let view = TopicCreation::new(&name, dry_run, &created);
     if !dry_run {
-        await_leaders(&admin, &name, state, wait.unwrap_or(LEADERS_WAIT_MS)).await?;
+        await_leaders(&admin, &name, view.state, wait.unwrap_or(LEADERS_WAIT_MS)).await?;
     }
-    context.done(&document, || format!("topic {name} {state}"))
+    context.done(&view, || format!("topic {name} {}", view.state))
 }
 
 /// Waits for the leaders of a topic that was `created` or `restored`.
@@ -193,46 +193,29 @@ async fn await_leaders(admin: &Admin, name: &str, done: &str, wait_ms: u64) -> R
 }
 
 async fn list(context: &Context) -> Result<Exit, Failure> {
-    let found = context.admin()?.describe_topics(&[], false).await?;
-    let topics: Vec<Value> = found.topics.iter().map(|t| topic_json(t, None)).collect();
-    context.done(&json!({ "topics": topics }), || {
-        if found.topics.is_empty() {
+    let view = TopicList::gather(&context.admin()?).await?;
+    context.done(&view, || {
+        if view.topics.is_empty() {
             eprintln!("there are no topics; `seawall topic create NAME` creates one");
         }
-        let row = |t: &wire::TopicDescription| {
-            cells(&[&t.name, &t.partition_count, &t.replication_factor, &config_text(&t.configs)])
-        };
-        table(&["name", "partitions", "replicas", "configs"], found.topics.iter().map(row))
+        let row = |t: &Topic| cells(&[&t.name, &t.partition_count, &t.replication_factor, &config_text(&t.configs)]);
+        table(&["name", "partitions", "replicas", "configs"], view.topics.iter().map(row))
     })
 }
 
 async fn describe(arguments: Describe, context: &Context) -> Result<Exit, Failure> {
-    let admin = context.admin()?;
-    let found = admin.describe_topics(&arguments.names, true).await?;
-    let mut exit = Exit::Ok;
-    let (mut documents, mut texts) = (Vec::new(), Vec::new());
-    for topic in &found.topics {
-        if let Some(error) = topic.error.clone() {
-            let error = ApiError::from(error);
-            exit = exit_of(error.code);
-            eprintln!("error: {}: {error}", topic.name);
-            continue;
-        }
-        let configs = match arguments.configs {
-            true => Some(admin.describe_configs(ResourceKind::ResourceTopic, &topic.name).await?.entries),
-            false => None,
-        };
-        texts.push(describe_text(topic, configs.as_deref()));
-        documents.push(topic_json(topic, configs.as_deref()));
+    let view = TopicList::gather_details(&context.admin()?, &arguments.names, arguments.configs).await?;
+    for (name, error) in &view.errors {
+        eprintln!("error: {name}: {error}");
     }
-    if !documents.is_empty() || context.out.is_json() {
-        context.out.print(&json!({ "topics": documents }), || texts.join("\n\n"))?;
+    if !view.topics.is_empty() || context.out.is_json() {
+        context.out.show(&view, || view.topics.iter().map(describe_text).collect::<Vec<_>>().join("\n\n"))?;
     }
-    Ok(exit)
+    Ok(view.errors.last().map_or(Exit::Ok, |(_, error)| exit_of(error.code)))
 }
 
 /// The topic's replication factor, and how far its partitions differ from it.
-fn factor_text(topic: &wire::TopicDescription) -> String {
+fn factor_text(topic: &Topic) -> String {
     let factor = topic.replication_factor as usize;
     let counts = topic.partitions.iter().map(|p| p.replicas.len().saturating_sub(p.removing.len()));
     match counts.clone().min().zip(counts.max()) {
@@ -241,13 +224,13 @@ fn factor_text(topic: &wire::TopicDescription) -> String {
     }
 }
 
-fn describe_text(topic: &wire::TopicDescription, configs: Option<&[wire::ConfigValue]>) -> String {
+fn describe_text(topic: &Topic) -> String {
     let (replicas, dcs) = (topic.min_insync_replicas, topic.min_insync_dcs);
     let has_fewer = topic.partitions.iter().any(|p| p.replicas.len() < replicas as usize);
     let fewer = if has_fewer { ", or all where a partition has fewer" } else { "" };
     let head = facts(&[
         ("topic", topic.name.clone()),
-        ("id", uuid(&topic.topic_id)),
+        ("id", topic.topic_id.clone()),
         ("partitions", topic.partition_count.to_string()),
         ("replicas", factor_text(topic)),
         (
@@ -256,14 +239,14 @@ fn describe_text(topic: &wire::TopicDescription, configs: Option<&[wire::ConfigV
         ),
         ("configs", config_text(&topic.configs)),
     ]);
-    let row = |p: &wire::PartitionState| {
+    let row = |p: &Partition| {
         let writable = if p.satisfies { "yes" } else { "NO" };
         let [replicas, isr, elr] = [&p.replicas, &p.isr, &p.elr].map(|list| ids(list));
-        cells(&[&p.partition, &id(p.leader_id), &p.leader_epoch, &replicas, &isr, &elr, &writable])
+        cells(&[&p.partition, &id(p.leader), &p.leader_epoch, &replicas, &isr, &elr, &writable])
     };
     let columns = ["partition", "leader", "epoch", "replicas", "isr", "elr", "writable"];
     let mut text = format!("{head}\n{}", table(&columns, topic.partitions.iter().map(row)));
-    if let Some(configs) = configs {
+    if let Some(configs) = &topic.effective_configs {
         text.push_str("\n\n");
         text.push_str(&configs::text(configs));
     }
@@ -300,9 +283,8 @@ async fn alter(arguments: Alter, context: &Context) -> Result<Exit, Failure> {
         });
         batch_no = altered?.batch_no;
     }
-    let state = if dry_run { "could be altered" } else { "altered" };
-    let document = json!({ "name": name, "state": state, "batch_no": batch_no });
-    context.done(&document, || format!("topic {name} {state}"))
+    let view = TopicChange::new(&name, dry_run, batch_no);
+    context.done(&view, || format!("topic {name} {}", view.state))
 }
 
 async fn delete(arguments: Delete, context: &Context) -> Result<Exit, Failure> {
@@ -314,22 +296,22 @@ async fn delete(arguments: Delete, context: &Context) -> Result<Exit, Failure> {
     let (mut deleted, mut failures) = (Vec::new(), Vec::new());
     for name in &arguments.names {
         match admin.delete_topic(name).await {
-            Ok(answer) => deleted.push((name.clone(), uuid(&answer.topic_id))),
+            Ok(answer) => deleted.push(TopicIdentity::new(name, &answer.topic_id)),
             Err(error) => failures.push((name.clone(), Failure::from(error))),
         }
     }
-    let documents: Vec<Value> = deleted.iter().map(|(name, id)| json!({ "name": name, "topic_id": id })).collect();
-    if !deleted.is_empty() || context.out.is_json() {
-        context.out.print(&json!({ "deleted": documents }), || {
-            let line = |(name, id): &(String, String)| format!("topic {name} deleted (id {id})");
-            deleted.iter().map(line).collect::<Vec<_>>().join("\n")
+    let view = TopicDeletion { deleted };
+    if !view.deleted.is_empty() || context.out.is_json() {
+        context.out.show(&view, || {
+            let line = |topic: &TopicIdentity| format!("topic {} deleted (id {})", topic.name, topic.topic_id);
+            view.deleted.iter().map(line).collect::<Vec<_>>().join("\n")
         })?;
     }
     for (name, failure) in &failures {
         eprintln!("{name}:");
         failure.print();
     }
-    Ok(match (deleted.is_empty(), failures.first()) {
+    Ok(match (view.deleted.is_empty(), failures.first()) {
         (_, None) => Exit::Ok,
         (false, Some(_)) => Exit::Partial,
         (true, Some((_, failure))) => failure.exit,
@@ -341,38 +323,31 @@ async fn trim(arguments: Trim, context: &Context) -> Result<Exit, Failure> {
     let which = before.map_or_else(|| "all records".to_owned(), |offset| format!("all records before offset {offset}"));
     confirm(&format!("This deletes {which} of {name}/{partition}. It cannot be undone."), yes)?;
     let log_start = context.admin()?.delete_records(&name, partition, before).await?;
-    let document = json!({ "topic": name, "partition": partition, "log_start": log_start });
-    context.done(&document, || format!("{name}/{partition} starts at offset {log_start}"))
+    let view = TrimmedPartition { topic: name.clone(), partition, log_start };
+    context.done(&view, || format!("{name}/{partition} starts at offset {log_start}"))
 }
 
 async fn alter_replicas(name: &str, replicas: u32, dry_run: bool, context: &Context) -> Result<Exit, Failure> {
     let answer = context.admin()?.alter_replication(name, replicas, dry_run).await?;
-    let one = |m: &wire::MoveResult| json!({ "partition": m.partition, "replicas": m.replicas, "adding": m.adding, "removing": m.removing });
-    let moves: Vec<Value> = answer.moves.iter().map(one).collect();
-    let state = if dry_run { "could be altered" } else { "altered" };
-    let document = json!({ "name": name, "state": state, "batch_no": answer.batch_no, "replicas_before": answer.before,
-        "replicas": replicas, "partitions": answer.total, "moves": moves });
-    context.done(&document, || replicas_text(name, replicas, dry_run, &answer))
+    let view = ReplicationChange::new(name, replicas, dry_run, &answer);
+    context.done(&view, || replicas_text(&view, dry_run))
 }
 
-fn replicas_text(name: &str, replicas: u32, dry_run: bool, answer: &wire::AlterReplicationResponse) -> String {
-    let total = answer.total;
+fn replicas_text(view: &ReplicationChange, dry_run: bool) -> String {
+    let (name, before, replicas, total) = (&view.topic.name, view.replicas_before, view.replicas, view.partitions);
     let changes = if total == 1 { "1 partition changes".to_owned() } else { format!("{total} partitions change") };
     match (total, dry_run) {
         (0, _) => format!("every partition of topic {name} has {replicas} replicas"),
         (_, false) => format!(
-            "topic {name} gets {replicas} replicas instead of {}: {changes}; `seawall partition status` shows the progress",
-            answer.before
+            "topic {name} gets {replicas} replicas instead of {before}: {changes}; `seawall partition status` shows the progress"
         ),
         (_, true) => {
-            let row =
-                |m: &wire::MoveResult| cells(&[&m.partition, &ids(&m.replicas), &ids(&m.adding), &ids(&m.removing)]);
+            let row = |m: &ReplicaChange| cells(&[&m.partition, &ids(&m.replicas), &ids(&m.adding), &ids(&m.removing)]);
             let mut text = format!(
-                "topic {name} would get {replicas} replicas instead of {}: {changes}\n\n{}",
-                answer.before,
-                table(&["partition", "replicas", "adds", "removes"], answer.moves.iter().map(row))
+                "topic {name} would get {replicas} replicas instead of {before}: {changes}\n\n{}",
+                table(&["partition", "replicas", "adds", "removes"], view.moves.iter().map(row))
             );
-            let shown = u32::try_from(answer.moves.len()).unwrap_or(u32::MAX);
+            let shown = u32::try_from(view.moves.len()).unwrap_or(u32::MAX);
             if shown < total {
                 text.push_str(&format!("\nand {} more", total - shown));
             }
@@ -382,36 +357,22 @@ fn replicas_text(name: &str, replicas: u32, dry_run: bool, answer: &wire::AlterR
 }
 
 async fn list_deleted(context: &Context) -> Result<Exit, Failure> {
-    let topics = context.admin()?.deleted_topics().await?;
-    let documents: Vec<Value> = topics.iter().map(deleted_json).collect();
-    context.done(&json!({ "topics": documents }), || {
-        if topics.is_empty() {
+    let view = DeletedTopicList::gather(&context.admin()?).await?;
+    context.done(&view, || {
+        if view.topics.is_empty() {
             eprintln!("there are no deleted topics");
         }
-        let row = |t: &wire::TopicDescription| {
-            cells(&[&t.name, &uuid(&t.topic_id), &t.partition_count, &date(t.deleted_ms), &restorable(t)])
-        };
-        let columns = ["name", "id", "partitions", "deleted", "restorable"];
-        table(&columns, topics.iter().map(row))
+        let row =
+            |t: &DeletedTopic| cells(&[&t.name, &t.topic_id, &t.partition_count, &date(t.deleted_ms), &restorable(t)]);
+        table(&["name", "id", "partitions", "deleted", "restorable"], view.topics.iter().map(row))
     })
 }
 
-fn deleted_json(topic: &wire::TopicDescription) -> Value {
-    json!({
-        "name": topic.name,
-        "topic_id": uuid(&topic.topic_id),
-        "partition_count": topic.partition_count,
-        "deleted_ms": topic.deleted_ms,
-        "restorable": topic.restorable_until_ms > 0,
-        "restorable_until_ms": if topic.restorable_until_ms == 0 { Value::Null } else { topic.restorable_until_ms.into() },
-    })
-}
-
-fn restorable(topic: &wire::TopicDescription) -> String {
+fn restorable(topic: &DeletedTopic) -> String {
     match topic.restorable_until_ms {
-        0 if topic.deleted_ms == 0 => "unknown: the active controller is an older build".to_owned(),
-        0 => "NO: its data was removed, because a disk was full".to_owned(),
-        until => format!("until {}", date(until)),
+        None if topic.deleted_ms == 0 => "unknown: the active controller is an older build".to_owned(),
+        None => "NO: its data was removed, because a disk was full".to_owned(),
+        Some(until) => format!("until {}", date(until)),
     }
 }
 
@@ -423,85 +384,24 @@ fn date(ms: u64) -> String {
 async fn restore(arguments: Restore, context: &Context) -> Result<Exit, Failure> {
     let Restore { topic, new_name } = arguments;
     let admin = context.admin()?;
-    let restored = admin.restore_topic(&topic, new_name.as_deref()).await?;
-    let (name, id) = (&restored.name, uuid(&restored.topic_id));
-    let document =
-        json!({ "name": name, "topic_id": id, "batch_no": restored.batch_no, "unproved": restored.unproved });
-    if restored.unproved.is_empty() {
+    let view = TopicRestoration::from(&admin.restore_topic(&topic, new_name.as_deref()).await?);
+    let name = &view.name;
+    if view.unproved.is_empty() {
         await_leaders(&admin, name, "restored", LEADERS_WAIT_MS).await?;
     }
-    context.out.print(&document, || format!("topic {name} restored"))?;
-    for partition in &restored.unproved {
+    context.out.show(&view, || format!("topic {name} restored"))?;
+    for partition in &view.unproved {
         eprintln!(
             "{name}/{partition} has no leader: no replica is known to have all records. To elect the one that has most:"
         );
         eprintln!("  seawall partition elect {name}/{partition} --unclean");
     }
-    Ok(if restored.unproved.is_empty() { Exit::Ok } else { Exit::Partial })
+    Ok(if view.unproved.is_empty() { Exit::Ok } else { Exit::Partial })
 }
 
-/// A partition's topic and state, or the failure that it does not exist.
-pub(super) async fn find_partition(
-    admin: &Admin,
-    wanted: &TopicPartition,
-) -> Result<(wire::TopicDescription, wire::PartitionState), Failure> {
-    let found = admin.describe_topics(std::slice::from_ref(&wanted.topic), true).await?;
-    let missing = |code, field, value: &str, limit: String| {
-        let error = ApiError::bad(code, field, value, limit);
-        Failure::new(exit_of(code), error.to_string()).advise("`seawall topic list` lists the topics")
-    };
-    let topic = found.topics.into_iter().find(|t| t.name == wanted.topic && t.error.is_none());
-    let topic =
-        topic.ok_or_else(|| missing(ErrorCode::UnknownTopic, "topic", &wanted.topic, "a topic that exists".into()))?;
-    let state = topic.partitions.iter().find(|p| p.partition == wanted.partition).cloned();
-    let state = state.ok_or_else(|| {
-        let limit = format!("0 to {}", topic.partition_count.saturating_sub(1));
-        missing(ErrorCode::UnknownPartition, "partition", &wanted.partition.to_string(), limit)
-    })?;
-    Ok((topic, state))
-}
-
-fn config_text(configs: &[wire::ConfigEntry]) -> String {
-    let pairs: Vec<String> = configs.iter().map(|c| format!("{}={}", c.key, c.value)).collect();
+fn config_text(configs: &[(String, String)]) -> String {
+    let pairs: Vec<String> = configs.iter().map(|(key, value)| format!("{key}={value}")).collect();
     if pairs.is_empty() { "-".to_owned() } else { pairs.join(" ") }
-}
-
-pub(super) fn partition_json(p: &wire::PartitionState) -> Value {
-    json!({
-        "partition": p.partition,
-        "leader": id_json(p.leader_id),
-        "leader_epoch": p.leader_epoch,
-        "partition_epoch": p.partition_epoch,
-        "replicas": p.replicas,
-        "isr": p.isr,
-        "elr": p.elr,
-        "adding": p.adding,
-        "removing": p.removing,
-        "satisfies": p.satisfies,
-        "recovery": p.recovery,
-    })
-}
-
-/// A topic as JSON, also with all configs in force if given.
-pub(super) fn topic_json(topic: &wire::TopicDescription, configs: Option<&[wire::ConfigValue]>) -> Value {
-    let set: serde_json::Map<String, Value> =
-        topic.configs.iter().map(|c| (c.key.clone(), c.value.clone().into())).collect();
-    let mut document = json!({
-        "name": topic.name,
-        "topic_id": uuid(&topic.topic_id),
-        "partition_count": topic.partition_count,
-        "replication_factor": topic.replication_factor,
-        "min_insync_replicas": topic.min_insync_replicas,
-        "min_insync_dcs": topic.min_insync_dcs,
-        "configs": set,
-    });
-    if !topic.partitions.is_empty() {
-        document["partitions"] = topic.partitions.iter().map(partition_json).collect();
-    }
-    if let Some(configs) = configs {
-        document["effective_configs"] = configs::to_json(configs).into();
-    }
-    document
 }
 
 #[cfg(test)]
@@ -511,7 +411,8 @@ mod tests {
     #[test]
     fn the_list_of_deleted_topics_says_until_when_each_can_be_restored() {
         let topic = |deleted_ms, restorable_until_ms| {
-            restorable(&wire::TopicDescription { deleted_ms, restorable_until_ms, ..Default::default() })
+            let topic = wire::TopicDescription { deleted_ms, restorable_until_ms, ..Default::default() };
+            restorable(&DeletedTopic::from(&topic))
         };
         assert_eq!(topic(1_000, 86_401_000), "until 1970-01-02T00:00:01Z");
         assert!(topic(1_000, 0).contains("a disk was full"));

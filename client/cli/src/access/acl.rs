@@ -3,11 +3,12 @@
 use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
 use crate::output::{cells, table};
+use crate::views::acl::{Acl, AclList, AddedAcls, RemovedAcls};
+use crate::views::each;
 use access::{CLUSTER, WILDCARD};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use client_core::admin::wire;
-use serde_json::{Value, json};
 
 const HELP: &str = "\
 Operations: read, write, create, delete, alter, describe, describe-configs, alter-configs, idempotent-write, cluster-action, all
@@ -127,18 +128,8 @@ pub(crate) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
     }
 }
 
-fn to_json(acls: &[wire::Acl]) -> Value {
-    let one = |acl: &wire::Acl| {
-        json!({
-            "principal": acl.principal, "effect": acl.effect, "operation": acl.operation, "resource": acl.resource,
-            "pattern": acl.pattern, "name": acl.name, "host": acl.host,
-        })
-    };
-    acls.iter().map(one).collect()
-}
-
-fn text(acls: &[wire::Acl]) -> String {
-    let line = |acl: &wire::Acl| {
+fn text(acls: &[Acl]) -> String {
+    let line = |acl: &Acl| {
         let name = if acl.pattern == "prefixed" { format!("{}...", acl.name) } else { acl.name.clone() };
         cells(&[&acl.principal, &acl.effect, &acl.operation, &acl.resource, &name, &acl.host])
     };
@@ -153,9 +144,8 @@ async fn list(List { of, topic, group }: List, context: &Context) -> Result<Exit
             (filter.resource, filter.pattern, filter.name) = (kind.to_owned(), "match".to_owned(), name);
         }
     }
-    let request = wire::DescribeAccessRequest { acls: Some(filter), ..Default::default() };
-    let acls = context.admin()?.describe_access(request).await?.acls;
-    context.done(&json!({ "acls": to_json(&acls) }), || text(&acls))
+    let view = AclList::gather(&context.admin()?, filter).await?;
+    context.done(&view, || text(&view.acls))
 }
 
 async fn add(rule: &Rule, effect: &str, context: &Context) -> Result<Exit, Failure> {
@@ -178,8 +168,9 @@ async fn add(rule: &Rule, effect: &str, context: &Context) -> Result<Exit, Failu
         })
     });
     let add: Vec<wire::Acl> = acls.collect();
-    context.admin()?.alter_acls(wire::AlterAclsRequest { add: add.clone(), ..Default::default() }).await?;
-    context.done(&json!({ "added": to_json(&add) }), || text(&add))
+    let view = AddedAcls { added: each(&add) };
+    context.admin()?.alter_acls(wire::AlterAclsRequest { add, ..Default::default() }).await?;
+    context.done(&view, || text(&view.added))
 }
 
 async fn remove(arguments: &Remove, context: &Context) -> Result<Exit, Failure> {
@@ -200,10 +191,9 @@ async fn remove(arguments: &Remove, context: &Context) -> Result<Exit, Failure> 
     });
     let (remove, validate_only) = (filters.collect(), arguments.dry_run);
     let request = wire::AlterAclsRequest { remove, validate_only, ..Default::default() };
-    let removed = context.admin()?.alter_acls(request).await?.removed;
-    let acls: Vec<wire::Acl> = removed.into_iter().flat_map(|by_filter| by_filter.acls).collect();
-    if acls.is_empty() {
+    let view = RemovedAcls::new(validate_only, &context.admin()?.alter_acls(request).await?);
+    if view.removed.is_empty() {
         return Err(Failure::new(Exit::NotFound, "there is no such ACL"));
     }
-    context.done(&json!({ "removed": to_json(&acls), "dry_run": validate_only }), || text(&acls))
+    context.done(&view, || text(&view.removed))
 }

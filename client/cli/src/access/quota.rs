@@ -4,9 +4,9 @@ use crate::arguments::pair;
 use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
 use crate::output::{cells, table};
+use crate::views::quota::{Quota, QuotaChange, QuotaList};
 use clap::{Args, Subcommand};
 use client_core::admin::wire;
-use serde_json::{Value, json};
 
 const HELP: &str = "\
 Each broker measures by itself. Quotas:
@@ -86,37 +86,24 @@ pub(crate) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
 }
 
 async fn alter(request: wire::AlterQuotasRequest, context: &Context) -> Result<Exit, Failure> {
-    let (set, removed) = (to_json(&request.set), to_json(&request.remove));
-    let changed = request.set.len() + request.remove.len();
+    let view = QuotaChange::from(&request);
     context.admin()?.alter_quotas(request).await?;
-    context.done(&json!({ "set": set, "removed": removed }), || format!("changed {changed} quotas"))
+    context.done(&view, || format!("changed {} quotas", view.set.len() + view.removed.len()))
 }
 
-/// A name, or what stands for all others.
+/// A name as the table shows it. The empty name is the default for all others.
 fn shown(name: Option<&String>) -> String {
     name.map_or_else(|| "-".to_owned(), |name| if name.is_empty() { "(others)".to_owned() } else { name.clone() })
 }
 
-fn to_json(quotas: &[wire::Quota]) -> Value {
-    let one = |quota: &wire::Quota| {
-        let entity = quota.entity.clone().unwrap_or_default();
-        json!({
-            "user": entity.user, "client_id": entity.client_id, "address": entity.address, "quota": quota.kind,
-            "value": quota.value,
-        })
-    };
-    quotas.iter().map(one).collect()
-}
-
 async fn list(context: &Context) -> Result<Exit, Failure> {
-    let request = wire::DescribeAccessRequest { quotas: true, ..Default::default() };
-    let quotas = context.admin()?.describe_access(request).await?.quotas;
-    context.done(&json!({ "quotas": to_json(&quotas) }), || {
-        let line = |quota: &wire::Quota| {
-            let entity = quota.entity.clone().unwrap_or_default();
-            let names = [entity.user.as_ref(), entity.client_id.as_ref(), entity.address.as_ref()].map(shown);
-            cells(&[&names[0], &names[1], &names[2], &quota.kind, &quota.value])
+    let view = QuotaList::gather(&context.admin()?).await?;
+    context.done(&view, || {
+        let line = |quota: &Quota| {
+            let [user, client_id, address] =
+                [&quota.user, &quota.client_id, &quota.address].map(|name| shown(name.as_ref()));
+            cells(&[&user, &client_id, &address, &quota.quota, &quota.value])
         };
-        table(&["user", "client id", "address", "quota", "value"], quotas.iter().map(line))
+        table(&["user", "client id", "address", "quota", "value"], view.quotas.iter().map(line))
     })
 }

@@ -3,12 +3,11 @@
 use crate::context::Context;
 use crate::exit::{EXIT_CODES, Exit, Failure};
 use crate::output::{cells, table};
+use crate::views::user::{PasswordChange, RemovedUsers, UserList};
 use access::scram::ScramMechanism;
 use clap::{Args, Subcommand};
 use client_core::admin::wire;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-use serde_json::json;
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
@@ -57,19 +56,14 @@ pub(crate) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
 }
 
 async fn list(context: &Context) -> Result<Exit, Failure> {
-    let request = wire::DescribeAccessRequest { users: true, ..Default::default() };
-    let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for credential in context.admin()?.describe_access(request).await?.users {
-        users.entry(credential.user).or_default().push(credential.mechanism);
-    }
-    let json: Vec<_> = users.iter().map(|(name, ways)| json!({ "name": name, "mechanisms": ways })).collect();
-    context.done(&json!({ "users": json }), || {
-        let lines = users.iter().map(|(name, ways)| cells(&[name, &ways.join(", ")]));
+    let view = UserList::gather(&context.admin()?).await?;
+    context.done(&view, || {
+        let lines = view.users.iter().map(|user| cells(&[&user.name, &user.mechanisms.join(", ")]));
         table(&["name", "logs in with"], lines)
     })
 }
 
-/// Reads a line that nobody sees.
+/// Reads a line with the terminal's echo switched off.
 fn without_echo(read: impl FnOnce(&mut String) -> io::Result<usize>) -> io::Result<String> {
     let (terminal, mut line) = (std::io::stdin(), String::new());
     let before = tcgetattr(&terminal)?;
@@ -114,14 +108,16 @@ async fn set(arguments: Set, context: &Context) -> Result<Exit, Failure> {
         ));
     }
     let password = read_password(new_password_file.as_deref())?;
-    let ways = mechanism.map_or(ScramMechanism::ALL.to_vec(), |way| vec![way]);
-    context.admin()?.set_password(&name, &password, &ways).await?;
-    context.done(&json!({ "name": name }), || format!("{name} can log in with the new password"))
+    let mechanisms = mechanism.map_or(ScramMechanism::ALL.to_vec(), |mechanism| vec![mechanism]);
+    context.admin()?.set_password(&name, &password, &mechanisms).await?;
+    let view = PasswordChange { name };
+    context.done(&view, || format!("{} can log in with the new password", view.name))
 }
 
 async fn remove(names: Vec<String>, context: &Context) -> Result<Exit, Failure> {
     let named = |user: &String| wire::Credential { user: user.clone(), ..Default::default() };
     let remove = names.iter().map(named).collect();
     context.admin()?.alter_users(wire::AlterUsersRequest { remove, ..Default::default() }).await?;
-    context.done(&json!({ "removed": names }), || format!("removed {}", names.join(", ")))
+    let view = RemovedUsers { removed: names };
+    context.done(&view, || format!("removed {}", view.removed.join(", ")))
 }

@@ -1,6 +1,6 @@
 //! Problems that `cluster health` can find by itself, for active controllers of older builds, which do not report any.
 
-use super::exit::Failure;
+use client_core::Error;
 use client_core::admin::{Admin, wire};
 use client_core::limits::HEALTH_NAMED_MAX;
 
@@ -16,10 +16,7 @@ fn finding(severity: &str, what: impl Into<String>, why: impl Into<String>, next
 }
 
 /// Everything that is wrong, as far as clients can know.
-pub(super) async fn check(
-    admin: &Admin,
-    cluster: &wire::DescribeClusterResponse,
-) -> Result<Vec<wire::Finding>, Failure> {
+pub(super) async fn check(admin: &Admin, cluster: &wire::DescribeClusterResponse) -> Result<Vec<wire::Finding>, Error> {
     let quorum = admin.describe_quorum().await?;
     let moves = admin.list_reassignments().await?;
     let mut found = quorum_findings(&quorum);
@@ -92,7 +89,7 @@ fn broker_findings(brokers: &[wire::BrokerDescription], moves: &wire::ListReassi
     found
 }
 
-async fn partition_findings(admin: &Admin) -> Result<Vec<wire::Finding>, Failure> {
+async fn partition_findings(admin: &Admin) -> Result<Vec<wire::Finding>, Error> {
     let topics = admin.describe_topics(&[], true).await?.topics;
     let mut kinds: [(&str, &str, Vec<String>); 3] = [
         (BROKEN, "there is no leader, so nothing can be written or read", Vec::new()),

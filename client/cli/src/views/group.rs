@@ -1,0 +1,277 @@
+//! Views of consumer groups: their members, their committed offsets, and their lag. End offsets come from the partitions' leaders, so
+//! gathering needs a [`Consumer`] as well as an [`Admin`]; it needs no assignment and no group.
+
+use super::{TopicPartitions, each};
+use client_core::admin::wire_groups as wire;
+use client_core::limits::GROUPS_ASKED_TOGETHER;
+use client_core::{Admin, Consumer, Error, Start};
+use futures_util::future::{join_all, try_join_all};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// `group list`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct GroupList {
+    pub groups: Vec<Group>,
+}
+
+impl GroupList {
+    pub async fn gather(admin: &Admin) -> Result<Self, Error> {
+        Ok(Self { groups: each(&admin.list_groups().await?) })
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Group {
+    pub group: String,
+    pub state: String,
+    /// The rebalance protocol: `consumer` (KIP-848) or `classic`.
+    pub kind: String,
+    /// Such as `consumer` or `connect`. Empty if the group only has committed offsets.
+    pub protocol_type: String,
+}
+
+impl From<&wire::ListedGroup> for Group {
+    fn from(listed: &wire::ListedGroup) -> Self {
+        let wire::ListedGroup { group, state, kind, protocol_type } = listed.clone();
+        Self { group, state, kind, protocol_type }
+    }
+}
+
+/// Something that is missing from a view of groups.
+#[derive(Debug, Clone)]
+pub enum Gap {
+    /// A group could not be described.
+    Group(Error),
+    /// The end offsets of a topic could not be read, so the lag in it is unknown.
+    EndOffsets { topic: String, error: Error },
+}
+
+/// The log end offsets of partitions, by topic and number.
+pub type EndOffsets = BTreeMap<(String, u32), u64>;
+
+/// `group describe`.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct GroupDescriptions {
+    pub groups: Vec<GroupDetails>,
+    #[serde(skip)]
+    pub gaps: Vec<Gap>,
+}
+
+impl GroupDescriptions {
+    pub async fn gather(admin: &Admin, consumer: &Consumer, names: &[String]) -> Result<Self, Error> {
+        let mut view = Self::default();
+        for name in names {
+            let group = match admin.describe_group(name).await {
+                Ok(group) => group,
+                Err(error) => {
+                    view.gaps.push(Gap::Group(error));
+                    continue;
+                }
+            };
+            let committed = admin.committed_offsets(name).await?;
+            let assigned = group.members.iter().flat_map(|member| &member.assigned).map(|part| part.topic.as_str());
+            let topics: BTreeSet<&str> = committed.iter().map(|offset| offset.topic.as_str()).chain(assigned).collect();
+            let ends = end_offsets(consumer, &topics, &mut view.gaps).await;
+            view.groups.push(GroupDetails::new(name, &group, &committed, &ends));
+        }
+        Ok(view)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct GroupDetails {
+    #[serde(flatten)]
+    pub summary: Group,
+    pub assignor: String,
+    pub epoch: i32,
+    /// The id of the broker that coordinates the group.
+    pub coordinator: u32,
+    /// The sum over all partitions with a committed offset; `None` if the end offset of one of them is unknown.
+    pub lag: Option<u64>,
+    pub members: Vec<Member>,
+    /// All partitions that have a committed offset or are assigned to a member.
+    pub partitions: Vec<PartitionLag>,
+}
+
+impl GroupDetails {
+    pub fn new(name: &str, group: &wire::DescribeGroupResponse, committed: &[wire::Offset], ends: &EndOffsets) -> Self {
+        let partitions = partition_lags(committed, &group.members, ends);
+        Self {
+            summary: Group {
+                group: name.to_owned(),
+                state: group.state.clone(),
+                kind: group.kind.clone(),
+                protocol_type: group.protocol_type.clone(),
+            },
+            assignor: group.assignor.clone(),
+            epoch: group.epoch,
+            coordinator: group.coordinator_id,
+            lag: total_lag(&partitions),
+            members: each(&group.members),
+            partitions,
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Member {
+    pub member_id: String,
+    pub instance_id: String,
+    pub client_id: String,
+    pub host: String,
+    /// The topics that it subscribes to by name.
+    pub topics: Vec<String>,
+    /// The regular expression that it subscribes to, if any.
+    pub pattern: String,
+    pub assigned: Vec<TopicPartitions>,
+}
+
+impl From<&wire::GroupMember> for Member {
+    fn from(member: &wire::GroupMember) -> Self {
+        let wire::GroupMember { member_id, instance_id, client_id, host, topics, pattern, assigned } = member.clone();
+        let assigned =
+            assigned.into_iter().map(|part| TopicPartitions { topic: part.topic, partitions: part.partitions });
+        Self { member_id, instance_id, client_id, host, topics, pattern, assigned: assigned.collect() }
+    }
+}
+
+/// How far a group has read a partition, and which member reads it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PartitionLag {
+    pub topic: String,
+    pub partition: u32,
+    /// The committed offset, if there is one.
+    pub current_offset: Option<u64>,
+    /// `None` if the leader did not report it.
+    pub log_end_offset: Option<u64>,
+    /// `None` unless both offsets are known.
+    pub lag: Option<u64>,
+    pub member_id: Option<String>,
+}
+
+/// `group lag`.
+#[derive(Debug, Clone, Serialize)]
+pub struct LagList {
+    pub lag: Vec<TopicLag>,
+    #[serde(skip)]
+    pub gaps: Vec<Gap>,
+}
+
+impl LagList {
+    /// The lag of the named groups, or of all groups if `names` is empty.
+    pub async fn gather(admin: &Admin, consumer: &Consumer, mut names: Vec<String>) -> Result<Self, Error> {
+        if names.is_empty() {
+            names = admin.list_groups().await?.into_iter().map(|group| group.group).collect();
+        } else {
+            // Report a group that does not exist. Otherwise it would look like one without committed offsets.
+            try_join_all(names.iter().map(|name| admin.describe_group(name))).await?;
+        }
+        let mut committed = Vec::with_capacity(names.len());
+        for chunk in names.chunks(GROUPS_ASKED_TOGETHER) {
+            committed.extend(try_join_all(chunk.iter().map(|name| admin.committed_offsets(name))).await?);
+        }
+        let topics: BTreeSet<&str> = committed.iter().flatten().map(|offset| offset.topic.as_str()).collect();
+        let mut gaps = Vec::new();
+        let ends = end_offsets(consumer, &topics, &mut gaps).await;
+        let lag = names.iter().zip(&committed).flat_map(|(name, offsets)| TopicLag::of_group(name, offsets, &ends));
+        Ok(Self { lag: lag.collect(), gaps })
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct TopicLag {
+    pub group: String,
+    pub topic: String,
+    /// `None` if the end offset of a partition is unknown.
+    pub lag: Option<u64>,
+}
+
+impl TopicLag {
+    /// The lag of a group in each topic for which it has committed offsets.
+    pub fn of_group(group: &str, committed: &[wire::Offset], ends: &EndOffsets) -> Vec<Self> {
+        let partitions = partition_lags(committed, &[], ends);
+        let of_topic = |partitions: &[PartitionLag]| Self {
+            group: group.to_owned(),
+            topic: partitions[0].topic.clone(),
+            lag: total_lag(partitions),
+        };
+        partitions.chunk_by(|one, next| one.topic == next.topic).map(of_topic).collect()
+    }
+}
+
+/// `group delete`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct GroupDeletion {
+    /// The names of the groups.
+    pub deleted: Vec<String>,
+    /// If given, only the groups' offsets for this topic were deleted.
+    pub topic: Option<String>,
+}
+
+/// The end offsets of all partitions of these topics. A topic whose leaders do not answer is added to `gaps`.
+async fn end_offsets(consumer: &Consumer, topics: &BTreeSet<&str>, gaps: &mut Vec<Gap>) -> EndOffsets {
+    let requests: Vec<_> = topics.iter().map(|topic| consumer.offsets(topic, None, Start::Latest)).collect();
+    let answers = join_all(requests).await;
+    let mut ends = EndOffsets::new();
+    for (topic, answer) in topics.iter().zip(answers) {
+        match answer {
+            Ok(offsets) => {
+                let known = offsets.found.into_iter().filter_map(|(partition, end)| Some((partition, end?)));
+                ends.extend(known.map(|(partition, end)| (((*topic).to_owned(), partition), end)));
+            }
+            Err(error) => gaps.push(Gap::EndOffsets { topic: (*topic).to_owned(), error }),
+        }
+    }
+    ends
+}
+
+/// All partitions that have a committed offset or are assigned to a member, sorted by topic and number.
+fn partition_lags(committed: &[wire::Offset], members: &[wire::GroupMember], ends: &EndOffsets) -> Vec<PartitionLag> {
+    let offsets: BTreeMap<(&str, u32), u64> =
+        committed.iter().map(|offset| ((offset.topic.as_str(), offset.partition), offset.offset)).collect();
+    let mut owners = BTreeMap::<(&str, u32), &str>::new();
+    for member in members {
+        for part in &member.assigned {
+            let numbers = part.partitions.iter();
+            owners.extend(numbers.map(|number| ((part.topic.as_str(), *number), member.member_id.as_str())));
+        }
+    }
+    let all: BTreeSet<(&str, u32)> = offsets.keys().chain(owners.keys()).copied().collect();
+    let lag = |(topic, partition): (&str, u32)| {
+        let current_offset = offsets.get(&(topic, partition)).copied();
+        let log_end_offset = ends.get(&(topic.to_owned(), partition)).copied();
+        PartitionLag {
+            topic: topic.to_owned(),
+            partition,
+            current_offset,
+            log_end_offset,
+            lag: log_end_offset.zip(current_offset).map(|(end, current)| end.saturating_sub(current)),
+            member_id: owners.get(&(topic, partition)).map(|id| (*id).to_owned()),
+        }
+    };
+    all.into_iter().map(lag).collect()
+}
+
+fn total_lag(partitions: &[PartitionLag]) -> Option<u64> {
+    partitions.iter().filter(|partition| partition.current_offset.is_some()).map(|partition| partition.lag).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_is_the_distance_from_the_committed_offset_to_the_end() {
+        let offset = |partition, offset| wire::Offset { topic: "t".into(), partition, offset, ..Default::default() };
+        let part = wire::TopicPartitions { topic: "t".into(), partitions: vec![1, 2], ..Default::default() };
+        let members = [wire::GroupMember { member_id: "m1".into(), assigned: vec![part], ..Default::default() }];
+        let ends = [(("t".to_owned(), 0), 50), (("t".to_owned(), 1), 60), (("t".to_owned(), 2), 70)].into();
+        let partitions = partition_lags(&[offset(0, 40), offset(1, 61)], &members, &ends);
+        let lags: Vec<_> = partitions.iter().map(|p| (p.partition, p.lag, p.member_id.as_deref())).collect();
+        assert_eq!(lags, [(0, Some(10), None), (1, Some(0), Some("m1")), (2, None, Some("m1"))]);
+        assert_eq!(total_lag(&partitions), Some(10));
+        let partitions = partition_lags(&[offset(0, 40), offset(3, 5)], &members, &ends);
+        assert_eq!(total_lag(&partitions), None, "the end of partition 3 is unknown");
+    }
+}

@@ -1,0 +1,106 @@
+//! Views of the controllers' quorum, and of a change of its voters.
+
+use super::{each, endpoint, nonnegative, nonzero, uuid};
+use client_core::admin::wire;
+use client_core::{Admin, Error};
+use serde::Serialize;
+
+/// `quorum status`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct QuorumStatus {
+    pub leader: Option<u32>,
+    pub term: u64,
+    pub last_log_index: u64,
+    pub committed_index: u64,
+    pub snapshot_index: u64,
+    /// How long ago a majority answered the leader. Only the leader knows this.
+    pub last_quorum_ack_ms: Option<u64>,
+    /// Whether a change of voters is unfinished (Raft's joint consensus).
+    pub joint: bool,
+    pub answered_by_leader: bool,
+    pub voters: Vec<Voter>,
+    pub learners: Vec<Voter>,
+    pub verdicts: Vec<DataCentreLoss>,
+}
+
+impl QuorumStatus {
+    pub async fn gather(admin: &Admin) -> Result<Self, Error> {
+        Ok(Self::from(&admin.describe_quorum().await?))
+    }
+}
+
+impl From<&wire::DescribeQuorumResponse> for QuorumStatus {
+    fn from(quorum: &wire::DescribeQuorumResponse) -> Self {
+        Self {
+            leader: nonzero(quorum.leader_id),
+            term: quorum.term,
+            last_log_index: quorum.last_log_index,
+            committed_index: quorum.committed_index,
+            snapshot_index: quorum.snapshot_index,
+            last_quorum_ack_ms: nonnegative(quorum.last_quorum_ack_ms),
+            joint: quorum.joint,
+            answered_by_leader: quorum.answered_by_leader,
+            voters: each(&quorum.voters),
+            learners: each(&quorum.learners),
+            verdicts: each(&quorum.verdicts),
+        }
+    }
+}
+
+/// `quorum add`, `remove` and `replace`: the quorum after the change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct VoterChange {
+    pub dry_run: bool,
+    pub voters: Vec<Voter>,
+    pub verdicts: Vec<DataCentreLoss>,
+}
+
+impl VoterChange {
+    pub fn new(dry_run: bool, answer: &wire::ChangeVotersResponse) -> Self {
+        Self { dry_run, voters: each(&answer.voters), verdicts: each(&answer.verdicts) }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Voter {
+    pub id: u32,
+    /// The id of its data directory.
+    pub directory: String,
+    pub endpoint: String,
+    pub locality: String,
+    /// The last log entry that it is known to have.
+    pub matched_index: Option<u64>,
+}
+
+impl From<&wire::VoterDescription> for Voter {
+    fn from(voter: &wire::VoterDescription) -> Self {
+        Self {
+            id: voter.id,
+            directory: uuid(&voter.directory),
+            endpoint: endpoint(voter.endpoint.as_ref()),
+            locality: voter.locality.clone(),
+            matched_index: nonnegative(voter.matched_index),
+        }
+    }
+}
+
+/// What the loss of one data centre would do to the quorum.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DataCentreLoss {
+    pub dc: String,
+    /// The number of voters in it.
+    pub voters: u32,
+    /// Whether the other voters are still a majority.
+    pub continues: bool,
+    /// Whether the other voters certainly have every committed change.
+    pub provably_lossless: bool,
+    /// The reason.
+    pub text: String,
+}
+
+impl From<&wire::DataCentreVerdict> for DataCentreLoss {
+    fn from(verdict: &wire::DataCentreVerdict) -> Self {
+        let wire::DataCentreVerdict { dc, voters, continues, provably_lossless, text } = verdict.clone();
+        Self { dc, voters, continues, provably_lossless, text }
+    }
+}
