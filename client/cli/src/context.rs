@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use transport::tls::{Files, KeyPair};
 
-/// The variable with the password of `--user`: others could see it among the arguments.
+/// The environment variable with the password of `--user`. There is no option for it, because other users can see a process's
+/// arguments.
 const PASSWORD: &str = "SEAWALL_BOOTSTRAP_PASSWORD";
 
 /// Keeps these options apart from those of the command in `--help`.
@@ -58,7 +59,7 @@ impl Globals {
         self.user.is_some() || self.password_file.is_some() || self.token_file.is_some()
     }
 
-    /// Says who this client is, if its options or variables do.
+    /// Adds the login from the options or environment variables to a config, if one is given.
     pub fn log_in(&self, config: ClientConfig) -> Result<ClientConfig, Failure> {
         let usage = |text: String| Err(Failure::new(Exit::Usage, text));
         let path = |file: &Path| file.display().to_string();

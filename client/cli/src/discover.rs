@@ -16,7 +16,7 @@ pub struct DevCluster {
     /// Certificates to connect with; `None`: without TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<DevTls>,
-    /// Who administers it; `None`: everybody may do everything.
+    /// The administrator's login; `None` if the cluster does not check logins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<DevLogin>,
 }
@@ -59,7 +59,7 @@ fn path_in(state: Option<PathBuf>, home: Option<PathBuf>) -> Option<PathBuf> {
     state.map(|state| state.join("seawall").join("dev.json"))
 }
 
-/// Beside it: what it said of the cluster that was stopped last.
+/// The file that describes the dev cluster that was stopped last.
 fn stopped_path() -> Option<PathBuf> {
     path().map(|path| path.with_file_name("dev-stopped.json"))
 }

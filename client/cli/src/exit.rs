@@ -64,7 +64,7 @@ impl Failure {
         self
     }
 
-    /// Adds what was done before.
+    /// Prefixes the message with what the command had already done when it failed.
     pub(super) fn after(self, done: &str) -> Self {
         Self { text: format!("{done}: {}", self.text), ..self }
     }

@@ -15,7 +15,7 @@ const READ_BYTES: usize = 256 * 1024;
 /// Number of blocks of lines that are read ahead.
 const BLOCKS_AHEAD: usize = 4;
 
-/// How long to wait for the current read after a stop. A read that takes longer waits for input.
+/// How long to wait for the current read after a stop. A read that takes longer is assumed to be blocked on an empty input.
 const LAST_READ: Duration = Duration::from_millis(200);
 
 /// Stops the reading. All clones stop the same reader.

@@ -174,7 +174,7 @@ fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
     Ok(Assessment { nodes, decided, verdict })
 }
 
-/// The time so many milliseconds ago, in whole seconds.
+/// The time `ms_ago` milliseconds before now, in RFC 3339 with whole seconds.
 fn at(ms_ago: u64) -> String {
     let then = SystemTime::now().checked_sub(Duration::from_millis(ms_ago)).unwrap_or(SystemTime::UNIX_EPOCH);
     humantime::format_rfc3339_seconds(then).to_string()
@@ -263,9 +263,9 @@ fn allowed(survivors: &Survivors, recovery: &str) -> Result<Plan, Failure> {
     Ok(plan)
 }
 
-/// The first metadata of a new incarnation, after the operator has confirmed the recovery and all nodes have consented. `recovery` names
-/// the controller that recovers; it can ask again. Errors: the controllers work, another recovery is running, or no metadata is left.
-/// Nothing was changed.
+/// Returns the first metadata of a new incarnation, after the operator has confirmed the recovery and all nodes have consented.
+/// `recovery` names the controller that recovers; calling this again with the same name is allowed. Fails without changing anything
+/// if the controllers still work, another recovery is running, or no metadata is left.
 pub async fn prepare(arguments: &Arguments, globals: Globals, recovery: &str) -> Result<MetadataImage, Failure> {
     let context = Context { out: Output::new(globals.output), globals };
     let config = context.client_config()?;

@@ -1,4 +1,4 @@
-//! A line on the terminal that says how far a command is, and is written over. Files and pipes get nothing of it.
+//! A progress line on the terminal, which each update overwrites. Nothing is written if stderr is a file or a pipe.
 
 use std::io::{IsTerminal, Write};
 

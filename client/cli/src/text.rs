@@ -1,5 +1,6 @@
-//! Reads text files that people have edited. Editors on Windows may save UTF-8 with a byte order mark, UTF-16, or a code page. The last
-//! is refused, because the bytes do not say which code page it is, except in Java's properties files.
+//! Reads text files that people have edited. Editors on Windows may save UTF-8 with a byte order mark, UTF-16, or a legacy code
+//! page. Code pages are refused, because the bytes do not say which one was used. Java properties files are the exception: their
+//! code page is defined.
 
 use client_core::limits::PROPERTIES_BYTES_MAX;
 use protocol::metadata::properties::{self, Properties};

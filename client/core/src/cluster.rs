@@ -1,6 +1,6 @@
-//! What producers, consumers and admins share: connections to the nodes, and the routing data, which one background task keeps
-//! up to date. A refresh starts after it was asked for, so its answer is never older than the request; a node that does
-//! not answer delays no refresh while another one can.
+//! What producers, consumers and admins have in common: connections to the nodes, and the routing data, which a background task
+//! keeps up to date. A refresh always starts after it was requested, so its answer is never older than the request. If a node does
+//! not answer, the refresh moves on to another one.
 
 use crate::clock::Clock;
 use crate::config::ClientConfig;
@@ -26,10 +26,10 @@ const LOG_TARGET: &str = "client::cluster";
 
 /// A shared handle. The background task ends with the last clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Cluster(Arc<Shared>);
+pub(crate) struct Cluster(Arc<ClusterInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct ClusterInner {
     config: ClientConfig,
     nodes: Nodes,
     clock: Clock,
@@ -39,9 +39,9 @@ struct Shared {
     /// When nodes last failed to answer.
     failed: Mutex<BTreeMap<Endpoint, Millis>>,
     /// Counts up, so that requests are spread over the nodes.
-    turn: AtomicUsize,
-    /// Number of refreshes asked for.
-    asked: AtomicU64,
+    round_robin: AtomicUsize,
+    /// Counts the requests for a refresh, and so numbers them.
+    refreshes_requested: AtomicU64,
     wake: Arc<Notify>,
     refreshed: watch::Sender<Refresh>,
     /// Number of changes of the routing.
@@ -50,7 +50,7 @@ struct Shared {
 
 #[derive(Debug, Clone)]
 struct Refresh {
-    /// It includes what was asked for up to this number.
+    /// It satisfies all requests for a refresh up to this number.
     number: u64,
     outcome: Result<(), Error>,
 }
@@ -58,20 +58,24 @@ struct Refresh {
 impl Cluster {
     /// Must be called inside a tokio runtime. Sends nothing yet.
     pub(crate) fn new(config: ClientConfig) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ClusterInner {
             nodes: Nodes::new(config.connects(), config.connect_timeout_ms),
             config,
             clock: Clock::new(),
             routing: RwLock::default(),
             topics: Mutex::default(),
             failed: Mutex::default(),
-            turn: AtomicUsize::new(transport::machine::random() as usize % 1_000),
-            asked: AtomicU64::new(0),
+            round_robin: AtomicUsize::new(transport::machine::random() as usize % 1_000),
+            refreshes_requested: AtomicU64::new(0),
             wake: Arc::new(Notify::new()),
             refreshed: watch::channel(Refresh { number: 0, outcome: Ok(()) }).0,
             changes: watch::channel(0).0,
         });
-        tokio::spawn(keep_routing(Arc::downgrade(&shared), shared.wake.clone(), shared.config.metadata_max_age_ms));
+        tokio::spawn(refresh_routing_loop(
+            Arc::downgrade(&shared),
+            shared.wake.clone(),
+            shared.config.metadata_max_age_ms,
+        ));
         Self(shared)
     }
 
@@ -96,21 +100,21 @@ impl Cluster {
     }
 
     pub(crate) fn refresh_soon(&self) {
-        self.0.asked.fetch_add(1, Ordering::AcqRel);
+        self.0.refreshes_requested.fetch_add(1, Ordering::AcqRel);
         self.0.wake.notify_one();
     }
 
     /// Asks for a refresh and waits for it. It includes all topics that [`Cluster::topic`] was called for.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
-        let wanted = self.0.asked.fetch_add(1, Ordering::AcqRel) + 1;
+        let wanted = self.0.refreshes_requested.fetch_add(1, Ordering::AcqRel) + 1;
         self.0.wake.notify_one();
         let mut refreshed = self.0.refreshed.subscribe();
         let refresh = refreshed.wait_for(|refresh| refresh.number >= wanted).await.map_err(|_| Error::Closed)?;
         refresh.outcome.clone()
     }
 
-    /// A topic's routing, fetched if it is not known yet. A topic that does not exist is asked for a little longer, since a new
-    /// one takes moments to reach every broker.
+    /// A topic's routing, fetched if it is not known yet. If the topic does not exist, this retries for a short time, because a new
+    /// topic takes a moment to reach every broker.
     pub(crate) async fn topic(&self, name: &str, within_ms: u64) -> Result<Arc<TopicInfo>, Error> {
         self.0.topics.lock().insert(name.to_owned());
         let start = self.0.clock.now();
@@ -125,10 +129,10 @@ impl Cluster {
                 return Ok(topic.clone());
             }
             attempt += 1;
-            let patience = if outcome.is_ok() { within_ms.min(limits::UNKNOWN_TOPIC_PATIENCE_MS) } else { within_ms };
+            let timeout_ms = if outcome.is_ok() { within_ms.min(limits::UNKNOWN_TOPIC_PATIENCE_MS) } else { within_ms };
             let error = outcome.err().unwrap_or_else(|| unknown_topic(name));
             let retriable = error.is_retriable() || error.code() == Some(ErrorCode::UnknownTopic);
-            match self.0.config.backoff.next(attempt, self.0.clock.now(), start + patience, &mut dice) {
+            match self.0.config.backoff.next(attempt, self.0.clock.now(), start + timeout_ms, &mut dice) {
                 crate::retry::Retry::At(at) if retriable => tokio::time::sleep_until(self.0.clock.instant(at)).await,
                 _ => {
                     self.0.topics.lock().remove(name);
@@ -143,7 +147,8 @@ impl Cluster {
         let known = hint.filter(|h| h.node_id != 0).and_then(|h| Some((h, h.leader_epoch?)));
         if let Some((hint, epoch)) = known {
             let address = (!hint.host.is_empty()).then(|| Endpoint { host: hint.host.clone(), port: hint.port });
-            // Not a copy, unless somebody reads it at the moment: when a broker dies, hints come for thousands of partitions.
+            // `make_mut` copies the routing only if a reader holds it. That matters when a broker dies and hints arrive for
+            // thousands of partitions.
             let mut routing = self.0.routing.write();
             if Arc::make_mut(&mut routing).follow(topic, partition, hint.node_id, address, epoch) {
                 drop(routing);
@@ -159,11 +164,11 @@ impl Cluster {
     pub(crate) fn candidates(&self) -> Vec<Node> {
         let routing = self.routing();
         let mut known: Vec<&Endpoint> = routing.brokers().values().filter(|b| !b.fenced).map(|b| &b.address).collect();
-        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
-        let first = turn % known.len().max(1);
+        let round_robin = self.0.round_robin.fetch_add(1, Ordering::Relaxed);
+        let first = round_robin % known.len().max(1);
         known.rotate_left(first);
         let bootstrap = &self.0.config.bootstrap;
-        let first = turn % bootstrap.len().max(1);
+        let first = round_robin % bootstrap.len().max(1);
         known.extend(bootstrap[first..].iter().chain(&bootstrap[..first]));
         known.extend(routing.brokers().values().filter(|b| b.fenced).map(|b| &b.address));
         let mut seen = BTreeSet::new();
@@ -173,8 +178,8 @@ impl Cluster {
         known.into_iter().filter_map(|address| self.0.nodes.node(address).ok()).collect()
     }
 
-    /// Why there is no candidate at all, such as a login without TLS.
-    pub(crate) fn why_nobody(&self, request: &'static str) -> Error {
+    /// The error that explains why [`Cluster::candidates`] is empty, for example because a login is configured without TLS.
+    pub(crate) fn no_candidates_error(&self, request: &'static str) -> Error {
         let first = self.0.config.bootstrap.first().map(|address| self.0.nodes.node(address).map(drop));
         let error = first.and_then(Result::err);
         let error =
@@ -182,8 +187,8 @@ impl Cluster {
         Error::Refused { request, node: "this program".to_owned(), error: Box::new(error) }
     }
 
-    /// Remembers that a node did not answer, or (`None`) that it did.
-    pub(crate) fn note(&self, address: &Endpoint, error: Option<&ApiError>) {
+    /// Records whether a node answered a request, so that nodes that did not are tried last.
+    pub(crate) fn record_outcome(&self, address: &Endpoint, error: Option<&ApiError>) {
         let mut failed = self.0.failed.lock();
         match error.map(|e| e.code) {
             Some(ErrorCode::NotReachable | ErrorCode::Timeout | ErrorCode::Internal) => {
@@ -228,7 +233,7 @@ impl Cluster {
         let mut waiting = self.candidates().into_iter();
         let asked: Vec<String> = waiting.as_slice().iter().map(Node::address).collect();
         if asked.is_empty() {
-            return Err(self.why_nobody("connect"));
+            return Err(self.no_candidates_error("connect"));
         }
         let mut not_logged_in = None;
         let mut calls = FuturesUnordered::new();
@@ -250,12 +255,12 @@ impl Cluster {
             let hedge = tokio::time::sleep(Duration::from_millis(limits::ROUTING_HEDGE_MS));
             tokio::select! {
                 Some((node, answer)) = calls.next() => {
-                    self.note(node.endpoint(), answer.as_ref().err());
+                    self.record_outcome(node.endpoint(), answer.as_ref().err());
                     match answer {
                         Ok(answer) => return Ok((node.address(), answer)),
                         Err(error) => {
                             cause = format!("{}: {}", node.address(), error.message);
-                            // Another broker may know the user already.
+                            // A new user may not have reached this broker yet, so try the others.
                             if error.code == ErrorCode::NotLoggedIn {
                                 let (request, node) = ("log in", node.address());
                                 not_logged_in = Some(Error::Refused { request, node, error: Box::new(error) });
@@ -270,14 +275,14 @@ impl Cluster {
     }
 }
 
-impl Drop for Shared {
+impl Drop for ClusterInner {
     fn drop(&mut self) {
         self.wake.notify_one();
     }
 }
 
 /// Refreshes the routing when asked to, and when it is old. Ends with the last [`Cluster`].
-async fn keep_routing(shared: Weak<Shared>, wake: Arc<Notify>, max_age_ms: u64) {
+async fn refresh_routing_loop(shared: Weak<ClusterInner>, wake: Arc<Notify>, max_age_ms: u64) {
     loop {
         let aged = tokio::time::timeout(Duration::from_millis(max_age_ms), wake.notified()).await.is_err();
         let Some(shared) = shared.upgrade() else { return };
@@ -285,7 +290,7 @@ async fn keep_routing(shared: Weak<Shared>, wake: Arc<Notify>, max_age_ms: u64) 
             continue;
         }
         let cluster = Cluster(shared);
-        let number = cluster.0.asked.load(Ordering::Acquire);
+        let number = cluster.0.refreshes_requested.load(Ordering::Acquire);
         let outcome = cluster.fetch_routing().await;
         if let Err(error) = &outcome {
             tracing::debug!(target: LOG_TARGET, %error, "cannot refresh the routing");

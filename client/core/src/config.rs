@@ -129,7 +129,7 @@ pub struct ClientConfig {
     token_file: PathBuf,
 }
 
-/// Shown nowhere.
+/// Its `Debug` output hides the text.
 #[derive(Clone, Default)]
 struct Password(String);
 
@@ -151,11 +151,11 @@ pub enum Acks {
     All,
 }
 
-/// Where a consumer continues if its position is outside the log. Where its group has committed nothing, it begins at the first record, or
-/// with `Latest` at the end.
+/// What a consumer does if its position is outside the log. It also decides where a group starts in a partition without a committed
+/// offset: at the end with `Latest`, and otherwise at the first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OffsetReset {
-    /// Nowhere: the consumer returns [`crate::Error::OffsetOutOfRange`], and the partition waits for a seek.
+    /// Return [`crate::Error::OffsetOutOfRange`]. The partition is not read until the application seeks.
     #[default]
     None,
     /// At the first record, if the records at the position were deleted. A position after the end is still an error.
@@ -173,9 +173,9 @@ pub struct ProducerConfig {
     pub(crate) batch_bytes: usize,
     pub(crate) compression: Compression,
     pub(crate) delivery_timeout_ms: u64,
-    /// `None`: if the other options permit it.
+    /// If this is not set, the producer is idempotent whenever the other options permit it.
     idempotence: Option<bool>,
-    /// `None`: as many as keep the order.
+    /// If this is not set, the largest number that keeps the records in order is used.
     pub(crate) max_in_flight: Option<usize>,
     /// Empty: the producer has no transactions.
     pub(crate) transactional_id: String,
@@ -202,7 +202,7 @@ pub struct ConsumerConfig {
     pub(crate) auto_commit: bool,
     pub(crate) auto_commit_interval_ms: u64,
     pub(crate) max_poll_interval_ms: u64,
-    /// Empty: none.
+    /// Empty unless the consumer is a static member.
     pub(crate) group_instance_id: String,
 }
 
@@ -237,7 +237,7 @@ impl ClientConfig {
         self.connect_timeout_ms
     }
 
-    /// How connections are made.
+    /// Sets the dialer that opens connections.
     pub fn dialer(mut self, dialer: Dialer) -> Self {
         self.dialer = dialer;
         self
@@ -252,7 +252,7 @@ impl ClientConfig {
         Ok(self.dialer(Dialer::tls(credentials.map_err(refused)?)))
     }
 
-    /// How connections are made, and who makes them.
+    /// The dialer that opens connections, with the configured login.
     pub fn connects(&self) -> Dialer {
         let login = match (self.user.is_empty(), self.token_file.as_os_str().is_empty()) {
             (false, _) => Login::fixed(&Authorization::of_password(&self.user, &self.password.0)).ok(),

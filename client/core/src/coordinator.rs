@@ -1,4 +1,5 @@
-//! Finds the broker that coordinates a consumer group, and remembers it: every other broker names it when it refuses a question.
+//! Finds the broker that coordinates a consumer group or a transactional id, and remembers it. Any broker can be asked: one that is
+//! not the coordinator refuses the request and names the right one.
 
 use crate::cluster::Cluster;
 use crate::limits::{COORDINATOR_HINTS_MAX, COORDINATOR_TIMEOUT_MS};
@@ -12,7 +13,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     cluster: Cluster,
-    /// The broker that has answered last, or that another one has named since.
+    /// The broker that answered last, or the one that a later refusal named.
     known: Mutex<Option<Endpoint>>,
 }
 
@@ -32,7 +33,7 @@ impl Coordinator {
         loop {
             let node = self.node()?;
             let outcome = call(node.clone(), request.clone(), within).await;
-            self.cluster.note(node.endpoint(), outcome.as_ref().err());
+            self.cluster.record_outcome(node.endpoint(), outcome.as_ref().err());
             let error = match outcome {
                 Ok(answer) => {
                     *self.known.lock() = Some(node.endpoint().clone());
@@ -40,7 +41,7 @@ impl Coordinator {
                 }
                 Err(error) => error,
             };
-            let follows = self.learn(node.endpoint(), &error) && hints < COORDINATOR_HINTS_MAX;
+            let follows = self.update_from_error(node.endpoint(), &error) && hints < COORDINATOR_HINTS_MAX;
             if !follows {
                 return Err(error);
             }
@@ -60,14 +61,15 @@ impl Coordinator {
         }
     }
 
-    /// Takes note of a failure of the node at this address. Returns whether it names another one.
-    fn learn(&self, asked: &Endpoint, error: &ApiError) -> bool {
+    /// Updates the known coordinator after a request to `asked` failed. Returns whether the error names another broker as the
+    /// coordinator.
+    fn update_from_error(&self, asked: &Endpoint, error: &ApiError) -> bool {
         let hint = error.hint.as_deref().filter(|hint| !hint.host.is_empty());
         let named = hint.map(|hint| Endpoint { host: hint.host.clone(), port: hint.port });
         let names_other = named.as_ref().is_some_and(|named| named != asked);
         match error.code {
             ErrorCode::NotCoordinator => *self.known.lock() = named,
-            // Another broker may have taken over, and every broker will know.
+            // Another broker may have taken over. Any broker can say which one.
             ErrorCode::NotReachable | ErrorCode::Timeout | ErrorCode::Internal | ErrorCode::ShuttingDown => {
                 *self.known.lock() = None;
             }

@@ -80,13 +80,13 @@ pub enum Error {
     /// A node's answer does not follow the protocol.
     #[error("{node} sent an invalid answer to {request}: {what}")]
     Malformed { request: &'static str, node: String, what: String },
-    /// The consumer is no member of a group, so there is nothing to commit for.
+    /// The consumer has not joined a group, so it cannot commit offsets.
     #[error("the consumer is in no group; call subscribe before commit")]
     NoGroup,
     /// The producer has a `transactional.id`, so its records have to be part of a transaction.
     #[error("a producer with a transactional.id writes in transactions only; begin one with Producer::transaction")]
     NoTransaction,
-    /// The group has given partitions of which a transaction has records to another member, which reads these records again.
+    /// A partition that the transaction has read from was reassigned to another member, which reads the same records again.
     #[error("the group has given partitions with records of the transaction to another member")]
     InputLost,
     /// The producer, consumer or admin was closed.

@@ -25,7 +25,7 @@ pub const BUFFER_MEMORY_BYTES_MIN: usize = 64 * 1024;
 /// Default of `delivery.timeout.ms`: Kafka's; long enough for an operator to bring a rack back.
 pub const DELIVERY_TIMEOUT_MS: u64 = 120_000;
 
-/// Longest time that a change of users, ACLs or quotas waits until every broker goes by it, ms.
+/// How long a change of users, ACLs or quotas waits for every broker to apply it, in ms.
 pub const APPLIED_EVERYWHERE_MS_MAX: u32 = 5_000;
 
 /// Default of `request.timeout.ms`: longest wait for one answer.
@@ -37,8 +37,8 @@ pub const MAX_BLOCK_MS: u64 = 60_000;
 /// Default of `max.in.flight` for a producer that is not idempotent, batches per partition: 1 keeps order under retries.
 pub const MAX_IN_FLIGHT: usize = 1;
 
-/// Largest `max.in.flight` of an idempotent producer, and its default: a broker recognises so many of its last batches. With
-/// batches of the default size that is 64 MB/s for each partition if an acknowledgement takes 20 ms.
+/// Largest `max.in.flight` of an idempotent producer, and its default: a broker remembers this many of a producer's batches to
+/// detect duplicates. With batches of the default size that allows 64 MB/s for each partition if an acknowledgement takes 20 ms.
 pub const IDEMPOTENT_IN_FLIGHT: usize = 5;
 
 /// Default of `transaction.timeout.ms`: Kafka's.
@@ -80,7 +80,8 @@ pub const STALL_TICK_MS: u64 = 100;
 /// moments, and a deleted one must not hold up its producer for `delivery.timeout.ms`.
 pub const UNKNOWN_TOPIC_PATIENCE_MS: u64 = 2_000;
 
-/// Requests that may wait in a produce stream. The others wait where they can still go elsewhere.
+/// Number of requests that may be queued in a produce stream. Further batches wait outside it, where they can still be sent to a
+/// new leader.
 pub const STREAM_QUEUE: usize = 4;
 
 /// Default of `fetch.max.wait.ms`: how long a broker holds a fetch that has nothing to return.
@@ -105,10 +106,10 @@ pub const FETCHES_PER_BROKER: usize = 4;
 /// `transport::limits::FETCH_MESSAGE_BYTES_MAX`.
 pub const FETCH_MAX_BYTES_CEILING: usize = 16 * 1024 * 1024;
 
-/// Default of `auto.commit.interval.ms`: Kafka's. After a crash, records of so much time are read again.
+/// Default of `auto.commit.interval.ms`, as in Kafka. After a crash, the records of up to this interval are read again.
 pub const AUTO_COMMIT_INTERVAL_MS: u64 = 5_000;
 
-/// A group's member that waits this long for committed offsets, ms, logs why: a transaction may be committing them.
+/// A group member logs a warning if it has waited this many ms for the committed offsets. An open transaction may be holding them.
 pub const COMMITTED_REPORTED_MS: u64 = 3_000;
 
 /// Default of `max.poll.interval.ms`: Kafka's. Also how long a coordinator waits for a member that has to give up partitions.
@@ -118,11 +119,11 @@ pub const MAX_POLL_INTERVAL_MS: u64 = 300_000;
 /// who coordinates the group.
 pub const COORDINATOR_TIMEOUT_MS: u64 = 5_000;
 
-/// Brokers that one question to a coordinator may be sent on to: during a change of leaders, two may name each other.
+/// How many redirects a request to a coordinator follows. During a change of leaders, two brokers may name each other.
 pub const COORDINATOR_HINTS_MAX: usize = 3;
 
-/// How long a member tries to join while another one has its `group.instance.id`, in ms, unless `request.timeout.ms` is longer. If that
-/// was its own process and was killed, brokers give up on it after 45 s.
+/// How long a member keeps trying to join while its `group.instance.id` is in use, in ms, unless `request.timeout.ms` is longer.
+/// The id may be held by its own previous process, whose session expires after 45 s by default.
 pub const INSTANCE_PATIENCE_MS: u64 = 60_000;
 
 /// Least time between two heartbeats of a member, in ms, whatever its coordinator says.
@@ -176,7 +177,7 @@ pub const LEAVE_PARTITION_MS: u64 = 500;
 /// that was cut off learns within a session timeout (2 s) whether it still leads; without any controller nobody can know.
 pub const UNLEASED_PATIENCE_MS: u64 = 4_000;
 
-/// Time beyond a produce request's own timeout, in ms, in which the broker's timeout error may still arrive.
+/// How long the client waits beyond a produce request's timeout, in ms, so that the broker's own timeout error can arrive.
 pub const ANSWER_GRACE_MS: u64 = 500;
 
 /// Longest sleep of an idle sender or fetcher, in ms. Nothing depends on it, since all events wake them.

@@ -82,7 +82,7 @@ pub enum RoutingError {
     Malformed(&'static str),
 }
 
-/// All of it. Clones share the topics.
+/// The brokers and topics that the client knows. Clones share the topics' data.
 #[derive(Debug, Clone, Default)]
 pub struct Routing {
     cluster: Option<Uuid>,
@@ -140,7 +140,7 @@ impl Routing {
             && self.topics.iter().all(|(name, topic)| other.topics.get(name).is_some_and(|o| same(topic, o)))
     }
 
-    /// Takes over what is new in an answer.
+    /// Merges an answer into the routing, except for the parts that are older than what is known.
     pub fn apply(&mut self, answer: pb::RoutingResponse) -> Result<(), RoutingError> {
         let cluster =
             Uuid::from_slice(&answer.cluster_id).map_err(|_| RoutingError::Malformed("cluster id is not a uuid"))?;
@@ -211,7 +211,7 @@ impl Routing {
         Ok(())
     }
 
-    /// Takes over the hint of a refusal: this broker leads the partition, with that epoch. Returns whether that was new.
+    /// Applies the leader hint of a refusal: this broker leads the partition in that epoch. Returns whether the routing changed.
     pub fn follow(&mut self, topic: &str, partition: u32, broker: u32, address: Option<Endpoint>, epoch: u32) -> bool {
         let Some(known) = self.topics.get_mut(topic) else { return false };
         let Some(state) = known.partitions.get(partition as usize) else { return false };

@@ -102,7 +102,7 @@ pub struct Remove {
     dry_run: bool,
 }
 
-/// `ann` and `User:ann` mean the same.
+/// `ann` and `User:ann` mean the same principal.
 fn principal(user: &str) -> String {
     if user.starts_with("User:") { user.to_owned() } else { format!("User:{user}") }
 }

@@ -7,8 +7,8 @@ use protocol::metadata::properties::{self, AUTHORIZER, Outcome, Properties};
 /// Keys with their values.
 type Pairs = Vec<(String, String)>;
 
-/// The pairs with our keys and units, and a note for each one that was changed. Keys that this program does not know
-/// stay as they are: the cluster may be newer.
+/// Translates Kafka's names and units to Seawall's, and returns a message for each pair that was changed. Keys that this program
+/// does not know are passed on unchanged, because the cluster may be newer.
 pub(super) fn translate(pairs: &[(String, String)]) -> Result<(Pairs, Vec<String>), Failure> {
     let foreign: Properties = pairs.iter().filter(|(key, _)| definition(key).is_none()).cloned().collect();
     let outcomes = properties::translate(&foreign);
@@ -34,7 +34,7 @@ pub(super) fn translate(pairs: &[(String, String)]) -> Result<(Pairs, Vec<String
     Ok((ours, notes))
 }
 
-/// Our key for a name.
+/// Seawall's key for one of Kafka's names. Other names are returned unchanged.
 pub(super) fn key(name: &str) -> String {
     properties::setting(name).filter(|_| name != AUTHORIZER).unwrap_or(name).to_owned()
 }

@@ -10,7 +10,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::access::credential_wire;
 use transport::machine::secret_bytes;
 
-/// How often a password is hashed: twice as often as RFC 7677 asks for, which still takes no more than some milliseconds.
+/// SCRAM's iteration count: twice the minimum of RFC 7677, which still takes only a few milliseconds.
 const ITERATIONS: i64 = 8_192;
 
 impl Admin {
@@ -21,14 +21,14 @@ impl Admin {
         Ok(altered)
     }
 
-    /// Creates a user or changes its password, for some ways to log in. The cluster learns only what is computed from the
-    /// password. Errors: `InvalidRequest` with the field.
-    pub async fn set_password(&self, user: &str, password: &str, ways: &[ScramMechanism]) -> Result<(), Error> {
-        let credential = |way: &ScramMechanism| {
-            let made = Credential::of_password(*way, ITERATIONS, secret_bytes::<24>().to_vec(), password);
+    /// Creates a user or changes its password, for the given SCRAM mechanisms. Only the salted hashes are sent to the cluster.
+    /// Errors: `InvalidRequest` with the field.
+    pub async fn set_password(&self, user: &str, password: &str, mechanisms: &[ScramMechanism]) -> Result<(), Error> {
+        let credential = |mechanism: &ScramMechanism| {
+            let made = Credential::of_password(*mechanism, ITERATIONS, secret_bytes::<24>().to_vec(), password);
             made.map(|made| credential_wire(user, &made))
         };
-        let set = ways.iter().map(credential).collect::<Result<_, _>>();
+        let set = mechanisms.iter().map(credential).collect::<Result<_, _>>();
         let set = set.map_err(|error: access::scram::CredentialError| {
             let error = ApiError::bad(ErrorCode::InvalidRequest, "password", "", error.to_string());
             refused("change users", "this program".to_owned(), error)
@@ -52,14 +52,14 @@ impl Admin {
         Ok(altered)
     }
 
-    /// Waits until every broker goes by a change, so that a new user can log in at any of them. A broker that needs longer is in
-    /// trouble, and nobody waits for it.
+    /// Waits until every broker has applied a change, so that a new user can log in at any of them. The wait is limited and its
+    /// failure is ignored: the change is committed, and a broker that is this slow will apply it later.
     async fn await_applied(&self, batch_no: u64) {
         let request = pb::AwaitAppliedRequest { batch_no, within_ms: APPLIED_EVERYWHERE_MS_MAX };
-        self.question("wait for the brokers", request, Node::await_applied).await.ok();
+        self.query("wait for the brokers", request, Node::await_applied).await.ok();
     }
 
-    /// ACLs, users and quotas, as far as the request asks for them.
+    /// The ACLs, users and quotas that the request selects.
     pub async fn describe_access(
         &self,
         request: pb::DescribeAccessRequest,

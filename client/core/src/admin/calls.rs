@@ -1,4 +1,4 @@
-//! Repeats a request until it is done, refused for good, or out of time, and keeps track of whether an attempt may have had an effect.
+//! Retries a request until it succeeds, fails permanently or times out, and tracks whether an attempt may have had an effect.
 
 use super::Admin;
 use crate::config::show_address;
@@ -19,29 +19,29 @@ use transport::machine::random;
 impl Admin {
     /// Sends a command that may be repeated: doing it twice has the same result as doing it once.
     pub(super) async fn command<R: AdminRequest>(&self, what: &'static str, request: R) -> Result<R::Response, Error> {
-        let mut tries = Tries::default();
-        let outcome = self.execute(what, request, &mut tries).await;
-        outcome.map_err(|error| tries.in_doubt(error))
+        let mut attempts = Attempts::default();
+        let outcome = self.execute(what, request, &mut attempts).await;
+        outcome.map_err(|error| attempts.final_error(error))
     }
 
-    /// The same for callers that interpret a refusal by how the attempts went.
+    /// Like [`Admin::command`], for callers that need to know whether an earlier attempt may have taken effect.
     pub(super) async fn execute<R: AdminRequest>(
         &self,
         what: &'static str,
         request: R,
-        tries: &mut Tries,
+        attempts: &mut Attempts,
     ) -> Result<R::Response, Error> {
-        self.call(what, request, tries, Node::command).await
+        self.call(what, request, attempts, Node::command).await
     }
 
-    /// Sends a request that changes nothing, so that every refusal is definite.
-    pub(super) async fn question<Q: Clone, A, F: Future<Output = Result<A, ApiError>>>(
+    /// Sends a read-only request. Its errors never have an unknown effect.
+    pub(super) async fn query<Q: Clone, A, F: Future<Output = Result<A, ApiError>>>(
         &self,
         what: &'static str,
         request: Q,
         call: impl Fn(Node, Q, Duration) -> F,
     ) -> Result<A, Error> {
-        let answer = self.call(what, request, &mut Tries::default(), call).await;
+        let answer = self.call(what, request, &mut Attempts::default(), call).await;
         answer.map_err(|error| match error {
             Error::Timeout { request, waited_ms, last, .. } => {
                 Error::Timeout { request, waited_ms, effect: Effect::NotWritten, last }
@@ -55,18 +55,18 @@ impl Admin {
         &self,
         what: &'static str,
         request: Q,
-        tries: &mut Tries,
+        attempts: &mut Attempts,
         call: impl Fn(Node, Q, Duration) -> F,
     ) -> Result<A, Error> {
-        let mut repeated = Repeated::new(self, what, tries);
+        let mut retry_loop = RetryLoop::new(self, what, attempts);
         loop {
-            let (node, left) = repeated.next_node()?;
+            let (node, left) = retry_loop.next_node()?;
             match call(node.clone(), request.clone(), left).await {
                 Ok(answer) => {
-                    self.cluster.note(node.endpoint(), None);
+                    self.cluster.record_outcome(node.endpoint(), None);
                     return Ok(answer);
                 }
-                Err(error) => tokio::time::sleep_until(repeated.failed(&node, error)?).await,
+                Err(error) => tokio::time::sleep_until(retry_loop.failed(&node, error)?).await,
             }
         }
     }
@@ -87,7 +87,7 @@ impl Admin {
         answer.map_err(|error| refused(what, show_address(address), error))
     }
 
-    /// Sends a question to every active broker, until all of them answer or time is up.
+    /// Sends a read-only request to every active broker, and retries until all of them answer or time is up.
     pub(super) async fn ask_all<Q: Clone, A, F: Future<Output = Result<A, ApiError>>>(
         &self,
         what: &'static str,
@@ -128,15 +128,15 @@ impl Admin {
         let deadline = start + self.timeout_ms;
         // An attempt without enough time would replace a definite outcome by an unknown one.
         let last_start = deadline.saturating_sub(limits::ADMIN_LEAST_ATTEMPT_MS).max(start + self.timeout_ms / 2);
-        let mut tries = Tries::default();
+        let mut attempts = Attempts::default();
         loop {
             let info = self.cluster.topic(topic, self.timeout_ms).await?;
             info.check_partition(topic, partition).map_err(|error| refused(what, "the client".to_owned(), error))?;
             let leader = self.cluster.routing().leader(topic, partition);
             match leader.and_then(|leader| self.cluster.nodes().node(&leader.address).ok()) {
                 None => {
-                    tries.last = format!("partition {topic}/{partition} has no leader");
-                    tries.count += 1;
+                    attempts.last = format!("partition {topic}/{partition} has no leader");
+                    attempts.count += 1;
                     self.cluster.refresh_soon();
                 }
                 Some(node) => {
@@ -147,25 +147,25 @@ impl Admin {
                             return Err(refused(what, node.address(), error));
                         }
                         Err(error) => {
-                            tries.failed(&error, &node);
+                            attempts.failed(&error, &node);
                             self.cluster.follow(topic, partition, error.hint.as_deref());
                         }
                     }
                 }
             }
-            match self.cluster.config().backoff.next(tries.count, clock.now(), last_start, &mut dice) {
+            match self.cluster.config().backoff.next(attempts.count, clock.now(), last_start, &mut dice) {
                 Retry::At(at) => tokio::time::sleep_until(clock.instant(at)).await,
-                Retry::Stop => return Err(tries.give_up(what, clock.now() - start)),
+                Retry::Stop => return Err(attempts.give_up(what, clock.now() - start)),
             }
         }
     }
 }
 
-/// Which node to ask next, and when. It does not depend on the request, so that it is compiled once and not for each kind of request.
-struct Repeated<'a> {
+/// Chooses the node and the time of the next attempt. It is not generic over the request, so it is compiled only once.
+struct RetryLoop<'a> {
     admin: &'a Admin,
     what: &'static str,
-    tries: &'a mut Tries,
+    attempts: &'a mut Attempts,
     start: Millis,
     dice: Dice,
     /// The node that the last refusal named.
@@ -173,10 +173,10 @@ struct Repeated<'a> {
     nodes: std::vec::IntoIter<Node>,
 }
 
-impl<'a> Repeated<'a> {
-    fn new(admin: &'a Admin, what: &'static str, tries: &'a mut Tries) -> Self {
+impl<'a> RetryLoop<'a> {
+    fn new(admin: &'a Admin, what: &'static str, attempts: &'a mut Attempts) -> Self {
         let (start, nodes) = (admin.cluster.clock().now(), admin.cluster.candidates().into_iter());
-        Self { admin, what, tries, start, dice: Dice::new(random()), hinted: None, nodes }
+        Self { admin, what, attempts, start, dice: Dice::new(random()), hinted: None, nodes }
     }
 
     /// The next node to ask, and the time that is left.
@@ -187,39 +187,39 @@ impl<'a> Repeated<'a> {
             Some(node) => node,
             None => {
                 self.nodes = cluster.candidates().into_iter();
-                self.nodes.next().ok_or_else(|| cluster.why_nobody(self.what))?
+                self.nodes.next().ok_or_else(|| cluster.no_candidates_error(self.what))?
             }
         };
         let deadline = self.start + self.admin.timeout_ms;
         Ok((node, Duration::from_millis(deadline.saturating_sub(cluster.clock().now()).max(1))))
     }
 
-    /// When to ask again after a failure. The error ends the call.
+    /// Returns when to retry after a failure, or the error with which the call ends.
     fn failed(&mut self, node: &Node, error: ApiError) -> Result<Instant, Error> {
         let (cluster, clock) = (&self.admin.cluster, self.admin.cluster.clock());
-        cluster.note(node.endpoint(), Some(&error));
-        self.tries.failed(&error, node);
+        cluster.record_outcome(node.endpoint(), Some(&error));
+        self.attempts.failed(&error, node);
         if error.code.next() == Next::GiveUp {
             return Err(refused(self.what, node.address(), error));
         }
         let waited = clock.now() - self.start;
-        if self.tries.once && self.tries.maybe_done {
-            return Err(self.tries.give_up(self.what, waited));
+        if self.attempts.once && self.attempts.maybe_done {
+            return Err(self.attempts.give_up(self.what, waited));
         }
         self.hinted = hint(&error, node.endpoint());
         // An attempt without enough time would replace a definite outcome by an unknown one.
         let whole = self.admin.timeout_ms;
         let last_start = self.start + whole.saturating_sub(limits::ADMIN_LEAST_ATTEMPT_MS).max(whole / 2);
-        match cluster.config().backoff.next(self.tries.count, clock.now(), last_start, &mut self.dice) {
+        match cluster.config().backoff.next(self.attempts.count, clock.now(), last_start, &mut self.dice) {
             Retry::At(at) => Ok(clock.instant(at)),
-            Retry::Stop => Err(self.tries.give_up(self.what, waited)),
+            Retry::Stop => Err(self.attempts.give_up(self.what, waited)),
         }
     }
 }
 
 /// The attempts of one call so far.
 #[derive(Debug, Default)]
-pub(super) struct Tries {
+pub(super) struct Attempts {
     count: u32,
     reached: bool,
     /// An attempt may have taken effect.
@@ -230,15 +230,15 @@ pub(super) struct Tries {
     last: String,
 }
 
-impl Tries {
+impl Attempts {
     /// For a command that must not be done twice.
     pub(super) fn once() -> Self {
         Self { once: true, ..Self::default() }
     }
 
-    /// The error of the whole call. If a repeat was refused, an earlier attempt may have done the command, and so have caused the
-    /// refusal: then the outcome is unknown.
-    pub(super) fn in_doubt(&self, error: Error) -> Error {
+    /// The error of the whole call. If a retry was refused, an earlier attempt may have carried out the command and so caused the
+    /// refusal. The outcome is then unknown.
+    pub(super) fn final_error(&self, error: Error) -> Error {
         let Error::Refused { request, node, error: refusal } = error else { return error };
         if !self.maybe_done || Effect::of(refusal.code) == Effect::Unknown {
             return Error::Refused { request, node, error: refusal };

@@ -1,7 +1,7 @@
 //! Consumer groups. Any broker can be asked: it names the one that coordinates the group.
 
 use super::Admin;
-use super::calls::{Tries, refused};
+use super::calls::{Attempts, refused};
 use super::wire_groups::*;
 use crate::error::Error;
 use crate::limits::COMMITTED_TOGETHER;
@@ -11,7 +11,7 @@ use protocol::rpc::convert::uuid_bytes;
 use std::collections::BTreeMap;
 
 impl Admin {
-    /// All groups, by name. Asks again while a broker cannot tell its groups yet.
+    /// All groups, sorted by name. Retries while a broker is not ready to list its groups.
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, Error> {
         let answers = self.ask_all("list groups", ListGroupsRequest {}, Node::list_groups).await?;
         let groups = answers.into_iter().flat_map(|answer| answer.groups);
@@ -23,22 +23,22 @@ impl Admin {
     /// State and members of a group. Errors: `UnknownGroup`.
     pub async fn describe_group(&self, group: &str) -> Result<DescribeGroupResponse, Error> {
         let request = DescribeGroupRequest { group: group.to_owned() };
-        self.question("describe group", request, Node::describe_group).await
+        self.query("describe group", request, Node::describe_group).await
     }
 
     /// What a group has committed. A group that does not exist has committed nothing.
     pub async fn committed_offsets(&self, group: &str) -> Result<Vec<Offset>, Error> {
         let request = FetchCommittedRequest { group: group.to_owned(), partitions: Vec::new() };
-        Ok(self.question("fetch committed offsets", request, Node::fetch_committed).await?.offsets)
+        Ok(self.query("fetch committed offsets", request, Node::fetch_committed).await?.offsets)
     }
 
     /// Commits offsets for a group without members. Errors: `GroupInUse`; unknown partitions. Some offsets may be committed then.
     pub async fn commit_offsets(&self, group: &str, offsets: &[Offset]) -> Result<(), Error> {
         for some in offsets.chunks(COMMITTED_TOGETHER) {
             let request = CommitRequest { group: group.to_owned(), offsets: some.to_vec(), ..Default::default() };
-            let mut tries = Tries::default();
-            let answer = self.call("commit offsets", request, &mut tries, Node::commit).await;
-            none_refused("commit offsets", answer.map_err(|error| tries.in_doubt(error))?.refused)?;
+            let mut attempts = Attempts::default();
+            let answer = self.call("commit offsets", request, &mut attempts, Node::commit).await;
+            first_refusal("commit offsets", answer.map_err(|error| attempts.final_error(error))?.refused)?;
         }
         Ok(())
     }
@@ -47,10 +47,10 @@ impl Admin {
     /// have deleted it), `GroupInUse`.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
         let request = DeleteGroupRequest { group: group.to_owned() };
-        let mut tries = Tries::default();
-        match self.call("delete group", request, &mut tries, Node::delete_group).await {
-            Err(error) if tries.maybe_done && error.code() == Some(ErrorCode::UnknownGroup) => Ok(()),
-            outcome => outcome.map(|_| ()).map_err(|error| tries.in_doubt(error)),
+        let mut attempts = Attempts::default();
+        match self.call("delete group", request, &mut attempts, Node::delete_group).await {
+            Err(error) if attempts.maybe_done && error.code() == Some(ErrorCode::UnknownGroup) => Ok(()),
+            outcome => outcome.map(|_| ()).map_err(|error| attempts.final_error(error)),
         }
     }
 
@@ -68,19 +68,19 @@ impl Admin {
         let topic_id = uuid_bytes(info.id);
         let partitions = vec![TopicPartitions { topic_id, topic: String::new(), partitions }];
         let request = DeleteOffsetsRequest { group: group.to_owned(), partitions };
-        let mut tries = Tries::default();
-        let answer = self.call("delete offsets", request, &mut tries, Node::delete_offsets).await;
+        let mut attempts = Attempts::default();
+        let answer = self.call("delete offsets", request, &mut attempts, Node::delete_offsets).await;
         let answer = match answer {
             Err(error) if error.code() == Some(ErrorCode::UnknownGroup) && of_topic == 0 => return Ok(0),
-            answer => answer.map_err(|error| tries.in_doubt(error))?,
+            answer => answer.map_err(|error| attempts.final_error(error))?,
         };
-        none_refused("delete offsets", answer.refused)?;
+        first_refusal("delete offsets", answer.refused)?;
         Ok(of_topic)
     }
 }
 
 /// The first refusal, if there is one.
-fn none_refused(request: &'static str, partitions: Vec<RefusedPartition>) -> Result<(), Error> {
+fn first_refusal(request: &'static str, partitions: Vec<RefusedPartition>) -> Result<(), Error> {
     match partitions.into_iter().find_map(|partition| partition.error) {
         Some(error) => Err(refused(request, "the group's coordinator".to_owned(), ApiError::from(error))),
         None => Ok(()),

@@ -15,7 +15,7 @@ use crate::error::{Effect, Error};
 use crate::limits;
 use crate::nodes::Node;
 use crate::routing::Routing;
-use calls::{Tries, refused};
+use calls::{Attempts, refused};
 use protocol::error::ErrorCode;
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::admin::v1 as pb;
@@ -39,7 +39,7 @@ pub struct Admin {
 /// A topic to create.
 #[derive(Debug, Clone, Default)]
 pub struct NewTopic {
-    /// Name.
+    /// Must not be the name of an existing topic.
     pub name: String,
     /// Number of partitions.
     pub partitions: u32,
@@ -72,12 +72,12 @@ impl Admin {
             validate_only: dry_run,
             ..Default::default()
         };
-        let mut tries = Tries::default();
-        match self.execute("create topic", request, &mut tries).await {
-            Err(error) if error.code() == Some(ErrorCode::TopicExists) && tries.maybe_done => {
+        let mut attempts = Attempts::default();
+        match self.execute("create topic", request, &mut attempts).await {
+            Err(error) if error.code() == Some(ErrorCode::TopicExists) && attempts.maybe_done => {
                 self.created_before(topic).await.ok_or(error)
             }
-            outcome => outcome.map_err(|error| tries.in_doubt(error)),
+            outcome => outcome.map_err(|error| attempts.final_error(error)),
         }
     }
 
@@ -99,10 +99,10 @@ impl Admin {
     /// since. Then the result is a success with an empty id if no topic has that name, and otherwise an unknown outcome.
     pub async fn delete_topic(&self, name: &str) -> Result<pb::DeleteTopicResponse, Error> {
         let request = pb::DeleteTopicRequest { name: name.to_owned() };
-        let mut tries = Tries::once();
-        match self.execute("delete topic", request, &mut tries).await {
-            Err(_) if tries.maybe_done && self.is_gone(name).await => Ok(Default::default()),
-            outcome => outcome.map_err(|error| tries.in_doubt(error)),
+        let mut attempts = Attempts::once();
+        match self.execute("delete topic", request, &mut attempts).await {
+            Err(_) if attempts.maybe_done && self.is_gone(name).await => Ok(Default::default()),
+            outcome => outcome.map_err(|error| attempts.final_error(error)),
         }
     }
 
@@ -121,7 +121,7 @@ impl Admin {
     /// Deleted topics that the cluster still knows.
     pub async fn deleted_topics(&self) -> Result<Vec<pb::TopicDescription>, Error> {
         let request = pb::DescribeTopicsRequest { include_deleted: true, ..Default::default() };
-        let found = self.question("describe topics", request, Node::describe_topics).await?;
+        let found = self.query("describe topics", request, Node::describe_topics).await?;
         Ok(found.topics.into_iter().filter(|topic| topic.deleted).collect())
     }
 
@@ -132,12 +132,12 @@ impl Admin {
     pub async fn restore_topic(&self, topic: &str, new_name: Option<&str>) -> Result<pb::RestoreTopicResponse, Error> {
         let request =
             pb::RestoreTopicRequest { topic: topic.to_owned(), new_name: new_name.unwrap_or_default().to_owned() };
-        let mut tries = Tries::default();
-        match self.execute("restore topic", request, &mut tries).await {
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopic) && tries.maybe_done => {
+        let mut attempts = Attempts::default();
+        match self.execute("restore topic", request, &mut attempts).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopic) && attempts.maybe_done => {
                 self.restored_before(topic, new_name).await.ok_or(error)
             }
-            outcome => outcome.map_err(|error| tries.in_doubt(error)),
+            outcome => outcome.map_err(|error| attempts.final_error(error)),
         }
     }
 
@@ -169,7 +169,7 @@ impl Admin {
         with_partitions: bool,
     ) -> Result<pb::DescribeTopicsResponse, Error> {
         let request = pb::DescribeTopicsRequest { names: names.to_vec(), with_partitions, include_deleted: false };
-        self.question("describe topics", request, Node::describe_topics).await
+        self.query("describe topics", request, Node::describe_topics).await
     }
 
     /// Sets and unsets configs. Errors: `InvalidConfig` naming key, value and limit; then nothing was changed.
@@ -198,25 +198,25 @@ impl Admin {
         name: &str,
     ) -> Result<pb::DescribeConfigsResponse, Error> {
         let request = pb::DescribeConfigsRequest { kind: kind.into(), name: name.to_owned() };
-        self.question("describe configs", request, Node::describe_configs).await
+        self.query("describe configs", request, Node::describe_configs).await
     }
 
     /// Brokers and counts.
     pub async fn describe_cluster(&self) -> Result<pb::DescribeClusterResponse, Error> {
-        self.question("describe cluster", pb::DescribeClusterRequest {}, Node::describe_cluster).await
+        self.query("describe cluster", pb::DescribeClusterRequest {}, Node::describe_cluster).await
     }
 
     /// Voters, learners, and what the loss of each data centre would do.
     pub async fn describe_quorum(&self) -> Result<pb::DescribeQuorumResponse, Error> {
-        self.question("describe quorum", pb::DescribeQuorumRequest {}, Node::describe_quorum).await
+        self.query("describe quorum", pb::DescribeQuorumRequest {}, Node::describe_quorum).await
     }
 
     /// Changes the set of voters in one step. Waits for new ones to catch up, which may take a while. Errors: `VoterLayoutRefused` unless
     /// forced, `VoterNotCaughtUp`, `MembershipInProgress`.
     pub async fn change_voters(&self, request: pb::ChangeVotersRequest) -> Result<pb::ChangeVotersResponse, Error> {
-        let mut tries = Tries::default();
-        let outcome = self.call("change voters", request, &mut tries, Node::change_voters).await;
-        outcome.map_err(|error| tries.in_doubt(error))
+        let mut attempts = Attempts::default();
+        let outcome = self.call("change voters", request, &mut attempts, Node::change_voters).await;
+        outcome.map_err(|error| attempts.final_error(error))
     }
 
     /// Raises `metadata.version`, or says (`dry_run`) what every node supports. It never falls. Errors: `UnsupportedVersion` naming the
@@ -233,20 +233,21 @@ impl Admin {
         self.command("elect leaders", request).await
     }
 
-    /// Moves replicas, or cancels such moves. The response has one item for each move, in order, which may be a refusal. It means decided, not done.
+    /// Starts or cancels moves of replicas, and does not wait for them to finish. The response has one result for each move, in
+    /// order, which may be a refusal.
     pub async fn reassign(&self, request: pb::ReassignRequest) -> Result<pb::ReassignResponse, Error> {
         self.command("reassign", request).await
     }
 
     /// What is being reassigned, what each move waits for, and which brokers are being drained.
     pub async fn list_reassignments(&self) -> Result<pb::ListReassignmentsResponse, Error> {
-        self.question("list reassignments", pb::ListReassignmentsRequest {}, Node::list_reassignments).await
+        self.query("list reassignments", pb::ListReassignmentsRequest {}, Node::list_reassignments).await
     }
 
     /// Why a partition is in its state, and what the loss of each node or data centre would do. Errors: unknown topic or partition.
     pub async fn explain_partition(&self, topic: &str, partition: u32) -> Result<pb::ExplainPartitionResponse, Error> {
         let request = pb::ExplainPartitionRequest { topic: topic.to_owned(), partition };
-        self.question("explain partition", request, Node::explain_partition).await
+        self.query("explain partition", request, Node::explain_partition).await
     }
 
     /// Stops a broker after its leaderships have moved to others. Errors: `UnknownBroker`; `RefusedBySafetyRule` naming partitions that
@@ -255,14 +256,14 @@ impl Admin {
         self.command("shut down broker", pb::ShutdownBrokerRequest { broker_id: broker, force: false }).await
     }
 
-    /// The same, even if partitions become unavailable until the broker is back. Errors: `UnknownBroker`.
+    /// Like [`Admin::shutdown_broker`], even if partitions become unavailable until the broker is back. Errors: `UnknownBroker`.
     pub async fn force_shutdown_broker(&self, broker: u32) -> Result<pb::ShutdownBrokerResponse, Error> {
         self.command("shut down broker", pb::ShutdownBrokerRequest { broker_id: broker, force: true }).await
     }
 
-    /// Gives every partition of a topic this many replicas. Only decided when this returns; [`Admin::list_reassignments`] shows the
-    /// copies that are still being made. Errors: `InvalidReplication` beyond the number of brokers; `InvalidConfig` where
-    /// `min.insync.replicas` asks for more; `UnsupportedVersion` before `metadata.version` 2.
+    /// Gives every partition of a topic this many replicas. When this returns, the change is committed but the new replicas may
+    /// still be copying; [`Admin::list_reassignments`] shows them. Errors: `InvalidReplication` if there are not enough brokers;
+    /// `InvalidConfig` if `min.insync.replicas` needs more replicas; `UnsupportedVersion` before `metadata.version` 2.
     pub async fn alter_replication(
         &self,
         topic: &str,
@@ -279,11 +280,13 @@ impl Admin {
     /// saying what has to be done first; `UnsupportedVersion` before `metadata.version` 2.
     pub async fn remove_broker(&self, broker: u32, force: bool) -> Result<pb::RemoveBrokerResponse, Error> {
         let request = pb::RemoveBrokerRequest { broker_id: broker, force };
-        let mut tries = Tries::default();
-        match self.execute("remove broker", request, &mut tries).await {
+        let mut attempts = Attempts::default();
+        match self.execute("remove broker", request, &mut attempts).await {
             // An earlier attempt, which was not answered, has removed it.
-            Err(error) if tries.maybe_done && error.code() == Some(ErrorCode::UnknownBroker) => Ok(Default::default()),
-            outcome => outcome.map_err(|error| tries.in_doubt(error)),
+            Err(error) if attempts.maybe_done && error.code() == Some(ErrorCode::UnknownBroker) => {
+                Ok(Default::default())
+            }
+            outcome => outcome.map_err(|error| attempts.final_error(error)),
         }
     }
 
@@ -327,7 +330,7 @@ impl Admin {
         Ok(answer.await?.log_start)
     }
 
-    /// Brokers as routing shows them.
+    /// Refreshes and returns the routing data, which includes the brokers and their addresses.
     pub async fn routing(&self) -> Result<Arc<Routing>, Error> {
         self.cluster.refresh().await?;
         Ok(self.cluster.routing())
@@ -370,7 +373,7 @@ fn entries(configs: &[(String, String)]) -> Vec<pb::ConfigEntry> {
     configs.iter().map(|(key, value)| pb::ConfigEntry { key: key.clone(), value: value.clone() }).collect()
 }
 
-/// `HOST:PORT` as an address, for callers that have text.
+/// Parses `HOST:PORT`. An IPv6 address must be in brackets.
 pub fn address(text: &str) -> Option<Endpoint> {
     parse_address(text)
 }

@@ -1,7 +1,7 @@
 //! Transactions. Any broker can be asked: it names the one that coordinates the transactional id.
 
 use super::Admin;
-use super::calls::Tries;
+use super::calls::Attempts;
 use super::wire_txn::*;
 use crate::error::Error;
 use crate::nodes::Node;
@@ -9,8 +9,8 @@ use protocol::error::ErrorCode;
 use std::time::Duration;
 
 impl Admin {
-    /// All transactional ids, in order, or those whose transaction has been open for longer than `open_for`. Asks again while a broker cannot
-    /// tell its ids yet.
+    /// All transactional ids, sorted, or only those whose transaction has been open for longer than `open_for`. Retries while a
+    /// broker is not ready to list its ids.
     pub async fn list_transactions(&self, open_for: Option<Duration>) -> Result<Vec<ListedTransaction>, Error> {
         let open_for_ms = open_for.map_or(0, |open_for| open_for.as_millis().max(1) as u64);
         let request = ListTransactionsRequest { open_for_ms };
@@ -25,17 +25,17 @@ impl Admin {
     /// The last transaction of a transactional id. Errors: `UnknownTransactionalId`.
     pub async fn describe_transaction(&self, transactional_id: &str) -> Result<DescribeTransactionResponse, Error> {
         let request = DescribeTransactionRequest { transactional_id: transactional_id.to_owned() };
-        self.question("describe transaction", request, Node::describe_transaction).await
+        self.query("describe transaction", request, Node::describe_transaction).await
     }
 
     /// Aborts the open transaction of a transactional id. Its producer can begin another one. Errors: `UnknownTransactionalId`;
     /// `NotInTransaction` if none is open (unless an earlier attempt of this call may have aborted it).
     pub async fn abort_transaction(&self, transactional_id: &str) -> Result<(), Error> {
         let request = AbortTransactionRequest { transactional_id: transactional_id.to_owned() };
-        let mut tries = Tries::default();
-        match self.call("abort transaction", request, &mut tries, Node::abort_transaction).await {
-            Err(error) if tries.maybe_done && error.code() == Some(ErrorCode::NotInTransaction) => Ok(()),
-            outcome => outcome.map(|_| ()).map_err(|error| tries.in_doubt(error)),
+        let mut attempts = Attempts::default();
+        match self.call("abort transaction", request, &mut attempts, Node::abort_transaction).await {
+            Err(error) if attempts.maybe_done && error.code() == Some(ErrorCode::NotInTransaction) => Ok(()),
+            outcome => outcome.map(|_| ()).map_err(|error| attempts.final_error(error)),
         }
     }
 }

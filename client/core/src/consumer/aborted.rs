@@ -4,7 +4,7 @@
 use protocol::batch::Header;
 use protocol::rpc::pb::data::v1 as pb;
 
-/// A transaction whose records do not count: those of its producer from `first` on, up to the marker.
+/// An aborted transaction. It consists of its producer's records from offset `first` up to the abort marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Transaction {
     producer: i64,
@@ -30,12 +30,12 @@ impl From<Vec<pb::AbortedTransaction>> for Aborted {
 }
 
 impl Aborted {
-    /// Whether the records of a batch do not count.
+    /// Whether a batch belongs to an aborted transaction.
     pub(super) fn has(&self, batch: &Header) -> bool {
         if !batch.attributes.is_transactional() || self.0.is_empty() {
             return false;
         }
-        // A producer has one transaction after the other.
+        // A producer's transactions do not overlap, so only its last one that starts at or before the batch can contain it.
         let at = |transaction: &Transaction| (transaction.producer, transaction.first);
         let after = self.0.partition_point(|transaction| at(transaction) <= (batch.producer_id, batch.base_offset));
         let last = after.checked_sub(1).map(|last| self.0[last]);

@@ -1,5 +1,6 @@
-//! The consumer's background task: asks the leaders of its partitions for offsets and records, and passes the answers to
-//! `positions`, which decides what to ask. A partition is part of at most one request at a time. Also what it shares with the consumer.
+//! The consumer's background task: it asks the leaders for offsets and records, and passes the answers to `positions`, which
+//! decides what to ask next. A partition is part of at most one request at a time. This file also has the state that the task
+//! shares with the consumer.
 
 use super::aborted::Aborted;
 use super::group::GroupState;
@@ -32,7 +33,7 @@ const LOG_TARGET: &str = "client::consumer::fetcher";
 /// Called when records were skipped, from the consumer's own task: it must not block.
 pub type OnSkipped = Arc<dyn Fn(&Skipped) + Send + Sync>;
 
-pub(super) struct Shared {
+pub(super) struct ConsumerInner {
     pub(super) cluster: Cluster,
     pub(super) config: ConsumerConfig,
     pub(super) state: Mutex<State>,
@@ -46,7 +47,7 @@ pub(super) struct State {
     /// Topics of which every partition is read, with the number of partitions known so far.
     pub(super) whole_topics: BTreeMap<Arc<str>, u32>,
     pub(super) group: GroupState,
-    /// Of whoever waits for the next record.
+    /// Wakes the application's task that is waiting for the next record.
     pub(super) waker: Option<Waker>,
     pub(super) closed: bool,
 }
@@ -65,7 +66,7 @@ impl State {
                 next => break next,
             }
         };
-        self.group.hand(next.as_ref().and_then(|next| next.as_ref().ok()));
+        self.group.delivered(next.as_ref().and_then(|next| next.as_ref().ok()));
         (next.or_else(|| self.group.take_failure().map(Err)), has_room)
     }
 
@@ -95,19 +96,19 @@ pub(super) enum Answer {
     Failed(ApiError, Option<Marks>),
 }
 
-/// What a broker answered.
-type Done = (u32, Vec<(Work, Answer)>);
+/// A broker's id, and its answer for each partition of a request.
+type BrokerResponse = (u32, Vec<(Work, Answer)>);
 
 pub(super) struct Fetcher {
-    shared: Arc<Shared>,
-    calls: FuturesUnordered<BoxFuture<'static, Done>>,
+    shared: Arc<ConsumerInner>,
+    calls: FuturesUnordered<BoxFuture<'static, BrokerResponse>>,
     /// Number of unanswered requests by broker.
     unanswered: BTreeMap<u32, usize>,
 }
 
 impl Fetcher {
     /// Runs until the consumer is dropped.
-    pub(super) async fn run(shared: Arc<Shared>) {
+    pub(super) async fn run(shared: Arc<ConsumerInner>) {
         let mut changes = shared.cluster.changes();
         let mut fetcher = Self { shared, calls: FuturesUnordered::new(), unanswered: BTreeMap::new() };
         let clock = fetcher.shared.cluster.clock();
@@ -196,7 +197,7 @@ impl Fetcher {
         }
     }
 
-    fn finish(&mut self, (broker, answers): Done) {
+    fn finish(&mut self, (broker, answers): BrokerResponse) {
         if let Some(count) = self.unanswered.get_mut(&broker) {
             *count = count.saturating_sub(1);
         }
@@ -230,16 +231,16 @@ impl Fetcher {
     }
 }
 
-/// Waits for a leader's answer. After `patience` it gives up as soon as there is a newer leader.
+/// Waits for a leader's answer. Once `stall_timeout` has passed, it gives up as soon as a newer leader is known.
 async fn unless_replaced<T>(
     cluster: &Cluster,
     work: &[Routed],
-    patience: Duration,
+    stall_timeout: Duration,
     call: impl Future<Output = Result<T, ApiError>>,
 ) -> Result<T, ApiError> {
     let mut changes = cluster.changes();
     tokio::pin!(call);
-    if let Ok(answer) = tokio::time::timeout(patience, &mut call).await {
+    if let Ok(answer) = tokio::time::timeout(stall_timeout, &mut call).await {
         return answer;
     }
     loop {
@@ -268,12 +269,12 @@ async fn ask<P, F: Future<Output = Result<Vec<P>, ApiError>>>(
     read: impl Fn(P) -> ((Bytes, u32), Answer),
 ) -> Vec<(Work, Answer)> {
     let Some(address) = work.first().map(|(_, leader)| leader.address.clone()) else { return Vec::new() };
-    let patience = Duration::from_millis(wait_ms + limits::STALL_MS);
+    let stall_timeout = Duration::from_millis(wait_ms + limits::STALL_MS);
     let outcome = match cluster.nodes().node(&address) {
-        Ok(node) => unless_replaced(cluster, &work, patience, call(node)).await,
+        Ok(node) => unless_replaced(cluster, &work, stall_timeout, call(node)).await,
         Err(error) => Err(error),
     };
-    cluster.note(&address, outcome.as_ref().err());
+    cluster.record_outcome(&address, outcome.as_ref().err());
     let mut found: BTreeMap<_, _> = match outcome {
         Ok(partitions) => partitions.into_iter().map(read).collect(),
         Err(error) => {

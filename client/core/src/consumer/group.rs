@@ -1,10 +1,11 @@
-//! Reads topics as a member of a group. A task does what `membership` decides: it sends heartbeats, takes and gives up partitions, and
-//! commits what `progress` counts as done. Also what this task shares with the consumer.
+//! Consumes as a member of a group. A background task carries out what `membership` decides: it sends heartbeats, takes and
+//! releases partitions, and commits the offsets that `progress` reports as processed. This file also has the state that the task
+//! shares with the consumer.
 
-use super::fetcher::Shared;
-use super::membership::{Action, Heartbeat, Membership, Part, Settings};
+use super::fetcher::ConsumerInner;
+use super::membership::{Action, AssignedPartition, Heartbeat, Membership, Settings};
 use super::positions::{Key, Reached};
-use super::progress::{Done, Progress};
+use super::progress::{OffsetToCommit, Progress};
 use super::record::{ConsumerRecord, Start};
 use crate::config::ConsumerConfig;
 use crate::coordinator::Coordinator;
@@ -51,18 +52,18 @@ impl<const N: usize> From<[&str; N]> for Topics {
     }
 }
 
-/// The member epoch of a heartbeat that ends the membership.
-const LEAVES: i32 = -1;
+/// The member epoch of a heartbeat that leaves the group.
+const LEAVE_EPOCH: i32 = -1;
 
-/// That of one after which a member with an instance id keeps its place for a while.
-const WILL_BE_BACK: i32 = -2;
+/// The member epoch with which a static member leaves temporarily. It keeps its assignment until its session expires.
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// What a consumer knows about its group.
 #[derive(Default)]
 pub(super) struct GroupState {
     pub(super) progress: Progress,
     joined: Option<Joined>,
-    /// Why the membership has ended, until the application hears of it.
+    /// The error that ended the membership, until it is returned to the application.
     failure: Option<Error>,
 }
 
@@ -77,37 +78,38 @@ impl GroupState {
         self.joined.as_ref().map(|joined| joined.group.clone())
     }
 
-    /// Whether a member need not hear of this error: a topic was deleted or replaced, and its coordinator gives it other partitions.
+    /// Whether this error can be hidden from the application: a topic was deleted or replaced, and the coordinator will send a new
+    /// assignment.
     pub(super) fn is_handled(&self, error: &Error) -> bool {
         let is_gone = matches!(error.code(), Some(ErrorCode::UnknownTopic | ErrorCode::UnknownPartition));
         self.joined.is_some() && (is_gone || matches!(error, Error::TopicReplaced { .. }))
     }
 
-    /// Why the membership has ended, once.
+    /// Takes the error that ended the membership, so that it is reported once.
     pub(super) fn take_failure(&mut self) -> Option<Error> {
         self.failure.take()
     }
 
-    /// The application got this record, or waits for one (`None`).
-    pub(super) fn hand(&mut self, record: Option<&ConsumerRecord>) {
+    /// Records that the application received this record, or (`None`) is waiting for one.
+    pub(super) fn delivered(&mut self, record: Option<&ConsumerRecord>) {
         let Some(joined) = &self.joined else { return };
         let key = |record: &ConsumerRecord| Key { topic: record.topic.clone(), partition: record.partition };
-        if self.progress.hand(record.map(|record| (key(record), record.offset))) {
+        if self.progress.delivered(record.map(|record| (key(record), record.offset))) {
             joined.group.wake.notify_one();
         }
     }
 }
 
-/// A membership, as its task and the application's calls see it.
+/// The state of a membership that its task and the application's calls share.
 #[derive(Debug)]
 pub(super) struct Group {
     name: String,
     topics: Topics,
     member_id: String,
-    /// Empty: none.
+    /// Empty unless this is a static member.
     instance_id: String,
     coordinator: Coordinator,
-    /// The member's epoch, as its coordinator has last said. Commits name it.
+    /// The member epoch from the last heartbeat response. Commits carry it.
     epoch: AtomicI32,
     /// Held during a commit, so that an earlier one never replaces a later one.
     committing: tokio::sync::Mutex<()>,
@@ -116,9 +118,9 @@ pub(super) struct Group {
     is_leaving: AtomicBool,
 }
 
-/// Joins a group. Returns once its coordinator has accepted the member. Errors: a refusal that no retry can change, or no success within
-/// `request.timeout.ms`; a minute, if another member has the instance id.
-pub(super) async fn join(shared: &Arc<Shared>, topics: Topics, name: &str) -> Result<(), Error> {
+/// Joins a group, and returns when the coordinator has accepted the member. Errors: a permanent refusal, or no success within
+/// `request.timeout.ms`. If another member has the instance id, it tries for at least [`INSTANCE_PATIENCE_MS`].
+pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str) -> Result<(), Error> {
     let config = &shared.config;
     let group = Arc::new(Group {
         name: name.to_owned(),
@@ -132,7 +134,7 @@ pub(super) async fn join(shared: &Arc<Shared>, topics: Topics, name: &str) -> Re
         is_leaving: AtomicBool::new(false),
     });
     let settings = Settings {
-        patience_ms: config.max_poll_interval_ms,
+        max_poll_interval_ms: config.max_poll_interval_ms,
         commit_every_ms: config.auto_commit.then_some(config.auto_commit_interval_ms),
         backoff: config.client.backoff,
     };
@@ -143,11 +145,11 @@ pub(super) async fn join(shared: &Arc<Shared>, topics: Topics, name: &str) -> Re
         group: group.clone(),
         membership: Membership::new(settings, machine::random(), now),
         joining: Some((accepted, now)),
-        patience_ms: config.client.request_timeout_ms,
+        join_timeout_ms: config.client.request_timeout_ms,
         heartbeat: None,
         releasing: None,
         change: None,
-        returning: None,
+        rewinding: None,
         commit: None,
     };
     let task = tokio::spawn(task.run());
@@ -160,10 +162,10 @@ pub(super) async fn join(shared: &Arc<Shared>, topics: Topics, name: &str) -> Re
 }
 
 /// Leaves the group, if the consumer is in one. With automatic commits, commits what the application is done with.
-pub(super) async fn leave(shared: &Shared) -> Result<(), Error> {
+pub(super) async fn leave(shared: &ConsumerInner) -> Result<(), Error> {
     let joined = shared.state.lock().group.joined.take();
     let Some(Joined { group, task }) = joined else { return Ok(()) };
-    group.begin_to_leave();
+    group.request_leave();
     task.await.unwrap_or(Err(Error::Closed))
 }
 
@@ -171,17 +173,17 @@ fn refused(request: &'static str, error: ApiError) -> Error {
     Error::Refused { request, node: "the group's coordinator".to_owned(), error: Box::new(error) }
 }
 
-/// Partitions as messages have them.
-fn by_topic<'a>(parts: impl IntoIterator<Item = &'a Part>) -> Vec<pb::TopicPartitions> {
+/// Groups partitions by topic, as requests list them.
+fn by_topic<'a>(parts: impl IntoIterator<Item = &'a AssignedPartition>) -> Vec<pb::TopicPartitions> {
     let mut topics = BTreeMap::<Uuid, Vec<u32>>::new();
-    for Part { topic_id, key } in parts {
+    for AssignedPartition { topic_id, key } in parts {
         topics.entry(*topic_id).or_default().push(key.partition);
     }
     let topic = |(id, partitions)| pb::TopicPartitions { topic_id: uuid_bytes(id), topic: String::new(), partitions };
     topics.into_iter().map(topic).collect()
 }
 
-fn offset(done: &Done) -> pb::Offset {
+fn offset(done: &OffsetToCommit) -> pb::Offset {
     pb::Offset {
         topic_id: uuid_bytes(done.topic_id),
         partition: done.key.partition,
@@ -191,27 +193,26 @@ fn offset(done: &Done) -> pb::Offset {
     }
 }
 
-/// The first refusal to commit, if there is one. The offsets of a deleted topic are of no use.
-fn none_refused(refused: Vec<pb::RefusedPartition>) -> Result<(), ApiError> {
+/// Fails with the first partition whose commit was refused. Deleted topics are ignored, because their offsets no longer matter.
+fn first_refusal(refused: Vec<pb::RefusedPartition>) -> Result<(), ApiError> {
     let is_gone = |error: &ApiError| matches!(error.code, ErrorCode::UnknownTopic | ErrorCode::UnknownPartition);
     let mut refusals = refused.into_iter().filter_map(|refused| refused.error).map(ApiError::from);
     refusals.find(|error| !is_gone(error)).map_or(Ok(()), Err)
 }
 
-/// The answer to a heartbeat.
-struct Heard {
+struct HeartbeatResponse {
     epoch: i32,
     interval_ms: u64,
-    assignment: Option<BTreeSet<Part>>,
+    assignment: Option<BTreeSet<AssignedPartition>>,
 }
 
-impl Heard {
+impl HeartbeatResponse {
     fn read(answer: pb::HeartbeatResponse) -> Result<Self, ApiError> {
         let read = |assignment: pb::Assignment| {
             let mut parts = BTreeSet::new();
             for pb::TopicPartitions { topic_id, topic, partitions } in assignment.partitions {
                 let (topic_id, topic): (Uuid, Arc<str>) = (uuid("topic_id", &topic_id)?, topic.into());
-                let part = |partition| Part { topic_id, key: Key { topic: topic.clone(), partition } };
+                let part = |partition| AssignedPartition { topic_id, key: Key { topic: topic.clone(), partition } };
                 parts.extend(partitions.into_iter().map(part));
             }
             Ok::<_, ApiError>(parts)
@@ -222,20 +223,20 @@ impl Heard {
 }
 
 impl Group {
-    /// Has the task commit, leave the group, and end.
-    pub(super) fn begin_to_leave(&self) {
+    /// Tells the task to commit, leave the group, and end.
+    pub(super) fn request_leave(&self) {
         self.is_leaving.store(true, Ordering::Release);
         self.wake.notify_one();
     }
 
     /// Commits what the application is done with. Errors: a refusal that no retry can change, or no success within `request.timeout.ms`.
-    pub(super) async fn commit(&self, shared: &Shared) -> Result<(), Error> {
+    pub(super) async fn commit(&self, shared: &ConsumerInner) -> Result<(), Error> {
         let _one_at_a_time = self.committing.lock().await;
         let (clock, config) = (shared.cluster.clock(), shared.cluster.config());
         let (begun, mut dice, mut attempt) = (clock.now(), Dice::new(machine::random()), 0);
         loop {
-            let (member_epoch, done) = self.done(shared);
-            let Err(error) = self.commit_these(shared, member_epoch, &done).await else { return Ok(()) };
+            let (member_epoch, done) = self.uncommitted(shared);
+            let Err(error) = self.commit_offsets(shared, member_epoch, &done).await else { return Ok(()) };
             attempt += 1;
             if error.code.next() == Next::GiveUp {
                 return Err(refused("commit", error));
@@ -250,15 +251,20 @@ impl Group {
         }
     }
 
-    /// What the application is done with, and an epoch in which this member had these partitions: the coordinator tells by it if another
-    /// member has them since.
-    fn done(&self, shared: &Shared) -> (i32, Vec<Done>) {
+    /// The offsets to commit, and a member epoch in which this member owned their partitions. The coordinator uses the epoch to
+    /// reject the commit if a partition has been reassigned since.
+    fn uncommitted(&self, shared: &ConsumerInner) -> (i32, Vec<OffsetToCommit>) {
         let member_epoch = self.epoch.load(Ordering::Acquire);
         let state = shared.state.lock();
         (member_epoch, state.group.progress.uncommitted(&state.positions))
     }
 
-    async fn commit_these(&self, shared: &Shared, member_epoch: i32, done: &[Done]) -> Result<(), ApiError> {
+    async fn commit_offsets(
+        &self,
+        shared: &ConsumerInner,
+        member_epoch: i32,
+        done: &[OffsetToCommit],
+    ) -> Result<(), ApiError> {
         for some in done.chunks(COMMITTED_TOGETHER) {
             let request = pb::CommitRequest {
                 group: self.name.clone(),
@@ -266,27 +272,27 @@ impl Group {
                 member_epoch,
                 offsets: some.iter().map(offset).collect(),
             };
-            none_refused(self.coordinator.ask(&request, Node::commit).await?.refused)?;
+            first_refusal(self.coordinator.ask(&request, Node::commit).await?.refused)?;
             shared.state.lock().group.progress.committed(some);
         }
         Ok(())
     }
 
-    /// Commits what the application is done with as a part of its transaction, and returns it. It counts once that is committed. None: the
-    /// transaction must not count, since another member may read some of its records.
+    /// Adds the offsets of the processed records to a transaction, and returns them. They take effect when it commits. Returns
+    /// `None` if the transaction must be aborted, because another member may be reading some of its records again.
     pub(super) async fn commit_in(
         &self,
-        shared: &Shared,
+        shared: &ConsumerInner,
         (transactional_id, producer): (&str, txn::Producer),
-        opens: impl Fn(),
-    ) -> Result<Option<Vec<Done>>, ApiError> {
-        let (member_epoch, done) = self.done(shared);
-        // Later it does no harm: who gets a partition waits for the outcome before it reads.
-        if shared.state.lock().group.progress.is_torn() {
+        mark_open: impl Fn(),
+    ) -> Result<Option<Vec<OffsetToCommit>>, ApiError> {
+        let (member_epoch, done) = self.uncommitted(shared);
+        // Losing a partition after this check is harmless: its new owner waits for the transaction's outcome before it reads.
+        if shared.state.lock().group.progress.has_lost_input() {
             return Ok(None);
         }
         if !done.is_empty() {
-            opens();
+            mark_open();
         }
         for some in done.chunks(COMMITTED_TOGETHER) {
             let request = txn::CommitOffsetsRequest {
@@ -297,18 +303,18 @@ impl Group {
                 member_epoch,
                 offsets: some.iter().map(offset).collect(),
             };
-            none_refused(self.coordinator.ask(&request, Node::commit_offsets).await?.refused)?;
+            first_refusal(self.coordinator.ask(&request, Node::commit_offsets).await?.refused)?;
         }
         Ok(Some(done))
     }
 
-    /// Has the task read partitions again whose records were part of a transaction that does not count.
-    pub(super) fn begin_to_return(&self) {
+    /// Wakes the task, so that it rewinds the partitions that an aborted transaction has read.
+    pub(super) fn request_rewind(&self) {
         self.wake.notify_one();
     }
 
-    /// Commits, unless the application does that.
-    async fn commit_automatically(&self, shared: &Shared) {
+    /// Commits if `enable.auto.commit` is set, and logs a failure.
+    async fn commit_automatically(&self, shared: &ConsumerInner) {
         if shared.config.auto_commit
             && let Err(error) = self.commit(shared).await
         {
@@ -316,8 +322,13 @@ impl Group {
         }
     }
 
-    /// How far the group got in these partitions. Leaves out topics that brokers do not know. Errors: a refusal that no retry can change.
-    async fn committed(&self, shared: &Shared, mut parts: BTreeSet<Part>) -> Result<Vec<Begin>, ApiError> {
+    /// Fetches the group's committed offsets for these partitions. Topics that the brokers do not know are left out. It retries
+    /// until it succeeds or is refused permanently.
+    async fn committed(
+        &self,
+        shared: &ConsumerInner,
+        mut parts: BTreeSet<AssignedPartition>,
+    ) -> Result<Vec<StartingPoint>, ApiError> {
         let (clock, config) = (shared.cluster.clock(), shared.cluster.config());
         let names: BTreeSet<Arc<str>> = parts.iter().map(|part| part.key.topic.clone()).collect();
         let leaders = names.iter().map(|name| shared.cluster.topic(name, config.request_timeout_ms));
@@ -351,7 +362,7 @@ impl Group {
             let reached = Reached { offset: offset.offset, epoch: u32::try_from(offset.leader_epoch).ok() };
             found.insert((uuid("topic_id", &offset.topic_id)?, offset.partition), reached);
         }
-        let begin = |part: Part| {
+        let begin = |part: AssignedPartition| {
             let reached = found.get(&(part.topic_id, part.key.partition)).copied();
             (part, reached)
         };
@@ -376,13 +387,13 @@ impl Group {
         }
     }
 
-    /// How the member leaves when the application ends.
-    fn farewell(&self) -> i32 {
-        if self.instance_id.is_empty() { LEAVES } else { WILL_BE_BACK }
+    /// The member epoch to send when the application closes the consumer.
+    fn leave_epoch(&self) -> i32 {
+        if self.instance_id.is_empty() { LEAVE_EPOCH } else { STATIC_LEAVE_EPOCH }
     }
 
     /// Tells the group that the member is gone. If that fails, the group finds out after the session timeout.
-    async fn say_goodbye(&self, member_epoch: i32) {
+    async fn send_leave(&self, member_epoch: i32) {
         let request = pb::HeartbeatRequest {
             group: self.name.clone(),
             member_id: self.member_id.clone(),
@@ -395,38 +406,37 @@ impl Group {
         }
     }
 
-    async fn depart(&self, shared: &Shared, member_epoch: i32) -> Result<(), Error> {
+    async fn commit_and_leave(&self, shared: &ConsumerInner, member_epoch: i32) -> Result<(), Error> {
         let committed = if shared.config.auto_commit { self.commit(shared).await } else { Ok(()) };
-        self.say_goodbye(member_epoch).await;
+        self.send_leave(member_epoch).await;
         committed
     }
 }
 
-/// A partition to read, and how far the group got there if it has committed that.
-type Begin = (Part, Option<Reached>);
+/// A partition to read, and the group's committed position in it if there is one.
+type StartingPoint = (AssignedPartition, Option<Reached>);
 
 /// A change of partitions that is complete.
 enum Changed {
-    Released(BTreeSet<Part>),
-    Taken(Vec<Begin>),
+    Released(BTreeSet<AssignedPartition>),
+    Taken(Vec<StartingPoint>),
     Left,
 }
 
-/// Does what the membership decides.
+/// Carries out the actions that [`Membership`] decides on.
 struct Task {
-    shared: Arc<Shared>,
+    shared: Arc<ConsumerInner>,
     group: Arc<Group>,
     membership: Membership,
-    /// Who waits for the first answer, and since when.
+    /// Until the first heartbeat response: the channel to the waiting [`join`] call, and when it began.
     joining: Option<(oneshot::Sender<Result<(), Error>>, Millis)>,
-    /// How long that may take, ms.
-    patience_ms: u64,
-    heartbeat: Option<BoxFuture<'static, Result<Heard, ApiError>>>,
+    join_timeout_ms: u64,
+    heartbeat: Option<BoxFuture<'static, Result<HeartbeatResponse, ApiError>>>,
     /// Partitions that are to be released once the application is done with their last record.
-    releasing: Option<BTreeSet<Part>>,
+    releasing: Option<BTreeSet<AssignedPartition>>,
     change: Option<BoxFuture<'static, Result<Changed, ApiError>>>,
-    /// Finds out from where on to read partitions again.
-    returning: Option<BoxFuture<'static, Result<Vec<Begin>, ApiError>>>,
+    /// Fetches the committed offsets of the partitions that are being rewound.
+    rewinding: Option<BoxFuture<'static, Result<Vec<StartingPoint>, ApiError>>>,
     commit: Option<BoxFuture<'static, ()>>,
 }
 
@@ -441,20 +451,20 @@ impl Task {
                 self.carry_out(action);
             }
             self.release();
-            self.begin_returning();
+            self.begin_rewinding();
             let next = self.membership.next_event().clamp(now + 1, now + IDLE_MS);
             let outcome = tokio::select! {
-                heard = finished(&mut self.heartbeat) => {
+                response = finished(&mut self.heartbeat) => {
                     self.heartbeat = None;
-                    self.heard(heard)
+                    self.on_heartbeat_response(response)
                 }
                 changed = finished(&mut self.change) => {
                     self.change = None;
                     changed.map(|changed| self.changed(changed)).map_err(|error| refused("read committed offsets", error))
                 }
-                found = finished(&mut self.returning) => {
-                    self.returning = None;
-                    found.map(|found| self.returned(found)).map_err(|error| refused("read committed offsets", error))
+                found = finished(&mut self.rewinding) => {
+                    self.rewinding = None;
+                    found.map(|found| self.rewind(found)).map_err(|error| refused("read committed offsets", error))
                 }
                 () = finished(&mut self.commit) => {
                     self.commit = None;
@@ -467,8 +477,8 @@ impl Task {
                 return self.end(error).await;
             }
             if self.group.is_leaving.load(Ordering::Acquire) {
-                (self.heartbeat, self.change, self.returning, self.commit) = (None, None, None, None);
-                let committed = self.group.depart(&self.shared, self.group.farewell()).await;
+                (self.heartbeat, self.change, self.rewinding, self.commit) = (None, None, None, None);
+                let committed = self.group.commit_and_leave(&self.shared, self.group.leave_epoch()).await;
                 self.forget_partitions();
                 return committed;
             }
@@ -478,9 +488,9 @@ impl Task {
     fn observe(&mut self, now: Millis) {
         let mut state = self.shared.state.lock();
         let progress = &mut state.group.progress;
-        self.membership.observe(now, progress.in_hand());
+        self.membership.observe(now, progress.in_progress());
         if self.membership.is_out() {
-            progress.watch_hand();
+            progress.request_wakeup();
         }
     }
 
@@ -489,7 +499,8 @@ impl Task {
         match action {
             Action::Heartbeat(heartbeat) => {
                 let request = group.heartbeat(&shared.config, &heartbeat);
-                let ask = async move { Heard::read(group.coordinator.ask(&request, Node::heartbeat).await?) };
+                let ask =
+                    async move { HeartbeatResponse::read(group.coordinator.ask(&request, Node::heartbeat).await?) };
                 self.heartbeat = Some(Box::pin(ask));
             }
             Action::Release(parts) => {
@@ -506,18 +517,18 @@ impl Task {
             Action::Commit => {}
             Action::Lose => {
                 tracing::warn!(target: LOG_TARGET, group = %group.name, "the group has given up on this member, which joins it again");
-                (self.change, self.returning, self.releasing) = (None, None, None);
+                (self.change, self.rewinding, self.releasing) = (None, None, None);
                 self.forget_partitions();
             }
             Action::Leave => {
                 let limit_ms = shared.config.max_poll_interval_ms;
                 tracing::warn!(target: LOG_TARGET, group = %group.name, limit_ms, "a record takes the application too long; others get its partitions");
-                (self.heartbeat, self.releasing, self.returning, self.commit) = (None, None, None, None);
+                (self.heartbeat, self.releasing, self.rewinding, self.commit) = (None, None, None, None);
                 let keys = shared.state.lock().group.progress.keys();
                 self.stop_reading(keys.iter());
                 let leave = async move {
                     // Others are to get the partitions at once, even if the member has an instance id.
-                    group.depart(&shared, LEAVES).await.ok();
+                    group.commit_and_leave(&shared, LEAVE_EPOCH).await.ok();
                     Ok::<_, ApiError>(Changed::Left)
                 };
                 self.change = Some(Box::pin(leave));
@@ -537,9 +548,9 @@ impl Task {
         let is_busy = {
             let mut state = self.shared.state.lock();
             let progress = &mut state.group.progress;
-            let is_busy = progress.in_hand().is_some_and(|(key, _)| parts.iter().any(|part| part.key == *key));
+            let is_busy = progress.in_progress().is_some_and(|(key, _)| parts.iter().any(|part| part.key == *key));
             if is_busy {
-                progress.watch_hand();
+                progress.request_wakeup();
             }
             is_busy
         };
@@ -554,27 +565,28 @@ impl Task {
         }));
     }
 
-    /// Looks up where partitions go on that have to be read again. While the transaction may still count, the coordinator does not tell.
-    fn begin_returning(&mut self) {
-        let parts: BTreeSet<Part> = {
+    /// Starts fetching the committed offsets of the partitions to rewind. The coordinator withholds them until the transaction's
+    /// outcome is decided.
+    fn begin_rewinding(&mut self) {
+        let parts: BTreeSet<AssignedPartition> = {
             let state = self.shared.state.lock();
-            let returning = state.group.progress.returning().into_iter();
-            returning.map(|returning| Part { topic_id: returning.topic_id, key: returning.key }).collect()
+            let rewinding = state.group.progress.rewinding().into_iter();
+            rewinding.map(|rewinding| AssignedPartition { topic_id: rewinding.topic_id, key: rewinding.key }).collect()
         };
-        if self.returning.is_some() || parts.is_empty() {
+        if self.rewinding.is_some() || parts.is_empty() {
             return;
         }
         let (shared, group) = (self.shared.clone(), self.group.clone());
-        self.returning = Some(Box::pin(async move { group.committed(&shared, parts).await }));
+        self.rewinding = Some(Box::pin(async move { group.committed(&shared, parts).await }));
     }
 
-    /// Reads these partitions again, unless they were given up meanwhile.
-    fn returned(&mut self, found: Vec<Begin>) {
+    /// Rewinds these partitions, unless they were released in the meantime.
+    fn rewind(&mut self, found: Vec<StartingPoint>) {
         let mut state = self.shared.state.lock();
         let state = &mut *state;
         let first: BTreeMap<Key, u64> =
-            state.group.progress.returning().into_iter().map(|returning| (returning.key, returning.first)).collect();
-        for (Part { topic_id, key }, reached) in found {
+            state.group.progress.rewinding().into_iter().map(|rewinding| (rewinding.key, rewinding.first)).collect();
+        for (AssignedPartition { topic_id, key }, reached) in found {
             let Some(first) = first.get(&key) else { continue };
             state.positions.resume(key.clone(), reached.unwrap_or(Reached { offset: *first, epoch: None }));
             state.group.progress.begin(key, topic_id, reached.map(|reached| reached.offset));
@@ -597,7 +609,7 @@ impl Task {
             Changed::Taken(begins) => {
                 let start = if self.shared.config.begins_at_end { Start::Latest } else { Start::Earliest };
                 let mut state = self.shared.state.lock();
-                for (Part { topic_id, key }, reached) in &begins {
+                for (AssignedPartition { topic_id, key }, reached) in &begins {
                     match reached {
                         Some(reached) => state.positions.resume(key.clone(), *reached),
                         None => state.positions.seek(key.clone(), start),
@@ -616,11 +628,11 @@ impl Task {
         }
     }
 
-    /// Takes note of the answer to a heartbeat. Errors: the membership cannot go on.
-    fn heard(&mut self, heard: Result<Heard, ApiError>) -> Result<(), Error> {
+    /// Fails if the membership cannot continue.
+    fn on_heartbeat_response(&mut self, response: Result<HeartbeatResponse, ApiError>) -> Result<(), Error> {
         let now = self.shared.cluster.clock().now();
-        let error = match heard {
-            Ok(Heard { epoch, interval_ms, assignment }) => {
+        let error = match response {
+            Ok(HeartbeatResponse { epoch, interval_ms, assignment }) => {
                 self.group.epoch.store(epoch, Ordering::Release);
                 self.membership.answered(now, epoch, interval_ms, assignment);
                 if let Some((accepted, _)) = self.joining.take() {
@@ -631,25 +643,26 @@ impl Task {
             Err(error) => error,
         };
         tracing::debug!(target: LOG_TARGET, group = %self.group.name, %error, "a heartbeat failed");
-        let lacks_id = error.code == ErrorCode::InstanceInUse;
+        let instance_id_in_use = error.code == ErrorCode::InstanceInUse;
         // Another process has taken the place of a member that was in the group.
-        let is_replaced = lacks_id && self.joining.is_none();
+        let is_replaced = instance_id_in_use && self.joining.is_none();
         if !self.membership.failed(now, &error) || is_replaced {
             return Err(refused("take part in the group", error));
         }
-        if lacks_id {
-            // Also if the next attempt fails for another reason.
-            self.patience_ms = self.patience_ms.max(INSTANCE_PATIENCE_MS);
+        if instance_id_in_use {
+            // The longer timeout stays in force even if the next attempt fails for another reason.
+            self.join_timeout_ms = self.join_timeout_ms.max(INSTANCE_PATIENCE_MS);
         }
         let waited_ms = self.joining.as_ref().map_or(0, |(_, since)| now - since);
-        if waited_ms >= self.patience_ms {
+        if waited_ms >= self.join_timeout_ms {
             let last = error.to_string();
             return Err(Error::Timeout { request: "join the group", waited_ms, effect: Effect::Unknown, last });
         }
         Ok(())
     }
 
-    /// The membership is over. Whoever waits for it hears why, or else the application with its next record.
+    /// Ends the membership with an error. A pending [`join`] returns it; otherwise the application gets it instead of its next
+    /// record.
     async fn end(mut self, error: Error) -> Result<(), Error> {
         self.forget_partitions();
         match self.joining.take() {
@@ -662,7 +675,7 @@ impl Task {
                 waker.into_iter().for_each(Waker::wake);
             }
         }
-        self.group.say_goodbye(self.group.farewell()).await;
+        self.group.send_leave(self.group.leave_epoch()).await;
         Ok(())
     }
 
@@ -675,7 +688,7 @@ impl Task {
     }
 }
 
-/// The output of a future that may be there. Without one it never comes.
+/// Awaits the future, or waits forever if there is none.
 async fn finished<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
     match future {
         Some(future) => future.await,

@@ -1,8 +1,9 @@
-//! A consumer's membership in a group, as KIP-848 has it: when it sends a heartbeat, which partitions it gives up and takes, and which
-//! errors make it join again. Pure: sends nothing, and reads no clock.
+//! The state machine of a group member under KIP-848: when it sends heartbeats, which partitions it releases and takes, and which
+//! errors make it rejoin. Pure: it sends nothing and reads no clock.
 //!
-//! The coordinator says what the member should read. The member first gives up what is not in there, then takes what it lacks; partitions
-//! in both are read without a pause. Nobody else gets a partition before the member has said that it gave it up.
+//! The coordinator sends a target assignment. The member first releases the partitions that are not in it, and then takes the new
+//! ones. Partitions that it keeps are read without a pause. The coordinator gives a partition to another member only after this one
+//! has reported releasing it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::positions::Key;
@@ -13,21 +14,21 @@ use protocol::ids::Millis;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// A partition as a coordinator assigns it. A topic that was created anew has another id.
+/// A partition with its topic's id, which distinguishes a topic from a deleted one of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Part {
+pub(super) struct AssignedPartition {
     pub(super) topic_id: Uuid,
     pub(super) key: Key,
 }
 
-/// A record that the application got and has not finished with: its partition and offset.
-pub(super) type InHand = (Key, u64);
+/// The partition and offset of the record that the application is processing.
+pub(super) type RecordInProgress = (Key, u64);
 
 /// The consumer's options that matter here.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Settings {
     /// How long the application may work on one record.
-    pub(super) patience_ms: u64,
+    pub(super) max_poll_interval_ms: u64,
     /// Time between automatic commits. None: the application commits.
     pub(super) commit_every_ms: Option<u64>,
     pub(super) backoff: Backoff,
@@ -36,71 +37,70 @@ pub(super) struct Settings {
 /// What a heartbeat says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Heartbeat {
-    /// 0: it joins.
+    /// The member epoch; 0 to join the group.
     pub(super) epoch: i32,
     /// What it reads, and what it is still giving up.
-    pub(super) owned: BTreeSet<Part>,
-    /// Also say which topics it wants. The answer then has the whole assignment.
+    pub(super) owned: BTreeSet<AssignedPartition>,
+    /// Whether to include the subscription. The response then includes the whole assignment.
     pub(super) is_full: bool,
 }
 
-/// Something to do.
+/// What the group's task has to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
     /// Send a heartbeat, then call [`Membership::answered`] or [`Membership::failed`].
     Heartbeat(Heartbeat),
     /// Stop reading these partitions, commit, then call [`Membership::released`].
-    Release(BTreeSet<Part>),
+    Release(BTreeSet<AssignedPartition>),
     /// Read these partitions from their committed offsets on, then call [`Membership::taken`].
-    Take(BTreeSet<Part>),
-    /// Commit what the application is done with.
+    Take(BTreeSet<AssignedPartition>),
+    /// Commit the offsets of the processed records.
     Commit,
-    /// Forget all partitions at once, and whatever is under way for them: others may read them by now.
+    /// Drop all partitions without committing, and cancel any work on them: other members may own them already.
     Lose,
-    /// The application takes too long for a record. Commit, leave the group, then call [`Membership::left`].
+    /// `max.poll.interval.ms` has passed. Commit, leave the group, then call [`Membership::left`].
     Leave,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// It takes part, or joins.
+    /// It is a member, or is joining.
     In,
-    /// It has to leave.
-    Late,
-    /// It leaves.
+    /// The application has exceeded `max.poll.interval.ms`, so the member has to leave.
+    PollTimedOut,
+    /// It is committing and leaving.
     Leaving,
-    /// It is out until the application asks for a record.
+    /// It has left, and rejoins when the application asks for a record.
     Out,
 }
 
-/// See the module.
+/// Decides a member's next [`Action`] from the time, the coordinator's responses, and the application's progress.
 #[derive(Debug)]
 pub(super) struct Membership {
     settings: Settings,
     dice: Dice,
     stage: Stage,
-    /// Has to forget its partitions.
+    /// The coordinator has removed the member, and [`Action::Lose`] is due.
     has_lost: bool,
-    /// As the coordinator has last said. 0: no member yet.
+    /// The member epoch from the last response; 0 until the member has joined.
     epoch: i32,
-    /// What it should read.
-    target: BTreeSet<Part>,
+    /// The assignment that the coordinator sent last.
+    target: BTreeSet<AssignedPartition>,
     /// What it reads, and what it is giving up.
-    owned: BTreeSet<Part>,
+    owned: BTreeSet<AssignedPartition>,
     /// Partitions are being released or taken.
     is_changing: bool,
-    /// A heartbeat is unanswered.
-    is_asking: bool,
-    /// The coordinator does not know yet what was given up.
-    has_news: bool,
-    /// The coordinator may not know what the member wants, or the member not what it should read.
-    is_unsure: bool,
+    heartbeat_in_flight: bool,
+    /// Partitions were released since the last heartbeat, so the next one is sent at once.
+    has_unreported_release: bool,
+    /// Set when joining and after a failure, because the subscription or the assignment may have been lost.
+    needs_full_heartbeat: bool,
     failures: u32,
     /// When the next heartbeat and the next automatic commit are due.
     due: Millis,
     commit_due: Millis,
     /// What the application works on, and since when.
-    busy: Option<(InHand, Millis)>,
+    busy: Option<(RecordInProgress, Millis)>,
 }
 
 impl Membership {
@@ -115,9 +115,9 @@ impl Membership {
             target: BTreeSet::new(),
             owned: BTreeSet::new(),
             is_changing: false,
-            is_asking: false,
-            has_news: false,
-            is_unsure: true,
+            heartbeat_in_flight: false,
+            has_unreported_release: false,
+            needs_full_heartbeat: true,
             failures: 0,
             due: now,
             commit_due: now.saturating_add(settings.commit_every_ms.unwrap_or_default()),
@@ -132,7 +132,7 @@ impl Membership {
         }
         match self.stage {
             Stage::In => {}
-            Stage::Late => {
+            Stage::PollTimedOut => {
                 self.stage = Stage::Leaving;
                 return Some(Action::Leave);
             }
@@ -145,8 +145,8 @@ impl Membership {
         if self.is_changing {
             return None;
         }
-        let surplus: BTreeSet<Part> = self.owned.difference(&self.target).cloned().collect();
-        let missing: BTreeSet<Part> = self.target.difference(&self.owned).cloned().collect();
+        let surplus: BTreeSet<AssignedPartition> = self.owned.difference(&self.target).cloned().collect();
+        let missing: BTreeSet<AssignedPartition> = self.target.difference(&self.owned).cloned().collect();
         self.is_changing = !surplus.is_empty() || !missing.is_empty();
         match (surplus.is_empty(), missing.is_empty()) {
             (false, _) => Some(Action::Release(surplus)),
@@ -162,11 +162,11 @@ impl Membership {
     }
 
     fn heartbeat(&mut self, now: Millis) -> Option<Action> {
-        if self.is_asking || self.due > now {
+        if self.heartbeat_in_flight || self.due > now {
             return None;
         }
-        (self.is_asking, self.has_news) = (true, false);
-        let (epoch, owned, is_full) = (self.epoch, self.owned.clone(), self.is_unsure);
+        (self.heartbeat_in_flight, self.has_unreported_release) = (true, false);
+        let (epoch, owned, is_full) = (self.epoch, self.owned.clone(), self.needs_full_heartbeat);
         Some(Action::Heartbeat(Heartbeat { epoch, owned, is_full }))
     }
 
@@ -175,16 +175,16 @@ impl Membership {
         if self.stage != Stage::In {
             return Millis::MAX;
         }
-        let heartbeat = (!self.is_asking).then_some(self.due);
+        let heartbeat = (!self.heartbeat_in_flight).then_some(self.due);
         let commit = self.settings.commit_every_ms.filter(|_| !self.owned.is_empty()).map(|_| self.commit_due);
-        let busy = self.busy.as_ref().map(|(_, since)| since.saturating_add(self.settings.patience_ms));
+        let busy = self.busy.as_ref().map(|(_, since)| since.saturating_add(self.settings.max_poll_interval_ms));
         [heartbeat, commit, busy].into_iter().flatten().min().unwrap_or(Millis::MAX)
     }
 
     /// Notes what the application works on. If that is the same record for too long, the member leaves the group, so that others get its
     /// partitions. It joins again when the application is done.
-    pub(super) fn observe(&mut self, now: Millis, in_hand: Option<&InHand>) {
-        let Some(record) = in_hand else {
+    pub(super) fn observe(&mut self, now: Millis, in_progress: Option<&RecordInProgress>) {
+        let Some(record) = in_progress else {
             self.busy = None;
             if self.stage == Stage::Out {
                 (self.stage, self.due) = (Stage::In, now);
@@ -193,33 +193,39 @@ impl Membership {
         };
         match &self.busy {
             Some((same, since)) if same == record => {
-                if self.stage == Stage::In && now.saturating_sub(*since) >= self.settings.patience_ms {
-                    self.forget();
-                    self.stage = Stage::Late;
+                if self.stage == Stage::In && now.saturating_sub(*since) >= self.settings.max_poll_interval_ms {
+                    self.reset();
+                    self.stage = Stage::PollTimedOut;
                 }
             }
             _ => self.busy = Some((record.clone(), now)),
         }
     }
 
-    /// The coordinator has answered. `assignment`: all that the member should read; None: as before.
-    pub(super) fn answered(&mut self, now: Millis, epoch: i32, interval_ms: u64, assignment: Option<BTreeSet<Part>>) {
-        (self.is_asking, self.is_unsure, self.failures, self.epoch) = (false, false, 0, epoch);
-        self.due = if self.has_news { now } else { now + interval_ms.max(HEARTBEAT_INTERVAL_MS_MIN) };
+    /// Handles the response to a heartbeat. `assignment` is the new target assignment, or `None` if it is unchanged.
+    pub(super) fn answered(
+        &mut self,
+        now: Millis,
+        epoch: i32,
+        interval_ms: u64,
+        assignment: Option<BTreeSet<AssignedPartition>>,
+    ) {
+        (self.heartbeat_in_flight, self.needs_full_heartbeat, self.failures, self.epoch) = (false, false, 0, epoch);
+        self.due = if self.has_unreported_release { now } else { now + interval_ms.max(HEARTBEAT_INTERVAL_MS_MIN) };
         if let Some(assignment) = assignment {
             self.target = assignment;
         }
     }
 
-    /// A heartbeat was refused, or not answered. Returns whether the membership goes on.
+    /// Handles a heartbeat that was refused or not answered. Returns false if the error is permanent.
     pub(super) fn failed(&mut self, now: Millis, error: &ApiError) -> bool {
-        (self.is_asking, self.is_unsure) = (false, true);
+        (self.heartbeat_in_flight, self.needs_full_heartbeat) = (false, true);
         self.failures += 1;
         self.due = now + self.settings.backoff.pause(self.failures, &mut self.dice);
-        // Joining, it would hear that from a group of another kind.
+        // While joining, `UnknownGroup` means that the group is of another type, which rejoining cannot change.
         let group_is_gone = error.code == ErrorCode::UnknownGroup && self.epoch != 0;
         if error.code == ErrorCode::UnknownMember || group_is_gone {
-            self.forget();
+            self.reset();
             self.has_lost = true;
             return true;
         }
@@ -227,13 +233,13 @@ impl Membership {
     }
 
     /// These partitions are given up, and their offsets committed.
-    pub(super) fn released(&mut self, now: Millis, parts: &BTreeSet<Part>) {
+    pub(super) fn released(&mut self, now: Millis, parts: &BTreeSet<AssignedPartition>) {
         self.owned.retain(|part| !parts.contains(part));
-        (self.is_changing, self.has_news, self.due) = (false, true, now);
+        (self.is_changing, self.has_unreported_release, self.due) = (false, true, now);
     }
 
     /// These partitions are being read.
-    pub(super) fn taken(&mut self, parts: BTreeSet<Part>) {
+    pub(super) fn taken(&mut self, parts: BTreeSet<AssignedPartition>) {
         self.owned.extend(parts);
         self.is_changing = false;
     }
@@ -243,15 +249,15 @@ impl Membership {
         self.stage = Stage::Out;
     }
 
-    /// Whether it is out until the application asks for a record.
+    /// Whether the member has left, and waits for the application to ask for a record.
     pub(super) fn is_out(&self) -> bool {
         self.stage == Stage::Out
     }
 
-    /// Begins anew, as somebody whom the group does not know.
-    fn forget(&mut self) {
-        (self.epoch, self.is_unsure) = (0, true);
-        (self.is_changing, self.is_asking, self.has_news) = (false, false, false);
+    /// Resets the state to that of a member that has not joined.
+    fn reset(&mut self) {
+        (self.epoch, self.needs_full_heartbeat) = (0, true);
+        (self.is_changing, self.heartbeat_in_flight, self.has_unreported_release) = (false, false, false);
         self.owned.clear();
         self.target.clear();
     }

@@ -1,6 +1,7 @@
-//! The consumer reads the partitions that the application assigns to it, whose positions are kept in this process, or those that it gets
-//! as a member of a group, which commits its positions. Records of a partition come in offset order, without gaps or repeats between two
-//! seeks, except where `auto.offset.reset` skips records, which is reported. An error stops its partition until a seek; the others continue.
+//! The consumer. It reads either partitions that the application assigns, and keeps their positions in memory, or partitions that a
+//! group assigns, and commits their positions to the group. Between two seeks, the records of a partition come in offset order,
+//! without gaps or repeats. The only exception is when `auto.offset.reset` skips records, which is reported. An error stops its
+//! partition until a seek; the other partitions continue.
 
 mod aborted;
 mod fetcher;
@@ -14,13 +15,13 @@ mod transaction;
 pub use fetcher::OnSkipped;
 pub use group::Topics;
 pub use record::{ConsumerRecord, Offsets, Skipped, Start};
-pub(crate) use transaction::Input;
+pub(crate) use transaction::TransactionInput;
 
 use crate::cluster::Cluster;
 use crate::config::ConsumerConfig;
 use crate::error::{Effect, Error};
 use crate::limits;
-use fetcher::{Answer, Fetcher, Shared, State};
+use fetcher::{Answer, ConsumerInner, Fetcher, State};
 use futures_util::Stream;
 use group::GroupState;
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ use tokio::sync::Notify;
 
 /// Reads partitions. It is a [`Stream`] of records; [`Consumer::recv`] returns the next one. Both are cancellation safe.
 pub struct Consumer {
-    shared: Arc<Shared>,
+    shared: Arc<ConsumerInner>,
 }
 
 impl std::fmt::Debug for Consumer {
@@ -64,7 +65,7 @@ impl Consumer {
             backoff: config.client.backoff,
         };
         let positions = Positions::new(settings, transport::machine::random());
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ConsumerInner {
             cluster: Cluster::new(config.client.clone()),
             config,
             state: Mutex::new(State {
@@ -101,42 +102,45 @@ impl Consumer {
         Ok(partitions)
     }
 
-    /// Reads topics as a member of a group, whose members share the partitions. Returns once the group has accepted this one. A partition
-    /// begins where the group has committed, or else at its first record, or with `auto.offset.reset=latest` at its end. While members come
-    /// and go, partitions that stay with this one are read without a pause.
+    /// Joins a group, whose members share the partitions of these topics, and returns when the group has accepted this consumer. A
+    /// partition starts at the group's committed offset. Without one it starts at its first record, or with
+    /// `auto.offset.reset=latest` at its end. During a rebalance, the partitions that this consumer keeps are read without a pause.
     ///
-    /// A record counts as done when the next one is asked for. With `enable.auto.commit`, what is done is committed by itself, every
-    /// `auto.commit.interval.ms` and before a partition goes to another member; that one reads everything else again. An application that
-    /// works on one record for longer than `max.poll.interval.ms` loses its partitions, and gets some again when it asks for more.
+    /// A record counts as processed when the application asks for the next one. With `enable.auto.commit`, the offsets of processed
+    /// records are committed every `auto.commit.interval.ms`, and before a partition goes to another member. The new owner reads
+    /// all other records again. An application that takes longer than `max.poll.interval.ms` for one record loses its partitions,
+    /// and rejoins the group when it asks for the next record.
     ///
-    /// With `group.instance.id`, a consumer that was closed gets the same partitions again if it is back within the group's session timeout
-    /// (45 s by default), and nobody else gets them meanwhile.
-    /// Each member needs an id of its own. One whose process was killed can be back once that time is over.
+    /// With `group.instance.id` the consumer is a static member. After it is closed, its partitions are kept for it until the
+    /// group's session timeout (45 s by default), and it gets them again if it rejoins in time. Each member needs an id of its own.
+    /// If its process was killed, it can rejoin only after that timeout.
     ///
-    /// A consumer is in one group at a time, and leaves the one before. Do not assign partitions of these topics besides. Errors: the
-    /// group refuses the member, or no success within `request.timeout.ms`; within a minute, if another member has the instance id.
+    /// A consumer is in one group at a time, so this leaves the previous group. Do not also [`assign`](Consumer::assign) partitions
+    /// of these topics. Errors: the group refuses the member, or there is no success within `request.timeout.ms`. If another member
+    /// has the instance id, this tries for at least a minute.
     pub async fn subscribe(&self, topics: impl Into<Topics>, group: &str) -> Result<(), Error> {
         let topics = topics.into();
         group::leave(&self.shared).await?;
         group::join(&self.shared, topics, group).await
     }
 
-    /// Commits the positions of this member of a group: every record returned so far counts as done. Errors: [`Error::NoGroup`]; the group
-    /// has given up on this member, so that others read its records again; no success within `request.timeout.ms`.
+    /// Commits the positions of this group member. Every record that was returned so far counts as processed. Errors:
+    /// [`Error::NoGroup`]; the group has removed this member, so others read its records again; no success within
+    /// `request.timeout.ms`.
     pub async fn commit(&self) -> Result<(), Error> {
         let group = {
             let mut state = self.shared.state.lock();
-            state.group.hand(None);
+            state.group.delivered(None);
             state.group.group()
         };
         group.ok_or(Error::NoGroup)?.commit(&self.shared).await
     }
 
-    /// Ends a consumer whose returned records are all done: with `enable.auto.commit` it commits them, and it leaves its group, so that
-    /// others get its partitions at once. A consumer that is dropped does the same in the background, but does not count the last record
-    /// as done. Errors: those of [`Consumer::commit`].
+    /// Closes the consumer. Every record that was returned counts as processed, and with `enable.auto.commit` is committed. The
+    /// consumer leaves its group, so that other members get its partitions at once. Dropping a consumer does the same in the
+    /// background, except that the last record does not count as processed. Errors: those of [`Consumer::commit`].
     pub async fn close(self) -> Result<(), Error> {
-        self.shared.state.lock().group.hand(None);
+        self.shared.state.lock().group.delivered(None);
         group::leave(&self.shared).await
     }
 
@@ -215,7 +219,7 @@ impl Consumer {
         let name: Arc<str> = topic.into();
         let clock = cluster.clock();
         let begun = clock.now();
-        let patience = limits::UNLEASED_PATIENCE_MS.min(cluster.config().request_timeout_ms / 2);
+        let lease_wait_ms = limits::UNLEASED_PATIENCE_MS.min(cluster.config().request_timeout_ms / 2);
         let mut offsets = Offsets::default();
         let mut last = "no leader is known".to_owned();
         while !open.is_empty() {
@@ -227,11 +231,11 @@ impl Consumer {
             for (work, answer) in answers.into_iter().flatten() {
                 let partition = work.key.partition;
                 match answer {
-                    // The start of the log may be old, since that does no harm.
+                    // A stale log start offset is harmless, so it is accepted from a leader without a lease.
                     Answer::Offset(offset, leased) if leased || start == Start::Earliest => {
                         offsets.found.insert(partition, offset);
                     }
-                    Answer::Offset(offset, _) if clock.now() - begun >= patience => {
+                    Answer::Offset(offset, _) if clock.now() - begun >= lease_wait_ms => {
                         offsets.found.insert(partition, offset);
                         offsets.unleased.insert(partition);
                     }
@@ -287,7 +291,7 @@ impl Drop for Consumer {
         let mut state = self.shared.state.lock();
         state.closed = true;
         if let Some(group) = state.group.group() {
-            group.begin_to_leave();
+            group.request_leave();
         }
         drop(state);
         self.shared.wake.notify_one();

@@ -126,7 +126,7 @@ struct Position {
     /// The records at the position were deleted, so a new position is being looked up: the old one, and the start of the log.
     overtaken: Option<(u64, u64)>,
     marks: Marks,
-    /// Fetched batches; without their bytes if their records do not count.
+    /// Fetched batches. Those of aborted transactions have no bytes.
     queue: VecDeque<(Header, Bytes)>,
     queued: usize,
     failures: u32,
@@ -208,8 +208,8 @@ impl Positions {
         Self { settings, dice, partitions, current: None, turn: None, queued: 0, next_generation: 0, skipped }
     }
 
-    /// Adds a partition at `start`, or moves it there and drops its queued records. The position stays one in the same topic, even if
-    /// the name belongs to another one, until that was reported or the partition was removed.
+    /// Adds a partition at `start`, or moves it there and drops its queued records. The position keeps referring to the same topic
+    /// id, even if the topic was deleted and created again, until that has been reported or the partition is removed.
     pub fn seek(&mut self, key: Key, start: Start) {
         let topic = self.partitions.get(&key).and_then(|p| p.topic);
         self.remove(&key);
@@ -232,7 +232,8 @@ impl Positions {
         is_new
     }
 
-    /// Adds a partition where another consumer has got to, or moves it there. If the log does not contain what that one has read, it says so.
+    /// Adds a partition at a committed position, or moves it there. If the log no longer contains the records before that position,
+    /// the truncation is reported as an error.
     pub fn resume(&mut self, key: Key, reached: Reached) {
         self.seek(key.clone(), Start::Offset(reached.offset));
         if let Some(position) = self.partitions.get_mut(&key) {
@@ -269,7 +270,7 @@ impl Positions {
         self.partitions.get(key).filter(|p| p.start.is_none()).map(|p| p.deliver)
     }
 
-    /// How far the application got; `None` as [`Positions::position`].
+    /// The position with its leader epoch; `None` whenever [`Positions::position`] is.
     pub fn reached(&self, key: &Key) -> Option<Reached> {
         let position = self.partitions.get(key).filter(|p| p.start.is_none())?;
         Some(Reached { offset: position.deliver, epoch: position.deliver_epoch })
@@ -383,7 +384,7 @@ impl Positions {
         self.fetched_without(work, bytes, &Aborted::default(), marks);
     }
 
-    /// The same. Records of these aborted transactions are left out.
+    /// Like [`Positions::fetched`], and leaves out the records of these aborted transactions.
     pub fn fetched_without(&mut self, work: &Work, bytes: Bytes, aborted: &Aborted, marks: Marks) {
         let check_crcs = self.settings.check_crcs;
         let Some(position) = self.asked_for(work) else { return };

@@ -1,14 +1,14 @@
-//! How far the application got in the partitions that a consumer reads for its group, and what of that is committed. Pure.
+//! Tracks which records of a group member's partitions the application has processed, and which offsets are committed. Pure.
 //!
-//! The application is done with a record when it asks for the next one. Until then the record is not committed, so that another member
-//! reads it again should this one die.
+//! A record counts as processed when the application asks for the next one. Until then its offset is not committed, so another
+//! member reads it again if this one dies.
 //!
-//! While a transaction is open that is to commit how far the application got, this knows from where on its records came. If the transaction
-//! does not count, these partitions go back to what the group has committed. If one of them has gone to another member, that one reads the
-//! same records again, and the transaction must not count.
+//! During a transaction that consumes records, this remembers the first offset that it read in each partition. If the transaction
+//! is aborted, these partitions are rewound to the group's committed offsets. If one of them is reassigned during the transaction,
+//! its new owner reads the same records again, so the transaction must be aborted.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::membership::InHand;
+use super::membership::RecordInProgress;
 use super::positions::{Key, Positions, Reached};
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -16,61 +16,62 @@ use uuid::Uuid;
 #[derive(Debug)]
 struct Owned {
     topic_id: Uuid,
-    /// The offset that the group has, if any.
+    /// The group's committed offset, if it has one.
     committed: Option<u64>,
 }
 
-/// An offset to commit.
+/// The position after the last processed record of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Done {
+pub(super) struct OffsetToCommit {
     pub(super) key: Key,
     pub(super) topic_id: Uuid,
     pub(super) reached: Reached,
 }
 
-/// See the module.
+/// The partitions that a member owns, and the application's progress in them.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     owned: BTreeMap<Key, Owned>,
-    in_hand: Option<InHand>,
-    /// Somebody waits until the application is done with the record in hand.
-    is_watched: bool,
-    transaction: Option<Input>,
-    /// Partitions that go back, with their first records in the transaction that did not count. Nothing is committed for them.
-    returning: BTreeMap<Key, u64>,
+    in_progress: Option<RecordInProgress>,
+    /// The group's task wants to be woken when the record in progress has been processed.
+    wakeup_requested: bool,
+    transaction: Option<TransactionInput>,
+    /// Partitions that are being rewound, each with the first offset that the aborted transaction read. Nothing is committed for
+    /// them.
+    rewinding: BTreeMap<Key, u64>,
 }
 
 /// What the application has read for an open transaction.
 #[derive(Debug, Default)]
-struct Input {
+struct TransactionInput {
     /// The first offset in each partition.
     first: BTreeMap<Key, u64>,
-    /// One of these partitions was given up meanwhile.
-    is_torn: bool,
+    /// One of these partitions was released during the transaction.
+    has_lost_input: bool,
 }
 
-/// A partition that goes back.
+/// A partition whose records must be read again, because their transaction was aborted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Returning {
+pub(super) struct Rewind {
     pub(super) key: Key,
     pub(super) topic_id: Uuid,
-    /// Where it begins if the group has committed nothing there.
+    /// Where to restart if the group has no committed offset.
     pub(super) first: u64,
 }
 
 impl Progress {
-    /// A partition is read for the group. `committed`: where it begins, if the group has committed that.
+    /// Adds a partition that was assigned to the member, with the group's committed offset if there is one.
     pub(super) fn begin(&mut self, key: Key, topic_id: Uuid, committed: Option<u64>) {
-        self.returning.remove(&key);
+        self.rewinding.remove(&key);
         self.owned.insert(key, Owned { topic_id, committed });
     }
 
-    /// A partition is not read any more.
+    /// Removes a partition that the member no longer owns.
     pub(super) fn end(&mut self, key: &Key) {
         self.owned.remove(key);
-        self.returning.remove(key);
+        self.rewinding.remove(key);
         if let Some(input) = &mut self.transaction {
-            input.is_torn |= input.first.contains_key(key);
+            input.has_lost_input |= input.first.contains_key(key);
         }
     }
 
@@ -79,72 +80,72 @@ impl Progress {
         self.owned.keys().cloned().collect()
     }
 
-    /// The application got this record, or waits for one (`None`). So it is done with the one before. Returns whether somebody waits for
-    /// that.
-    pub(super) fn hand(&mut self, record: Option<InHand>) -> bool {
+    /// Records that the application received this record, or (`None`) is waiting for one. Either way it has processed the previous
+    /// one. Returns whether the group's task has to be woken.
+    pub(super) fn delivered(&mut self, record: Option<RecordInProgress>) -> bool {
         if let (Some(input), Some((key, offset))) = (&mut self.transaction, &record)
             && !input.first.contains_key(key)
         {
             input.first.insert(key.clone(), *offset);
         }
-        self.in_hand = record;
-        std::mem::take(&mut self.is_watched)
+        self.in_progress = record;
+        std::mem::take(&mut self.wakeup_requested)
     }
 
-    /// What the application works on.
-    pub(super) fn in_hand(&self) -> Option<&InHand> {
-        self.in_hand.as_ref()
+    /// The record that the application is processing.
+    pub(super) fn in_progress(&self) -> Option<&RecordInProgress> {
+        self.in_progress.as_ref()
     }
 
-    /// Has the next [`Progress::hand`] say that somebody waits.
-    pub(super) fn watch_hand(&mut self) {
-        self.is_watched = true;
+    /// Makes the next call of [`Progress::delivered`] return true.
+    pub(super) fn request_wakeup(&mut self) {
+        self.wakeup_requested = true;
     }
 
-    /// What the application is done with, where that is not committed.
-    pub(super) fn uncommitted(&self, positions: &Positions) -> Vec<Done> {
+    /// The offsets of processed records that are not committed yet.
+    pub(super) fn uncommitted(&self, positions: &Positions) -> Vec<OffsetToCommit> {
         let done = |(key, owned): (&Key, &Owned)| {
-            let mut reached = positions.reached(key).filter(|_| !self.returning.contains_key(key))?;
-            if let Some((_, offset)) = self.in_hand.as_ref().filter(|(partition, _)| partition == key) {
+            let mut reached = positions.reached(key).filter(|_| !self.rewinding.contains_key(key))?;
+            if let Some((_, offset)) = self.in_progress.as_ref().filter(|(partition, _)| partition == key) {
                 reached.offset = reached.offset.min(*offset);
             }
             let is_new = owned.committed != Some(reached.offset);
-            is_new.then(|| Done { key: key.clone(), topic_id: owned.topic_id, reached })
+            is_new.then(|| OffsetToCommit { key: key.clone(), topic_id: owned.topic_id, reached })
         };
         self.owned.iter().filter_map(done).collect()
     }
 
-    /// A transaction begins, which will commit how far the application gets.
+    /// Starts tracking the records that a new transaction consumes.
     pub(super) fn begin_transaction(&mut self) {
-        self.transaction = Some(Input::default());
+        self.transaction = Some(TransactionInput::default());
     }
 
-    /// Whether a partition of which the transaction has records was given up.
-    pub(super) fn is_torn(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|input| input.is_torn)
+    /// Whether a partition that the open transaction has read from was released.
+    pub(super) fn has_lost_input(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|input| input.has_lost_input)
     }
 
-    /// The transaction is over. Unless it `counts`, the partitions of which it had records go back. Returns these.
-    pub(super) fn end_transaction(&mut self, counts: bool) -> Vec<Key> {
-        let Some(input) = self.transaction.take().filter(|_| !counts) else { return Vec::new() };
+    /// Ends the transaction. If it was not committed, the partitions that it read from have to be rewound, and are returned.
+    pub(super) fn end_transaction(&mut self, committed: bool) -> Vec<Key> {
+        let Some(input) = self.transaction.take().filter(|_| !committed) else { return Vec::new() };
         let owned = input.first.into_iter().filter(|(key, _)| self.owned.contains_key(key));
         let owned: Vec<(Key, u64)> = owned.collect();
-        self.returning.extend(owned.iter().cloned());
+        self.rewinding.extend(owned.iter().cloned());
         owned.into_iter().map(|(key, _)| key).collect()
     }
 
-    /// The partitions that go back.
-    pub(super) fn returning(&self) -> Vec<Returning> {
+    /// The partitions that have to be rewound.
+    pub(super) fn rewinding(&self) -> Vec<Rewind> {
         let one = |(key, first): (&Key, &u64)| {
             let topic_id = self.owned.get(key)?.topic_id;
-            Some(Returning { key: key.clone(), topic_id, first: *first })
+            Some(Rewind { key: key.clone(), topic_id, first: *first })
         };
-        self.returning.iter().filter_map(one).collect()
+        self.rewinding.iter().filter_map(one).collect()
     }
 
-    /// These offsets are committed.
-    pub(super) fn committed(&mut self, done: &[Done]) {
-        for Done { key, topic_id, reached } in done {
+    /// Records that these offsets were committed.
+    pub(super) fn committed(&mut self, done: &[OffsetToCommit]) {
+        for OffsetToCommit { key, topic_id, reached } in done {
             if let Some(owned) = self.owned.get_mut(key).filter(|owned| owned.topic_id == *topic_id) {
                 owned.committed = Some(reached.offset);
             }
@@ -166,21 +167,21 @@ mod tests {
     }
 
     #[test]
-    fn the_record_in_hand_is_not_committed_until_the_next_is_asked_for() {
+    fn the_record_in_progress_is_not_committed_until_the_next_is_asked_for() {
         let (mut progress, mut positions) = (Progress::default(), Positions::new(settings(), 1));
         for partition in [0, 1, 2] {
             positions.resume(key(partition), Reached { offset: 8, epoch: None });
         }
         progress.begin(key(0), Uuid::nil(), Some(5));
         progress.begin(key(1), Uuid::nil(), Some(8));
-        assert!(!progress.hand(Some((key(0), 7))), "nobody waits");
+        assert!(!progress.delivered(Some((key(0), 7))), "nobody waits");
         assert_eq!(
             offsets(&progress, &positions),
             [(0, 7)],
             "the last one is not done, and partition 2 not the group's"
         );
-        progress.watch_hand();
-        assert!(progress.hand(None), "somebody waits for that");
+        progress.request_wakeup();
+        assert!(progress.delivered(None), "somebody waits for that");
         let done = progress.uncommitted(&positions);
         assert_eq!(done.len(), 1);
         progress.committed(&done);
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_for_a_transaction_that_does_not_count_is_read_again_and_not_committed() {
+    fn the_input_of_an_aborted_transaction_is_read_again_and_not_committed() {
         let (mut progress, mut positions) = (Progress::default(), Positions::new(settings(), 1));
         for partition in [0, 1, 2] {
             positions.resume(key(partition), Reached { offset: 8, epoch: None });
@@ -198,37 +199,37 @@ mod tests {
         }
         progress.begin_transaction();
         for (partition, offset) in [(0, 5), (0, 6), (1, 7)] {
-            progress.hand(Some((key(partition), offset)));
+            progress.delivered(Some((key(partition), offset)));
         }
-        progress.hand(None);
+        progress.delivered(None);
         assert_eq!(offsets(&progress, &positions), [(0, 8), (1, 8), (2, 8)]);
-        assert!(!progress.is_torn());
+        assert!(!progress.has_lost_input());
         assert_eq!(progress.end_transaction(false), [key(0), key(1)]);
         assert_eq!(offsets(&progress, &positions), [(2, 8)]);
-        let first: Vec<u64> = progress.returning().iter().map(|returning| returning.first).collect();
+        let first: Vec<u64> = progress.rewinding().iter().map(|rewinding| rewinding.first).collect();
         assert_eq!(first, [5, 7]);
         progress.begin(key(0), Uuid::nil(), Some(5));
         progress.end(&key(1));
-        assert!(progress.returning().is_empty());
+        assert!(progress.rewinding().is_empty());
         progress.begin_transaction();
         assert_eq!(progress.end_transaction(true), []);
     }
 
     #[test]
-    fn a_transaction_is_torn_by_the_loss_of_a_partition_of_which_it_has_records() {
+    fn a_transaction_loses_its_input_with_a_partition_that_it_has_read() {
         let mut progress = Progress::default();
         for partition in [0, 1] {
             progress.begin(key(partition), Uuid::nil(), None);
         }
         progress.begin_transaction();
-        progress.hand(Some((key(0), 7)));
+        progress.delivered(Some((key(0), 7)));
         progress.end(&key(1));
-        assert!(!progress.is_torn());
+        assert!(!progress.has_lost_input());
         progress.end(&key(0));
         progress.begin(key(0), Uuid::nil(), None);
-        assert!(progress.is_torn(), "somebody else may have had it meanwhile");
+        assert!(progress.has_lost_input(), "somebody else may have had it meanwhile");
         progress.begin_transaction();
-        assert!(!progress.is_torn());
+        assert!(!progress.has_lost_input());
     }
 
     #[test]

@@ -1,18 +1,19 @@
-//! A consumer whose records are the input of transactions: how far it got is committed with the records that were made of them.
+//! The consumer's part in a consume-transform-produce transaction: its offsets are committed together with the records that were
+//! produced.
 
 use super::Consumer;
-use super::progress::Done;
+use super::progress::OffsetToCommit;
 use crate::config::ConfigError;
 use crate::error::Error;
 use protocol::error::ApiError;
 use protocol::rpc::pb::txn::v1::Producer;
 
-/// How far the application got, as a part of a transaction.
+/// The offsets that were added to a transaction.
 #[derive(Debug)]
-pub(crate) struct Input(Vec<Done>);
+pub(crate) struct TransactionInput(Vec<OffsetToCommit>);
 
 impl Consumer {
-    /// A transaction begins that reads from this consumer. Errors: the consumer commits by itself, or is in no group.
+    /// Starts tracking the input of a new transaction. Errors: the consumer has `enable.auto.commit`, or is in no group.
     pub(crate) fn begin_transaction(&self) -> Result<(), Error> {
         if self.shared.config.auto_commit {
             let limit = "false for a consumer from which transactions read: they commit how far it got".to_owned();
@@ -24,31 +25,35 @@ impl Consumer {
         Ok(())
     }
 
-    /// Commits how far the application got as a part of the transaction. None: the transaction must not count. Calls `opens` if there is
-    /// something to commit, before anything is sent.
-    pub(crate) async fn commit_in(&self, of: (&str, Producer), opens: impl Fn()) -> Result<Option<Input>, ApiError> {
+    /// Adds the consumer's offsets to the transaction. Returns `None` if the transaction must be aborted. If there are offsets,
+    /// `mark_open` is called before they are sent.
+    pub(crate) async fn commit_in(
+        &self,
+        of: (&str, Producer),
+        mark_open: impl Fn(),
+    ) -> Result<Option<TransactionInput>, ApiError> {
         let group = {
             let mut state = self.shared.state.lock();
-            state.group.hand(None);
+            state.group.delivered(None);
             state.group.group()
         };
         match group {
-            Some(group) => Ok(group.commit_in(&self.shared, of, opens).await?.map(Input)),
+            Some(group) => Ok(group.commit_in(&self.shared, of, mark_open).await?.map(TransactionInput)),
             None => Ok(None),
         }
     }
 
-    /// The transaction is over. If it does not count, the consumer reads its records again.
-    pub(crate) fn end_transaction(&self, committed: Option<&Input>) {
+    /// Ends the transaction. If it was not committed, the consumer reads its records again.
+    pub(crate) fn end_transaction(&self, committed: Option<&TransactionInput>) {
         let mut state = self.shared.state.lock();
-        state.group.hand(None);
-        if let Some(Input(done)) = committed {
+        state.group.delivered(None);
+        if let Some(TransactionInput(done)) = committed {
             state.group.progress.committed(done);
         }
-        let back = state.group.progress.end_transaction(committed.is_some());
-        back.iter().for_each(|key| state.positions.stop(key));
-        if let Some(group) = state.group.group().filter(|_| !back.is_empty()) {
-            group.begin_to_return();
+        let rewound = state.group.progress.end_transaction(committed.is_some());
+        rewound.iter().for_each(|key| state.positions.stop(key));
+        if let Some(group) = state.group.group().filter(|_| !rewound.is_empty()) {
+            group.request_rewind();
         }
     }
 }

@@ -21,7 +21,8 @@ use protocol::ids::Millis;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use uuid::Uuid;
 
-/// Distance between the ids of two batches. If a batch is split, its parts get the ids in between; it has fewer records.
+/// Distance between the ids of consecutive batches. The parts of a split batch get the ids in between, which is enough because a
+/// batch has fewer records than this.
 const ID_STEP: u64 = 1 << 24;
 
 /// The producer's options that matter here.
@@ -35,7 +36,7 @@ pub struct Settings {
     pub memory_bytes: usize,
     /// Largest number of unanswered batches of a partition.
     pub max_in_flight: usize,
-    /// The same if the producer is idempotent; `None`: it is not.
+    /// The limit of unanswered batches for an idempotent producer; `None` if the producer is not idempotent.
     pub idempotent_in_flight: Option<usize>,
     /// Whether all batches are parts of transactions.
     pub in_transactions: bool,
@@ -85,7 +86,7 @@ pub struct Batch<T> {
     pub records: u32,
     /// Attempts so far, and the deadline.
     pub progress: Progress,
-    /// What it says about its producer, since it was first sent; `None` if that is not idempotent.
+    /// Its producer id, epoch and sequence number, assigned when it is first sent. Always `None` if the producer is not idempotent.
     sequence: Option<Sequence>,
     in_transaction: bool,
     content: Content,
@@ -106,7 +107,8 @@ impl<T> Batch<T> {
     /// The bytes to send, built and compressed once. Fails if the topic does not accept so large a batch.
     pub fn bytes(&mut self) -> Result<Bytes, BatchError> {
         let (size, limit) = (self.build()?.len(), self.max_bytes);
-        // The topic may have accepted larger ones when this one was first sent. Its leader knows whether it was written.
+        // The topic's limit may have been higher when this batch was first sent. Send it anyway: only the leader knows whether it
+        // was written.
         let is_doubtful = self.sequence.is_some() && self.progress.maybe_written;
         if size > limit && !is_doubtful {
             return Err(BatchError::TooLarge { size, limit });
@@ -115,7 +117,7 @@ impl<T> Batch<T> {
         self.build()
     }
 
-    /// Writes its numbers into it if they have changed since it was built.
+    /// Updates the producer epoch and sequence number in the encoded batch if they have changed.
     fn write_sequence(&mut self) {
         let (Content::Built(bytes), Some(sequence)) = (&mut self.content, self.sequence) else { return };
         let Sequence { producer: ProducerEpoch { id, epoch }, first, .. } = sequence;
@@ -128,7 +130,7 @@ impl<T> Batch<T> {
         }
     }
 
-    /// The same whatever the size, to return the records to the application.
+    /// Like [`Batch::bytes`] without the size limit, for returning the records to the application.
     pub fn build(&mut self) -> Result<Bytes, BatchError> {
         let content = std::mem::replace(&mut self.content, Content::Unbuildable(BatchError::Empty));
         self.content = match content {
@@ -170,8 +172,8 @@ impl<T> Batch<T> {
         matches!(&self.content, Content::Records(records) if records.uncompressed_len() + bytes <= target)
     }
 
-    /// Whether it may go to another partition: none of its records is bound to one, and none may have been written. One of a transaction
-    /// would leave a gap between the numbers of others that were sent.
+    /// Whether the batch may go to another partition: none of its records is bound to this one, and it was certainly not written. A
+    /// transactional batch that was already sent stays, because moving it would leave a gap in the sequence numbers.
     fn may_move(&self) -> bool {
         self.anywhere && !self.progress.maybe_written && !(self.in_transaction && self.sequence.is_some())
     }
@@ -190,14 +192,14 @@ impl<T> Batch<T> {
 struct Queue<T> {
     open: Option<Batch<T>>,
     closed: VecDeque<Batch<T>>,
-    /// Batches to be sent again with the same numbers, by their place. They go before all others.
+    /// Batches to retry with their original sequence numbers, in sequence order. They are sent before all others.
     again: BTreeMap<u64, Batch<T>>,
     window: Window,
     /// Number of unanswered batches.
     out: usize,
     blocked_until: Millis,
     flush: bool,
-    /// As they are in the schedule.
+    /// This partition's entry in the schedule.
     times: Times,
 }
 
@@ -234,7 +236,7 @@ impl<T> Queue<T> {
         self.closed.extend(self.open.take());
     }
 
-    /// Inserts a batch in its place if it has one, else before all younger ones.
+    /// Requeues a batch: in sequence order if it keeps its sequence numbers, and otherwise before all younger batches.
     fn put_back(&mut self, batch: Batch<T>) {
         if let Some(sequence) = batch.sequence.filter(|sequence| self.window.holds(sequence)) {
             self.again.insert(sequence.place, batch);
@@ -313,11 +315,11 @@ pub enum PushError {
 /// The id of the producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Identity {
-    /// It needs none.
+    /// The producer is not idempotent, and needs no id.
     None,
-    /// Nothing is sent before it has one.
+    /// The producer needs an id, and sends nothing until it has one.
     Missing,
-    /// The same, and a broker is being asked.
+    /// The producer needs an id, and has requested one.
     Asked,
     Known(ProducerEpoch),
 }
@@ -363,14 +365,15 @@ impl<T> Accumulator<T> {
         asks
     }
 
-    /// Takes the id that a broker gave. `None`: brokers know no idempotent producers, so this is none.
+    /// Sets the producer id that a broker assigned. `None` means that the brokers do not support idempotence, so the producer works
+    /// without it.
     pub fn identify(&mut self, producer: Option<ProducerEpoch>) {
         self.identity = producer.map_or(Identity::None, Identity::Known);
         self.reschedule_all();
     }
 
-    /// A transaction begins, in an epoch that its coordinator gave: partitions count their batches from 0. All batches of the last one are
-    /// settled.
+    /// Starts a transaction in the epoch that its coordinator assigned. Sequence numbers restart at 0 in every partition. All
+    /// batches of the previous transaction must be settled.
     pub fn begin_transaction(&mut self, producer: ProducerEpoch) {
         self.positions.clear();
         self.identify(Some(producer));
@@ -405,7 +408,7 @@ impl<T> Accumulator<T> {
         self.add(key, parts, false, max_batch, now, ticket)
     }
 
-    /// The same. With `anywhere`, [`Accumulator::move_away`] may take the record to another partition.
+    /// Like [`Accumulator::push`]. With `anywhere`, [`Accumulator::move_away`] may take the record to another partition.
     pub(super) fn add(
         &mut self,
         key: Key,
@@ -469,9 +472,10 @@ impl<T> Accumulator<T> {
         self.schedule.ready(now, self.pressed)
     }
 
-    /// Says to which topic id the partition's batches go from here on. After a change, the next one waits for the end of all attempts.
+    /// Sets the topic id for the partition's next batches. If the id has changed, the next batch waits until all attempts in flight
+    /// have ended.
     pub fn enter(&mut self, key: Key, log: Uuid) {
-        // What a transaction has written to a deleted topic is gone with that.
+        // Records that a transaction wrote to a deleted topic were deleted with it.
         if self.settings.in_transactions {
             return;
         }
@@ -539,13 +543,13 @@ impl<T> Accumulator<T> {
         self.reschedule(key);
     }
 
-    /// A leader refused a batch that was taken. Call it before the batch is returned: since the leader recognises what it has, some refusals
-    /// prove that no earlier attempt was written.
+    /// Handles a leader's refusal of a batch that was taken. Call it before the batch is returned. Leaders detect duplicates, so
+    /// some refusals prove that no earlier attempt was written.
     pub fn refused(&mut self, batch: &mut Batch<T>, code: ErrorCode) {
         let Some(sequence) = batch.sequence else { return };
         match code {
             ErrorCode::MessageTooLarge => batch.progress.maybe_written = false,
-            // Only the coordinator of the transaction begins an epoch. So the transaction has to be aborted.
+            // Only the coordinator can give a transactional producer a new epoch, so the transaction has to be aborted.
             ErrorCode::OutOfOrderSequence if self.settings.in_transactions => {
                 let queue = self.queues.get(&batch.key);
                 batch.progress.is_hopeless = queue.is_some_and(|queue| queue.window.misses_others(&sequence));

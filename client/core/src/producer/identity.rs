@@ -1,6 +1,6 @@
-//! Gets the id of an idempotent producer from any broker. What it is for: [`super::sequences`].
+//! Gets the id of an idempotent producer from any broker. [`super::sequences`] explains how it is used.
 
-use super::sender::Shared;
+use super::sender::ProducerInner;
 use super::sequences::ProducerEpoch;
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -17,7 +17,7 @@ use transport::machine::random;
 const LOG_TARGET: &str = "client::producer::identity";
 
 /// Asks until a broker answers or the producer is closed.
-pub(super) async fn identify(shared: Arc<Shared>) {
+pub(super) async fn identify(shared: Arc<ProducerInner>) {
     let mut dice = Dice::new(random());
     for attempt in 1.. {
         match new_id(&shared.cluster).await {
@@ -35,7 +35,7 @@ pub(super) async fn identify(shared: Arc<Shared>) {
     }
 }
 
-/// `None`: some brokers of the cluster know no idempotent producers.
+/// `None` if some brokers of the cluster are too old to support idempotent producers.
 async fn new_id(cluster: &Cluster) -> Result<Option<ProducerEpoch>, Error> {
     let (_, producer) = cluster.ask_any(InitProducerRequest {}, ask).await?;
     Ok(producer)

@@ -1,5 +1,5 @@
-//! Sends batches to one broker over a produce stream, which is opened when there is something to send. Every batch comes back
-//! exactly once, with the end of its attempt; one that was given to the connection never comes back as certainly not sent.
+//! Sends batches to one broker over a produce stream, which is opened on demand. Every batch is returned to the sender exactly
+//! once, with the outcome of its attempt. A batch that was handed to the connection is never reported as certainly not sent.
 
 use super::accumulator::{Batch, Key};
 use super::delivery::{Receipt, Ticket};
@@ -45,7 +45,7 @@ pub(super) struct Link {
     pub(super) address: Endpoint,
     pub(super) cluster: Cluster,
     pub(super) acks: Acks,
-    /// Of the transactions to which all batches belong. Empty: they belong to none.
+    /// Empty unless the producer is transactional.
     pub(super) transactional_id: String,
     pub(super) ended: mpsc::UnboundedSender<Ended>,
 }
@@ -56,11 +56,11 @@ impl Link {
         while let Some(first) = inbox.recv().await {
             match self.cluster.nodes().produce_stream(&self.address).await {
                 Ok(stream) => {
-                    self.cluster.note(&self.address, None);
+                    self.cluster.record_outcome(&self.address, None);
                     Session::new(&self, first).run(stream, &mut inbox).await;
                 }
                 Err(error) => {
-                    self.cluster.note(&self.address, Some(&error));
+                    self.cluster.record_outcome(&self.address, Some(&error));
                     self.unsent(first, &error.message);
                     while let Ok(next) = inbox.try_recv() {
                         self.unsent(next, &error.message);
@@ -249,7 +249,7 @@ impl<'a> Session<'a> {
     /// Ends all attempts, because the stream is lost. Pending batches may have been written, unless the broker refused the whole
     /// stream before it answered anything.
     fn lose(self, error: &ApiError) {
-        self.link.cluster.note(&self.link.address, Some(error));
+        self.link.cluster.record_outcome(&self.link.address, Some(error));
         let refused = !self.answered && error.code.next() == Next::GiveUp && error.code.effect() == Effect::None;
         for pending in self.pending.into_values() {
             let end = if refused {

@@ -32,14 +32,14 @@ use parking_lot::Mutex;
 use partitioner::partition_of_key;
 use protocol::batch::{BatchError, Compression, Header};
 use protocol::error::ApiError;
-use sender::{Sender, Shared, Slot, State, Topics};
+use sender::{ProducerInner, Sender, Slot, State, Topics};
 use sequences::ProducerEpoch;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use transaction::Identity;
+use transaction::TransactionManager;
 
 /// A record that the producer did not accept.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -51,7 +51,7 @@ pub struct SendError {
     pub record: Box<ProducerRecord>,
 }
 
-/// Why a record is not accepted: the first two may pass.
+/// Why a record is not accepted. `NoRouting` and `Full` are temporary.
 enum Refusal {
     NoRouting,
     Full,
@@ -60,9 +60,9 @@ enum Refusal {
 
 /// Sends records. Dropping it gives up what was not sent yet, see [`Producer::close`].
 pub struct Producer {
-    shared: Arc<Shared>,
-    /// None: it has no `transactional.id`.
-    identity: Option<Arc<Identity>>,
+    shared: Arc<ProducerInner>,
+    /// Present if the producer has a `transactional.id`.
+    manager: Option<Arc<TransactionManager>>,
 }
 
 impl fmt::Debug for Producer {
@@ -84,12 +84,12 @@ impl Producer {
 
     fn build(config: ProducerConfig, on_batch: Option<OnBatch>) -> Self {
         let cluster = Cluster::new(config.client.clone());
-        let identity = Identity::new(&config, &cluster);
-        Self { shared: Self::start(cluster, config, on_batch), identity }
+        let manager = TransactionManager::new(&config, &cluster);
+        Self { shared: Self::start(cluster, config, on_batch), manager }
     }
 
     /// Starts the task that sends batches.
-    fn start(cluster: Cluster, config: ProducerConfig, on_batch: Option<OnBatch>) -> Arc<Shared> {
+    fn start(cluster: Cluster, config: ProducerConfig, on_batch: Option<OnBatch>) -> Arc<ProducerInner> {
         let batches = Accumulator::new(Settings {
             batch_bytes: config.batch_bytes,
             linger_ms: config.linger_ms,
@@ -100,7 +100,7 @@ impl Producer {
             delivery_timeout_ms: config.delivery_timeout_ms,
             compression: config.compression,
         });
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProducerInner {
             cluster,
             config,
             state: Mutex::new(State { batches, topics: Topics::default(), closed: false, failure: None }),
@@ -112,10 +112,10 @@ impl Producer {
         shared
     }
 
-    /// A transaction begins, in this epoch.
+    /// Prepares the accumulator for a transaction in this epoch, and restarts the sender if the last transaction stopped it.
     fn begin_batches(&mut self, producer: ProducerEpoch) {
         if self.shared.state.lock().closed {
-            let Shared { cluster, config, on_batch, .. } = &*self.shared;
+            let ProducerInner { cluster, config, on_batch, .. } = &*self.shared;
             self.shared = Self::start(cluster.clone(), config.clone(), on_batch.clone());
         }
         let mut state = self.shared.state.lock();
@@ -123,8 +123,9 @@ impl Producer {
         state.failure = None;
     }
 
-    /// The transaction is aborted. What is still on its way is not sent again: the next one begins with another task.
-    fn give_up_batches(&self) {
+    /// Stops the sender if an aborted transaction still has batches, so that they are not retried. The next transaction starts a
+    /// new sender.
+    fn abandon_batches(&self) {
         if self.shared.state.lock().batches.used() > 0 {
             self.shared.close();
         }
@@ -140,7 +141,7 @@ impl Producer {
     /// The delivery resolves to the record's outcome; the record is sent even if the delivery is dropped. Errors: the buffer stayed full,
     /// the topic or partition does not exist, or the record is too large. It is given back.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, SendError> {
-        if self.identity.is_some() {
+        if self.manager.is_some() {
             return Err(SendError { error: Error::NoTransaction, record: Box::new(record) });
         }
         self.send_now(record).await
@@ -180,7 +181,7 @@ impl Producer {
     /// Sends a record without waiting. Errors: as [`Producer::send`]. [`Error::BufferFull`] can be retried, and so can a topic that was
     /// not used before (see [`Producer::prepare`]).
     pub fn try_send(&self, record: ProducerRecord) -> Result<Delivery, SendError> {
-        if self.identity.is_some() {
+        if self.manager.is_some() {
             return Err(SendError { error: Error::NoTransaction, record: Box::new(record) });
         }
         self.push(&record).map_err(|refusal| {
@@ -264,7 +265,7 @@ impl Producer {
         self.flush_unless(|_| false).await;
     }
 
-    /// The same, but gives up once there is a `reason`.
+    /// Like [`Producer::flush`], but returns early once `reason` is true.
     async fn flush_unless(&self, reason: impl Fn(&State) -> bool) {
         let upto = self.shared.state.lock().batches.flush();
         self.shared.wake.notify_one();
@@ -283,8 +284,8 @@ impl Producer {
         }
     }
 
-    /// Flushes for at most `timeout`, then closes. Records that still wait are not written, and the outcome of those that were sent
-    /// is unknown. Returns whether there were none.
+    /// Flushes for at most `timeout`, then closes. Records that are still waiting are not written, and the outcome of
+    /// unacknowledged ones is unknown. Returns true if the flush finished.
     pub async fn close(self, timeout: Duration) -> bool {
         tokio::time::timeout(timeout, self.flush()).await.is_ok()
     }

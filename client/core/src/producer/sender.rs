@@ -1,5 +1,6 @@
-//! The producer's background task: takes ready batches out of the accumulator, gives each to the link to its leader, and acts on
-//! the end of each attempt. It never waits for a broker, so a slow one delays only its own partitions. Also what it shares with the producer.
+//! The producer's background task: it takes ready batches from the accumulator, hands each to the link to its leader, and handles
+//! the outcome of each attempt. It never waits for a broker, so a slow broker delays only its own partitions. This file also has
+//! the state that the task shares with the producer.
 
 use super::accumulator::{Accumulator, Batch, Key};
 use super::delivery::Ticket;
@@ -44,7 +45,7 @@ pub struct BatchReport<'a> {
 /// Called with the outcome of each batch, from the producer's own task: it must not block.
 pub type OnBatch = Arc<dyn Fn(&BatchReport<'_>) + Send + Sync>;
 
-pub(super) struct Shared {
+pub(super) struct ProducerInner {
     pub(super) cluster: Cluster,
     pub(super) config: ProducerConfig,
     pub(super) state: Mutex<State>,
@@ -55,7 +56,7 @@ pub(super) struct Shared {
     pub(super) on_batch: Option<OnBatch>,
 }
 
-impl Shared {
+impl ProducerInner {
     /// Ends the sender. What was not sent yet is given up.
     pub(super) fn close(&self) {
         self.state.lock().closed = true;
@@ -125,7 +126,7 @@ impl Topics {
     }
 }
 
-/// What remains here of a batch that is in a link: enough to settle it if the producer is closed.
+/// What the sender keeps of a batch while a link has it: enough to report its outcome if the producer is closed.
 struct Unanswered {
     ticket: Ticket,
     key: Key,
@@ -134,7 +135,7 @@ struct Unanswered {
 }
 
 pub(super) struct Sender {
-    shared: Arc<Shared>,
+    shared: Arc<ProducerInner>,
     links: BTreeMap<(u32, Endpoint), mpsc::UnboundedSender<Outgoing>>,
     ended: mpsc::UnboundedSender<Ended>,
     /// By id of the batch.
@@ -146,7 +147,7 @@ pub(super) struct Sender {
 
 impl Sender {
     /// Runs until the producer is closed.
-    pub(super) async fn run(shared: Arc<Shared>) {
+    pub(super) async fn run(shared: Arc<ProducerInner>) {
         let (ended, mut ends) = mpsc::unbounded_channel();
         let mut changes = shared.cluster.changes();
         let dice = Dice::new(random());
@@ -303,7 +304,7 @@ impl Sender {
         };
         self.shared.state.lock().batches.split(batch, limit, part).map_err(|batch| *batch)?;
         whole.split(parts);
-        // To learn the topic's new limit, so that new batches are small enough.
+        // The refresh brings the topic's new limit, so that new batches are small enough.
         self.shared.cluster.refresh_soon();
         Ok(())
     }

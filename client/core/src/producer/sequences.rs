@@ -1,7 +1,7 @@
 //! The sequence numbers that the batches of one partition get from an idempotent producer, and how many batches may be sent ahead.
 //!
-//! A leader takes only the next batch in sequence, and recognises the last five. One that knows nothing of the producer may take any
-//! batch as its beginning, so nothing else is sent before a batch is acknowledged. Pure.
+//! A leader accepts only the next batch in sequence, and recognises duplicates of the last five. A leader that has no state for the
+//! producer may accept any sequence number as the first, so only one batch is in flight until one is acknowledged. Pure.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ pub struct Sequence {
     leads: bool,
 }
 
-/// Where the numbers of a partition go on.
+/// The next sequence number of a partition, which is kept while the partition is idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Position {
     /// Id of the topic.
@@ -56,24 +56,26 @@ impl Window {
         Self { position, ..Self::default() }
     }
 
-    /// Where its numbers go on, if it has any.
+    /// The position from which to resume later, if a batch was ever numbered.
     pub fn position(&self) -> Option<Position> {
         self.position.producer.map(|_| self.position)
     }
 
-    /// Whether a batch may be sent while `unanswered` others are, at most `most` of them; `is_again`: it was sent before.
+    /// Whether a batch may be sent while `unanswered` others are in flight. `most` is the limit of batches in flight, and
+    /// `is_again` says that this is a retry.
     pub fn has_room(&self, unanswered: usize, is_again: bool, most: usize) -> bool {
         let most = if self.is_acknowledged { most } else { 1 };
         let ahead = self.open.first().map_or(0, |first| self.next_place - first);
         unanswered < most && (is_again || ahead < most as u64)
     }
 
-    /// Whether a batch has its place here. If not, it gets other numbers when it is sent again.
+    /// Whether a batch's sequence numbers are still valid. If not, it gets new ones when it is retried.
     pub fn holds(&self, sequence: &Sequence) -> bool {
         self.open.contains(&sequence.place)
     }
 
-    /// The numbers of a batch that is sent now: those that it had `before`, or the next ones. `producer` is for the first batch.
+    /// The sequence numbers for a batch that is about to be sent: those that it had `before` if they are still valid, and otherwise
+    /// the next ones. The partition's first batch takes its id and epoch from `producer`.
     pub fn send(&mut self, before: Option<Sequence>, records: u32, producer: ProducerEpoch) -> Sequence {
         let kept = before.filter(|sequence| self.holds(sequence));
         let sequence = kept.unwrap_or_else(|| self.next(records, producer));
@@ -94,7 +96,7 @@ impl Window {
         self.is_acknowledged |= self.open.remove(&sequence.place);
     }
 
-    /// An attempt failed: the next one tells whether others can follow.
+    /// Records a failed attempt. Only one batch is in flight until the next acknowledgement.
     pub fn failed(&mut self) {
         self.is_acknowledged = false;
     }
@@ -107,13 +109,14 @@ impl Window {
         }
     }
 
-    /// Whether a leader that refuses this batch as out of order misses others that will not come.
+    /// Whether an out-of-order refusal of this batch means a permanent gap: the batches that the leader lacks will never be sent
+    /// again.
     pub fn misses_others(&self, sequence: &Sequence) -> bool {
         sequence.leads && self.holds(sequence)
     }
 
-    /// A leader refused a batch as out of order. If all before it had an outcome, the leader misses some that will not come: they were given
-    /// up, or lost in an unclean election. Then a new epoch begins, and this returns true.
+    /// Handles an out-of-order refusal. If all earlier batches already had an outcome, the gap is permanent: they were given up, or
+    /// lost in an unclean election. The partition then starts a new epoch, and this returns true.
     pub fn refused(&mut self, sequence: &Sequence) -> bool {
         let misses_others = self.misses_others(sequence);
         if misses_others {

@@ -1,13 +1,14 @@
-//! Transactions: records in several partitions, and how far a consumer got, count together or not at all.
+//! Transactions: records in several partitions, and a consumer's offsets, are committed atomically.
 //!
-//! The coordinator of the `transactional.id` gives the producer an epoch, and another one after each transaction. Whenever it is not certain
-//! how a transaction ended, the producer asks to begin anew. That aborts what is open, and tells if another producer has taken the id.
+//! The coordinator of the `transactional.id` gives the producer a new epoch for each transaction. Whenever the producer is not sure
+//! how a transaction ended, it asks for another epoch. That aborts any open transaction, and reveals whether another producer has
+//! fenced this one.
 
 use super::sequences::ProducerEpoch;
 use super::{Producer, ProducerRecord, SendError};
 use crate::cluster::Cluster;
 use crate::config::{ConfigError, ProducerConfig};
-use crate::consumer::{Consumer, ConsumerRecord, Input};
+use crate::consumer::{Consumer, ConsumerRecord, TransactionInput};
 use crate::coordinator::Coordinator;
 use crate::error::{Effect, Error};
 use crate::nodes::Node;
@@ -23,19 +24,19 @@ use transport::machine::random;
 /// Applications filter their logs by this name, so it follows the public crate `client`.
 const LOG_TARGET: &str = "client::producer::transaction";
 
-/// Why a transaction could not begin or did not end as it should. Which one it is says what to do next.
+/// Why a transaction could not begin or commit. The variant says what to do next.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// Nothing of the transaction counts. Begin another one, and do the same again.
+    /// The transaction had no effect. Repeat its work in a new one.
     #[error("the transaction is aborted, so do the same in another one: {0}")]
     Aborted(Error),
-    /// The coordinator has not said in time whether the transaction counts: all of it may, or nothing. If it has a consumer, begin another one:
-    /// the consumer goes on in the right place. Otherwise only reading back can tell.
+    /// The coordinator did not confirm the outcome in time: the transaction may have been committed or aborted. If it reads from a
+    /// consumer, begin another one, and the consumer continues at the right offsets. Otherwise only reading the topics can tell.
     #[error("it is not known whether the transaction was committed: {0}")]
     Unknown(Error),
-    /// Another producer has begun with the same `transactional.id`, and nothing of the transaction counts. Give up: the other one has taken
-    /// over.
+    /// Another producer with the same `transactional.id` has fenced this one, and the transaction had no effect. Stop using this
+    /// producer.
     #[error("another producer has begun with transactional.id {0}, so this one has to end")]
     Fenced(String),
     /// Nothing was begun, and trying again does not help: an option is wrong, or brokers refuse.
@@ -50,21 +51,21 @@ impl TransactionError {
     }
 }
 
-/// What a producer knows of its transactional id.
+/// A producer's transactional id with its current epoch, and the requests to its coordinator.
 #[derive(Debug)]
-pub(super) struct Identity {
+pub(super) struct TransactionManager {
     id: String,
     timeout_ms: u32,
     cluster: Cluster,
     coordinator: Coordinator,
-    /// The transaction that may be open, by its number; 0: none.
+    /// The number of the transaction that may be open at the coordinator, or 0.
     open: AtomicU64,
     state: tokio::sync::Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// With which the next transaction begins. None: the coordinator has given none yet.
+    /// The producer id and epoch for the next transaction; `None` until the coordinator has assigned them.
     producer: Option<ProducerEpoch>,
     /// Number of transactions so far.
     begun: u64,
@@ -81,7 +82,7 @@ fn read(producer: Option<pb::Producer>) -> Result<ProducerEpoch, ApiError> {
     Ok(ProducerEpoch { id, epoch: i16::try_from(epoch).map_err(refused)? })
 }
 
-/// A question to a coordinator that got no good answer.
+/// A request to a coordinator that was refused or timed out.
 struct Failure {
     error: ApiError,
     /// An attempt may have been carried out.
@@ -100,10 +101,10 @@ impl Failure {
     }
 }
 
-impl Identity {
+impl TransactionManager {
     /// None: the producer has no transactional id.
     pub(super) fn new(config: &ProducerConfig, cluster: &Cluster) -> Option<Arc<Self>> {
-        let identity = || Self {
+        let manager = || Self {
             id: config.transactional_id.clone(),
             timeout_ms: u32::try_from(config.transaction_timeout_ms).unwrap_or(u32::MAX),
             cluster: cluster.clone(),
@@ -111,16 +112,15 @@ impl Identity {
             open: AtomicU64::new(0),
             state: tokio::sync::Mutex::default(),
         };
-        (!config.transactional_id.is_empty()).then(|| Arc::new(identity()))
+        (!config.transactional_id.is_empty()).then(|| Arc::new(manager()))
     }
 
-    /// The end of a time that begins now.
-    fn deadline(&self, patience_ms: u64) -> Millis {
-        self.cluster.clock().now() + patience_ms
+    fn deadline(&self, timeout_ms: u64) -> Millis {
+        self.cluster.clock().now() + timeout_ms
     }
 
-    /// Asks until there is an answer that no other attempt can change, or the time is up. Asks at least once.
-    async fn insist<A, F>(&self, deadline: Millis, ask: impl Fn() -> F) -> Result<A, Failure>
+    /// Retries a request until it succeeds, is refused permanently, or the deadline passes. It makes at least one attempt.
+    async fn retry_until<A, F>(&self, deadline: Millis, ask: impl Fn() -> F) -> Result<A, Failure>
     where
         F: Future<Output = Result<A, ApiError>>,
     {
@@ -142,8 +142,8 @@ impl Identity {
         unreachable!("attempts have no end")
     }
 
-    /// Begins anew. If a transaction is open, it is aborted first.
-    async fn renew(&self, state: &mut State, deadline: Millis) -> Result<ProducerEpoch, TransactionError> {
+    /// Gets a new epoch from the coordinator, which first aborts any open transaction.
+    async fn bump_epoch(&self, state: &mut State, deadline: Millis) -> Result<ProducerEpoch, TransactionError> {
         if state.is_fenced {
             return Err(TransactionError::Fenced(self.id.clone()));
         }
@@ -153,7 +153,7 @@ impl Identity {
             producer: state.producer.map(wire),
         };
         let begin = || async { read(self.coordinator.ask(&request, Node::begin_producer).await?.producer) };
-        match self.insist(deadline, begin).await {
+        match self.retry_until(deadline, begin).await {
             Ok(producer) => {
                 state.producer = Some(producer);
                 self.open.store(0, Ordering::Release);
@@ -171,32 +171,32 @@ impl Identity {
     }
 
     /// Begins the next transaction, and returns its number.
-    pub(super) async fn begin(&self, patience_ms: u64) -> Result<(u64, ProducerEpoch), TransactionError> {
-        let deadline = self.deadline(patience_ms);
+    pub(super) async fn begin(&self, timeout_ms: u64) -> Result<(u64, ProducerEpoch), TransactionError> {
+        let deadline = self.deadline(timeout_ms);
         let lock = timeout_at(self.cluster.clock().instant(deadline), self.state.lock());
         let Ok(mut state) = lock.await else {
             let last = "the last transaction, which was dropped, is still being aborted".to_owned();
             let (request, effect) = ("begin a transaction", Effect::NotWritten);
-            return Err(TransactionError::Aborted(Error::Timeout { request, waited_ms: patience_ms, effect, last }));
+            return Err(TransactionError::Aborted(Error::Timeout { request, waited_ms: timeout_ms, effect, last }));
         };
         let known = state.producer.filter(|_| !state.is_fenced && self.open.load(Ordering::Acquire) == 0);
         let producer = match known {
             Some(producer) => producer,
-            None => self.renew(&mut state, deadline).await?,
+            None => self.bump_epoch(&mut state, deadline).await?,
         };
         state.begun += 1;
         Ok((state.begun, producer))
     }
 
-    /// Aborts a transaction, unless that was done already. Why it failed is `cause`; returns what follows from both.
+    /// Aborts a transaction that failed because of `cause`, unless it is aborted already. Returns the error for the application.
     async fn abort(&self, number: u64, deadline: Millis, cause: Error) -> TransactionError {
         let mut state = self.state.lock().await;
         if self.open.load(Ordering::Acquire) != number {
             return TransactionError::Aborted(cause);
         }
-        match self.renew(&mut state, deadline).await {
+        match self.bump_epoch(&mut state, deadline).await {
             Err(fenced @ TransactionError::Fenced(_)) => fenced,
-            // Nobody else commits it.
+            // Even if the abort failed, only this producer could commit the transaction, and it will not.
             _ => TransactionError::Aborted(cause),
         }
     }
@@ -210,7 +210,7 @@ impl Identity {
             commit: true,
         };
         let end = || async { read(self.coordinator.ask(&request, Node::end_transaction).await?.producer) };
-        let failure = match self.insist(deadline, end).await {
+        let failure = match self.retry_until(deadline, end).await {
             Ok(producer) => {
                 state.producer = Some(producer);
                 self.open.store(0, Ordering::Release);
@@ -218,7 +218,8 @@ impl Identity {
             }
             Err(failure) => failure,
         };
-        // The outcome is decided once. A newer producer may have begun after it was.
+        // `NotInTransaction` proves that it was not committed. Other refusals prove that only if no attempt may have succeeded: a
+        // newer producer may have fenced this one after the commit.
         let is_certain = match failure.error.code {
             ErrorCode::NotInTransaction => true,
             _ => !failure.maybe_done,
@@ -232,27 +233,27 @@ impl Identity {
     }
 }
 
-/// An open transaction. What is sent in it counts once [`Transaction::commit`] has succeeded. Dropping it aborts it.
+/// An open transaction. Its records take effect when [`Transaction::commit`] succeeds. Dropping it aborts it.
 #[derive(Debug)]
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct Transaction<'a> {
     producer: &'a mut Producer,
-    identity: Arc<Identity>,
+    manager: Arc<TransactionManager>,
     input: Option<&'a mut Consumer>,
     number: u64,
     is_over: bool,
 }
 
 impl Producer {
-    /// Begins a transaction. The first one shuts out every other producer with the same `transactional.id`, and aborts what that has left
-    /// open. Errors: the producer has no `transactional.id`; no success within `max.block.ms`.
+    /// Begins a transaction. The first one fences every other producer with the same `transactional.id`, and aborts the transaction
+    /// that such a producer left open. Errors: the producer has no `transactional.id`; no success within `max.block.ms`.
     pub async fn transaction(&mut self) -> Result<Transaction<'_>, TransactionError> {
         self.begin(None).await
     }
 
-    /// Begins a transaction that reads from a member of a group, by [`Transaction::recv`]. How far it got is committed with the transaction. If
-    /// that does not count, the same records come again. So each record has its effect once. Errors: as [`Producer::transaction`]; the
-    /// consumer is in no group, or has `enable.auto.commit`.
+    /// Begins a transaction that reads from a group member with [`Transaction::recv`]. The consumer's offsets are committed with
+    /// the transaction, and after an abort the same records come again, so each record is processed exactly once. Errors: those of
+    /// [`Producer::transaction`]; the consumer is in no group, or has `enable.auto.commit`.
     pub async fn transaction_from<'a>(
         &'a mut self,
         consumer: &'a mut Consumer,
@@ -262,26 +263,26 @@ impl Producer {
 
     async fn begin<'a>(&'a mut self, input: Option<&'a mut Consumer>) -> Result<Transaction<'a>, TransactionError> {
         let config = &self.shared.config;
-        let Some(identity) = self.identity.clone().filter(|_| config.idempotent_in_flight().is_some()) else {
+        let Some(manager) = self.manager.clone().filter(|_| config.idempotent_in_flight().is_some()) else {
             let (value, limit) = (config.transactional_id.clone(), "a name, and acks=all".to_owned());
             return Err(TransactionError::Refused(
                 ConfigError::Invalid { key: "transactional.id", value, limit }.into(),
             ));
         };
-        let (number, producer) = identity.begin(config.max_block_ms).await?;
+        let (number, producer) = manager.begin(config.max_block_ms).await?;
         if let Some(consumer) = &input {
             consumer.begin_transaction().map_err(TransactionError::Refused)?;
         }
         self.begin_batches(producer);
-        Ok(Transaction { producer: self, identity, input, number, is_over: false })
+        Ok(Transaction { producer: self, manager, input, number, is_over: false })
     }
 }
 
 impl Transaction<'_> {
-    /// Sends a record. It waits like [`Producer::send`]. Whether the record was written is known once the transaction is committed: that fails
-    /// if one was not. Errors: as [`Producer::send`]; nothing was sent, and the transaction can go on.
+    /// Sends a record, and waits for buffer space like [`Producer::send`]. If the record cannot be written, the commit fails.
+    /// Errors: those of [`Producer::send`]; the record was then not sent, and the transaction can continue.
     pub async fn send(&self, record: ProducerRecord) -> Result<(), SendError> {
-        self.producer.send_now(record).await.map(|_| self.opens())
+        self.producer.send_now(record).await.map(|_| self.mark_open())
     }
 
     /// Waits for the next record of the consumer that the transaction reads from. Cancellation safe. Errors: those of [`Consumer::recv`];
@@ -293,20 +294,20 @@ impl Transaction<'_> {
         }
     }
 
-    /// Commits the transaction: all records that were sent count, and how far the consumer got. Every record that it has returned is done.
-    /// Tries for at most `delivery.timeout.ms` after the last record was written.
+    /// Commits the records that were sent, and the offsets of all records that the consumer has returned. Tries for at most
+    /// `delivery.timeout.ms` after the last record was written.
     pub async fn commit(mut self) -> Result<(), TransactionError> {
         let written = self.producer.written().await;
-        let deadline = self.identity.deadline(self.producer.shared.config.delivery_timeout_ms);
+        let deadline = self.manager.deadline(self.producer.shared.config.delivery_timeout_ms);
         if let Err(error) = written {
-            return Err(self.identity.abort(self.number, deadline, error).await);
+            return Err(self.manager.abort(self.number, deadline, error).await);
         }
         let input = match self.commit_input(deadline).await {
             Ok(input) => input,
-            Err(error) => return Err(self.identity.abort(self.number, deadline, error).await),
+            Err(error) => return Err(self.manager.abort(self.number, deadline, error).await),
         };
-        if self.identity.open.load(Ordering::Acquire) == self.number {
-            self.identity.commit(deadline).await?;
+        if self.manager.open.load(Ordering::Acquire) == self.number {
+            self.manager.commit(deadline).await?;
         }
         self.is_over = true;
         if let Some(consumer) = &self.input {
@@ -316,31 +317,31 @@ impl Transaction<'_> {
     }
 
     /// From here on, the coordinator may have an open transaction.
-    fn opens(&self) {
-        self.identity.open.store(self.number, Ordering::Release);
+    fn mark_open(&self) {
+        self.manager.open.store(self.number, Ordering::Release);
     }
 
-    /// Commits how far the consumer got as a part of the transaction.
-    async fn commit_input(&self, deadline: Millis) -> Result<Option<Input>, Error> {
+    /// Adds the consumer's offsets to the transaction.
+    async fn commit_input(&self, deadline: Millis) -> Result<Option<TransactionInput>, Error> {
         let Some(consumer) = &self.input else { return Ok(None) };
-        let producer = self.identity.state.lock().await.producer.map(wire).unwrap_or_default();
-        let commit = || consumer.commit_in((&self.identity.id, producer), || self.opens());
-        match self.identity.insist(deadline, commit).await {
+        let producer = self.manager.state.lock().await.producer.map(wire).unwrap_or_default();
+        let commit = || consumer.commit_in((&self.manager.id, producer), || self.mark_open());
+        match self.manager.retry_until(deadline, commit).await {
             Ok(Some(input)) => Ok(Some(input)),
             Ok(None) => Err(Error::InputLost),
             Err(failure) => Err(failure.into_error("commit offsets in a transaction")),
         }
     }
 
-    /// Aborts the transaction: nothing of it counts, and the consumer reads the same records again. Errors: it is not known yet that the
-    /// coordinator has aborted it. It will be, at the latest when `transaction.timeout.ms` is over.
+    /// Aborts the transaction. The consumer, if there is one, reads the same records again. An error means that the coordinator has
+    /// not confirmed the abort; it aborts the transaction anyway when `transaction.timeout.ms` has passed.
     pub async fn abort(self) -> Result<(), TransactionError> {
-        let deadline = self.identity.deadline(self.producer.shared.config.max_block_ms);
-        let mut state = self.identity.state.lock().await;
-        if self.identity.open.load(Ordering::Acquire) != self.number {
+        let deadline = self.manager.deadline(self.producer.shared.config.max_block_ms);
+        let mut state = self.manager.state.lock().await;
+        if self.manager.open.load(Ordering::Acquire) != self.number {
             return Ok(());
         }
-        self.identity.renew(&mut state, deadline).await.map(drop)
+        self.manager.bump_epoch(&mut state, deadline).await.map(drop)
     }
 }
 
@@ -349,18 +350,18 @@ impl Drop for Transaction<'_> {
         if self.is_over {
             return;
         }
-        self.producer.give_up_batches();
+        self.producer.abandon_batches();
         if let Some(consumer) = &self.input {
             consumer.end_transaction(None);
         }
-        let (identity, number) = (self.identity.clone(), self.number);
-        let deadline = identity.deadline(self.producer.shared.config.transaction_timeout_ms);
-        if identity.open.load(Ordering::Acquire) == number
+        let (manager, number) = (self.manager.clone(), self.number);
+        let deadline = manager.deadline(self.producer.shared.config.transaction_timeout_ms);
+        if manager.open.load(Ordering::Acquire) == number
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             runtime.spawn(async move {
-                let outcome = identity.abort(number, deadline, Error::Closed).await;
-                tracing::debug!(target: LOG_TARGET, transactional_id = identity.id, %outcome, "a transaction was dropped");
+                let outcome = manager.abort(number, deadline, Error::Closed).await;
+                tracing::debug!(target: LOG_TARGET, transactional_id = manager.id, %outcome, "a transaction was dropped");
             });
         }
     }
@@ -370,28 +371,28 @@ impl Drop for Transaction<'_> {
 mod tests {
     use super::*;
 
-    fn identity() -> Arc<Identity> {
+    fn manager() -> Arc<TransactionManager> {
         let config = ProducerConfig::new("nobody:1").expect("an address").set("transactional.id", "t").expect("a name");
-        Identity::new(&config, &Cluster::new(config.client.clone())).expect("it has a transactional id")
+        TransactionManager::new(&config, &Cluster::new(config.client.clone())).expect("it has a transactional id")
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_transaction_does_not_wait_longer_than_it_may_for_the_abort_of_the_last_one() {
-        let identity = identity();
-        let _aborting = identity.state.lock().await;
-        let (before, begun) = (identity.deadline(0), identity.begin(100).await);
+        let manager = manager();
+        let _aborting = manager.state.lock().await;
+        let (before, begun) = (manager.deadline(0), manager.begin(100).await);
         assert!(matches!(begun, Err(TransactionError::Aborted(Error::Timeout { waited_ms: 100, .. }))), "{begun:?}");
-        assert!((100..=101).contains(&(identity.deadline(0) - before)));
+        assert!((100..=101).contains(&(manager.deadline(0) - before)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_steps_of_a_commit_share_their_time() {
-        let identity = identity();
-        let deadline = identity.deadline(10_000);
+        let manager = manager();
+        let deadline = manager.deadline(10_000);
         let refuse = || async { Err::<(), _>(ApiError::new(ErrorCode::Overloaded, "later")) };
         for _ in 0..3 {
-            assert!(identity.insist(deadline, refuse).await.is_err());
-            let left = deadline.checked_sub(identity.deadline(0)).expect("nobody insists after the deadline");
+            assert!(manager.retry_until(deadline, refuse).await.is_err());
+            let left = deadline.checked_sub(manager.deadline(0)).expect("nobody insists after the deadline");
             assert!(left < 1_000, "it gave up {left} ms early");
         }
     }

@@ -8,11 +8,14 @@ const INTERVAL_MS: u64 = 3_000;
 
 fn member(commit_every_ms: Option<u64>) -> Membership {
     let backoff = Backoff { first_ms: 10, max_ms: 100 };
-    Membership::new(Settings { patience_ms: PATIENCE_MS, commit_every_ms, backoff }, 1, 0)
+    Membership::new(Settings { max_poll_interval_ms: PATIENCE_MS, commit_every_ms, backoff }, 1, 0)
 }
 
-fn parts(partitions: &[u32]) -> BTreeSet<Part> {
-    let part = |partition: &u32| Part { topic_id: Uuid::nil(), key: Key { topic: "t".into(), partition: *partition } };
+fn parts(partitions: &[u32]) -> BTreeSet<AssignedPartition> {
+    let part = |partition: &u32| AssignedPartition {
+        topic_id: Uuid::nil(),
+        key: Key { topic: "t".into(), partition: *partition },
+    };
     partitions.iter().map(part).collect()
 }
 
