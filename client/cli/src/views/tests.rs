@@ -586,3 +586,34 @@ fn records() {
         r#"{"acked":3,"failed":2,"read":6,"retried_batches":4,"seconds":2.0,"topic":"t","unknown":1}"#,
     );
 }
+
+/// A server gathers views in spawned tasks, so this must compile.
+#[expect(dead_code, reason = "the compiler does the checking")]
+fn gathering_is_send(admin: &client_core::Admin, consumer: &client_core::Consumer, config: &client_core::ClientConfig) {
+    fn is_send(_: impl Future + Send) {}
+    is_send(acl::AclList::gather(admin, Default::default()));
+    is_send(broker::BrokerList::gather(admin));
+    is_send(cluster::ClusterStatus::gather(admin));
+    is_send(config::ConfigList::gather(admin, wire::ResourceKind::ResourceCluster, ""));
+    is_send(config_import::ConfigImport::gather(admin, &Default::default(), &Default::default()));
+    is_send(explain::Explanation::gather(admin, "", 0));
+    is_send(group::GroupDescriptions::gather(admin, consumer, &[]));
+    is_send(group::GroupList::gather(admin));
+    is_send(group::LagList::gather(admin, consumer, Vec::new()));
+    is_send(health::Health::gather(admin));
+    is_send(metadata::MetadataHashes::gather(admin));
+    is_send(moves::FinishedMove::gather(admin, "", 0, &[]));
+    is_send(moves::MoveStatus::gather(admin));
+    is_send(offset_reset::ResetPlan::gather(admin, consumer, "", &offset_reset::Target::Shift(0), &[]));
+    is_send(partition::PartitionDetails::gather(admin, "", 0));
+    is_send(quorum::QuorumStatus::gather(admin));
+    is_send(quota::QuotaList::gather(admin));
+    is_send(crate::recover::gather(config));
+    is_send(topic::DeletedTopicList::gather(admin));
+    is_send(topic::TopicList::gather(admin));
+    is_send(topic::TopicList::gather_details(admin, &[], true));
+    is_send(transaction::TransactionDescriptions::gather(admin, &[]));
+    is_send(transaction::TransactionList::gather(admin, None, None));
+    is_send(upgrade::Upgrade::gather(admin, None, false));
+    is_send(user::UserList::gather(admin));
+}
