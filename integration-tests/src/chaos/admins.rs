@@ -4,7 +4,7 @@
 //! compares them.
 
 use super::history::source;
-use super::workload::{Shared, pause};
+use super::workload::{ClientState, pause};
 use crate::checker::event::{Answer, Change, Op, Process};
 use crate::random::Random;
 use crate::wire::{self, EARLIEST, LATEST};
@@ -38,7 +38,7 @@ const CONFIG: &str = "retention.ms";
 const CONFIG_BASE: u64 = 700_000_000;
 
 /// Creates, deletes and describes topics until the run stops. Several of these clients run at once.
-pub async fn change_topics(shared: Arc<Shared>, bootstrap: String, number: u32, seed: u64) {
+pub async fn change_topics(shared: Arc<ClientState>, bootstrap: String, number: u32, seed: u64) {
     let addresses: Vec<&str> = bootstrap.split(',').collect();
     let mut random = Random::new(seed ^ u64::from(number));
     let process = (ADMIN + number, 1);
@@ -87,7 +87,13 @@ async fn describe(address: &str, topic: &str) -> Result<Answer, ApiError> {
 }
 
 /// Deletes records of a topic, up to an offset below the high watermark, until the run stops.
-pub async fn delete_records(shared: Arc<Shared>, bootstrap: String, topic: &'static str, partitions: u32, seed: u64) {
+pub async fn delete_records(
+    shared: Arc<ClientState>,
+    bootstrap: String,
+    topic: &'static str,
+    partitions: u32,
+    seed: u64,
+) {
     let addresses: Vec<&str> = bootstrap.split(',').collect();
     let mut random = Random::new(seed);
     let mut id: Option<Bytes> = None;
@@ -119,7 +125,7 @@ pub async fn delete_records(shared: Arc<Shared>, bootstrap: String, topic: &'sta
     }
 }
 
-async fn list(shared: &Shared, address: &str, at: (&str, &Bytes, u32), latest: bool) -> Option<u64> {
+async fn list(shared: &ClientState, address: &str, at: (&str, &Bytes, u32), latest: bool) -> Option<u64> {
     let (topic, id, partition) = at;
     let op = Op::ListOffset { key: shared.history.key(topic, partition), latest };
     let of = shared.history.recorder.invoke(DELETER, op);
@@ -153,7 +159,12 @@ impl Configs {
 }
 
 /// Sets a topic's config to one value after the other until the run stops.
-pub async fn change_configs(shared: Arc<Shared>, bootstrap: String, topic: &'static str, kept: Arc<Mutex<Configs>>) {
+pub async fn change_configs(
+    shared: Arc<ClientState>,
+    bootstrap: String,
+    topic: &'static str,
+    kept: Arc<Mutex<Configs>>,
+) {
     let addresses: Vec<&str> = bootstrap.split(',').collect();
     let mut turn = 0;
     while !shared.stopping() {

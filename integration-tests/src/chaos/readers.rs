@@ -7,7 +7,7 @@
 use super::history::source;
 use super::read_back::{polled, take};
 use super::stamp::Stamp;
-use super::workload::{Shared, pause};
+use super::workload::{ClientState, pause};
 use crate::checker::event::{Answer, NO_ANSWER, Op, Process, Source};
 use crate::wire::{self, EARLIEST, LATEST};
 use bytes::Bytes;
@@ -71,7 +71,7 @@ impl Broker {
 /// A client that uses gRPC directly.
 #[derive(Debug)]
 pub struct Session {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
     process: Process,
     topic: &'static str,
     brokers: Vec<Broker>,
@@ -83,7 +83,7 @@ pub struct Session {
 impl Session {
     /// Reads from all brokers in turn, as a consumer does. Each topic has a consumer with another `number`.
     pub fn consumer(
-        shared: Arc<Shared>,
+        shared: Arc<ClientState>,
         bootstrap: &str,
         number: u32,
         (topic, partitions): (&'static str, u32),
@@ -94,7 +94,12 @@ impl Session {
     }
 
     /// Reads from one broker only.
-    pub fn listener(shared: Arc<Shared>, address: &str, number: u32, (topic, partitions): (&'static str, u32)) -> Self {
+    pub fn listener(
+        shared: Arc<ClientState>,
+        address: &str,
+        number: u32,
+        (topic, partitions): (&'static str, u32),
+    ) -> Self {
         let at = vec![Position::default(); partitions as usize];
         let brokers = vec![Broker::new(address)];
         Self { shared, process: (LISTENER + number, 1), topic, brokers, sends_epoch: false, at }
@@ -204,7 +209,7 @@ impl Session {
 
 /// Consumes a topic until the run has stopped and everything was read. It reports every error of the consumer, because
 /// no record of the topic is ever deleted. Returns the next offset of each partition.
-pub async fn library(shared: Arc<Shared>, bootstrap: String, topic: &'static str) -> BTreeMap<u32, u64> {
+pub async fn library(shared: Arc<ClientState>, bootstrap: String, topic: &'static str) -> BTreeMap<u32, u64> {
     let config = ConsumerConfig::new(&bootstrap).expect("the harness's own addresses");
     let mut consumer = client::Consumer::new(config);
     let mut next = BTreeMap::new();

@@ -17,9 +17,9 @@ use std::time::Duration;
 /// How many errors of each kind are printed.
 const FAILURES_SHOWN: u64 = 5;
 
-/// What the clients of a run share.
+/// The history, the counters and the stop signal that all clients of a run have in common.
 #[derive(Debug)]
-pub struct Shared {
+pub struct ClientState {
     /// The history of requests and answers.
     pub history: RunHistory,
     /// Number of acknowledged records.
@@ -38,7 +38,7 @@ pub struct Shared {
     pub errors: Mutex<Vec<String>>,
 }
 
-impl Shared {
+impl ClientState {
     /// An empty history and no clients yet.
     pub fn new(history: RunHistory) -> Self {
         Self {
@@ -131,7 +131,7 @@ pub(crate) async fn pause(time: Duration) {
 }
 
 /// Writes until the run stops. Every result goes into the history.
-pub async fn write(shared: Arc<Shared>, producer: Producer, target: Target, writer: u32) {
+pub async fn write(shared: Arc<ClientState>, producer: Producer, target: Target, writer: u32) {
     let mut in_flight = FuturesUnordered::new();
     let topic: Arc<str> = Arc::from(target.topic.as_str());
     let mut seq = 0;
@@ -165,7 +165,7 @@ pub async fn write(shared: Arc<Shared>, producer: Producer, target: Target, writ
 
 /// Records what happened to a record.
 pub(crate) fn record_outcome(
-    shared: &Shared,
+    shared: &ClientState,
     topic: &str,
     stamp: Stamp,
     of: u64,
@@ -197,7 +197,7 @@ pub(crate) fn record_outcome(
 
 /// Changes configs without a pause, several at a time, so that the metadata log grows and is compacted. Errors do not
 /// matter.
-pub async fn administer(shared: Arc<Shared>, bootstrap: String) {
+pub async fn administer(shared: Arc<ClientState>, bootstrap: String) {
     let addresses: Vec<String> = bootstrap.split(',').map(str::to_owned).collect();
     let mut under_way = FuturesUnordered::new();
     let mut turn: usize = 0;

@@ -6,7 +6,7 @@ use super::{DCS, Failure, TOPIC, bootstrap, losses};
 use crate::chaos::read_back::{self, ReadBack};
 use crate::chaos::replicas::{self, Heads};
 use crate::chaos::stamp::Partition;
-use crate::chaos::workload::Shared;
+use crate::chaos::workload::ClientState;
 use crate::checker::event::Phase;
 use crate::checker::{Verdict, report};
 use crate::command::sh;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 ///
 /// # Panics
 /// When the records or a disk cannot be read.
-pub async fn judge(project: &Project, shared: &Shared, folder: &Path) -> Result<Vec<Outage>, Failure> {
+pub async fn judge(project: &Project, shared: &ClientState, folder: &Path) -> Result<Vec<Outage>, Failure> {
     shared.history.phase(Phase::FinalReads);
     let partitions = read_back::read_topic(&shared.history, &bootstrap(), TOPIC.topic).await;
     let (id, _) = read_back::whole_topic(&bootstrap(), TOPIC.topic).await;

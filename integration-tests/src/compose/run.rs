@@ -6,7 +6,7 @@ use super::project::Project;
 use super::{Failure, TOPIC, bootstrap, end};
 use crate::chaos::history::{self, NOT_WRITTEN, RunHistory};
 use crate::chaos::stamp::Stamp;
-use crate::chaos::workload::{self, Shared};
+use crate::chaos::workload::{self, ClientState};
 use crate::checker::event::{Op, Phase};
 use client::admin::NewTopic;
 use client::{Producer, ProducerConfig, ProducerRecord};
@@ -85,7 +85,7 @@ async fn supervise(project: &Project, folder: &Path, words: &[String]) -> Result
 pub fn inner(project: &str, folder: &Path, options: Options) -> Result<(), Failure> {
     let project = Project::named(project)?;
     let history = RunHistory::begin(&folder.join("run.history"), "dc-loss", 0, history::rules(), &[TOPIC]);
-    let shared = Arc::new(Shared::new(history));
+    let shared = Arc::new(ClientState::new(history));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|e| e.to_string())?;
     runtime.block_on(async {
         let admin = administrator()?;
@@ -152,7 +152,7 @@ fn producer() -> Result<Producer, Failure> {
 }
 
 /// Writes to a partition, one record at a time, until the run stops. Every result goes into the history.
-async fn write(shared: Arc<Shared>, producer: Arc<Producer>, partition: u32) {
+async fn write(shared: Arc<ClientState>, producer: Arc<Producer>, partition: u32) {
     let topic: Arc<str> = Arc::from(TOPIC.topic);
     let key = shared.history.key(TOPIC.topic, partition);
     let mut seq = 0;

@@ -4,7 +4,7 @@ use super::nodes::{CHECKED, CUT, TOPICS, bootstrap, controllers};
 use crate::chaos::admins::{self, Configs};
 use crate::chaos::metadata::{self, Watch};
 use crate::chaos::readers::{self, Session};
-use crate::chaos::workload::{self, Shared, Target};
+use crate::chaos::workload::{self, ClientState, Target};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ const ADMINS: u32 = 2;
 
 /// The clients while they run.
 pub struct Clients {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
     watch: Arc<Mutex<Watch>>,
     configs: Arc<Mutex<Configs>>,
     tasks: Vec<JoinHandle<()>>,
@@ -61,7 +61,7 @@ fn targets() -> Vec<Target> {
 
 impl Clients {
     /// Starts all clients.
-    pub fn start(runtime: &Runtime, shared: &Arc<Shared>, cluster_id: Uuid, seed: u64) -> Self {
+    pub fn start(runtime: &Runtime, shared: &Arc<ClientState>, cluster_id: Uuid, seed: u64) -> Self {
         let _inside = runtime.enter();
         let mut tasks = vec![];
         for (number, target) in (1..).zip(targets()) {

@@ -7,7 +7,7 @@ use super::nodes::{CHECKED, CUT, Nodes, TOPICS, bootstrap, controllers};
 use crate::chaos::history::Watched;
 use crate::chaos::replicas::{self, Heads};
 use crate::chaos::stamp::Partition;
-use crate::chaos::workload::Shared;
+use crate::chaos::workload::ClientState;
 use crate::chaos::{admins, controllers as raft, read_back};
 use crate::checker::event::Phase;
 use crate::checker::{Findings, Verdict, report};
@@ -60,7 +60,7 @@ impl Checks {
 pub fn judge(
     nodes: &Nodes,
     runtime: &Runtime,
-    shared: &Shared,
+    shared: &ClientState,
     results: &Results,
     back: Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -102,7 +102,7 @@ fn anomalies(findings: &Findings) -> Failure {
     anomalies.chain(findings.doubts.iter().map(|doubt| format!("doubt: {doubt}"))).collect::<Vec<_>>().join(", ")
 }
 
-async fn read_all(shared: &Shared, results: &Results) -> Result<Whole, Failure> {
+async fn read_all(shared: &ClientState, results: &Results) -> Result<Whole, Failure> {
     let mut topics = vec![];
     for (topic, heads) in [(CHECKED.topic, Heads::Kept), (CUT.topic, Heads::Removed)] {
         let partitions = read_back::read_topic(&shared.history, &bootstrap(), topic).await;
@@ -115,7 +115,7 @@ async fn read_all(shared: &Shared, results: &Results) -> Result<Whole, Failure> 
 }
 
 /// Checks the committed metadata, and adds the leaders to the history.
-fn check_metadata(shared: &Shared, results: &Results) -> Result<(), Failure> {
+fn check_metadata(shared: &ClientState, results: &Results) -> Result<(), Failure> {
     let watch = results.watch.lock().map_err(|_| "the watch panicked")?;
     let mut led = BTreeSet::new();
     for (partition, epoch, leader) in watch.leaders() {
@@ -199,12 +199,12 @@ fn consumed_everything(results: &Results, read: &[Read]) -> Result<(), Failure> 
     Ok(())
 }
 
-fn client_errors(shared: &Shared) -> Result<(), Failure> {
+fn client_errors(shared: &ClientState) -> Result<(), Failure> {
     let errors = shared.errors.lock().map_err(|_| "a client panicked")?;
     if errors.is_empty() { Ok(()) } else { Err(format!("{} errors: {}", errors.len(), errors.join("; "))) }
 }
 
-fn enough(shared: &Shared, findings: &Findings) -> Result<(), Failure> {
+fn enough(shared: &ClientState, findings: &Findings) -> Result<(), Failure> {
     let seen = findings.counts.faults.len();
     if seen < CLASSES_MIN {
         return Err(format!("only {seen} kinds of faults took effect, {CLASSES_MIN} are required"));

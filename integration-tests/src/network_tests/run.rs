@@ -12,7 +12,7 @@ use super::plan::Plan;
 use super::wan::WanHandle;
 use crate::chaos::history::{self, RunHistory};
 use crate::chaos::read_back;
-use crate::chaos::workload::Shared;
+use crate::chaos::workload::ClientState;
 use crate::checker::Rules;
 use crate::checker::event::Phase;
 use crate::cluster::with_planted;
@@ -116,7 +116,7 @@ pub fn inner(net: u32, folder: &Path, options: &Options) -> Result<(), Failure> 
     let ns = |time: Duration| u64::try_from(time.as_nanos()).ok();
     let rules = Rules { liveness_ns: ns(LIVENESS), recency_ns: ns(RECENCY), ..history::rules() };
     let history = RunHistory::begin(&folder.join("run.history"), "network tests", options.seed, rules, &TOPICS);
-    let shared = Arc::new(Shared::new(history));
+    let shared = Arc::new(ClientState::new(history));
     let runtime = runtime()?;
     let clients = Clients::start(&runtime, &shared, nodes.cluster_id(), options.seed);
     let lasted = faults(options, &mut nodes, &mut router, &shared);
@@ -156,7 +156,7 @@ fn current() -> Result<String, Failure> {
     Ok(std::env::current_exe().map_err(|error| error.to_string())?.to_string_lossy().into_owned())
 }
 
-fn faults(options: &Options, nodes: &mut Nodes, wan: &mut WanHandle, shared: &Shared) -> Result<(), Failure> {
+fn faults(options: &Options, nodes: &mut Nodes, wan: &mut WanHandle, shared: &ClientState) -> Result<(), Failure> {
     let until = Instant::now() + Duration::from_secs_f64(options.minutes * 60.0);
     let mut plan = Plan::new(options.seed);
     let mut nemesis = Nemesis { nodes, wan, history: &shared.history };

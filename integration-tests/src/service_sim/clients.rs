@@ -6,7 +6,7 @@ mod reading;
 use super::links::Links;
 use super::machine::{now, simulated_pause};
 use super::nodes::{Cluster, Kind, spec};
-use super::record::Shared;
+use super::record::RecordHandle;
 use crate::chaos::history::{NOT_WRITTEN, code_of};
 use crate::chaos::stamp::Stamp;
 use crate::checker::event::{Answer, Op, Process, Source};
@@ -57,7 +57,7 @@ pub struct Client {
     /// The nodes, for their addresses.
     pub cluster: Rc<Cluster>,
     /// Where it records what it does.
-    pub record: Shared,
+    pub record: RecordHandle,
     /// The links between hosts.
     pub links: Arc<Links>,
     /// The name of its host.

@@ -30,7 +30,7 @@ use links::Links;
 use machine::Simulated;
 use nemesis::Nemesis;
 use nodes::{Cluster, Size};
-use record::{Record, Shared};
+use record::{Record, RecordHandle};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ pub fn run(plan: Plan, verbose: bool) -> Report {
 
 struct Run {
     plan: Plan,
-    record: Shared,
+    record: RecordHandle,
     links: Arc<Links>,
     cluster: Rc<Cluster>,
     signals: Rc<Signals>,
@@ -104,7 +104,7 @@ struct Run {
 }
 
 impl Run {
-    fn new(plan: Plan, record: Shared, links: Arc<Links>) -> Self {
+    fn new(plan: Plan, record: RecordHandle, links: Arc<Links>) -> Self {
         let cluster = Cluster::format(plan.size, record.clone(), Arc::clone(&links));
         record.borrow_mut().watch(TOPIC, plan.partitions);
         Self { plan, record, links, cluster, signals: Rc::default(), names: Vec::new() }

@@ -10,7 +10,7 @@ mod network;
 use super::clients::{Signals, VoterChange};
 use super::links::Links;
 use super::nodes::{Cluster, Kind, Node};
-use super::record::Shared;
+use super::record::RecordHandle;
 use crate::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -120,7 +120,7 @@ pub struct Nemesis {
     latency: Duration,
     cluster: Rc<Cluster>,
     signals: Rc<Signals>,
-    record: Shared,
+    record: RecordHandle,
     links: Arc<Links>,
     hosts: Vec<String>,
     /// Cache of looked-up addresses.
@@ -136,7 +136,7 @@ impl Nemesis {
         seed: u64,
         power: bool,
         latency: Duration,
-        (cluster, signals, record, links): (Rc<Cluster>, Rc<Signals>, Shared, Arc<Links>),
+        (cluster, signals, record, links): (Rc<Cluster>, Rc<Signals>, RecordHandle, Arc<Links>),
         clients: &[String],
     ) -> Self {
         let mut random = Random::new(seed ^ 0xBAD);

@@ -3,7 +3,7 @@
 //! The disk of a node is cut off before its tasks are dropped, so that a dying node writes nothing.
 
 use super::links::Links;
-use super::record::{Law, Shared};
+use super::record::{Law, RecordHandle};
 use broker::fatal;
 use controller::quorum::{Halt, Lead, Quorum, VoterId, VoterNode, VoterSpec};
 use futures_util::FutureExt;
@@ -80,7 +80,7 @@ pub struct Cluster {
     first: Vec<VoterSpec>,
     rtt_ms: u64,
     shards: usize,
-    record: Shared,
+    record: RecordHandle,
     links: Arc<Links>,
 }
 
@@ -111,7 +111,7 @@ fn locality(id: u32) -> Locality {
 
 impl Cluster {
     /// Formats all disks.
-    pub fn format(size: Size, record: Shared, links: Arc<Links>) -> Rc<Self> {
+    pub fn format(size: Size, record: RecordHandle, links: Arc<Links>) -> Rc<Self> {
         let controllers = (1..=size.voters + size.spares).map(|n| node(Kind::Controller, n));
         let nodes: Vec<Rc<Node>> = controllers.chain((1..=size.brokers).map(|n| node(Kind::Broker, n))).collect();
         let voters: Vec<VoterSpec> = nodes.iter().take(size.voters as usize).map(|node| spec(node)).collect();

@@ -20,7 +20,7 @@ fn program() -> Result<PathBuf, String> {
     candidates.find(|path| path.is_file()).ok_or_else(|| format!("no seawall-sim next to {}", here.display()))
 }
 
-/// The arguments with which [`super::main`] prints the report of one seed as a connection of JSON.
+/// The arguments with which [`super::main`] prints the report of one seed as a line of JSON.
 fn words(seed: u64, bug: Option<Bug>) -> Vec<String> {
     let mut words =
         vec!["services".to_owned(), "--seed".to_owned(), seed.to_string(), "--print".to_owned(), "json".to_owned()];

@@ -96,12 +96,12 @@ pub struct Record {
     newest_batch_seen: u64,
 }
 
-/// The record as all parts of a run share it.
-pub type Shared = Rc<RefCell<Record>>;
+/// The [`Record`] of a run, as nodes, clients and the nemesis hold it.
+pub type RecordHandle = Rc<RefCell<Record>>;
 
 impl Record {
     /// `verbose` prints the trace. After the faults each partition must accept a record within `liveness`.
-    pub fn new(verbose: bool, liveness: Duration) -> Shared {
+    pub fn new(verbose: bool, liveness: Duration) -> RecordHandle {
         let tick = Arc::new(AtomicU64::new(0));
         let seen = Arc::clone(&tick);
         let clocks = move || {

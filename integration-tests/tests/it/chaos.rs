@@ -14,7 +14,7 @@ use integration_tests::chaos::observe::Counters;
 use integration_tests::chaos::plan::{Size, plan};
 use integration_tests::chaos::read_back::ReadBack;
 use integration_tests::chaos::replicas::Heads;
-use integration_tests::chaos::workload::{self, Shared, Target};
+use integration_tests::chaos::workload::{self, ClientState, Target};
 use integration_tests::chaos::{read_back, replicas};
 use integration_tests::checker::Findings;
 use integration_tests::checker::event::{Phase, Step};
@@ -114,8 +114,8 @@ fn create_topics(cluster: &TestCluster) {
 
 /// Clients and readers of metrics that run during the faults.
 struct Background {
-    shared: Arc<Shared>,
-    unchecked: Arc<Shared>,
+    shared: Arc<ClientState>,
+    unchecked: Arc<ClientState>,
     watch: Arc<Mutex<Watch>>,
     counters: Arc<Mutex<Counters>>,
     scraping: Arc<AtomicBool>,
@@ -141,12 +141,12 @@ impl Background {
         let _inside = runtime.enter();
         let begin = |run: &str, watched: &[Watched]| {
             let path = cluster.folder().join(format!("{run}.history"));
-            Arc::new(Shared::new(RunHistory::begin(&path, run, seed, history::rules(), watched)))
+            Arc::new(ClientState::new(RunHistory::begin(&path, run, seed, history::rules(), watched)))
         };
         let (shared, unchecked) = (begin("chaos", &CHECKED), begin("unsynced", &UNCHECKED));
         let bootstrap = cluster.bootstrap();
         let mut writers = Vec::new();
-        let mut write = |shared: &Arc<Shared>, topic: &str, partitions: u32, writer: u32| {
+        let mut write = |shared: &Arc<ClientState>, topic: &str, partitions: u32, writer: u32| {
             let target = Target::new(topic, partitions, 64);
             let producer = target.producer(&bootstrap);
             writers.push(runtime.spawn(workload::write(shared.clone(), producer, target, writer)));
