@@ -67,6 +67,28 @@ classes! {
     FaultUnconfirmed = "fault-unconfirmed";
     /// No order of the operations on a topic or register explains all answers.
     NotLinearizable = "not-linearizable";
+    /// A `read_committed` consumer got a record of an aborted transaction.
+    AbortedRead = "aborted-read";
+    /// A `read_committed` consumer got a record of a transaction that its producer had not ended.
+    UncommittedRead = "uncommitted-read";
+    /// A record of a committed transaction is missing at the end.
+    LostTransaction = "lost-transaction";
+    /// Of a transaction with an unknown outcome, some records are visible at the end and some are not.
+    TornTransaction = "torn-transaction";
+    /// A producer committed a transaction after a newer one had taken its transactional id.
+    FencedCommit = "fenced-commit";
+    /// A pipeline has more than one output for an input record.
+    DuplicateEffect = "duplicate-effect";
+    /// A pipeline has no output for an input record.
+    LostEffect = "lost-effect";
+    /// A group's committed offset moved back, and no later commit explains that.
+    LostOffsetCommit = "lost-offset-commit";
+    /// A group has a committed offset that no member had committed.
+    PhantomOffset = "phantom-offset";
+    /// A member began to read a partition somewhere else than at the group's committed offset.
+    WrongStart = "wrong-start";
+    /// No member of a group got a record.
+    GroupSkip = "group-skip";
     /// The history contradicts itself. That is a mistake of the test.
     Malformed = "malformed";
 }
@@ -115,6 +137,42 @@ pub struct Counts {
     pub recent: u64,
     /// Faults that took effect, by kind.
     pub faults: BTreeMap<String, u64>,
+    /// What was checked of transactions and groups.
+    pub applications: ApplicationCounts,
+}
+
+/// What was checked of transactions and groups. Transactions without records are not counted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct ApplicationCounts {
+    /// Transactions whose commit was acknowledged.
+    pub committed: u64,
+    /// Transactions that were aborted, or whose producer died before it ended them.
+    pub aborted: u64,
+    /// Transactions whose commit has an unknown outcome.
+    pub in_doubt: u64,
+    /// Transactions that a producer tried to commit after it had been replaced.
+    pub fenced: u64,
+    /// Input records of pipelines that have exactly one output.
+    pub copied: u64,
+    /// Acknowledged commits of a partition's offset.
+    pub offset_commits: u64,
+    /// How often a member began to read a partition.
+    pub takeovers: u64,
+}
+
+impl ApplicationCounts {
+    /// Each count with the name that reports give it.
+    pub fn named(self) -> [(&'static str, u64); 7] {
+        [
+            ("committed transactions", self.committed),
+            ("aborted transactions", self.aborted),
+            ("transactions in doubt", self.in_doubt),
+            ("fenced commits", self.fenced),
+            ("copied records", self.copied),
+            ("offset commits", self.offset_commits),
+            ("takeovers", self.takeovers),
+        ]
+    }
 }
 
 /// The result.

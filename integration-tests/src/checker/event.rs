@@ -1,6 +1,6 @@
 //! The events of a history: what clients, nodes and faults did.
 //!
-//! New kinds of operations are added at the end of [`Op`] and [`Answer`], so that old files can be read; any other
+//! New variants are added at the end of [`Body`], [`Op`] and [`Answer`], so that old files can be read; any other
 //! change needs a new [`super::file::MAGIC`]. `seq` is the order in real time. A value is sent only once. A topic that
 //! is created again gets new keys.
 
@@ -148,6 +148,16 @@ pub enum Body {
         /// Who.
         node: u32,
     },
+    /// A consumer group has to read all of a partition, which has no transactions and loses no records to retention.
+    Subscribed {
+        /// The group's name.
+        group: String,
+        /// The partition.
+        key: KeyId,
+        /// Whether the group is a pipeline: its members write one record for each that they read, and commit their
+        /// offsets in the same transaction. At most one pipeline reads a partition.
+        pipeline: bool,
+    },
 }
 
 /// A request.
@@ -202,6 +212,64 @@ pub enum Op {
         /// Its name.
         register: String,
     },
+    /// Begins a transaction. The first success of a client fences all earlier clients with the same transactional id.
+    Begin {
+        /// The transactional id.
+        id: String,
+    },
+    /// Adds a record to a transaction. Success means that the producer has accepted the record, not that it is stored.
+    Write {
+        /// `seq` of the transaction's [`Op::Begin`].
+        transaction: u64,
+        /// The partition. Only transactions write to it.
+        key: KeyId,
+        /// The record's value.
+        value: Value,
+        /// In a pipeline: partition and offset of the record from which this one was made.
+        input: Option<(KeyId, u64)>,
+    },
+    /// Ends a transaction. A commit that certainly fails leaves it aborted.
+    End {
+        /// `seq` of the transaction's [`Op::Begin`].
+        transaction: u64,
+        /// False to abort it.
+        commit: bool,
+    },
+    /// Takes the next records from a `read_committed` consumer, which began at the start of each partition.
+    ReadCommitted,
+    /// Reads a whole partition with `read_committed`, waiting until all transactions in it have ended.
+    ReadCommittedToEnd {
+        /// The partition.
+        key: KeyId,
+    },
+    /// Takes the next records as a member of a group.
+    Consume {
+        /// The group's name.
+        group: String,
+    },
+    /// Commits offsets as a member of a group.
+    CommitOffsets {
+        /// The group's name.
+        group: String,
+        /// For each partition, the offset of the next record to read.
+        offsets: Vec<(KeyId, u64)>,
+    },
+    /// Asks for all committed offsets of a group.
+    FetchOffsets {
+        /// The group's name.
+        group: String,
+    },
+}
+
+/// A record that a consumer returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivered {
+    /// Its partition.
+    pub key: KeyId,
+    /// Its offset there.
+    pub offset: u64,
+    /// The value that it holds.
+    pub value: Value,
 }
 
 /// A request about a topic.
@@ -256,6 +324,17 @@ pub enum Answer {
     Exists(bool),
     /// To a read of a register.
     Holds(Value),
+    /// To a read with a consumer: the records in the order in which it returned them.
+    Records(Vec<Delivered>),
+    /// To a commit of offsets.
+    Committed {
+        /// The partitions that the member still owned afterwards. For the others the outcome is unknown.
+        keys: Vec<KeyId>,
+        /// The client may have sent the request more than once, so a delayed copy may still take effect.
+        maybe_retried: bool,
+    },
+    /// To a request for committed offsets. A partition for which nothing is committed has offset 0.
+    Offsets(Vec<(KeyId, u64)>),
 }
 
 /// Who answered.
@@ -337,12 +416,15 @@ impl History {
 }
 
 impl Op {
-    /// The partition that it concerns.
+    /// The partition that it concerns. None for operations of transactions and groups, which span partitions.
     pub fn key(&self) -> Option<KeyId> {
         match self {
             Op::Send { key, .. } | Op::Poll { key, .. } | Op::ListOffset { key, .. } => Some(*key),
             Op::DeleteRecords { key, .. } => Some(*key),
             Op::Admin { .. } | Op::Put { .. } | Op::Get { .. } => None,
+            Op::Begin { .. } | Op::Write { .. } | Op::End { .. } => None,
+            Op::ReadCommitted | Op::ReadCommittedToEnd { .. } => None,
+            Op::Consume { .. } | Op::CommitOffsets { .. } | Op::FetchOffsets { .. } => None,
         }
     }
 }

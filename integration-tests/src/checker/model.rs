@@ -1,6 +1,8 @@
 //! Makes valid histories of a simulated cluster. Clients overlap, answers get lost, leaders change, records are
 //! deleted, and an election may be allowed to lose records.
 
+pub mod applications;
+
 use super::event::{
     Answer, Body, Change, Event, Fault, Header, History, Node, Op, Phase, Process, Rules, Source, Step,
 };
@@ -269,7 +271,7 @@ impl Model<'_> {
             }
             Op::Admin { topic, change } => self.administer(topic, *change, luck),
             // The check of registers has tests of its own.
-            Op::Put { .. } | Op::Get { .. } => Ended::Fail(REFUSED),
+            other => unreachable!("the clients of this model never choose {other:?}"),
         }
     }
 

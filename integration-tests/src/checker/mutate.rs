@@ -1,5 +1,7 @@
 //! Breaks a valid history so that the checker must find an anomaly of a given kind. It may find others as well.
 
+mod applications;
+
 use super::anomaly::Class;
 use super::event::{Answer, Body, History, KeyId, Op, Phase, Process, Step};
 use super::model::REFUSED;
@@ -30,6 +32,16 @@ pub fn break_history(history: &History, class: Class, random: &mut Random) -> Op
         Class::NotLive => changed.stay_away(),
         Class::FaultUnconfirmed => changed.unconfirm(),
         Class::NotLinearizable => changed.lie_about_a_topic(),
+        Class::AbortedRead => changed.abort_a_visible_transaction(),
+        Class::UncommittedRead => changed.leave_a_visible_transaction_open(),
+        Class::LostTransaction => changed.hide_a_committed_record(),
+        Class::TornTransaction => changed.tear_a_transaction(),
+        Class::FencedCommit => changed.accept_a_fenced_commit(),
+        Class::DuplicateEffect | Class::LostEffect => changed.copy_the_wrong_input(),
+        Class::LostOffsetCommit => changed.change_the_final_offset(0),
+        Class::PhantomOffset => changed.change_the_final_offset(u64::MAX),
+        Class::WrongStart => changed.start_beyond_the_log(),
+        Class::GroupSkip => changed.withhold_a_record(),
         Class::Malformed => changed.contradict(),
     }?;
     Some(changed.history)

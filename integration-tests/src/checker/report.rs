@@ -1,7 +1,7 @@
 //! Prints the results of a history as text or JSON. For each kind of anomaly it shows the one with the fewest events.
 
-use super::anomaly::{Anomaly, Class, Findings, Verdict};
-use super::event::{Body, Event, History, KeyId};
+use super::anomaly::{Anomaly, ApplicationCounts, Class, Findings, Verdict};
+use super::event::{Answer, Body, Event, History, KeyId};
 use super::passes::offsets;
 use super::shrink::shortest;
 use super::view::View;
@@ -28,6 +28,10 @@ pub fn text(history: &History, findings: &Findings) -> String {
         "{} of unknown outcome ({} of them there), {} certainly failed, {} duplicates, {} records read, {} recent answers",
         counts.unknown, counts.unacknowledged, counts.failed, counts.duplicates, counts.read, counts.recent
     );
+    if counts.applications != ApplicationCounts::default() {
+        let named = counts.applications.named().map(|(what, count)| format!("{count} {what}"));
+        let _ = writeln!(out, "{}", named.join(", "));
+    }
     for (class, times) in &counts.faults {
         let _ = writeln!(out, "fault {class}: {times}");
     }
@@ -91,11 +95,16 @@ fn name(history: &History, key: KeyId) -> String {
 
 fn line(event: &Event) -> String {
     let mut text = format!("{:?}", event.body);
-    if let Body::Ok { answer: super::event::Answer::Polled { records, .. }, .. } = &event.body
+    if let Body::Ok { answer: Answer::Polled { records, .. }, .. } = &event.body
         && records.len() > RECORDS_SHOWN
     {
         let (first, last) = (records[0], records[records.len() - 1]);
         text = format!("polled {} records, {first:?} to {last:?}", records.len());
+    }
+    if let Body::Ok { answer: Answer::Records(records), .. } = &event.body
+        && records.len() > RECORDS_SHOWN
+    {
+        text = format!("consumed {} records, {:?} to {:?}", records.len(), records[0], records[records.len() - 1]);
     }
     let ms = event.mono_ns / 1_000_000;
     format!("#{} {ms} ms client {}.{}: {text}", event.seq, event.process, event.incarnation)

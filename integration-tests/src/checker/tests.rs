@@ -1,6 +1,8 @@
 //! Tests of the checker: hand-made histories for every kind of anomaly, valid histories and broken ones, and a simple
 //! version of the checks for comparison.
 
+mod applications;
+
 use super::anomaly::{Class, Findings, Verdict};
 use super::event::*;
 use super::model::{self, Shape};
@@ -487,6 +489,15 @@ fn shape(random: &mut Random) -> Shape {
     }
 }
 
+/// A valid history with the operations that an anomaly of this class is about.
+fn valid_for(class: Class, seed: u64, shape: Shape) -> History {
+    if (Class::AbortedRead..=Class::GroupSkip).contains(&class) {
+        model::applications::valid(seed, shape.operations)
+    } else {
+        model::valid(seed, shape)
+    }
+}
+
 /// How many histories of each sort. A build without optimisation takes seconds for them.
 const HISTORIES: u64 = 5_000;
 
@@ -511,7 +522,7 @@ fn broken_histories_are_flagged_with_the_right_class() {
         let mut shape = shape(&mut random);
         let class = Class::ALL[usize::try_from(seed).unwrap_or(0) % Class::ALL.len()];
         shape.duplicates &= class != Class::Duplicate;
-        let history = model::valid(seed, shape);
+        let history = valid_for(class, seed, shape);
         if let Some(changed) = mutate::break_history(&history, class, &mut random) {
             let findings = judge(&changed);
             assert!(findings.has(class), "seed {seed}: {} is not among {:?}", class.name(), findings.by_class());
@@ -573,7 +584,7 @@ fn shrinking_keeps_the_anomaly() {
         let mut random = Random::new(seed);
         let shape =
             Shape { operations: 80, keys: 2, clients: 4, admin_every: 10, duplicates: false, permitted_loss: false };
-        let history = model::valid(seed + 100, shape);
+        let history = valid_for(*class, seed + 100, shape);
         let Some(changed) = mutate::break_history(&history, *class, &mut random) else { continue };
         let findings = judge(&changed);
         let anomaly = shrink::shortest(&findings, Some(*class)).expect("flagged above");
@@ -588,7 +599,7 @@ fn shrinking_keeps_the_anomaly() {
         );
         shrunk += 1;
     }
-    assert!(shrunk >= 15, "only {shrunk} classes were shrunk");
+    assert!(shrunk >= 24, "only {shrunk} classes were shrunk");
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Sorts a history by partition, topic and register, and pairs requests with their answers.
+//! Sorts a history by partition, topic, register and group, and pairs requests with their answers.
 
 use super::anomaly::{Class, Findings};
-use super::event::{Answer, Body, Event, History, KeyId, Op, Phase, Source};
+use super::event::{Answer, Body, Delivered, Event, History, KeyId, Op, Phase, Source};
 use std::collections::BTreeMap;
 
 /// A request and how it ended.
@@ -84,6 +84,19 @@ pub struct KeyView<'a> {
     pub led: Vec<(u32, u32, u64)>,
 }
 
+/// A partition that a group has to read.
+#[derive(Debug, Clone, Copy)]
+pub struct Subscription<'a> {
+    /// The number of the event that says so.
+    pub seq: u64,
+    /// The group's name.
+    pub group: &'a str,
+    /// The partition.
+    pub key: KeyId,
+    /// Whether the group is a pipeline.
+    pub pipeline: bool,
+}
+
 /// A sorted history.
 #[derive(Debug)]
 pub struct View<'a> {
@@ -95,6 +108,12 @@ pub struct View<'a> {
     pub admin: BTreeMap<&'a str, Vec<Done<'a>>>,
     /// Requests for registers, by name.
     pub registers: BTreeMap<&'a str, Vec<Done<'a>>>,
+    /// Requests of transactional producers and of `read_committed` consumers, in order.
+    pub transactional: Vec<Done<'a>>,
+    /// Requests of groups in order, by the group's name.
+    pub groups: BTreeMap<&'a str, Vec<Done<'a>>>,
+    /// What the groups have to read.
+    pub subscriptions: Vec<Subscription<'a>>,
     /// The phases.
     pub phases: Vec<(&'a Event, Phase)>,
 }
@@ -102,8 +121,16 @@ pub struct View<'a> {
 impl<'a> View<'a> {
     /// Sorts a history. Contradictions in it become anomalies.
     pub fn of(history: &'a History, findings: &mut Findings) -> Self {
-        let (keys, admin, registers) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let mut view = View { history, keys, admin, registers, phases: Vec::new() };
+        let mut view = View {
+            history,
+            keys: BTreeMap::new(),
+            admin: BTreeMap::new(),
+            registers: BTreeMap::new(),
+            transactional: Vec::new(),
+            groups: BTreeMap::new(),
+            subscriptions: Vec::new(),
+            phases: Vec::new(),
+        };
         let (mut ops, mut places): (Vec<Done<'a>>, Vec<u64>) = (Vec::new(), Vec::new());
         for event in &history.events {
             if let Body::Invoke(op) = &event.body {
@@ -151,17 +178,29 @@ impl<'a> View<'a> {
             Body::Led { key, epoch, node } => {
                 self.keys.entry(*key).or_default().led.push((*epoch, *node, event.seq));
             }
+            Body::Subscribed { group, key, pipeline } => {
+                self.subscriptions.push(Subscription { seq: event.seq, group, key: *key, pipeline: *pipeline });
+            }
             Body::Phase(phase) => self.phases.push((event, *phase)),
             _ => {}
         }
     }
 
     fn sort(&mut self, op: Done<'a>) {
-        if let Op::Admin { topic, .. } = op.op {
-            self.admin.entry(topic).or_default().push(op);
-        }
-        if let Op::Put { register, .. } | Op::Get { register } = op.op {
-            self.registers.entry(register).or_default().push(op);
+        match op.op {
+            Op::Admin { topic, .. } => self.admin.entry(topic).or_default().push(op),
+            Op::Put { register, .. } | Op::Get { register } => self.registers.entry(register).or_default().push(op),
+            Op::Begin { .. }
+            | Op::Write { .. }
+            | Op::End { .. }
+            | Op::ReadCommitted
+            | Op::ReadCommittedToEnd { .. } => {
+                self.transactional.push(op);
+            }
+            Op::Consume { group } | Op::CommitOffsets { group, .. } | Op::FetchOffsets { group } => {
+                self.groups.entry(group).or_default().push(op);
+            }
+            Op::Send { .. } | Op::Poll { .. } | Op::ListOffset { .. } | Op::DeleteRecords { .. } => {}
         }
         let Some(key) = op.op.key() else { return };
         let view = self.keys.entry(key).or_default();
@@ -176,7 +215,7 @@ impl<'a> View<'a> {
                     Some(Answer::Sent { base, source }) => Some((*base, *source)),
                     _ => None,
                 };
-                let failed = matches!(op.end.map(|end| &end.body), Some(Body::Fail { .. }));
+                let failed = op.failed();
                 view.sends.push(Sent { invoke: op.invoke, end: op.end, values, acks: *acks, ok, failed });
             }
             Op::Poll { from, .. } => {
@@ -207,6 +246,24 @@ impl<'a> Done<'a> {
         }
     }
 
+    /// Whether the request certainly had no effect.
+    pub fn failed(&self) -> bool {
+        matches!(self.end.map(|end| &end.body), Some(Body::Fail { .. }))
+    }
+
+    /// The number of the event that ended the request, or of the request itself if nothing did.
+    pub fn last_seq(&self) -> u64 {
+        self.end.unwrap_or(self.invoke).seq
+    }
+
+    /// The records that a consumer returned. Empty for other requests.
+    pub fn delivered(&self) -> &'a [Delivered] {
+        match self.answer() {
+            Some(Answer::Records(records)) => records,
+            _ => &[],
+        }
+    }
+
     /// Who answered.
     fn source(&self) -> Option<Source> {
         match self.answer()? {
@@ -228,5 +285,9 @@ fn fits(op: &Op, answer: &Answer) -> bool {
             | (Op::Admin { change: Change::Describe, .. }, Answer::Exists(_))
             | (Op::Admin { change: Change::Create | Change::Delete, .. } | Op::Put { .. }, Answer::Done)
             | (Op::Get { .. }, Answer::Holds(_))
+            | (Op::Begin { .. } | Op::Write { .. } | Op::End { .. }, Answer::Done)
+            | (Op::ReadCommitted | Op::ReadCommittedToEnd { .. } | Op::Consume { .. }, Answer::Records(_))
+            | (Op::CommitOffsets { .. }, Answer::Committed { .. })
+            | (Op::FetchOffsets { .. }, Answer::Offsets(_))
     )
 }

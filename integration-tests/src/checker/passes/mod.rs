@@ -2,14 +2,19 @@
 //!
 //! [`offsets`]: one value for each offset. [`kept`]: nothing is missing at the end. [`polls`]: readers. [`marks`]: high
 //! watermark and first offset. [`run`]: leaders, recovery and faults. [`admin`]: topics. [`registers`]: registers.
+//! [`transactions`]: what `read_committed` consumers see. [`groups`]: committed offsets. [`inputs`]: groups and
+//! pipelines handle every record.
 
 pub mod admin;
+pub mod groups;
+pub mod inputs;
 pub mod kept;
 pub mod marks;
 pub mod offsets;
 pub mod polls;
 pub mod registers;
 pub mod run;
+pub mod transactions;
 
 use super::anomaly::{Counts, Findings};
 use super::event::History;
@@ -42,6 +47,16 @@ pub fn judge(history: &History) -> Findings {
     }
     for (name, operations) in &view.registers {
         registers::linearizable(name, operations, &mut findings);
+    }
+    let transactions = transactions::Transactions::of(&view);
+    transactions.check(&mut findings);
+    for subscription in &view.subscriptions {
+        if subscription.pipeline {
+            inputs::copied_once(&view, subscription, &transactions, &mut findings);
+        } else {
+            groups::committed_offsets(&view, subscription, &mut findings);
+            inputs::none_skipped(&view, subscription, &mut findings);
+        }
     }
     run::liveness(&view, &mut findings);
     run::faults(history, &mut findings);
