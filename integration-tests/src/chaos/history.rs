@@ -9,6 +9,7 @@ use protocol::error::{ApiError, Effect, ErrorCode};
 use protocol::rpc::pb::data::v1::DataState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Code for a record that the client library never sent, or that was refused at every attempt.
@@ -29,7 +30,7 @@ pub struct Watched {
 #[derive(Debug)]
 pub struct RunHistory {
     /// Where events go.
-    pub recorder: Recorder,
+    pub recorder: Arc<Recorder>,
     path: PathBuf,
     keys: BTreeMap<Partition, KeyId>,
     faults: AtomicU32,
@@ -61,7 +62,7 @@ impl RunHistory {
                 keys.insert((topic.topic.to_owned(), partition), key);
             }
         }
-        Self { recorder, path: path.to_path_buf(), keys, faults: AtomicU32::new(0) }
+        Self { recorder: Arc::new(recorder), path: path.to_path_buf(), keys, faults: AtomicU32::new(0) }
     }
 
     /// The partition's key in the history.

@@ -7,6 +7,7 @@ use super::links::Links;
 use super::machine::{now, simulated_pause};
 use super::nodes::{Cluster, Kind, spec};
 use super::record::RecordHandle;
+use crate::chaos::applications::Applications;
 use crate::chaos::history::{NOT_WRITTEN, code_of};
 use crate::chaos::stamp::Stamp;
 use crate::checker::event::{Answer, Op, Process, Source};
@@ -66,6 +67,8 @@ pub struct Client {
     pub number: u32,
     /// Signals from and to the run.
     pub signals: Rc<Signals>,
+    /// The applications that use groups and transactions.
+    pub applications: Arc<Applications>,
     /// Partitions of the topic.
     pub partitions: u32,
     /// Seed of its random choices.
@@ -133,6 +136,7 @@ impl Client {
             }
             self.note(&format!("topic {} exists", topic.name));
         }
+        self.applications.prepare().await;
         self.signals.ready.set(true);
     }
 
@@ -214,6 +218,15 @@ impl Client {
     /// Waits until the other clients have stopped.
     pub async fn wait_for_the_others(&self, count: usize) {
         while self.signals.stopped.get() < count {
+            simulated_pause(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Lets the groups catch up with the writers, which have stopped, and then stops the applications.
+    pub async fn stop_applications(&self, have_stopped: &Cell<bool>) {
+        self.applications.catch_up().await;
+        self.applications.stop();
+        while !have_stopped.get() {
             simulated_pause(Duration::from_millis(50)).await;
         }
     }

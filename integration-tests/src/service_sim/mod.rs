@@ -2,6 +2,9 @@
 //! network, clock and disk, with faults chosen by a seed. It tests what the core simulation leaves out: encodings,
 //! streams, deadlines, queues, Raft and its disk.
 //!
+//! Every run has plain producers and consumers and clients of the metadata. The seed also decides, for each application
+//! of [`crate::chaos::applications`] independently, whether it runs: a group, transactional producers, a pipeline.
+//!
 //! A run uses one thread and takes time, random numbers and network from `machine`, so the same seed gives the same run.
 
 mod cli;
@@ -16,12 +19,14 @@ mod panics;
 mod process;
 pub mod record;
 mod report;
+mod workers;
 
 pub use cli::main;
 pub use process::run_in_own_process;
 pub use record::{Law, Violation};
 pub use report::Report;
 
+use crate::chaos::applications::{Feature, Setup};
 use crate::checker::event::Phase;
 use crate::random::Random;
 use clients::{Client, Signals, TOPIC};
@@ -29,12 +34,13 @@ use laws::Watch;
 use links::Links;
 use machine::Simulated;
 use nemesis::Nemesis;
-use nodes::{Cluster, Size};
+use nodes::{Cluster, Kind, Size};
 use record::{Record, RecordHandle};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use turmoil::Sim;
+use workers::Workers;
 
 /// Within this time after the last fault everything must work and have been read back.
 const RECOVERY_MAX: Duration = Duration::from_secs(90);
@@ -44,9 +50,11 @@ const EFFECT_MAX: Duration = Duration::from_secs(15);
 const CHECK_EVERY_MS: u32 = 20;
 /// Clients that read metadata.
 const ASKERS: u32 = 2;
+/// The chance of each application that uses groups or transactions to be part of a run, in percent.
+const FEATURE_PERCENT: u64 = 40;
 
 /// What happens in the run of a seed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// The seed.
     pub seed: u64,
@@ -58,6 +66,7 @@ pub struct Plan {
     disk: Duration,
     power: bool,
     faults_for: Duration,
+    features: Vec<Feature>,
 }
 
 impl Plan {
@@ -82,6 +91,7 @@ impl Plan {
             disk: Duration::from_millis(random.between(0, 8)),
             power: random.chance(60),
             faults_for: Duration::from_secs(random.between(12, 25)),
+            features: Feature::draw(seed, FEATURE_PERCENT),
         }
     }
 }
@@ -101,13 +111,23 @@ struct Run {
     cluster: Rc<Cluster>,
     signals: Rc<Signals>,
     names: Vec<String>,
+    workers: Workers,
 }
 
 impl Run {
     fn new(plan: Plan, record: RecordHandle, links: Arc<Links>) -> Self {
         let cluster = Cluster::format(plan.size, record.clone(), Arc::clone(&links));
         record.borrow_mut().watch(TOPIC, plan.partitions);
-        Self { plan, record, links, cluster, signals: Rc::default(), names: Vec::new() }
+        let workers = Workers::new(|log| Setup {
+            features: plan.features.clone(),
+            seed: plan.seed,
+            bootstrap: cluster.bootstrap(Kind::Broker),
+            recorder: Arc::clone(&record.borrow().recorder),
+            input: TOPIC,
+            input_keys: (0..plan.partitions).map(|partition| record.borrow().key(TOPIC, partition)).collect(),
+            log,
+        });
+        Self { plan, record, links, cluster, signals: Rc::default(), names: Vec::new(), workers }
     }
 
     fn client(&self, host: &str, number: u32) -> Client {
@@ -118,6 +138,7 @@ impl Run {
             host: host.to_owned(),
             number,
             signals: self.signals.clone(),
+            applications: Arc::clone(&self.workers.applications),
             partitions: self.plan.partitions,
             seed: self.plan.seed.wrapping_mul(31).wrapping_add(u64::from(number)),
         }
@@ -162,10 +183,9 @@ impl Run {
     fn go(mut self) -> Report {
         let mut sim = machine::simulation(self.plan.seed, self.plan.latency);
         let clients = self.populate(&mut sim);
+        self.names.extend(self.workers.add_hosts(&mut sim, &self.links));
         let mut nemesis = Nemesis::new(
-            self.plan.seed,
-            self.plan.power,
-            self.plan.latency,
+            &self.plan,
             (self.cluster.clone(), self.signals.clone(), self.record.clone(), Arc::clone(&self.links)),
             &self.names,
         );
@@ -185,6 +205,7 @@ impl Run {
             let at = sim.elapsed();
             nemesis.end_all(at, &mut sim);
             self.record.borrow_mut().phase(Phase::Healed);
+            self.workers.applications.faults_ended();
             self.finish(&mut sim, &mut watch, clients);
         }
         let at = sim.elapsed();
@@ -202,8 +223,14 @@ impl Run {
 
     /// One tick, and a check of the laws if it is due. False ends the run.
     fn step(&self, sim: &mut Sim<'_>, watch: &mut Watch) -> bool {
-        let stepped = panics::caught(|| sim.step().map_err(|error| error.to_string()));
+        let stepped = panics::caught(|| {
+            if self.signals.ready.get() {
+                self.workers.supervise(sim);
+            }
+            sim.step().map_err(|error| error.to_string())
+        });
         let at = sim.elapsed();
+        self.workers.report(at, &self.record);
         let violation = match stepped {
             Ok(Ok(_)) => None,
             Ok(Err(why)) => Some((Law::EveryoneStarts, why)),
@@ -222,23 +249,27 @@ impl Run {
         record.violations.is_empty()
     }
 
-    /// After the faults: every partition accepts a record, clients stop, replicas catch up, all records are read back.
+    /// After the faults: every partition accepts a record and every application commits, clients stop, replicas and
+    /// groups catch up, and all records are read back.
     fn finish(&self, sim: &mut Sim<'_>, watch: &mut Watch, clients: usize) {
         let healed = sim.elapsed();
         let late = |sim: &Sim<'_>| sim.elapsed() > healed + RECOVERY_MAX;
         let calm = healed + Duration::from_secs(3);
-        let busy = |sim: &Sim<'_>| sim.elapsed() < calm || !self.record.borrow().all_accepted();
+        let stalled = || self.workers.applications.stalled();
+        let busy =
+            |sim: &Sim<'_>| sim.elapsed() < calm || !self.record.borrow().all_accepted() || !stalled().is_empty();
         while busy(sim) && !late(sim) {
             if !self.step(sim, watch) {
                 return;
             }
         }
         self.signals.stop.set(true);
-        let last = self.client("last", 1_000);
+        let (last, have_stopped) = (self.client("last", 1_000), Rc::clone(&self.workers.have_stopped));
         sim.client("last", async move {
             last.enter_host();
             last.wait_until_whole().await;
             last.wait_for_the_others(clients).await;
+            last.stop_applications(&have_stopped).await;
             last.read_back().await;
             Ok(())
         });
@@ -251,9 +282,11 @@ impl Run {
         if !done() {
             let what = format!(
                 "{RECOVERY_MAX:?} after the last fault {} of {clients} clients have stopped, every partition accepted a \
-                 record: {}, read back: {}",
+                 record: {}, applications without progress: {:?}, groups have caught up: {}, read back: {}",
                 self.signals.stopped.get(),
                 self.record.borrow().all_accepted(),
+                stalled(),
+                self.workers.applications.is_stopping(),
                 self.signals.read.get()
             );
             self.record.borrow_mut().violated(Law::WorksAgain, sim.elapsed(), what);

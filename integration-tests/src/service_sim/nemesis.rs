@@ -7,6 +7,7 @@
 mod disks;
 mod network;
 
+use super::Plan;
 use super::clients::{Signals, VoterChange};
 use super::links::Links;
 use super::nodes::{Cluster, Kind, Node};
@@ -34,7 +35,12 @@ enum Class {
     ForgetLease,
     /// Only in its scenario.
     LoseDisk,
+    CrashBroker,
+    CutBroker,
 }
+
+/// Runs with groups or transactions have these as well, because the other kinds seldom hit a coordinator.
+const COORDINATOR_CLASSES: [Class; 2] = [Class::CrashBroker, Class::CutBroker];
 
 const CLASSES: [Class; 10] = [
     Class::Crash,
@@ -131,18 +137,20 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// `power`: a crash may lose unsynced data. `latency`: longest latency without faults.
+    /// `clients` are the names of the clients' hosts, which link faults affect as well.
     pub fn new(
-        seed: u64,
-        power: bool,
-        latency: Duration,
+        plan: &Plan,
         (cluster, signals, record, links): (Rc<Cluster>, Rc<Signals>, RecordHandle, Arc<Links>),
         clients: &[String],
     ) -> Self {
+        let Plan { seed, power, latency, .. } = *plan;
         let mut random = Random::new(seed ^ 0xBAD);
         let scenario = Scenario::of(seed);
         let count = usize::try_from(random.between(2, 6)).unwrap_or(2);
-        let drawn = random.shuffled(&CLASSES).into_iter().take(count).collect();
+        let mut drawn: Vec<Class> = random.shuffled(&CLASSES).into_iter().take(count).collect();
+        if !plan.features.is_empty() {
+            drawn.extend(COORDINATOR_CLASSES);
+        }
         let classes = scenario.map_or(drawn, |scenario| vec![scenario.class()]);
         let pause_ms = scenario.map_or(random.between(300, 2_500), |_| SCENARIO_PAUSE_MS);
         let hosts = cluster.nodes.iter().map(|node| node.name.clone()).chain(clients.iter().cloned()).collect();
@@ -238,6 +246,11 @@ impl Nemesis {
                     self.crash(&node, at, sim);
                 }
             }
+            Class::CrashBroker => {
+                let broker = self.any_broker();
+                self.crash(&broker, at, sim);
+            }
+            Class::CutBroker => self.cut_broker(at, sim),
             Class::Stop => {
                 let nodes = self.cluster.nodes.clone();
                 let node = Rc::clone(self.random.one_of(&nodes));
@@ -267,6 +280,11 @@ impl Nemesis {
         }
     }
 
+    fn any_broker(&mut self) -> Rc<Node> {
+        let brokers: Vec<_> = self.cluster.of(Kind::Broker).cloned().collect();
+        Rc::clone(self.random.one_of(&brokers))
+    }
+
     fn crash(&mut self, node: &Rc<Node>, at: Duration, sim: &mut Sim<'_>) {
         if self.down.contains(&node.name) || !sim.is_host_running(node.name.as_str()) {
             return;
@@ -285,7 +303,7 @@ impl Nemesis {
         self.later(at, (50, 6_000), Undo::Start(Rc::clone(node)));
     }
 
-    /// Kill the disk first.
+    /// Crashes the node's host. The caller has cut off the node's disk before, so that the dying tasks write nothing.
     fn take_down(&self, node: &Node, fault: u32, at: Duration, sim: &mut Sim<'_>) {
         node.forget();
         sim.crash(node.name.as_str());

@@ -8,7 +8,7 @@ use crate::chaos::stamp::Partition;
 use crate::checker::anomaly::Class;
 use crate::checker::event::{Answer, Body, Fault, KeyId, Op, Phase, Process, Rules, Step};
 use crate::checker::recorder::Recorder;
-use crate::checker::{Header, judge, report};
+use crate::checker::{Header, file, judge, report};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +36,8 @@ pub enum Law {
     AnswersAreNotOld,
     /// A consumer can always read on from where it was.
     ReadsStayReadable,
+    /// No client of a group or of transactions gets an error that a retry cannot overcome, other than being fenced.
+    ApplicationsKeepWorking,
     /// No node halts: disks do not fail in this simulation.
     NobodyHalts,
     /// Every node starts.
@@ -79,7 +81,8 @@ pub struct Record {
     pub violations: Vec<Violation>,
     /// How often countable things happened.
     pub counts: BTreeMap<&'static str, u64>,
-    recorder: Recorder,
+    /// The history of the clients.
+    pub recorder: Arc<Recorder>,
     /// Simulated time of the last tick, ns. The recorder's clocks show it outside of hosts.
     tick: Arc<AtomicU64>,
     rules: Rules,
@@ -112,7 +115,7 @@ impl Record {
         Rc::new(RefCell::new(Self {
             violations: Vec::new(),
             counts: BTreeMap::new(),
-            recorder: Recorder::in_memory(clocks),
+            recorder: Arc::new(Recorder::in_memory(clocks)),
             tick,
             rules: Rules { liveness_ns: u64::try_from(liveness.as_nanos()).ok(), ..rules() },
             keys: BTreeMap::new(),
@@ -272,7 +275,10 @@ impl Record {
     pub fn judge(&mut self, seed: u64, at: Duration) -> Vec<String> {
         let history =
             self.recorder.history(Header { run: "service simulation".into(), seed, rules: self.rules.clone() });
+        // The trace lacks most requests of the applications, and its hash should cover them.
+        self.note(at, &format!("the history has the checksum {:08x}", crc32c::crc32c(&file::encode(&history))));
         let findings = judge(&history);
+        self.counts.extend(findings.counts.applications.named().into_iter().filter(|(_, count)| *count > 0));
         let mut inconclusive = findings.doubts.clone();
         for anomaly in &findings.anomalies {
             let what = format!("{}: {}", anomaly.class.name(), anomaly.what);

@@ -1,6 +1,7 @@
 //! What one run was like, and statistics of many.
 
 use super::record::Violation;
+use crate::checker::anomaly::ApplicationCounts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +14,9 @@ const MUST_HAPPEN: [&str; 6] =
 
 /// In at least so many of [`MANY_SEEDS`] the voters must change.
 const SEEDS_WITH_VOTER_CHANGE: usize = 10;
+
+/// Each thing that the checker counts of groups and transactions must happen in at least so many of [`MANY_SEEDS`].
+const SEEDS_WITH_APPLICATION_EVENT: u64 = 2;
 
 /// From so many seeds on the statistics must reach the minimums below.
 const MANY_SEEDS: usize = 50;
@@ -118,6 +122,10 @@ pub(super) fn distribution(reports: &BTreeMap<u64, Report>, took: &BTreeMap<u64,
     for what in ["leader terms", "partition leaders", "voter changes"] {
         line(what, of(&|r| r.count(what)));
     }
+    for (what, _) in ApplicationCounts::default().named() {
+        let counts: Vec<u64> = reports.values().map(|r| r.count(what)).filter(|count| *count > 0).collect();
+        line(what, format!("in {} seeds: {}", counts.len(), spread(counts)));
+    }
     line("faults that took effect", of(&Report::effective_faults));
     line("dials of a host in a s", of(&|r| r.most_dials));
     let mut classes: BTreeMap<&String, (u64, u64)> = BTreeMap::new();
@@ -131,7 +139,7 @@ pub(super) fn distribution(reports: &BTreeMap<u64, Report>, took: &BTreeMap<u64,
     text
 }
 
-/// What many seeds must show and these do not. Fewer than [`MANY_SEEDS`] need not show anything.
+/// The minimums that the statistics of these runs miss. They apply only to [`MANY_SEEDS`] runs or more.
 pub(super) fn too_little(reports: &BTreeMap<u64, Report>) -> Vec<String> {
     if reports.len() < MANY_SEEDS {
         return Vec::new();
@@ -152,6 +160,10 @@ pub(super) fn too_little(reports: &BTreeMap<u64, Report>) -> Vec<String> {
     }
     let changed = reports.values().filter(|r| r.count("voter changes") > 0).count();
     wanted.push(("seeds with a change of voters".to_owned(), changed as u64, SEEDS_WITH_VOTER_CHANGE as u64));
+    for (what, _) in ApplicationCounts::default().named() {
+        let seeds = reports.values().filter(|r| r.count(what) > 0).count();
+        wanted.push((format!("seeds with {what}"), seeds as u64, SEEDS_WITH_APPLICATION_EVENT));
+    }
     let short = wanted.into_iter().filter(|(_, found, least)| found < least);
     short.map(|(what, found, least)| format!("{what}: {found}, wanted {least}")).collect()
 }
@@ -161,19 +173,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_in_which_little_happened_is_not_clean_and_few_seeds_are_no_volume() {
+    fn many_seeds_must_reach_the_minimums_and_few_seeds_need_not() {
         let run =
             || Report { counts: MUST_HAPPEN.iter().map(|what| ((*what).to_owned(), 1)).collect(), ..Report::default() };
         let few: BTreeMap<_, _> = (0..MANY_SEEDS as u64 - 1).map(|seed| (seed, run())).collect();
         assert_eq!(too_little(&few), Vec::<String>::new());
         let many: BTreeMap<_, _> = (0..MANY_SEEDS as u64).map(|seed| (seed, run())).collect();
         let short = too_little(&many);
-        assert_eq!(short.len(), MEDIANS.len() + 1 + CLASSES.len() + 1, "{short:?}");
+        let of_applications = ApplicationCounts::default().named().map(|(what, _)| (what.to_owned(), 1));
+        assert_eq!(short.len(), MEDIANS.len() + 1 + CLASSES.len() + 1 + of_applications.len(), "{short:?}");
         let busy = || Report {
             counts: MEDIANS
                 .iter()
                 .map(|(what, least)| ((*what).to_owned(), *least))
                 .chain([("voter changes".to_owned(), 1)])
+                .chain(of_applications.clone())
                 .collect(),
             faults: CLASSES.iter().map(|class| ((*class).to_owned(), 1)).collect(),
             ..Report::default()

@@ -80,6 +80,7 @@ impl Client {
                 simulated_pause(Duration::from_millis(200)).await;
             }
         }
+        self.applications.read_back().await;
         self.signals.read.set(true);
     }
 

@@ -143,6 +143,14 @@ impl Nemesis {
         self.isolate(&side, (300, 6_000), at, sim);
     }
 
+    /// Cuts a broker off from all other nodes. Clients still reach it, and it must not confirm what they commit.
+    pub(super) fn cut_broker(&mut self, at: Duration, sim: &Sim<'_>) {
+        let broker = self.any_broker().name.clone();
+        let nodes = self.cluster.nodes.iter().map(|node| node.name.clone());
+        let others: Vec<String> = nodes.filter(|name| *name != broker).collect();
+        self.cut_between(&[broker], &others, (1_000, 6_000), at, sim);
+    }
+
     fn isolate(&mut self, side: &[String], lasts: (u64, u64), at: Duration, sim: &Sim<'_>) {
         let other: Vec<String> = self.hosts.iter().filter(|host| !side.contains(host)).cloned().collect();
         self.cut_between(side, &other, lasts, at, sim);
