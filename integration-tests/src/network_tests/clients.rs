@@ -2,6 +2,7 @@
 
 use super::nodes::{CHECKED, CUT, TOPICS, bootstrap, controllers};
 use crate::chaos::admins::{self, Configs};
+use crate::chaos::applications::threads::input_target;
 use crate::chaos::metadata::{self, Watch};
 use crate::chaos::readers::{self, Session};
 use crate::chaos::workload::{self, ClientState, Target};
@@ -44,8 +45,8 @@ impl Drop for Results {
     }
 }
 
-/// What the writers write: three with acks=all, one with acks=1, one with acks=0, and one to the topic whose records
-/// get deleted.
+/// What the writers write: three with acks=all, one with acks=1, one with acks=0, one to the topic whose records
+/// get deleted, and one to the input of the group and the pipeline.
 fn targets() -> Vec<Target> {
     let checked = || Target::new(CHECKED.topic, CHECKED.partitions, 16);
     let slow = |ms| Duration::from_millis(ms);
@@ -56,6 +57,7 @@ fn targets() -> Vec<Target> {
         Target { acks: 1, in_flight: 8, pause: slow(2), ..checked() },
         Target { acks: 0, in_flight: 8, pause: slow(5), ..checked() },
         Target { pause: slow(5), ..Target::new(CUT.topic, CUT.partitions, 8) },
+        input_target(),
     ]
 }
 

@@ -4,6 +4,8 @@ use super::Failure;
 use super::clients::Results;
 use super::net::DCS;
 use super::nodes::{CHECKED, CUT, Nodes, TOPICS, bootstrap, controllers};
+use crate::chaos::applications::INPUT;
+use crate::chaos::applications::threads::Running;
 use crate::chaos::history::Watched;
 use crate::chaos::replicas::{self, Heads};
 use crate::chaos::stamp::Partition;
@@ -62,13 +64,17 @@ pub fn judge(
     runtime: &Runtime,
     shared: &ClientState,
     results: &Results,
+    (applications, caught_up): (&Running, Result<(), Failure>),
     back: Result<(), Failure>,
 ) -> Result<(), Failure> {
     shared.history.phase(Phase::FinalReads);
     let mut checks = Checks::default();
     let whole = checks.add("recovers", back).is_some();
     let read = if whole { Some(runtime.block_on(read_all(shared, results))?) } else { None };
-    if !whole {
+    checks.add("applications-recover", caught_up);
+    if whole {
+        checks.add("applications", applications.read_back(runtime));
+    } else {
         for topic in TOPICS {
             checks
                 .add("readable", runtime.block_on(read_back::read_remains(&shared.history, &bootstrap(), topic.topic)));
@@ -104,7 +110,7 @@ fn anomalies(findings: &Findings) -> Failure {
 
 async fn read_all(shared: &ClientState, results: &Results) -> Result<Whole, Failure> {
     let mut topics = vec![];
-    for (topic, heads) in [(CHECKED.topic, Heads::Kept), (CUT.topic, Heads::Removed)] {
+    for (topic, heads) in [(CHECKED.topic, Heads::Kept), (CUT.topic, Heads::Removed), (INPUT.topic, Heads::Kept)] {
         let partitions = read_back::read_topic(&shared.history, &bootstrap(), topic).await;
         let (id, _) = read_back::whole_topic(&bootstrap(), topic).await;
         let id = Uuid::from_slice(&id).map_err(|error| error.to_string())?;
@@ -215,6 +221,7 @@ fn enough(shared: &ClientState, findings: &Findings) -> Result<(), Failure> {
     for (what, count) in [
         ("change of a topic", changes),
         ("deletion of records", heads),
+        ("aborted transaction", findings.counts.applications.aborted),
         ("answer in the healthy window", findings.counts.recent),
     ] {
         if count == 0 {

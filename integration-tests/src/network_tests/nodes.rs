@@ -3,6 +3,7 @@
 
 use super::Failure;
 use super::net::{CLIENTS, DCS, Net, address};
+use crate::chaos::applications::INPUT;
 use crate::chaos::history::Watched;
 use crate::command::sh;
 use crate::wait::{eventually, within_patience};
@@ -32,7 +33,7 @@ pub const CHECKED: Watched = Watched { topic: "checked", partitions: 6, retentio
 pub const CUT: Watched = Watched { topic: "cut", partitions: 2, retention: false };
 
 /// The topics that are judged.
-pub const TOPICS: [Watched; 2] = [CHECKED, CUT];
+pub const TOPICS: [Watched; 3] = [CHECKED, CUT, INPUT];
 
 /// The cluster under test.
 #[derive(Debug)]

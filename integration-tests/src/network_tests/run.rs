@@ -7,9 +7,11 @@ use super::clients::Clients;
 use super::end;
 use super::nemesis::Nemesis;
 use super::net::Net;
-use super::nodes::{CHECKED, CUT, Nodes, TOPICS, all, bootstrap};
+use super::nodes::{Nodes, TOPICS, all, bootstrap};
 use super::plan::Plan;
 use super::wan::WanHandle;
+use crate::chaos::applications::Feature;
+use crate::chaos::applications::threads::Running;
 use crate::chaos::history::{self, RunHistory};
 use crate::chaos::read_back;
 use crate::chaos::workload::ClientState;
@@ -102,7 +104,7 @@ pub fn inner(net: u32, folder: &Path, options: &Options) -> Result<(), Failure> 
     let program = options.planted.map(|bug| with_planted(bug, &options.program.to_string_lossy(), folder));
     let program = program.unwrap_or_else(|| options.program.clone());
     let mut nodes = cluster(net, &program, folder, &settings)?;
-    for topic in [CHECKED, CUT] {
+    for topic in TOPICS {
         nodes.cli(&[
             "topic",
             "create",
@@ -119,10 +121,11 @@ pub fn inner(net: u32, folder: &Path, options: &Options) -> Result<(), Failure> 
     let shared = Arc::new(ClientState::new(history));
     let runtime = runtime()?;
     let clients = Clients::start(&runtime, &shared, nodes.cluster_id(), options.seed);
+    let mut applications = Running::start(&runtime, &shared.history, bootstrap(), &Feature::ALL, options.seed)?;
     let lasted = faults(options, &mut nodes, &mut router, &shared);
     let healed = Nemesis { nodes: &mut nodes, wan: &mut router, history: &shared.history }.heal();
-    // Even after an error the clients' history is judged. But nobody waits for the cluster to recover, so the history
-    // gets no end of the faults from which it would have to.
+    // The clients' history is judged even if causing or ending a fault has failed. In that case it gets no phase
+    // `Healed`, so that the checker does not demand a recovery that nobody has waited for.
     let lasted = lasted.map_err(|why| format!("during the faults: {why}"));
     let back = match (lasted, healed) {
         (Ok(()), Ok(())) => {
@@ -134,13 +137,19 @@ pub fn inner(net: u32, folder: &Path, options: &Options) -> Result<(), Failure> 
             Err(whys.join("; "))
         }
     };
+    let mut caught_up = Ok(());
     if back.is_ok() {
+        caught_up = applications.await_progress();
         shared.history.phase(Phase::HealthyBegins);
         hold_fault(HEALTHY);
         shared.history.phase(Phase::HealthyEnds);
     }
     let results = clients.stop(&runtime);
-    end::judge(&nodes, &runtime, &shared, &results, back)
+    if back.is_ok() {
+        caught_up = caught_up.and_then(|()| applications.catch_up(&runtime));
+    }
+    applications.stop();
+    end::judge(&nodes, &runtime, &shared, &results, (&applications, caught_up), back)
 }
 
 /// Waits until every node is ready and every replica in sync.
