@@ -180,6 +180,16 @@ listed! {
         CompactionCutsSegmentEnds,
         /// A follower that was away keeps records whose tombstones the leader has removed.
         DeletedKeysReturn,
+        /// A recovery of the controllers puts the replicas of all active brokers into the ISR, whatever they hold.
+        AllInSyncAfterRecovery,
+        /// After one failed read, a leader stops sending batches to a follower and does not tell it.
+        FailedReadStarvesFollower,
+        /// A read returns batches that the chain hash has not confirmed, such as those of a misdirected write.
+        UnconfirmedBatchesServed,
+        /// A controller keeps the session of a registration that never committed, and ignores the broker's real one.
+        LostRegistrationRemembered,
+        /// A broker that is not registered yet stays with a metadata feed that has fallen behind.
+        StalledFeedKept,
     }
 }
 
