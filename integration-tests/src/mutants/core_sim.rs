@@ -1,7 +1,8 @@
 //! Bugs in decisions, which the core simulation should notice. Each run is a seed.
 
 use super::{Detector, Seen};
-use crate::sim::{Law, Plan, run};
+use crate::sim::regressions::{Regression, built_in_folder};
+use crate::sim::{Feature, Law, Plan, Selection, run};
 use planted::{Bug, planted};
 
 /// The core simulation.
@@ -67,40 +68,73 @@ const BUGS: &[Bug] = &[
     Bug::OlderValueKept,
     Bug::CompactionCutsSegmentEnds,
     Bug::DeletedKeysReturn,
+    Bug::AllInSyncAfterRecovery,
+    Bug::FailedReadStarvesFollower,
+    Bug::UnconfirmedBatchesServed,
+    Bug::LostRegistrationRemembered,
+    Bug::StalledFeedKept,
 ];
 
-/// The plan of a seed. Some bugs need consumer groups, transactions or compaction, and one needs moves that return,
-/// which are rare by chance.
-fn plan(bug: Bug, seed: u64) -> Plan {
-    let plan = Plan::of(seed);
-    match bug {
-        Bug::MoveEndsInOldEpoch => plan.with_returns(),
+/// Features that make a run slower or its checks weaker. A hunt has them only if its bug needs them.
+const ONLY_IF_NEEDED: [Feature; 5] =
+    [Feature::Groups, Feature::Transactions, Feature::Compaction, Feature::Recoveries, Feature::Hopeless];
+
+/// The feature without which a bug shows rarely or never.
+fn needed_feature(bug: Bug) -> Option<Feature> {
+    Some(match bug {
         Bug::GroupAnswerBeforeCommit
         | Bug::GroupsServedHalfLoaded
         | Bug::PartitionWithTwoOwners
         | Bug::MembersForgottenAtFailover
-        | Bug::SilentMembersStayAfterFailover => plan.with_groups(),
+        | Bug::SilentMembersStayAfterFailover => Feature::Groups,
         Bug::RetriesStoredAgain
         | Bug::MarkersSentOnce
         | Bug::BatchWithoutConfirmation
         | Bug::StableBeforeMarkerCommitted
         | Bug::AbortedRecordsShown
         | Bug::AbortedOffsetsCount
-        | Bug::ReplacedProducerAccepted => plan.with_transactions(),
-        Bug::OlderValueKept | Bug::CompactionCutsSegmentEnds | Bug::DeletedKeysReturn => plan.with_compaction(),
-        _ => plan,
-    }
+        | Bug::ReplacedProducerAccepted => Feature::Transactions,
+        Bug::OlderValueKept | Bug::CompactionCutsSegmentEnds | Bug::DeletedKeysReturn => Feature::Compaction,
+        Bug::MoveEndsBeforeArrival
+        | Bug::MoveEndsBelowRule
+        | Bug::NewcomerCountsAtOnce
+        | Bug::MoveEndsInOldEpoch
+        | Bug::RemovedBeforeMoveEnds => Feature::Moves,
+        Bug::RetentionPastHighWatermark => Feature::DeleteRecords,
+        Bug::AllInSyncAfterRecovery => Feature::Recoveries,
+        Bug::AlterWithoutBrokerEpoch => Feature::LateIsrChanges,
+        Bug::StalePositionAcrossIncarnations | Bug::AckOfFormerSubscription => Feature::StaleAcks,
+        Bug::FlushFromBeforeTruncation => Feature::LateFlushes,
+        Bug::PolicyNotedLate => Feature::WeakenedFlushPolicy,
+        Bug::ImageBackwards => Feature::LaggingControllers,
+        _ => return None,
+    })
 }
 
-fn attempt(bug: Bug, seed: u64) -> Seen {
-    let Err(text) = planted(bug, || run(plan(bug, seed))) else { return Seen::Nothing };
-    // It does not count if the seed fails without the bug as well.
-    if run(plan(bug, seed)).is_err() {
-        return Seen::Nothing;
+/// The plan of a hunt's run, which is counted from 1. A bug with a regression plan is too rare for drawn plans, so its hunt
+/// uses that plan, beginning with the stored seed.
+fn plan(bug: Bug, number: u64) -> Result<Plan, String> {
+    let regressions = Regression::all_in(&built_in_folder())?;
+    if let Some(Regression { plan, .. }) = regressions.iter().find(|regression| regression.bug == bug) {
+        return Ok(plan.with_seed(plan.seed + number - 1));
     }
-    match Law::named_in(&text) {
-        // The product stopped itself: no independent check failed.
-        None | Some(Law::NobodyStops | Law::LogIsLegal) => Seen::Unnamed(text),
+    let selection = Selection { with: needed_feature(bug).into_iter().collect(), without: ONLY_IF_NEEDED.into() };
+    let plan = selection.plan(number);
+    Ok(if bug == Bug::MoveEndsInOldEpoch { plan.with_reversed_moves() } else { plan })
+}
+
+fn attempt(bug: Bug, number: u64) -> Seen {
+    let plan = match plan(bug, number) {
+        Ok(plan) => plan,
+        Err(why) => return Seen::Unnamed(why),
+    };
+    let Err(text) = planted(bug, || run(plan.clone())) else { return Seen::Nothing };
+    // It does not count if the plan fails without the bug as well.
+    if let Err(text) = run(plan) {
+        return Seen::Unnamed(format!("without the bug: {text}"));
+    }
+    match Law::named_in(&text).filter(|law| law.is_independent()) {
         Some(law) => Seen::By(law.name()),
+        None => Seen::Unnamed(text),
     }
 }

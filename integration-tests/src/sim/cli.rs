@@ -1,25 +1,38 @@
 //! The command line of `seawall-sim`.
 //!
-//! Owns: arguments and exit codes (0 clean, 1 a violation, 2 a wrong argument). Never: decides what a run consists of.
+//! It exits with 0 if all is well, 1 if a check failed, and 2 if an argument or a file is wrong.
 
-use super::runner::{Job, Ledger, Report, commit, failure, twice};
-use super::{Kind, run_aloud};
+use super::regressions::{FOLDER, Regression, Verdict};
+use super::runner::{Job, Ledger, Report, Source, combine_features, commit, failure, twice};
+use super::{Feature, Plan, Selection, run_aloud};
 use planted::{Bug, planted};
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// How it is used.
 const USAGE: &str = "usage:
-  seawall-sim --seed N [--planted BUG] [--hopeless|--recovering]    one seed, with everything that happens
-  seawall-sim run --seeds A..B [--jobs J] [--minutes M] [--ledger FILE] [--planted BUG] [--first] [--hopeless|--recovering]
-  seawall-sim twice --seeds A..B                             the same seed must be the same run";
+  seawall-sim --seed N [PLANS] [--planted BUG]     run one seed, and print everything that happens
+  seawall-sim --plan FILE [--planted BUG]          the same for a stored plan
+  seawall-sim plan --seed N [PLANS]                print the plan of a seed, in the format of a plan file
+  seawall-sim run --seeds A..B [PLANS] [--jobs J] [--minutes M] [--ledger FILE] [--planted BUG] [--first]
+  seawall-sim twice --seeds A..B [PLANS]           check that the same seed gives the same run
+  seawall-sim pairs [--without FEATURE]            check that every pair of features works together in some run
+  seawall-sim regressions [--dir DIR]              check that each regression plan still reproduces its bug
+  seawall-sim regressions --renew [--seeds A..B]   the same, and find a new seed for each plan that does not
+PLANS says how a seed becomes a plan. By default the seed draws all of it.
+  --with FEATURE, --without FEATURE                force a feature on or off; may be repeated
+  --hopeless, --recovering                         short for --with hopeless and --with recoveries
+  --plan FILE                                      use this plan, and replace only its seed";
 
-/// Seeds that one line of the ledger tells of.
+/// The number of seeds that one line of the ledger covers.
 const SEEDS_A_LINE: u64 = 1_000;
 
-/// So many seeds must show every rare thing.
+/// A job of at least this many seeds must show every rare event.
 const SEEDS_FOR_SOMETIMES: usize = 1_000;
+
+/// The seeds that `regressions --renew` tries by default.
+const SEEDS_FOR_RENEWAL: Range<u64> = 1..2_001;
 
 #[derive(Debug, Default)]
 struct Options {
@@ -30,7 +43,22 @@ struct Options {
     ledger: Ledger,
     bug: Option<Bug>,
     first: bool,
-    kind: Kind,
+    selection: Selection,
+    plan: Option<PathBuf>,
+    dir: Option<PathBuf>,
+    renew: bool,
+}
+
+impl Options {
+    fn source(&self) -> Result<Source, String> {
+        match &self.plan {
+            None => Ok(Source::Drawn(self.selection.clone())),
+            Some(_) if self.selection != Selection::default() => {
+                Err("--plan fixes all features, so none can be chosen beside it".to_owned())
+            }
+            Some(path) => Ok(Source::File(path.clone(), Box::new(Plan::read(path)?))),
+        }
+    }
 }
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<(String, Options), String> {
@@ -40,31 +68,40 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<(String, Options), S
             verb = word;
             continue;
         }
+        let mut value = || words.next().ok_or_else(|| format!("{word} lacks its value"));
+        let number = |text: String| text.parse::<u64>().map_err(|_| format!("{word} is {text:?}, wanted: a number"));
         match word.as_str() {
             "--first" => options.first = true,
-            "--hopeless" => options.kind = Kind::Hopeless,
-            "--recovering" => options.kind = Kind::Recovering,
-            _ => {}
-        }
-        if ["--first", "--hopeless", "--recovering"].contains(&word.as_str()) {
-            continue;
-        }
-        let value = words.next().ok_or_else(|| format!("{word} lacks its value"))?;
-        let number = || value.parse::<u64>().map_err(|_| format!("{word} is {value:?}, wanted: a number"));
-        match word.as_str() {
-            "--seed" => options.seed = Some(number()?),
-            "--jobs" => options.jobs = Some(usize::try_from(number()?).unwrap_or(1)),
-            "--minutes" => options.minutes = Some(number()?),
-            "--ledger" => options.ledger = Some(value.into()),
-            "--seeds" => options.seeds = Some(range(&value)?),
-            "--planted" => {
-                let known = || format!("no bug {value:?}; known: {}", Bug::ALL.map(Bug::name).join(", "));
-                options.bug = Some(Bug::named(&value).ok_or_else(known)?);
-            }
+            "--renew" => options.renew = true,
+            "--hopeless" => _ = options.selection.with.insert(Feature::Hopeless),
+            "--recovering" => _ = options.selection.with.insert(Feature::Recoveries),
+            "--with" => _ = options.selection.with.insert(feature(&value()?)?),
+            "--without" => _ = options.selection.without.insert(feature(&value()?)?),
+            "--seed" => options.seed = Some(number(value()?)?),
+            "--jobs" => options.jobs = Some(usize::try_from(number(value()?)?).unwrap_or(1)),
+            "--minutes" => options.minutes = Some(number(value()?)?),
+            "--ledger" => options.ledger = Some(value()?.into()),
+            "--plan" => options.plan = Some(value()?.into()),
+            "--dir" => options.dir = Some(value()?.into()),
+            "--seeds" => options.seeds = Some(range(&value()?)?),
+            "--planted" => options.bug = Some(bug(&value()?)?),
             _ => return Err(format!("unknown argument {word}")),
         }
     }
-    Ok((verb, options))
+    let contradiction = options.selection.with.intersection(&options.selection.without).next().copied();
+    match contradiction {
+        Some(both) => Err(format!("{} is given with both --with and --without", both.name())),
+        None => Ok((verb, options)),
+    }
+}
+
+fn feature(name: &str) -> Result<Feature, String> {
+    let unknown = || format!("no feature {name:?}; known: {}", Feature::ALL.map(Feature::name).join(", "));
+    Feature::ALL.into_iter().find(|feature| feature.name() == name).ok_or_else(unknown)
+}
+
+fn bug(name: &str) -> Result<Bug, String> {
+    Bug::named(name).ok_or_else(|| format!("no bug {name:?}; known: {}", Bug::ALL.map(Bug::name).join(", ")))
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {
@@ -89,39 +126,84 @@ fn go(verb: &str, options: &Options) -> Result<bool, String> {
     if options.bug.is_some() {
         planted::compiled_in()?;
     }
-    match (verb, options.seed, &options.seeds) {
-        ("", Some(seed), None) => Ok(replay(seed, options.bug, options.kind)),
-        ("run", None, Some(seeds)) => many(seeds.clone(), options),
-        ("twice", None, Some(seeds)) => Ok(compare(seeds.clone())),
-        _ => Err("which seeds?".into()),
+    let source = options.source()?;
+    let seed = match &source {
+        Source::File(_, plan) => options.seed.or(Some(plan.seed)),
+        Source::Drawn(_) => options.seed,
+    };
+    match (verb, seed, options.seeds.clone()) {
+        ("", Some(seed), None) => Ok(replay(seed, options.bug, &source)),
+        ("plan", Some(seed), None) => {
+            print!("{}", source.plan(seed).to_toml());
+            Ok(true)
+        }
+        ("run", _, Some(seeds)) if options.seed.is_none() => many(seeds, source, options),
+        ("twice", _, Some(seeds)) if options.seed.is_none() => Ok(compare(seeds, &source)),
+        ("pairs", None, None) => Ok(pairs(&options.selection)),
+        ("regressions", None, _) => regressions(options),
+        _ => Err("the arguments fit none of these forms".into()),
     }
 }
 
-fn replay(seed: u64, bug: Option<Bug>, kind: Kind) -> bool {
-    let plan = kind.plan(seed);
-    println!("{plan:?}, commit {}", commit());
+fn replay(seed: u64, bug: Option<Bug>, source: &Source) -> bool {
+    let plan = source.plan(seed);
+    println!("commit {}\n{}", commit(), plan.to_toml());
     let outcome = match bug {
         Some(bug) => planted(bug, || run_aloud(plan)),
         None => run_aloud(plan),
     };
-    match outcome {
+    match &outcome {
         Ok(tally) => println!("clean: {tally:#?}"),
-        Err(text) => {
-            println!("{}", failure(seed, &text, bug, kind));
-            return false;
-        }
+        Err(text) => println!("{}", failure(seed, text, bug, source)),
     }
-    true
+    outcome.is_ok()
 }
 
-fn many(seeds: Range<u64>, options: &Options) -> Result<bool, String> {
+fn pairs(selection: &Selection) -> bool {
+    let features: Vec<_> = Feature::ALL.into_iter().filter(|feature| !selection.without.contains(feature)).collect();
+    let outcome = combine_features(&features);
+    match &outcome {
+        Ok(lines) => println!("{}\nevery pair of features did its work in one run", lines.join("\n")),
+        Err(text) => println!("{text}"),
+    }
+    outcome.is_ok()
+}
+
+fn regressions(options: &Options) -> Result<bool, String> {
+    planted::compiled_in()?;
+    let mut all_good = true;
+    for regression in Regression::all_in(options.dir.as_deref().unwrap_or(Path::new(FOLDER)))? {
+        let (is_good, text) = match regression.check() {
+            Verdict::Reproduces(law) => (true, format!("passes, and breaks {} with its bug", law.name())),
+            Verdict::Fails(text) => (false, format!("FAILS without its bug: {text}")),
+            Verdict::Stale if options.renew => renew(&regression, options.seeds.clone().unwrap_or(SEEDS_FOR_RENEWAL)),
+            Verdict::Stale => {
+                (false, "STALE: it breaks no law with its bug. Run `seawall-sim regressions --renew`".to_owned())
+            }
+        };
+        println!("{}: {text}", regression.path.display());
+        all_good &= is_good;
+    }
+    Ok(all_good)
+}
+
+/// Returns whether the plan reproduces its bug again, and a message.
+fn renew(regression: &Regression, seeds: Range<u64>) -> (bool, String) {
+    match regression.renew(seeds.clone()) {
+        Ok(Some(seed)) => (true, format!("was stale, and has seed {seed} now")),
+        Ok(None) => (false, format!("STALE with all seeds in {seeds:?}. Try other --seeds, or edit the plan")),
+        Err(text) => (false, text),
+    }
+}
+
+fn many(seeds: Range<u64>, source: Source, options: &Options) -> Result<bool, String> {
     let job = Job {
         seeds,
         threads: options.jobs.unwrap_or(1),
         limit: options.minutes.map(|m| Duration::from_secs(m * 60)),
         first_only: options.first,
         bug: options.bug,
-        kind: options.kind,
+        source,
     };
     if job.seeds.is_empty() {
         return Err(format!("--seeds {}..{} holds no seed", job.seeds.start, job.seeds.end));
@@ -129,13 +211,20 @@ fn many(seeds: Range<u64>, options: &Options) -> Result<bool, String> {
     let report = in_parts(&job, options)?;
     print!("commit {}\n{}", commit(), report.text());
     for (seed, text) in report.broken.iter().take(10) {
-        println!("{}", failure(*seed, text, options.bug, options.kind));
+        println!("{}", failure(*seed, text, options.bug, &job.source));
+    }
+    if let Some(seed) = report.broken.keys().next() {
+        println!("the plan of seed {seed}:\n{}", job.source.plan(*seed).to_toml());
     }
     let never = report.never();
     let (few, too_little) = (report.clean.len() < SEEDS_FOR_SOMETIMES, report.too_little());
-    let proves = options.kind != Kind::Usual || few || (never.is_empty() && too_little.is_empty());
+    let is_usual = job.source == Source::Drawn(Selection::default());
+    let proves = !is_usual || few || (never.is_empty() && too_little.is_empty());
     println!("never seen: {never:?}");
     println!("too little of: {too_little:?}");
+    if let Source::Drawn(selection) = &job.source {
+        println!("features that never worked in the same run: {:?}", report.missing_pairs(selection));
+    }
     let ran = (report.clean.len() + report.broken.len()) as u64;
     let asked = job.seeds.end - job.seeds.start;
     if ran < asked && options.minutes.is_none() && !options.first {
@@ -145,7 +234,7 @@ fn many(seeds: Range<u64>, options: &Options) -> Result<bool, String> {
     Ok(report.broken.is_empty() && proves && ran > 0)
 }
 
-/// Runs a job; with a ledger in parts, so that a night that is cut short has its lines.
+/// Runs a job. With a ledger it runs in parts, so that a job which is interrupted has recorded most of its seeds.
 fn in_parts(job: &Job, options: &Options) -> Result<Report, String> {
     let Some(ledger) = &options.ledger else { return Ok(job.run()) };
     let (mut whole, began) = (Report::default(), Instant::now());
@@ -165,8 +254,8 @@ fn in_parts(job: &Job, options: &Options) -> Result<Report, String> {
     Ok(whole)
 }
 
-fn compare(seeds: Range<u64>) -> bool {
-    let differing = twice(seeds.clone());
+fn compare(seeds: Range<u64>, source: &Source) -> bool {
+    let differing = twice(seeds.clone(), source);
     println!("{} seeds twice, {} differ: {differing:?}", seeds.end.saturating_sub(seeds.start), differing.len());
     differing.is_empty()
 }
@@ -184,9 +273,16 @@ mod tests {
         let (verb, options) = words("run --seeds 3..9 --jobs 2 --planted partition-sync --first").expect("legal");
         assert_eq!((verb.as_str(), options.seeds, options.jobs), ("run", Some(3..9), Some(2)));
         assert!(options.first && options.bug == Some(Bug::PartitionSync));
-        for (wrong, named) in
-            [("--seed x", "--seed"), ("run --seeds 3", "A..B"), ("--planted z", "known"), ("--q 1", "--q")]
-        {
+        let (_, options) = words("--seed 1 --recovering --with groups --without moves").expect("legal");
+        assert_eq!(options.selection.arguments(), " --with groups --with recoveries --without moves");
+        for (wrong, named) in [
+            ("--seed x", "--seed"),
+            ("run --seeds 3", "A..B"),
+            ("--planted z", "known"),
+            ("--q 1", "--q"),
+            ("--with z", "known: groups"),
+            ("--with moves --without moves", "both"),
+        ] {
             let error = words(wrong).expect_err(wrong);
             assert!(error.contains(named), "{error}");
         }

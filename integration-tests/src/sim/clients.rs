@@ -151,6 +151,9 @@ impl World {
 
     fn read_on(&mut self, number: usize) -> Result<(), String> {
         let Some(at) = self.pick(number) else { return Ok(()) };
+        if Point::ReadersRewind.is_on(self.plan.buggify) && self.rng.chance(10) {
+            self.clients[number].cursors.remove(&at);
+        }
         let cursor = self.clients[number].cursors.get(&at).copied().unwrap_or_default();
         let named = Point::EpochsNamed.is_on(self.plan.buggify);
         let believed = self.clients[number].believed.get(&at).copied();
@@ -173,7 +176,7 @@ impl World {
                     leader_epoch: epoch,
                     last_fetched_epoch,
                     from_replica: true,
-                    stable_only: self.plan.transactions > 0 && !number.is_multiple_of(2),
+                    stable_only: self.plan.load.transactions > 0 && !number.is_multiple_of(2),
                 };
                 Ask::Read { query, max_bytes }
             }
@@ -183,10 +186,10 @@ impl World {
         Ok(())
     }
 
-    /// Whether somebody deletes records there. Transactions and compacted logs are judged by all of theirs.
+    /// Whether consumers delete records in this partition. The laws of transactions and of compaction need whole logs.
     fn may_delete(&self, at: TopicPartition) -> bool {
         let name = self.quorum.image.topics.get(at.topic).map_or("", |topic| &topic.name);
-        self.plan.deletes && ![LEDGER, TABLE].contains(&name)
+        self.plan.load.deletes && ![LEDGER, TABLE].contains(&name)
     }
 
     /// The broker that it asks: whom it believes to lead, or anybody.

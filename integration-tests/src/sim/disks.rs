@@ -1,28 +1,31 @@
-//! What goes wrong with disks. The fault atlas is here: a disk is damaged, replaced or set back only while every record
-//! that was acknowledged has another clean copy, so that loss is always a bug.
+//! Disk faults. Unless the plan is hopeless, a disk is damaged, replaced or set back only while every acknowledged record has
+//! a sound copy elsewhere. So the loss of a record is always a bug.
 
+use super::buggify::Point;
 use super::faults::Fault;
 use super::sometimes::Sometimes;
 use super::wire::Event;
 use super::world::{World, uuid};
+use crate::random::Random;
 use log::storage::memory::{self, Call, Op};
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::topics::Partition;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// What a disk says whose call fails.
+/// The error text of a disk call that the simulation makes fail.
 pub(super) const SICK: &str = "this call fails by the plan";
 
-/// What a disk writes at once, bytes.
+/// The size of a sector in bytes.
 const SECTOR: u64 = 512;
 
-/// How long a command may be on its way to the image, ms: a frozen controller holds it, a deposed one's batch commits late.
+/// How long a command may take to reach the image, ms. A frozen controller may hold it, or its batch may commit late.
 const COMMAND_TAKES_MS: Millis = 10_000;
 
-/// Where batches begin in a segment: what is written before are marks.
+/// The position of the first batch in a segment file, behind the segment's header and end marks.
 const FIRST_BATCH_AT: u64 = 4_096;
 
 impl World {
@@ -92,15 +95,15 @@ impl World {
         true
     }
 
-    /// A read will fail or tell a lie, and what it was of is set aside: as bad as damage, whenever it comes. So the disk
-    /// counts as hurt from now on, and the other copies are spared until it has caught up in another life.
+    /// Makes one of the next reads fail or return a flipped bit. The broker may set the partition aside because of it, so the
+    /// disk counts as tainted from now on, and other disks are spared until the broker has restarted and caught up.
     fn mislead(&mut self, fault: Fault, id: BrokerId) {
         if self.may_hurt(id) && self.sicken(fault, id) {
             self.taint(id);
         }
     }
 
-    /// A process told why it died: a planned fault of its disk, or not.
+    /// Counts the disk fault, if any, that a process gave as its reason for stopping.
     pub(super) fn disk_told(&mut self, id: BrokerId, reason: &str) {
         if reason.contains(SICK) {
             self.laws.tally.failed_syncs += 1;
@@ -148,17 +151,18 @@ impl World {
         }
     }
 
-    /// Somebody asked for fewer copies, and it may not be in the image yet.
+    /// Whether an operator has asked for a lower `min.insync.replicas` that may not be in the image yet.
     fn fewer_copies_are_on_their_way(&self) -> bool {
         self.fewer_asked_at.is_some_and(|at| self.now - at < COMMAND_TAKES_MS)
     }
 
-    /// Whether this disk may be hurt: nobody else's is, and for every partition on it whose records must survive, the
-    /// rule asks for two copies and another member of the ISR has a sound disk.
     fn may_hurt(&self, id: BrokerId) -> bool {
-        if self.plan.hopeless {
-            return true;
-        }
+        self.plan.hopeless || self.has_other_copies(id)
+    }
+
+    /// Whether the loss of this disk loses no record that must survive: no other disk is tainted, and each synced partition on
+    /// it requires two copies and has another member in its ISR.
+    fn has_other_copies(&self, id: BrokerId) -> bool {
         if self.nodes.values().any(|n| n.tainted && n.id != id) || self.fewer_copies_are_on_their_way() {
             return false;
         }
@@ -177,7 +181,7 @@ impl World {
         })
     }
 
-    /// A tainted disk has caught up: it is in sync everywhere again, under another life than the one that was hurt.
+    /// Clears the taint of each disk whose broker has registered again since the fault, and is back in all its ISRs.
     pub(super) fn untaint(&mut self) {
         let image = &self.quorum.image;
         for node in self.nodes.values_mut().filter(|n| n.tainted && n.process.is_some()) {
@@ -193,6 +197,9 @@ impl World {
     }
 
     pub(super) fn taint(&mut self, id: BrokerId) {
+        if self.plan.hopeless && !self.has_other_copies(id) {
+            self.laws.tally.sometimes(Sometimes::UnprotectedDiskHurt);
+        }
         if let Some(node) = self.nodes.get_mut(&id) {
             node.tainted = true;
             node.hurt_under = node.process.as_ref().and_then(super::process::Process::epoch);
@@ -240,9 +247,8 @@ impl World {
         Ok(true)
     }
 
-    /// Bits of a partition's files at rest turn over, or sectors of them are overwritten by what was meant for another file
-    /// (and may be sound in itself). Not where a start would take it for a tail that was never finished, and cut it: of what
-    /// lies above the end mark nobody could tell.
+    /// Flips bits in a file of a partition, or overwrites sectors of it with those of another file. The fault is left out if
+    /// a start would truncate the log because of it: above the end mark, damage cannot be told from an unfinished write.
     fn damage(&mut self, fault: Fault, id: BrokerId) -> Result<bool, String> {
         if !self.may_hurt(id) {
             return Ok(false);
@@ -260,22 +266,21 @@ impl World {
         if files.is_empty() {
             return Ok(false);
         }
-        let path = self.rng.one_of(&files).clone();
+        let source = process.dir_of(*self.rng.one_of(&places));
+        let sources = disk.files_below(&source).unwrap_or_default();
+        let is_aligned = fault == Fault::MisdirectedWrite && Point::WritesHitOtherLogs.is_on(self.plan.buggify);
+        let (path, source) = match is_aligned {
+            true => (first_segment(&files), first_segment(&sources)),
+            false => (Some(self.rng.one_of(&files)), sources.first()),
+        };
+        let Some(path) = path.cloned() else { return Ok(false) };
         let Ok(mut bytes) = disk.contents(&path) else { return Ok(false) };
-        let len = bytes.len() as u64;
         if fault == Fault::MisdirectedWrite {
-            let from = self.rng.one_of(&places);
-            let others = disk.files_below(&process.dir_of(*from)).unwrap_or_default();
-            let Some(strange) = others.first().and_then(|other| disk.contents(other).ok()) else { return Ok(false) };
-            let (to, sectors) = (self.rng.below(len) / SECTOR * SECTOR, self.rng.between(1, 8));
-            let begin = usize::try_from(self.rng.below(strange.len() as u64 + 1) / SECTOR * SECTOR).unwrap_or(0);
-            let to = usize::try_from(to).unwrap_or(0);
-            let wanted = usize::try_from(sectors * SECTOR).unwrap_or(0);
-            let count = wanted.min(strange.len() - begin).min(bytes.len() - to);
-            bytes[to..to + count].copy_from_slice(&strange[begin..begin + count]);
+            let Some(foreign) = source.and_then(|source| disk.contents(source).ok()) else { return Ok(false) };
+            misdirect(&mut self.rng, &mut bytes, &foreign, is_aligned);
         } else {
             for _ in 0..self.rng.between(1, 8) {
-                let (position, bit) = (self.rng.below(len), self.rng.below(8));
+                let (position, bit) = (self.rng.below(bytes.len() as u64), self.rng.below(8));
                 bytes[usize::try_from(position).unwrap_or(0)] ^= 1 << bit;
             }
         }
@@ -300,12 +305,28 @@ impl World {
 
     /// How long a flush takes on this disk.
     pub(super) fn flush_delay(&mut self, id: BrokerId) -> Millis {
-        use super::buggify::Point;
         let slow = self.nodes.get(&id).map_or(0, |n| n.flush_ms);
         let usual = if Point::SlowFlush.is_on(self.plan.buggify) && self.rng.chance(10) { 300 } else { 12 };
         if Point::FlushAtOnce.is_on(self.plan.buggify) && self.rng.chance(30) {
             return 0;
         }
         self.rng.between(1, usual.max(slow))
+    }
+}
+
+fn first_segment(files: &[PathBuf]) -> Option<&PathBuf> {
+    files.iter().find(|path| path.extension().is_some_and(|extension| extension == "log"))
+}
+
+/// Overwrites some sectors of a file with sectors of another. If `is_aligned`, they are those of the first batches in both.
+fn misdirect(rng: &mut Random, file: &mut [u8], foreign: &[u8], is_aligned: bool) {
+    let mut sector_in = |bytes: &[u8]| {
+        let position = if is_aligned { FIRST_BATCH_AT } else { rng.below(bytes.len() as u64) / SECTOR * SECTOR };
+        usize::try_from(position).unwrap_or(0)
+    };
+    let (to, from) = (sector_in(file), sector_in(foreign));
+    let length = usize::try_from(rng.between(1, 8) * SECTOR).unwrap_or(0);
+    for (byte, other) in file.iter_mut().skip(to).zip(foreign.iter().skip(from)).take(length) {
+        *byte = *other;
     }
 }

@@ -2,17 +2,18 @@
 
 use super::laws::{Law, holds};
 use super::process::Process;
+use super::sometimes::Sometimes;
 use super::tally::Tally;
 use super::wire::Event;
 use super::world::World;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::topics::{Partition, Topic};
 
-/// How long clients go on writing after the faults: what is acknowledged while everything heals counts as well.
+/// How long clients go on writing after the faults, so that writes during the healing are checked as well.
 const WRITES_AFTER_MS: Millis = 3_000;
-/// How soon everything that has healed takes a write, and every replica has it.
+/// How long a healed partition may take to accept a write, and then to replicate it.
 const WRITABLE_IN_MS: Millis = 30_000;
-/// How soon after that everything that groups read has a reader: a session and some rebalances later.
+/// How long groups may take after that to assign all their partitions: a session timeout and a few rebalances.
 const GROUPS_REST_IN_MS: Millis = 30_000;
 
 impl World {
@@ -21,7 +22,7 @@ impl World {
         let (seed, plan) = (self.plan.seed, self.plan.clone());
         let at = |world: &World, e: String| format!("seed {seed} at {} ms: {e}", world.now);
         self.begin();
-        self.go(plan.faulty_ms).map_err(|e| at(&self, e))?;
+        self.go(plan.faults_until_ms).map_err(|e| at(&self, e))?;
         self.faults = false;
         self.settling_writes = true;
         self.trace.note(self.now, None, format_args!("faults end, everything heals"));
@@ -29,7 +30,7 @@ impl World {
         self.go(self.now + WRITES_AFTER_MS).map_err(|e| at(&self, e))?;
         self.settle_workers().map_err(|e| at(&self, e))?;
         self.settling_writes = false;
-        let end = plan.faulty_ms + plan.heal_ms;
+        let end = plan.faults_until_ms + plan.heal_ms;
         while self.now < plan.until_ms || (!plan.hopeless && self.now < end && !self.is_settled()) {
             self.go(self.now + 200).map_err(|e| at(&self, e))?;
         }
@@ -49,7 +50,7 @@ impl World {
         Ok(tally)
     }
 
-    /// What has healed takes writes: one to every partition, and all replicas have it soon after.
+    /// Checks that every partition accepts a write, and waits until all replicas have it.
     fn write_everywhere(&mut self) -> Result<(), String> {
         let internal = |at: &TopicPartition| self.quorum.image.topics.get(at.topic).is_some_and(Topic::is_internal);
         self.due = self.partitions().into_iter().map(|(at, _)| at).filter(|at| !internal(at)).collect();
@@ -67,8 +68,8 @@ impl World {
         Ok(())
     }
 
-    /// Groups come to rest: everything that they read has a reader. Then their members fall silent, so that the logs can
-    /// be compared.
+    /// Checks that every partition that a group subscribes to gets a reader. Then the members stop sending, so that the logs
+    /// can be compared.
     fn settle_groups(&mut self) -> Result<(), String> {
         let until = self.now + GROUPS_REST_IN_MS;
         while self.now < until && !self.unread().is_empty() {
@@ -96,7 +97,7 @@ impl World {
         (node.frozen_until, node.wakes_at) = (0, Millis::MAX);
         self.trace.note(self.now, Some(id), format_args!("has stopped, released: {released}, cleanly: {clean}"));
         if released {
-            self.laws.tally.sometimes(super::sometimes::Sometimes::ControlledShutdown);
+            self.laws.tally.sometimes(Sometimes::ControlledShutdown);
         }
         self.laws.observe(self.now, &super::told::Told::Ended { who, power: false })?;
         self.gone(id, who.life, true);
@@ -114,11 +115,11 @@ impl World {
         numbered.filter(|(at, p)| !self.is_for_operators(*at, p)).collect()
     }
 
-    /// Damage struck the only copy of a topic that does not sync, whose disks nobody spares: its leader serves what can be
-    /// read, its followers cannot pass that place, and an operator must say what is to be lost.
+    /// Whether only an operator can heal a partition. Disk faults do not spare the last copy of a topic that does not sync.
+    /// If that copy is damaged, its leader serves what it can read, and the followers cannot copy past the damage.
     fn is_for_operators(&self, at: TopicPartition, p: &Partition) -> bool {
         let topic = self.quorum.image.topics.get(at.topic);
-        let spared = topic.is_some_and(|t| self.plan.topics.iter().any(|plan| plan.name == t.name && plan.is_sync));
+        let spared = topic.is_some_and(|t| self.plan.topics.iter().any(|plan| plan.name == t.name && plan.is_sync()));
         let alone = p.leader.filter(|leader| p.isr == [*leader]);
         let process = alone.and_then(|leader| self.nodes.get(&leader)).and_then(|n| n.process.as_ref());
         !spared && process.is_some_and(|process| process.is_damaged(at))
@@ -163,22 +164,25 @@ impl World {
         format!("not healed after {} ms: {brokers:?}\n  {states}\n  {replicas}", self.plan.heal_ms)
     }
 
-    /// Nothing protected the last copy: a partition that is led has everything that was acknowledged, one that is not
-    /// is known to be lost, and what cannot be read says so.
+    /// The end of a run in which the last copy of a record may have been destroyed. A partition may be without a leader, and
+    /// a read may report damage. Otherwise the leader must have everything that was acknowledged.
     fn judge_hopeless(&mut self) -> Result<(), String> {
         for (at, partition) in &self.partitions() {
             let Some(leader) = partition.leader else {
-                self.laws.tally.sometimes(super::sometimes::Sometimes::LostAndKnown);
+                self.laws.tally.sometimes(Sometimes::LostAndKnown);
                 continue;
             };
             let Some(process) = self.nodes.get(&leader).and_then(|n| n.process.as_ref()) else { continue };
             let Some(found) = process.partition(*at) else { continue };
             let start = found.log().start_offset();
-            match process.contents(*at) {
-                Err(text) if text.contains("damage") => {
-                    self.laws.tally.sometimes(super::sometimes::Sometimes::LostAndKnown);
-                }
-                contents => self.laws.settled(*at, start, &[(leader, contents?)])?,
+            let judged = match process.contents(*at) {
+                Ok(_) if self.laws.is_compacted(*at) => self.laws.compacted(leader, found),
+                Ok(contents) => self.laws.settled(*at, start, &[(leader, contents)]),
+                Err(text) => Err(text),
+            };
+            match judged {
+                Err(text) if text.contains("damage") => self.laws.tally.sometimes(Sometimes::LostAndKnown),
+                judged => judged?,
             }
         }
         Ok(())
@@ -189,7 +193,7 @@ impl World {
             let node = self.nodes.get(id);
             let found = node.and_then(|node| node.process.as_ref()).and_then(|process| process.partition(at));
             match found.map(|found| self.laws.compacted(*id, found)) {
-                // Damage that was planted here and that nobody has read yet: seen, and never served.
+                // Injected damage that no read had met before. Reporting it is correct.
                 Some(Err(text)) if node.is_some_and(|node| node.tainted) && text.contains("damage") => {}
                 Some(judged) => judged?,
                 None => return Err(format!("broker {id} does not run")),
@@ -214,7 +218,7 @@ impl World {
                 let process = process.ok_or_else(|| format!("broker {id} does not run"))?;
                 start = start.max(process.partition(*at).map_or(0, |p| p.log().start_offset()));
                 match process.contents(*at) {
-                    // Damage that was planted here and that nobody has read yet: seen, and never served.
+                    // Injected damage that no read had met before. Reporting it is correct.
                     Err(text) if node.is_some_and(|n| n.tainted) && text.contains("damage") => {}
                     contents => replicas.push((*id, contents?)),
                 }

@@ -2,17 +2,20 @@
 //!
 //! Owns: which fault strikes whom, and that only what took effect is counted. Never: judges.
 
+use super::buggify::Point;
 use super::network::Site;
 use super::sometimes::Sometimes;
 use super::told::Told;
 use super::wire::{Event, ToBroker, ToController};
 use super::world::World;
 use protocol::ids::{BrokerId, Millis};
+use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering;
 
 planted::listed! {
     /// A class of faults.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
     #[expect(missing_docs, reason = "the names say it")]
     pub enum Fault {
         Kill,
@@ -103,7 +106,7 @@ impl World {
         if self.controllers_lost()? {
             return Ok(());
         }
-        let total: u64 = self.plan.faults.iter().map(|(_, weight)| weight).sum();
+        let total: u64 = self.plan.faults.values().sum();
         let mut drawn = self.rng.below(total.max(1));
         let mut chosen = Fault::Kill;
         for (fault, weight) in &self.plan.faults {
@@ -200,9 +203,10 @@ impl World {
         Ok(())
     }
 
-    /// Who has just started may not hear the others for a while, or not be heard by them; the controllers hear it.
+    /// Cuts one direction between a broker that has just started and other brokers for a while. It still reaches the
+    /// controllers.
     pub(super) fn deafen(&mut self, id: BrokerId) {
-        let on = super::buggify::Point::FormerLives.is_on(self.plan.buggify) && self.faults;
+        let on = Point::StaleAcks.is_on(self.plan.buggify) && self.faults;
         if !on || !self.rng.chance(60) {
             return;
         }
@@ -259,10 +263,10 @@ impl World {
     }
 
     pub(super) fn restart_delay(&mut self) -> Millis {
-        if self.plan.has_table() && self.faults && self.rng.chance(20) {
+        if Point::LongOutages.is_on(self.plan.buggify) && self.faults && self.rng.chance(20) {
             return self.rng.between(6_000, 14_000);
         }
-        let quick = super::buggify::Point::QuickRestart.is_on(self.plan.buggify);
+        let quick = Point::QuickRestart.is_on(self.plan.buggify);
         if quick { self.rng.between(1, 200) } else { self.rng.between(20, 3_500) }
     }
 
@@ -285,7 +289,7 @@ impl World {
     fn freeze(&mut self, id: BrokerId) -> bool {
         let until = self.now + self.rng.between(50, 6_000);
         match self.nodes.get_mut(&id).filter(|n| n.process.is_some()) {
-            // What waits for it is waiting in order.
+            // Messages are queued for the moment at which it wakes. Moving that moment would reorder them.
             Some(node) if node.frozen_until > self.now => return false,
             Some(node) => node.frozen_until = until,
             None => return false,
@@ -346,7 +350,7 @@ impl World {
                     ways.extend((both || out).then_some((a, b)));
                     ways.extend((both || !out).then_some((b, a)));
                 }
-                // Whoever is cut from both others leads nobody any more.
+                // An active controller on the minority side of the cut loses its leadership.
                 let beside = |c: &Site| here.contains(c) || *c == me;
                 let (inside, outside): (Vec<Site>, Vec<Site>) = controllers.iter().partition(|c| beside(c));
                 let small = if inside.len() < outside.len() { inside } else { outside };
@@ -417,7 +421,7 @@ impl World {
         self.net.heal();
         self.net.calm();
         for member in &mut self.quorum.members {
-            // Who is frozen wakes by itself: what waits for it would come after what is newer.
+            // A frozen controller is left to wake on time, or newer messages would overtake those queued for it.
             member.lags_until = 0;
         }
         self.quorum.depose_in_flight = false;

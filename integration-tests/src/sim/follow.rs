@@ -3,6 +3,7 @@
 
 use super::buggify::Point;
 use super::network::Site;
+use super::sometimes::Sometimes;
 use super::wire::{Event, ToBroker};
 use super::world::World;
 use protocol::ids::{BatchNo, BrokerId, Millis};
@@ -10,7 +11,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::snapshot;
 use protocol::rpc::pb::metadata::v1::{FeedBatch, FeedItem, FeedPosition, FeedSnapshot, feed_item::Item};
 
-/// After so long a follower that lacks nothing is told where its controller stands.
+/// The interval at which a broker that is up to date is sent its controller's position.
 const POSITION_MS: Millis = 1_000;
 
 /// The controller's end of a broker's feed.
@@ -20,17 +21,19 @@ pub(super) struct Following {
     source: usize,
     /// Batches sent, counted from the first.
     sent: usize,
+    /// The stream brings no batches beyond this many.
+    stalls_at: Option<usize>,
     /// When the last item arrives.
     last: Millis,
     told_at: Millis,
-    /// A look is due.
+    /// A call of `feed_serve` is scheduled for new batches.
     pending: bool,
-    /// When a look comes by itself.
+    /// When the next periodic call of `feed_serve` is scheduled.
     look_at: Millis,
 }
 
 impl World {
-    /// A broker asks for the feed of the controller that is its turn.
+    /// A broker opens the feed of the controller that it has chosen next.
     pub(super) fn feed_open(&mut self, id: BrokerId, life: u64, stream: u64) {
         let Some(node) = self.nodes.get(&id).filter(|n| n.life == life) else { return };
         let Some(process) = node.process.as_ref().filter(|p| p.feed.stream == stream) else { return };
@@ -49,7 +52,11 @@ impl World {
             return self.to_broker(id, life, 5, ToBroker::FeedBroke(stream, "histories parted"));
         }
         let told_at = self.now;
-        let following = Following { stream, source, sent, last: self.now, told_at, pending: true, look_at: 0 };
+        let stalls = Point::FeedStalls.is_on(self.plan.buggify) && self.faults && self.rng.chance(10);
+        let member = &self.quorum.members[source];
+        let stalls_at = stalls.then(|| member.applied.saturating_sub(1).max(member.feed_from).max(1));
+        let following =
+            Following { stream, source, sent, stalls_at, last: self.now, told_at, pending: true, look_at: 0 };
         if let Some(node) = self.nodes.get_mut(&id) {
             node.following = following;
         }
@@ -57,7 +64,7 @@ impl World {
         self.after(delay, Event::FeedServe { id, life, stream });
     }
 
-    /// Controllers have new batches: whoever follows them is looked at.
+    /// A controller has applied new batches, so the brokers that follow it are served.
     pub(super) fn feed_news(&mut self, controller: usize) {
         let ids: Vec<_> = self.nodes.keys().copied().collect();
         for id in ids {
@@ -92,14 +99,15 @@ impl World {
         if Point::FeedBreaks.is_on(self.plan.buggify) && self.faults && self.rng.chance(1) {
             return self.to_broker(id, life, 3, ToBroker::FeedBroke(stream, "it ended the stream"));
         }
-        let applied = self.quorum.members[following.source].applied;
+        let applied = self.quorum.members[following.source].applied.min(following.stalls_at.unwrap_or(usize::MAX));
         if following.sent > applied && Point::OldSnapshots.is_on(self.plan.buggify) && self.faults {
-            let image = self.quorum.image_at(following.source).clone();
+            self.laws.tally.sometimes(Sometimes::OlderSnapshotSent);
+            let image = self.quorum.images[applied].clone();
             return self.send_snapshot(id, life, (from, to), &image);
         }
         if following.sent >= applied {
             if self.now >= following.told_at + POSITION_MS {
-                let batch_no = self.quorum.image_at(following.source).batch_no.0;
+                let batch_no = self.quorum.images[applied].batch_no.0;
                 self.feed_item(id, life, (from, to), Item::Position(FeedPosition { batch_no }));
                 if let Some(node) = self.nodes.get_mut(&id) {
                     node.following.told_at = self.now;
@@ -108,7 +116,7 @@ impl World {
             return self.look_again(id, life, stream, POSITION_MS);
         }
         if following.sent < self.quorum.members[following.source].feed_from {
-            let image = self.quorum.image_at(following.source).clone();
+            let image = self.quorum.images[applied].clone();
             self.send_snapshot(id, life, (from, to), &image);
             self.sent_upto(id, applied);
         } else {
@@ -116,10 +124,10 @@ impl World {
         }
     }
 
-    /// A follower that has everything is looked at when there is news, and told where we stand once in a while.
+    /// Schedules the next call of `feed_serve` for a broker.
     fn look_again(&mut self, id: BrokerId, life: u64, stream: u64, delay: Millis) {
         if delay >= POSITION_MS {
-            // News come by themselves; this look does not stand in their way.
+            // A periodic call does not set `pending`, so that new batches are still sent at once.
             let at = self.now + delay;
             let Some(node) = self.nodes.get_mut(&id).filter(|n| n.following.look_at <= self.now) else { return };
             node.following.look_at = at;

@@ -1,17 +1,18 @@
-//! The deciding cores in one seeded loop, without a runtime: `decide` over a model of the quorum, `lifecycle`,
-//! `reconcile` and `replica` over the real storage engine on simulated disks. Same seed, same run.
+//! The core simulation: the product's pure cores in one seeded event loop, without a runtime. The controllers' decisions run
+//! over a model of the quorum; lifecycle, replicas and coordinators run over the real storage engine on simulated disks.
 //!
-//! Owns: time, the event queue, faults (kills, power cuts, lost messages, cut links, controller failovers). Never:
-//! judges the outcome; that is `laws`, which knows nothing of how the cores work.
-//! The quorum is a model: one linear log, a random active controller, commits that are slow, lost, or heard by nobody.
+//! A [`Plan`] decides a run completely. The simulation owns time, the event queue and the faults. The outcome is judged by
+//! `laws`, which knows nothing of how the cores work.
 
 mod buggify;
 pub mod cli;
 mod clients;
 mod clock;
 mod disks;
+mod draw;
 mod end;
 mod faults;
+mod features;
 mod follow;
 mod laws;
 mod measures;
@@ -26,9 +27,9 @@ mod plan;
 mod process;
 mod quorum;
 mod recovery;
+pub mod regressions;
 pub mod runner;
 mod sometimes;
-mod stories;
 mod tally;
 mod told;
 mod trace;
@@ -38,10 +39,11 @@ mod wire;
 mod workers;
 mod world;
 
+pub use buggify::Point;
 pub use faults::Fault;
+pub use features::{Feature, Selection};
 pub use laws::Law;
-pub use plan::{Kind, Plan};
-pub use recovery::Recovery;
+pub use plan::Plan;
 pub use sometimes::Sometimes;
 pub use tally::Tally;
 pub use world::{run, run_aloud};

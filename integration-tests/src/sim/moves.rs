@@ -1,4 +1,4 @@
-//! Operators who move replicas: to anywhere, in the middle of anything, and back again; brokers drained and opened.
+//! Operators who move replicas to random brokers at random times, cancel moves, and drain and reopen brokers.
 
 use super::buggify::Point;
 use super::sometimes::Sometimes;
@@ -18,8 +18,8 @@ impl World {
         });
     }
 
-    /// A partition's replicas shall be elsewhere: some of them, all, or the same in another order. Sometimes there are one more or fewer.
-    pub(super) fn wish_for_a_move(&mut self) {
+    /// Assigns a random partition to random brokers, sometimes with one replica more or fewer.
+    pub(super) fn request_move(&mut self) {
         let image = self.quorum.image.clone();
         let topics: Vec<_> = image.topics.iter().filter(|t| t.is_live() && !t.partitions.is_empty()).collect();
         if topics.is_empty() {
@@ -43,7 +43,7 @@ impl World {
         self.reassign(vec![wire::Move { topic, partition, to: brokers_wire(&to), take_back: false }]);
     }
 
-    /// Whatever moves shall be where it was.
+    /// Cancels all moves.
     pub(super) fn take_moves_back(&mut self) {
         let image = self.quorum.image.clone();
         let named =
@@ -61,7 +61,7 @@ impl World {
     }
 
     /// A broker is drained, closed or opened. At most one is not open, or there would be nowhere to go.
-    pub(super) fn place_otherwise(&mut self) {
+    pub(super) fn change_placement(&mut self) {
         let ids: Vec<_> = self.nodes.keys().copied().collect();
         let away = ids.iter().copied().find(|id| self.quorum.image.placement(*id) != Placement::Open);
         match away {
@@ -82,9 +82,9 @@ impl World {
         }
     }
 
-    /// Who was moved away since this batch is asked back before its broker knows.
-    pub(super) fn there_and_back(&mut self, from: usize) {
-        if !Point::ThereAndBack.is_on(self.plan.buggify) || !self.faults {
+    /// Moves back replicas that were removed since this batch, before their brokers have heard of the removal.
+    pub(super) fn reverse_moves(&mut self, from: usize) {
+        if !Point::MovesReversed.is_on(self.plan.buggify) || !self.faults {
             return;
         }
         let (Some(old), Some(new)) = (self.quorum.images.get(from).cloned(), self.quorum.images.last().cloned()) else {

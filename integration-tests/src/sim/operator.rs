@@ -1,5 +1,5 @@
-//! Operators: topics made, grown, deleted and made again or restored, configs changed, leaders moved back, and what has no safe leader
-//! elected after all, where the rules allow loss.
+//! What operators do: they create, grow, delete and restore topics, change configs and elect preferred leaders. After the
+//! faults they ask for unclean elections where a topic's settings allow the loss of records.
 
 use super::buggify::Point;
 use super::faults::Fault;
@@ -8,7 +8,7 @@ use super::sometimes::Sometimes;
 use super::told::Told;
 use super::wire::{Event, Origin, ToController};
 use super::world::{World, uuid};
-use crate::sim::plan::{LEDGER, TABLE, TopicPlan};
+use crate::sim::plan::{LEDGER, MAIN, TABLE, TopicPlan};
 use access::Secret;
 use controller::decide::command::{Command, Execute};
 use protocol::ids::{BrokerId, Millis};
@@ -18,7 +18,7 @@ use protocol::rpc::convert::broker_wire;
 use protocol::rpc::pb::admin::v1 as wire;
 use uuid::Uuid;
 
-/// How long after the faults nobody asks for an unclean election, ms.
+/// How long operators wait after the faults before they ask for unclean elections, ms.
 const UNCLEAN_AFTER_MS: Millis = 30_000;
 
 /// How long a deleted topic can be restored in the simulation, ms.
@@ -43,7 +43,7 @@ impl World {
     }
 
     fn create(&mut self, topic: &TopicPlan) {
-        let configs = topic.configs.iter().cloned().map(|(key, value)| wire::ConfigEntry { key, value });
+        let configs = topic.configs.clone().into_iter().map(|(key, value)| wire::ConfigEntry { key, value });
         let request = wire::CreateTopicRequest {
             name: topic.name.clone(),
             partitions: topic.partitions,
@@ -71,8 +71,9 @@ impl World {
             return;
         }
         if !std::mem::replace(&mut self.configured, true) {
-            // A tombstone goes with the second compaction that meets it.
-            let retention_ms = if self.plan.has_table() { RETENTION_INTERVAL_MS / 5 } else { RETENTION_INTERVAL_MS };
+            // Compaction has to run more often, because only the second one that meets a tombstone removes it.
+            let retention_ms =
+                if self.plan.has_topic(TABLE) { RETENTION_INTERVAL_MS / 5 } else { RETENTION_INTERVAL_MS };
             for (key, value) in [("delete.grace.ms", DELETE_GRACE_MS), ("retention.check.interval.ms", retention_ms)] {
                 self.set(wire::ResourceKind::ResourceCluster, "", key, value.to_string());
             }
@@ -95,7 +96,7 @@ impl World {
         }
     }
 
-    /// The operator's next deed.
+    /// What operators do once a second.
     pub(super) fn operator(&mut self) -> Result<(), String> {
         self.after(1_000, Event::Operator);
         self.want_topics();
@@ -104,21 +105,36 @@ impl World {
             self.end_drains();
             return self.recover_unclean();
         }
-        self.loosen_in_the_dark();
-        let Some(pause) = self.plan.load.admin_ms else { return Ok(()) };
-        if !self.rng.chance(100_000 / pause.max(1_000)) {
-            return Ok(());
+        self.weaken_flush_policies();
+        if self.is_time_for(self.plan.load.moves_ms) {
+            match self.rng.below(4) {
+                0 | 1 => self.request_move(),
+                2 => self.take_moves_back(),
+                _ => self.change_placement(),
+            }
         }
+        if self.is_time_for(self.plan.load.admin_ms) {
+            self.administer();
+        }
+        Ok(())
+    }
+
+    /// Draws whether something with this mean interval happens in the present second.
+    fn is_time_for(&mut self, interval_ms: Option<Millis>) -> bool {
+        interval_ms.is_some_and(|interval| self.rng.chance(100_000 / interval.max(1_000)))
+    }
+
+    fn administer(&mut self) {
         let plans = self.plan.topics.clone();
         let topic = self.rng.one_of(&plans).clone();
-        match self.rng.below(11) {
+        match self.rng.below(7) {
             // Fewer copies are asked for only while no disk is known to be bad.
             0 if self.nodes.values().all(|n| !n.tainted) => {
                 let value = self.rng.between(1, u64::from(topic.replicas));
                 self.fewer_asked_at = Some(self.now);
                 self.set_on_topic(&topic.name, "min.insync.replicas", value.to_string());
             }
-            1 if !topic.is_sync => {
+            1 if !topic.is_sync() => {
                 let value = *self.rng.one_of(&["sync", "os", "interval"]);
                 self.set_on_topic(&topic.name, "flush.policy", value.to_owned());
             }
@@ -127,7 +143,7 @@ impl World {
                 let request = wire::CreatePartitionsRequest { topic: topic.name, total, ..Default::default() };
                 self.operate_with(request, Uuid::nil(), seed);
             }
-            3 if !["main", LEDGER, TABLE].contains(&topic.name.as_str()) && self.rng.chance(40) => {
+            3 if ![MAIN, LEDGER, TABLE].contains(&topic.name.as_str()) && self.rng.chance(40) => {
                 self.deleted.insert(topic.name.clone());
                 self.operate(wire::DeleteTopicRequest { name: topic.name });
             }
@@ -135,9 +151,6 @@ impl World {
                 self.laws.tally.sometimes(Sometimes::PreferredElection);
                 self.operate(wire::ElectLeadersRequest::default());
             }
-            6 | 7 => self.wish_for_a_move(),
-            8 => self.take_moves_back(),
-            9 => self.place_otherwise(),
             _ => {
                 let ids: Vec<_> = self.nodes.keys().copied().collect();
                 let id = *self.rng.one_of(&ids);
@@ -146,12 +159,11 @@ impl World {
                 }
             }
         }
-        Ok(())
     }
 
-    /// Policies are tightened, and loosened some seconds later: what that left to the page cache is lost everywhere.
-    fn loosen_in_the_dark(&mut self) {
-        if !Point::LoosenedInTheDark.is_on(self.plan.buggify) {
+    /// Sets topics to `flush.policy=sync`, and back to `os` three seconds later. Just after that, all brokers lose power.
+    fn weaken_flush_policies(&mut self) {
+        if !Point::WeakenedFlushPolicy.is_on(self.plan.buggify) {
             return;
         }
         let value = match self.now / 1_000 % 8 {
@@ -159,39 +171,40 @@ impl World {
             7 => "os",
             _ => return,
         };
-        let loose: Vec<_> = self.plan.topics.iter().filter(|t| !t.is_sync).map(|t| t.name.clone()).collect();
+        let loose: Vec<_> = self.plan.topics.iter().filter(|t| !t.is_sync()).map(|t| t.name.clone()).collect();
         for name in loose {
             self.set_on_topic(&name, "flush.policy", value.to_owned());
         }
         if value == "sync" {
             return;
         }
+        self.laws.tally.sometimes(Sometimes::PowerCutAfterWeakerPolicy);
         let delay = self.rng.between(20, 400);
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.after(delay, Event::Strike { id, power: true });
         }
     }
 
-    /// Some time after the faults: partitions of topics that do not sync may have nobody left who is known to hold
-    /// everything. Where somebody is, the controllers should have let him lead by then.
+    /// Asks for unclean elections, some time after the faults. A partition of a topic that does not sync may have no replica
+    /// left that is known to be complete. If it has one, the controllers must have elected that by now.
     fn recover_unclean(&mut self) -> Result<(), String> {
-        if self.now < self.plan.faulty_ms + UNCLEAN_AFTER_MS {
+        if self.now < self.plan.faults_until_ms + UNCLEAN_AFTER_MS {
             return Ok(());
         }
         let image = &self.quorum.image;
         let mut elections = Vec::new();
         for topic in image.topics.iter().filter(|t| t.is_live()) {
-            let strict = self.plan.topics.iter().any(|p| p.name == topic.name && p.is_sync);
+            let strict = self.plan.topics.iter().any(|p| p.name == topic.name && p.is_sync());
             for (number, p) in (0u32..).zip(topic.partitions.iter()) {
-                // A partition whose first records were on their way when all its replicas lost power has nobody who can
-                // prove anything, and nothing that could be lost.
+                // If all replicas lost power before a partition's first records were acknowledged, none can prove that it is
+                // complete. Even in a synced topic an unclean election then loses nothing.
                 let at = protocol::ids::TopicPartition { topic: topic.id, partition: number };
                 if p.leader.is_none() && (!strict || !self.laws.has_acked(at)) {
                     let able = |b: &&BrokerId| image.brokers.get(**b).is_some_and(|b| b.is_active() && b.proved);
                     let able = p.isr.iter().chain(&p.elr).find(able);
                     let what = || format!("{at}: nobody leads, though broker {able:?} may and could");
                     holds(Law::EverythingHeals, able.is_none(), what)?;
-                    // First the longest log, of those that are whole; then whoever there is.
+                    // Alternate between the controller's choice, which is the longest undamaged log, and the first replica.
                     let chosen = (self.now / 1_000 % 2 == 1).then(|| p.replicas.first().copied()).flatten();
                     let request = wire::ElectLeadersRequest {
                         topic: topic.name.clone(),

@@ -1,5 +1,5 @@
-//! A model of the controllers: one linear log, three sets of notes about brokers, one of them active at most, each with
-//! an image of its own.
+//! A model of the controllers: one linear log, and three controllers with their own images and broker sessions. At most one
+//! of them is active.
 //!
 //! A batch in flight commits after a while. When its controller is deposed first, the batch is lost, or commits later
 //! unheard; compare-and-append must drop it if another came before.
@@ -197,7 +197,7 @@ impl Quorum {
         }
     }
 
-    /// A controller's process ends and begins again: its notes are gone.
+    /// Restarts a controller, which loses its broker sessions.
     pub(super) fn restart(&mut self, which: usize, timers: Timers) {
         if self.zombie.is_some_and(|(member, _, _)| member == which) {
             self.zombie = None;
@@ -232,11 +232,6 @@ impl Quorum {
         }
         self.queue.push_back((command, origin));
         None
-    }
-
-    /// The image that a controller has.
-    pub(super) fn image_at(&self, controller: usize) -> &MetadataImage {
-        &self.images[self.members[controller].applied]
     }
 
     /// A heartbeat reaches one controller; what it answers.

@@ -1,74 +1,60 @@
-//! All controllers lose their disks, and an operator begins a new incarnation of the cluster from a broker's metadata.
+//! The loss of all controllers with their disks, after which an operator begins a new incarnation of the cluster from a
+//! broker's metadata.
 //!
-//! Owns: when that can be judged, and that everybody begins anew. Never: makes the first image, which the product does.
+//! This file chooses moments at which the outcome can be judged, and restarts all nodes. The product makes the first image.
 
+use super::laws::at_risk_in_recovery;
+use super::plan::{LEDGER, TABLE};
+use super::sometimes::Sometimes;
 use super::told::Told;
 use super::world::World;
 use protocol::ids::BrokerId;
-use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{Fact, PartitionChange, PartitionsChanged};
 use protocol::metadata::recovery::{begin_again, next_incarnation};
-use protocol::metadata::topics::Partition;
-
-/// How often such a disaster takes the place of another fault, in percent.
-const CHANCE: u64 = 25;
-
-/// How the cluster begins anew.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Recovery {
-    /// As `quorum recover` does it.
-    Right,
-    /// With every replica of a broker that ran in sync, whatever it has: a mistake that the laws must see.
-    EverybodyInSync,
-}
+use protocol::metadata::topics::{Partition, Topic};
 
 impl World {
-    /// True: it happened instead of another fault.
+    /// Draws whether the controllers are lost now, and if so recovers them. Returns whether that happened.
     pub(super) fn controllers_lost(&mut self) -> Result<bool, String> {
-        let Some(recovery) = self.plan.recovers.filter(|_| self.rng.chance(CHANCE)) else { return Ok(false) };
+        if !self.rng.chance(self.plan.recovery_percent) {
+            return Ok(false);
+        }
         let running = self.nodes.values().filter_map(|node| node.process.as_ref());
         let images = running.map(|process| process.image()).filter(|image| comparable(image, &self.quorum.image));
-        let Some(newest) = images.max_by_key(|image| image.batch_no).cloned() else { return Ok(false) };
+        let newest = images.max_by_key(|image| image.batch_no).filter(|image| !self.endangers_coordinators(image));
+        let Some(newest) = newest.cloned() else { return Ok(false) };
         let incarnation = next_incarnation(newest.cluster.incarnation, self.rng.number());
-        let first = match recovery {
-            Recovery::Right => begin_again(&newest, incarnation, 3),
-            Recovery::EverybodyInSync => begin_again(&everybody_in_sync(&newest), incarnation, 3),
-        };
+        let first = begin_again(&newest, incarnation, 3);
         let lost = self.quorum.committed().0 - newest.batch_no.0;
         self.trace.note(self.now, None, format_args!("all controllers are lost, and {lost} changes with them"));
         let told = Told::Recovered { lost: &self.quorum.image, newest: &newest, first: &first };
         self.laws.observe(self.now, &told)?;
         self.laws.tally.fault("controllers lost");
+        self.laws.tally.sometimes(Sometimes::ControllersRecovered);
         let back_at = self.now + self.rng.between(100, 3_000);
         self.quorum.begin_again(first, self.timers, back_at);
-        // A broker that meets the new incarnation starts again; what it still has under way was for the old one.
+        // A broker restarts when it meets the new incarnation. Messages that are still under way were meant for the old one.
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.stopped(id, false)?;
         }
         self.forget_controllers();
         Ok(true)
     }
+
+    /// Whether a recovery from this image could lose records that groups or transactions depend on. That would be an unclean
+    /// election, after which Seawall promises nothing about them. The controllers are not lost at such a moment, so that the
+    /// laws of groups and transactions hold across every recovery.
+    fn endangers_coordinators(&self, survivor: &MetadataImage) -> bool {
+        let has_transactions =
+            |t: &Topic| self.plan.load.transactions > 0 && [LEDGER, TABLE].contains(&t.name.as_str());
+        let at_risk = at_risk_in_recovery(&self.quorum.image, survivor);
+        let mut topics = at_risk.iter().filter_map(|at| survivor.topics.get(at.topic));
+        topics.any(|topic| topic.is_internal() || has_transactions(topic))
+    }
 }
 
-fn everybody_in_sync(image: &MetadataImage) -> MetadataImage {
-    let runs = |b: &BrokerId| image.brokers.get(*b).is_some_and(|b| !b.is_fenced());
-    let change = |(partition, p): (u32, &Partition)| {
-        let isr: Vec<_> = p.replicas.iter().filter(|b| p.isr.contains(b) || runs(b)).copied().collect();
-        let elr = p.elr.iter().filter(|b| !isr.contains(b)).copied().collect();
-        PartitionChange { partition, isr: Some(isr), elr: Some(elr), ..PartitionChange::default() }
-    };
-    let topics = image.topics.iter().filter(|topic| topic.is_live());
-    let facts = topics.map(|topic| {
-        let changes = (0..).zip(topic.partitions.iter()).map(change).collect();
-        Fact::PartitionsChanged(PartitionsChanged { topic: topic.id, changes })
-    });
-    let batch = MetadataBatch { base: image.batch_no, facts: facts.collect() };
-    image.apply(&batch, &[]).expect("who runs may be in sync").0
-}
-
-/// Whether an image lacks at most who leads and who is in sync. What else a recovery loses, an operator has to make again; and a broker
-/// whose registration is lost cannot prove its restart.
+/// Whether an image differs from the newest one only in leaders and in-sync replicas. Anything else that a recovery loses, an
+/// operator would have to create again, and a broker whose registration is lost cannot prove its restart.
 fn comparable(image: &MetadataImage, newest: &MetadataImage) -> bool {
     let brokers = |image: &MetadataImage| image.brokers.iter().map(|b| (b.id, b.epoch, b.proved)).collect::<Vec<_>>();
     let places = |image: &MetadataImage| -> Vec<(String, Vec<[Vec<BrokerId>; 3]>)> {

@@ -1,19 +1,53 @@
-//! Many seeds on several threads: what they found, how much happened, and the ledger of what was ever run.
+//! Runs many seeds on several threads, and reports what they found and how much happened in them. A ledger file records which
+//! seeds were ever run.
 //!
-//! Each seed runs on one thread. Never: runs a seed twice to see whether it passes then.
+//! Each seed runs on one thread. A seed that fails is never run again to see whether it passes then.
 
-use super::{Kind, Sometimes, Tally, run};
+use super::features::MissingPairs;
+use super::{Feature, Plan, Selection, Sometimes, Tally, run};
+use crate::panics::caught;
+use crate::random::Random;
 use planted::{Bug, planted};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+/// The seeds with which [`combine_features`] may try. They are beyond those that `.ci/run` and `.ci/nightly` run.
+const SEEDS_FOR_PAIRS: Range<u64> = 1_000_001..1_000_201;
+
+/// Where the plan for a seed comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    /// The whole plan is drawn from the seed.
+    Drawn(Selection),
+    /// The plan is that of a file, and only its seed is replaced.
+    File(PathBuf, Box<Plan>),
+}
+
+impl Source {
+    /// The plan for a seed.
+    #[must_use]
+    pub fn plan(&self, seed: u64) -> Plan {
+        match self {
+            Self::Drawn(selection) => selection.plan(seed),
+            Self::File(_, plan) => plan.with_seed(seed),
+        }
+    }
+
+    /// The arguments of `seawall-sim` that choose this source, each after a space.
+    fn arguments(&self) -> String {
+        match self {
+            Self::Drawn(selection) => selection.arguments(),
+            Self::File(path, _) => format!(" --plan {}", path.display()),
+        }
+    }
+}
 
 /// What to run.
 #[derive(Debug, Clone)]
@@ -28,11 +62,11 @@ pub struct Job {
     pub first_only: bool,
     /// A bug that every seed runs with.
     pub bug: Option<Bug>,
-    /// Which run of each seed.
-    pub kind: Kind,
+    /// Where the plans come from.
+    pub source: Source,
 }
 
-/// What became of it.
+/// The outcome of a [`Job`].
 #[derive(Debug, Default)]
 pub struct Report {
     /// Seeds that ran to their end without a violation, with what happened.
@@ -43,18 +77,37 @@ pub struct Report {
     pub took: Duration,
 }
 
-/// Runs one seed; a panic is a violation like any other.
+/// Runs a plan, with a planted bug if one is given. A panic is a violation like any other.
 ///
 /// # Errors
 /// The law that broke.
-pub fn run_seed(seed: u64, bug: Option<Bug>, kind: Kind) -> Result<Tally, String> {
-    let work = || run(kind.plan(seed));
-    let outcome = catch_unwind(AssertUnwindSafe(|| bug.map_or_else(work, |bug| planted(bug, work))));
-    outcome.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-        Err(format!("seed {seed}: panic: {}", text.unwrap_or_default()))
-    })
+pub fn run_plan(plan: Plan, bug: Option<Bug>) -> Result<Tally, String> {
+    let seed = plan.seed;
+    let outcome = caught(|| match bug {
+        Some(bug) => planted(bug, || run(plan)),
+        None => run(plan),
+    });
+    outcome.unwrap_or_else(|panic| Err(format!("seed {seed}: {panic}")))
+}
+
+/// Makes runs until every pair of these features has done its work together in one of them. Returns a line about each run.
+///
+/// # Errors
+/// A run broke a law, or some pairs never worked together.
+pub fn combine_features(features: &[Feature]) -> Result<Vec<String>, String> {
+    let (mut missing, mut lines, mut seeds) = (MissingPairs::among(features), Vec::new(), SEEDS_FOR_PAIRS);
+    let mut rng = Random::new(SEEDS_FOR_PAIRS.start);
+    while let Some(with) = missing.choose(&mut rng) {
+        let never = || format!("these features never did their work in the same run: {:?}", missing.names());
+        let seed = seeds.next().ok_or_else(never)?;
+        let without = Feature::ALL.into_iter().filter(|feature| !with.contains(feature)).collect();
+        let source = Source::Drawn(Selection { with: with.clone(), without });
+        let tally = run_plan(source.plan(seed), None).map_err(|text| failure(seed, &text, None, &source))?;
+        let worked = missing.record(&with, &tally);
+        let idle: Vec<_> = with.difference(&worked).collect();
+        lines.push(format!("seed {seed}: {worked:?} did their work, {idle:?} did not"));
+    }
+    Ok(lines)
 }
 
 impl Job {
@@ -69,7 +122,7 @@ impl Job {
                 if seed >= self.seeds.end || self.limit.is_some_and(|limit| began.elapsed() >= limit) {
                     return;
                 }
-                let outcome = run_seed(seed, self.bug, self.kind);
+                let outcome = run_plan(self.source.plan(seed), self.bug);
                 let mut report = report.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
                 match outcome {
                     Ok(tally) => drop(report.clean.insert(seed, tally)),
@@ -77,7 +130,7 @@ impl Job {
                         if self.first_only {
                             next.store(self.seeds.end, Ordering::Relaxed);
                         } else {
-                            println!("{}", failure(seed, &text, self.bug, self.kind));
+                            println!("{}", failure(seed, &text, self.bug, &self.source));
                         }
                         report.broken.insert(seed, text);
                     }
@@ -103,15 +156,16 @@ pub fn commit() -> String {
     text.map_or_else(|| "unknown".into(), |text| text.trim().to_owned())
 }
 
-/// A violation as it is told: seed, commit, the command that shows it again.
+/// The report of a violation, with the commands that replay it and that print its plan.
 #[must_use]
-pub fn failure(seed: u64, text: &str, bug: Option<Bug>, kind: Kind) -> String {
+pub fn failure(seed: u64, text: &str, bug: Option<Bug>, source: &Source) -> String {
     let planted = bug.map_or_else(String::new, |bug| format!(" --planted {}", bug.name()));
-    let (commit, mode) = (commit(), kind.flag());
-    format!("VIOLATION seed {seed} commit {commit}: {text}\n  replay: seawall-sim --seed {seed}{mode}{planted}")
+    let (commit, run) = (commit(), format!("--seed {seed}{}", source.arguments()));
+    let commands = format!("  replay: seawall-sim {run}{planted}\n  its plan: seawall-sim plan {run}");
+    format!("VIOLATION seed {seed} commit {commit}: {text}\n{commands}")
 }
 
-/// Smallest, median, 95th of a hundred and largest.
+/// Minimum, median, 95th percentile and maximum.
 fn spread(mut numbers: Vec<u64>) -> String {
     numbers.sort_unstable();
     let Some(last) = numbers.len().checked_sub(1) else { return "none".into() };
@@ -159,7 +213,7 @@ impl Report {
         text
     }
 
-    /// What a run of volume must show at least and does not: median acknowledged records, leader changes and faults.
+    /// The measures of activity that are too low for the runs to prove much.
     #[must_use]
     pub fn too_little(&self) -> Vec<String> {
         let median = |what: &dyn Fn(&Tally) -> u64| {
@@ -185,13 +239,21 @@ impl Report {
         self.took += other.took;
     }
 
-    /// Rare things that never happened; none may be among a thousand seeds.
+    /// The rare events that never happened. Among a thousand seeds there must be none.
     #[must_use]
     pub fn never(&self) -> Vec<Sometimes> {
         let sum = self.sum();
-        // Only runs without hope lose what was acknowledged.
-        let due = |what: &Sometimes| *what != Sometimes::LostAndKnown && !sum.seen.contains_key(what);
-        Sometimes::ALL.into_iter().filter(due).collect()
+        Sometimes::ALL.into_iter().filter(|what| !sum.seen.contains_key(what)).collect()
+    }
+
+    /// The pairs of features that did their work together in none of the runs, whose plans this selection has drawn.
+    #[must_use]
+    pub fn missing_pairs(&self, selection: &Selection) -> Vec<String> {
+        let mut missing = MissingPairs::among(&Feature::ALL);
+        for (seed, tally) in &self.clean {
+            missing.record(&selection.features(*seed), tally);
+        }
+        missing.names()
     }
 
     /// Adds what was run to the ledger: one line per range of seeds, one per violation.
@@ -218,10 +280,11 @@ impl Report {
     }
 }
 
-/// Runs each seed twice; what differs.
+/// Runs each seed twice, and returns those whose two runs differ.
 #[must_use]
-pub fn twice(seeds: Range<u64>) -> Vec<u64> {
-    seeds.filter(|seed| run_seed(*seed, None, Kind::Usual) != run_seed(*seed, None, Kind::Usual)).collect()
+pub fn twice(seeds: Range<u64>, source: &Source) -> Vec<u64> {
+    let run = |seed: u64| run_plan(source.plan(seed), None);
+    seeds.filter(|seed| run(*seed) != run(*seed)).collect()
 }
 
 /// Where a ledger goes, if anywhere.

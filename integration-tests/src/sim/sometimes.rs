@@ -1,9 +1,8 @@
-//! Rare things that must happen in some run: if one of them never does, the simulation no longer reaches what it is for.
-//!
-//! Never: judges. A name is counted where the thing is seen.
+//! Rare events that must happen in some run. If one never does, the simulation has stopped reaching the code that it is meant
+//! to test. Each event is counted where it is seen.
 
 planted::listed! {
-    /// One of them.
+    /// A rare event.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
     #[expect(missing_docs, reason = "the names say it")]
     pub enum Sometimes {
@@ -75,6 +74,16 @@ planted::listed! {
         GroupLogCompacted,
         TransactionCommitted,
         TransactionAborted,
-        ProducerShutOut,
+        ProducerFenced,
+        OffsetCommitted,
+        SegmentCompacted,
+        TransactionInCompactedTopic,
+        ControllersRecovered,
+        UnprotectedDiskHurt,
+        IsrGrowthDelayed,
+        AckOfBrokenStream,
+        FlushReportedLate,
+        PowerCutAfterWeakerPolicy,
+        OlderSnapshotSent,
     }
 }

@@ -41,7 +41,7 @@ impl World {
             }
             Out::ToLeader(at, leader, message) => self.to_leader(id, life, at, leader, message),
             Out::Save(replica, entry) => {
-                let slow = if Point::SlowNotes.is_on(self.plan.buggify) { 300 } else { 10 };
+                let slow = if Point::SlowRegistry.is_on(self.plan.buggify) { 300 } else { 10 };
                 let delay = self.rng.between(1, slow);
                 self.to_broker(id, life, delay, ToBroker::Saved(replica, entry));
             }
@@ -105,7 +105,7 @@ impl World {
     ) {
         let alive = self.nodes.get(&leader).filter(|n| n.process.is_some()).map(|n| n.life);
         let (mut arrival, blocked) = self.stream_arrival(id, leader);
-        if self.faults && matches!(message, ToLeader::Ack(_)) && Point::FormerLives.is_on(self.plan.buggify) {
+        if self.faults && matches!(message, ToLeader::Ack(_)) && Point::StaleAcks.is_on(self.plan.buggify) {
             arrival += self.rng.between(0, 300);
         }
         let dials = matches!(message, ToLeader::Subscribe(_)) && blocked;
@@ -287,13 +287,16 @@ impl World {
     /// How much longer a change of the ISR is on its way. Whoever would join by it may be struck meanwhile.
     fn lingers(&mut self, command: &Command) -> Millis {
         let Command::AlterPartitions(command) = command else { return 0 };
-        if !(Point::LateAlters.is_on(self.plan.buggify) && self.faults && self.now % 5_000 < 2_500) {
+        if !(Point::LateIsrChanges.is_on(self.plan.buggify) && self.faults && self.now % 5_000 < 2_500) {
             return 0;
         }
         let joins = command.partitions.iter().find_map(|p| {
             let isr = &self.quorum.image.topics.partition(p.at)?.isr;
             p.isr.iter().map(|(id, _)| *id).find(|id| !isr.contains(id))
         });
+        if joins.is_some() {
+            self.laws.tally.sometimes(Sometimes::IsrGrowthDelayed);
+        }
         if let Some(id) = joins.filter(|_| self.rng.chance(50)) {
             let (delay, power) = (self.rng.between(1, 60), self.rng.chance(50));
             self.after(delay, Event::Strike { id, power });

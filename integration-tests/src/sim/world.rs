@@ -12,6 +12,7 @@ use super::peers::{Beats, Links};
 use super::plan::Plan;
 use super::process::{Process, Setup};
 use super::quorum::Quorum;
+use super::sometimes::Sometimes;
 use super::tally::Tally;
 use super::told::Told;
 use super::trace::Trace;
@@ -26,7 +27,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use uuid::Uuid;
 
-/// How often the controllers look around, ms.
+/// The interval between two turns of the controllers, ms.
 const QUORUM_TURN_MS: Millis = 4;
 
 pub(super) struct Scheduled {
@@ -68,7 +69,7 @@ pub(super) struct World {
     pub(super) measures: Measures,
     pub(super) trace: Trace,
     pub(super) faults: bool,
-    /// Cuts by their numbers, and whether they were felt.
+    /// Network cuts by number, and whether each has held up a message.
     pub(super) cuts: BTreeMap<u64, (super::faults::Fault, bool)>,
     /// Partitions that must take one more write before the run is over.
     pub(super) due: BTreeSet<TopicPartition>,
@@ -89,7 +90,7 @@ pub(super) struct World {
     pub(super) deleted: BTreeSet<String>,
     /// When an operator last asked for another number of copies.
     pub(super) fewer_asked_at: Option<Millis>,
-    /// Brokers whose feed brings nothing until then.
+    /// Brokers whose metadata feed is held up, and until when.
     pub(super) slow_feeds: BTreeMap<BrokerId, Millis>,
 }
 
@@ -121,7 +122,7 @@ impl World {
         let slowest = plan.clocks.iter().take(plan.brokers.len()).min().copied().unwrap_or(1_000).min(1_000);
         laws.lease_bound_ms = (timers.lease_ms * 1_000).div_ceil(slowest);
         laws.lease_ms = timers.lease_ms;
-        laws.transactions.are_on = plan.transactions > 0;
+        laws.transactions.are_on = plan.load.transactions > 0;
         let mut quorum = Quorum::new(timers, &controllers, plan.buggify);
         let formed = ClusterFormed { cluster_id: cluster, incarnation: 1, metadata_version: METADATA_VERSION_MAX };
         quorum.seed(vec![Fact::ClusterFormed(formed)], &mut laws);
@@ -176,12 +177,10 @@ impl World {
         if !self.plan.groups.is_empty() {
             self.after(1_000, Event::Groups);
         }
-        if self.plan.transactions > 0 {
+        if self.plan.load.transactions > 0 {
             self.after(1_500, Event::Workers);
         }
-        // Topics that a run is about shall be there first.
-        let is_special = self.plan.transactions > 0 || self.plan.has_table();
-        self.after(if is_special { 6_000 } else { 2_500 }, Event::Nemesis);
+        self.after(self.plan.faults_from_ms, Event::Nemesis);
     }
 
     pub(super) fn after(&mut self, delay: Millis, event: Event) {
@@ -193,7 +192,7 @@ impl World {
         self.queue.push(Reverse(Scheduled { at, number: self.scheduled, event }));
     }
 
-    /// What was on its way to controllers that are gone reaches nobody.
+    /// Drops the messages that were on their way to the lost controllers.
     pub(super) fn forget_controllers(&mut self) {
         let queue = std::mem::take(&mut self.queue);
         self.queue = queue.into_iter().filter(|Reverse(next)| !matches!(next.event, Event::Controller(_))).collect();
@@ -265,7 +264,7 @@ impl World {
             return Ok(());
         }
         node.life += 1;
-        // A flipped read of what no mark covers looks like a tail that was never finished: nobody could tell.
+        // A flipped bit above the end mark cannot be told from an unfinished write, so a start is spared that fault.
         if node.armed.as_ref().is_some_and(|(fault, _)| *fault == super::faults::Fault::ReadFlip) {
             node.unhook();
         }
@@ -292,7 +291,7 @@ impl World {
         let Some(process) = node.process.as_mut() else { return Ok(()) };
         if node.frozen_until > now {
             let wakes = node.frozen_until;
-            self.laws.tally.sometimes(super::sometimes::Sometimes::FrozenBrokerWoke);
+            self.laws.tally.sometimes(Sometimes::FrozenBrokerWoke);
             self.at(wakes, Event::Broker { id, life, message });
             return Ok(());
         }
@@ -302,14 +301,14 @@ impl World {
             if !(Point::OldStreamsDrain.is_on(self.plan.buggify) && is_ack(&message)) {
                 return Ok(());
             }
-            let late = if Point::FormerLives.is_on(self.plan.buggify) { 90 } else { 50 };
+            let late = if Point::StaleAcks.is_on(self.plan.buggify) { 90 } else { 50 };
             if self.faults && self.rng.chance(late) {
                 self.drain_later(id, life, message);
                 return Ok(());
             }
         }
         if matches!(message, ToBroker::Wake) {
-            // One that an earlier wish took the place of says nothing.
+            // This wake-up was replaced by another one.
             if now < node.wakes_at {
                 return Ok(());
             }
@@ -333,10 +332,7 @@ impl World {
             let delay = self.flush_delay(id);
             self.to_broker(id, life, delay, ToBroker::RunFlush(number));
         }
-        for number in finished {
-            let delay = if self.faults && self.rng.chance(40) { self.rng.between(1, 2_500) } else { 1 };
-            self.to_broker(id, life, delay, ToBroker::HearFlush(number));
-        }
+        finished.into_iter().for_each(|number| self.report_flush(id, life, number));
         for number in delayed {
             let slow = Point::SlowReaders.is_on(self.plan.buggify) && self.rng.chance(20);
             let delay = if slow { self.rng.between(1, 1_500) } else { 0 };
@@ -356,7 +352,17 @@ impl World {
         Ok(())
     }
 
-    /// Coordinators of groups and of transactions have answered.
+    /// Tells a broker that a flush is done, sometimes much later.
+    fn report_flush(&mut self, id: BrokerId, life: u64, number: u64) {
+        let is_late = self.faults && self.rng.chance(40);
+        if is_late {
+            self.laws.tally.sometimes(Sometimes::FlushReportedLate);
+        }
+        let delay = if is_late { self.rng.between(1, 2_500) } else { 1 };
+        self.to_broker(id, life, delay, ToBroker::HearFlush(number));
+    }
+
+    /// Sends the answers of coordinators to the members and producers that asked.
     fn pass_on(&mut self, answers: CoordinatorsAnswers) {
         for (caller, answer) in answers.groups {
             match caller.asks {
@@ -371,7 +377,7 @@ impl World {
         }
     }
 
-    /// Whether a message is still of interest. Once somebody has given up a question, the connection is closed.
+    /// Whether the sender of a request still waits for it. A client that gives up closes its connection.
     fn is_waited_for(&self, message: &ToBroker) -> bool {
         let (asks, call) = match message {
             ToBroker::AskGroup(question) => (question.asks, question.call),
@@ -385,8 +391,9 @@ impl World {
         }
     }
 
-    /// What had arrived on a stream that broke is read late: whoever sent it may have another life by then.
+    /// Delivers a message from a broken stream much later. Its sender may have restarted by then.
     fn drain_later(&mut self, id: BrokerId, life: u64, message: ToBroker) {
+        self.laws.tally.sometimes(Sometimes::AckOfBrokenStream);
         let delay = self.rng.between(1, 4_000);
         let ToBroker::Partition { at, input, payload, .. } = message else { return };
         self.to_broker(id, life, delay, ToBroker::Partition { at, input, payload, link: None });
@@ -427,7 +434,7 @@ impl World {
                 let batch = protocol::metadata::batch::MetadataBatch::decode(bytes);
                 self.trace.line(self.now, None, &format!("committed {batch:?}"));
             }
-            self.there_and_back(before);
+            self.reverse_moves(before);
             self.shown = self.quorum.committed();
             self.trace.fold([self.now, self.shown.0, self.quorum.image.chain_hash]);
         }

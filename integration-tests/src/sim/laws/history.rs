@@ -1,13 +1,15 @@
-//! What is committed in one partition, as the first log to be known for it showed it: batch by batch, byte by byte. Every
-//! other log, acknowledgement and read is compared with it.
+//! The committed batches of one partition, each copied from the first log in which it was seen below the high watermark. Every
+//! other log, acknowledgement and read is compared with them.
 //!
-//! Never: forgets, nor believes a log that cannot be read; damage is somebody else's matter.
+//! The history never forgets a batch. It skips what a log cannot read, because other laws deal with damage.
 
 use super::law::{Law, holds};
+use super::values::Values;
 use crate::sim::process::value_of;
 use bytes::Bytes;
 use log::Log;
 use protocol::batch::{Header, Limits, batches, records};
+use protocol::ids::TopicPartition;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -88,7 +90,23 @@ impl History {
         Ok(next)
     }
 
-    /// What compaction has left of a batch is as it was.
+    /// Takes in newly committed batches of a compacted log on a tainted disk, as far as they can be read. For other logs the
+    /// history waits for a sound replica, but here that one might only get what compaction has left.
+    pub(super) fn take_before_compaction(
+        &mut self,
+        log: &Log,
+        high_watermark: u64,
+        values: &mut Values,
+        at: TopicPartition,
+    ) -> Result<(), String> {
+        let mut fresh = Vec::new();
+        if self.is_compacted {
+            self.compare(log, self.end, high_watermark, true, &mut fresh)?;
+        }
+        values.committed(at, &fresh)
+    }
+
+    /// Checks that the records which compaction has left in a batch are the committed ones.
     fn compare_records(&self, batch: &Bytes) -> Result<(), String> {
         for stored in records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok) {
             let (found, value) = (value_of(&stored.record), self.value(stored.offset));

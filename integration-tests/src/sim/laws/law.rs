@@ -110,6 +110,13 @@ impl Law {
         planted::kebab_case(self)
     }
 
+    /// Whether the simulation checks it by itself. The other laws only report that the product has stopped, which an assertion
+    /// next to a planted bug may cause.
+    #[must_use]
+    pub fn is_independent(self) -> bool {
+        !matches!(self, Law::NobodyStops | Law::LogIsLegal)
+    }
+
     /// The text of a violation: it names the law.
     #[must_use]
     pub fn broken(self, what: impl std::fmt::Display) -> String {

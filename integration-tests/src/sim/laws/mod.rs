@@ -1,9 +1,14 @@
-//! What must hold whatever happens, seen from outside of the cores: after every event for what it touched, and at the end.
+//! The invariants that must hold in every run, checked from outside of the cores: after each event for what it touched, and
+//! at the end.
 //!
-//! A broken law is an `Err` with a text that names it ([`Law`]); the run stops there and names its seed.
-//! Map: `commits` judges the metadata log and every image; `replicas` logs, acknowledgements, reads and members, with
-//! `history` and `values`; `counted` whom leaders count; `alters` ISR changes as they are asked for; `groups` consumer groups; `transactions` and
-//! `tables` (compacted partitions) what is promised of those; this file who leads and for how long.
+//! A broken law is an `Err` whose text names the [`Law`], and the run stops there. This file checks who leads and for how
+//! long. The other laws are in:
+//!
+//! * `commits`: the metadata log and every image
+//! * `replicas`, with `history` and `values`: logs, acknowledgements, reads, and what members of the ISR hold
+//! * `counted`: the replicas that a leader counts for its high watermark
+//! * `alters`: requests to change the ISR
+//! * `groups`, `transactions` and `tables`: consumer groups, transactions and compacted partitions
 
 mod alters;
 mod commits;
@@ -58,14 +63,14 @@ pub(super) struct Laws {
     alters: Alters,
     groups: Groups,
     pub(super) transactions: Transactions,
-    /// What a deposed leader's clock may still allow it, ms.
+    /// How long a lease lasts on the slowest broker's clock, ms.
     pub(super) lease_bound_ms: Millis,
     pub(super) lease_ms: Millis,
     pub(super) tally: Tally,
 }
 
 impl Laws {
-    /// Hears of one thing.
+    /// Records one event, and checks the laws that it concerns.
     pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
         match *told {
             Told::Committed { batch, before, after } => self.committed(now, batch, before, after),
@@ -161,7 +166,7 @@ impl Laws {
         self.commits.committed(batch, before, after)
     }
 
-    /// Nothing is said of the records of a partition any more.
+    /// Stops checking the records of a partition that is allowed to lose some.
     fn give_up(&mut self, at: TopicPartition) {
         self.acked.remove(&at);
         self.read.remove(&at);
@@ -169,7 +174,7 @@ impl Laws {
         self.transactions.give_up(at);
     }
 
-    /// Records may be lost only where the newest metadata that is left counts on a replica that had been taken out since.
+    /// The controllers were recovered from the image `newest`. Only partitions at risk may lose records by that.
     fn recovered_controllers(
         &mut self,
         now: Millis,
@@ -177,21 +182,12 @@ impl Laws {
         newest: &MetadataImage,
         first: &MetadataImage,
     ) {
-        for topic in newest.topics.iter() {
-            for (partition, known) in (0_u32..).zip(topic.partitions.iter()) {
-                let at = TopicPartition { topic: topic.id, partition };
-                let is = lost.topics.partition(at);
-                let stayed = |b: &BrokerId| is.is_some_and(|p| p.isr.contains(b) || p.elr.contains(b));
-                if !known.isr.iter().chain(&known.elr).all(stayed) {
-                    self.give_up(at);
-                }
-            }
-        }
+        at_risk_in_recovery(lost, newest).into_iter().for_each(|at| self.give_up(at));
         self.depose(now, lost, first);
         self.commits.begin_again(first);
     }
 
-    /// An answer that is right only while its leader leads, or for a lease after.
+    /// Checks an answer that a broker may give only while it leads, or for one lease after it was deposed.
     fn served(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
         match *told {
             Told::Deleted { who, at, epoch, .. } | Told::Written { who, at, epoch, .. } => {
@@ -220,8 +216,8 @@ impl Laws {
         self.acked.get(&at).is_some_and(|records| !records.is_empty())
     }
 
-    /// What has just committed was decided by a controller that was deposed since: it could not know what the next one
-    /// answered.
+    /// The batch that has just committed was decided by a controller that has been deposed since. It could not know which
+    /// leases its successor renewed, so its fencings are not checked against leases.
     pub(super) fn decided_long_ago(&mut self) {
         self.commits.fenced.clear();
     }
@@ -248,7 +244,7 @@ impl Laws {
         let Some(process) = node.process.as_ref().filter(|_| self.transactions.are_on) else { return Ok(()) };
         for at in &process.touched {
             if let Some((partition, history)) = process.partition(*at).zip(self.replicas.history(*at)) {
-                self.transactions.follow(now, *at, history)?;
+                self.transactions.follow(now, *at, history, &mut self.tally)?;
                 self.transactions.look(process.who(), partition)?;
             }
         }
@@ -378,7 +374,7 @@ impl Laws {
         start: u64,
         replicas: &[(BrokerId, Contents)],
     ) -> Result<(), String> {
-        // Where only deletes were allowed to remove records, the replicas' own word for where they begin is not asked.
+        // Without retention only delete requests may remove records, so the start offset that replicas report is not trusted.
         let start = self.replicas.allowed_start(at).unwrap_or(start);
         for (law, known) in [(Law::AckedSurvives, &self.acked), (Law::WhatWasReadStays, &self.read)] {
             let known = known.get(&at).into_iter().flatten().filter(|(offset, _)| **offset >= start);
@@ -403,6 +399,23 @@ impl Laws {
         }
         Ok(())
     }
+}
+
+/// The partitions that may lose records if the controllers' image `lost` is replaced by the older `survivor`: those for which
+/// the survivor counts on a replica that has left the ISR and the ELR since.
+pub(super) fn at_risk_in_recovery(lost: &MetadataImage, survivor: &MetadataImage) -> Vec<TopicPartition> {
+    let mut at_risk = Vec::new();
+    for topic in survivor.topics.iter() {
+        for (partition, known) in (0_u32..).zip(topic.partitions.iter()) {
+            let at = TopicPartition { topic: topic.id, partition };
+            let latest = lost.topics.partition(at);
+            let stayed = |b: &BrokerId| latest.is_some_and(|p| p.isr.contains(b) || p.elr.contains(b));
+            if !known.isr.iter().chain(&known.elr).all(stayed) {
+                at_risk.push(at);
+            }
+        }
+    }
+    at_risk
 }
 
 /// A batch of one fact whose kind no build knows yet, as it would be stored: (base, [(kind, version, bytes)]).

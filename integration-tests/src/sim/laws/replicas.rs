@@ -1,9 +1,9 @@
 //! Replicas and what is promised of them, seen from outside of their cores: logs are read as anybody could read them.
 //!
-//! Owns: the history of each partition, how far each log was compared with it, what was acknowledged, and what a machine
-//! that lost power owes. After an unclean election of a partition nothing is said of it any more.
-//! Damage is planted only where other copies are: a tainted disk owes nothing until it has caught up, or until a proof
-//! speaks for an empty one.
+//! This file keeps the history of each partition, how far each log was compared with it, what was acknowledged, and which
+//! records a machine must still have after a power cut. A partition is not checked after an unclean election.
+//! A tainted disk may lack any record until it has caught up. The exception is a replaced disk whose restart proof was
+//! accepted: the proof claims that it has the records.
 
 use super::commits::{Commits, satisfied};
 use super::counted::{Counted, Wanted};
@@ -80,12 +80,12 @@ struct Allowed {
 }
 
 impl Replicas {
-    /// Nothing more is said of a partition.
+    /// Stops checking a partition.
     pub(super) fn give_up(&mut self, at: TopicPartition) {
         self.unclean.insert(at);
     }
 
-    /// Whether nothing is said of a partition any more.
+    /// Whether a partition is not checked any more.
     pub(super) fn is_given_up(&self, at: TopicPartition) -> bool {
         self.unclean.contains(&at)
     }
@@ -102,12 +102,12 @@ impl Replicas {
         (!allowed.by_size && !self.is_given_up(at)).then_some(allowed.asked)
     }
 
-    /// What is committed in a partition, while somebody answers for it.
+    /// What is committed in a partition, unless it was given up.
     pub(super) fn history(&self, at: TopicPartition) -> Option<&History> {
         self.histories.get(&at).filter(|_| !self.is_given_up(at))
     }
 
-    /// Everything that was ever below a high watermark, while somebody answers for it.
+    /// Every value that was ever below a high watermark, unless the partition was given up.
     pub(super) fn committed_values(&self, at: TopicPartition) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.history(at).into_iter().flat_map(History::values)
     }
@@ -149,7 +149,7 @@ impl Replicas {
         }
     }
 
-    /// What a machine owes that loses its power now.
+    /// Notes which records a machine that loses its power now must have when it starts again.
     pub(super) fn power_fails(&mut self, id: BrokerId, commits: &Commits) {
         let Some(image) = commits.image() else { return };
         let member = |at: &TopicPartition| {
@@ -232,7 +232,7 @@ impl Replicas {
             let led = matches!(partition.replica().role(), RoleName::Leader(_));
             let empty = before.start == from && start == log.end_offset() && start == to;
             let anew = empty && history.covers(to, from);
-            // Who lacks tombstones that are gone elsewhere copies the whole log again, and serves nobody until then.
+            // A follower that missed tombstones which the leader has removed copies the whole log again.
             let anew = (anew || history.is_compacted) && !led && generation > before.generation;
             holds(Law::HighWatermarkRises, to >= from || anew, what)?;
             if to > from && matches!(partition.replica().role(), RoleName::Leader(_)) {
@@ -246,7 +246,7 @@ impl Replicas {
             if !allowed.by_size {
                 let most = allowed.asked;
                 let what = || format!("{at}: broker {id} dropped its head up to {start}, allowed is {most}");
-                // Who begins anew begins where its leader does.
+                // A follower that resets its log begins at its leader's start offset, which is bounded in the same way.
                 holds(Law::TrimsAreCommitted, start <= before.start.max(most), what)?;
             }
         }
@@ -257,6 +257,8 @@ impl Replicas {
             let compared = history.compare(log, same, high_watermark, true, &mut fresh);
             now.same = compared.map_err(|e| format!("{e}: {at} on broker {id}, below {high_watermark}"))?;
             values.committed(at, &fresh)?;
+        } else if tainted {
+            history.take_before_compaction(log, high_watermark, values, at)?;
         }
         self.seen.insert((id, at), now);
         Ok(before.is_some_and(|before| before.generation != generation))

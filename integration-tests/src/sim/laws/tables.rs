@@ -1,9 +1,9 @@
-//! Compacted partitions, as somebody sees them who reads a whole log: the latest value of each key.
-//!
-//! Never: knows which records a replica should have removed.
+//! The laws of compacted partitions, checked as by a consumer that reads a whole log with `read_committed` and keeps the
+//! latest value of each key. They do not say which records a replica should have removed.
 
 use super::history::History;
 use super::law::{Law, holds};
+use super::transactions::is_commit;
 use crate::sim::process::value_of;
 use bytes::Bytes;
 use log::Log;
@@ -14,14 +14,43 @@ use std::collections::BTreeMap;
 /// Offset and value by key.
 type Table = BTreeMap<Bytes, (u64, u64)>;
 
-/// Takes in the records of a batch.
-fn fold(table: &mut Table, batch: &Bytes) {
-    for stored in records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok) {
-        let Some(key) = stored.record.key.clone() else { continue };
-        match &stored.record.value {
-            Some(_) => table.insert(key, (stored.offset, value_of(&stored.record).unwrap_or(u64::MAX))),
-            None => table.remove(&key),
-        };
+/// Key and value by offset. A tombstone has no value.
+type Records = BTreeMap<u64, (Bytes, Option<u64>)>;
+
+#[derive(Debug, Default)]
+struct Reader {
+    /// Records that belong to no transaction, or to a committed one.
+    visible: Records,
+    /// Records that wait for their marker, by producer.
+    open: BTreeMap<i64, Records>,
+}
+
+impl Reader {
+    fn read(&mut self, batch: &Bytes) {
+        let Ok(header) = Header::parse(batch) else { return };
+        if header.attributes.is_control() {
+            let Some(commit) = is_commit(batch) else { return };
+            let ended = self.open.remove(&header.producer_id).filter(|_| commit);
+            return self.visible.extend(ended.unwrap_or_default());
+        }
+        let is_transactional = header.attributes.is_transactional();
+        let into = if is_transactional { self.open.entry(header.producer_id).or_default() } else { &mut self.visible };
+        for stored in records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok) {
+            let Some(key) = stored.record.key.clone() else { continue };
+            let value = stored.record.value.as_ref().map(|_| value_of(&stored.record).unwrap_or(u64::MAX));
+            into.insert(stored.offset, (key, value));
+        }
+    }
+
+    fn into_table(self) -> Table {
+        let mut table = Table::new();
+        for (offset, (key, value)) in self.visible {
+            match value {
+                Some(value) => table.insert(key, (offset, value)),
+                None => table.remove(&key),
+            };
+        }
+        table
     }
 }
 
@@ -33,8 +62,8 @@ pub(super) fn judge(
     log: &Log,
     high_watermark: u64,
 ) -> Result<(), String> {
-    let (mut expected, mut found) = (Table::new(), Table::new());
-    history.batches_from(0).for_each(|batch| fold(&mut expected, batch));
+    let (mut expected, mut found) = (Reader::default(), Reader::default());
+    history.batches_from(0).for_each(|batch| expected.read(batch));
     let mut next = log.start_offset();
     while next < high_watermark {
         let read = log.read(next, 1, high_watermark, true).map_err(|e| format!("{at}: {e}"))?;
@@ -50,9 +79,10 @@ pub(super) fn judge(
             let what = || format!("{at}: broker {id} has nothing to read at {offset}");
             holds(Law::EveryOffsetIsReadable, !same.is_empty(), what)?;
         }
-        fold(&mut found, &batch);
+        found.read(&batch);
         next = upto;
     }
+    let (expected, found) = (expected.into_table(), found.into_table());
     for (key, expected) in &expected {
         let found = found.get(key);
         let what = || format!("{at}: {key:?} is {expected:?}, and broker {id} has {found:?}");

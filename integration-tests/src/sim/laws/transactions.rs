@@ -1,10 +1,12 @@
-//! Transactions, by what is committed in the partitions and what their producers were told.
+//! The laws of transactions, checked against what is committed in the partitions and what the producers were told.
 //!
-//! Never: knows what a coordinator has decided, or what a replica notes of its log. Of partitions that may lose records
-//! nothing is said.
+//! They use neither the decisions of coordinators nor the producer state of replicas. Partitions that are allowed to lose
+//! records are not checked.
 
 use super::history::History;
 use super::law::{Law, holds};
+use crate::sim::sometimes::Sometimes;
+use crate::sim::tally::Tally;
 use crate::sim::told::{Told, TransactionName, Who};
 use broker::partition::Partition;
 use bytes::Bytes;
@@ -37,8 +39,9 @@ struct Open {
 struct Committed {
     /// History is known up to here.
     next: u64,
-    /// Not all of it is.
+    /// Some records below that were gone before the history could take them in.
     has_gaps: bool,
+    is_compacted: bool,
     /// By producer.
     open: BTreeMap<i64, Open>,
     /// First offset of each transaction that has ended, and the offset after its marker.
@@ -63,8 +66,8 @@ pub(in crate::sim) struct Transactions {
 }
 
 impl Committed {
-    /// All transactions with records below have ended, as seen by who knows what is committed up to `high_watermark`;
-    /// and by who knows everything.
+    /// The lowest and the highest correct last stable offset of a replica with this high watermark. The lowest counts only
+    /// markers below the high watermark, the highest all committed ones.
     fn stable(&self, high_watermark: u64) -> (u64, u64) {
         let open = self.open.values().map(|open| open.first).min().unwrap_or(u64::MAX).min(high_watermark);
         let later = self.ended.iter().rev().take_while(|(_, end)| *end > high_watermark);
@@ -78,7 +81,7 @@ impl Transactions {
         values.iter().all(|value| self.by_value.contains_key(value))
     }
 
-    /// Hears of what concerns it, and nothing else.
+    /// Records the events of transactions, and ignores all others.
     pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
         match *told {
             Told::TransactionWrites { transaction, at, values } => {
@@ -104,7 +107,7 @@ impl Transactions {
         }
     }
 
-    /// A transaction has one outcome, whoever says it.
+    /// Checks that markers, offsets and the producer's answer all agree on a transaction's outcome.
     fn decided(&mut self, now: Millis, name: TransactionName, commit: bool, by: &str) -> Result<(), String> {
         let fate = self.all.entry(name).or_default();
         let what = || format!("{name:?} ends with commit {commit}: {by}. Known before: {fate:?}");
@@ -117,7 +120,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// The offset of a transaction counts with its records, and stays.
+    /// Checks that a group's offset is that of a committed transaction, and not older than the last one known to be committed.
     fn position(&mut self, now: Millis, id: usize, offset: i64, asked_at: Millis) -> Result<(), String> {
         let of_id = self.all.iter().filter(|(name, fate)| name.id == id && fate.has_offset);
         let known = of_id.filter(|(_, fate)| fate.committed_at.is_some_and(|at| at < asked_at)).map(|(name, _)| name);
@@ -139,10 +142,16 @@ impl Transactions {
         records: &[(u64, u64)],
     ) -> Result<(), String> {
         let Some(known) = self.partitions.get(&at).filter(|known| !known.has_gaps) else { return Ok(()) };
-        // What a bad disk alone had first is not known here. There may be markers among it.
+        // The history lacks what only a tainted disk has committed so far, and there may be markers among that.
         let is_ahead = |(_, _, high_watermark, _): &(Who, u32, u64, u64)| *high_watermark > known.next;
         if range.end > known.next || self.stable.get(&(who.id, at)).is_some_and(is_ahead) {
             return Ok(());
+        }
+        if known.is_compacted {
+            // Any record may have been compacted away. `tables` checks that the latest ones stay.
+            let wrong = records.iter().find(|(offset, value)| known.readable.get(offset) != Some(&Some(*value)));
+            let what = || format!("{at}: broker {} served {wrong:?}, which is aborted or not stable", who.id);
+            return holds(Law::ReadersGetTheCommitted, wrong.is_none(), what);
         }
         let mut found = records.iter().copied();
         for offset in range.clone() {
@@ -161,15 +170,23 @@ impl Transactions {
     }
 
     /// Takes in what was committed since.
-    pub(super) fn follow(&mut self, now: Millis, at: TopicPartition, history: &History) -> Result<(), String> {
+    pub(super) fn follow(
+        &mut self,
+        now: Millis,
+        at: TopicPartition,
+        history: &History,
+        tally: &mut Tally,
+    ) -> Result<(), String> {
         let known = self.partitions.entry(at).or_default();
         if known.next >= history.end() {
             return Ok(());
         }
+        known.is_compacted = history.is_compacted;
         let mut ends = Vec::new();
         for batch in history.batches_from(known.next) {
             let Ok(header) = Header::parse(batch) else { continue };
-            known.has_gaps |= header.base_offset > known.next || history.is_compacted;
+            let lacks_records = u64::from(header.record_count) < header.next_offset() - header.base_offset;
+            known.has_gaps |= header.base_offset > known.next || lacks_records;
             known.next = header.next_offset();
             if header.attributes.is_control() {
                 known.readable.insert(header.base_offset, None);
@@ -204,6 +221,9 @@ impl Transactions {
             }
         }
         for (open, commit) in ends {
+            if history.is_compacted {
+                tally.sometimes(Sometimes::TransactionInCompactedTopic);
+            }
             let names = open.records.iter().filter_map(|(_, value)| self.by_value.get(value).copied());
             let names: BTreeSet<_> = names.collect();
             let what = || format!("{at}: one marker ends {names:?}");
@@ -234,7 +254,7 @@ impl Transactions {
         holds(Law::StableOffsetIsRight, (least.max(start)..=most.max(start)).contains(&found), what)
     }
 
-    /// Nothing is said of a partition any more, nor of transactions that have written there.
+    /// Stops checking a partition, and the records that transactions have written to it.
     pub(super) fn give_up(&mut self, at: TopicPartition) {
         self.partitions.remove(&at);
         self.all.values_mut().for_each(|fate| fate.values.retain(|(there, _)| *there != at));
@@ -248,7 +268,8 @@ impl Transactions {
         }
         for (name, fate) in &self.all {
             for (at, value) in &fate.values {
-                let Some(known) = self.partitions.get(at) else { continue };
+                let is_whole = |known: &&Committed| !(known.is_compacted && known.has_gaps);
+                let Some(known) = self.partitions.get(at).filter(is_whole) else { continue };
                 let (commit, stored) = (fate.outcome == Some(true), known.stored.contains(value));
                 let what = || format!("{at}: {value} of {name:?} is missing, and that is committed");
                 holds(Law::TransactionsAreWhole, stored || !commit, what)?;
@@ -264,8 +285,8 @@ impl Transactions {
     }
 }
 
-/// What a marker says.
-fn is_commit(batch: &Bytes) -> Option<bool> {
+/// Whether a marker commits or aborts its transaction. None: the batch holds no marker.
+pub(super) fn is_commit(batch: &Bytes) -> Option<bool> {
     let record = records(batch, &Limits::default()).ok()?.next()?.ok()?.record;
     EndTransactionMarker::read(&record.key?, &record.value?).ok()?.map(|marker| marker.commit)
 }

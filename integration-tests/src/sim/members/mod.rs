@@ -226,6 +226,7 @@ impl World {
             self.laws.tally.sometimes(Sometimes::FailoverDuringRebalance);
         }
         if matches!(news, News::Committed(_)) {
+            self.laws.tally.sometimes(Sometimes::OffsetCommitted);
             let before = self.members.committed_in.insert(group, epoch);
             if before.is_some_and(|before| before < epoch) {
                 self.laws.tally.sometimes(Sometimes::CommitAfterFailover);

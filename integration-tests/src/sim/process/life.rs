@@ -86,7 +86,7 @@ impl Process {
             return Ok(());
         }
         self.feed.held.push(item);
-        let waits = self.is(Point::FeedGroups) && self.feed.held.len() < HELD_MAX;
+        let waits = self.is(Point::FeedCoalesces) && self.feed.held.len() < HELD_MAX;
         if waits { Ok(()) } else { self.take_held(now, laws) }
     }
 
@@ -181,7 +181,7 @@ impl Process {
 
     /// When housekeeping is due, on this node's clock.
     pub(super) fn housekeeping_at(&self) -> Millis {
-        let sooner = if self.is(Point::BusyHouse) { HOUSEKEEPING_MS * 9 / 10 } else { 0 };
+        let sooner = if self.is(Point::FrequentHousekeeping) { HOUSEKEEPING_MS * 9 / 10 } else { 0 };
         self.core.housekeeping_at().saturating_sub(sooner)
     }
 

@@ -307,7 +307,9 @@ impl Process {
         let outcome = loop {
             match compaction.step(u64::MAX) {
                 Ok(Progress::Working(_)) => {}
-                Ok(Progress::Ready) if self.core.switch(instance, &mut compaction, now) => {}
+                Ok(Progress::Ready) if self.core.switch(instance, &mut compaction, now) => {
+                    self.seen.push(Sometimes::SegmentCompacted);
+                }
                 Ok(Progress::Ready | Progress::Done) => break Ok(()),
                 Err(error) => break Err(error),
             }

@@ -85,12 +85,17 @@ struct Read {
     last: Option<LeaderEpoch>,
 }
 
-/// After so many values, most of which go elsewhere, other keys are written: as long as a broker may be away.
+/// A set of keys is in use for this many values, counted over all topics. That takes about as long as a long outage.
 const KEYS_LAST: u64 = 300;
 
-/// Bytes added to each value, so that segments fill.
-fn padding(value: u64, large: bool) -> usize {
-    if large { 200 + usize::try_from(value % 900).unwrap_or(0) } else { 0 }
+/// The number of bytes that are added to a value, so that segments fill. A topic with `retention.bytes` needs several.
+fn padding(value: u64, is_large: bool, has_retention: bool) -> usize {
+    let varying = usize::try_from(value % 900).unwrap_or(0);
+    match (has_retention, is_large) {
+        (true, _) => 2_000 + varying,
+        (false, true) => 200 + varying,
+        (false, false) => 0,
+    }
 }
 
 impl Process {
@@ -106,10 +111,8 @@ impl Process {
         let moment = self.now(now);
         match ask {
             Ask::Produce { acks, epoch, values, patience } => {
-                let compacts = self.image().topic_config(at.topic).compaction.is_some();
-                let bytes = if compacts { keyed(&values, now) } else { self.batch(&values, None, now) };
-                let batch = Batch { bytes, values, transaction: None };
-                // The watcher of free space is more careful than it would need to be.
+                let batch = Batch { bytes: self.batch(at, &values, None, now), values, transaction: None };
+                // The free-space check refuses this batch although there is room.
                 self.core.io.refuses = self.is(Point::NoRoomNow) && op.is_multiple_of(61);
                 self.produce(Asker::Client(op), at, (acks, epoch, patience), batch, now);
                 self.core.io.refuses = false;
@@ -117,8 +120,11 @@ impl Process {
             Ask::Append { batch, patience } => {
                 let InTransaction { producer: (producer, epoch), confirmation, .. } = batch;
                 let transaction = Some(TransactionBatch::Records { producer, epoch, confirmation });
-                let batch =
-                    Batch { bytes: self.batch(&batch.values, Some(&batch), now), values: batch.values, transaction };
+                let batch = Batch {
+                    bytes: self.batch(at, &batch.values, Some(&batch), now),
+                    values: batch.values,
+                    transaction,
+                };
                 self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
             }
             Ask::Confirm { producer, epoch_rises } => {
@@ -211,12 +217,17 @@ impl Process {
         id
     }
 
-    fn batch(&self, values: &[u64], transaction: Option<&InTransaction>, now: Millis) -> Bytes {
+    fn batch(&self, at: TopicPartition, values: &[u64], transaction: Option<&InTransaction>, now: Millis) -> Bytes {
         let large = self.is(Point::LargeBatches);
+        let config = self.image().topic_config(at.topic);
         let mut builder = BatchBuilder::new(Compression::None);
         for value in values {
+            if config.compaction.is_some() {
+                push_keyed(&mut builder, *value, now);
+                continue;
+            }
             let mut bytes = value.to_be_bytes().to_vec();
-            bytes.resize(8 + padding(*value, large), 0);
+            bytes.resize(8 + padding(*value, large, config.retention_bytes.is_some()), 0);
             builder.push(wall(now), None, Some(&bytes), &[]).expect("a value of a few bytes fits a batch");
         }
         if let Some(InTransaction { producer: (id, epoch), sequence, .. }) = transaction {
@@ -286,7 +297,7 @@ impl Process {
         }
         match outcome {
             Ok(before) => {
-                self.seen.push(Sometimes::RecordsDeleted);
+                self.seen.extend(matches!(asker, Asker::Client(_)).then_some(Sometimes::RecordsDeleted));
                 self.answer(asker, Answer::Offset(before));
                 laws.observe(now, &Told::Deleted { who: self.who(), at, epoch, before })
             }
@@ -364,8 +375,8 @@ impl Process {
     }
 }
 
-/// What a client makes of an answer. One that reads committed transactions only leaves out markers, and the records of
-/// those transactions that it is told of: up to their markers.
+/// Decodes a fetch answer as a client does. With `read_committed` it skips markers, and the records of the aborted
+/// transactions that the answer lists.
 fn decoded(read: &Batches, query: &FetchQuery) -> Read {
     let (mut records, mut next, mut last) = (Vec::new(), None, None);
     let (mut aborted, mut leaves_out) = (read.aborted.iter().peekable(), BTreeSet::new());
@@ -389,20 +400,16 @@ fn decoded(read: &Batches, query: &FetchQuery) -> Read {
     Read { records, stable_from: query.stable_only.then_some(query.offset), next, last }
 }
 
-/// A batch for a compacted topic. Some keys are written all the time, and others only for a while; the last that comes for
-/// one of these may delete it.
-fn keyed(values: &[u64], now: Millis) -> Bytes {
-    let mut builder = BatchBuilder::new(Compression::None);
-    for value in values {
-        let is_hot = value.is_multiple_of(5);
-        let key = if is_hot { "hot".to_owned() } else { format!("{} {}", value / KEYS_LAST, value % 7) };
-        // Some of these are enough for a segment.
-        let content = (value % 3 > 0).then(|| vec![b'x'; 1_500 + usize::try_from(value % 800).unwrap_or(0)]);
-        let number = RecordHeader { key: "n".into(), value: Some(Bytes::copy_from_slice(&value.to_be_bytes())) };
-        let pushed = builder.push(wall(now), Some(key.as_bytes()), content.as_deref(), &[number]);
-        pushed.expect("a value of a few bytes fits a batch");
-    }
-    Bytes::from(builder.build().expect("a batch of a few values is within the limits"))
+/// Adds a record for a compacted topic. One key is written all the time, the others only for a while. A third of the records
+/// are tombstones, so some keys end up deleted.
+fn push_keyed(builder: &mut BatchBuilder, value: u64, now: Millis) {
+    let is_hot = value.is_multiple_of(5);
+    let key = if is_hot { "hot".to_owned() } else { format!("{} {}", value / KEYS_LAST, value % 7) };
+    // The values are large, so that a few of them fill a segment.
+    let content = (value % 3 > 0).then(|| vec![b'x'; 1_500 + usize::try_from(value % 800).unwrap_or(0)]);
+    let number = RecordHeader { key: "n".into(), value: Some(Bytes::copy_from_slice(&value.to_be_bytes())) };
+    let pushed = builder.push(wall(now), Some(key.as_bytes()), content.as_deref(), &[number]);
+    pushed.expect("a value of a few bytes fits a batch");
 }
 
 /// What the laws know a record by: the number that its producer wrote, or a hash of a coordinator's record, which has a

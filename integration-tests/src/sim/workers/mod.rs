@@ -1,14 +1,14 @@
-//! Producers with transactions: they come, are replaced while they still run, pause and die. What they say and make of the
-//! answers is in `worker`; here their calls travel to leaders and coordinators, and the laws are told what they heard.
+//! Transactional producers: they start, pause, die, and are replaced while they still run. `worker` has their side of the
+//! protocol. This file carries their requests to leaders and coordinators, and tells the laws about the answers.
 //!
-//! Never: judges. Each has one call at a time. Late requests arrive although nobody waits for them, where a broker may have
-//! passed them on.
+//! Each producer has one request in flight. Where a broker may have forwarded a request, it can arrive after the producer has
+//! given up on it.
 
 mod worker;
 
 use super::buggify::Point;
 use super::laws::{Law, holds};
-use super::plan::LEDGER;
+use super::plan::{LEDGER, TABLE};
 use super::process::{OLD_PRODUCER, partition_of_name};
 use super::sometimes::Sometimes;
 use super::told::{Told, TransactionName};
@@ -25,16 +25,16 @@ use worker::{Call, News, Piece, Says, Step, Worker};
 const TIMEOUT_MS: Millis = 4_000;
 /// How long a producer waits for an answer, ms.
 const PATIENCE_MS: Millis = 1_500;
-/// How soon after the faults every producer gets on, and how soon after they stop nothing is open, ms.
+/// How long each producer may take to commit after the faults, and open transactions to end after the producers stop, ms.
 const WORKS_IN_MS: Millis = 60_000;
 
-/// Everybody who lives, and what they have done so far.
+/// The running producers, and what they have done so far.
 #[derive(Debug, Default)]
 pub(super) struct Workers {
     all: BTreeMap<u64, Worker>,
     begun: u64,
     transactions: u64,
-    /// Nobody begins anything any more.
+    /// The run is ending, so no producer or transaction begins.
     are_silent: bool,
     /// Questions to leaders, with who has asked.
     asked: BTreeMap<u64, u64>,
@@ -58,7 +58,7 @@ impl World {
     pub(super) fn workers(&mut self) {
         let pause = self.rng.between(300, 1_000);
         self.after(pause, Event::Workers);
-        for id in 0..self.plan.transactions {
+        for id in 0..self.plan.load.transactions {
             let newest = self.work.all.values().filter(|worker| worker.name.id == id && !worker.is_replaced);
             let newest = newest.map(|worker| worker.name.worker).next();
             match newest {
@@ -72,7 +72,7 @@ impl World {
     fn begin_worker(&mut self, id: usize) {
         let Some(topic) = self.quorum.image.topics.by_name(LEDGER).filter(|_| !self.work.are_silent) else { return };
         let reads = (topic.name.clone(), topic.id.0);
-        // One that is just beginning would have to be told which of them is the newer one.
+        // A predecessor that has no epoch yet is ended: it could get a later epoch than its successor, and fence that one.
         self.work.all.retain(|_, worker| worker.name.id != id || worker.step != Step::Begin);
         for worker in self.work.all.values_mut().filter(|worker| worker.name.id == id) {
             worker.is_replaced = true;
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// Says what it has to say next.
+    /// Sends a producer's next request.
     fn worker_speaks(&mut self, number: u64) -> Result<(), String> {
         let Some(worker) = self.work.all.get(&number) else { return Ok(()) };
         let (id, name, step) = (worker.id.clone(), worker.name, worker.step);
@@ -231,7 +231,7 @@ impl World {
                 *self.work.committed.entry(name.id).or_default() += u64::from(commit);
                 self.worker_goes_on(number)?;
             }
-            News::ShutOut => self.laws.tally.sometimes(Sometimes::ProducerShutOut),
+            News::Fenced => self.laws.tally.sometimes(Sometimes::ProducerFenced),
         }
         if has_ended {
             self.work.all.remove(&number);
@@ -257,15 +257,16 @@ impl World {
             self.work.all.remove(&number);
             return Ok(());
         }
-        let Some(topic) = self.quorum.image.topics.by_name(LEDGER) else { return Ok(()) };
-        let (topic_id, name, count) = (topic.id, topic.name.clone(), topic.partitions.len() as u64);
+        let Some(ledger) = self.quorum.image.topics.by_name(LEDGER) else { return Ok(()) };
+        let table = self.quorum.image.topics.by_name(TABLE);
         let mut pieces = VecDeque::new();
         for _ in 0..self.rng.between(1, 3) {
-            let partition = u32::try_from(self.rng.below(count)).unwrap_or(0);
+            let topic = table.filter(|_| self.rng.chance(40)).unwrap_or(ledger);
+            let partition = u32::try_from(self.rng.below(topic.partitions.len() as u64)).unwrap_or(0);
             let values: Vec<u64> = (0..self.rng.between(1, 3)).map(|i| self.values + i).collect();
             self.values += values.len() as u64;
-            let at = TopicPartition { topic: topic_id, partition };
-            pieces.push_back(Piece::Batch { at, topic: name.clone(), values });
+            let at = TopicPartition { topic: topic.id, partition };
+            pieces.push_back(Piece::Batch { at, topic: topic.name.clone(), values });
         }
         if self.rng.chance(50) {
             pieces.push_back(Piece::Offset);
@@ -284,15 +285,20 @@ impl World {
         Ok(())
     }
 
-    /// After the faults every producer commits something. Then they stop, and nothing stays open.
+    /// Checks that every producer commits a transaction after the faults. Then they stop, and no transaction may stay open.
     pub(super) fn settle_workers(&mut self) -> Result<(), String> {
-        if self.plan.transactions == 0 {
+        if self.plan.load.transactions == 0 {
+            return Ok(());
+        }
+        if self.plan.hopeless {
+            // A partition that the producers need may be lost for good.
+            self.work.are_silent = true;
             return Ok(());
         }
         let (before, until) = (self.work.committed.clone(), self.now + WORKS_IN_MS);
         let idle = |world: &Self| {
             let gets_on = |id: &usize| world.work.committed.get(id) > before.get(id);
-            (0..world.plan.transactions).find(|id| !gets_on(id))
+            (0..world.plan.load.transactions).find(|id| !gets_on(id))
         };
         while self.now < until && idle(self).is_some() {
             self.go(self.now + 100)?;

@@ -73,8 +73,8 @@ pub(super) enum News {
     Position(i64),
     /// The transaction has ended.
     Ended,
-    /// Another process has its transactional id.
-    ShutOut,
+    /// Its epoch is outdated: its transaction timed out, or another process has its transactional id.
+    Fenced,
 }
 
 #[derive(Debug)]
@@ -293,13 +293,13 @@ impl Worker {
         News::Nothing
     }
 
-    /// Somebody else has its epoch: it begins anew, unless it was replaced.
-    fn shut_out(&mut self) -> News {
+    /// The producer was fenced. It asks for a new epoch, unless another process has taken over its transactional id.
+    fn fenced(&mut self) -> News {
         (self.me, self.step, self.begins_anew, self.has_ended) = (None, Step::Begin, false, self.is_replaced);
         self.pieces.clear();
         self.added.clear();
         self.sequences.clear();
-        News::ShutOut
+        News::Fenced
     }
 
     fn use_producer(&mut self, me: (i64, i16)) {
@@ -373,7 +373,7 @@ impl Worker {
         match K::from_code(code) {
             Some(K::TransactionAbortable) => self.must_abort(),
             Some(K::InvalidProducerEpoch | K::ProducerFenced | K::InvalidProducerIdMapping | K::InvalidTxnState) => {
-                self.shut_out()
+                self.fenced()
             }
             _ => {
                 self.again(now, rng);

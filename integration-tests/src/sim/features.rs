@@ -1,0 +1,333 @@
+//! The features that a run may have on top of its basic plan: workloads, operators' commands, disasters, and circumstances
+//! that provoke a rare race.
+//!
+//! Each feature is drawn from a random stream of its own and excludes no other, so every combination occurs, and a new
+//! feature does not change which others a seed has. Features only change the plan; the laws are the same for all runs.
+
+use super::buggify::Point;
+use super::draw::{basic_plan, durable_topic, stream, topic};
+use super::faults::Fault;
+use super::plan::{GroupPlan, LEDGER, Plan, Protocol, TABLE, TopicPlan};
+use super::sometimes::Sometimes;
+use super::tally::Tally;
+use crate::random::Random;
+use protocol::ids::Millis;
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use std::collections::BTreeSet;
+
+/// When faults begin in a run whose workload needs its topics to exist first.
+const TOPICS_EXIST_MS: Millis = 6_000;
+
+/// The pause between the requests of a client that has to fill segments or keep replication busy.
+const BUSY_PAUSE_MS: Millis = 60;
+
+/// The most features that a run is given to cover missing pairs. With more, the cluster is down too often for all to work.
+const COMBINED_MAX: usize = 8;
+
+planted::listed! {
+    /// Something that a run may have or lack. On the command line its name is in kebab case.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Feature {
+        /// Two consumer groups, one for each protocol.
+        Groups,
+        /// Transactional producers, and consumers that read only committed records.
+        Transactions,
+        /// A compacted topic, and brokers that stay down for longer than its tombstones are kept.
+        Compaction,
+        /// Topics with `retention.bytes`.
+        Retention,
+        /// Consumers delete the records that they have read.
+        DeleteRecords,
+        /// Operators move replicas, cancel moves and drain brokers.
+        Moves,
+        /// Operators delete, restore and grow topics, change configs, elect preferred leaders and stop brokers.
+        Administration,
+        /// All controllers are lost from time to time, and recovered from a broker's metadata.
+        Recoveries,
+        /// Disk faults may destroy the last copy of a record.
+        Hopeless,
+        /// A leader's request to add a follower to the ISR is delayed. Meanwhile the follower restarts with fewer records.
+        LateIsrChanges,
+        /// A follower acknowledges records, loses them with its power or its disk, and subscribes again. Only then does the
+        /// leader read the acknowledgement from the old stream.
+        StaleAcks,
+        /// An isolated leader begins a flush, then follows another leader and truncates its log. Only then does it learn
+        /// that the flush is done, and its power fails.
+        LateFlushes,
+        /// A topic's flush policy is weakened, and all brokers lose power before they have saved the new policy.
+        WeakenedFlushPolicy,
+        /// Controllers lag and feeds break, so that a broker follows a controller that is behind it.
+        LaggingControllers,
+    }
+}
+
+impl Feature {
+    /// The name on the command line.
+    #[must_use]
+    pub fn name(self) -> String {
+        planted::kebab_case(self)
+    }
+
+    /// The percentage of seeds that have it.
+    fn percent(self) -> u64 {
+        match self {
+            Self::DeleteRecords | Self::Moves | Self::Administration => 50,
+            Self::Groups | Self::Retention => 30,
+            Self::Transactions | Self::Compaction => 25,
+            Self::Recoveries => 15,
+            Self::Hopeless
+            | Self::LateIsrChanges
+            | Self::StaleAcks
+            | Self::LateFlushes
+            | Self::WeakenedFlushPolicy
+            | Self::LaggingControllers => 7,
+        }
+    }
+
+    /// Whether a run that had this feature got its work done, rather than only planning it.
+    fn worked_in(self, tally: &Tally) -> bool {
+        let saw = |what: Sometimes| tally.seen.contains_key(&what);
+        match self {
+            Self::Groups => saw(Sometimes::GroupRebalanced) && saw(Sometimes::OffsetCommitted),
+            Self::Transactions => saw(Sometimes::TransactionCommitted),
+            Self::Compaction => saw(Sometimes::SegmentCompacted),
+            Self::Retention => saw(Sometimes::RetentionRan),
+            Self::DeleteRecords => saw(Sometimes::RecordsDeleted),
+            Self::Moves => saw(Sometimes::MoveEnded),
+            Self::Administration => saw(Sometimes::PartitionsAdded) || saw(Sometimes::TopicDeleted),
+            Self::Recoveries => saw(Sometimes::ControllersRecovered),
+            Self::Hopeless => saw(Sometimes::UnprotectedDiskHurt),
+            Self::LateIsrChanges => saw(Sometimes::IsrGrowthDelayed),
+            Self::StaleAcks => saw(Sometimes::AckOfBrokenStream),
+            Self::LateFlushes => saw(Sometimes::FlushReportedLate),
+            Self::WeakenedFlushPolicy => saw(Sometimes::PowerCutAfterWeakerPolicy),
+            Self::LaggingControllers => saw(Sometimes::OlderSnapshotSent),
+        }
+    }
+
+    /// Adds the feature to a plan whose first `basic` topics are those of the basic plan.
+    fn add_to(self, plan: &mut Plan, basic: usize) {
+        let mut rng = stream(plan.seed, &format!("details of {self:?}"));
+        match self {
+            Self::Groups => add_groups(plan, basic, &mut rng),
+            Self::Transactions => {
+                (plan.load.transactions, plan.load.consumers, plan.faults_from_ms) = (3, 2, TOPICS_EXIST_MS);
+                for name in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, LEDGER] {
+                    add_topic(plan, durable_topic(name, 2));
+                }
+            }
+            Self::Compaction => add_compaction(plan),
+            Self::Retention => {
+                for (place, topic) in plan.topics.iter_mut().take(basic).enumerate() {
+                    if place == 0 || rng.chance(60) {
+                        topic.configs.insert("retention.bytes".to_owned(), rng.between(16_384, 40_000).to_string());
+                    }
+                }
+            }
+            Self::DeleteRecords => (plan.load.deletes, plan.load.consumers) = (true, plan.load.consumers.max(1)),
+            Self::Moves => plan.load.moves_ms = Some(*rng.one_of(&[3_000, 10_000])),
+            Self::Administration => plan.load.admin_ms = Some(*rng.one_of(&[3_000, 8_000])),
+            Self::Recoveries => plan.recovery_percent = *rng.one_of(&[10, 25]),
+            Self::Hopeless => plan.hopeless = true,
+            Self::StaleAcks => {
+                // With two of two replicas required, nothing commits while one is down. So the high watermark stays where
+                // the stale acknowledgement matters.
+                add_topic(plan, topic("unsynced-2", 3, 2, "os", 2));
+                (plan.load.pause_ms, plan.fault_pause_ms) = (BUSY_PAUSE_MS, (800, 3_000));
+            }
+            Self::LateFlushes => plan.load.acks_0_and_1 = (0, 30),
+            Self::WeakenedFlushPolicy => {
+                add_topic(plan, topic("unsynced-3", 3, 3, "os", 2));
+                plan.load.pause_ms = BUSY_PAUSE_MS;
+            }
+            Self::LateIsrChanges | Self::LaggingControllers => {}
+        }
+        let (points, faults) = self.points_and_faults();
+        plan.buggify |= Point::bits(points.iter().copied());
+        for (fault, weight) in faults {
+            *plan.faults.entry(*fault).or_default() += weight;
+        }
+    }
+
+    /// The buggify points that it switches on, and the weights that it adds to faults.
+    fn points_and_faults(self) -> (&'static [Point], &'static [(Fault, u64)]) {
+        match self {
+            Self::Hopeless => {
+                (&[], &[(Fault::Damage, 20), (Fault::DiskReplaced, 2), (Fault::OldDisk, 4), (Fault::PowerCut, 6)])
+            }
+            Self::LateIsrChanges => (&[Point::LateIsrChanges, Point::QuickRestart], &[(Fault::Kill, 6)]),
+            Self::StaleAcks => (
+                &[Point::StaleAcks, Point::HalfOpen, Point::OldStreamsDrain, Point::QuickRestart],
+                &[(Fault::PowerCut, 40), (Fault::DiskReplaced, 8)],
+            ),
+            Self::LateFlushes => (
+                &[Point::LateFlushes, Point::QuickRestart],
+                &[(Fault::Isolated, 15), (Fault::Pause, 10), (Fault::PowerCut, 15)],
+            ),
+            Self::WeakenedFlushPolicy => (&[Point::WeakenedFlushPolicy, Point::SlowRegistry], &[]),
+            Self::LaggingControllers => (
+                &[Point::OldSnapshots, Point::FeedBreaks, Point::FeedStalls, Point::StandbysLag],
+                &[(Fault::LagController, 20)],
+            ),
+            _ => (&[], &[]),
+        }
+    }
+}
+
+fn add_topic(plan: &mut Plan, topic: TopicPlan) {
+    if !plan.has_topic(&topic.name) {
+        plan.topics.push(topic);
+    }
+}
+
+fn add_groups(plan: &mut Plan, basic: usize, rng: &mut Random) {
+    let names: Vec<String> = plan.topics.iter().take(basic).map(|topic| topic.name.clone()).collect();
+    for (name, protocol) in [("g1", Protocol::Classic), ("g2", Protocol::Consumer)] {
+        let mut topics: Vec<String> = names.iter().filter(|_| rng.chance(60)).cloned().collect();
+        if topics.is_empty() {
+            topics.push(rng.one_of(&names).clone());
+        }
+        plan.groups.push(GroupPlan { name: name.to_owned(), protocol, members: rng.between(2, 4), topics });
+    }
+    add_topic(plan, durable_topic(OFFSETS_TOPIC, 2));
+}
+
+fn add_compaction(plan: &mut Plan) {
+    let mut table = durable_topic(TABLE, 1);
+    let configs =
+        [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01"), ("delete.retention.ms", "500")];
+    table.configs.extend(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    add_topic(plan, table);
+    (plan.load.pause_ms, plan.faults_from_ms) = (BUSY_PAUSE_MS, TOPICS_EXIST_MS);
+    plan.buggify |= Point::LongOutages.bit();
+}
+
+/// Features that are forced on or off. The seed decides on the others.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// Features that every run has, even if they are also in `without`.
+    pub with: BTreeSet<Feature>,
+    /// Features that no run has.
+    pub without: BTreeSet<Feature>,
+}
+
+impl Selection {
+    /// The features of a seed.
+    #[must_use]
+    pub fn features(&self, seed: u64) -> BTreeSet<Feature> {
+        let is_drawn = |feature: &Feature| stream(seed, &format!("feature {feature:?}")).chance(feature.percent());
+        let is_on = |f: &Feature| self.with.contains(f) || (!self.without.contains(f) && is_drawn(f));
+        Feature::ALL.into_iter().filter(is_on).collect()
+    }
+
+    /// The plan of a seed.
+    #[must_use]
+    pub fn plan(&self, seed: u64) -> Plan {
+        let mut plan = basic_plan(seed);
+        let basic = plan.topics.len();
+        self.features(seed).into_iter().for_each(|feature| feature.add_to(&mut plan, basic));
+        plan
+    }
+
+    /// The arguments of `seawall-sim` that make this selection, each after a space.
+    pub(super) fn arguments(&self) -> String {
+        let with = self.with.iter().map(|feature| format!(" --with {}", feature.name()));
+        with.chain(self.without.iter().map(|feature| format!(" --without {}", feature.name()))).collect()
+    }
+}
+
+impl Plan {
+    /// The plan of a seed, with the features that the seed draws.
+    #[must_use]
+    pub fn of(seed: u64) -> Self {
+        Selection::default().plan(seed)
+    }
+
+    /// The same plan with frequent moves, most of which are reversed as soon as they have ended.
+    #[must_use]
+    pub fn with_reversed_moves(mut self) -> Self {
+        self.buggify |= Point::MovesReversed.bit();
+        self.load.moves_ms = Some(3_000);
+        self
+    }
+}
+
+/// The pairs of features that have not yet both done their work in one run.
+#[derive(Debug, Clone)]
+pub(super) struct MissingPairs(BTreeSet<(Feature, Feature)>);
+
+impl MissingPairs {
+    pub(super) fn among(features: &[Feature]) -> Self {
+        let pairs = features.iter().flat_map(|a| features.iter().map(move |b| (*a, *b)));
+        Self(pairs.filter(|(a, b)| a < b).collect())
+    }
+
+    /// Takes in a run that had these features. Returns those that did their work in it.
+    pub(super) fn record(&mut self, features: &BTreeSet<Feature>, tally: &Tally) -> BTreeSet<Feature> {
+        let worked: BTreeSet<Feature> = features.iter().copied().filter(|feature| feature.worked_in(tally)).collect();
+        self.0.retain(|(a, b)| !(worked.contains(a) && worked.contains(b)));
+        worked
+    }
+
+    /// The features for a run that may cover many missing pairs: a random pair, and further features that lack a partner among
+    /// those chosen. None: no pair is missing.
+    pub(super) fn choose(&self, rng: &mut Random) -> Option<BTreeSet<Feature>> {
+        let (a, b) = *rng.shuffled(&Vec::from_iter(self.0.iter().copied())).first()?;
+        let mut chosen = BTreeSet::from([a, b]);
+        for feature in rng.shuffled(&Feature::ALL) {
+            let lacks_partner = chosen.iter().any(|other| self.0.contains(&(feature.min(*other), feature.max(*other))));
+            if lacks_partner && chosen.len() < COMBINED_MAX {
+                chosen.insert(feature);
+            }
+        }
+        Some(chosen)
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.0.iter().map(|(a, b)| format!("{} and {}", a.name(), b.name())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_pair_of_features_is_drawn_as_often_as_independent_draws_predict() {
+        const SEEDS: u64 = 20_000;
+        let drawn: Vec<_> = (1..=SEEDS).map(|seed| Selection::default().features(seed)).collect();
+        for (a, b) in MissingPairs::among(&Feature::ALL).0 {
+            let found = drawn.iter().filter(|features| features.contains(&a) && features.contains(&b)).count() as u64;
+            let expected = SEEDS * a.percent() * b.percent() / 10_000;
+            let is_near = found.abs_diff(expected) <= 5 * expected.isqrt();
+            assert!(is_near, "{a:?} and {b:?} are in {found} plans, expected: about {expected}");
+        }
+    }
+
+    #[test]
+    fn a_feature_changes_neither_the_other_features_nor_what_they_draw() {
+        for seed in 1..50 {
+            let plain = Selection { without: [Feature::Compaction].into(), ..Selection::default() };
+            let compacting = Selection { with: [Feature::Compaction].into(), ..Selection::default() };
+            let (features, more) = (plain.features(seed), compacting.features(seed));
+            assert_eq!(more.symmetric_difference(&features).collect::<Vec<_>>(), [&Feature::Compaction]);
+            let (plain, mut compacting) = (plain.plan(seed), compacting.plan(seed));
+            compacting.topics.retain(|topic| topic.name != TABLE);
+            let drawn = |plan: Plan| (plan.topics, plan.groups, plan.faults, plan.net, plan.load.moves_ms);
+            assert_eq!(drawn(plain), drawn(compacting));
+        }
+    }
+
+    #[test]
+    fn a_pair_counts_only_if_the_run_had_both_features_and_both_did_their_work() {
+        let (mut missing, mut tally) = (MissingPairs::among(&Feature::ALL), Tally::default());
+        let pair = (Feature::Transactions, Feature::Compaction);
+        tally.sometimes(Sometimes::TransactionCommitted);
+        missing.record(&[pair.0, pair.1].into(), &tally);
+        tally.sometimes(Sometimes::SegmentCompacted);
+        missing.record(&[pair.0].into(), &tally);
+        assert!(missing.0.contains(&pair));
+        missing.record(&[pair.0, pair.1].into(), &tally);
+        assert!(!missing.0.contains(&pair));
+    }
+}
