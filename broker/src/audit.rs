@@ -5,26 +5,24 @@
 
 mod file;
 mod queue;
-mod topic;
 
 pub(crate) use file::File;
-pub(crate) use queue::Queue;
-pub(crate) use topic::Topic;
+pub(crate) use queue::{Destination, Queue};
 
-use access::ResourceType;
+use access::{Principal, ResourceType};
 use parking_lot::Mutex;
 use protocol::error::{ApiError, Effect};
 use protocol::ids::{BrokerId, Millis};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use transport::clock;
 
 use crate::limits;
 use crate::metrics::REQUESTS_DENIED;
-use crate::requests::Caller;
 
 /// Writes down who has changed what. Cheap to clone; the default writes nothing.
 #[derive(Debug, Clone, Default)]
@@ -37,9 +35,19 @@ struct Log {
     repeats: Mutex<Repeats>,
 }
 
+/// Whom a line is about.
+#[derive(Clone, Copy)]
+pub(crate) struct Actor<'a> {
+    pub(crate) principal: &'a Principal,
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) client_id: Option<&'a str>,
+    /// The name of the method that it has called.
+    pub(crate) method: &'static str,
+}
+
 /// A request that is refused.
 pub(crate) struct Denial<'a> {
-    pub(crate) caller: &'a Caller,
+    pub(crate) actor: Actor<'a>,
     pub(crate) resource: ResourceType,
     pub(crate) name: &'a str,
 }
@@ -105,16 +113,16 @@ impl Log {
         self.queues.iter().for_each(|queue| queue.push(text.clone()));
     }
 
-    fn line<'a>(&self, caller: &'a Caller, event: &'static str) -> Line<'a> {
+    fn line<'a>(&self, actor: Actor<'a>, event: &'static str) -> Line<'a> {
         let since_1970 = Duration::from_millis(u64::try_from(clock::wall_ms()).unwrap_or(0));
         Line {
             time: humantime::format_rfc3339_millis(UNIX_EPOCH + since_1970).to_string(),
             broker: self.broker.0,
             event,
-            user: Some(caller.session.principal.to_string()),
-            address: caller.address.map(|address| address.to_string()),
-            client_id: caller.client_id.as_deref().map(short),
-            method: caller.method.name,
+            user: Some(actor.principal.to_string()),
+            address: actor.address.map(|address| address.to_string()),
+            client_id: actor.client_id.map(short),
+            method: actor.method,
             resource: None,
             name: None,
             details: "",
@@ -136,38 +144,39 @@ impl Audit {
     /// Somebody may not do something.
     pub(crate) fn denied(&self, denial: &Denial<'_>) {
         metrics::counter!(REQUESTS_DENIED).increment(1);
-        self.note(denial, "denied");
+        self.write_denial(denial, "denied");
     }
 
     /// Somebody may do something only until authorisation is switched on.
     pub(crate) fn would_deny(&self, denial: &Denial<'_>) {
-        self.note(denial, "would be denied");
+        self.write_denial(denial, "would be denied");
     }
 
-    fn note(&self, denial: &Denial<'_>, event: &'static str) {
+    fn write_denial(&self, denial: &Denial<'_>, event: &'static str) {
         let Some(log) = &self.0 else { return };
-        let Denial { caller, resource, name } = *denial;
+        let Denial { actor, resource, name } = *denial;
         let name = short(name);
-        let what = format!("{event} {} {} {} {name}", caller.session.principal, caller.method.name, resource.name());
+        let what = format!("{event} {} {} {} {name}", actor.principal, actor.method, resource.name());
         if log.repeats.lock().is_new(what, clock::now()) {
-            log.write(&Line { resource: Some(resource.name()), name: Some(name), ..log.line(caller, event) });
+            log.write(&Line { resource: Some(resource.name()), name: Some(name), ..log.line(actor, event) });
         }
     }
 
     /// A login has failed. The user's name is left out: people type passwords into the wrong field.
-    pub(crate) fn login_failed(&self, address: Option<std::net::SocketAddr>, why: &str) {
+    pub(crate) fn login_failed(&self, address: Option<SocketAddr>, why: &str) {
         let Some(log) = &self.0 else { return };
         let from = address.map(|address| address.ip().to_string()).unwrap_or_default();
         if log.repeats.lock().is_new(format!("login {from} {why}"), clock::now()) {
-            let caller = Caller { address, ..Caller::own() };
-            log.write(&Line { user: None, details: why, ..log.line(&caller, "login failed") });
+            let actor = Actor { principal: &Principal::anonymous(), address, client_id: None, method: "" };
+            log.write(&Line { user: None, details: why, ..log.line(actor, "login failed") });
         }
     }
 }
 
 /// An administrative change that is under way. It gets its line even if the client hangs up before the outcome is known.
 pub(crate) struct Change<'a> {
-    caller: &'a Caller,
+    audit: &'a Audit,
+    actor: Actor<'a>,
     event: &'static str,
     details: String,
 }
@@ -176,10 +185,10 @@ const OUTCOME_UNKNOWN: &str = "outcome unknown";
 
 impl<'a> Change<'a> {
     /// Somebody asks for a change. Requests do not show their secrets.
-    pub(crate) fn begin(caller: &'a Caller, request: &dyn Debug) -> Self {
-        let mut details = if caller.audit.is_on() { format!("{request:?}") } else { String::new() };
+    pub(crate) fn begin(audit: &'a Audit, actor: Actor<'a>, request: &dyn Debug) -> Self {
+        let mut details = if audit.is_on() { format!("{request:?}") } else { String::new() };
         details.truncate(details.floor_char_boundary(limits::AUDIT_DETAILS_BYTES_MAX));
-        Self { caller, event: OUTCOME_UNKNOWN, details }
+        Self { audit, actor, event: OUTCOME_UNKNOWN, details }
     }
 
     /// It is done, was refused, or nobody will say.
@@ -199,8 +208,8 @@ impl<'a> Change<'a> {
 
 impl Drop for Change<'_> {
     fn drop(&mut self) {
-        if let Some(log) = &self.caller.audit.0 {
-            log.write(&Line { details: &self.details, ..log.line(self.caller, self.event) });
+        if let Some(log) = &self.audit.0 {
+            log.write(&Line { details: &self.details, ..log.line(self.actor, self.event) });
         }
     }
 }
@@ -208,9 +217,8 @@ impl Drop for Change<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::image;
-    use crate::requests::caller::{Listener, Method};
-    use access::Principal;
+    use crate::requests::caller::{Caller, Listener, Method};
+    use crate::testing::image;
     use protocol::error::ErrorCode;
     use serde_json::Value;
     use std::path::Path;
@@ -247,9 +255,9 @@ mod tests {
     #[tokio::test]
     async fn a_change_that_may_have_been_made_is_written_even_if_its_client_has_hung_up() {
         let lines = written(|caller| {
-            drop(Change::begin(caller, &"orders"));
+            drop(caller.begin_change(&"orders"));
             for code in [ErrorCode::Timeout, ErrorCode::TopicExists] {
-                Change::begin(caller, &"orders").end(Some(&ApiError::new(code, "why")));
+                caller.begin_change(&"orders").end(Some(&ApiError::new(code, "why")));
             }
         });
         let lines = lines.await;
@@ -287,12 +295,12 @@ mod tests {
         let (path, moved) = (folder.path().join("audit.jsonl"), folder.path().join("audit.1"));
         let (caller, worker) = writing_to(&path);
         let audit = caller.audit.clone();
-        Change::begin(&caller, &format_args!("orders \"x\"\n")).end(None);
+        caller.begin_change(&format_args!("orders \"x\"\n")).end(None);
         while !path.exists() {
             tokio::task::yield_now().await;
         }
         std::fs::rename(&path, &moved).expect("it is there");
-        let denial = Denial { caller: &caller, resource: ResourceType::Topic, name: "payments" };
+        let denial = Denial { actor: caller.actor(), resource: ResourceType::Topic, name: "payments" };
         audit.denied(&denial);
         audit.denied(&denial);
         audit.login_failed(None, "a wrong password");

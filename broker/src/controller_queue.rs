@@ -16,62 +16,23 @@ use transport::channel::lifecycle_client;
 
 use crate::limits;
 use crate::link::{CallOptions, Repeat};
-use crate::partition::io::IsrProposal;
 use crate::replica::effect::LogEndReport;
 use crate::replica::input::IsrOutcome;
-use crate::shard::ShardSender;
+use crate::shard::controller_queue::{ControllerQueueEnd, Proposal, Report};
 use crate::shard::message::Control;
 use crate::shared::Shared;
 
-type Proposal = (IsrProposal, ShardSender);
-type Report = (TopicPartition, LogEndReport);
-
-/// The shards' end. Cheap to clone.
-#[derive(Debug, Clone)]
-pub(crate) struct ControllerQueue {
-    proposals: mpsc::UnboundedSender<Proposal>,
-    reports: mpsc::UnboundedSender<Report>,
-}
-
-impl ControllerQueue {
-    pub(crate) fn new() -> (Self, ControllerQueueEnd) {
-        let (proposals, proposals_end) = mpsc::unbounded_channel();
-        let (reports, reports_end) = mpsc::unbounded_channel();
-        (Self { proposals, reports }, ControllerQueueEnd { proposals: proposals_end, reports: reports_end })
-    }
-
-    /// Asks for a change; the shard gets the result. The queue is bounded by the number of partitions: each has one
-    /// change at a time.
-    pub(crate) fn alter(&self, proposal: IsrProposal, shard: &ShardSender) {
-        self.proposals.send((proposal, shard.clone())).ok();
-    }
-
-    /// Reports what a replica of a leaderless partition has. There is no answer: reports are repeated now and then, and
-    /// when another controller becomes active.
-    pub(crate) fn report(&self, at: TopicPartition, report: LogEndReport) {
-        self.reports.send((at, report)).ok();
-    }
-}
-
-#[derive(Debug)]
-pub(crate) struct ControllerQueueEnd {
-    proposals: mpsc::UnboundedReceiver<Proposal>,
-    reports: mpsc::UnboundedReceiver<Report>,
-}
-
-impl ControllerQueueEnd {
-    /// Sends everything until all shards have gone. It waits in the queue until this broker is registered.
-    pub(crate) async fn run(
-        mut self,
-        me: BrokerId,
-        mut registered: watch::Receiver<Option<BrokerEpoch>>,
-        shared: Shared,
-    ) {
-        let Some(epoch) = registered.wait_for(Option::is_some).await.ok().and_then(|epoch| *epoch) else { return };
-        let sender = Sender { me, epoch, shared };
-        let reporting = send_reports(&mut self.reports, |reports| sender.report(reports));
-        tokio::join!(sender.run_proposals(self.proposals), reporting);
-    }
+/// Sends everything in the queue until all shards have stopped. Nothing is sent before this broker is registered.
+pub(crate) async fn send_all(
+    mut queue: ControllerQueueEnd,
+    me: BrokerId,
+    mut registered: watch::Receiver<Option<BrokerEpoch>>,
+    shared: Shared,
+) {
+    let Some(epoch) = registered.wait_for(Option::is_some).await.ok().and_then(|epoch| *epoch) else { return };
+    let sender = Sender { me, epoch, shared };
+    let reporting = send_reports(&mut queue.reports, |reports| sender.report(reports));
+    tokio::join!(sender.run_proposals(queue.proposals), reporting);
 }
 
 struct Sender {
@@ -222,9 +183,13 @@ fn outcomes(response: &wire::AlterPartitionsResponse) -> BTreeMap<TopicPartition
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::at;
-    use protocol::ids::LeaderEpoch;
+    use crate::shard::controller_queue::ControllerQueue;
+    use protocol::ids::{LeaderEpoch, TopicId};
     use std::cell::RefCell;
+
+    fn at(partition: u32) -> TopicPartition {
+        TopicPartition { topic: TopicId::default(), partition }
+    }
 
     fn report(log_end: u64) -> LogEndReport {
         LogEndReport { leader_epoch: LeaderEpoch(1), last_epoch: None, log_end, log_start: 0, damaged: false }

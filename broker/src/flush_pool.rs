@@ -10,8 +10,8 @@ use transport::machine::{self, SpawnError, Worker};
 
 use crate::limits;
 use crate::partition::io::PartitionInstance;
-use crate::shard::ShardSender;
 use crate::shard::message::Control;
+use crate::shard::queues::ShardSender;
 
 type Owner = (PartitionInstance, ShardSender);
 

@@ -222,7 +222,7 @@ fn escaped(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::at;
+    use crate::testing::at;
 
     #[test]
     fn the_lag_of_a_group_is_the_sum_over_the_partitions_of_a_topic() {

@@ -13,7 +13,7 @@ use transport::http::{Render, verdict};
 
 use crate::lease_cell::LeaseCell;
 use crate::lifecycle::state::Phase;
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::replica::lease::Now;
 
 #[derive(Clone)]
@@ -90,8 +90,8 @@ fn behind(image: &MetadataImage, me: BrokerId) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::{at, image};
     use crate::replica::lease::Lease;
+    use crate::testing::{at, image};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{Fact, PartitionChange, PartitionsChanged};
 

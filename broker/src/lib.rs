@@ -5,6 +5,7 @@
 //! [`node`] starts and stops everything.
 
 mod audit;
+mod backoff;
 pub mod checkpoints;
 mod compaction;
 pub mod config;
@@ -41,6 +42,8 @@ pub mod shard;
 mod shared;
 mod small_map;
 pub mod strays;
+#[cfg(test)]
+mod testing;
 #[cfg(test)]
 mod tests;
 mod transaction_cluster;

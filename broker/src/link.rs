@@ -19,6 +19,7 @@ use transport::channel::{Dialer, Traffic};
 use transport::commands::Calls;
 use transport::tls::ExpectedPeer;
 
+use crate::backoff::jittered;
 use crate::history::History;
 use crate::limits;
 
@@ -274,12 +275,6 @@ impl Controllers {
         self.set_active(&endpoint);
         true
     }
-}
-
-/// Half to all of the pause, so that brokers that lost the same controller do not come back at the same moment.
-pub(crate) fn jittered(pause: Duration) -> Duration {
-    let part = u32::try_from(transport::machine::random() % 1_000).unwrap_or(0);
-    pause / 2 + pause.mul_f64(f64::from(part) / 2_000.0)
 }
 
 #[cfg(test)]

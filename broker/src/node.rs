@@ -6,6 +6,8 @@
 mod audit;
 mod background;
 mod certificates;
+mod listener;
+mod peer_transactions;
 mod storage;
 mod threads;
 
@@ -21,10 +23,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
+use tokio_util::sync::CancellationToken;
 use transport::channel::Dialer;
 use transport::http::Render;
 use transport::machine::{self, SpawnError, Worker};
 use transport::socket::Socket;
+use transport::tls::Credentials;
 use transport::tls::TlsError;
 use uuid::Uuid;
 
@@ -32,15 +36,16 @@ use crate::audit::Audit;
 use crate::checkpoints::CheckpointWriter;
 use crate::compaction::Compactor;
 use crate::config::Config;
-use crate::controller_queue::ControllerQueue;
 use crate::coordinator::{self, Coordinators};
+use crate::disk_room::DiskRoom;
 use crate::fatal::Halt;
 use crate::flush_pool::FlushPool;
 use crate::group_lag::{Meter, with_lag};
-use crate::kafka;
+use crate::history::History;
+use crate::lease_cell::LeaseCell;
 use crate::lifecycle::state::Phase;
 use crate::lifecycle::task::{LifecycleParts, Registrant};
-use crate::limits;
+use crate::link::Controllers;
 use crate::logins::Logins;
 use crate::logins::keys::TokenConfig;
 use crate::logins::known::Memory;
@@ -50,15 +55,19 @@ use crate::quotas::Consumption;
 use crate::registry_writer::RegistryWriter;
 use crate::removal::Remover;
 use crate::requests::admin::Admin;
-use crate::requests::producers::ProducerIds;
+use crate::requests::producer_ids::ProducerIds;
 use crate::requests::transaction_coordinators::Transactions;
 use crate::requests::{self, Context, Listener};
 use crate::rpc::data::DataService;
 use crate::rpc::recovery::RecoveryService;
+use crate::shard::controller_queue::ControllerQueue;
 use crate::shard::core::CoreParts;
-use crate::shard::{self, Services, ShardParts, ShardQueues, ShardSender, Shards};
+use crate::shard::queues::{ShardQueues, ShardSender, Shards};
+use crate::shard::{self, Services, ShardParts};
 use crate::shared::Shared;
 use crate::transaction_cluster::TransactionCluster;
+use crate::wall_clock::WallClock;
+use crate::{kafka, limits};
 use audit::AuditThreads;
 use background::Tasks;
 use certificates::Certificates;
@@ -248,7 +257,7 @@ impl Broker {
         let certificates = Certificates::load(&config, cluster_id)?;
         let Bound { sockets, metrics, clients_at, addresses } = Bound::open(&config)?;
         let (senders, queues): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| ShardSender::new()).unzip();
-        let shared = Shared::new(&config, certificates.dialer(), certificates.sets(), senders, disk, history);
+        let shared = self::shared(&config, certificates.dialer(), certificates.sets(), senders, disk, history);
         let (flush_pool, mut workers) = FlushPool::start(data.journal().clone())?;
         let (registry, registry_thread) = RegistryWriter::start(data.clone(), registry, halt.clone())?;
         let (remover, removals) = Remover::start(data.clone(), halt.clone())?;
@@ -304,6 +313,30 @@ impl Broker {
         tracing::info!(broker = %config.node_id, client = %addresses.client, internal = %addresses.internal, "listening");
         let (id, reload_certificates) = (config.node_id, certificates.reload);
         Ok(RunningBroker { id, addresses, shared, tasks, workers, audit: audit_threads, data, reload_certificates })
+    }
+}
+
+fn shared(
+    config: &Config,
+    dialer: Dialer,
+    certificates: Vec<Arc<Credentials>>,
+    senders: Vec<ShardSender>,
+    disk: Arc<DiskRoom>,
+    history: History,
+) -> Shared {
+    Shared {
+        images: Arc::default(),
+        controllers: Controllers::new(config.controllers.clone(), dialer, history),
+        lease: LeaseCell::default(),
+        wall: WallClock::default(),
+        shards: Shards::new(senders),
+        disk,
+        stalled: Arc::default(),
+        certificates: certificates.into(),
+        token_keys_error: Arc::default(),
+        data_dir: config.data_dir.as_path().into(),
+        stop: CancellationToken::new(),
+        stop_asked: CancellationToken::new(),
     }
 }
 
@@ -402,7 +435,8 @@ fn kafka_service(
     let transactions = Transactions::new(data.me, &groups, Peers::new(shared.images.clone(), dialer));
     let cluster = TransactionCluster { context: data.context.clone(), transactions: transactions.clone() };
     let coordinators = (&groups, &transactions.coordinators);
-    let thread = coordinator::start(coordinators, &data.context, cluster, timers, shared.stop.clone())?;
+    let open_log = requests::coordinator_log::opener(data.me, &data.context);
+    let thread = coordinator::start(coordinators, open_log, cluster, timers, shared.stop.clone())?;
     let service = kafka::Service {
         me: data.me,
         cluster_id: data.cluster_id,

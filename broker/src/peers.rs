@@ -18,9 +18,8 @@ use tonic::{Response, Status};
 use transport::channel::{Channel, Dialer, Traffic, audit_client, transactions_client};
 use transport::tls::ExpectedPeer;
 
-use crate::kafka::LENGTH_BYTES;
 use crate::limits::AUDIT_APPEND_MS;
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 
 /// Connections by address and, as for controllers, by runtime.
 type Channels = BTreeMap<Endpoint, HashMap<runtime::Id, Channel>>;
@@ -48,8 +47,8 @@ impl Peers {
     ) -> Result<R::Response, ApiError> {
         let (channel, epoch) = self.channel(to)?;
         let header = RequestHeader { key: R::KEY, version, correlation_id: 0, client_id: None };
-        // gRPC has lengths of its own.
-        let frame = Bytes::from(frame::request(&header, request).concat()).slice(LENGTH_BYTES..);
+        // Without the length in front, since gRPC has its own.
+        let frame = Bytes::from(frame::request(&header, request).concat()).slice(size_of::<i32>()..);
         let mut client = transactions_client(channel);
         let answer = self.answer((to, epoch), within_ms, client.ask(KafkaMessage { frame })).await?;
         let unreadable = |error| ApiError::new(ErrorCode::Internal, format!("the answer of broker {to}: {error}"));

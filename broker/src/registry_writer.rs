@@ -15,8 +15,8 @@ use transport::machine::{self, SpawnError, Worker};
 use crate::fatal::{Fatal, Halt};
 use crate::limits;
 use crate::partition::io::{PartitionInstance, RegistryEntry};
-use crate::shard::ShardSender;
 use crate::shard::message::Control;
+use crate::shard::queues::ShardSender;
 
 struct Order {
     at: TopicPartition,

@@ -5,16 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio_util::sync::CancellationToken;
-use transport::channel::Dialer;
 use transport::tls::Credentials;
 
-use crate::config::Config;
 use crate::disk_room::DiskRoom;
-use crate::history::History;
 use crate::lease_cell::LeaseCell;
 use crate::link::Controllers;
-use crate::metadata::follower::Images;
-use crate::shard::{ShardSender, Shards};
+use crate::metadata::images::Images;
+use crate::shard::queues::Shards;
 use crate::wall_clock::WallClock;
 
 /// Cheap to clone.
@@ -37,30 +34,4 @@ pub(crate) struct Shared {
     pub(crate) stop: CancellationToken,
     /// Asks the broker to leave the cluster.
     pub(crate) stop_asked: CancellationToken,
-}
-
-impl Shared {
-    pub(crate) fn new(
-        config: &Config,
-        dialer: Dialer,
-        certificates: Vec<Arc<Credentials>>,
-        senders: Vec<ShardSender>,
-        disk: Arc<DiskRoom>,
-        history: History,
-    ) -> Self {
-        Self {
-            images: Arc::default(),
-            controllers: Controllers::new(config.controllers.clone(), dialer, history),
-            lease: LeaseCell::default(),
-            wall: WallClock::default(),
-            shards: Shards::new(senders),
-            disk,
-            stalled: Arc::default(),
-            certificates: certificates.into(),
-            token_keys_error: Arc::default(),
-            data_dir: config.data_dir.as_path().into(),
-            stop: CancellationToken::new(),
-            stop_asked: CancellationToken::new(),
-        }
-    }
 }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::coordinator::Cluster;
 use crate::coordinator::limits::{MARKERS_PATIENCE_MS, PRODUCER_IDS_TAKEN};
 use crate::kafka::write_markers;
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::requests::transaction_coordinators::Transactions;
 use crate::requests::{Caller, Context};
 

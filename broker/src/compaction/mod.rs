@@ -17,8 +17,8 @@ use transport::machine::{self, SpawnError, Worker};
 use crate::disk_room::DiskRoom;
 use crate::limits::COMPACTION_STEP_BYTES;
 use crate::partition::io::PartitionInstance;
-use crate::shard::ShardSender;
 use crate::shard::message::Control;
+use crate::shard::queues::ShardSender;
 
 #[derive(Debug)]
 struct Job {

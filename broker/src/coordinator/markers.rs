@@ -224,7 +224,7 @@ fn done(marked: Vec<Missing>) -> Vec<TransactionJobDone> {
 mod tests {
     use super::*;
     use crate::coordinator::tests::fake_cluster::answer;
-    use crate::metadata::reconcile::tests::image;
+    use crate::testing::image;
     use protocol::error::ErrorCode;
     use transactions::MarkerId;
 

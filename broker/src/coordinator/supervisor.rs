@@ -4,16 +4,40 @@
 use protocol::ids::{LeaderEpoch, TopicPartition};
 use protocol::timers::Timers;
 use std::sync::Arc;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use transport::machine::{SpawnError, Worker};
 
 use super::decider::Decider;
-use super::jobs::Jobs;
+use super::handle::{Coordinators, Question};
+use super::jobs::{Jobs, NoJobs};
 use super::leaderships::{Leadership, Running};
-use super::partition_log::PartitionLog;
-use super::{Coordinators, Question, limits, task};
-use crate::limits::BUDGET_UNIT_BYTES;
-use crate::requests::{Context, fetch};
+use super::partition_log::CoordinatorLog;
+use super::transaction_jobs::{Cluster, TransactionJobs};
+use super::{limits, task};
+
+/// Starts the thread of all coordinators. It ends with `stop`.
+pub(crate) fn start<C: Cluster, L: CoordinatorLog>(
+    (groups, transactions): (&Coordinators, &Coordinators<transactions::Coordinator>),
+    open_log: impl Fn(TopicPartition, LeaderEpoch) -> L + Clone + Send + 'static,
+    cluster: C,
+    timers: Timers,
+    stop: CancellationToken,
+) -> Result<Worker, SpawnError> {
+    let cluster = Arc::new(cluster);
+    let groups = Supervisor::new(groups, open_log.clone(), timers, |_| NoJobs);
+    let jobs = move |epoch| TransactionJobs::new(Arc::clone(&cluster), epoch);
+    let transactions = Supervisor::new(transactions, open_log, timers, jobs);
+    let work = async move {
+        tokio::select! {
+            () = stop.cancelled() => {}
+            ((), ()) = async { tokio::join!(groups.run(), transactions.run()) } => {}
+        }
+    };
+    // Markers go to other brokers.
+    Worker::start_with_sockets("coordinators", move || Ok::<_, SpawnError>(work))
+}
 
 /// The task of one leadership. It ends when this is dropped, and whoever waits for an answer gets none.
 struct Task<D: Decider> {
@@ -21,31 +45,32 @@ struct Task<D: Decider> {
     _task: JoinSet<()>,
 }
 
-/// See the module.
-pub(super) struct Supervisor<D: Decider, F> {
+/// Keeps a task running for each partition of one internal topic that this broker leads.
+struct Supervisor<D: Decider, O, F> {
     coordinators: Coordinators<D>,
-    context: Context,
+    /// Opens the log of a leadership.
+    open_log: O,
     timers: Timers,
     /// Makes what does the jobs of a leadership.
     jobs: F,
     running: Running<Task<D>>,
 }
 
-/// Coordinators answer although producers and consumers have spent their budgets.
-pub(super) fn with_own_budgets(context: &Context) -> Context {
-    let produce_budget = Arc::new(Semaphore::new(limits::APPEND_BUDGET_BYTES / BUDGET_UNIT_BYTES));
-    Context { produce_budget, fetch_budget: fetch::budget(), ..context.clone() }
-}
-
-impl<D: Decider, J: Jobs<D>, F: Fn(LeaderEpoch) -> J> Supervisor<D, F> {
-    pub(super) fn new(coordinators: &Coordinators<D>, context: &Context, timers: Timers, jobs: F) -> Self {
-        let (coordinators, context) = (coordinators.clone(), context.clone());
-        Self { coordinators, context, timers, jobs, running: Running::default() }
+impl<D, L, O, J, F> Supervisor<D, O, F>
+where
+    D: Decider,
+    L: CoordinatorLog,
+    O: Fn(TopicPartition, LeaderEpoch) -> L,
+    J: Jobs<D>,
+    F: Fn(LeaderEpoch) -> J,
+{
+    fn new(coordinators: &Coordinators<D>, open_log: O, timers: Timers, jobs: F) -> Self {
+        Self { coordinators: coordinators.clone(), open_log, timers, jobs, running: Running::default() }
     }
 
     /// Follows the metadata until the broker ends.
-    pub(super) async fn run(mut self) {
-        let mut images = self.context.images.subscribe();
+    async fn run(mut self) {
+        let mut images = self.coordinators.images.subscribe();
         loop {
             self.follow();
             if images.changed().await.is_err() {
@@ -55,15 +80,15 @@ impl<D: Decider, J: Jobs<D>, F: Fn(LeaderEpoch) -> J> Supervisor<D, F> {
     }
 
     fn follow(&mut self) {
-        let Self { coordinators, context, timers, jobs, running } = self;
+        let Self { coordinators, open_log, timers, jobs, running } = self;
         let begin = |at: TopicPartition, leadership: Leadership| {
             let (questions, queue) = mpsc::channel(limits::QUEUE);
-            let log = PartitionLog::new(coordinators.me, at, leadership.epoch, context.clone());
+            let log = open_log(at, leadership.epoch);
             let mut task = JoinSet::new();
             task.spawn(task::run(Arc::new(log), jobs(leadership.epoch), queue, leadership.quiet_ms(timers)));
             Task { questions, _task: task }
         };
-        if running.follow(&context.images.load(), D::TOPIC, coordinators.me, begin) {
+        if running.follow(&coordinators.images.load(), D::TOPIC, coordinators.me, begin) {
             let tasks = running.iter().map(|(at, _, task)| (at, task.questions.clone()));
             coordinators.tasks.store(Arc::new(tasks.collect()));
         }

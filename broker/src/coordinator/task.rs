@@ -14,10 +14,11 @@ use transport::machine;
 use super::core::{Appended, Config, Core, Effect};
 use super::decider::Decider;
 use super::jobs::Jobs;
+use super::limits;
 use super::load::Load;
 use super::partition_log::CoordinatorLog;
 use super::topics::ImageTopics;
-use super::{Question, Waiting, limits};
+use crate::coordinator::handle::{Question, Waiting};
 
 /// Work on the log that is under way.
 struct Work<D> {

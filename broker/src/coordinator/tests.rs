@@ -4,21 +4,24 @@ pub(super) mod fake_cluster;
 mod fake_log;
 mod transactions;
 
-use super::*;
-use crate::metadata::reconcile::tests::image;
+use super::core::Answer;
+use super::handle::{Coordinators, Question};
+use super::jobs::NoJobs;
+use super::{limits, task};
+use crate::testing::{deposed, groups_topic, led_by};
 use fake_log::FakeLog;
 use futures_util::future::join_all;
+use groups::Client;
 use groups::{Coordinator, Request, Response};
+use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::error::ErrorCode;
-use protocol::ids::{Millis, TopicId};
-use protocol::metadata::draft::Fold;
-use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::OFFSETS_TOPIC;
-use protocol::metadata::record::{
-    Assignment, Fact, LeaderChange, PartitionChange, PartitionsChanged, PartitionsCreated, TopicCreated,
-};
+use protocol::ids::Millis;
+use protocol::ids::{BrokerId, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
@@ -27,30 +30,6 @@ const OTHER: BrokerId = BrokerId(2);
 const LOADING: KafkaError = KafkaError::CoordinatorLoadInProgress;
 /// A topic of the image, and its id.
 const TOPIC: (&str, Uuid) = ("t10", Uuid::from_u128(10));
-
-fn groups_topic() -> TopicId {
-    TopicId(Uuid::from_u128(50))
-}
-
-/// Brokers 1 and 2 with some topics, one of them the groups' topic. This broker leads all its partitions.
-pub(crate) fn led_by(leader: BrokerId, partitions: u32) -> MetadataImage {
-    let (mut image, topic) = (image(), groups_topic());
-    let name = OFFSETS_TOPIC.to_owned();
-    image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 2, created_ms: 0 }));
-    let replicas = vec![leader, BrokerId(3 - leader.0)];
-    let assignment = Assignment { replicas: replicas.clone(), isr: replicas, leader: Some(leader) };
-    let assignments = vec![assignment; partitions as usize];
-    image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
-    image
-}
-
-/// The same with another leader of the first partition.
-pub(crate) fn deposed(image: &MetadataImage, next: BrokerId) -> MetadataImage {
-    let mut image = image.clone();
-    let change = PartitionChange { leader: LeaderChange::Broker(next), ..PartitionChange::default() };
-    image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: groups_topic(), changes: vec![change] }));
-    image
-}
 
 fn client() -> Client {
     Client { id: "test".into(), host: "/127.0.0.1".into(), viewer: groups::Viewer::default(), version: 9 }

@@ -12,6 +12,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
 
+/// The partition of an internal topic that a group or a transactional id belongs to. Clients and tools of Kafka compute it
+/// in the same way: by the hash that Java gives the name.
+pub fn partition_of(topic: &topics::Topic, name: &str) -> TopicPartition {
+    let hash = name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+    let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
+    // The lowest number has no positive counterpart.
+    let hash = hash.checked_abs().unwrap_or(0).unsigned_abs();
+    TopicPartition { topic: topic.id, partition: hash % count }
+}
+
 /// The topics of an image.
 #[derive(Debug)]
 pub struct ImageTopics(pub Arc<MetadataImage>);
@@ -80,7 +90,7 @@ impl Topics for ImageTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::tests::led_by;
+    use crate::testing::led_by;
     use protocol::metadata::names::OFFSETS_TOPIC;
 
     #[test]

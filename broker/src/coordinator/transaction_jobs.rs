@@ -19,7 +19,7 @@ use super::decider::{TransactionJob, TransactionJobDone};
 use super::jobs::Jobs;
 use super::limits::{PRODUCER_IDS_RETRY_MS, SLEEP_MS_MAX};
 use super::markers::{Call, Markers};
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 
 /// What jobs need of the cluster.
 pub(crate) trait Cluster: Send + Sync + 'static {

@@ -24,7 +24,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::topics::{outcome, repeated};
-use super::{Asked, Service};
+use crate::kafka::service::{Asked, Service};
 use crate::limits::APPLIED_EVERYWHERE_MS_MAX;
 
 /// The number that stands for everything in filters.

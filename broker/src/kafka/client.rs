@@ -7,52 +7,30 @@ use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::{
     ApiVersionsRequest, FetchRequest, FetchResponse, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
-use parking_lot::Mutex;
-use protocol::ids::Millis;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 use transport::budget::Held;
 use transport::peer::Peer;
 
-use super::connection::{Closed, Expected, Requests};
+use super::connection::Requests;
 use super::fetch::{self, Remembered};
 use super::frames::Frame;
 use super::login::Door;
+use super::muted::Muted;
 use super::outgoing::Answer;
 use super::produce::{self, Producing, Received};
-use super::table::Row;
-use super::{Asked, Service, table, versions};
+use super::table::{self, Row};
+use super::versions;
+use crate::kafka::closed::Closed;
+use crate::kafka::frames::Expected;
+use crate::kafka::service::{Asked, Service};
 use crate::limits;
 use crate::logins::Entrance;
 use crate::requests::Caller;
 use crate::requests::caller::Listener;
-
-/// Until when nothing more is read from a client that has used too much.
-#[derive(Debug, Default)]
-pub(super) struct Muted(Mutex<Option<Instant>>);
-
-impl Muted {
-    /// From now on for so long, if it is not longer already.
-    pub(super) fn delay(&self, delay_ms: Millis) {
-        if delay_ms == 0 {
-            return;
-        }
-        let until = Instant::now() + Duration::from_millis(delay_ms);
-        let mut muted = self.0.lock();
-        *muted = (*muted).max(Some(until));
-    }
-
-    /// Waits until it is over.
-    async fn end(&self) {
-        let until = self.0.lock().take();
-        if let Some(until) = until {
-            sleep_until(until).await;
-        }
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Client {

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::metadata::{cluster_id, cluster_operations, controller, node_id};
 use super::topics::outcome;
-use super::{Asked, Service};
+use crate::kafka::service::{Asked, Service};
 use crate::requests::Caller;
 use crate::requests::admin::each;
 use crate::requests::offsets::describe_replica;
@@ -222,7 +222,7 @@ pub(crate) async fn describe_quorum(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::{at, image};
+    use crate::testing::{at, image};
 
     #[test]
     fn only_replicas_on_this_broker_are_measured() {

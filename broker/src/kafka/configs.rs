@@ -28,7 +28,7 @@ use protocol::rpc::pb::admin::v1 as admin;
 use std::time::Duration;
 
 use super::topics::{distinct, find_for, outcome, repeated};
-use super::{Asked, Service};
+use crate::kafka::service::{Asked, Service};
 use crate::limits::APPLIED_EVERYWHERE_MS_MAX;
 use crate::requests::Caller;
 use crate::requests::admin::each;
@@ -391,7 +391,7 @@ pub(crate) async fn list_config_resources(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::image;
+    use crate::testing::image;
 
     /// The code for a request about one resource, or what it changes.
     fn altered(kind: i8, name: &str, configs: &[(&str, i8, Option<&str>)]) -> Result<String, ErrorCode> {

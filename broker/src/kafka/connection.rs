@@ -3,13 +3,9 @@
 //! The batches of a produce request go to their shards as soon as it has come, and its answer is awaited when it is
 //! next. Any other request begins when it is next, since the client may rely on everything before it.
 
-use kafka::frame::RequestHeader;
-use kafka::wire::WireError;
 use parking_lot::Mutex;
-use protocol::error::ApiError;
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -19,65 +15,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
-use transport::closures::Reason;
 
+use super::closed::Closed;
 use super::fetch::Remembered;
-use super::frames::{Frame, Frames};
+use super::frames::{Expected, Frame, Frames};
 use super::outgoing::{Answer, Outgoing};
 use super::produce::Producing;
 use crate::limits::{LAST_ANSWER_MS, PRODUCE_ANSWER_BYTES};
-
-/// Why this side closes a connection. Kafka's protocol has no other answer to these.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Closed {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("a request claims to have {length} bytes, allowed: {} to {limit}", RequestHeader::LEN_MIN)]
-    Length { length: i32, limit: usize },
-    #[error("API {key} is not served in version {version}")]
-    NotServed { key: i16, version: i16 },
-    #[error("a request that cannot be read: {0}")]
-    Malformed(#[from] WireError),
-    #[error("records for which the client wants no answer were refused with error {code}")]
-    Unanswered { code: i16 },
-    #[error(transparent)]
-    Refused(#[from] ApiError),
-    #[error("{method} needs a login")]
-    NotLoggedIn { method: &'static str },
-    #[error("the login has failed, or has not been made in time")]
-    LoginFailed,
-    #[error("this broker is stopping")]
-    Stopping,
-}
-
-impl Closed {
-    /// Under which reason it is logged. None: no limit was reached, or the connection itself has logged it.
-    pub(super) fn reason(&self) -> Option<Reason> {
-        match self {
-            Self::Io(_) | Self::Stopping => None,
-            Self::Length { .. } => Some(Reason::RequestLength),
-            Self::NotServed { .. } | Self::Malformed(_) => Some(Reason::BadRequest),
-            _ => Some(Reason::Refusal),
-        }
-    }
-}
-
-/// What a client may send next.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Expected {
-    /// The largest request, if its API permits none that is smaller.
-    pub(super) bytes_max: usize,
-    /// It is a login's token without a header.
-    pub(super) is_bare: bool,
-}
-
-#[cfg(test)]
-impl Expected {
-    /// Whatever its API permits.
-    pub(super) fn any() -> Self {
-        Self { bytes_max: usize::MAX, is_bare: false }
-    }
-}
 
 /// What becomes of requests.
 pub(super) trait Requests: Sync {

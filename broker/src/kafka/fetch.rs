@@ -17,16 +17,16 @@ use std::time::Duration;
 use transport::budget::{Budget, Held};
 use transport::machine;
 
+use super::error;
 use super::sessions::{Begun, FetchSession, TopicKey, WITHOUT_SESSION, Wanted};
-use super::{Asked, epoch, error, partition_of, topic_id};
-use crate::limits;
+use crate::kafka::service::{Asked, epoch, partition_of};
 use crate::quotas::fetch_bytes_max;
-use crate::replica;
 use crate::replica::read::FetchQuery;
 use crate::requests::fetch::{self, Fetch, FetchPartition, Fetched};
-use crate::requests::{Context, check_count, read_parts};
+use crate::requests::{Context, check_count, read_parts, topic_id};
 use crate::shard::answer::{Batches, PartitionAnswer};
 use crate::shard::room::Exceeding;
+use crate::{limits, replica};
 
 /// The first version in which a follower may serve the request, and a leader name a nearer replica.
 const REPLICAS_SINCE: i16 = 11;
@@ -293,9 +293,10 @@ fn add(topics: &mut Vec<FetchableTopicResponse>, topic: &TopicKey, partition: Fe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::tests::{STATE, asked, batch, context};
-    use crate::shard::ShardQueues;
+    use crate::kafka::tests::{asked, batch};
+    use crate::requests::testing::{STATE, context};
     use crate::shard::message::{PartitionRead, Request};
+    use crate::shard::queues::ShardQueues;
     use kafka::messages::{FetchPartition as Partition, FetchTopic};
 
     type Outcome = Result<Batches, ApiError>;

@@ -15,11 +15,28 @@ use transport::budget::{Budget, Held};
 use transport::limits::{HUGE_MESSAGE_BYTES, MESSAGE_FREE_BYTES};
 use transport::request_body::{for_huge_messages, from_applications};
 
-use super::connection::{Closed, Expected};
+use super::closed::Closed;
 use crate::limits;
 use crate::requests::charged::charged;
 
 pub(crate) const LENGTH_BYTES: usize = 4;
+
+/// What a client may send next.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Expected {
+    /// The largest request, if its API permits none that is smaller.
+    pub(super) bytes_max: usize,
+    /// It is a login's token without a header.
+    pub(super) is_bare: bool,
+}
+
+#[cfg(test)]
+impl Expected {
+    /// Whatever its API permits.
+    pub(super) fn any() -> Self {
+        Self { bytes_max: usize::MAX, is_bare: false }
+    }
+}
 
 /// The shortest frame: a login's token with a user and a password of one letter each.
 const BYTES_MIN: usize = 4;

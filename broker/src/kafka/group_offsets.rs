@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::groups::{answer, ask};
-use super::{Asked, Service};
 use crate::coordinator::passes;
+use crate::kafka::service::{Asked, Service};
 use crate::requests::admin::each;
 use crate::requests::{Caller, group_access};
 
@@ -252,7 +252,7 @@ pub(crate) async fn delete_committed(
 mod tests {
     use super::super::tests::asked;
     use super::*;
-    use crate::metadata::reconcile::tests::image;
+    use crate::testing::image;
 
     const UNKNOWN: i16 = 3;
 

@@ -9,12 +9,11 @@ use protocol::metadata::image::MetadataImage;
 
 use super::error::code;
 use super::transactions::image_once;
-use super::{Asked, Service};
 use crate::coordinator::limits;
-use crate::requests;
+use crate::kafka::service::{Asked, Service};
 use crate::requests::coordinators::{CoordinatorRouting, coordinator_routing};
 use crate::requests::transactions::needs_upgrade;
-use crate::requests::{Caller, group_access};
+use crate::requests::{self, Caller, group_access};
 
 /// The first version of FindCoordinator that asks for several keys.
 const KEYS_SINCE: i16 = 4;

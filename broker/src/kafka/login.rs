@@ -16,8 +16,9 @@ use tokio::time::Instant;
 use transport::clock;
 use transport::peer::Peer;
 
-use super::connection::{Closed, Expected};
 use super::table::Row;
+use crate::kafka::closed::Closed;
+use crate::kafka::frames::Expected;
 use crate::limits;
 use crate::logins::{Entrance, Logins, REFUSAL};
 

@@ -9,11 +9,11 @@ use kafka::messages::{
 };
 use protocol::error::ApiError;
 
-use super::{Asked, Service, error, partition_of, topic_id};
-use crate::audit::Change;
+use super::error;
+use crate::kafka::service::{Asked, Service, partition_of};
 use crate::replica::transactions::Marker;
 use crate::requests::transactions::{self, TransactionCoordinators};
-use crate::requests::{Caller, Context, check_count};
+use crate::requests::{Caller, Context, check_count, topic_id};
 
 /// The first `transaction.version` whose markers have a higher epoch than the records of their transaction.
 const EPOCH_RISES_SINCE: i8 = 2;
@@ -42,7 +42,7 @@ pub(crate) async fn write_all(
     let outcomes: Vec<Result<(), ApiError>> =
         match check_count(wanted.len()).and_then(|()| caller.check_cluster(&context.images.load())) {
             Ok(()) => {
-                let change = Change::begin(caller, &request);
+                let change = caller.begin_change(&request);
                 // Each waits for the replicas of its partition.
                 let outcomes = join_all(wanted.into_iter().map(|wanted| write(context, coordinators, wanted))).await;
                 let is_changed = outcomes.iter().any(Result::is_ok);
@@ -89,9 +89,8 @@ async fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::tests::context;
     use crate::replica::transactions::TransactionBatch;
-    use crate::requests::transactions::tests::Coordinating;
+    use crate::requests::testing::{Coordinating, context};
     use crate::shard::message::{Produced, Request};
     use protocol::error::ErrorCode;
 

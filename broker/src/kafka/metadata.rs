@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::topics::{create, find_for, outcome};
-use super::{Asked, Service};
+use crate::kafka::service::{Asked, Service};
 use crate::limits::{APPLIED_EVERYWHERE_MS_MAX, PARTITIONS_PER_PAGE_MAX};
 use crate::requests::Caller;
 use crate::requests::admin::{each, needed};
@@ -396,7 +396,7 @@ pub(crate) async fn describe_topic_partitions(
 mod tests {
     use super::super::tests::asked;
     use super::*;
-    use crate::metadata::reconcile::tests::{at, image};
+    use crate::testing::{at, image};
     use ::kafka::messages::{DescribeTopicPartitionsRequestCursor, DescribeTopicPartitionsRequestTopicRequest};
     use protocol::ids::BrokerEpoch;
     use protocol::metadata::draft::Fold;

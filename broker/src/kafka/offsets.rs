@@ -8,12 +8,13 @@ use protocol::ids::{LeaderEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::known_or_minus_one;
 
+use super::error;
 use super::fetch::READ_COMMITTED;
-use super::{Asked, Service, epoch, error, known_partition, topic_id};
+use crate::kafka::service::{Asked, Service, epoch};
 use crate::limits::DELETE_RECORDS_MS_MIN;
 use crate::partition::OffsetQuestion;
 use crate::requests::offsets::{self, DeleteRecords, EpochQuery, FoundOffset, OffsetQuery};
-use crate::requests::{Caller, read_parts};
+use crate::requests::{Caller, known_partition, read_parts, topic_id};
 use crate::shard::answer::PartitionAnswer;
 
 /// Timestamps that stand for an offset.
@@ -210,7 +211,7 @@ fn deleted(partition_index: i32, outcome: Result<u64, ApiError>) -> DeleteRecord
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::{at, image};
+    use crate::testing::{at, image};
 
     fn wanted(timestamp: i64) -> ListOffsetsPartition {
         ListOffsetsPartition { partition_index: 2, timestamp, ..Default::default() }

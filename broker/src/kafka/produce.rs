@@ -19,14 +19,15 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use transport::budget::Held;
 
-use super::connection::Closed;
+use super::error;
 use super::outgoing::{Answer, part_in_the_end};
-use super::{error, partition_of, topic_id};
+use crate::kafka::closed::Closed;
+use crate::kafka::service::partition_of;
 use crate::limits;
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::requests::produce::{Acks, Produce, ProduceReplies, ProduceReply, Produced, RECORDS, produce};
 use crate::requests::transactions::{self, Transaction, TransactionCoordinators};
-use crate::requests::{Caller, Context};
+use crate::requests::{Caller, Context, topic_id};
 
 /// The oldest version that is served. Older ones are in the table because old clients do without compression otherwise.
 const VERSION_MIN: i16 = 3;
@@ -323,11 +324,11 @@ fn code(error: &ApiError, version: i16) -> KafkaError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::tests::{STATE, asked, batch, context};
+    use crate::kafka::tests::{asked, batch};
     use crate::replica::transactions::Confirmation;
-    use crate::requests::transactions::tests::{Coordinating, batch_in_transaction};
-    use crate::shard::ShardQueues;
+    use crate::requests::testing::{Coordinating, STATE, batch_in_transaction, context};
     use crate::shard::message::{Append, Request as Question};
+    use crate::shard::queues::ShardQueues;
     use kafka::messages::{PartitionProduceData, TopicProduceData};
     use kafka::wire::Records;
     use protocol::error::Hint;

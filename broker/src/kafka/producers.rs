@@ -8,7 +8,8 @@ use kafka::messages::{
 use protocol::rpc::convert::known_or_minus_one;
 
 use super::error::code;
-use super::{Asked, Service, transactions};
+use super::transactions;
+use crate::kafka::service::{Asked, Service};
 use crate::replica::describe::ProducerDescription;
 use crate::requests::producers;
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use super::metadata::node_ids;
 use super::topics::{broker_ids, find, outcome};
-use super::{Asked, Service};
+use crate::kafka::service::{Asked, Service};
 use crate::limits::{APPLIED_EVERYWHERE_MS_MAX, MOVES_PER_COMMAND};
 use crate::requests::admin::each;
 
@@ -299,8 +299,7 @@ pub(crate) async fn list_reassignments(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::tests::led_by;
-    use crate::metadata::reconcile::tests::{at, image};
+    use crate::testing::{at, image, led_by};
     use ::kafka::messages::ListPartitionReassignmentsTopics;
     use protocol::ids::BrokerId;
     use protocol::metadata::draft::Fold;

@@ -8,12 +8,13 @@ use kafka::wire::Throttled;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 
-use super::client::Muted;
-use super::connection::Closed;
 use super::{
-    Asked, Service, access, cluster, configs, group_offsets, groups, markers, metadata, offsets, producers, replicas,
-    topics, transaction_offsets, transactions, versions,
+    access, cluster, configs, group_offsets, groups, markers, metadata, offsets, producers, replicas, topics,
+    transaction_offsets, transactions, versions,
 };
+use crate::kafka::closed::Closed;
+use crate::kafka::muted::Muted;
+use crate::kafka::service::{Asked, Service};
 use crate::requests::Caller;
 use crate::requests::caller::Method;
 

@@ -24,8 +24,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use uuid::Uuid;
 
+use super::configs;
 use super::error::code;
-use super::{Asked, Service, configs};
+use crate::kafka::service::{Asked, Service};
 use crate::requests::Caller;
 use crate::requests::admin::each;
 use crate::requests::caller::Method;
@@ -330,7 +331,7 @@ pub(crate) async fn create_partitions(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::{at, image};
+    use crate::testing::{at, image};
     use ::kafka::messages::{CreatableReplicaAssignment, CreatableTopicConfig};
 
     fn topic(partitions: i32, replicas: i16, assigned: &[(i32, &[i32])]) -> CreatableTopic {

@@ -3,7 +3,7 @@
 use kafka::error::KafkaError;
 use kafka::messages::*;
 
-use super::{Asked, Service};
+use crate::kafka::service::{Asked, Service};
 use crate::requests::transaction_offsets;
 
 pub(crate) async fn commit(

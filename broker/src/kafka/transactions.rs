@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 use transactions::{Coordinator, Request, Response};
 use uuid::Uuid;
 
-use super::{Asked, Service};
 use crate::coordinator::core::Answer;
+use crate::kafka::service::{Asked, Service};
 use crate::limits::UNKNOWN_TOPIC_PATIENCE_MS;
 use crate::requests::admin::each;
 use crate::requests::coordinators::coordinator_routing;
@@ -214,8 +214,7 @@ pub(crate) async fn list(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::tests::led_by;
-    use crate::metadata::reconcile::tests::image;
+    use crate::testing::{image, led_by};
     use protocol::ids::BrokerId;
     use protocol::metadata::names::TRANSACTIONS_TOPIC;
 

@@ -8,7 +8,7 @@ use protocol::metadata::image::MetadataImage;
 use std::ops::RangeInclusive;
 
 use super::table::{ROWS, Row};
-use super::{Asked, Service};
+use crate::kafka::service::{Asked, Service};
 use crate::requests::transactions::expect_transactions;
 
 /// What clients choose their requests by, besides versions.
@@ -72,7 +72,7 @@ pub(super) fn unsupported(correlation_id: i32) -> Vec<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::image;
+    use crate::testing::image;
 
     #[test]
     fn producers_learn_of_the_newest_transactions_once_every_broker_has_them() {

@@ -20,8 +20,8 @@ use transport::tls::ExpectedPeer;
 
 use super::parts::{Event, LifecycleParts};
 use super::state::{HeartbeatAnswer, Input};
+use crate::backoff::jittered;
 use crate::limits;
-use crate::link::jittered;
 
 pub(super) struct HeartbeatStreams {
     parts: Arc<LifecycleParts>,

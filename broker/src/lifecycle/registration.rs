@@ -18,10 +18,9 @@ use transport::channel::{admin_client, lifecycle_client};
 use super::parts::{Event, LifecycleParts, Registrant};
 use super::state::Input;
 use crate::fatal::Fatal;
-use crate::limits;
 use crate::link::{CallOptions, Repeat};
-use crate::recovery;
 use crate::restart_state::RestartState;
+use crate::{limits, recovery};
 
 fn command() -> CallOptions {
     CallOptions::command(Repeat::Harmless, Duration::from_millis(limits::REGISTER_DEADLINE_MS))
@@ -205,10 +204,10 @@ mod tests {
         };
         assert_eq!(made(&MetadataImage::default()), (3, 0, 0, true), "a broker that the image does not know");
 
-        let mut image = crate::metadata::reconcile::tests::brokers();
+        let mut image = crate::testing::brokers();
         let known = image.brokers.get(me).expect("broker 2 is in it").clone();
         image.fold(&Fact::BrokerFenced(BrokerRef { broker: me, epoch: known.epoch }));
-        crate::metadata::reconcile::tests::registered(&mut image, me.0, 3);
+        crate::testing::registered(&mut image, me.0, 3);
         assert_eq!(made(&image), (2, 3, 2, false));
         image.fold(&Fact::BrokerProved(BrokerRef { broker: me, epoch: BrokerEpoch(3) }));
         image.fold(&Fact::BrokerUnfenced(BrokerRef { broker: me, epoch: BrokerEpoch(3) }));

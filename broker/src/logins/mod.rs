@@ -27,7 +27,7 @@ use transport::{clock, machine};
 
 use crate::audit::Audit;
 use crate::limits::{LOGIN_CHECK_MS, LOGIN_REFUSALS_LOGGED_MAX, LOGIN_REFUSALS_PERIOD_MS, LOGINS_REMEMBERED_MAX};
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::requests::caller::ANONYMOUS;
 use keys::Issuer;
 use known::Memory;

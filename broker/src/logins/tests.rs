@@ -3,7 +3,7 @@
 use super::keys::{KeySource, TokenConfig};
 use super::*;
 use crate::limits::{KEYS_PAUSE_MS, KEYS_REFRESH_MS};
-use crate::metadata::reconcile::tests::brokers;
+use crate::testing::brokers;
 use access::scram::{Client, Credential, ScramMechanism};
 use access::{Credentials, Secret};
 use arc_swap::ArcSwapOption;

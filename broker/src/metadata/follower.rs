@@ -2,18 +2,16 @@
 //! falls behind. An image is published only after every shard has taken it. So a request that is routed by batch n, or
 //! served under a lease that waited for batch n, finds shards that have applied batch n.
 
-use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
-use protocol::ids::{BatchNo, BrokerId};
+use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Endpoint, METADATA_VERSION_MAX};
 use protocol::rpc::convert::{cluster_ref, from_status};
-use protocol::rpc::pb::common::v1::ClusterRef;
 use protocol::rpc::pb::metadata::v1::{FeedItem, FollowRequest, feed_item::Item};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
@@ -22,49 +20,12 @@ use transport::tls::ExpectedPeer;
 use uuid::Uuid;
 
 use super::feed::{FeedFault, FeedReader};
-use super::lost::LostLeaders;
+use super::images::Images;
+use crate::backoff::jittered;
 use crate::fatal::{Fatal, Halt};
 use crate::limits;
-use crate::link::{Controllers, jittered};
-use crate::shard::Shards;
-
-#[derive(Debug)]
-pub(crate) struct Images {
-    current: ArcSwap<MetadataImage>,
-    applied: watch::Sender<BatchNo>,
-    /// What the image does not know yet.
-    pub(crate) lost_leaders: LostLeaders,
-}
-
-impl Default for Images {
-    fn default() -> Self {
-        let applied = watch::Sender::new(BatchNo(0));
-        Self { current: ArcSwap::default(), applied, lost_leaders: LostLeaders::default() }
-    }
-}
-
-impl Images {
-    /// The newest image that all shards have taken.
-    pub(crate) fn load(&self) -> Arc<MetadataImage> {
-        self.current.load_full()
-    }
-
-    /// Its batch number, to be notified of new images.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<BatchNo> {
-        self.applied.subscribe()
-    }
-
-    pub(crate) fn cluster(&self) -> ClusterRef {
-        let image = self.load();
-        cluster_ref(image.cluster.cluster_id, image.cluster.incarnation)
-    }
-
-    pub(crate) fn publish(&self, image: Arc<MetadataImage>) {
-        let batch_no = image.batch_no;
-        self.current.store(image);
-        self.applied.send_replace(batch_no);
-    }
-}
+use crate::link::Controllers;
+use crate::shard::queues::Shards;
 
 #[derive(Debug)]
 pub(crate) struct Follower {
@@ -220,7 +181,8 @@ impl Follower {
 mod tests {
     use super::*;
     use crate::history::History;
-    use crate::shard::ShardSender;
+    use crate::shard::queues::ShardSender;
+    use protocol::ids::BatchNo;
     use protocol::metadata::batch::MetadataBatch;
     use protocol::metadata::record::{ClusterFormed, Fact};
     use protocol::metadata::snapshot;

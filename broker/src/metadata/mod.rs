@@ -4,5 +4,6 @@
 
 pub mod feed;
 pub(crate) mod follower;
+pub(crate) mod images;
 pub(crate) mod lost;
 pub mod reconcile;

@@ -171,4 +171,4 @@ fn plan_one(
 
 #[cfg(test)]
 #[path = "reconcile/tests.rs"]
-pub(crate) mod tests;
+mod tests;

@@ -5,10 +5,11 @@ use tokio_util::sync::CancellationToken;
 use transport::channel::Dialer;
 use transport::machine::{SpawnError, Worker};
 
-use crate::audit::{Audit, File, Queue, Topic};
+use crate::audit::{Audit, File, Queue};
 use crate::config::Config;
 use crate::peers::Peers;
 use crate::requests::admin::Admin;
+use crate::requests::audit_writer::Topic;
 use crate::rpc::data::DataService;
 use crate::shared::Shared;
 

@@ -17,13 +17,15 @@ use transport::http::{Render, serve};
 use transport::socket::Socket;
 
 use super::StartError;
-use crate::controller_queue::ControllerQueueEnd;
+use crate::controller_queue::send_all;
 use crate::http::{Pages, router};
 use crate::lifecycle::state::Phase;
 use crate::lifecycle::task::{LifecycleParts, LifecycleTask};
 use crate::limits;
 use crate::link::{CallOptions, Controllers};
-use crate::metadata::follower::{Follower, Images};
+use crate::metadata::follower::Follower;
+use crate::metadata::images::Images;
+use crate::shard::controller_queue::ControllerQueueEnd;
 
 pub(super) struct Tasks {
     pub(super) lifecycle: JoinHandle<bool>,
@@ -51,7 +53,7 @@ pub(super) fn start(
         halt: parts.halt.clone(),
     };
     tokio::spawn(follower.run(shared.stop.clone()));
-    tokio::spawn(queue.run(me, registered.clone(), shared.clone()));
+    tokio::spawn(send_all(queue, me, registered.clone(), shared.clone()));
     let disk = shared.disk.clone();
     tokio::spawn(disk.watch(parts.data.clone(), parts.resource_usage.clone(), shared.stop.clone()));
     tokio::spawn(watch_shutdown(me, shared.images.clone(), registered.clone(), shared.stop_asked.clone()));

@@ -1,11 +1,12 @@
 //! Shard threads. Each has a runtime of its own for its shard, its listeners and its connections.
 
+use protocol::identity::NodeRole;
 use std::sync::Arc;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use transport::connections::ConnectionLimits;
 use transport::limits::{CLIENT_CONNECTIONS_MAX, NODE_CONNECTIONS_MAX};
 use transport::machine::Worker;
-use transport::server::ServerOptions;
+use transport::server::{self, ServerOptions};
 use transport::socket::Socket;
 
 use super::StartError;
@@ -13,15 +14,16 @@ use super::certificates::Certificates;
 use crate::config::Config;
 use crate::kafka;
 use crate::logins::Entrance;
+use crate::node::listener::RpcListener;
+use crate::node::peer_transactions::TransactionsService;
 use crate::requests::Listener;
 use crate::rpc::admin::AdminForward;
 use crate::rpc::data::DataService;
 use crate::rpc::gate::Gate;
 use crate::rpc::groups::GroupsService;
-use crate::rpc::listen::{ClientServices, RpcListener, client_routes, internal_routes};
+use crate::rpc::listen::{ClientServices, client_routes, internal_routes};
 use crate::rpc::recovery::RecoveryService;
 use crate::rpc::replication::ReplicationService;
-use crate::rpc::transactions::TransactionsService;
 use crate::rpc::txn::TxnService;
 use crate::shard::{Shard, ShardParts};
 use crate::shared::Shared;
@@ -42,9 +44,9 @@ pub(super) fn listeners<H: Health>(
     let replication = ReplicationService::new(data.me, shared.images.clone(), shared.shards.clone(), guard);
     let groups = GroupsService { me: kafka.me, admin: kafka.admin.clone(), coordinators: kafka.groups.clone() };
     let txn = TxnService { groups: groups.clone(), transactions: kafka.transactions.clone() };
-    let transactions = TransactionsService::new(kafka.clone());
+    let transactions = server::transactions(TransactionsService::new(kafka.clone()));
     let for_nodes = DataService { listener: Listener::Internal, ..data.clone() };
-    let for_clients = ClientServices { data, groups, txn, admin, recovery, health };
+    let for_clients = ClientServices { data, groups, txn, admin, recovery };
     let configured = config.clients.iter().zip(clients).enumerate();
     let clients = configured.map(|(number, (listener, socket))| {
         let name = listener.name.as_deref();
@@ -59,7 +61,7 @@ pub(super) fn listeners<H: Health>(
             images: shared.images.clone(),
             consumption: for_clients.data.context.consumption.clone(),
         };
-        let routes = client_routes(for_clients.clone(), &gate);
+        let routes = client_routes(for_clients.clone(), &gate).add_service(server::other(health.clone()));
         RpcListener {
             socket: Arc::new(socket),
             options: ServerOptions::client(),
@@ -77,7 +79,8 @@ pub(super) fn listeners<H: Health>(
         options: ServerOptions::internal(),
         limits: ConnectionLimits::nodes("internal", NODE_CONNECTIONS_MAX),
         acceptor: certificates.internal(),
-        routes: internal_routes(replication, transactions, for_nodes, guard),
+        routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, guard)
+            .add_service(guard.only(Some(NodeRole::Broker), transactions)),
         kafka: None,
         opens: None,
         stop,

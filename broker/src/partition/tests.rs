@@ -136,7 +136,7 @@ fn open(storage: &MemStorage, id: BrokerId) -> (Log, Arc<DataDir>) {
 
 impl Trio {
     fn new() -> Self {
-        let mut view = crate::tests::view(|id| BrokerEpoch(u64::from(id.0)));
+        let mut view = crate::replica::testing::view(|id| BrokerEpoch(u64::from(id.0)));
         view.config.lag_max_ms = 500;
         let lease = Lease { valid_until: 1 << 40, grace_until: 1 << 41 };
         let now = Now { at: 1_000, lease };

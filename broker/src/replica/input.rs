@@ -4,8 +4,10 @@
 //! between.
 
 use super::producers::{Producers, Sequence};
-use super::transactions::{TransactionBatch, TransactionStep};
+use super::transactions::TransactionStep;
 use super::view::PartitionView;
+
+pub use super::request::{Acks, Produce, RequestId};
 use log::epochs::EpochTable;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
@@ -62,10 +64,6 @@ pub struct Checkpoint {
     pub epoch: LeaderEpoch,
 }
 
-/// Identifies a request. The caller chooses it; it is unique in the process while the request is unanswered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestId(pub u64);
-
 /// Identifies one attempt of a follower to copy one partition. Unique in the follower's process, and growing for each
 /// partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,41 +73,6 @@ impl fmt::Display for SubscriptionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
-}
-
-/// When a producer wants its answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Acks {
-    /// 0: once the leader has appended the batch.
-    None,
-    /// 1: once the leader holds the batch under its flush policy.
-    Leader,
-    /// -1: once every member of the maximal ISR holds the batch and the committed ISR satisfies the durability rule.
-    All,
-}
-
-/// A batch to append. The caller has checked it (checksum, counts, timestamps) and keeps its bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Produce {
-    /// The request to answer.
-    pub id: RequestId,
-    /// When to answer.
-    pub acks: Acks,
-    /// When to give up waiting and answer that the outcome is unknown.
-    pub deadline: Millis,
-    /// The leader epoch that the client expects; None if it accepts any.
-    pub leader_epoch: Option<LeaderEpoch>,
-    /// Number of offsets that the batch takes (its last offset delta + 1).
-    pub offsets: u32,
-    /// Size of the batch.
-    pub bytes: u32,
-    /// What the batch says about its idempotent producer; None if it is of no such producer.
-    pub sequence: Option<Sequence>,
-    /// The time that the leader gives the records; None if they keep the producer's.
-    /// [`crate::partition::Partition::produce`] sets it.
-    pub append_time_ms: Option<i64>,
-    /// What the batch has to do with a transaction; None if it belongs to none.
-    pub transaction: Option<TransactionBatch>,
 }
 
 /// What a follower has, when it subscribes and whenever it acknowledges records.

@@ -21,6 +21,9 @@ mod policy;
 mod positions;
 pub mod producers;
 pub mod read;
+mod request;
+#[cfg(test)]
+pub(crate) mod testing;
 pub mod transactions;
 pub mod view;
 mod waiting;

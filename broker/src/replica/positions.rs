@@ -179,7 +179,7 @@ impl Positions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::follower_log;
+    use crate::replica::testing::follower_log;
 
     const TWO: BrokerId = BrokerId(2);
 

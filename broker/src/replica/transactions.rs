@@ -4,9 +4,9 @@
 //! what they have changed is undone then.
 
 use super::aborted::{AbortedIndex, AbortedPage, AbortedTransaction};
-use super::input::Produce;
 use super::limits::{OPEN_TRANSACTIONS_MAX, TRANSACTIONAL_PRODUCERS_MAX};
 use super::producers::Verdict;
+use super::request::Produce;
 use protocol::batch::Header;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;

@@ -1,26 +1,22 @@
-//! A leader's end of a replication stream: who follows, how much credit it has granted, and which shards its messages
-//! go to. Nothing else of a stream is read before its first message matches this cluster, this broker and a
+//! A leader's end of a replication stream: who follows, and how much credit it has granted.
+//! Nothing else of a stream is read before its first message matches this cluster, this broker and a
 //! registration in the image.
 
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId};
 use protocol::metadata::image::MetadataImage;
-use protocol::rpc::convert::{broker_id, check_cluster, topic_id};
-use protocol::rpc::pb::replication::v1::{self as wire, follower_message::Message, leader_message};
-use std::collections::{BTreeMap, BTreeSet};
+use protocol::rpc::convert::{broker_id, check_cluster};
+use protocol::rpc::pb::replication::v1::{self as wire, leader_message};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use transport::bulk::Messages;
 use transport::limits::PRODUCE_MESSAGE_BYTES_MAX;
 
 use super::outbox::{MergedAdvances, Outbox};
 use super::wire as convert;
 use crate::limits;
 use crate::partition::io::PushedBatches;
-use crate::replica::input::{FollowerLog, SubscriptionId, ToFollower};
-use crate::shard::Shards;
-use crate::shard::message::{FollowerEvent, Request};
+use crate::replica::input::{SubscriptionId, ToFollower};
 
 #[derive(Debug)]
 pub(crate) struct FollowerStream {
@@ -83,7 +79,7 @@ impl FollowerStream {
     }
 
     /// The follower grants more credit. True: there was none, so partitions may wait for it.
-    fn give_back(&self, bytes: u64) -> bool {
+    pub(crate) fn give_back(&self, bytes: u64) -> bool {
         // The last push may have been the largest batch, with hardly any credit left. What is not taken back is lost.
         let outstanding_max = limits::CREDIT_BYTES_MAX + PRODUCE_MESSAGE_BYTES_MAX as u64;
         let bytes = i64::try_from(bytes.min(outstanding_max)).unwrap_or(0);
@@ -107,98 +103,6 @@ pub(crate) fn check_hello(
         Some(known) if known.epoch == epoch => Ok((broker, epoch)),
         Some(known) => Err(ApiError::bad(ErrorCode::UnknownFollower, "broker_epoch", epoch, known.epoch)),
         None => Err(ApiError::bad(ErrorCode::UnknownFollower, "broker_id", broker, "a registered broker")),
-    }
-}
-
-/// Reads a follower's stream to its end and hands its messages to the shards.
-#[derive(Debug)]
-pub(crate) struct FollowerReader {
-    stream: Arc<FollowerStream>,
-    shards: Shards,
-    /// Shard of each open subscription.
-    subscriptions: BTreeMap<u64, usize>,
-    /// Shards that have or had subscriptions of this stream.
-    involved: BTreeSet<usize>,
-}
-
-impl FollowerReader {
-    pub(crate) fn new(stream: Arc<FollowerStream>, shards: Shards) -> Self {
-        Self { stream, shards, subscriptions: BTreeMap::new(), involved: BTreeSet::new() }
-    }
-
-    pub(crate) async fn run(mut self, mut incoming: Messages<wire::FollowerMessage>) {
-        while let Ok(Some(message)) = incoming.message().await {
-            if let Err(error) = self.take(message).await {
-                tracing::warn!(follower = %self.stream.broker, %error, "ending a replication stream");
-                break;
-            }
-        }
-        for shard in std::mem::take(&mut self.involved) {
-            self.tell(shard, FollowerEvent::Closed).await;
-        }
-        self.stream.outbox.close();
-    }
-
-    async fn tell(&self, shard: usize, event: FollowerEvent) {
-        self.shards.at(shard).request(Request::FromFollower { stream: self.stream.clone(), event }).await;
-    }
-
-    async fn take(&mut self, message: wire::FollowerMessage) -> Result<(), ApiError> {
-        for subscription in self.stream.take_ended() {
-            self.subscriptions.remove(&subscription.0);
-        }
-        match message.message {
-            Some(Message::Subscribe(subscribe)) => self.subscribe(subscribe).await,
-            Some(Message::Unsubscribe(gone)) => {
-                if let Some(shard) = self.subscriptions.remove(&gone.subscription) {
-                    self.tell(shard, FollowerEvent::Unsubscribe(SubscriptionId(gone.subscription))).await;
-                }
-                Ok(())
-            }
-            Some(Message::Acks(acks)) => {
-                self.acks(acks).await;
-                Ok(())
-            }
-            Some(Message::Hello(_)) => {
-                Err(ApiError::bad(ErrorCode::InvalidRequest, "hello", "repeated", "one at the head of a stream"))
-            }
-            None => Err(ApiError::bad(ErrorCode::InvalidRequest, "message", "unknown", "one this build knows")),
-        }
-    }
-
-    async fn subscribe(&mut self, message: wire::Subscribe) -> Result<(), ApiError> {
-        if message.broker_epoch != self.stream.broker_epoch.0 {
-            let (given, limit) = (message.broker_epoch, self.stream.broker_epoch);
-            return Err(ApiError::bad(ErrorCode::StaleBrokerEpoch, "broker_epoch", given, limit));
-        }
-        let at = TopicPartition { topic: topic_id(&message.topic_id)?, partition: message.partition };
-        if self.subscriptions.len() >= limits::SUBSCRIPTIONS_PER_STREAM {
-            let limit = limits::SUBSCRIPTIONS_PER_STREAM;
-            return Err(ApiError::bad(ErrorCode::Overloaded, "subscriptions", limit + 1, limit));
-        }
-        let shard = self.shards.index_of(at);
-        self.subscriptions.insert(message.subscription, shard);
-        self.involved.insert(shard);
-        let subscribe = convert::subscribe(&message, self.stream.broker, self.stream.broker_epoch);
-        self.tell(shard, FollowerEvent::Subscribe { at, subscribe }).await;
-        Ok(())
-    }
-
-    async fn acks(&mut self, acks: wire::Acks) {
-        let refilled = self.stream.give_back(acks.credit_bytes);
-        let mut by_shard: BTreeMap<usize, Vec<FollowerLog>> = BTreeMap::new();
-        for ack in acks.acks {
-            if let Some(shard) = self.subscriptions.get(&ack.subscription) {
-                let ack = convert::ack(&ack, self.stream.broker, self.stream.broker_epoch);
-                by_shard.entry(*shard).or_default().push(ack);
-            }
-        }
-        for (shard, acks) in by_shard {
-            self.tell(shard, FollowerEvent::Acks(acks)).await;
-        }
-        for shard in self.involved.iter().copied().filter(|_| refilled).collect::<Vec<_>>() {
-            self.tell(shard, FollowerEvent::Credit).await;
-        }
     }
 }
 

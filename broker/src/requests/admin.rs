@@ -16,11 +16,10 @@ use transport::channel::admin_client;
 use transport::commands::Calls;
 
 use super::{Caller, commands};
-use crate::audit::Change;
 use crate::disk_room::DiskRoom;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX};
 use crate::link::{CallOptions, Controllers, Repeat};
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::shared::Shared;
 
 /// What administration needs. Cheap to clone.
@@ -60,7 +59,7 @@ pub(crate) async fn execute(
         return forward(controllers, command).await;
     }
     let caller = caller.calling(commands::method(&command));
-    let change = Change::begin(&caller, &command);
+    let change = caller.begin_change(&command);
     let outcome = forward(controllers, command).await;
     match &outcome {
         Ok(AdminOutcome::Refused(error)) => change.end(Some(&error.clone().into())),

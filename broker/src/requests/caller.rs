@@ -11,11 +11,12 @@ use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::is_written_by_brokers;
 use protocol::metadata::record::Endpoint;
+use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
 use super::has_metadata;
-use crate::audit::{Audit, Denial};
+use crate::audit::{Actor, Audit, Change, Denial};
 use transport::clock;
 
 /// Who asks, from where, and for what.
@@ -106,6 +107,17 @@ impl Caller {
         Requester { principal: &self.session.principal, address: self.address.map(|address| address.ip()) }
     }
 
+    /// The caller as the audit log names it.
+    pub(crate) fn actor(&self) -> Actor<'_> {
+        let (principal, client_id) = (&self.session.principal, self.client_id.as_deref());
+        Actor { principal, address: self.address, client_id, method: self.method.name }
+    }
+
+    /// Begins the audit log's entry for an administrative change that the caller asks for.
+    pub(crate) fn begin_change(&self, request: &dyn Debug) -> Change<'_> {
+        Change::begin(&self.audit, self.actor(), request)
+    }
+
     /// Refuses to go on after a login has ended: its token has expired, or the user's password was changed.
     pub(crate) fn check_session(&self, image: &MetadataImage) -> Result<(), ApiError> {
         if self.session.is_valid(&image.access.credentials, clock::wall_ms()) {
@@ -123,7 +135,7 @@ impl Caller {
         has_metadata(image)?;
         self.check_session(image)?;
         let authorizer = &image.access.authorizer;
-        let denial = Denial { caller: self, resource, name };
+        let denial = Denial { actor: self.actor(), resource, name };
         if self.is_permitted(authorizer, resource, name) {
             if self.audit.is_on()
                 && authorizer.is_dry_run()
@@ -198,7 +210,7 @@ impl Caller {
         if self.listener == Listener::Own {
             return Ok(());
         }
-        self.audit.denied(&Denial { caller: self, resource: ResourceType::Topic, name: topic });
+        self.audit.denied(&Denial { actor: self.actor(), resource: ResourceType::Topic, name: topic });
         Err(ApiError::bad(ErrorCode::InvalidName, field, value, limit))
     }
 

@@ -8,28 +8,19 @@ use protocol::metadata::configs::Placement;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::TRANSACTIONS_TOPIC;
 use protocol::metadata::record::{ConfigResource, Endpoint, KAFKA_CONFIGS_VERSION};
-use protocol::metadata::topics::Topic;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::admin::{Admin, needed};
-use super::{Caller, has_metadata, unknown_topics_deadline};
+use super::{Caller, has_metadata};
 use crate::coordinator::decider::Decider;
-use crate::coordinator::{Coordinators, limits};
-use crate::metadata::follower::Images;
+use crate::coordinator::{Coordinators, CreationFailure, limits};
+use crate::metadata::images::Images;
+use crate::requests::context::unknown_topics_deadline;
 
-/// The partition of an internal topic that a group or a transactional id belongs to. Clients and tools of Kafka compute it
-/// in the same way: by the hash that Java gives the name.
-pub fn partition_of(topic: &Topic, name: &str) -> TopicPartition {
-    let hash = name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-    let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
-    // The lowest number has no positive counterpart.
-    let hash = hash.checked_abs().unwrap_or(0).unsigned_abs();
-    TopicPartition { topic: topic.id, partition: hash % count }
-}
+pub use crate::coordinator::topics::partition_of;
 
 /// Where the names of one kind are coordinated, by an image that has their topic.
 #[derive(Debug)]
@@ -102,41 +93,35 @@ pub(crate) async fn coordinator_routing<D: Decider>(
     has_metadata(&image)?;
     match CoordinatorRouting::of(image, D::TOPIC) {
         Some(routing) => Ok(routing),
-        None => coordinators.creation.create(D::TOPIC, &coordinators.images, admin).await,
+        None => create(&coordinators.creation_failure, D::TOPIC, &coordinators.images, admin).await,
     }
 }
 
-/// Creates an internal topic. Remembers when that failed last, and why.
-#[derive(Debug, Default)]
-pub(crate) struct Creation(Mutex<Option<(Instant, ApiError)>>);
-
-impl Creation {
-    /// One attempt at a time; the others wait for its outcome.
-    async fn create(
-        &self,
-        topic: &'static str,
-        images: &Images,
-        admin: &Admin,
-    ) -> Result<CoordinatorRouting, ApiError> {
-        let mut failure = self.0.lock().await;
-        let image = images.load();
-        if let Some(routing) = CoordinatorRouting::of(Arc::clone(&image), topic) {
-            return Ok(routing);
-        }
-        let pause = Duration::from_millis(limits::CREATION_PAUSE_MS);
-        if let Some((_, error)) = failure.as_ref().filter(|(at, _)| at.elapsed() < pause) {
-            return Err(error.clone());
-        }
-        // Another broker may be first.
-        if let Err(error) = needed(admin.execute(&Caller::own(), creation(topic, &image))).await
-            && error.code != ErrorCode::TopicExists
-        {
-            tracing::warn!(topic, %error, "an internal topic cannot be created");
-            *failure = Some((Instant::now(), error.clone()));
-            return Err(error);
-        }
-        created(topic, images).await
+/// Creates an internal topic. There is one attempt at a time; the others wait for its outcome.
+async fn create(
+    last_failure: &CreationFailure,
+    topic: &'static str,
+    images: &Images,
+    admin: &Admin,
+) -> Result<CoordinatorRouting, ApiError> {
+    let mut failure = last_failure.lock().await;
+    let image = images.load();
+    if let Some(routing) = CoordinatorRouting::of(Arc::clone(&image), topic) {
+        return Ok(routing);
     }
+    let pause = Duration::from_millis(limits::CREATION_PAUSE_MS);
+    if let Some((_, error)) = failure.as_ref().filter(|(at, _)| at.elapsed() < pause) {
+        return Err(error.clone());
+    }
+    // Another broker may be first.
+    if let Err(error) = needed(admin.execute(&Caller::own(), creation(topic, &image))).await
+        && error.code != ErrorCode::TopicExists
+    {
+        tracing::warn!(topic, %error, "an internal topic cannot be created");
+        *failure = Some((Instant::now(), error.clone()));
+        return Err(error);
+    }
+    created(topic, images).await
 }
 
 /// Waits for the image that has the topic.
@@ -190,8 +175,7 @@ fn needs_own_minimum(topic: &str, replicas: u32, image: &MetadataImage) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::tests::led_by;
-    use crate::metadata::reconcile::tests::brokers;
+    use crate::testing::{brokers, led_by};
     use protocol::ids::{BrokerId, TopicId};
     use protocol::metadata::configs;
     use protocol::metadata::draft::Fold;

@@ -13,9 +13,11 @@ use transport::budget::{Budget, Held};
 use transport::limits::{BUDGET_PATIENCE_MS, HUGE_MESSAGE_BYTES};
 
 use super::charged::charged;
-use super::{Caller, Context, exists, room_for_partitions, stopping, unknown_topics_deadline};
+use super::{Caller, Context};
 use crate::limits;
 use crate::replica::read::FetchQuery;
+use crate::requests::context::{room_for_partitions, stopping, unknown_topics_deadline};
+use crate::requests::lookup::exists;
 use crate::shard::answer::{Batches, PartitionAnswer};
 use crate::shard::message::{PartitionRead, Read, Request};
 use crate::shard::room::{Exceeding, Room};
@@ -288,11 +290,11 @@ fn shared_parts(broker: &Locality, client: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::tests::{STATE, asked, context};
-    use crate::metadata::reconcile::tests::{at, image};
     use crate::replica::lease::Lease;
+    use crate::requests::testing::{STATE, context};
     use crate::shard::answer::ReplicaState;
-    use crate::shard::{ShardQueues, ShardSender, Shards};
+    use crate::shard::queues::{ShardQueues, ShardSender, Shards};
+    use crate::testing::{at, image};
     use bytes::Bytes;
     use protocol::error::ErrorCode;
     use protocol::metadata::draft::Fold;
@@ -369,7 +371,7 @@ mod tests {
         let partition = |partition| Ok(FetchPartition { at: at(10, partition), query, max_bytes: 100 });
         let partitions = (0..3).map(partition).collect();
         let request = Fetch { max_wait_ms: 0, min_bytes: 1, max_bytes: 1_000, exceeding: Exceeding::First, partitions };
-        let (caller, lease) = (asked(12).caller, context.lease.get());
+        let (caller, lease) = (Caller::client(), context.lease.get());
         let fetched = tokio::select! {
             fetched = fetch(&context, &caller, request) => fetched.expect("it is legal"),
             () = serve(first_queues, lease) => panic!("the first shard has ended"),
@@ -415,7 +417,7 @@ mod tests {
         let partition = |partition| Ok(FetchPartition { at: at(10, partition), query, max_bytes: 100 });
         let partitions = std::iter::once(0).chain(std::iter::repeat_n(2, 12_000)).map(partition).collect();
         let request = Fetch { max_wait_ms: 0, min_bytes: 1, max_bytes: 1_000, exceeding: Exceeding::First, partitions };
-        let (caller, lease) = (asked(12).caller, context.lease.get());
+        let (caller, lease) = (Caller::client(), context.lease.get());
         let shard = async {
             while let Some(Request::Read(read)) = queues.requests.recv().await {
                 let answers = read.answers(|wanted, room| {

@@ -84,7 +84,7 @@ pub(crate) async fn ask(
         }
         Request::DeleteOffsets(mut request) => {
             let refused = take_refused(&mut request.topics, |t| permits(caller, &image, &t.name, Uuid::nil()));
-            let change = (!request.topics.is_empty()).then(|| Change::begin(caller, &request));
+            let change = (!request.topics.is_empty()).then(|| caller.begin_change(&request));
             let answer = ask(Request::DeleteOffsets(request)).await;
             end(change, group, &answer);
             let Response::DeleteOffsets(mut answer) = answer? else {
@@ -102,7 +102,7 @@ pub(crate) async fn ask(
             check_assigned(caller, &groups.images.load(), &answer).map(|()| answer)
         }
         Request::Delete(group_id) => {
-            let change = Change::begin(caller, &format_args!("group {group:?}"));
+            let change = caller.begin_change(&format_args!("group {group:?}"));
             let answer = ask(Request::Delete(group_id)).await;
             end(Some(change), group, &answer);
             answer
@@ -207,8 +207,8 @@ fn described(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::tests::led_by;
     use crate::requests::transaction_coordinators::check_id;
+    use crate::testing::led_by;
     use protocol::ids::BrokerId;
     use std::sync::Arc;
 

@@ -9,10 +9,11 @@ use tokio::time::Instant;
 use transport::clock;
 
 use super::admin::each;
-use super::{Caller, Context, exists, room_for_partitions, stopping, unknown_topics_deadline};
-use crate::audit::Change;
+use super::{Caller, Context};
 use crate::limits;
 use crate::partition::OffsetQuestion;
+use crate::requests::context::{room_for_partitions, stopping, unknown_topics_deadline};
+use crate::requests::lookup::exists;
 use crate::shard::answer::{PartitionAnswer, ReplicaState};
 use crate::shard::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
 
@@ -142,7 +143,7 @@ pub(crate) async fn delete_records(
     let delete = message::DeleteRecords { at, before, deadline: clock::now() + patience, reply };
     let topic = image.topics.get(at.topic).map_or("", |topic| &topic.name);
     let limit = before.map_or("the end".to_owned(), |offset| offset.to_string());
-    let change = Change::begin(caller, &format_args!("records of {topic}/{} before {limit}", at.partition));
+    let change = caller.begin_change(&format_args!("records of {topic}/{} before {limit}", at.partition));
     context.shards.of(at).request(Request::DeleteRecords(delete)).await;
     let outcome = match tokio::time::timeout(Duration::from_millis(patience), answer).await {
         Ok(answer) => answer.map_err(|_| stopping())?,
@@ -176,7 +177,7 @@ pub(crate) async fn describe_replica(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::brokers;
+    use crate::testing::brokers;
     use protocol::ids::TopicId;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{ConfigResource, ConfigSet, Fact};

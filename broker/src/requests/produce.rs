@@ -12,9 +12,10 @@ use tokio::task::JoinError;
 use transport::clock;
 use transport::machine;
 
-use super::{Caller, Context, records, stopping};
+use super::{Caller, Context, records};
 use crate::limits;
 use crate::replica::transactions::TransactionBatch;
+use crate::requests::context::stopping;
 use crate::shard::message::{Append, Refusal, Request};
 
 pub use crate::replica::input::Acks;

@@ -12,9 +12,9 @@ use tokio::task::JoinError;
 use transport::machine;
 
 use super::produce::{RECORDS, refusal, repacking_limits};
-use super::stopping;
 use crate::lifecycle::clocks::WallTime;
 use crate::limits;
+use crate::requests::context::stopping;
 use crate::shard::message::Refusal;
 
 /// Checks the records of a batch whose header and checksum are checked, and corrects it. What may take long is done on

@@ -19,7 +19,6 @@ use super::group_access::{check_group, denied_as};
 use super::groups::client;
 use super::transactions::{TransactionCoordinators, expect_transactions};
 use super::{Caller, has_metadata};
-use crate::audit::Change;
 use crate::coordinator::{Coordinators, passes};
 use crate::limits::{CONFIRMATION_MS, RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN, TRANSACTIONS_LISTED_BYTES_MAX};
 use crate::peers::Peers;
@@ -82,7 +81,7 @@ pub(crate) async fn ask_own(
     if let Request::AddOffsets(request, _) = &request {
         check_group(caller, &image, &request.group_id)?;
     }
-    let abort = matches!(request, Request::Abort(_)).then(|| Change::begin(caller, &request));
+    let abort = matches!(request, Request::Abort(_)).then(|| caller.begin_change(&request));
     let answer = transactions.coordinators.ask(id, client(caller, version), request).await;
     if let (Some(change), Ok(Response::Abort(outcome)) | Err(outcome)) = (abort, &answer) {
         change.end((*outcome != KafkaError::None).then(|| refusal(*outcome, id)).as_ref());

@@ -17,10 +17,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::produce::{self, Acks, Produce, ProduceReply, budget_units};
-use super::{Caller, Context, has_metadata, stopping, unknown_topics_deadline};
+use super::{Caller, Context, has_metadata};
 use crate::limits;
 use crate::partition::markers;
 use crate::replica::transactions::{Confirmation, Marker, TransactionBatch};
+use crate::requests::context::{stopping, unknown_topics_deadline};
 use crate::shard::message::{Confirm, Request};
 
 /// The `metadata.version` from which on every broker knows the transactions in its logs.
@@ -293,16 +294,12 @@ pub(crate) async fn write_marker(
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use crate::coordinator::tests::led_by;
-    use crate::kafka::tests::{asked, context};
-    use crate::metadata::reconcile::tests::{at, image};
-    use crate::shard::ShardQueues;
+    use crate::requests::testing::{Coordinating, batch_in_transaction, context};
     use crate::shard::message::{Append, Produced};
-    use kafka::messages::{AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult};
-    use parking_lot::Mutex;
-    use protocol::batch::{BatchBuilder, Compression, set_transactional};
+    use crate::shard::queues::ShardQueues;
+    use crate::testing::{at, image, led_by};
     use protocol::ids::{BrokerId, TopicId};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::TRANSACTIONS_TOPIC;
@@ -313,56 +310,6 @@ pub(crate) mod tests {
     use uuid::Uuid;
 
     const MARKER: Marker = Marker { producer: 7, epoch: 3, coordinator_epoch: 1, commit: true };
-
-    /// Coordinators that have the same to say about every partition.
-    #[derive(Debug)]
-    pub(crate) struct Coordinating {
-        answer: KafkaError,
-        pub(crate) asked: Mutex<Vec<AddPartitionsToTxnTransaction>>,
-        /// Offsets that have become visible.
-        pub(crate) ended: Mutex<Vec<(TopicPartition, Marker)>>,
-    }
-
-    impl Coordinating {
-        pub(crate) fn with(answer: KafkaError) -> Self {
-            Self { answer, asked: Mutex::default(), ended: Mutex::default() }
-        }
-    }
-
-    impl TransactionCoordinators for Coordinating {
-        async fn add_partitions(
-            &self,
-            request: AddPartitionsToTxnTransaction,
-        ) -> Result<AddPartitionsToTxnResult, KafkaError> {
-            let partition = |index: &i32| AddPartitionsToTxnPartitionResult {
-                partition_index: *index,
-                partition_error_code: self.answer.code(),
-            };
-            let topic = |topic: &AddPartitionsToTxnTopic| AddPartitionsToTxnTopicResult {
-                name: topic.name.clone(),
-                results_by_partition: topic.partitions.iter().map(partition).collect(),
-            };
-            let topic_results = request.topics.iter().map(topic).collect();
-            let result = AddPartitionsToTxnResult { transactional_id: request.transactional_id.clone(), topic_results };
-            self.asked.lock().push(request);
-            Ok(result)
-        }
-
-        async fn end_offsets(&self, at: TopicPartition, marker: Marker, _: bool) -> Result<(), ApiError> {
-            self.ended.lock().push((at, marker));
-            Ok(())
-        }
-    }
-
-    /// A batch of producer 7 in epoch 3.
-    pub(crate) fn batch_in_transaction() -> Vec<u8> {
-        let mut builder = BatchBuilder::new(Compression::None);
-        builder.set_producer(7, 3, 0);
-        builder.push(1, None, Some(b"a"), &[]).expect("small");
-        let mut batch = builder.build().expect("not empty");
-        set_transactional(&mut batch, false);
-        batch
-    }
 
     fn transaction(epoch_rises: bool) -> Transaction {
         Transaction { id: "t".to_owned(), epoch_rises }
@@ -404,7 +351,7 @@ pub(crate) mod tests {
             batches.push((Produce { at, acks: Acks::All, timeout_ms: 1, leader_epoch: None, batch }, reply));
             answers.push(answered);
         }
-        let caller = asked(12).caller;
+        let caller = Caller::client();
         let produce = async move { produce(&context, &caller, coordinators, transaction, batches).await };
         let (appends, ()) = tokio::join!(serve(queues, &[0]), produce);
         let has_confirmation = |append: &Append| match append.transaction {

@@ -14,16 +14,15 @@ use tonic::{Request, Response, Status, Streaming};
 use transport::channel::admin_client;
 use transport::commands::{Answers, Calls, CommandRunner, Executor};
 
-use super::data::caller;
-use crate::audit::Change;
 use crate::link::Controllers;
 use crate::logins::login_ends;
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::quotas::Consumption;
 use crate::requests::admin::{change, execute, lookup, question};
 use crate::requests::caller::Method;
 use crate::requests::commands::config_resource;
 use crate::requests::{Caller, Listener, has_metadata};
+use crate::rpc::gate::caller;
 
 #[derive(Debug, Clone)]
 pub(crate) struct AdminForward {
@@ -129,7 +128,7 @@ macro_rules! methods {
                     let (mut client, message) = (admin_client(calls.channel()), message.clone());
                     async move { client.change_voters(message).await }
                 };
-                let audited = (!message.dry_run).then(|| Change::begin(&caller, &message));
+                let audited = (!message.dry_run).then(|| caller.begin_change(&message));
                 let changed = self.controllers.call(change(), operation).await;
                 if let Some(audited) = audited {
                     audited.end(changed.as_ref().err());

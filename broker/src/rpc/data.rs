@@ -16,19 +16,18 @@ use tonic::{Extensions, Request, Response, Status, Streaming};
 use transport::bulk::{FETCH, Messages, Method, PRODUCE};
 use transport::limits::{DATA_REQUEST_BYTES_MAX, FETCH_MESSAGE_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
 use transport::machine;
-use transport::peer::Peer;
 use transport::response_body::ResponseBudget;
 use uuid::Uuid;
 
-use super::gate::Entered;
+use super::gate::caller;
 use super::translate;
 use crate::limits;
 use crate::logins::login_has_ended;
 use crate::quotas::{fetch_bytes_max, hold};
-use crate::requests::produce::{Produce, ProduceReplies, ProduceReply, Produced};
+use crate::requests::produce::{self, Produce, ProduceReplies, ProduceReply, Produced};
 use crate::requests::transaction_coordinators::Transactions;
 use crate::requests::transactions::{self, Transaction};
-use crate::requests::{Caller, Context, Listener, fetch, offsets, produce, producers, read_parts, routing};
+use crate::requests::{Caller, Context, Listener, fetch, offsets, producers, read_parts, routing};
 use crate::shard::answer::PartitionAnswer;
 
 /// The service of one listener. Cheap to clone.
@@ -39,23 +38,6 @@ pub(crate) struct DataService {
     pub(crate) cluster_id: Uuid,
     pub(crate) listener: Listener,
     pub(crate) context: Context,
-}
-
-/// Who sends a request with these extensions.
-pub(super) fn caller(listener: Listener, extensions: &Extensions) -> Caller {
-    let peer = extensions.get::<Peer>();
-    let caller = Caller {
-        node: peer.and_then(|peer| peer.node),
-        address: peer.and_then(|peer| peer.address),
-        listener,
-        ..Caller::own()
-    };
-    match extensions.get::<Entered>().cloned() {
-        Some(Entered { session, method, listener_name, audit }) => {
-            Caller { session, method, listener_name, audit, ..caller }
-        }
-        None => caller,
-    }
 }
 
 impl DataService {

@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
+use tonic::Extensions;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::header::AUTHORIZATION;
@@ -21,11 +22,11 @@ use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 use transport::peer::Peer;
 
-use super::data::caller;
 use crate::audit::Audit;
 use crate::logins::{Entrance, Logins, REFUSAL};
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::quotas::{Consumption, hold};
+use crate::requests::Caller;
 use crate::requests::caller::{Listener, Method};
 
 /// Who calls a method.
@@ -35,6 +36,23 @@ pub(crate) struct Entered {
     pub(crate) method: Method,
     pub(crate) listener_name: Option<Arc<str>>,
     pub(crate) audit: Audit,
+}
+
+/// Who sends a request with these extensions.
+pub(super) fn caller(listener: Listener, extensions: &Extensions) -> Caller {
+    let peer = extensions.get::<Peer>();
+    let caller = Caller {
+        node: peer.and_then(|peer| peer.node),
+        address: peer.and_then(|peer| peer.address),
+        listener,
+        ..Caller::own()
+    };
+    match extensions.get::<Entered>().cloned() {
+        Some(Entered { session, method, listener_name, audit }) => {
+            Caller { session, method, listener_name, audit, ..caller }
+        }
+        None => caller,
+    }
 }
 
 /// The gate of a listener. Cheap to clone.

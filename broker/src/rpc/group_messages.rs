@@ -278,7 +278,7 @@ pub(super) fn deleted_offsets(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::reconcile::tests::image;
+    use crate::testing::image;
     use kafka::records::{write_assignment, write_subscription};
 
     /// A topic of the image.

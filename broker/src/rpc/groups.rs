@@ -10,12 +10,12 @@ use protocol::rpc::pb::groups::v1::groups_server::Groups;
 use protocol::rpc::pb::groups::v1::*;
 use tonic::{Request, Response, Status};
 
-use super::data::caller;
 use super::group_messages as messages;
 use crate::coordinator::Coordinators;
 use crate::requests::admin::Admin;
 use crate::requests::groups::{ask, list, refusal};
 use crate::requests::{Caller, Listener};
+use crate::rpc::gate::caller;
 
 /// Versions of Kafka's requests whose meaning ours have: members choose their ids, and topics are named by id.
 const HEARTBEAT: i16 = 1;

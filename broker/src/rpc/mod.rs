@@ -9,6 +9,5 @@ pub(crate) mod groups;
 pub(crate) mod listen;
 pub(crate) mod recovery;
 pub(crate) mod replication;
-pub(crate) mod transactions;
 pub mod translate;
 pub(crate) mod txn;

@@ -12,13 +12,13 @@ use tonic::{Request, Response, Status};
 use transport::recovery::{Consent, ImageStream, send_image};
 use uuid::Uuid;
 
-use super::data::caller;
 use crate::lease_cell::LeaseCell;
 use crate::link::Controllers;
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::replica::lease::Now;
 use crate::requests::Listener;
 use crate::requests::commands::escalation::expect_super_user;
+use crate::rpc::gate::caller;
 
 #[derive(Debug, Clone)]
 pub(crate) struct RecoveryService {

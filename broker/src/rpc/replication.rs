@@ -18,9 +18,10 @@ use transport::limits::{DATA_REQUEST_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
 use transport::peer::Guard;
 
 use crate::limits;
-use crate::metadata::follower::Images;
-use crate::replication::leader::{FollowerReader, FollowerStream, check_hello};
-use crate::shard::Shards;
+use crate::metadata::images::Images;
+use crate::replication::leader::{FollowerStream, check_hello};
+use crate::shard::follower_reader::FollowerReader;
+use crate::shard::queues::Shards;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ReplicationService {

@@ -9,12 +9,12 @@ use protocol::rpc::pb::txn::v1::*;
 use tonic::{Request, Response, Status};
 use transactions::{Request as Question, Response as Answer};
 
-use super::data::caller;
 use super::group_messages;
 use super::groups::{GroupsService, mismatch};
 use crate::requests::groups::refused;
 use crate::requests::transaction_coordinators::{self as coordinators, Transactions, refusal};
 use crate::requests::{Caller, Listener, transaction_offsets};
+use crate::rpc::gate::caller;
 
 /// Versions of Kafka's requests whose meaning ours have: the producer's epoch rises with each transaction, and brokers add
 /// its partitions.

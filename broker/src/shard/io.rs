@@ -15,7 +15,6 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use transport::channel::Dialer;
 use transport::clock;
 
-use super::ShardSender;
 use super::answer::{self, ReplicaState};
 use super::core::CoreIo;
 use super::followers::Followers;
@@ -24,14 +23,13 @@ use super::message::{ProduceReply, Produced};
 use super::waiters::Waiters;
 use crate::checkpoints::CheckpointWriter;
 use crate::compaction::Compactor;
-use crate::controller_queue::ControllerQueue;
 use crate::copy_throttle::{CopyLanes, CopyRates, CopyThrottle};
 use crate::disk_room::DiskRoom;
 use crate::fatal::{Fatal, Halt};
 use crate::flush_pool::FlushPool;
 use crate::lease_cell::LeaseCell;
 use crate::limits;
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
 use crate::metrics::{ISR_CHANGES, REASSIGNMENT_BYTES_OUT, ShardMetrics};
 use crate::partition::io::{
     IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
@@ -45,6 +43,8 @@ use crate::replica::lease::{Guard, Lease, Now};
 use crate::replica::read::{ReadRefusal, WireState};
 use crate::replication::leader::FollowerStream;
 use crate::replication::outbox::MergedAdvances;
+use crate::shard::controller_queue::ControllerQueue;
+use crate::shard::queues::ShardSender;
 use crate::wall_clock::WallClock;
 
 #[derive(Debug)]
@@ -91,7 +91,7 @@ pub(crate) struct Services {
     pub(crate) compactor: Compactor,
     pub(crate) controller: ControllerQueue,
     pub(crate) disk: Arc<DiskRoom>,
-    /// See [`crate::shared::Shared`].
+    /// The number of partitions led here that have a stalled transaction.
     pub(crate) stalled: Arc<AtomicU64>,
     pub(crate) copy_throttle: Arc<CopyThrottle>,
     pub(crate) halt: Halt,

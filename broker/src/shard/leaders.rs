@@ -132,7 +132,8 @@ impl Leaders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{at, follower_log};
+    use crate::replica::testing::follower_log;
+    use crate::tests::at;
 
     #[test]
     fn a_lost_stream_loses_only_the_subscriptions_sent_on_it() {

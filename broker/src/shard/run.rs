@@ -17,11 +17,11 @@ use super::message::{
     UNCHECKED_TIMES,
 };
 use super::room::Room;
-use super::{ShardQueues, ShardSender};
 use crate::limits;
 use crate::replica::input::Produce;
 use crate::replica::lease::Now;
 use crate::replica::producers::Sequence;
+use crate::shard::queues::{ShardQueues, ShardSender};
 
 /// A timer that fires at the first deadline or before. A later deadline leaves it as it is: setting a timer costs a
 /// system call, and under load deadlines move with every batch.

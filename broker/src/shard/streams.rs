@@ -13,9 +13,9 @@ use super::message::{FollowerEvent, LeaderEvent};
 use super::run::Shard;
 use crate::partition::io::{PushedBatches, Subscription};
 use crate::replica::input::{Input, SubscriptionId, ToFollower};
-use crate::replication::follower::LeaderDialer;
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire::{self, Said};
+use crate::shard::leader_dialer::LeaderDialer;
 
 impl Shard {
     pub(super) fn from_follower(&mut self, stream: &Arc<FollowerStream>, event: FollowerEvent) {

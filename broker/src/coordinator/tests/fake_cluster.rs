@@ -12,8 +12,8 @@ use tokio::sync::watch;
 
 use super::fake_log::simulated_pause;
 use crate::coordinator::Cluster;
-use crate::metadata::follower::Images;
-use crate::metadata::reconcile::tests::image;
+use crate::metadata::images::Images;
+use crate::testing::image;
 
 #[derive(Debug)]
 pub(super) struct FakeCluster {

@@ -12,11 +12,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ME, led_by};
+use super::ME;
 use crate::coordinator::core::Appended;
 use crate::coordinator::limits;
 use crate::coordinator::partition_log::CoordinatorLog;
-use crate::metadata::follower::Images;
+use crate::metadata::images::Images;
+use crate::testing::led_by;
 
 #[derive(Debug, Default)]
 struct State {

@@ -15,8 +15,9 @@ use super::fake_cluster::FakeCluster;
 use super::fake_log::FakeLog;
 use super::{LOADING, client, wait_until};
 use crate::coordinator::core::Answer;
+use crate::coordinator::handle::Question;
 use crate::coordinator::transaction_jobs::TransactionJobs;
-use crate::coordinator::{Question, limits, task};
+use crate::coordinator::{limits, task};
 
 /// The coordinator of one leadership, and the producer that it has let begin with the transactional id `t`.
 struct Transactions {

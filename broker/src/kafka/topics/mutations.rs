@@ -9,7 +9,7 @@ use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::rpc::commands::AdminRequest;
 
-use crate::kafka::{Asked, Service};
+use crate::kafka::service::{Asked, Service};
 use crate::requests::Caller;
 
 /// The first version of each request that can be refused for the quota.

@@ -25,7 +25,7 @@ pub(super) fn epoch_of(id: BrokerId) -> BrokerEpoch {
 
 /// Broker 1, which runs the replica, leads in epoch 1. All three replicas are in sync, and two are needed.
 pub(super) fn view() -> PartitionView {
-    let mut view = crate::tests::view(epoch_of);
+    let mut view = crate::replica::testing::view(epoch_of);
     (view.config.max_batch_bytes, view.config.lag_max_ms) = (1_000, LAG);
     view
 }

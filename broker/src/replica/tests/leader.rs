@@ -6,7 +6,7 @@ use super::super::lease::{Guard, Lease};
 use super::super::view::PartitionView;
 use super::super::{RecoveredLog, RoleName};
 use super::harness::*;
-use crate::tests::follower_log;
+use crate::replica::testing::follower_log;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;

@@ -66,7 +66,7 @@ pub(crate) fn expect_super_user(caller: &Caller, image: &MetadataImage, action: 
     if caller.listener != Listener::Client || authorizer.super_users.contains(principal) {
         return Ok(());
     }
-    let denial = Denial { caller, resource: ResourceType::Cluster, name: CLUSTER };
+    let denial = Denial { actor: caller.actor(), resource: ResourceType::Cluster, name: CLUSTER };
     if authorizer.is_open {
         if authorizer.is_dry_run() {
             caller.audit.would_deny(&denial);

@@ -18,7 +18,7 @@ use crate::partition::{Opened, Partition, log_config};
 use crate::replica::input::Input;
 use crate::replica::lease::Now;
 use crate::replica::producers::Producers;
-use crate::shard::owner;
+use crate::shard::queues::owner;
 
 impl<Io: CoreIo> ShardCore<Io> {
     /// This process is registered under this epoch.

@@ -12,7 +12,7 @@ use protocol::rpc::pb::audit::v1::AppendRequest;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-use super::queue::Destination;
+use crate::audit::Destination;
 use crate::limits::{AUDIT_BATCH_BYTES_MAX, AUDIT_COMPLAINT_MS, AUDIT_RETENTION_MS, AUDIT_RETRY_MS};
 use crate::peers::Peers;
 use crate::requests::admin::Admin;

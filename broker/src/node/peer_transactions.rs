@@ -17,7 +17,7 @@ use crate::limits::TRANSACTION_QUESTIONS_MAX;
 /// See the module.
 #[derive(Debug, Clone)]
 pub(crate) struct TransactionsService {
-    pub(super) kafka: kafka::Service,
+    kafka: kafka::Service,
     places: Arc<Semaphore>,
 }
 

@@ -1,0 +1,42 @@
+//! Why the broker closes a Kafka client's connection.
+
+use kafka::frame::RequestHeader;
+use kafka::wire::WireError;
+use protocol::error::ApiError;
+use std::io;
+use transport::closures::Reason;
+
+/// Why this side closes a connection. Kafka's protocol has no other answer to these.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Closed {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("a request claims to have {length} bytes, allowed: {} to {limit}", RequestHeader::LEN_MIN)]
+    Length { length: i32, limit: usize },
+    #[error("API {key} is not served in version {version}")]
+    NotServed { key: i16, version: i16 },
+    #[error("a request that cannot be read: {0}")]
+    Malformed(#[from] WireError),
+    #[error("records for which the client wants no answer were refused with error {code}")]
+    Unanswered { code: i16 },
+    #[error(transparent)]
+    Refused(#[from] ApiError),
+    #[error("{method} needs a login")]
+    NotLoggedIn { method: &'static str },
+    #[error("the login has failed, or has not been made in time")]
+    LoginFailed,
+    #[error("this broker is stopping")]
+    Stopping,
+}
+
+impl Closed {
+    /// Under which reason it is logged. None: no limit was reached, or the connection itself has logged it.
+    pub(super) fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::Io(_) | Self::Stopping => None,
+            Self::Length { .. } => Some(Reason::RequestLength),
+            Self::NotServed { .. } | Self::Malformed(_) => Some(Reason::BadRequest),
+            _ => Some(Reason::Refusal),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The two ways in: the connection of a client, and a single request of another broker.
+
+use bytes::Bytes;
+use kafka::frame::{Request, RequestHeader};
+use kafka::messages::{AddPartitionsToTxnRequest, WriteTxnMarkersRequest};
+use protocol::error::{ApiError, ErrorCode};
+use transport::closures;
+use transport::connections::Connection;
+
+use super::client::Client;
+use super::closed::Closed;
+use super::frames::LENGTH_BYTES;
+use super::muted::Muted;
+use super::service::Service;
+use super::{connection, table};
+use crate::logins::Entrance;
+use crate::requests::Caller;
+
+/// Requests that brokers send each other.
+const BETWEEN_BROKERS: [i16; 2] = [AddPartitionsToTxnRequest::KEY, WriteTxnMarkersRequest::KEY];
+
+impl Service {
+    /// Answers another broker. Both frames are without their lengths.
+    pub(crate) async fn answer_broker(&self, frame: Bytes) -> Result<Bytes, ApiError> {
+        let refusal = |closed: Closed| ApiError::new(ErrorCode::InvalidRequest, closed.to_string());
+        let (key, version, _) = RequestHeader::read_fixed(&frame).map_err(|error| refusal(error.into()))?;
+        if !BETWEEN_BROKERS.contains(&key) {
+            return Err(refusal(Closed::NotServed { key, version }));
+        }
+        let muted = Muted::default();
+        let pieces = table::begin(self, &Caller::own(), &muted, frame).map_err(refusal)?.await;
+        Ok(Bytes::from(pieces.concat()).slice(LENGTH_BYTES..))
+    }
+
+    /// Serves a connection in a task on the current runtime, until either side ends it or the broker stops.
+    pub(crate) fn spawn(&self, entrance: Entrance, connection: Connection) {
+        tokio::spawn(self.clone().serve(entrance, connection));
+    }
+
+    async fn serve(self, entrance: Entrance, mut connection: Connection) {
+        connection.responses_hold(&self.context.fetch_budget);
+        // Every poll of a token takes its lock, and this one is shared by all connections.
+        let stop = self.stop.child_token();
+        let peer = connection.peer().clone();
+        let address = peer.address;
+        let client = Client::new(self, &entrance, peer);
+        if let Err(closed) = connection::serve(connection, &client, &stop).await {
+            tracing::debug!(client = ?address, %closed, "the connection of a Kafka client is closed");
+            if let Some(reason) = closed.reason() {
+                closures::report(reason, address, closed);
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! What the handler of every request gets, and how it reads partitions and leader epochs from a request.
+
+use kafka::frame::RequestHeader;
+use protocol::error::ApiError;
+use protocol::ids::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::coordinator::Coordinators;
+use crate::logins::Logins;
+use crate::requests::admin::Admin;
+use crate::requests::transaction_coordinators::Transactions;
+use crate::requests::{Caller, Context, known_partition};
+
+/// What handlers need. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Service {
+    pub(crate) me: BrokerId,
+    /// The cluster of the data directory, known before any image is.
+    pub(crate) cluster_id: Uuid,
+    pub(crate) context: Context,
+    pub(crate) admin: Admin,
+    pub(crate) groups: Coordinators,
+    pub(crate) transactions: Transactions,
+    pub(crate) logins: Logins,
+    pub(crate) stop: CancellationToken,
+}
+
+/// A request besides its message.
+#[derive(Debug, Clone)]
+pub(crate) struct Asked {
+    pub(crate) caller: Caller,
+    pub(crate) version: i16,
+}
+
+impl Asked {
+    /// `caller` is what the connection knows of the client.
+    pub(crate) fn new(caller: &Caller, header: RequestHeader) -> Self {
+        Self { caller: Caller { client_id: header.client_id, ..caller.clone() }, version: header.version }
+    }
+}
+
+/// [`known_partition`] of a topic that may have been named by its id. Whoever may not use it does not learn which partitions it has.
+pub(crate) fn partition_of(
+    caller: &Caller,
+    image: &MetadataImage,
+    topic: TopicId,
+    number: i32,
+) -> Result<TopicPartition, ApiError> {
+    known_partition(image, topic, number).map_err(|error| caller.hide(image, topic, error))
+}
+
+/// A leader epoch of a request. None: any.
+pub(crate) fn epoch(epoch: i32) -> Option<LeaderEpoch> {
+    u32::try_from(epoch).ok().map(LeaderEpoch)
+}

@@ -1,0 +1,49 @@
+//! The broker's current metadata image. Any thread can read it without a lock, or wait for the next one.
+
+use arc_swap::ArcSwap;
+use protocol::ids::BatchNo;
+use protocol::metadata::image::MetadataImage;
+use protocol::rpc::convert::cluster_ref;
+use protocol::rpc::pb::common::v1::ClusterRef;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+use super::lost::LostLeaders;
+
+#[derive(Debug)]
+pub(crate) struct Images {
+    current: ArcSwap<MetadataImage>,
+    applied: watch::Sender<BatchNo>,
+    /// What the image does not know yet.
+    pub(crate) lost_leaders: LostLeaders,
+}
+
+impl Default for Images {
+    fn default() -> Self {
+        let applied = watch::Sender::new(BatchNo(0));
+        Self { current: ArcSwap::default(), applied, lost_leaders: LostLeaders::default() }
+    }
+}
+
+impl Images {
+    /// The newest image that all shards have taken.
+    pub(crate) fn load(&self) -> Arc<MetadataImage> {
+        self.current.load_full()
+    }
+
+    /// Its batch number, to be notified of new images.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<BatchNo> {
+        self.applied.subscribe()
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterRef {
+        let image = self.load();
+        cluster_ref(image.cluster.cluster_id, image.cluster.incarnation)
+    }
+
+    pub(crate) fn publish(&self, image: Arc<MetadataImage>) {
+        let batch_no = image.batch_no;
+        self.current.store(image);
+        self.applied.send_replace(batch_no);
+    }
+}
