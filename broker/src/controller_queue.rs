@@ -14,23 +14,23 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use transport::channel::lifecycle_client;
 
+use crate::handles::Handles;
 use crate::limits;
 use crate::link::{CallOptions, Repeat};
 use crate::replica::effect::LogEndReport;
 use crate::replica::input::IsrOutcome;
 use crate::shard::controller_queue::{ControllerQueueEnd, Proposal, Report};
 use crate::shard::message::Control;
-use crate::shared::Shared;
 
 /// Sends everything in the queue until all shards have stopped. Nothing is sent before this broker is registered.
 pub(crate) async fn send_all(
     mut queue: ControllerQueueEnd,
     me: BrokerId,
     mut registered: watch::Receiver<Option<BrokerEpoch>>,
-    shared: Shared,
+    handles: Handles,
 ) {
     let Some(epoch) = registered.wait_for(Option::is_some).await.ok().and_then(|epoch| *epoch) else { return };
-    let sender = Sender { me, epoch, shared };
+    let sender = Sender { me, epoch, handles };
     let reporting = send_reports(&mut queue.reports, |reports| sender.report(reports));
     tokio::join!(sender.run_proposals(queue.proposals), reporting);
 }
@@ -38,7 +38,7 @@ pub(crate) async fn send_all(
 struct Sender {
     me: BrokerId,
     epoch: BrokerEpoch,
-    shared: Shared,
+    handles: Handles,
 }
 
 impl Sender {
@@ -50,7 +50,7 @@ impl Sender {
             // Not repeated here. After an attempt without an answer, a refusal of the second says nothing about the
             // first, and a replica that took its proposal back would count too few members.
             let options = CallOptions::command(Repeat::OnlyIfRefused, deadline);
-            let call = self.shared.controllers.call(options, |calls| {
+            let call = self.handles.controllers.call(options, |calls| {
                 let (mut client, request) = (lifecycle_client(calls.channel()), request.clone());
                 async move { client.alter_partitions(request).await }
             });
@@ -79,7 +79,7 @@ impl Sender {
             new_isr: proposal.new_isr.iter().map(member).collect(),
         });
         wire::AlterPartitionsRequest {
-            cluster: Some(self.shared.images.cluster()),
+            cluster: Some(self.handles.images.cluster()),
             broker_id: self.me.0,
             broker_epoch: self.epoch.0,
             partitions: partitions.collect(),
@@ -88,13 +88,13 @@ impl Sender {
 
     async fn report(&self, reports: Vec<Report>) {
         let request = wire::ReportLogEndsRequest {
-            cluster: Some(self.shared.images.cluster()),
+            cluster: Some(self.handles.images.cluster()),
             broker_id: self.me.0,
             broker_epoch: self.epoch.0,
             ends: reports.iter().map(|(at, report)| wire_report(*at, report)).collect(),
         };
         let options = CallOptions::command(Repeat::Harmless, Duration::from_millis(limits::REPORT_DEADLINE_MS));
-        let call = self.shared.controllers.call(options, |calls| {
+        let call = self.handles.controllers.call(options, |calls| {
             let (mut client, request) = (lifecycle_client(calls.channel()), request.clone());
             async move { client.report_log_ends(request).await }
         });

@@ -40,7 +40,7 @@ const BY_ID: i16 = 10;
 const LATEST: i64 = -1;
 
 /// What is needed to measure.
-pub(crate) struct Meter {
+pub(crate) struct LagMeter {
     pub(crate) me: BrokerId,
     pub(crate) coordinators: Coordinators,
     pub(crate) context: Context,
@@ -64,7 +64,7 @@ impl Page {
 }
 
 /// Adds the lag of groups to a page of metrics. Measures until `stop`.
-pub(crate) fn with_lag(render: Render, meter: Meter, stop: CancellationToken) -> Render {
+pub(crate) fn with_lag(render: Render, meter: LagMeter, stop: CancellationToken) -> Render {
     let page = Arc::new(Page::default());
     let measured = Arc::clone(&page);
     tokio::spawn(async move {
@@ -103,7 +103,7 @@ impl Committed {
     }
 }
 
-impl Meter {
+impl LagMeter {
     async fn measure(&self) -> String {
         let (committed, unmeasured) = self.committed().await;
         let partitions = committed.iter().flat_map(|committed| &committed.offsets).map(|(at, _)| *at).collect();

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio_util::sync::CancellationToken;
 
-/// Shared, cheap to clone.
+/// Cheap to clone. All clones see the same state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct History(Arc<Shared>);
+pub(crate) struct History(Arc<State>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct State {
     /// 0: none yet.
     incarnation: AtomicU64,
     /// The one to join after a restart, 0: none.

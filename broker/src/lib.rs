@@ -16,6 +16,7 @@ mod disk_room;
 pub mod fatal;
 mod flush_pool;
 mod group_lag;
+mod handles;
 mod history;
 mod http;
 mod kafka;
@@ -39,7 +40,6 @@ pub mod requests;
 pub mod restart_state;
 pub mod rpc;
 pub mod shard;
-mod shared;
 mod small_map;
 pub mod strays;
 #[cfg(test)]

@@ -40,7 +40,8 @@ use crate::coordinator::{self, Coordinators};
 use crate::disk_room::DiskRoom;
 use crate::fatal::Halt;
 use crate::flush_pool::FlushPool;
-use crate::group_lag::{Meter, with_lag};
+use crate::group_lag::{LagMeter, with_lag};
+use crate::handles::Handles;
 use crate::history::History;
 use crate::lease_cell::LeaseCell;
 use crate::lifecycle::state::Phase;
@@ -48,10 +49,10 @@ use crate::lifecycle::task::{LifecycleParts, Registrant};
 use crate::link::Controllers;
 use crate::logins::Logins;
 use crate::logins::keys::TokenConfig;
-use crate::logins::known::Memory;
+use crate::logins::known::LoginHistory;
 use crate::partition::Opened;
 use crate::peers::Peers;
-use crate::quotas::Consumption;
+use crate::quotas::QuotaUsage;
 use crate::registry_writer::RegistryWriter;
 use crate::removal::Remover;
 use crate::requests::admin::Admin;
@@ -64,14 +65,13 @@ use crate::shard::controller_queue::ControllerQueue;
 use crate::shard::core::CoreParts;
 use crate::shard::queues::{ShardQueues, ShardSender, Shards};
 use crate::shard::{self, Services, ShardParts};
-use crate::shared::Shared;
 use crate::transaction_cluster::TransactionCluster;
 use crate::wall_clock::WallClock;
 use crate::{kafka, limits};
 use audit::AuditThreads;
 use background::Tasks;
 use certificates::Certificates;
-use storage::Opening;
+use storage::OpenedStorage;
 use threads::{listeners, start_shard};
 
 /// Why a broker does not start.
@@ -113,7 +113,7 @@ pub struct Broker;
 pub struct RunningBroker {
     id: BrokerId,
     addresses: Addresses,
-    shared: Shared,
+    handles: Handles,
     tasks: Tasks,
     workers: Vec<Worker>,
     audit: AuditThreads,
@@ -156,31 +156,31 @@ impl RunningBroker {
 
     /// Resolves when an operator has asked the cluster to shut this broker down.
     pub async fn asked_to_stop(&self) {
-        self.shared.stop_asked.cancelled().await;
+        self.handles.stop_asked.cancelled().await;
     }
 
     /// Resolves when the cluster has begun a new incarnation. The broker must be stopped and started again to join it.
     pub async fn incarnation_ended(&self) {
-        self.shared.controllers.history.ended().await;
+        self.handles.controllers.history.ended().await;
     }
 
     /// Moves leaders away, closes every log and writes the clean-shutdown marker. False: the marker could not be
     /// written, and the next start may not be able to prove all partitions.
     pub async fn stop(self) -> bool {
-        self.shared.stop_asked.cancel();
+        self.handles.stop_asked.cancel();
         let released = self.tasks.lifecycle.await.unwrap_or(false);
-        self.shared.lease.set(crate::replica::lease::Lease::NONE);
-        self.shared.stop.cancel();
+        self.handles.lease.set(crate::replica::lease::Lease::NONE);
+        self.handles.stop.cancel();
         let mut closed = true;
-        for shard in self.shared.shards.iter() {
+        for shard in self.handles.shards.iter() {
             let (done, stopped) = oneshot::channel();
             shard.control(shard::message::Control::Stop { done });
             closed &= stopped.await.unwrap_or(false);
         }
         let epoch = *self.tasks.registered.borrow();
-        let next_incarnation = self.shared.controllers.history.next();
+        let next_incarnation = self.handles.controllers.history.next();
         let data = self.data;
-        drop(self.shared);
+        drop(self.handles);
         let mut joined = true;
         for worker in self.workers {
             joined &= worker.join().await;
@@ -251,54 +251,54 @@ impl Broker {
         render: Render,
         halt: Halt,
     ) -> Result<RunningBroker, StartError> {
-        let Opening { data, registry, recovered, restart_state, disk, checkpoints, history } =
-            Opening::open(&config, storage)?;
+        let OpenedStorage { data, registry, recovered, restart_state, disk, checkpoints, history } =
+            OpenedStorage::open(&config, storage)?;
         let cluster_id = data.identity().cluster_id;
         let certificates = Certificates::load(&config, cluster_id)?;
         let Bound { sockets, metrics, clients_at, addresses } = Bound::open(&config)?;
         let (senders, queues): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| ShardSender::new()).unzip();
-        let shared = self::shared(&config, certificates.dialer(), certificates.sets(), senders, disk, history);
+        let handles = new_handles(&config, certificates.dialer(), certificates.sets(), senders, disk, history);
         let (flush_pool, mut workers) = FlushPool::start(data.journal().clone())?;
         let (registry, registry_thread) = RegistryWriter::start(data.clone(), registry, halt.clone())?;
         let (remover, removals) = Remover::start(data.clone(), halt.clone())?;
-        let (compactor, compactions) = Compactor::start(shared.disk.clone())?;
+        let (compactor, compactions) = Compactor::start(handles.disk.clone())?;
         let (checkpoints, checkpoint_writer) = CheckpointWriter::start(checkpoints)?;
         workers.extend([registry_thread, removals, compactions, checkpoint_writer]);
         let (controller, controller_end) = ControllerQueue::new();
         let services = Services {
             me: config.node_id,
-            images: shared.images.clone(),
+            images: handles.images.clone(),
             dialer: certificates.dialer(),
-            lease: shared.lease.clone(),
-            wall: shared.wall.clone(),
+            lease: handles.lease.clone(),
+            wall: handles.wall.clone(),
             checkpoints,
             flush_pool,
             registry,
             remover,
             compactor,
             controller,
-            disk: shared.disk.clone(),
-            stalled: shared.stalled.clone(),
+            disk: handles.disk.clone(),
+            stalled: handles.stalled.clone(),
             copy_throttle: Arc::default(),
             halt: halt.clone(),
         };
         let (reporter, health) = tonic_health::server::health_reporter();
         let registered = watch::Sender::new(None);
-        let data_service = data_service(&config, &shared, cluster_id, ProducerIds::new(registered.subscribe()));
-        let recovery = recovery(&config, &shared, cluster_id);
-        let (audit, audit_threads) = audit::start(&config, &shared, &data_service, certificates.dialer())?;
-        let logins = logins(&config, &shared, &data, audit);
-        let (kafka, coordinators) = kafka_service(&config, &shared, &data_service, certificates.dialer(), logins)?;
+        let data_service = data_service(&config, &handles, cluster_id, ProducerIds::new(registered.subscribe()));
+        let recovery = recovery(&config, &handles, cluster_id);
+        let (audit, audit_threads) = audit::start(&config, &handles, &data_service, certificates.dialer())?;
+        let logins = logins(&config, &handles, &data, audit);
+        let (kafka, coordinators) = kafka_service(&config, &handles, &data_service, certificates.dialer(), logins)?;
         workers.push(coordinators);
-        let render = with_group_lag(render, &kafka, certificates.dialer(), &shared);
-        let listeners = listeners((&config, &certificates), sockets, &shared, data_service, recovery, health, &kafka);
-        for parts in shard_parts(services, &shared.shards, queues, &data, recovered) {
+        let render = with_group_lag(render, &kafka, certificates.dialer(), &handles);
+        let listeners = listeners((&config, &certificates), sockets, &handles, data_service, recovery, health, &kafka);
+        for parts in shard_parts(services, &handles.shards, queues, &data, recovered) {
             workers.push(start_shard(parts, listeners.clone())?);
         }
         let parts = LifecycleParts {
             registrant: registrant(&config, &data, &addresses, &clients_at),
             timers: Timers::from_rtt(config.max_inter_dc_rtt_ms),
-            shared: shared.clone(),
+            handles: handles.clone(),
             data: data.clone(),
             restart_state,
             change_source: Arc::default(),
@@ -309,22 +309,22 @@ impl Broker {
             halt,
         };
         let tasks = background::start(parts, controller_end, metrics, render, reporter)?;
-        certificates.watch(shared.stop.clone());
+        certificates.watch(handles.stop.clone());
         tracing::info!(broker = %config.node_id, client = %addresses.client, internal = %addresses.internal, "listening");
         let (id, reload_certificates) = (config.node_id, certificates.reload);
-        Ok(RunningBroker { id, addresses, shared, tasks, workers, audit: audit_threads, data, reload_certificates })
+        Ok(RunningBroker { id, addresses, handles, tasks, workers, audit: audit_threads, data, reload_certificates })
     }
 }
 
-fn shared(
+fn new_handles(
     config: &Config,
     dialer: Dialer,
     certificates: Vec<Arc<Credentials>>,
     senders: Vec<ShardSender>,
     disk: Arc<DiskRoom>,
     history: History,
-) -> Shared {
-    Shared {
+) -> Handles {
+    Handles {
         images: Arc::default(),
         controllers: Controllers::new(config.controllers.clone(), dialer, history),
         lease: LeaseCell::default(),
@@ -378,74 +378,74 @@ fn registrant(config: &Config, data: &DataDir, addresses: &Addresses, clients_at
     }
 }
 
-fn recovery(config: &Config, shared: &Shared, cluster_id: Uuid) -> RecoveryService {
+fn recovery(config: &Config, handles: &Handles, cluster_id: Uuid) -> RecoveryService {
     RecoveryService {
         me: config.node_id,
         cluster_id,
-        images: shared.images.clone(),
-        lease: shared.lease.clone(),
+        images: handles.images.clone(),
+        lease: handles.lease.clone(),
         lease_ms: Timers::from_rtt(config.max_inter_dc_rtt_ms).lease_ms,
-        controllers: shared.controllers.clone(),
+        controllers: handles.controllers.clone(),
         consent: Arc::default(),
     }
 }
 
-fn data_service(config: &Config, shared: &Shared, cluster_id: Uuid, producer_ids: ProducerIds) -> DataService {
+fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_ids: ProducerIds) -> DataService {
     let budget = |bytes: usize| Arc::new(Semaphore::new(bytes / limits::BUDGET_UNIT_BYTES));
     let context = Context {
-        images: shared.images.clone(),
-        shards: shared.shards.clone(),
-        lease: shared.lease.clone(),
-        wall: shared.wall.clone(),
+        images: handles.images.clone(),
+        shards: handles.shards.clone(),
+        lease: handles.lease.clone(),
+        wall: handles.wall.clone(),
         produce_budget: budget(limits::PRODUCE_BUDGET_BYTES),
         compressed_checks: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
         unconfirmed: budget(limits::UNCONFIRMED_BYTES),
         fetch_budget: requests::fetch::budget(),
         producer_ids,
-        consumption: Consumption::default(),
+        quota_usage: QuotaUsage::default(),
     };
     DataService { me: config.node_id, cluster_id, listener: Listener::Client, context }
 }
 
 /// The page of metrics, with the lag of the groups that this broker coordinates.
-fn with_group_lag(render: Render, kafka: &kafka::Service, dialer: Dialer, shared: &Shared) -> Render {
+fn with_group_lag(render: Render, kafka: &kafka::Service, dialer: Dialer, handles: &Handles) -> Render {
     let (me, coordinators, context) = (kafka.me, kafka.groups.clone(), kafka.context.clone());
-    with_lag(render, Meter { me, coordinators, context, dialer }, shared.stop.clone())
+    with_lag(render, LagMeter { me, coordinators, context, dialer }, handles.stop.clone())
 }
 
 /// Logins of this broker's clients. Keys for tokens are read in the background.
-fn logins(config: &Config, shared: &Shared, data: &DataDir, audit: Audit) -> Logins {
-    let watch = |tokens: TokenConfig| tokens.watch(shared.token_keys_error.clone(), shared.stop.clone());
+fn logins(config: &Config, handles: &Handles, data: &DataDir, audit: Audit) -> Logins {
+    let watch = |tokens: TokenConfig| tokens.watch(handles.token_keys_error.clone(), handles.stop.clone());
     let issuer = config.tokens.clone().map(watch).unwrap_or_default();
-    let memory = Memory::open(data.cache_dir().join("logins"), shared.stop.clone());
+    let memory = LoginHistory::open(data.cache_dir().join("logins"), handles.stop.clone());
     let longest_ms = config.login_lifetime_ms.and_then(|ms| i64::try_from(ms).ok());
-    Logins::new(shared.images.clone(), issuer, memory, longest_ms, audit)
+    Logins::new(handles.images.clone(), issuer, memory, longest_ms, audit)
 }
 
 /// What serves Kafka clients, and the thread that coordinates their groups and transactions.
 fn kafka_service(
     config: &Config,
-    shared: &Shared,
+    handles: &Handles,
     data: &DataService,
     dialer: Dialer,
     logins: Logins,
 ) -> Result<(kafka::Service, Worker), SpawnError> {
     let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
-    let groups = Coordinators::new(data.me, shared.images.clone());
-    let transactions = Transactions::new(data.me, &groups, Peers::new(shared.images.clone(), dialer));
+    let groups = Coordinators::new(data.me, handles.images.clone());
+    let transactions = Transactions::new(data.me, &groups, Peers::new(handles.images.clone(), dialer));
     let cluster = TransactionCluster { context: data.context.clone(), transactions: transactions.clone() };
     let coordinators = (&groups, &transactions.coordinators);
     let open_log = requests::coordinator_log::opener(data.me, &data.context);
-    let thread = coordinator::start(coordinators, open_log, cluster, timers, shared.stop.clone())?;
+    let thread = coordinator::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
     let service = kafka::Service {
         me: data.me,
         cluster_id: data.cluster_id,
         context: data.context.clone(),
-        admin: Admin::new(shared),
+        admin: Admin::new(handles),
         groups,
         transactions,
         logins,
-        stop: shared.stop.clone(),
+        stop: handles.stop.clone(),
     };
     Ok((service, thread))
 }

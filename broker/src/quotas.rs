@@ -53,9 +53,9 @@ fn exceeded(kind: QuotaKind, debt_ms: Millis) -> ApiError {
 
 /// Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Consumption(Arc<Mutex<Usage>>);
+pub(crate) struct QuotaUsage(Arc<Mutex<Usage>>);
 
-impl Consumption {
+impl QuotaUsage {
     /// Adds what a client has used. Returns for how long to delay it, ms. Clients without a quota are not counted.
     pub(crate) fn charge(&self, image: &MetadataImage, caller: &Caller, kind: QuotaKind, amount: f64) -> Millis {
         quota_of(image, caller, kind).map_or(0, |quota| self.0.lock().add(&quota, amount, clock::now()))

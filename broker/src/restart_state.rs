@@ -20,7 +20,7 @@ pub struct Found {
     pub cut_little: bool,
 }
 
-/// See the module.
+/// What the last process left behind, and what recovery has found since.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RestartState {
     /// Broker epoch of the last process, 0 = none.

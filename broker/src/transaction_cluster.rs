@@ -16,7 +16,7 @@ use crate::requests::{Caller, Context};
 /// The version in which markers are sent. It has all fields.
 const VERSION: i16 = 2;
 
-/// See the module.
+/// Writes markers for local partitions directly, and sends the others to their leaders.
 #[derive(Debug)]
 pub(crate) struct TransactionCluster {
     pub(crate) context: Context,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::queue::{Destination, count_lost};
 
-/// See the module.
+/// The path of the file.
 #[derive(Debug)]
 pub(crate) struct File(pub(crate) PathBuf);
 

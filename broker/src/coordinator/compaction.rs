@@ -25,7 +25,6 @@ struct Snapshot {
     log_bytes: usize,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Compaction {
     sizes: LogSizes,

@@ -93,7 +93,7 @@ struct Deletion {
     retry_at: Option<Millis>,
 }
 
-/// See the module. After each input call [`Core::tick`] and [`Core::finish_turn`].
+/// The state machine of one coordinator. After each input call [`Core::tick`] and [`Core::finish_turn`].
 #[derive(Debug)]
 pub struct Core<W, D: Decider = Coordinator> {
     config: Config<D::Settings>,

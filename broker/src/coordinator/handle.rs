@@ -57,7 +57,7 @@ impl<D: Decider> Clone for Coordinators<D> {
 }
 
 /// Whether this is an error of [`Coordinators::ask`], after which the same can be asked again.
-pub(crate) fn passes(error: KafkaError) -> bool {
+pub(crate) fn is_retriable(error: KafkaError) -> bool {
     use KafkaError as K;
     matches!(error, K::CoordinatorLoadInProgress | K::CoordinatorNotAvailable | K::NotCoordinator)
 }
@@ -84,7 +84,7 @@ impl<D: Decider> Coordinators<D> {
         let deadline = Instant::now() + Duration::from_millis(limits::PATIENCE_MS);
         loop {
             let answer = self.ask(name, client.clone(), request.clone()).await;
-            if !answer.as_ref().is_err_and(|error| passes(*error)) || Instant::now() >= deadline {
+            if !answer.as_ref().is_err_and(|error| is_retriable(*error)) || Instant::now() >= deadline {
                 return answer;
             }
             sleep(Duration::from_millis(RETRY_PAUSE_MS_MIN)).await;

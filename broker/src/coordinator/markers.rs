@@ -44,7 +44,7 @@ pub struct Call {
     missing: Vec<Missing>,
 }
 
-/// See the module.
+/// The markers that one coordinator has yet to get written.
 #[derive(Debug)]
 pub struct Markers {
     /// The epoch of the coordinator.

@@ -25,7 +25,7 @@ pub mod topics;
 mod transaction_jobs;
 mod writes;
 
-pub(crate) use handle::{Coordinators, CreationFailure, passes};
+pub(crate) use handle::{Coordinators, CreationFailure, is_retriable};
 pub(crate) use partition_log::CoordinatorLog;
 pub(crate) use supervisor::start;
 pub(crate) use transaction_jobs::Cluster;

@@ -8,7 +8,7 @@ use protocol::error::ApiError;
 use super::core::Appended;
 use crate::metadata::images::Images;
 
-/// See the module.
+/// A coordinator's log, metadata and clock.
 pub(crate) trait CoordinatorLog: Send + Sync + 'static {
     /// Appends a batch and waits until it is committed. After an error it may be in the log all the same.
     fn append(&self, batch: Bytes) -> impl Future<Output = Result<Appended, ApiError>> + Send;

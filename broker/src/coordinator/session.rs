@@ -29,7 +29,7 @@ enum Leaving<D: Decider> {
     Job(D::Job),
 }
 
-/// See the module. `W` is whoever waits for an answer.
+/// A coordinator that has read its log. `W` is whoever waits for an answer.
 #[derive(Debug)]
 pub(super) struct Session<W, D: Decider> {
     decider: D,

@@ -21,7 +21,7 @@ struct Write<A> {
     answers: Vec<A>,
 }
 
-/// See the module.
+/// The records that are not committed yet. `A` is an answer that waits for them.
 #[derive(Debug)]
 pub(super) struct Writes<A> {
     /// In order.

@@ -16,9 +16,9 @@ use transport::budget::Held;
 use transport::peer::Peer;
 
 use super::connection::Requests;
-use super::fetch::{self, Remembered};
+use super::fetch::{self, FetchState};
 use super::frames::Frame;
-use super::login::Door;
+use super::login::LoginState;
 use super::muted::Muted;
 use super::outgoing::Answer;
 use super::produce::{self, Producing, Received};
@@ -28,7 +28,7 @@ use crate::kafka::closed::Closed;
 use crate::kafka::frames::Expected;
 use crate::kafka::service::{Asked, Service};
 use crate::limits;
-use crate::logins::Entrance;
+use crate::logins::LoginPolicy;
 use crate::requests::Caller;
 use crate::requests::caller::Listener;
 
@@ -36,7 +36,7 @@ use crate::requests::caller::Listener;
 pub(super) struct Client {
     service: Service,
     peer: Peer,
-    door: Door,
+    login: LoginState,
     muted: Muted,
     /// Without what each request says itself, and before a login.
     caller: Caller,
@@ -45,23 +45,23 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(service: Service, entrance: &Entrance, peer: Peer) -> Self {
+    pub(super) fn new(service: Service, policy: &LoginPolicy, peer: Peer) -> Self {
         let caller = Caller {
             node: peer.node,
             address: peer.address,
             listener: Listener::Client,
-            listener_name: entrance.name.clone(),
+            listener_name: policy.name.clone(),
             audit: service.logins.audit().clone(),
             ..Caller::own()
         };
-        let door = Door::new(service.logins.clone(), entrance, &peer);
+        let login = LoginState::new(service.logins.clone(), policy, &peer);
         let slots = Arc::new(Semaphore::new(limits::KAFKA_PRODUCE_IN_FLIGHT));
-        Self { service, peer, door, muted: Muted::default(), caller, slots }
+        Self { service, peer, login, muted: Muted::default(), caller, slots }
     }
 
     /// Who sends a request, if it may do so by now.
     fn enter(&self, row: &Row) -> Result<Caller, Closed> {
-        let session = self.door.enter(row)?.unwrap_or_else(|| Arc::clone(&self.caller.session));
+        let session = self.login.enter(row)?.unwrap_or_else(|| Arc::clone(&self.caller.session));
         let caller = Caller { session, method: row.method, ..self.caller.clone() };
         caller.check_session(&self.service.context.images.load())?;
         Ok(caller)
@@ -72,13 +72,13 @@ impl Client {
         &self,
         row: &Row,
         frame: Bytes,
-        remembered: &mut Remembered,
+        remembered: &mut FetchState,
     ) -> Result<(FetchResponse, Option<Held>), Closed> {
         let (header, request) = table::read::<FetchRequest>(frame)?;
         let (asked, context) = (Asked::new(&self.enter(row)?, header), &self.service.context);
         let image = context.images.load();
         let fetching = pin!(fetch::fetch(context, self.service.me, &asked, request, remembered));
-        let ((mut response, held), busy_ms) = context.consumption.timed(&image, &asked.caller, fetching).await;
+        let ((mut response, held), busy_ms) = context.quota_usage.timed(&image, &asked.caller, fetching).await;
         response.throttle_time_ms = response.throttle_time_ms.max(i32::try_from(busy_ms).unwrap_or(i32::MAX));
         self.muted.delay(u64::try_from(response.throttle_time_ms).unwrap_or(0).min(limits::MUTED_MS_MAX));
         Ok((response, held))
@@ -88,11 +88,11 @@ impl Client {
     async fn log_in(&self, key: i16, frame: Frame) -> Result<Answer, Closed> {
         if key == SaslHandshakeRequest::KEY {
             let (RequestHeader { version, correlation_id, .. }, request) = table::read(frame.bytes)?;
-            let response = self.door.handshake(version, &request);
+            let response = self.login.handshake(version, &request);
             return Ok(frame::response::<SaslHandshakeRequest>(version, correlation_id, &response).into());
         }
         let (RequestHeader { version, correlation_id, .. }, request) = table::read(frame.bytes)?;
-        let (response, goes_on) = self.door.authenticate(request).await?;
+        let (response, goes_on) = self.login.authenticate(request).await?;
         let pieces = frame::response::<SaslAuthenticateRequest>(version, correlation_id, &response);
         Ok(Answer { is_last: !goes_on, ..pieces.into() })
     }
@@ -104,11 +104,11 @@ impl Requests for Client {
     }
 
     fn login_until(&self) -> Option<Instant> {
-        self.door.until()
+        self.login.until()
     }
 
     fn expects(&self) -> Expected {
-        self.door.expects()
+        self.login.expects()
     }
 
     async fn produce(&self, frame: Frame) -> Result<Producing, Closed> {
@@ -117,7 +117,7 @@ impl Requests for Client {
         let row = table::row(ProduceRequest::KEY).expect("it is in the table");
         let caller = Caller { client_id: header.client_id.clone(), ..self.enter(row)? };
         let Service { context, transactions, .. } = &self.service;
-        let (image, quotas) = (context.images.load(), &context.consumption);
+        let (image, quotas) = (context.images.load(), &context.quota_usage);
         // Another connection may have used the quota up. A longer wait would make the client send the records again.
         let debt_ms = quotas.debt(&image, &caller, QuotaKind::BytesIn).min(limits::PRODUCE_HOLD_MS_MAX);
         if debt_ms > 0 {
@@ -135,9 +135,9 @@ impl Requests for Client {
         Ok(producing)
     }
 
-    async fn answer(&self, mut frame: Frame, remembered: &mut Remembered) -> Result<Answer, Closed> {
+    async fn answer(&self, mut frame: Frame, remembered: &mut FetchState) -> Result<Answer, Closed> {
         if frame.is_bare {
-            let answer = self.door.take_bare(frame.bytes).await?;
+            let answer = self.login.take_bare(frame.bytes).await?;
             return Ok(vec![answer].into());
         }
         let _held = frame.held_until_answered();

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::closed::Closed;
-use super::fetch::Remembered;
+use super::fetch::FetchState;
 use super::frames::{Expected, Frame, Frames};
 use super::outgoing::{Answer, Outgoing};
 use super::produce::Producing;
@@ -38,11 +38,11 @@ pub(super) trait Requests: Sync {
     fn produce(&self, frame: Frame) -> impl Future<Output = Result<Producing, Closed>> + Send;
 
     /// Answers any other request.
-    fn answer(&self, frame: Frame, remembered: &mut Remembered) -> impl Future<Output = Result<Answer, Closed>> + Send;
+    fn answer(&self, frame: Frame, remembered: &mut FetchState) -> impl Future<Output = Result<Answer, Closed>> + Send;
 }
 
 /// A request without its answer.
-enum Place {
+enum Pending {
     Producing(Producing),
     /// It has not begun. The permit lets another one wait behind it.
     Waiting(Frame, OwnedSemaphorePermit),
@@ -53,17 +53,17 @@ enum Place {
 /// The receiving half of a connection fills it and the answering half empties it. One task polls both, in this order,
 /// so nobody has to be woken.
 #[derive(Default)]
-struct Line(Mutex<Places>);
+struct Pipeline(Mutex<PendingRequests>);
 
 #[derive(Default)]
-struct Places {
-    places: VecDeque<Place>,
+struct PendingRequests {
+    places: VecDeque<Pending>,
     /// No further request comes.
     has_ended: bool,
 }
 
-impl Line {
-    fn push(&self, place: Place) {
+impl Pipeline {
+    fn push(&self, place: Pending) {
         self.0.lock().places.push_back(place);
     }
 
@@ -72,11 +72,11 @@ impl Line {
     }
 
     /// The next request. None: that was the last one.
-    async fn next(&self) -> Option<Place> {
+    async fn next(&self) -> Option<Pending> {
         poll_fn(|_| {
-            let mut line = self.0.lock();
-            match line.places.pop_front() {
-                None if !line.has_ended => Poll::Pending,
+            let mut pipeline = self.0.lock();
+            match pipeline.places.pop_front() {
+                None if !pipeline.has_ended => Poll::Pending,
                 next => Poll::Ready(next),
             }
         })
@@ -92,19 +92,19 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     stop: &CancellationToken,
 ) -> Result<(), Closed> {
     let (reader, writer) = tokio::io::split(stream);
-    let line = Line::default();
+    let pipeline = Pipeline::default();
     let receiving = async {
         let received = tokio::select! {
             biased;
-            received = receive(reader, requests, &line) => received,
+            received = receive(reader, requests, &pipeline) => received,
             () = stop.cancelled() => Ok(()),
         };
-        line.end();
+        pipeline.end();
         received
     };
     // While requests come without a pause, receiving them uses up what the runtime lets a task do in one turn, and no
     // answer would leave. There are never more answers than requests, so this cannot go on for ever.
-    let mut answering = pin!(unconstrained(answer(writer, requests, &line)));
+    let mut answering = pin!(unconstrained(answer(writer, requests, &pipeline)));
     let received = tokio::select! {
         biased;
         received = receiving => received,
@@ -117,7 +117,11 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     received
 }
 
-async fn receive<S: AsyncRead>(reader: ReadHalf<S>, requests: &impl Requests, line: &Line) -> Result<(), Closed> {
+async fn receive<S: AsyncRead>(
+    reader: ReadHalf<S>,
+    requests: &impl Requests,
+    pipeline: &Pipeline,
+) -> Result<(), Closed> {
     let (mut frames, turn) = (Frames::new(reader), Arc::new(Semaphore::new(1)));
     loop {
         // Before it is read: a request in memory would take that from other clients.
@@ -131,7 +135,7 @@ async fn receive<S: AsyncRead>(reader: ReadHalf<S>, requests: &impl Requests, li
         if frame.is_produce() {
             let producing = requests.produce(frame).await?;
             let answers = producing.in_flight.num_permits() * PRODUCE_ANSWER_BYTES;
-            line.push(Place::Producing(producing));
+            pipeline.push(Pending::Producing(producing));
             // A small request may name many partitions.
             frames.turn.spend(answers);
             continue;
@@ -139,14 +143,18 @@ async fn receive<S: AsyncRead>(reader: ReadHalf<S>, requests: &impl Requests, li
         let frame = frame.alone();
         // More of them would take memory, and be served no sooner.
         let turn = Arc::clone(&turn).acquire_owned().await.expect("it is never closed");
-        line.push(Place::Waiting(frame, turn));
+        pipeline.push(Pending::Waiting(frame, turn));
     }
 }
 
-async fn answer<S: AsyncWrite>(writer: WriteHalf<S>, requests: &impl Requests, line: &Line) -> Result<(), Closed> {
-    let (mut out, mut remembered) = (Outgoing::new(writer), Remembered::default());
+async fn answer<S: AsyncWrite>(
+    writer: WriteHalf<S>,
+    requests: &impl Requests,
+    pipeline: &Pipeline,
+) -> Result<(), Closed> {
+    let (mut out, mut remembered) = (Outgoing::new(writer), FetchState::default());
     loop {
-        let mut next = pin!(next_answer(requests, line, &mut remembered));
+        let mut next = pin!(next_answer(requests, pipeline, &mut remembered));
         let answer = match futures_util::poll!(next.as_mut()) {
             Poll::Ready(answer) => answer,
             // Answers that are ready leave together, before anything is waited for.
@@ -182,13 +190,13 @@ async fn answer<S: AsyncWrite>(writer: WriteHalf<S>, requests: &impl Requests, l
 /// The next answer. None: there are no further requests.
 async fn next_answer(
     requests: &impl Requests,
-    line: &Line,
-    remembered: &mut Remembered,
+    pipeline: &Pipeline,
+    remembered: &mut FetchState,
 ) -> Result<Option<Answer>, Closed> {
-    match line.next().await {
+    match pipeline.next().await {
         None => Ok(None),
-        Some(Place::Producing(producing)) => producing.answer().await.map(Some),
-        Some(Place::Waiting(frame, turn)) => {
+        Some(Pending::Producing(producing)) => producing.answer().await.map(Some),
+        Some(Pending::Waiting(frame, turn)) => {
             drop(turn);
             requests.answer(frame, remembered).await.map(Some)
         }
@@ -260,7 +268,7 @@ mod tests {
             Ok(Producing { version, correlation_id, is_answered: true, response, in_flight, held: None })
         }
 
-        async fn answer(&self, frame: Frame, _: &mut Remembered) -> Result<Answer, Closed> {
+        async fn answer(&self, frame: Frame, _: &mut FetchState) -> Result<Answer, Closed> {
             let (key, version, correlation_id) = RequestHeader::read_fixed(&frame.bytes)?;
             if key != HeartbeatRequest::KEY {
                 return Err(Closed::NotServed { key, version });

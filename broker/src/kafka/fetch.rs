@@ -40,12 +40,12 @@ static SESSIONS: LazyLock<Budget> =
 
 /// What a connection remembers from one fetch to the next.
 #[derive(Debug, Default)]
-pub(super) struct Remembered {
+pub(super) struct FetchState {
     session: FetchSession,
     held: Option<Held>,
 }
 
-impl Remembered {
+impl FetchState {
     fn begin(&mut self, request: &mut FetchRequest) -> Result<Begun, KafkaError> {
         // From 1 on. A client that has lost its connection must not find its session on the next one.
         let new_id = (machine::random() as i32 & i32::MAX).max(1);
@@ -74,7 +74,7 @@ pub(super) async fn fetch(
     me: BrokerId,
     asked: &Asked,
     mut request: FetchRequest,
-    remembered: &mut Remembered,
+    remembered: &mut FetchState,
 ) -> (FetchResponse, Option<Held>) {
     let Begun { is_full, wanted } = match remembered.begin(&mut request) {
         Ok(begun) => begun,
@@ -84,7 +84,7 @@ pub(super) async fn fetch(
     let is_alone = request.session_epoch == WITHOUT_SESSION;
     let session_id = if is_alone { 0 } else { remembered.session.id() };
     // Its client gets no records before it may use more.
-    let (quotas, image) = (&context.consumption, context.images.load());
+    let (quotas, image) = (&context.quota_usage, context.images.load());
     let debt_ms = quotas.debt(&image, &asked.caller, QuotaKind::BytesOut);
     if debt_ms > 0 {
         return (FetchResponse { session_id, throttle_time_ms: delay(debt_ms), ..Default::default() }, None);
@@ -333,7 +333,7 @@ mod tests {
     ) -> Vec<FetchResponse> {
         let (context, queues) = context();
         let shard = serve(context.clone(), queues, outcome);
-        let (mut remembered, mut responses) = (Remembered::default(), Vec::new());
+        let (mut remembered, mut responses) = (FetchState::default(), Vec::new());
         let asks = async {
             for mut request in requests {
                 if request.session_epoch > 0 {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::groups::{answer, ask};
-use crate::coordinator::passes;
+use crate::coordinator::is_retriable;
 use crate::kafka::service::{Asked, Service};
 use crate::requests::admin::each;
 use crate::requests::{Caller, group_access};
@@ -175,7 +175,7 @@ fn without_any_offsets(
 /// sends the request again only if a partition has an unstable offset. Otherwise it never reads these partitions. Whoever
 /// asks for stable offsets knows that code, and others look for the group's own one here, too.
 fn in_partitions(error: KafkaError, require_stable: bool) -> KafkaError {
-    if require_stable && passes(error) { KafkaError::UnstableOffsetCommit } else { error }
+    if require_stable && is_retriable(error) { KafkaError::UnstableOffsetCommit } else { error }
 }
 
 /// The answer about a group whose coordinator did not answer.

@@ -20,13 +20,13 @@ use super::table::Row;
 use crate::kafka::closed::Closed;
 use crate::kafka::frames::Expected;
 use crate::limits;
-use crate::logins::{Entrance, Logins, REFUSAL};
+use crate::logins::{LoginPolicy, Logins, REFUSAL};
 
 /// The first version of SaslHandshake after which tokens come in requests of their own.
 const REQUESTS_SINCE: i16 = 1;
 
 #[derive(Debug)]
-pub(super) struct Door {
+pub(super) struct LoginState {
     logins: Logins,
     /// The ways that the listener offers on this connection.
     mechanisms: Vec<Mechanism>,
@@ -47,11 +47,11 @@ struct State {
     is_bare: bool,
 }
 
-impl Door {
-    pub(super) fn new(logins: Logins, entrance: &Entrance, peer: &Peer) -> Self {
-        let session = logins.at_once(entrance, peer);
+impl LoginState {
+    pub(super) fn new(logins: Logins, policy: &LoginPolicy, peer: &Peer) -> Self {
+        let session = logins.at_once(policy, peer);
         let is_safe = |way: &&Mechanism| peer.is_private || matches!(way, Mechanism::Scram(_));
-        let mechanisms = entrance.authentication.mechanisms.iter().filter(is_safe).copied().collect();
+        let mechanisms = policy.authentication.mechanisms.iter().filter(is_safe).copied().collect();
         let state = Mutex::new(State { session, ..State::default() });
         let until = Instant::now() + Duration::from_millis(limits::LOGIN_MS_MAX);
         Self { logins, mechanisms, address: peer.address, until, state }

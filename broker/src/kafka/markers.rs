@@ -90,7 +90,7 @@ async fn write(
 mod tests {
     use super::*;
     use crate::replica::transactions::TransactionBatch;
-    use crate::requests::testing::{Coordinating, context};
+    use crate::requests::testing::{FixedCoordinators, context};
     use crate::shard::message::{Produced, Request};
     use protocol::error::ErrorCode;
 
@@ -125,7 +125,7 @@ mod tests {
             }
             written
         };
-        let coordinators = Coordinating::with(KafkaError::None);
+        let coordinators = FixedCoordinators::with(KafkaError::None);
         let own = Caller::own();
         let (response, written) = tokio::join!(write_all(&context, &coordinators, &own, request), shard);
         assert_eq!(written, [(2, 7, false), (0, 8, true)]);

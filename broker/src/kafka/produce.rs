@@ -326,7 +326,7 @@ mod tests {
     use super::*;
     use crate::kafka::tests::{asked, batch};
     use crate::replica::transactions::Confirmation;
-    use crate::requests::testing::{Coordinating, STATE, batch_in_transaction, context};
+    use crate::requests::testing::{FixedCoordinators, STATE, batch_in_transaction, context};
     use crate::shard::message::{Append, Request as Question};
     use crate::shard::queues::ShardQueues;
     use kafka::messages::{PartitionProduceData, TopicProduceData};
@@ -351,7 +351,7 @@ mod tests {
     async fn begun(context: &Context, version: i16, request: ProduceRequest) -> Result<Producing, Closed> {
         let slots = Arc::new(Semaphore::new(limits::KAFKA_PRODUCE_IN_FLIGHT));
         let header = RequestHeader { key: ProduceRequest::KEY, version, correlation_id: 7, client_id: None };
-        let coordinators = Coordinating::with(KafkaError::None);
+        let coordinators = FixedCoordinators::with(KafkaError::None);
         begin(context, &coordinators, &asked(version).caller, &slots, &header, request, RECEIVED).await
     }
 
@@ -518,7 +518,7 @@ mod tests {
     /// partition, and the error if it refuses.
     async fn refused_in_transaction(version: i16) -> (bool, i16) {
         let (context, mut queues) = context();
-        let coordinators = Coordinating::with(KafkaError::TransactionAbortable);
+        let coordinators = FixedCoordinators::with(KafkaError::TransactionAbortable);
         let batches = vec![(0, Bytes::from(batch_in_transaction()))];
         let request = ProduceRequest { transactional_id: Some("t".to_owned()), ..request(-1, batches) };
         let slots = Arc::new(Semaphore::new(limits::KAFKA_PRODUCE_IN_FLIGHT));

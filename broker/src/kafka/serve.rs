@@ -13,7 +13,7 @@ use super::frames::LENGTH_BYTES;
 use super::muted::Muted;
 use super::service::Service;
 use super::{connection, table};
-use crate::logins::Entrance;
+use crate::logins::LoginPolicy;
 use crate::requests::Caller;
 
 /// Requests that brokers send each other.
@@ -33,17 +33,17 @@ impl Service {
     }
 
     /// Serves a connection in a task on the current runtime, until either side ends it or the broker stops.
-    pub(crate) fn spawn(&self, entrance: Entrance, connection: Connection) {
-        tokio::spawn(self.clone().serve(entrance, connection));
+    pub(crate) fn spawn(&self, policy: LoginPolicy, connection: Connection) {
+        tokio::spawn(self.clone().serve(policy, connection));
     }
 
-    async fn serve(self, entrance: Entrance, mut connection: Connection) {
+    async fn serve(self, policy: LoginPolicy, mut connection: Connection) {
         connection.responses_hold(&self.context.fetch_budget);
         // Every poll of a token takes its lock, and this one is shared by all connections.
         let stop = self.stop.child_token();
         let peer = connection.peer().clone();
         let address = peer.address;
-        let client = Client::new(self, &entrance, peer);
+        let client = Client::new(self, &policy, peer);
         if let Err(closed) = connection::serve(connection, &client, &stop).await {
             tracing::debug!(client = ?address, %closed, "the connection of a Kafka client is closed");
             if let Some(reason) = closed.reason() {

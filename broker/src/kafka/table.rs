@@ -52,9 +52,9 @@ macro_rules! table {
                     let (header, request) = read::<$request>(frame)?;
                     let asked = Asked::new(caller, header);
                     Ok(Box::pin(async move {
-                        let (consumption, image) = (&service.context.consumption, service.context.images.load());
+                        let (quota_usage, image) = (&service.context.quota_usage, service.context.images.load());
                         let answering = $handler(service, &asked, request);
-                        let (mut response, delay_ms) = consumption.timed(&image, &asked.caller, answering).await;
+                        let (mut response, delay_ms) = quota_usage.timed(&image, &asked.caller, answering).await;
                         let delay_ms = delay_ms.max(topics::mutations::pause_ms(service, &asked));
                         if delay_ms > 0 {
                             muted.delay(delay_ms);

@@ -39,7 +39,7 @@ impl HeartbeatStreams {
 
     /// Sends a heartbeat to one controller or to all. Opens streams to controllers that have none.
     pub(super) fn send(&mut self, request: &wire::HeartbeatRequest, only: Option<ControllerId>) {
-        for endpoint in self.parts.shared.controllers.all() {
+        for endpoint in self.parts.handles.controllers.all() {
             if self.number(&endpoint).is_none() {
                 self.open(endpoint);
             }
@@ -94,7 +94,7 @@ impl Stream {
     /// Runs one stream until it ends. Returns `Ok` if a heartbeat was answered. Otherwise the pause before the next
     /// stream grows, for example for a controller of another incarnation, which refuses them all.
     async fn run_once(&self, queue: &mut mpsc::Receiver<wire::HeartbeatRequest>) -> Result<(), ()> {
-        let controllers = &self.parts.shared.controllers;
+        let controllers = &self.parts.handles.controllers;
         let channel = controllers.dialer.connect(&self.endpoint, ExpectedPeer::AnyController, Traffic::Control).await;
         let (sender, requests) = mpsc::channel(2);
         let mut client = lifecycle_client(channel.map_err(|_| ())?);
@@ -112,7 +112,7 @@ impl Stream {
                             outcome = Ok(());
                             if answer.seq == last.0 {
                                 let votes = controllers.is_voter(&self.endpoint);
-                                self.parts.shared.wall.heard(self.number, votes, answer.wall_clock_ms, last.1);
+                                self.parts.handles.wall.heard(self.number, votes, answer.wall_clock_ms, last.1);
                             }
                             let findings = std::mem::take(&mut answer.findings);
                             self.events.send(Event::Answer(read(self.number, &answer), findings)).await.ok();

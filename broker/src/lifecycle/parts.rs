@@ -13,8 +13,8 @@ use uuid::Uuid;
 
 use super::state::{HeartbeatAnswer, Input, Phase};
 use crate::fatal::Halt;
+use crate::handles::Handles;
 use crate::restart_state::RestartState;
-use crate::shared::Shared;
 
 #[derive(Debug)]
 pub(super) enum Event {
@@ -44,7 +44,7 @@ pub(crate) struct Registrant {
 pub(crate) struct LifecycleParts {
     pub(crate) registrant: Registrant,
     pub(crate) timers: Timers,
-    pub(crate) shared: Shared,
+    pub(crate) handles: Handles,
     pub(crate) data: Arc<DataDir>,
     pub(crate) restart_state: Arc<RestartState>,
     /// Makes the metadata feed follow another controller.

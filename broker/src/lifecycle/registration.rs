@@ -30,13 +30,13 @@ fn command() -> CallOptions {
 /// just started may serve, it could claim the wrong previous epoch. The task learns the goal, and changes the feed if
 /// that does not get there.
 async fn catch_up(parts: &LifecycleParts, events: &mpsc::Sender<Event>) -> Result<(), ApiError> {
-    let call = parts.shared.controllers.call(command(), |calls| {
+    let call = parts.handles.controllers.call(command(), |calls| {
         let mut client = admin_client(calls.channel());
         async move { client.describe_cluster(DescribeClusterRequest {}).await }
     });
     let goal = BatchNo(call.await?.batch_no);
     events.send(Event::Input(Input::ActiveControllerAt(goal))).await.ok();
-    let mut applied = parts.shared.images.subscribe();
+    let mut applied = parts.handles.images.subscribe();
     let patience = Duration::from_millis(limits::REGISTER_DEADLINE_MS);
     match tokio::time::timeout(patience, applied.wait_for(|at| *at >= goal)).await {
         Ok(Ok(_)) => Ok(()),
@@ -50,8 +50,8 @@ pub(super) async fn register(
 ) -> Result<(wire::RegisterResponse, BrokerEpoch), ApiError> {
     catch_up(parts, events).await?;
     let (request, claimed) =
-        request(&parts.registrant, &parts.restart_state, &parts.shared.images.load(), parts.shared.images.cluster());
-    let call = parts.shared.controllers.call(command(), |calls| {
+        request(&parts.registrant, &parts.restart_state, &parts.handles.images.load(), parts.handles.images.cluster());
+    let call = parts.handles.controllers.call(command(), |calls| {
         let (mut client, request) = (lifecycle_client(calls.channel()), request.clone());
         async move { client.register(request).await }
     });
@@ -100,9 +100,9 @@ pub(super) async fn send_proof(
     epoch: BrokerEpoch,
     claimed: Option<BrokerEpoch>,
 ) -> Result<(), ApiError> {
-    let cluster = parts.shared.images.cluster();
+    let cluster = parts.handles.images.cluster();
     let me = parts.registrant.me;
-    let image = parts.shared.images.load();
+    let image = parts.handles.images.load();
     let replicas = image.topics.replicas_on(me).chain(image.topics.deleted_replicas_on(me));
     let proved: Vec<_> = replicas.filter(|at| claimed.is_some_and(|c| parts.restart_state.proves(*at, c))).collect();
     let mut chunks: Vec<&[_]> = proved.chunks(limits::PROOF_PARTITIONS_PER_REQUEST).collect();
@@ -123,7 +123,7 @@ pub(super) async fn send_proof(
             proved: topics.into_iter().map(proved).collect(),
             last: number + 1 == count,
         };
-        let call = parts.shared.controllers.call(command(), |calls| {
+        let call = parts.handles.controllers.call(command(), |calls| {
             let (mut client, request) = (lifecycle_client(calls.channel()), request.clone());
             async move { client.prove_restart(request).await }
         });
@@ -143,7 +143,7 @@ pub(super) async fn store_epoch(
     claimed: BrokerEpoch,
     epoch: BrokerEpoch,
 ) {
-    let incarnation = parts.shared.controllers.history.incarnation();
+    let incarnation = parts.handles.controllers.history.incarnation();
     let store = move |data: Arc<DataDir>| {
         if incarnation > 1 {
             data.store_incarnation(incarnation)?;

@@ -58,15 +58,15 @@ impl LifecycleTask {
 
     /// Runs until the broker has left the cluster. Returns whether its leaderships were moved first.
     pub(crate) async fn run(mut self) -> bool {
-        let mut images = self.parts.shared.images.subscribe();
+        let mut images = self.parts.handles.images.subscribe();
         // An image may have been published before.
         images.mark_changed();
         let mut stop_seen = false;
-        let history = self.parts.shared.controllers.history.clone();
-        let mut voters = self.parts.shared.controllers.voters();
+        let history = self.parts.handles.controllers.history.clone();
+        let mut voters = self.parts.handles.controllers.voters();
         loop {
             let wait = self.until_deadline();
-            let stop_asked = self.parts.shared.stop_asked.clone();
+            let stop_asked = self.parts.handles.stop_asked.clone();
             tokio::select! {
                 event = self.queue.recv() => {
                     if let Some(event) = event {
@@ -74,7 +74,7 @@ impl LifecycleTask {
                     }
                 }
                 _ = images.changed() => {
-                    let image = self.parts.shared.images.load();
+                    let image = self.parts.handles.images.load();
                     ::metrics::gauge!(metrics::METADATA_BATCH).set(image.batch_no.0 as f64);
                     self.step(Input::Image(ImageSummary::of(&image, self.parts.registrant.me)));
                     self.step(Input::Reconciled(image.batch_no));
@@ -115,7 +115,7 @@ impl LifecycleTask {
                 if answer.active && answer.error.is_none() {
                     self.report_findings(findings);
                 }
-                let active = answer.active && !self.parts.shared.controllers.history.is_diverged();
+                let active = answer.active && !self.parts.handles.controllers.history.is_diverged();
                 self.step(Input::Answer(HeartbeatAnswer { active, ..answer }));
             }
             Event::Registered(Ok((response, claimed))) => {
@@ -131,7 +131,7 @@ impl LifecycleTask {
                 self.step(Input::RegisterFailed(error.code));
             }
             Event::EpochStored(epoch) => {
-                for shard in self.parts.shared.shards.iter() {
+                for shard in self.parts.handles.shards.iter() {
                     shard.control(Control::Registered(epoch));
                 }
                 self.parts.registered.send_replace(Some(epoch));
@@ -175,7 +175,7 @@ impl LifecycleTask {
                 let request = self.heartbeat(heartbeat);
                 self.streams.send(&request, heartbeat.only);
             }
-            Effect::Lease(lease) => self.parts.shared.lease.set(lease),
+            Effect::Lease(lease) => self.parts.handles.lease.set(lease),
             Effect::ActiveController(number) => self.active_changed(number),
             Effect::ChangeFeedSource => self.parts.change_source.notify_one(),
             Effect::Stopped { released } => self.ended = Some(released),
@@ -184,7 +184,7 @@ impl LifecycleTask {
                     FatalReason::Replaced { .. } => Fatal::Replaced,
                     FatalReason::Refused(_) => Fatal::Metadata,
                 };
-                self.parts.shared.lease.set(Lease::NONE);
+                self.parts.handles.lease.set(Lease::NONE);
                 self.parts.halt.halt(&fatal(reason.to_string()));
                 self.ended = Some(false);
             }
@@ -194,18 +194,18 @@ impl LifecycleTask {
     fn active_changed(&self, number: ControllerId) {
         if let Some(endpoint) = self.streams.endpoint(number) {
             tracing::info!(controller = %format!("{}:{}", endpoint.host, endpoint.port), "active controller");
-            self.parts.shared.controllers.set_active(endpoint);
+            self.parts.handles.controllers.set_active(endpoint);
         }
-        for shard in self.parts.shared.shards.iter() {
+        for shard in self.parts.handles.shards.iter() {
             shard.control(Control::ActiveControllerChanged);
         }
     }
 
     fn heartbeat(&self, heartbeat: Heartbeat) -> wire::HeartbeatRequest {
-        let image = self.parts.shared.images.load();
+        let image = self.parts.handles.images.load();
         let is_applied = image.batch_no == heartbeat.applied;
         wire::HeartbeatRequest {
-            cluster: Some(self.parts.shared.images.cluster()),
+            cluster: Some(self.parts.handles.images.cluster()),
             broker_id: self.parts.registrant.me.0,
             broker_epoch: heartbeat.epoch.0,
             seq: heartbeat.seq,
@@ -214,7 +214,7 @@ impl LifecycleTask {
             wants_shutdown: heartbeat.wants_shutdown,
             applied_chain_hash: if is_applied { image.chain_hash } else { 0 },
             report: Some(self.report()),
-            short_of_room: self.parts.shared.disk.is_short(),
+            short_of_room: self.parts.handles.disk.is_short(),
         }
     }
 
@@ -222,17 +222,17 @@ impl LifecycleTask {
     fn report(&self) -> NodeReport {
         let ((disk_free_bytes, disk_total_bytes), open) =
             (self.parts.resource_usage.disk(), self.parts.resource_usage.descriptors());
-        let token_keys_error = self.parts.shared.token_keys_error.load_full().unwrap_or_default();
+        let token_keys_error = self.parts.handles.token_keys_error.load_full().unwrap_or_default();
         NodeReport {
             wall_clock_ms: u64::try_from(clock::wall_ms()).unwrap_or(0),
             disk_free_bytes,
             disk_total_bytes,
-            disk_full: !self.parts.shared.disk.has_room(),
+            disk_full: !self.parts.handles.disk.has_room(),
             descriptors_used: open.0,
             descriptors_allowed: open.1,
             max_inter_dc_rtt_ms: self.parts.timers.rtt_ms,
-            stalled_transactions: self.parts.shared.stalled.load(Ordering::Relaxed),
-            certificates: self.parts.shared.certificates.iter().flat_map(|set| set.expiry_report()).collect(),
+            stalled_transactions: self.parts.handles.stalled.load(Ordering::Relaxed),
+            certificates: self.parts.handles.certificates.iter().flat_map(|set| set.expiry_report()).collect(),
             token_keys_error: token_keys_error.chars().take(REPORTED_ERROR_CHARS_MAX).collect(),
         }
     }

@@ -17,7 +17,7 @@ use crate::limits::KNOWN_LOGINS_STORE_MS;
 
 /// What a broker knows of logins with passwords.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct LoginHistory {
     pub(super) guesses: Mutex<LoginThrottle>,
     /// A password was checked, so there may be something to store.
     pub(super) checked: Notify,
@@ -37,7 +37,7 @@ fn write(path: &Path, known: &KnownLogins) -> io::Result<()> {
     std::fs::rename(new, path)
 }
 
-impl Memory {
+impl LoginHistory {
     /// Reads the file, and keeps it up to date until `stop`.
     pub(crate) fn open(path: PathBuf, stop: CancellationToken) -> Arc<Self> {
         // A simulated machine has no real files.

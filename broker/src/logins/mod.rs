@@ -30,7 +30,7 @@ use crate::limits::{LOGIN_CHECK_MS, LOGIN_REFUSALS_LOGGED_MAX, LOGIN_REFUSALS_PE
 use crate::metadata::images::Images;
 use crate::requests::caller::ANONYMOUS;
 use keys::Issuer;
-use known::Memory;
+use known::LoginHistory;
 
 /// How clients of one listener may log in.
 #[derive(Debug, Clone, Default)]
@@ -45,13 +45,13 @@ pub struct Authentication {
 
 /// A listener for applications, as far as logins depend on it. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Entrance {
+pub(crate) struct LoginPolicy {
     /// None: the first one.
     pub(crate) name: Option<Arc<str>>,
     pub(crate) authentication: Arc<Authentication>,
 }
 
-/// See the module. Cheap to clone.
+/// Checks the logins of all clients of this broker. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Logins(Arc<Inner>);
 
@@ -61,7 +61,7 @@ struct Inner {
     issuer: Issuer,
     /// The longest time until a client has to log in again, ms. None: as long as it likes.
     longest_ms: Option<i64>,
-    memory: Arc<Memory>,
+    memory: Arc<LoginHistory>,
     /// When the broker started, in ms since 1970 and by a clock that never goes back.
     started: (Millis, Instant),
     /// One permit for each password that may be checked at a time.
@@ -154,7 +154,7 @@ impl Logins {
     pub(crate) fn new(
         images: Arc<Images>,
         issuer: Issuer,
-        memory: Arc<Memory>,
+        memory: Arc<LoginHistory>,
         longest_ms: Option<i64>,
         audit: Audit,
     ) -> Self {
@@ -178,8 +178,8 @@ impl Logins {
     }
 
     /// Who a new connection is before it sends anything. None: it has to log in.
-    pub(crate) fn at_once(&self, entrance: &Entrance, peer: &Peer) -> Option<Arc<Session>> {
-        let Authentication { anonymous, certificates, .. } = &*entrance.authentication;
+    pub(crate) fn at_once(&self, policy: &LoginPolicy, peer: &Peer) -> Option<Arc<Session>> {
+        let Authentication { anonymous, certificates, .. } = &*policy.authentication;
         let name = certificates.as_ref().zip(peer.subject.as_deref()).map(|(rules, der)| named(rules, der));
         match name {
             Some(Ok(user)) => Some(Arc::new(Session::without_login(user))),

@@ -44,7 +44,7 @@ impl Broker {
         };
         let (missing_keys, stop) = (Arc::default(), CancellationToken::new());
         let issuer = config.watch(Arc::clone(&missing_keys), stop.clone());
-        let memory = Memory::open(folder.join("logins"), stop);
+        let memory = LoginHistory::open(folder.join("logins"), stop);
         let broker = Self { logins: Logins::new(Arc::default(), issuer, memory, None, Audit::default()), missing_keys };
         broker.set_password(password);
         broker

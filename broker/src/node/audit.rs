@@ -7,11 +7,11 @@ use transport::machine::{SpawnError, Worker};
 
 use crate::audit::{Audit, File, Queue};
 use crate::config::Config;
+use crate::handles::Handles;
 use crate::peers::Peers;
 use crate::requests::admin::Admin;
 use crate::requests::audit_writer::Topic;
 use crate::rpc::data::DataService;
-use crate::shared::Shared;
 
 /// One thread for each destination.
 pub(super) struct AuditThreads {
@@ -22,14 +22,14 @@ pub(super) struct AuditThreads {
 /// Begins the audit log that the configuration asks for.
 pub(super) fn start(
     config: &Config,
-    shared: &Shared,
+    handles: &Handles,
     data: &DataService,
     dialer: Dialer,
 ) -> Result<(Audit, AuditThreads), SpawnError> {
     let stop = CancellationToken::new();
     let file = config.audit_log.clone().map(|path| Queue::start(File(path), stop.clone()));
     let topic = config.audit_topic.then(|| {
-        let (admin, peers) = (Admin::new(shared), Peers::new(shared.images.clone(), dialer));
+        let (admin, peers) = (Admin::new(handles), Peers::new(handles.images.clone(), dialer));
         Queue::start(Topic { me: data.me, context: data.context.clone(), admin, peers }, stop.clone())
     });
     let (queues, threads) = file.into_iter().chain(topic).collect::<Result<_, _>>()?;

@@ -40,36 +40,36 @@ pub(super) fn start(
     render: Render,
     health: HealthReporter,
 ) -> Result<Tasks, StartError> {
-    let (me, timers, shared) = (parts.registrant.me, parts.timers, parts.shared.clone());
+    let (me, timers, handles) = (parts.registrant.me, parts.timers, parts.handles.clone());
     let (registered, phase) = (parts.registered.subscribe(), parts.phase.subscribe());
     let follower = Follower {
         cluster_id: parts.data.identity().cluster_id,
         node: me,
-        controllers: shared.controllers.clone(),
-        images: shared.images.clone(),
+        controllers: handles.controllers.clone(),
+        images: handles.images.clone(),
         change_source: parts.change_source.clone(),
         patience: Duration::from_millis(timers.session_timeout_ms),
-        shards: shared.shards.clone(),
+        shards: handles.shards.clone(),
         halt: parts.halt.clone(),
     };
-    tokio::spawn(follower.run(shared.stop.clone()));
-    tokio::spawn(send_all(queue, me, registered.clone(), shared.clone()));
-    let disk = shared.disk.clone();
-    tokio::spawn(disk.watch(parts.data.clone(), parts.resource_usage.clone(), shared.stop.clone()));
-    tokio::spawn(watch_shutdown(me, shared.images.clone(), registered.clone(), shared.stop_asked.clone()));
-    tokio::spawn(learn_voters(shared.controllers.clone(), shared.stop.clone()));
+    tokio::spawn(follower.run(handles.stop.clone()));
+    tokio::spawn(send_all(queue, me, registered.clone(), handles.clone()));
+    let disk = handles.disk.clone();
+    tokio::spawn(disk.watch(parts.data.clone(), parts.resource_usage.clone(), handles.stop.clone()));
+    tokio::spawn(watch_shutdown(me, handles.images.clone(), registered.clone(), handles.stop_asked.clone()));
+    tokio::spawn(learn_voters(handles.controllers.clone(), handles.stop.clone()));
     tokio::spawn(report_health(health, phase.clone()));
     let http = http.listen()?;
     let pages = Pages {
         me,
         render,
         phase: phase.clone(),
-        images: shared.images,
-        lease: shared.lease,
+        images: handles.images,
+        lease: handles.lease,
         patience_ms: timers.session_timeout_ms.saturating_sub(timers.lease_ms),
         findings: parts.findings.subscribe(),
     };
-    tokio::spawn(serve(http, router(pages), Box::pin(shared.stop.cancelled_owned())));
+    tokio::spawn(serve(http, router(pages), Box::pin(handles.stop.cancelled_owned())));
     Ok(Tasks { lifecycle: tokio::spawn(LifecycleTask::new(parts).run()), registered, phase })
 }
 

@@ -13,7 +13,7 @@ use transport::socket::{Listener, Socket};
 use transport::tls::Acceptor;
 
 use crate::kafka;
-use crate::logins::Entrance;
+use crate::logins::LoginPolicy;
 
 /// A listener, on whose socket each shard's thread accepts connections.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ pub(crate) struct RpcListener {
     pub(crate) acceptor: Option<Acceptor>,
     pub(crate) routes: Routes,
     /// None = gRPC only.
-    pub(crate) kafka: Option<(kafka::Service, Entrance)>,
+    pub(crate) kafka: Option<(kafka::Service, LoginPolicy)>,
     /// It accepts connections once this is true. None = at once.
     pub(crate) opens: Option<watch::Receiver<bool>>,
     pub(crate) stop: CancellationToken,
@@ -53,8 +53,8 @@ impl RpcListener {
         let Self { options, limits, acceptor, routes, kafka, stop, .. } = self;
         let incoming = server::incoming(listener, limits).secured(acceptor);
         let incoming = match kafka {
-            Some((service, entrance)) => {
-                let serve = move |connection| service.spawn(entrance.clone(), connection);
+            Some((service, policy)) => {
+                let serve = move |connection| service.spawn(policy.clone(), connection);
                 incoming.by_protocol(serve).boxed()
             }
             None => incoming.boxed(),

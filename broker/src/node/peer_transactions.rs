@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use crate::kafka;
 use crate::limits::TRANSACTION_QUESTIONS_MAX;
 
-/// See the module.
+/// The gRPC service `transactions.v1`, which passes each request to the Kafka handlers.
 #[derive(Debug, Clone)]
 pub(crate) struct TransactionsService {
     kafka: kafka::Service,

@@ -20,7 +20,7 @@ use crate::partition::Opened;
 use crate::recovery::{read_restart_state, recover};
 use crate::restart_state::RestartState;
 
-pub(super) struct Opening {
+pub(super) struct OpenedStorage {
     pub(super) data: Arc<DataDir>,
     pub(super) registry: Registry,
     pub(super) recovered: BTreeMap<TopicPartition, Opened>,
@@ -30,7 +30,7 @@ pub(super) struct Opening {
     pub(super) history: History,
 }
 
-impl Opening {
+impl OpenedStorage {
     pub(super) fn open(config: &Config, storage: Arc<dyn Storage>) -> Result<Self, StartError> {
         let expected = Expected { cluster_id: None, node_id: config.node_id.0, role: Role::Broker };
         let reserve = Reserve::new(storage.clone(), config.data_dir.join("reserve"), DISK_RESERVE_BYTES);

@@ -12,8 +12,9 @@ use transport::socket::Socket;
 use super::StartError;
 use super::certificates::Certificates;
 use crate::config::Config;
+use crate::handles::Handles;
 use crate::kafka;
-use crate::logins::Entrance;
+use crate::logins::LoginPolicy;
 use crate::node::listener::RpcListener;
 use crate::node::peer_transactions::TransactionsService;
 use crate::requests::Listener;
@@ -26,22 +27,21 @@ use crate::rpc::recovery::RecoveryService;
 use crate::rpc::replication::ReplicationService;
 use crate::rpc::txn::TxnService;
 use crate::shard::{Shard, ShardParts};
-use crate::shared::Shared;
 
 /// What every shard listens on, given the sockets for applications, in the order of the configuration, and for nodes.
 pub(super) fn listeners<H: Health>(
     (config, certificates): (&Config, &Certificates),
     (clients, internal): (Vec<Socket>, Socket),
-    shared: &Shared,
+    handles: &Handles,
     data: DataService,
     recovery: RecoveryService,
     health: HealthServer<H>,
     kafka: &kafka::Service,
 ) -> Vec<RpcListener> {
-    let (guard, stop) = (certificates.guard(), shared.stop.clone());
-    let consumption = data.context.consumption.clone();
-    let admin = AdminForward::new(shared.controllers.clone(), shared.images.clone(), consumption, stop.clone());
-    let replication = ReplicationService::new(data.me, shared.images.clone(), shared.shards.clone(), guard);
+    let (guard, stop) = (certificates.guard(), handles.stop.clone());
+    let quota_usage = data.context.quota_usage.clone();
+    let admin = AdminForward::new(handles.controllers.clone(), handles.images.clone(), quota_usage, stop.clone());
+    let replication = ReplicationService::new(data.me, handles.images.clone(), handles.shards.clone(), guard);
     let groups = GroupsService { me: kafka.me, admin: kafka.admin.clone(), coordinators: kafka.groups.clone() };
     let txn = TxnService { groups: groups.clone(), transactions: kafka.transactions.clone() };
     let transactions = server::transactions(TransactionsService::new(kafka.clone()));
@@ -51,24 +51,24 @@ pub(super) fn listeners<H: Health>(
     let clients = configured.map(|(number, (listener, socket))| {
         let name = listener.name.as_deref();
         let authentication = Arc::new(listener.authentication.clone());
-        let entrance = Entrance { name: name.map(Into::into), authentication };
+        let policy = LoginPolicy { name: name.map(Into::into), authentication };
         // A label of metrics. The names are given once for each start.
         let label = name.map_or("client", |name| format!("client-{name}").leak());
         let limits = ConnectionLimits::new(label, CLIENT_CONNECTIONS_MAX);
         let gate = Gate {
             logins: kafka.logins.clone(),
-            entrance: entrance.clone(),
-            images: shared.images.clone(),
-            consumption: for_clients.data.context.consumption.clone(),
+            policy: policy.clone(),
+            images: handles.images.clone(),
+            quota_usage: for_clients.data.context.quota_usage.clone(),
         };
         let routes = client_routes(for_clients.clone(), &gate).add_service(server::other(health.clone()));
         RpcListener {
             socket: Arc::new(socket),
             options: ServerOptions::client(),
-            limits: limits.paced(move |from| gate.consumption.new_connection(&gate.images.load(), from)),
+            limits: limits.paced(move |from| gate.quota_usage.new_connection(&gate.images.load(), from)),
             acceptor: certificates.client(number),
             routes,
-            kafka: Some((kafka.clone(), entrance)),
+            kafka: Some((kafka.clone(), policy)),
             opens: config.opens_to_clients.clone(),
             stop: stop.clone(),
         }

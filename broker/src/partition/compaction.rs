@@ -154,7 +154,7 @@ impl Partition {
             return Ok(());
         }
         // What is stored still names these transactions, and may even take them for open.
-        self.note.outdate();
+        self.snapshot.outdate();
         aborted::forget(&mut self.log, self.at, self.replica.producers_mut().transactions_mut(), markers)
     }
 

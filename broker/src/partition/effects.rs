@@ -145,9 +145,9 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         out: &mut dyn PartitionIo,
     ) -> Result<Input, Fatal> {
-        let noted = self.begin_note(self.note.needs);
+        let ensured = self.ensure_snapshot(self.snapshot.needs);
         let result = match produced {
-            _ if noted.is_err() => noted,
+            _ if ensured.is_err() => ensured,
             true => self.append_produced(base, leader_epoch, out),
             false if !out.has_room(self.at, Need::of_pushed(&self.payload)) => {
                 return Ok(Input::AppendFailed { end: self.log.end_offset() });
@@ -228,7 +228,7 @@ impl Partition {
         self.pumps.forget_kept();
         let known = if is_tail { self.follow_cut() } else { self.forget_pages() };
         known.map_err(|e| self.failed("reading of a log that was cut", &e))?;
-        self.note.outdate();
+        self.snapshot.outdate();
         Ok(Input::Cut { start: self.log.start_offset(), end })
     }
 }

@@ -32,7 +32,7 @@ impl Partition {
             return false;
         }
         if !self.dead
-            && let Err(error) = self.renew_note(0)
+            && let Err(error) = self.renew_snapshot(0)
         {
             self.fail("save of producers", &error, out);
         }

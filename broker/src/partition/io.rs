@@ -104,7 +104,7 @@ pub struct Subscription {
     pub number: SubscriptionId,
 }
 
-/// See the module.
+/// Everything outside its own log that a partition acts on.
 pub trait PartitionIo {
     /// Answers a produce request.
     fn reply(&mut self, at: TopicPartition, id: RequestId, outcome: ProduceOutcome, state: WireState);

@@ -37,7 +37,7 @@ use compaction::CompactionState;
 use flush::FlushState;
 use idle::IdleState;
 use io::{PartitionInstance, PartitionIo, RegistryEntry};
-use producers::{Needs, NoteState};
+use producers::{Needs, SnapshotState};
 use pump::Pumps;
 use stalled::OpenTransaction;
 
@@ -82,7 +82,7 @@ pub struct Partition {
     log_append_time: bool,
     /// The time that the batch gets which is being produced; None if it keeps its own.
     append_time_ms: Option<i64>,
-    note: NoteState,
+    snapshot: SnapshotState,
     flush: FlushState,
     pumps: Pumps,
     /// The last stable offset that readers were told of.
@@ -120,7 +120,7 @@ impl Partition {
             stamped: None,
             log_append_time: false,
             append_time_ms: None,
-            note: NoteState::default(),
+            snapshot: SnapshotState::default(),
             flush: FlushState::default(),
             pumps: Pumps::default(),
             stable: 0,
@@ -161,7 +161,7 @@ impl Partition {
         if self.dead {
             return;
         }
-        self.note.step(&input, &payload);
+        self.snapshot.step(&input, &payload);
         self.payload = payload;
         let mut next = Some(input);
         while let Some(input) = next.take() {
@@ -187,7 +187,7 @@ impl Partition {
         if matches!(self.replica.role(), RoleName::Leader(_)) {
             let room = self.log.ensure_space(batch.len());
             let needs = Needs::of(request.sequence.is_some(), request.transaction.is_some());
-            match room.and_then(|()| self.begin_note(needs)) {
+            match room.and_then(|()| self.ensure_snapshot(needs)) {
                 Ok(()) => {}
                 Err(LogError::DiskFull { .. }) if self.replica.has_stored(&request, now) => {}
                 Err(LogError::DiskFull { .. }) => return self.refuse(&request, ErrorCode::DiskFull, now, out),
@@ -246,7 +246,7 @@ impl Partition {
         self.pump(now, out);
         // Last, since nobody waits for it.
         if !self.dead
-            && let Err(error) = self.renew_note(limits::PRODUCERS_SAVED_EVERY_BYTES)
+            && let Err(error) = self.renew_snapshot(limits::PRODUCERS_SAVED_EVERY_BYTES)
         {
             self.fail("save of producers", &error, out);
         }
@@ -292,7 +292,7 @@ impl Partition {
     /// Syncs and closes the log, and marks it as closed cleanly. After an error the broker must stop without a
     /// clean-shutdown marker.
     pub fn close(mut self) -> Result<(), LogError> {
-        self.renew_note(0)?;
+        self.renew_snapshot(0)?;
         self.log.close_clean()
     }
 

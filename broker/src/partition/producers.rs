@@ -1,10 +1,11 @@
-//! Idempotent producers and transactions across restarts. The log has a note with what the replica knew of them, and a
-//! start reads the headers of the batches behind it.
+//! Keeps idempotent producers and transactions across restarts. A log has a producer snapshot (in the file `note`) with
+//! what the replica knew of them. A start loads it and reads the headers of the batches that were appended since.
 //!
-//! Invariant: a log with batches of such producers has a note. If that is torn, or from another history of the log, the
-//! headers of the last batches have to do for the sequence numbers: a producer that they do not name may begin with
-//! any. For transactions everything counts, however old it is. So a log that may have some has older copies of the note,
-//! too. They are stored in turn, a minute apart, and no power cut tears two. Without any, the whole log is read.
+//! Invariant: a log with batches of such producers has a snapshot. If the snapshot is torn, or belongs to another history
+//! of the log, sequence numbers are taken from the headers of the last batches, and a producer that does not appear there
+//! may begin with any number. That is not enough for transactions, which matter however old they are. So a log that may
+//! have transactions also keeps older copies of the snapshot. They are written in turn, a minute apart, so that no power
+//! cut tears two of them. If no copy can be used, the whole log is read.
 
 use log::{Log, LogError};
 use protocol::batch::Parts;
@@ -18,7 +19,7 @@ use crate::replica::input::Input;
 use crate::replica::producers::{Producers, Sequence, StoredBatch};
 use crate::replica::transactions::Transactions;
 
-/// Version of the note. A start ignores later ones.
+/// Version of the snapshot. A start ignores later ones.
 const VERSION: u32 = 2;
 
 /// The version that says nothing about transactions, because there were none.
@@ -39,12 +40,11 @@ fn copy_place(stored: usize) -> usize {
     if number % 2 == 1 { 0 } else { (1 + (number / 2).trailing_zeros() as usize / 2).min(COPIES - 1) }
 }
 
-/// A [`StoredBatch`] in the note.
+/// A [`StoredBatch`] in the snapshot.
 type Row = (i64, i16, i32, i32, i64, bool, u64, u64);
 
-/// What a note says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Saved {
+struct ProducerSnapshot {
     /// Where the log ended.
     end: u64,
     /// Epoch of the record before that. If a log has it, everything below is the same, too (KIP-101).
@@ -56,7 +56,7 @@ fn epoch_before(log: &Log, offset: u64) -> Option<u32> {
     offset.checked_sub(1).and_then(|last| log.epochs().epoch_at(last))
 }
 
-/// Covers the partition, too, so that a note in a wrong place is detected.
+/// Covers the partition, too, so that a snapshot in a wrong place is detected.
 fn checksum(at: TopicPartition, body: &[u8]) -> u32 {
     let topic = crc32c::crc32c(at.topic.0.as_bytes());
     crc32c::crc32c_append(crc32c::crc32c_append(topic, &at.partition.to_be_bytes()), body)
@@ -74,7 +74,7 @@ pub(super) fn unsealed(at: TopicPartition, stored: &[u8]) -> Option<&[u8]> {
     (u32::from_be_bytes(*expected) == checksum(at, body)).then_some(body)
 }
 
-/// The note of a log that ends at `end`, behind a record of `epoch`.
+/// The snapshot of a log that ends at `end`, behind a record of `epoch`.
 fn encode(at: TopicPartition, end: u64, epoch: Option<u32>, producers: &Producers) -> Vec<u8> {
     let row = |batch: &StoredBatch| -> Row {
         let StoredBatch { sequence: s, base, end } = *batch;
@@ -88,10 +88,10 @@ fn encode(at: TopicPartition, end: u64, epoch: Option<u32>, producers: &Producer
     sealed(at, &(VERSION, end, epoch, rows, transactions))
 }
 
-impl Saved {
+impl ProducerSnapshot {
     /// None: it is damaged, or of a later version.
-    fn decode(at: TopicPartition, note: &[u8]) -> Option<Self> {
-        let (version, body) = postcard::take_from_bytes::<u32>(unsealed(at, note)?).ok()?;
+    fn decode(at: TopicPartition, snapshot: &[u8]) -> Option<Self> {
+        let (version, body) = postcard::take_from_bytes::<u32>(unsealed(at, snapshot)?).ok()?;
         let (end, epoch, rows, transactions) = match version {
             VERSION => postcard::from_bytes::<(u64, Option<u32>, Vec<Row>, Transactions)>(body).ok()?,
             VERSION_WITHOUT_TRANSACTIONS => {
@@ -118,23 +118,23 @@ impl Saved {
     }
 }
 
-fn note_of(log: &Log, at: TopicPartition, producers: &Producers) -> Vec<u8> {
+fn snapshot_of(log: &Log, at: TopicPartition, producers: &Producers) -> Vec<u8> {
     let end = log.end_offset();
     encode(at, end, epoch_before(log, end), producers)
 }
 
-/// Replaces the note of a log. What is too much for it goes into pages first.
+/// Replaces the snapshot of a log. What is too much for it goes into pages first.
 fn store(log: &mut Log, at: TopicPartition, producers: &mut Producers) -> Result<(), LogError> {
     aborted::store_pages(log, at, producers.transactions_mut())?;
-    let note = note_of(log, at, producers);
-    log.store_producer_snapshot(&note)
+    let snapshot = snapshot_of(log, at, producers);
+    log.store_producer_snapshot(&snapshot)
 }
 
 /// The idempotent producers and the transactions of a log that is being opened, or that was cut. Errors: damage, if the
 /// log may have transactions, and those of the disk.
 pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, LogError> {
-    let Some(note) = log.load_producer_snapshot()? else { return Ok(Producers::default()) };
-    let saved = Saved::decode(at, &note).filter(|saved| saved.is_of(log));
+    let Some(snapshot) = log.load_producer_snapshot()? else { return Ok(Producers::default()) };
+    let saved = ProducerSnapshot::decode(at, &snapshot).filter(|saved| saved.is_of(log));
     let found = match read(log, at, saved.as_ref()) {
         // One failed read is not damage.
         Err(LogError::Damaged(_)) => read(log, at, saved.as_ref()),
@@ -148,7 +148,7 @@ pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, Lo
             Ok(Producers::default())
         }
         Ok(producers) if saved.as_ref().is_some_and(|saved| saved.end == log.end_offset()) => Ok(producers),
-        // After several crashes in a row the note would be too far behind.
+        // After several crashes in a row the snapshot would be too far behind.
         Ok(mut producers) => match store(log, at, &mut producers) {
             Ok(()) | Err(LogError::DiskFull { .. }) => Ok(producers),
             Err(error) => Err(error),
@@ -157,7 +157,7 @@ pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, Lo
     }
 }
 
-fn may_have_transactions(log: &Log, saved: Option<&Saved>) -> Result<bool, LogError> {
+fn may_have_transactions(log: &Log, saved: Option<&ProducerSnapshot>) -> Result<bool, LogError> {
     let is_known = saved.is_some_and(|saved| *saved.producers.transactions() != Transactions::default());
     Ok(is_known || !load_copies(log)?.is_empty())
 }
@@ -167,8 +167,8 @@ fn load_copies(log: &Log) -> Result<Vec<Vec<u8>>, LogError> {
     (0..COPIES).filter_map(|place| log.load_snapshot_page(&copy_name(place)).transpose()).collect()
 }
 
-/// Adds to what the note says what the batches behind it say.
-fn read(log: &mut Log, at: TopicPartition, saved: Option<&Saved>) -> Result<Producers, LogError> {
+/// Adds to what the snapshot says what the batches behind it say.
+fn read(log: &mut Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) -> Result<Producers, LogError> {
     let producers = match saved.filter(|saved| saved.end == log.end_offset()) {
         Some(saved) => saved.producers.clone(),
         None => read_behind(log, at, saved)?,
@@ -186,7 +186,7 @@ fn read(log: &mut Log, at: TopicPartition, saved: Option<&Saved>) -> Result<Prod
     Ok(producers)
 }
 
-fn read_behind(log: &Log, at: TopicPartition, saved: Option<&Saved>) -> Result<Producers, LogError> {
+fn read_behind(log: &Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) -> Result<Producers, LogError> {
     let earliest = log.offset_before_end(limits::PRODUCERS_READ_BYTES)?;
     let (mut producers, from) = match saved.filter(|saved| saved.end >= earliest) {
         Some(saved) => (saved.producers.clone(), saved.end),
@@ -207,11 +207,11 @@ fn read_behind(log: &Log, at: TopicPartition, saved: Option<&Saved>) -> Result<P
     Ok(producers)
 }
 
-/// Up to where the log need not be read, and what is known there, if the note is missing or far behind.
+/// Up to where the log need not be read, and what is known there, if the snapshot is missing or far behind.
 fn known_before(
     log: &Log,
     at: TopicPartition,
-    saved: Option<&Saved>,
+    saved: Option<&ProducerSnapshot>,
     earliest: u64,
 ) -> Result<(Producers, u64), LogError> {
     let copies = load_copies(log)?;
@@ -219,7 +219,7 @@ fn known_before(
         // There was no transaction, and retries do not come so late.
         return Ok((Producers::default(), earliest));
     }
-    let copies = copies.iter().filter_map(|copy| Saved::decode(at, copy)).filter(|copy| copy.is_of(log));
+    let copies = copies.iter().filter_map(|copy| ProducerSnapshot::decode(at, copy)).filter(|copy| copy.is_of(log));
     let newest = saved.cloned().into_iter().chain(copies).max_by_key(|saved| saved.end);
     if newest.is_none() {
         tracing::warn!(partition = %at, "the whole log is read to find its transactions");
@@ -232,8 +232,8 @@ fn known_before(
 pub(super) enum Needs {
     #[default]
     Nothing,
-    /// A note, for idempotent producers.
-    Note,
+    /// A snapshot, for idempotent producers.
+    Snapshot,
     /// A copy of it, too, for transactions.
     Copy,
 }
@@ -242,15 +242,15 @@ impl Needs {
     pub(super) fn of(has_sequence: bool, has_transaction: bool) -> Self {
         match (has_sequence, has_transaction) {
             (_, true) => Self::Copy,
-            (true, false) => Self::Note,
+            (true, false) => Self::Snapshot,
             (false, false) => Self::Nothing,
         }
     }
 }
 
-/// What a partition knows of its log's note.
+/// What a partition knows of its log's snapshot.
 #[derive(Debug, Default)]
-pub(super) struct NoteState {
+pub(super) struct SnapshotState {
     /// What the batches need that are being stepped.
     pub(super) needs: Needs,
     /// Bytes that have come since it was stored.
@@ -261,7 +261,7 @@ pub(super) struct NoteState {
     copies: usize,
 }
 
-impl NoteState {
+impl SnapshotState {
     pub(super) fn step(&mut self, input: &Input, payload: &VecDeque<Parts>) {
         self.needs = match input {
             Input::Produce(request) => Needs::of(request.sequence.is_some(), request.transaction.is_some()),
@@ -276,63 +276,63 @@ impl NoteState {
         self.copy_behind = self.copy_behind.saturating_add(bytes);
     }
 
-    /// The log has changed below where the note ends: it was cut, or compacted. A start could not use the note.
+    /// The log has changed below where the snapshot ends: it was cut, or compacted. A start could not use the snapshot.
     pub(super) fn outdate(&mut self) {
         (self.behind, self.copy_behind) = (u64::MAX, u64::MAX);
     }
 }
 
 impl Partition {
-    /// Stores the first note and the first copy, if batches are about to be appended that need them. Errors:
+    /// Stores the first snapshot and the first copy, if batches are about to be appended that need them. Errors:
     /// `DiskFull`, after which they must not be, since a start takes a log without these for one that has no such
     /// batches; and those of the disk.
-    pub(super) fn begin_note(&mut self, needs: Needs) -> Result<(), LogError> {
+    pub(super) fn ensure_snapshot(&mut self, needs: Needs) -> Result<(), LogError> {
         if needs > Needs::Nothing && !self.log.has_producer_snapshot() {
-            self.store_note()?;
+            self.store_snapshot()?;
         }
-        if needs == Needs::Copy && self.note.copies == 0 {
-            self.copy_note()?;
+        if needs == Needs::Copy && self.snapshot.copies == 0 {
+            self.copy_snapshot()?;
         }
         Ok(())
     }
 
-    /// Replaces the note if more than so many bytes are behind it. Without room the former one stays.
-    pub(super) fn renew_note(&mut self, most: u64) -> Result<(), LogError> {
-        if self.note.behind <= most || !self.log.has_producer_snapshot() {
+    /// Replaces the snapshot if more than so many bytes are behind it. Without room the former one stays.
+    pub(super) fn renew_snapshot(&mut self, most: u64) -> Result<(), LogError> {
+        if self.snapshot.behind <= most || !self.log.has_producer_snapshot() {
             return Ok(());
         }
-        match self.store_note() {
+        match self.store_snapshot() {
             Err(LogError::DiskFull { .. }) => {
                 tracing::debug!(partition = %self.at, "no room to save the idempotent producers");
                 // It is tried again once the log is idle, or has grown as much again.
-                self.note.behind = 1;
+                self.snapshot.behind = 1;
                 Ok(())
             }
             other => other,
         }
     }
 
-    fn store_note(&mut self) -> Result<(), LogError> {
-        self.note.behind = 0;
+    fn store_snapshot(&mut self) -> Result<(), LogError> {
+        self.snapshot.behind = 0;
         store(&mut self.log, self.at, self.replica.producers_mut())
     }
 
     /// Replaces an older copy, if there are any and the log has grown. To be called about once a minute.
     pub(super) fn renew_copy(&mut self) -> Result<(), LogError> {
-        if self.note.copies == 0 || self.note.copy_behind == 0 {
+        if self.snapshot.copies == 0 || self.snapshot.copy_behind == 0 {
             return Ok(());
         }
-        match self.copy_note() {
+        match self.copy_snapshot() {
             Err(LogError::DiskFull { .. }) => Ok(()),
             other => other,
         }
     }
 
-    fn copy_note(&mut self) -> Result<(), LogError> {
-        let note = note_of(&self.log, self.at, self.replica.producers());
-        self.log.store_snapshot_page(&copy_name(copy_place(self.note.copies)), &note)?;
-        self.note.copies += 1;
-        self.note.copy_behind = 0;
+    fn copy_snapshot(&mut self) -> Result<(), LogError> {
+        let snapshot = snapshot_of(&self.log, self.at, self.replica.producers());
+        self.log.store_snapshot_page(&copy_name(copy_place(self.snapshot.copies)), &snapshot)?;
+        self.snapshot.copies += 1;
+        self.snapshot.copy_behind = 0;
         Ok(())
     }
 
@@ -346,7 +346,7 @@ impl Partition {
 
     /// The log begins anew.
     pub(super) fn forget_pages(&mut self) -> Result<(), LogError> {
-        self.note.copies = 0;
+        self.snapshot.copies = 0;
         (0..COPIES).try_for_each(|place| self.log.remove_snapshot_page(&copy_name(place)))?;
         aborted::remove_pages(&self.log, self.replica.producers().transactions())
     }
@@ -371,7 +371,7 @@ mod tests {
     }
 
     /// An aborted transaction and an open one.
-    fn saved() -> Saved {
+    fn saved() -> ProducerSnapshot {
         let mut producers = Producers::default();
         producers.found(row());
         let marker = Marker { producer: 7 << 32, epoch: 3, coordinator_epoch: 1, commit: false };
@@ -379,40 +379,43 @@ mod tests {
         for (step, base) in [(records, 5), (TransactionStep::End(marker), 8), (records, 9)] {
             producers.transactions_mut().appended(step, base, base + 1);
         }
-        Saved { end: 1 << 40, epoch: Some(9), producers }
+        ProducerSnapshot { end: 1 << 40, epoch: Some(9), producers }
     }
 
     #[test]
-    fn a_note_with_transactions_has_the_golden_format() {
-        let Saved { end, epoch, producers } = saved();
+    fn a_snapshot_with_transactions_has_the_golden_format() {
+        let ProducerSnapshot { end, epoch, producers } = saved();
         let hex: String = encode(at(0), end, epoch, &producers)[4..].iter().map(|b| format!("{b:02x}")).collect();
         let golden = include_str!("tests/golden/note-2.hex");
         assert_eq!(hex, golden.replace('\n', ""), "the format changed: that is a new version");
     }
 
     #[test]
-    fn a_note_is_believed_only_whole_and_in_its_place() {
+    fn a_snapshot_is_believed_only_whole_and_in_its_place() {
         let saved = saved();
-        let note = encode(at(0), saved.end, saved.epoch, &saved.producers);
-        assert_eq!(Saved::decode(at(0), &note), Some(saved));
-        assert_eq!(Saved::decode(at(1), &note), None, "of another partition");
-        for cut in 0..note.len() {
-            assert_eq!(Saved::decode(at(0), &note[..cut]), None, "cut after {cut} bytes");
-            let mut flipped = note.clone();
+        let snapshot = encode(at(0), saved.end, saved.epoch, &saved.producers);
+        assert_eq!(ProducerSnapshot::decode(at(0), &snapshot), Some(saved));
+        assert_eq!(ProducerSnapshot::decode(at(1), &snapshot), None, "of another partition");
+        for cut in 0..snapshot.len() {
+            assert_eq!(ProducerSnapshot::decode(at(0), &snapshot[..cut]), None, "cut after {cut} bytes");
+            let mut flipped = snapshot.clone();
             flipped[cut] ^= 4;
-            assert_eq!(Saved::decode(at(0), &flipped), None, "byte {cut}");
+            assert_eq!(ProducerSnapshot::decode(at(0), &flipped), None, "byte {cut}");
         }
     }
 
     #[test]
-    fn programs_that_know_no_transactions_can_read_a_note_without_any_and_write_such() {
+    fn programs_that_know_no_transactions_can_read_a_snapshot_without_any_and_write_such() {
         let rows: Vec<Row> = vec![(7 << 32, 3, i32::MAX, 1, -1, true, 5, 8)];
-        let note = sealed(at(0), &(1_u32, 8_u64, Some(9_u32), rows));
+        let snapshot = sealed(at(0), &(1_u32, 8_u64, Some(9_u32), rows));
         let mut producers = Producers::default();
         producers.found(row());
-        assert_eq!(encode(at(0), 8, Some(9), &producers), note);
-        assert_eq!(Saved::decode(at(0), &note), Some(Saved { end: 8, epoch: Some(9), producers }));
-        assert_eq!(Saved::decode(at(0), &sealed(at(0), &(VERSION + 1, 8_u64))), None, "of a later program");
+        assert_eq!(encode(at(0), 8, Some(9), &producers), snapshot);
+        assert_eq!(
+            ProducerSnapshot::decode(at(0), &snapshot),
+            Some(ProducerSnapshot { end: 8, epoch: Some(9), producers })
+        );
+        assert_eq!(ProducerSnapshot::decode(at(0), &sealed(at(0), &(VERSION + 1, 8_u64))), None, "of a later program");
     }
 
     /// Appends batches of producer 7, in a transaction or not.
@@ -430,7 +433,7 @@ mod tests {
         }
     }
 
-    /// A log with a torn note and three of these batches.
+    /// A log with a torn snapshot and three of these batches.
     fn torn(is_transactional: bool) -> Log {
         let disk = Arc::new(MemStorage::new());
         let (mut log, _) = Log::open(disk, Path::new("/log"), LogConfig::default()).expect("an empty disk");
@@ -443,13 +446,16 @@ mod tests {
     fn a_start_saves_what_it_had_to_read() {
         let mut log = torn(false);
         let producers = recover(&mut log, at(0)).expect("a sound disk");
-        let note = log.load_producer_snapshot().expect("a sound disk").expect("there is one");
+        let snapshot = log.load_producer_snapshot().expect("a sound disk").expect("there is one");
         assert_eq!(producers.batches().len(), 3);
-        assert_eq!(Saved::decode(at(0), &note), Some(Saved { end: 3, epoch: Some(1), producers }));
+        assert_eq!(
+            ProducerSnapshot::decode(at(0), &snapshot),
+            Some(ProducerSnapshot { end: 3, epoch: Some(1), producers })
+        );
     }
 
     #[test]
-    fn without_a_note_a_start_goes_on_from_the_newest_copy_that_is_whole() {
+    fn without_a_snapshot_a_start_goes_on_from_the_newest_copy_that_is_whole() {
         let mut log = torn(true);
         let known = recover(&mut log, at(0)).expect("a sound disk");
         let from = |log: &Log| known_before(log, at(0), None, 2).expect("a sound disk").1;

@@ -8,7 +8,7 @@ use protocol::metadata::record::ConfigResource;
 use protocol::rpc::commands::AdminCommand;
 use transport::clock;
 
-use super::{Consumption, exceeded, quota_of};
+use super::{QuotaUsage, exceeded, quota_of};
 use crate::requests::Caller;
 
 /// How many partitions a command would create or delete.
@@ -33,7 +33,7 @@ fn mutations(image: &MetadataImage, command: &AdminCommand) -> usize {
 #[derive(Debug)]
 pub(crate) struct Mutations(Option<(Quota, f64)>);
 
-impl Consumption {
+impl QuotaUsage {
     /// Charges for the partitions that a command creates or deletes. As in Kafka, a command of any size passes while the quota is not used
     /// up. After that it is refused, if its client `understands` such a refusal.
     pub(crate) fn begin_mutations(

@@ -17,10 +17,10 @@ use transport::commands::Calls;
 
 use super::{Caller, commands};
 use crate::disk_room::DiskRoom;
+use crate::handles::Handles;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX};
 use crate::link::{CallOptions, Controllers, Repeat};
 use crate::metadata::images::Images;
-use crate::shared::Shared;
 
 /// What administration needs. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -104,12 +104,12 @@ pub(crate) async fn needed<T>(creation: impl Future<Output = Result<T, ApiError>
 }
 
 impl Admin {
-    pub(crate) fn new(shared: &Shared) -> Self {
+    pub(crate) fn new(handles: &Handles) -> Self {
         Self {
-            controllers: shared.controllers.clone(),
-            images: shared.images.clone(),
-            disk: shared.disk.clone(),
-            data_dir: shared.data_dir.clone(),
+            controllers: handles.controllers.clone(),
+            images: handles.images.clone(),
+            disk: handles.disk.clone(),
+            data_dir: handles.data_dir.clone(),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::peers::Peers;
 use crate::requests::admin::Admin;
 use crate::requests::{Caller, Context, audit};
 
-/// See the module.
+/// Writes to the local partition of the topic, or through the broker that leads it.
 #[derive(Debug)]
 pub(crate) struct Topic {
     pub(crate) me: BrokerId,

@@ -18,7 +18,7 @@ use super::producer_ids::ProducerIds;
 use crate::lease_cell::LeaseCell;
 use crate::limits;
 use crate::metadata::images::Images;
-use crate::quotas::Consumption;
+use crate::quotas::QuotaUsage;
 use crate::shard::queues::Shards;
 use crate::wall_clock::WallClock;
 
@@ -41,7 +41,7 @@ pub(crate) struct Context {
     pub(crate) fetch_budget: Budget,
     pub(crate) producer_ids: ProducerIds,
     /// What clients have used of their quotas.
-    pub(crate) consumption: Consumption,
+    pub(crate) quota_usage: QuotaUsage,
 }
 
 /// Reads the parts of a request that names several partitions. A part that makes no sense is refused in its place of
@@ -178,7 +178,7 @@ mod tests {
             unconfirmed: Arc::new(Semaphore::new(1)),
             fetch_budget: fetch::budget(),
             producer_ids: ProducerIds::new(watch::Sender::new(None).subscribe()),
-            consumption: Consumption::default(),
+            quota_usage: QuotaUsage::default(),
         }
     }
 

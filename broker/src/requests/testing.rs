@@ -16,7 +16,7 @@ use transport::clock;
 
 use super::transactions::TransactionCoordinators;
 use crate::lease_cell::LeaseCell;
-use crate::quotas::Consumption;
+use crate::quotas::QuotaUsage;
 use crate::replica::lease::Lease;
 use crate::replica::transactions::Marker;
 use crate::requests::producer_ids::ProducerIds;
@@ -52,7 +52,7 @@ pub(crate) fn context() -> (Context, ShardQueues) {
         unconfirmed: Arc::new(Semaphore::new(1)),
         fetch_budget: fetch::budget(),
         producer_ids: ProducerIds::new(watch::Sender::new(None).subscribe()),
-        consumption: Consumption::default(),
+        quota_usage: QuotaUsage::default(),
     };
     context.images.publish(Arc::new(image()));
     let until = clock::now() + LONG_MS;
@@ -62,20 +62,20 @@ pub(crate) fn context() -> (Context, ShardQueues) {
 
 /// Coordinators that have the same to say about every partition.
 #[derive(Debug)]
-pub(crate) struct Coordinating {
+pub(crate) struct FixedCoordinators {
     answer: KafkaError,
     pub(crate) asked: Mutex<Vec<AddPartitionsToTxnTransaction>>,
     /// Offsets that have become visible.
     pub(crate) ended: Mutex<Vec<(TopicPartition, Marker)>>,
 }
 
-impl Coordinating {
+impl FixedCoordinators {
     pub(crate) fn with(answer: KafkaError) -> Self {
         Self { answer, asked: Mutex::default(), ended: Mutex::default() }
     }
 }
 
-impl TransactionCoordinators for Coordinating {
+impl TransactionCoordinators for FixedCoordinators {
     async fn add_partitions(
         &self,
         request: AddPartitionsToTxnTransaction,

@@ -19,7 +19,7 @@ use super::group_access::{check_group, denied_as};
 use super::groups::client;
 use super::transactions::{TransactionCoordinators, expect_transactions};
 use super::{Caller, has_metadata};
-use crate::coordinator::{Coordinators, passes};
+use crate::coordinator::{Coordinators, is_retriable};
 use crate::limits::{CONFIRMATION_MS, RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN, TRANSACTIONS_LISTED_BYTES_MAX};
 use crate::peers::Peers;
 use crate::replica::transactions::Marker;
@@ -27,7 +27,7 @@ use crate::replica::transactions::Marker;
 /// The version in which brokers ask. It has all error codes.
 const VERSION: i16 = 5;
 
-/// See the module. Cheap to clone.
+/// Reaches the coordinator of any transactional id. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Transactions {
     pub(crate) me: BrokerId,
@@ -213,7 +213,7 @@ impl Transactions {
         // Whatever keeps it from answering, it says about every partition.
         let first = result.topic_results.first().and_then(|topic| topic.results_by_partition.first());
         let first = first.and_then(|partition| KafkaError::from_code(partition.partition_error_code));
-        first.filter(|error| passes(*error)).map_or(Ok(result), Err)
+        first.filter(|error| is_retriable(*error)).map_or(Ok(result), Err)
     }
 }
 
@@ -226,7 +226,7 @@ impl TransactionCoordinators for Transactions {
         let mut pause_ms = RETRY_PAUSE_MS_MIN;
         loop {
             match self.ask(request.clone()).await {
-                Err(error) if passes(error) => sleep(Duration::from_millis(pause_ms)).await,
+                Err(error) if is_retriable(error) => sleep(Duration::from_millis(pause_ms)).await,
                 answer => return answer,
             }
             pause_ms = (pause_ms * 2).min(RETRY_PAUSE_MS_MAX);

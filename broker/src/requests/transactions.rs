@@ -296,7 +296,7 @@ pub(crate) async fn write_marker(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::testing::{Coordinating, batch_in_transaction, context};
+    use crate::requests::testing::{FixedCoordinators, batch_in_transaction, context};
     use crate::shard::message::{Append, Produced};
     use crate::shard::queues::ShardQueues;
     use crate::testing::{at, image, led_by};
@@ -336,7 +336,7 @@ mod tests {
     /// Sends a batch for partition 0, where the transaction is open, and one for partition 2. Returns the partitions to
     /// whose logs they are appended, whether with a confirmation, and the errors.
     async fn sent(
-        coordinators: &Coordinating,
+        coordinators: &FixedCoordinators,
         transaction: Transaction,
         metadata_version: u16,
     ) -> (Vec<(u32, bool)>, Vec<ErrorCode>) {
@@ -367,7 +367,7 @@ mod tests {
     #[tokio::test]
     async fn the_coordinator_is_asked_where_a_transaction_is_not_open_yet_and_may_refuse_it() {
         for epoch_rises in [false, true] {
-            let agrees = Coordinating::with(KafkaError::None);
+            let agrees = FixedCoordinators::with(KafkaError::None);
             let appended = vec![(0, false), (2, true)];
             assert_eq!(sent(&agrees, transaction(epoch_rises), TRANSACTIONS_SINCE).await, (appended, vec![]));
             let topics = vec![AddPartitionsToTxnTopic { name: "t10".to_owned(), partitions: vec![2] }];
@@ -386,7 +386,7 @@ mod tests {
             (KafkaError::InvalidProducerIdMapping, ErrorCode::UnassignedProducer),
             (KafkaError::ConcurrentTransactions, ErrorCode::UnconfirmedTransaction),
         ] {
-            let refuses = Coordinating::with(answer);
+            let refuses = FixedCoordinators::with(answer);
             let refused = (vec![(0, false)], vec![expected]);
             assert_eq!(sent(&refuses, transaction(true), TRANSACTIONS_SINCE).await, refused);
         }
@@ -407,7 +407,7 @@ mod tests {
 
     #[tokio::test]
     async fn no_transaction_begins_while_a_broker_may_not_know_it() {
-        let coordinators = Coordinating::with(KafkaError::None);
+        let coordinators = FixedCoordinators::with(KafkaError::None);
         let refused = (vec![], vec![ErrorCode::UnconfirmedTransaction; 2]);
         assert_eq!(sent(&coordinators, transaction(true), TRANSACTIONS_SINCE - 1).await, refused);
         assert!(coordinators.asked.lock().is_empty());
@@ -432,7 +432,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_marker_for_committed_offsets_goes_to_the_coordinator_of_their_group() {
-        let ((context, _queues), coordinators) = (context(), Coordinating::with(KafkaError::None));
+        let ((context, _queues), coordinators) = (context(), FixedCoordinators::with(KafkaError::None));
         let image = led_by(BrokerId(1), 1);
         let topic = image.topics.by_name(OFFSETS_TOPIC).expect("it was created").id;
         context.images.publish(Arc::new(image));
@@ -443,7 +443,7 @@ mod tests {
 
     #[tokio::test]
     async fn no_marker_is_written_among_the_records_of_coordinators() {
-        let ((context, mut queues), coordinators) = (context(), Coordinating::with(KafkaError::None));
+        let ((context, mut queues), coordinators) = (context(), FixedCoordinators::with(KafkaError::None));
         let (mut image, topic) = (image(), TopicId(Uuid::from_u128(51)));
         let name = TRANSACTIONS_TOPIC.to_owned();
         image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 2, created_ms: 0 }));

@@ -17,7 +17,7 @@ use transport::commands::{Answers, Calls, CommandRunner, Executor};
 use crate::link::Controllers;
 use crate::logins::login_ends;
 use crate::metadata::images::Images;
-use crate::quotas::Consumption;
+use crate::quotas::QuotaUsage;
 use crate::requests::admin::{change, execute, lookup, question};
 use crate::requests::caller::Method;
 use crate::requests::commands::config_resource;
@@ -28,7 +28,7 @@ use crate::rpc::gate::caller;
 pub(crate) struct AdminForward {
     controllers: Controllers,
     images: Arc<Images>,
-    consumption: Consumption,
+    quota_usage: QuotaUsage,
     performing: CommandRunner,
     stop: CancellationToken,
 }
@@ -45,10 +45,10 @@ impl AdminForward {
     pub(crate) fn new(
         controllers: Controllers,
         images: Arc<Images>,
-        consumption: Consumption,
+        quota_usage: QuotaUsage,
         stop: CancellationToken,
     ) -> Self {
-        Self { controllers, images, consumption, performing: CommandRunner::default(), stop }
+        Self { controllers, images, quota_usage, performing: CommandRunner::default(), stop }
     }
 
     fn for_client<T>(&self, request: &Request<T>) -> ForClient {
@@ -58,12 +58,12 @@ impl AdminForward {
 
 impl Executor for ForClient {
     async fn execute(&self, command: AdminCommand) -> Result<AdminOutcome, Status> {
-        let AdminForward { controllers, images, consumption, .. } = &self.forward;
-        let charged = consumption.begin_mutations(&images.load(), &self.caller, &command, true).map_err(status)?;
+        let AdminForward { controllers, images, quota_usage, .. } = &self.forward;
+        let charged = quota_usage.begin_mutations(&images.load(), &self.caller, &command, true).map_err(status)?;
         let outcome = execute(controllers, images, &self.caller, command).await;
         match &outcome {
-            Ok(AdminOutcome::Refused(error)) => consumption.mutations_failed(charged, &error.clone().into()),
-            Err(error) => consumption.mutations_failed(charged, error),
+            Ok(AdminOutcome::Refused(error)) => quota_usage.mutations_failed(charged, &error.clone().into()),
+            Err(error) => quota_usage.mutations_failed(charged, error),
             Ok(_) => {}
         }
         outcome.map_err(status)

@@ -7,7 +7,6 @@ use tonic::{Request, Response, Status};
 
 use crate::requests::{Context, audit};
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct AuditService(pub(super) Context);
 

@@ -55,14 +55,14 @@ pub(crate) struct ProduceMethod {
 
 /// Batches of one transaction that have come together. Its coordinator is asked once for all their partitions.
 #[derive(Debug, Default)]
-struct Together {
+struct TransactionBatches {
     /// Of their producer.
     transactional_id: String,
     batches: Vec<(Produce, ProduceReply)>,
     bytes: usize,
 }
 
-impl Together {
+impl TransactionBatches {
     /// Whether a batch of this transaction, or of none, has to wait for these.
     fn is_before(&self, transactional_id: &str) -> bool {
         !self.batches.is_empty() && self.transactional_id != transactional_id
@@ -87,7 +87,7 @@ impl ProduceMethod {
         tokio::spawn(async move {
             let replies: Arc<dyn ProduceReplies> = Arc::new(Replies(answers));
             let slots = Arc::new(Semaphore::new(limits::PRODUCE_IN_FLIGHT_PER_STREAM));
-            let mut together = Together::default();
+            let mut together = TransactionBatches::default();
             loop {
                 // Before the stream is read again: that gives back what its last message holds of the budget.
                 if together.is_full() {
@@ -146,8 +146,8 @@ impl ProduceMethod {
 
     /// Reads a request, unless its client is far beyond its quota.
     async fn admit(&self, caller: &Caller, message: ProduceRequest) -> Result<Produce, ApiError> {
-        let Context { consumption, images, .. } = &self.data.context;
-        if let Err(exceeded) = consumption.admit_records(&images.load(), caller) {
+        let Context { quota_usage, images, .. } = &self.data.context;
+        if let Err(exceeded) = quota_usage.admit_records(&images.load(), caller) {
             // The client sends the records again as soon as it hears of this.
             hold(limits::PRODUCE_HOLD_MS_MAX).await;
             return Err(exceeded);
@@ -155,8 +155,8 @@ impl ProduceMethod {
         translate::produce(message, self.data.cluster_id)
     }
 
-    async fn produce_together(&self, caller: &Caller, together: Together) {
-        let Together { transactional_id: id, batches, bytes } = together;
+    async fn produce_together(&self, caller: &Caller, together: TransactionBatches) {
+        let TransactionBatches { transactional_id: id, batches, bytes } = together;
         if batches.is_empty() {
             return;
         }
@@ -169,7 +169,7 @@ impl ProduceMethod {
 
     /// Stores batches, and waits if their client has used more than its quota: the next ones stay unread for that long.
     async fn within_quota(&self, caller: &Caller, bytes: usize, producing: impl Future<Output = ()>) {
-        let (image, quotas) = (self.data.context.images.load(), &self.data.context.consumption);
+        let (image, quotas) = (self.data.context.images.load(), &self.data.context.quota_usage);
         let ((), delay_ms) = quotas.timed(&image, caller, producing).await;
         hold(delay_ms.max(quotas.charge(&image, caller, QuotaKind::BytesIn, bytes as f64))).await;
     }
@@ -236,7 +236,7 @@ impl Method for FetchMethod {
         // Read to the end: a caller that is answered before it has ended may take that for a reset.
         while messages.message().await?.is_some() {}
         let mut request = translate::fetch(&asked, self.0.cluster_id).map_err(status)?;
-        let quotas = &self.0.context.consumption;
+        let quotas = &self.0.context.quota_usage;
         let debt_ms = || quotas.debt(&self.0.context.images.load(), &caller, QuotaKind::BytesOut);
         hold(debt_ms()).await;
         if debt_ms() > 0 {

@@ -23,15 +23,15 @@ use tonic::server::NamedService;
 use transport::peer::Peer;
 
 use crate::audit::Audit;
-use crate::logins::{Entrance, Logins, REFUSAL};
+use crate::logins::{LoginPolicy, Logins, REFUSAL};
 use crate::metadata::images::Images;
-use crate::quotas::{Consumption, hold};
+use crate::quotas::{QuotaUsage, hold};
 use crate::requests::Caller;
 use crate::requests::caller::{Listener, Method};
 
 /// Who calls a method.
 #[derive(Debug, Clone)]
-pub(crate) struct Entered {
+pub(crate) struct Authenticated {
     pub(crate) session: Arc<Session>,
     pub(crate) method: Method,
     pub(crate) listener_name: Option<Arc<str>>,
@@ -47,8 +47,8 @@ pub(super) fn caller(listener: Listener, extensions: &Extensions) -> Caller {
         listener,
         ..Caller::own()
     };
-    match extensions.get::<Entered>().cloned() {
-        Some(Entered { session, method, listener_name, audit }) => {
+    match extensions.get::<Authenticated>().cloned() {
+        Some(Authenticated { session, method, listener_name, audit }) => {
             Caller { session, method, listener_name, audit, ..caller }
         }
         None => caller,
@@ -59,9 +59,9 @@ pub(super) fn caller(listener: Listener, extensions: &Extensions) -> Caller {
 #[derive(Debug, Clone)]
 pub(crate) struct Gate {
     pub(crate) logins: Logins,
-    pub(crate) entrance: Entrance,
+    pub(crate) policy: LoginPolicy,
     pub(crate) images: Arc<Images>,
-    pub(crate) consumption: Consumption,
+    pub(crate) quota_usage: QuotaUsage,
 }
 
 /// A service behind a gate.
@@ -81,10 +81,10 @@ impl Gate {
         if !image.access.quotas.has(QuotaKind::RequestTime) {
             return service.call(request);
         }
-        let (caller, consumption) = (caller(Listener::Client, request.extensions()), self.consumption.clone());
+        let (caller, quota_usage) = (caller(Listener::Client, request.extensions()), self.quota_usage.clone());
         let answering = service.call(request);
         Box::pin(async move {
-            let (answer, delay_ms) = consumption.timed(&image, &caller, answering).await;
+            let (answer, delay_ms) = quota_usage.timed(&image, &caller, answering).await;
             hold(delay_ms).await;
             answer
         })
@@ -136,10 +136,10 @@ where
     fn call(&mut self, mut request: Request<Body>) -> Answer {
         let method = method(request.uri().path());
         let peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
-        let (listener_name, audit) = (self.gate.entrance.name.clone(), self.gate.logins.audit().clone());
-        let entered = move |session| Entered { session, method, listener_name, audit };
+        let (listener_name, audit) = (self.gate.policy.name.clone(), self.gate.logins.audit().clone());
+        let entered = move |session| Authenticated { session, method, listener_name, audit };
         let Some(authorization) = request.headers_mut().remove(AUTHORIZATION) else {
-            return match self.gate.logins.at_once(&self.gate.entrance, &peer) {
+            return match self.gate.logins.at_once(&self.gate.policy, &peer) {
                 Some(session) => {
                     request.extensions_mut().insert(entered(session));
                     self.gate.call(&mut self.service, request)
@@ -153,7 +153,7 @@ where
         let mut service = std::mem::replace(&mut self.service, service);
         Box::pin(async move {
             let text = authorization.to_str().unwrap_or_default();
-            if !peer.is_private || !Authorization::is_accepted_by(text, &gate.entrance.authentication.mechanisms) {
+            if !peer.is_private || !Authorization::is_accepted_by(text, &gate.policy.authentication.mechanisms) {
                 return Ok(refused("this listener takes no logins of this kind, or only over TLS"));
             }
             match gate.logins.check(text, &peer).await {

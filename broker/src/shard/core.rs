@@ -78,7 +78,7 @@ pub struct CoreParts {
 const NOTHING_HERE: WireState =
     WireState { leader_epoch: LeaderEpoch(0), high_watermark: None, last_stable: None, log_start: 0 };
 
-/// See the module. After the inputs of a turn call [`ShardCore::finish_turn`]: until then flushes and pushes wait.
+/// The partitions of one shard. After the inputs of a turn call [`ShardCore::finish_turn`]: until then flushes and pushes wait.
 #[derive(Debug)]
 pub struct ShardCore<Io> {
     /// The surroundings.

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use crate::limits::{WAITERS_PER_PARTITION, WAITERS_PER_SHARD, WAITERS_SCANNED_MIN};
 
-/// See the module. Readers are known by their address, which is not used again while there is a weak reference.
+/// Readers are known by their address, which is not used again while there is a weak reference.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     of: BTreeMap<TopicPartition, BTreeMap<usize, Weak<Notify>>>,

@@ -20,7 +20,7 @@ fn is_too_old(asked: &Asked) -> bool {
 }
 
 fn debt_ms(service: &Service, asked: &Asked) -> Millis {
-    service.context.consumption.debt(&service.context.images.load(), &asked.caller, QuotaKind::Mutations)
+    service.context.quota_usage.debt(&service.context.images.load(), &asked.caller, QuotaKind::Mutations)
 }
 
 /// Has the active controller carry out a command that creates or deletes partitions, if the caller's quota permits it.
@@ -30,7 +30,7 @@ pub(super) async fn execute<R: AdminRequest + Clone>(
     caller: &Caller,
     request: R,
 ) -> Result<R::Response, ApiError> {
-    let (quotas, image) = (&service.context.consumption, service.context.images.load());
+    let (quotas, image) = (&service.context.quota_usage, service.context.images.load());
     let charged = quotas.begin_mutations(&image, caller, &request.clone().into(), !is_too_old(asked))?;
     service.admin.execute(caller, request).await.inspect_err(|error| quotas.mutations_failed(charged, error))
 }

@@ -358,7 +358,7 @@ fn a_compaction_goes_on_if_there_is_no_descriptor_for_a_page_of_aborted_transact
         trio.mark(1, 7, false);
     }
     trio.settle();
-    trio.with(1, |p, _, _| p.renew_note(0)).expect("there is room");
+    trio.with(1, |p, _, _| p.renew_snapshot(0)).expect("there is room");
     // The first one removes the records, and the second one notes until when their markers stay.
     for now_ms in [1, 2] {
         trio.compact(1, now_ms);

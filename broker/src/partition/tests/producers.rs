@@ -61,7 +61,7 @@ fn a_retry_is_recognised_after_a_power_cut_of_all_replicas() {
 }
 
 #[test]
-fn a_start_knows_the_producers_from_the_note_and_the_batches_behind_it() {
+fn a_start_knows_the_producers_from_the_snapshot_and_the_batches_behind_it() {
     let mut trio = Trio::new();
     trio.produce(1, "of no such producer", 1, Acks::All);
     trio.settle();
@@ -78,8 +78,8 @@ fn a_start_knows_the_producers_from_the_note_and_the_batches_behind_it() {
         }
     }
     let node = &trio.nodes[&BrokerId(1)];
-    let note = node.partition.log.dir().join("note");
-    assert!(node.storage.flip(&note, 9, 3).expect("there is a note"));
+    let snapshot = node.partition.log.dir().join("note");
+    assert!(node.storage.flip(&snapshot, 9, 3).expect("there is a snapshot"));
     let [found, known] = trio.producers(1);
     assert_eq!(found, known, "the headers are enough");
 }
@@ -146,13 +146,13 @@ fn a_retry_is_answered_although_the_disk_is_full() {
 }
 
 #[test]
-fn a_log_without_room_for_its_first_note_takes_no_batch_that_needs_one() {
+fn a_log_without_room_for_its_first_snapshot_takes_no_batch_that_needs_one() {
     let mut trio = Trio::new();
     trio.produce(1, "of no such producer", 1, Acks::All);
     trio.settle();
     let full = |call: &Call<'_>| {
-        let is_note = call.op == Op::Create && call.path.ends_with("note.tmp");
-        is_note.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
+        let is_snapshot = call.op == Op::Create && call.path.ends_with("note.tmp");
+        is_snapshot.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
     };
     for id in [1, 2] {
         trio.nodes[&BrokerId(id)].storage.set_hook(Some(Box::new(full)));
@@ -170,23 +170,23 @@ fn a_log_without_room_for_its_first_note_takes_no_batch_that_needs_one() {
 }
 
 #[test]
-fn after_a_truncation_the_note_ends_within_the_log_again() {
+fn after_a_truncation_the_snapshot_ends_within_the_log_again() {
     let mut trio = Trio::new();
     trio.produce_batch(1, batch(0, "a"), Acks::All);
     trio.settle();
     trio.cut_off.insert(BrokerId(1));
     trio.produce_batch(1, batch(1, "b"), Acks::All);
     trio.settle();
-    trio.with(1, |p, _, _| p.renew_note(0)).expect("there is room");
-    let note = |trio: &Trio| {
+    trio.with(1, |p, _, _| p.renew_snapshot(0)).expect("there is room");
+    let snapshot = |trio: &Trio| {
         let node = &trio.nodes[&BrokerId(1)];
-        node.storage.contents(&node.partition.log.dir().join("note")).expect("there is a note")
+        node.storage.contents(&node.partition.log.dir().join("note")).expect("there is a snapshot")
     };
-    let before = note(&trio);
+    let before = snapshot(&trio);
     trio.lead(2);
     trio.reconnect();
     assert_eq!(trio.log(1).1, 1, "nobody else has the second batch");
-    assert_ne!(note(&trio), before);
+    assert_ne!(snapshot(&trio), before);
     let [found, known] = trio.producers(1);
     assert_eq!((found, known.len()), (known.clone(), 1));
 }

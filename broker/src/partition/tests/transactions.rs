@@ -124,11 +124,11 @@ fn all_replicas_know_the_transactions_in_their_logs_whatever_happens_to_these() 
 }
 
 #[test]
-fn a_log_without_room_for_its_note_takes_no_batch_of_a_transaction() {
+fn a_log_without_room_for_its_snapshot_takes_no_batch_of_a_transaction() {
     let mut trio = Trio::new();
     let full = |call: &Call<'_>| {
-        let is_note = call.op == Op::Create && call.path.ends_with("note.tmp");
-        is_note.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
+        let is_snapshot = call.op == Op::Create && call.path.ends_with("note.tmp");
+        is_snapshot.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
     };
     trio.nodes[&BrokerId(1)].storage.set_hook(Some(Box::new(full)));
     trio.write(1, 7, "refused");

@@ -1,4 +1,4 @@
-//! What many parts of a running broker use.
+//! Handles to the parts of a running broker that its background tasks use.
 
 use arc_swap::ArcSwapOption;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::wall_clock::WallClock;
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct Handles {
     pub(crate) images: Arc<Images>,
     pub(crate) controllers: Controllers,
     pub(crate) lease: LeaseCell,
