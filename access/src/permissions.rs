@@ -1,7 +1,7 @@
 //! The table of permissions: every method that clients can call, over either protocol, and what they must be allowed to do.
 //!
 //! Whatever serves a method looks it up with [`of`] in a constant. So a method that is not listed here does not compile. A few
-//! commands need more than their row says, so that no permission leads to a higher one: see `broker/src/requests/commands/escalation.rs`.
+//! commands need more than their row says, so that no permission leads to a higher one: see `broker/requests/src/commands/escalation.rs`.
 
 use crate::acl::{Operation, ResourceType};
 use Operation::{

@@ -16,8 +16,8 @@ use transport::https::Source;
 use transport::tls::{Files, KeyPair, MinVersion};
 
 use crate::limits;
-use crate::logins::Authentication;
-use crate::logins::keys::{KeySource, TokenConfig};
+use requests::logins::Authentication;
+use requests::logins::keys::{KeySource, TokenConfig};
 
 /// Every key that may be written, in the order of the documentation.
 pub const KEYS: &[&str] = &[

@@ -1,52 +1,33 @@
-//! A broker stores partitions and follows the metadata log. It never decides who leads. [`requests`] has what clients
-//! can ask, [`rpc`] translates it to gRPC and `kafka` to Kafka's protocol. A [`shard`] is a thread with some
-//! partitions; a [`partition`] carries out on its log what its [`replica`] decides. [`replication`] moves batches
-//! between brokers, [`lifecycle`] keeps the broker's lease, `coordinator` its consumer groups and transactions,
-//! [`node`] starts and stops everything.
+//! A broker stores partitions and follows the metadata log. It never decides who leads.
+//!
+//! This crate is the top one of the broker's layers, which ARCHITECTURE.md shows. It reads the [`config`], and [`node`] puts
+//! the layers together, starts and stops them. It also re-exports the parts of the lower layers that the program and the
+//! simulations use, so that those depend on this crate alone.
 
-mod audit;
-mod backoff;
-pub mod checkpoints;
-mod compaction;
 pub mod config;
-mod controller_queue;
-pub mod coordinator;
-mod copy_throttle;
-mod disk_room;
-pub mod fatal;
-mod flush_pool;
-mod group_lag;
-mod handles;
-mod history;
-mod http;
-mod kafka;
-mod lease_cell;
-pub mod lifecycle;
 pub mod limits;
-mod link;
-pub mod logins;
-pub mod metadata;
+pub mod log_targets;
 mod metrics;
 pub mod node;
-pub mod partition;
-mod peers;
-mod quotas;
-pub mod recovery;
-pub mod registry_writer;
-mod removal;
-pub mod replica;
-pub mod replication;
-pub mod requests;
-pub mod restart_state;
-pub mod rpc;
-pub mod shard;
-mod small_map;
-pub mod strays;
-#[cfg(test)]
-mod testing;
-#[cfg(test)]
-mod tests;
-mod transaction_cluster;
-mod wall_clock;
 
-pub use crate::kafka::error::code as kafka_error;
+pub use coordinators as coordinator;
+pub use engine::disk::{checkpoints, recovery, registry_writer, restart_state};
+pub use engine::partition::strays;
+pub use engine::{fatal, metadata, partition, replication};
+pub use grpc_api as rpc;
+pub use kafka_api::error_code as kafka_error;
+pub use replica;
+pub use requests::{self, logins};
+
+/// The pure parts of registration, heartbeats and shutdown.
+pub mod lifecycle {
+    pub use engine::time::clocks;
+    pub use membership::lifecycle::state;
+    pub use membership::limits;
+}
+
+/// The pure parts of a shard.
+pub mod shard {
+    pub use engine::mailbox::answer;
+    pub use engine::shard::core;
+}

@@ -6,10 +6,13 @@
 mod audit;
 mod background;
 mod certificates;
+mod group_lag;
+mod http;
 mod listener;
 mod peer_transactions;
 mod storage;
 mod threads;
+mod transaction_cluster;
 
 use futures_util::future::BoxFuture;
 use log::LogError;
@@ -28,51 +31,50 @@ use transport::channel::Dialer;
 use transport::http::Render;
 use transport::machine::{self, SpawnError, Worker};
 use transport::socket::Socket;
-use transport::tls::Credentials;
-use transport::tls::TlsError;
+use transport::tls::{Credentials, TlsError};
 use uuid::Uuid;
 
-use crate::audit::Audit;
-use crate::checkpoints::CheckpointWriter;
-use crate::compaction::Compactor;
 use crate::config::Config;
-use crate::coordinator::{self, Coordinators};
-use crate::disk_room::DiskRoom;
-use crate::fatal::Halt;
-use crate::flush_pool::FlushPool;
-use crate::group_lag::{LagMeter, with_lag};
-use crate::handles::Handles;
-use crate::history::History;
-use crate::lease_cell::LeaseCell;
-use crate::lifecycle::state::Phase;
-use crate::lifecycle::task::{LifecycleParts, Registrant};
-use crate::link::Controllers;
-use crate::logins::Logins;
-use crate::logins::keys::TokenConfig;
-use crate::logins::known::LoginHistory;
-use crate::partition::Opened;
-use crate::peers::Peers;
-use crate::quotas::QuotaUsage;
-use crate::registry_writer::RegistryWriter;
-use crate::removal::Remover;
-use crate::requests::admin::Admin;
-use crate::requests::producer_ids::ProducerIds;
-use crate::requests::transaction_coordinators::Transactions;
-use crate::requests::{self, Context, Listener};
-use crate::rpc::data::DataService;
-use crate::rpc::recovery::RecoveryService;
-use crate::shard::controller_queue::ControllerQueue;
-use crate::shard::core::CoreParts;
-use crate::shard::queues::{ShardQueues, ShardSender, Shards};
-use crate::shard::{self, Services, ShardParts};
-use crate::transaction_cluster::TransactionCluster;
-use crate::wall_clock::WallClock;
-use crate::{kafka, limits};
 use audit::AuditThreads;
 use background::Tasks;
 use certificates::Certificates;
+use coordinators::Coordinators;
+use engine::disk::checkpoints::CheckpointWriter;
+use engine::disk::compactor::Compactor;
+use engine::disk::flush_pool::FlushPool;
+use engine::disk::registry_writer::RegistryWriter;
+use engine::disk::removal::Remover;
+use engine::disk::room::DiskRoom;
+use engine::fatal::Halt;
+use engine::mailbox::message::Control;
+use engine::mailbox::{ShardQueues, ShardSender, Shards};
+use engine::partition::Opened;
+use engine::shard::controller_queue::ControllerQueue;
+use engine::shard::core::CoreParts;
+use engine::shard::{Services, ShardParts};
+use engine::time::lease_cell::LeaseCell;
+use engine::time::wall_clock::WallClock;
+use group_lag::{LagMeter, with_lag};
+use grpc_api::data::DataService;
+use grpc_api::recovery::RecoveryService;
+use membership::handles::Handles;
+use membership::history::History;
+use membership::lifecycle::state::Phase;
+use membership::lifecycle::task::{LifecycleParts, Registrant};
+use membership::link::Controllers;
+use requests::admin::Admin;
+use requests::audit::Audit;
+use requests::logins::Logins;
+use requests::logins::keys::TokenConfig;
+use requests::logins::known::LoginHistory;
+use requests::peers::Peers;
+use requests::producer_ids::ProducerIds;
+use requests::quotas::QuotaUsage;
+use requests::transaction_coordinators::Transactions;
+use requests::{Context, Listener};
 use storage::OpenedStorage;
 use threads::{listeners, start_shard};
+use transaction_cluster::TransactionCluster;
 
 /// Why a broker does not start.
 #[derive(Debug, thiserror::Error)]
@@ -169,12 +171,12 @@ impl RunningBroker {
     pub async fn stop(self) -> bool {
         self.handles.stop_asked.cancel();
         let released = self.tasks.lifecycle.await.unwrap_or(false);
-        self.handles.lease.set(crate::replica::lease::Lease::NONE);
+        self.handles.lease.set(replica::lease::Lease::NONE);
         self.handles.stop.cancel();
         let mut closed = true;
         for shard in self.handles.shards.iter() {
             let (done, stopped) = oneshot::channel();
-            shard.control(shard::message::Control::Stop { done });
+            shard.control(Control::Stop { done });
             closed &= stopped.await.unwrap_or(false);
         }
         let epoch = *self.tasks.registered.borrow();
@@ -391,15 +393,15 @@ fn recovery(config: &Config, handles: &Handles, cluster_id: Uuid) -> RecoverySer
 }
 
 fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_ids: ProducerIds) -> DataService {
-    let budget = |bytes: usize| Arc::new(Semaphore::new(bytes / limits::BUDGET_UNIT_BYTES));
+    let budget = |bytes: usize| Arc::new(Semaphore::new(bytes / requests::limits::BUDGET_UNIT_BYTES));
     let context = Context {
         images: handles.images.clone(),
         shards: handles.shards.clone(),
         lease: handles.lease.clone(),
         wall: handles.wall.clone(),
-        produce_budget: budget(limits::PRODUCE_BUDGET_BYTES),
+        produce_budget: budget(requests::limits::PRODUCE_BUDGET_BYTES),
         compressed_checks: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
-        unconfirmed: budget(limits::UNCONFIRMED_BYTES),
+        unconfirmed: budget(requests::limits::UNCONFIRMED_BYTES),
         fetch_budget: requests::fetch::budget(),
         producer_ids,
         quota_usage: QuotaUsage::default(),
@@ -408,7 +410,7 @@ fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_i
 }
 
 /// The page of metrics, with the lag of the groups that this broker coordinates.
-fn with_group_lag(render: Render, kafka: &kafka::Service, dialer: Dialer, handles: &Handles) -> Render {
+fn with_group_lag(render: Render, kafka: &kafka_api::Service, dialer: Dialer, handles: &Handles) -> Render {
     let (me, coordinators, context) = (kafka.me, kafka.groups.clone(), kafka.context.clone());
     with_lag(render, LagMeter { me, coordinators, context, dialer }, handles.stop.clone())
 }
@@ -429,15 +431,15 @@ fn kafka_service(
     data: &DataService,
     dialer: Dialer,
     logins: Logins,
-) -> Result<(kafka::Service, Worker), SpawnError> {
+) -> Result<(kafka_api::Service, Worker), SpawnError> {
     let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
     let groups = Coordinators::new(data.me, handles.images.clone());
     let transactions = Transactions::new(data.me, &groups, Peers::new(handles.images.clone(), dialer));
     let cluster = TransactionCluster { context: data.context.clone(), transactions: transactions.clone() };
     let coordinators = (&groups, &transactions.coordinators);
     let open_log = requests::coordinator_log::opener(data.me, &data.context);
-    let thread = coordinator::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
-    let service = kafka::Service {
+    let thread = coordinators::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
+    let service = kafka_api::Service {
         me: data.me,
         cluster_id: data.cluster_id,
         context: data.context.clone(),

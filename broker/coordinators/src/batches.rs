@@ -5,15 +5,15 @@ use groups::Record;
 use protocol::batch::{BatchBuilder, BatchError, Compression, Limits};
 use protocol::error::{ApiError, ErrorCode};
 
-use super::limits::BATCH_BYTES_MAX;
+use crate::limits::BATCH_BYTES_MAX;
 
 /// Most bytes that a record adds to a batch.
-pub(super) fn size(record: &Record) -> usize {
+pub(crate) fn size(record: &Record) -> usize {
     BatchBuilder::record_len_bound(Some(&record.key), record.value.as_deref(), &[])
 }
 
 /// One batch of these records, dated `wall_ms`.
-pub(super) fn pack(records: &[Record], wall_ms: i64) -> Result<Bytes, ApiError> {
+pub(crate) fn pack(records: &[Record], wall_ms: i64) -> Result<Bytes, ApiError> {
     let limits = Limits::with_max_batch_bytes(BATCH_BYTES_MAX);
     let mut builder = BatchBuilder::with_limits(Compression::None, limits);
     for record in records {

@@ -9,17 +9,22 @@
 //!   outcome is unknown, the state is dropped and the log is read again.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod compaction;
+pub mod load;
+mod session;
+mod writes;
+
 use bytes::Bytes;
 use groups::{Client, Coordinator, Now, Topics};
 use kafka::error::KafkaError;
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 
-use super::decider::Decider;
-use super::limits;
-use super::load::{self, Load};
-use super::session::Session;
-use crate::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
+use crate::decider::Decider;
+use crate::limits;
+use engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
+use load::Load;
+use session::Session;
 
 /// What a client is told. Errors are the coordinator's own; others are in the response.
 pub type Answer<D = Coordinator> = Result<<D as Decider>::Response, KafkaError>;

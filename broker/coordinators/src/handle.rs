@@ -11,37 +11,37 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::core::Answer;
-use super::decider::Decider;
-use super::leaderships::leads;
-use super::limits;
-use super::topics::partition_of;
-use crate::limits::RETRY_PAUSE_MS_MIN;
-use crate::metadata::images::Images;
+use crate::core::Answer;
+use crate::decider::Decider;
+use crate::leaderships::leads;
+use crate::limits;
+use crate::topics::partition_of;
+use engine::limits::RETRY_PAUSE_MS_MIN;
+use engine::metadata::images::Images;
 
 /// Whoever waits for an answer.
 pub(crate) type Waiting<D> = oneshot::Sender<Answer<D>>;
 
 /// A request on its way to the task of its partition.
-pub(crate) struct Question<D: Decider> {
-    pub(crate) client: Client,
-    pub(crate) request: D::Request,
-    pub(crate) answer: Waiting<D>,
+pub struct Question<D: Decider> {
+    pub client: Client,
+    pub request: D::Request,
+    pub answer: Waiting<D>,
 }
 
 /// The tasks of all partitions that this broker leads.
 pub(crate) type Tasks<D> = ArcSwap<BTreeMap<TopicPartition, mpsc::Sender<Question<D>>>>;
 
 /// When and why the last attempt to create the internal topic failed. The lock is held during an attempt.
-pub(crate) type CreationFailure = Mutex<Option<(Instant, ApiError)>>;
+pub type CreationFailure = Mutex<Option<(Instant, ApiError)>>;
 
 /// What this broker coordinates: consumer groups, unless another kind is named. Cheap to clone.
 #[derive(Debug)]
-pub(crate) struct Coordinators<D: Decider = groups::Coordinator> {
-    pub(crate) me: BrokerId,
-    pub(crate) images: Arc<Images>,
-    pub(crate) tasks: Arc<Tasks<D>>,
-    pub(crate) creation_failure: Arc<CreationFailure>,
+pub struct Coordinators<D: Decider = groups::Coordinator> {
+    pub me: BrokerId,
+    pub images: Arc<Images>,
+    pub tasks: Arc<Tasks<D>>,
+    pub creation_failure: Arc<CreationFailure>,
 }
 
 impl<D: Decider> Clone for Coordinators<D> {
@@ -57,21 +57,21 @@ impl<D: Decider> Clone for Coordinators<D> {
 }
 
 /// Whether this is an error of [`Coordinators::ask`], after which the same can be asked again.
-pub(crate) fn is_retriable(error: KafkaError) -> bool {
+pub fn is_retriable(error: KafkaError) -> bool {
     use KafkaError as K;
     matches!(error, K::CoordinatorLoadInProgress | K::CoordinatorNotAvailable | K::NotCoordinator)
 }
 
 impl<D: Decider> Coordinators<D> {
-    /// Coordinates nothing before [`crate::coordinator::start`].
-    pub(crate) fn new(me: BrokerId, images: Arc<Images>) -> Self {
+    /// Coordinates nothing before [`crate::start`].
+    pub fn new(me: BrokerId, images: Arc<Images>) -> Self {
         Self { me, images, tasks: Arc::default(), creation_failure: Arc::default() }
     }
 
     /// Asks the coordinator of a group or a transactional id. It answers with the response that belongs to the request.
     /// Errors of its own: `NotCoordinator` if that is another broker, `CoordinatorLoadInProgress` while it reads the log,
     /// and `CoordinatorNotAvailable` when it has too much to do.
-    pub(crate) async fn ask(&self, name: &str, client: Client, request: D::Request) -> Answer<D> {
+    pub async fn ask(&self, name: &str, client: Client, request: D::Request) -> Answer<D> {
         let at = self.images.load().topics.by_name(D::TOPIC).map(|topic| partition_of(topic, name));
         match at {
             Some(at) => self.ask_partition(at, client, request).await,
@@ -80,7 +80,7 @@ impl<D: Decider> Coordinators<D> {
     }
 
     /// The same for a client that may not ask again: waits for a while if there is no coordinator here yet.
-    pub(crate) async fn ask_patiently(&self, name: &str, client: Client, request: D::Request) -> Answer<D> {
+    pub async fn ask_patiently(&self, name: &str, client: Client, request: D::Request) -> Answer<D> {
         let deadline = Instant::now() + Duration::from_millis(limits::PATIENCE_MS);
         loop {
             let answer = self.ask(name, client.clone(), request.clone()).await;
@@ -92,7 +92,7 @@ impl<D: Decider> Coordinators<D> {
     }
 
     /// The partitions in which this broker coordinates.
-    pub(crate) fn partitions(&self) -> Vec<TopicPartition> {
+    pub fn partitions(&self) -> Vec<TopicPartition> {
         let image = self.images.load();
         let Some(topic) = image.topics.by_name(D::TOPIC) else { return Vec::new() };
         let led = (0..).zip(topic.partitions.iter()).filter(|(_, partition)| partition.leader == Some(self.me));
@@ -100,7 +100,7 @@ impl<D: Decider> Coordinators<D> {
     }
 
     /// Asks the coordinator in one partition. Errors: see [`Self::ask`].
-    pub(crate) async fn ask_partition(&self, at: TopicPartition, client: Client, request: D::Request) -> Answer<D> {
+    pub async fn ask_partition(&self, at: TopicPartition, client: Client, request: D::Request) -> Answer<D> {
         let task = self.tasks.load().get(&at).cloned();
         if let Some(task) = task {
             let (answer, answered) = oneshot::channel();

@@ -2,10 +2,10 @@
 
 use std::convert::Infallible;
 
-use super::decider::Decider;
+use crate::decider::Decider;
 
 /// Does jobs, several at a time.
-pub(super) trait Jobs<D: Decider>: Send + 'static {
+pub(crate) trait Jobs<D: Decider>: Send + 'static {
     /// Begins a job.
     fn begin(&mut self, job: D::Job);
 
@@ -18,7 +18,7 @@ pub(super) trait Jobs<D: Decider>: Send + 'static {
 
 /// For coordinators without jobs.
 #[derive(Debug)]
-pub(super) struct NoJobs;
+pub(crate) struct NoJobs;
 
 impl<D: Decider<Job = Infallible, Done = Infallible>> Jobs<D> for NoJobs {
     fn begin(&mut self, job: Infallible) {

@@ -126,7 +126,7 @@ fn is_contested(image: &MetadataImage, me: BrokerId, epoch: LeaderEpoch, former:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{deposed, led_by};
+    use engine::testing::{deposed, led_by};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::OFFSETS_TOPIC;
     use protocol::metadata::record::{BrokerRef, Fact};

@@ -4,28 +4,27 @@
 //! The crates `groups` and `transactions` decide about them (`decider`), and `core` when their state is read from the log,
 //! what is appended and when answers leave. A task for each led partition carries that out (`task`). All tasks run on one
 //! thread of their own: load on the shards does not delay them, and they delay neither shards nor heartbeats.
+// What is public here is used only by the layers above, and most of it is clear from its name.
+#![allow(missing_docs)]
 
 mod batches;
-mod compaction;
 pub mod core;
 pub mod decider;
 mod handle;
 mod jobs;
 pub mod leaderships;
 pub mod limits;
-pub mod load;
 pub mod markers;
 mod partition_log;
-mod session;
 mod supervisor;
 mod task;
 #[cfg(test)]
 mod tests;
 pub mod topics;
 mod transaction_jobs;
-mod writes;
 
-pub(crate) use handle::{Coordinators, CreationFailure, is_retriable};
-pub(crate) use partition_log::CoordinatorLog;
-pub(crate) use supervisor::start;
-pub(crate) use transaction_jobs::Cluster;
+pub use self::core::load;
+pub use handle::{Coordinators, CreationFailure, is_retriable};
+pub use partition_log::CoordinatorLog;
+pub use supervisor::start;
+pub use transaction_jobs::Cluster;

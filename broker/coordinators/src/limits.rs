@@ -19,7 +19,7 @@ pub const BATCH_BYTES_MAX: usize = 16 << 20;
 pub const BATCH_BYTES: usize = 512 << 10;
 /// Longest time of one append, ms. Until its outcome is known, nothing would be gained by reading the log again: that
 /// begins with an append, too.
-pub const APPEND_TIMEOUT_MS: Millis = crate::limits::PRODUCE_TIMEOUT_MS_MAX;
+pub const APPEND_TIMEOUT_MS: Millis = engine::limits::PRODUCE_TIMEOUT_MS_MAX;
 /// How long clients wait for an append at most, ms. By then a follower that does not answer has left the ISR
 /// (`replica.lag.max.ms`), and most clients still listen. What they send next on the same connection, such as heartbeats,
 /// waits behind their request.
@@ -72,7 +72,7 @@ pub const MARKERS_PER_CALL_MAX: usize = 1_000;
 /// Pause before a marker is sent again, ms: the next leader is known by then in most cases, and the producer waits.
 pub const MARKER_RETRY_MS: Millis = 50;
 /// Longest wait for the answer to markers, ms: a little longer than the broker itself waits for its replicas.
-pub const MARKERS_PATIENCE_MS: Millis = crate::limits::MARKER_MS + 5_000;
+pub const MARKERS_PATIENCE_MS: Millis = engine::limits::MARKER_MS + 5_000;
 /// Producer ids that a coordinator of transactions takes at a time. Those that are left when it ends are lost: a process
 /// has four billion.
 pub const PRODUCER_IDS_TAKEN: u32 = 1_000;

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use transactions::Partition;
 
-use super::decider::{Marks, TransactionJobDone};
-use super::limits::{MARKER_CALLS_APART, MARKER_CALLS_MAX, MARKER_RETRY_MS, MARKERS_PER_CALL_MAX};
+use crate::decider::{Marks, TransactionJobDone};
+use crate::limits::{MARKER_CALLS_APART, MARKER_CALLS_MAX, MARKER_RETRY_MS, MARKERS_PER_CALL_MAX};
 
 /// Bits of a marker's coordinator epoch that count failed calls. The others are the leader epoch of the coordinator.
 const FAILURE_BITS: u32 = 12;
@@ -223,8 +223,8 @@ fn done(marked: Vec<Missing>) -> Vec<TransactionJobDone> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::tests::fake_cluster::answer;
-    use crate::testing::image;
+    use crate::tests::fake_cluster::answer;
+    use engine::testing::image;
     use protocol::error::ErrorCode;
     use transactions::MarkerId;
 

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use groups::Now;
 use protocol::error::ApiError;
 
-use super::core::Appended;
-use crate::metadata::images::Images;
+use crate::core::Appended;
+use engine::metadata::images::Images;
 
 /// A coordinator's log, metadata and clock.
-pub(crate) trait CoordinatorLog: Send + Sync + 'static {
+pub trait CoordinatorLog: Send + Sync + 'static {
     /// Appends a batch and waits until it is committed. After an error it may be in the log all the same.
     fn append(&self, batch: Bytes) -> impl Future<Output = Result<Appended, ApiError>> + Send;
 

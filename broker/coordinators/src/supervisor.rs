@@ -9,16 +9,16 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use transport::machine::{SpawnError, Worker};
 
-use super::decider::Decider;
-use super::handle::{Coordinators, Question};
-use super::jobs::{Jobs, NoJobs};
-use super::leaderships::{Leadership, Running};
-use super::partition_log::CoordinatorLog;
-use super::transaction_jobs::{Cluster, TransactionJobs};
-use super::{limits, task};
+use crate::decider::Decider;
+use crate::handle::{Coordinators, Question};
+use crate::jobs::{Jobs, NoJobs};
+use crate::leaderships::{Leadership, Running};
+use crate::partition_log::CoordinatorLog;
+use crate::transaction_jobs::{Cluster, TransactionJobs};
+use crate::{limits, task};
 
 /// Starts the thread of all coordinators. It ends with `stop`.
-pub(crate) fn start<C: Cluster, L: CoordinatorLog>(
+pub fn start<C: Cluster, L: CoordinatorLog>(
     (groups, transactions): (&Coordinators, &Coordinators<transactions::Coordinator>),
     open_log: impl Fn(TopicPartition, LeaderEpoch) -> L + Clone + Send + 'static,
     cluster: C,

@@ -11,14 +11,14 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use transport::machine;
 
-use super::core::{Appended, Config, Core, Effect};
-use super::decider::Decider;
-use super::jobs::Jobs;
-use super::limits;
-use super::load::Load;
-use super::partition_log::CoordinatorLog;
-use super::topics::ImageTopics;
-use crate::coordinator::handle::{Question, Waiting};
+use crate::core::load::Load;
+use crate::core::{Appended, Config, Core, Effect};
+use crate::decider::Decider;
+use crate::handle::{Question, Waiting};
+use crate::jobs::Jobs;
+use crate::limits;
+use crate::partition_log::CoordinatorLog;
+use crate::topics::ImageTopics;
 
 /// Work on the log that is under way.
 struct Work<D> {
@@ -29,7 +29,7 @@ struct Work<D> {
 
 /// Coordinates in a partition until nobody can ask any more. Answers only after `quiet_ms`, for as long as another broker
 /// may still answer.
-pub(super) async fn run<D: Decider, L: CoordinatorLog, J: Jobs<D>>(
+pub(crate) async fn run<D: Decider, L: CoordinatorLog, J: Jobs<D>>(
     log: Arc<L>,
     mut jobs: J,
     mut questions: mpsc::Receiver<Question<D>>,

@@ -1,23 +1,21 @@
 //! Coordinators on a log in memory. Time is simulated.
 
-pub(super) mod fake_cluster;
+pub(crate) mod fake_cluster;
 mod fake_log;
 mod transactions;
 
-use super::core::Answer;
-use super::handle::{Coordinators, Question};
-use super::jobs::NoJobs;
-use super::{limits, task};
-use crate::testing::{deposed, groups_topic, led_by};
+use crate::core::Answer;
+use crate::handle::{Coordinators, Question};
+use crate::jobs::NoJobs;
+use crate::{limits, task};
+use engine::testing::{deposed, groups_topic, led_by};
 use fake_log::FakeLog;
 use futures_util::future::join_all;
-use groups::Client;
-use groups::{Coordinator, Request, Response};
+use groups::{Client, Coordinator, Request, Response};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::error::ErrorCode;
-use protocol::ids::Millis;
-use protocol::ids::{BrokerId, TopicPartition};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

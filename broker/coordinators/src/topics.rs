@@ -90,7 +90,7 @@ impl Topics for ImageTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::led_by;
+    use engine::testing::led_by;
     use protocol::metadata::names::OFFSETS_TOPIC;
 
     #[test]

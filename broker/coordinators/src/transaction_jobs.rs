@@ -15,14 +15,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use transactions::Coordinator;
 
-use super::decider::{TransactionJob, TransactionJobDone};
-use super::jobs::Jobs;
-use super::limits::{PRODUCER_IDS_RETRY_MS, SLEEP_MS_MAX};
-use super::markers::{Call, Markers};
-use crate::metadata::images::Images;
+use crate::decider::{TransactionJob, TransactionJobDone};
+use crate::jobs::Jobs;
+use crate::limits::{PRODUCER_IDS_RETRY_MS, SLEEP_MS_MAX};
+use crate::markers::{Call, Markers};
+use engine::metadata::images::Images;
 
 /// What jobs need of the cluster.
-pub(crate) trait Cluster: Send + Sync + 'static {
+pub trait Cluster: Send + Sync + 'static {
     /// Its metadata.
     fn images(&self) -> &Images;
 
@@ -40,7 +40,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
 type Answered = (Call, Result<WriteTxnMarkersResponse, ApiError>);
 
 /// The jobs of one coordinator.
-pub(super) struct TransactionJobs<C> {
+pub(crate) struct TransactionJobs<C> {
     cluster: Arc<C>,
     applied: watch::Receiver<BatchNo>,
     began: Instant,
@@ -52,7 +52,7 @@ pub(super) struct TransactionJobs<C> {
 
 impl<C: Cluster> TransactionJobs<C> {
     /// `epoch`: in which the coordinator leads its partition.
-    pub(super) fn new(cluster: Arc<C>, epoch: LeaderEpoch) -> Self {
+    pub(crate) fn new(cluster: Arc<C>, epoch: LeaderEpoch) -> Self {
         Self {
             applied: cluster.images().subscribe(),
             cluster,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Half to all of the pause, so that brokers that lost the same node do not come back at the same moment.
-pub(crate) fn jittered(pause: Duration) -> Duration {
+pub fn jittered(pause: Duration) -> Duration {
     let part = u32::try_from(transport::machine::random() % 1_000).unwrap_or(0);
     pause / 2 + pause.mul_f64(f64::from(part) / 2_000.0)
 }

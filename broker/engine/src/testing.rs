@@ -15,12 +15,12 @@ pub(crate) fn topic(number: u128) -> TopicId {
     TopicId(Uuid::from_u128(number))
 }
 
-pub(crate) fn at(number: u128, partition: u32) -> TopicPartition {
+pub fn at(number: u128, partition: u32) -> TopicPartition {
     TopicPartition { topic: topic(number), partition }
 }
 
 /// Registers a broker that is neither proved nor unfenced.
-pub(crate) fn registered(image: &mut MetadataImage, id: u32, epoch: u64) {
+pub fn registered(image: &mut MetadataImage, id: u32, epoch: u64) {
     let endpoint = Endpoint { host: "h".into(), port: 1 };
     let locality: Locality = format!("eu/dc{id}/r").parse().expect("a legal locality");
     let (broker, epoch) = (BrokerId(id), BrokerEpoch(epoch));
@@ -63,7 +63,7 @@ pub(crate) fn create(image: &mut MetadataImage, number: u128, replicas: &[&[u32]
 }
 
 /// Brokers 1 and 2, unfenced, and no topic.
-pub(crate) fn brokers() -> MetadataImage {
+pub fn brokers() -> MetadataImage {
     let mut image = MetadataImage::default();
     let formed =
         ClusterFormed { cluster_id: Uuid::from_u128(9), incarnation: 1, metadata_version: METADATA_VERSION_MAX };
@@ -74,18 +74,18 @@ pub(crate) fn brokers() -> MetadataImage {
 }
 
 /// Brokers 1 and 2, and topic 10 with partition 0 on both, 1 on broker 2 and 2 on broker 1.
-pub(crate) fn image() -> MetadataImage {
+pub fn image() -> MetadataImage {
     let mut image = brokers();
     create(&mut image, 10, &[&[1, 2], &[2], &[1]]);
     image
 }
 
-pub(crate) fn groups_topic() -> TopicId {
+pub fn groups_topic() -> TopicId {
     TopicId(Uuid::from_u128(50))
 }
 
 /// Brokers 1 and 2 with some topics, one of them the groups' topic. This broker leads all its partitions.
-pub(crate) fn led_by(leader: BrokerId, partitions: u32) -> MetadataImage {
+pub fn led_by(leader: BrokerId, partitions: u32) -> MetadataImage {
     let (mut image, topic) = (image(), groups_topic());
     let name = OFFSETS_TOPIC.to_owned();
     image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 2, created_ms: 0 }));
@@ -97,7 +97,7 @@ pub(crate) fn led_by(leader: BrokerId, partitions: u32) -> MetadataImage {
 }
 
 /// The same with another leader of the first partition.
-pub(crate) fn deposed(image: &MetadataImage, next: BrokerId) -> MetadataImage {
+pub fn deposed(image: &MetadataImage, next: BrokerId) -> MetadataImage {
     let mut image = image.clone();
     let change = PartitionChange { leader: LeaderChange::Broker(next), ..PartitionChange::default() };
     image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: groups_topic(), changes: vec![change] }));

@@ -14,18 +14,18 @@ use tonic::{Request, Response, Status, Streaming};
 use transport::channel::admin_client;
 use transport::commands::{Answers, Calls, CommandRunner, Executor};
 
-use crate::link::Controllers;
-use crate::logins::login_ends;
-use crate::metadata::images::Images;
-use crate::quotas::QuotaUsage;
-use crate::requests::admin::{change, execute, lookup, question};
-use crate::requests::caller::Method;
-use crate::requests::commands::config_resource;
-use crate::requests::{Caller, Listener, has_metadata};
-use crate::rpc::gate::caller;
+use crate::gate::caller;
+use engine::metadata::images::Images;
+use membership::link::Controllers;
+use requests::admin::{change, execute, lookup, question};
+use requests::caller::Method;
+use requests::commands::config_resource;
+use requests::logins::login_ends;
+use requests::quotas::QuotaUsage;
+use requests::{Caller, Listener, has_metadata};
 
 #[derive(Debug, Clone)]
-pub(crate) struct AdminForward {
+pub struct AdminForward {
     controllers: Controllers,
     images: Arc<Images>,
     quota_usage: QuotaUsage,
@@ -42,7 +42,7 @@ struct ForClient {
 
 impl AdminForward {
     /// Forwards to whichever controller is active. `stop`: the broker is stopping, so clients are asked to end their streams.
-    pub(crate) fn new(
+    pub fn new(
         controllers: Controllers,
         images: Arc<Images>,
         quota_usage: QuotaUsage,

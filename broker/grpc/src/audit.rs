@@ -5,10 +5,10 @@ use protocol::rpc::pb::audit::v1::audit_server::Audit;
 use protocol::rpc::pb::audit::v1::{AppendRequest, AppendResponse};
 use tonic::{Request, Response, Status};
 
-use crate::requests::{Context, audit};
+use requests::{Context, audit_topic as audit};
 
 #[derive(Debug)]
-pub(super) struct AuditService(pub(super) Context);
+pub(crate) struct AuditService(pub(crate) Context);
 
 #[tonic::async_trait]
 impl Audit for AuditService {

@@ -19,25 +19,24 @@ use transport::machine;
 use transport::response_body::ResponseBudget;
 use uuid::Uuid;
 
-use super::gate::caller;
-use super::translate;
-use crate::limits;
-use crate::logins::login_has_ended;
-use crate::quotas::{fetch_bytes_max, hold};
-use crate::requests::produce::{self, Produce, ProduceReplies, ProduceReply, Produced};
-use crate::requests::transaction_coordinators::Transactions;
-use crate::requests::transactions::{self, Transaction};
-use crate::requests::{Caller, Context, Listener, fetch, offsets, producers, read_parts, routing};
-use crate::shard::answer::PartitionAnswer;
+use crate::gate::caller;
+use crate::{limits, translate};
+use engine::mailbox::answer::PartitionAnswer;
+use requests::logins::login_has_ended;
+use requests::produce::{self, Produce, ProduceReplies, ProduceReply, Produced};
+use requests::quotas::{fetch_bytes_max, hold};
+use requests::transaction_coordinators::Transactions;
+use requests::transactions::{self, Transaction};
+use requests::{Caller, Context, Listener, fetch, offsets, producers, read_parts, routing};
 
 /// The service of one listener. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct DataService {
-    pub(crate) me: BrokerId,
+pub struct DataService {
+    pub me: BrokerId,
     /// The cluster of its data directory, known before any image is.
-    pub(crate) cluster_id: Uuid,
-    pub(crate) listener: Listener,
-    pub(crate) context: Context,
+    pub cluster_id: Uuid,
+    pub listener: Listener,
+    pub context: Context,
 }
 
 impl DataService {
@@ -149,7 +148,7 @@ impl ProduceMethod {
         let Context { quota_usage, images, .. } = &self.data.context;
         if let Err(exceeded) = quota_usage.admit_records(&images.load(), caller) {
             // The client sends the records again as soon as it hears of this.
-            hold(limits::PRODUCE_HOLD_MS_MAX).await;
+            hold(requests::limits::PRODUCE_HOLD_MS_MAX).await;
             return Err(exceeded);
         }
         translate::produce(message, self.data.cluster_id)

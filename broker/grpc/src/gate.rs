@@ -22,12 +22,12 @@ use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 use transport::peer::Peer;
 
-use crate::audit::Audit;
-use crate::logins::{LoginPolicy, Logins, REFUSAL};
-use crate::metadata::images::Images;
-use crate::quotas::{QuotaUsage, hold};
-use crate::requests::Caller;
-use crate::requests::caller::{Listener, Method};
+use engine::metadata::images::Images;
+use requests::Caller;
+use requests::audit::Audit;
+use requests::caller::{Listener, Method};
+use requests::logins::{LoginPolicy, Logins, REFUSAL};
+use requests::quotas::{QuotaUsage, hold};
 
 /// Who calls a method.
 #[derive(Debug, Clone)]
@@ -39,7 +39,7 @@ pub(crate) struct Authenticated {
 }
 
 /// Who sends a request with these extensions.
-pub(super) fn caller(listener: Listener, extensions: &Extensions) -> Caller {
+pub(crate) fn caller(listener: Listener, extensions: &Extensions) -> Caller {
     let peer = extensions.get::<Peer>();
     let caller = Caller {
         node: peer.and_then(|peer| peer.node),
@@ -57,11 +57,11 @@ pub(super) fn caller(listener: Listener, extensions: &Extensions) -> Caller {
 
 /// The gate of a listener. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Gate {
-    pub(crate) logins: Logins,
-    pub(crate) policy: LoginPolicy,
-    pub(crate) images: Arc<Images>,
-    pub(crate) quota_usage: QuotaUsage,
+pub struct Gate {
+    pub logins: Logins,
+    pub policy: LoginPolicy,
+    pub images: Arc<Images>,
+    pub quota_usage: QuotaUsage,
 }
 
 /// A service behind a gate.

@@ -11,13 +11,13 @@ use protocol::rpc::pb::groups::v1 as pb;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-use crate::requests::groups::refusal;
+use requests::groups::refusal;
 
 /// What Kafka calls groups whose members read topics.
 const CONSUMER: &str = "consumer";
 
 /// The error of a response, if it has one. `why`: the coordinator's own words.
-pub(super) fn check(code: i16, group: &str, why: Option<String>) -> Result<(), ApiError> {
+pub(crate) fn check(code: i16, group: &str, why: Option<String>) -> Result<(), ApiError> {
     let error = KafkaError::from_code(code).unwrap_or(KafkaError::UnknownServerError);
     if error == KafkaError::None {
         return Ok(());
@@ -50,7 +50,7 @@ fn refused(topic_id: Uuid, partition: u32, error: ApiError) -> pb::RefusedPartit
     pb::RefusedPartition { topic_id: uuid_bytes(topic_id), partition, error: Some(error.into()) }
 }
 
-pub(super) fn heartbeat(request: pb::HeartbeatRequest) -> Result<k::ConsumerGroupHeartbeatRequest, ApiError> {
+pub(crate) fn heartbeat(request: pb::HeartbeatRequest) -> Result<k::ConsumerGroupHeartbeatRequest, ApiError> {
     let mut owned = Vec::with_capacity(request.owned.len());
     for pb::TopicPartitions { topic_id, partitions, .. } in request.owned {
         let (topic_id, partitions) = (uuid("topic_id", &topic_id)?, indexes(partitions)?);
@@ -72,7 +72,7 @@ pub(super) fn heartbeat(request: pb::HeartbeatRequest) -> Result<k::ConsumerGrou
 }
 
 /// Leaves out topics that were deleted meanwhile.
-pub(super) fn heartbeat_answer(
+pub(crate) fn heartbeat_answer(
     image: &MetadataImage,
     response: k::ConsumerGroupHeartbeatResponse,
 ) -> pb::HeartbeatResponse {
@@ -91,7 +91,7 @@ pub(super) fn heartbeat_answer(
     }
 }
 
-pub(super) fn commit(request: pb::CommitRequest) -> Result<k::OffsetCommitRequest, ApiError> {
+pub(crate) fn commit(request: pb::CommitRequest) -> Result<k::OffsetCommitRequest, ApiError> {
     let mut topics = BTreeMap::<Uuid, Vec<_>>::new();
     for offset in request.offsets {
         let limit = format!("0 to {}", i64::MAX);
@@ -116,7 +116,7 @@ pub(super) fn commit(request: pb::CommitRequest) -> Result<k::OffsetCommitReques
 }
 
 /// `is_member`: who commits says that it is in the group.
-pub(super) fn commit_answer(group: &str, is_member: bool, response: k::OffsetCommitResponse) -> pb::CommitResponse {
+pub(crate) fn commit_answer(group: &str, is_member: bool, response: k::OffsetCommitResponse) -> pb::CommitResponse {
     let mut answer = pb::CommitResponse::default();
     for topic in response.topics {
         for partition in topic.partitions {
@@ -130,7 +130,7 @@ pub(super) fn commit_answer(group: &str, is_member: bool, response: k::OffsetCom
     answer
 }
 
-pub(super) fn fetch_committed(request: pb::FetchCommittedRequest) -> Result<k::OffsetFetchRequestGroup, ApiError> {
+pub(crate) fn fetch_committed(request: pb::FetchCommittedRequest) -> Result<k::OffsetFetchRequestGroup, ApiError> {
     let mut topics = Vec::with_capacity(request.partitions.len());
     for pb::TopicPartitions { topic_id, partitions, .. } in request.partitions {
         let (topic_id, partition_indexes) = (uuid("topic_id", &topic_id)?, indexes(partitions)?);
@@ -140,7 +140,7 @@ pub(super) fn fetch_committed(request: pb::FetchCommittedRequest) -> Result<k::O
     Ok(k::OffsetFetchRequestGroup { group_id: request.group, topics, ..Default::default() })
 }
 
-pub(super) fn committed(response: k::OffsetFetchResponseGroup) -> pb::FetchCommittedResponse {
+pub(crate) fn committed(response: k::OffsetFetchResponseGroup) -> pb::FetchCommittedResponse {
     let mut offsets = Vec::new();
     for topic in response.topics {
         for partition in topic.partitions {
@@ -158,7 +158,7 @@ pub(super) fn committed(response: k::OffsetFetchResponseGroup) -> pb::FetchCommi
     pb::FetchCommittedResponse { offsets }
 }
 
-pub(super) fn listed(groups: Vec<k::ListedGroup>) -> pb::ListGroupsResponse {
+pub(crate) fn listed(groups: Vec<k::ListedGroup>) -> pb::ListGroupsResponse {
     let one = |group: k::ListedGroup| pb::ListedGroup {
         group: group.group_id,
         kind: group.group_type,
@@ -173,7 +173,7 @@ fn host(host: &str) -> String {
     host.trim_start_matches('/').to_owned()
 }
 
-pub(super) fn described_consumers(
+pub(crate) fn described_consumers(
     response: k::ConsumerGroupDescribeResponseDescribedGroup,
 ) -> pb::DescribeGroupResponse {
     let part = |part: k::ConsumerGroupDescribeResponseTopicPartitions| pb::TopicPartitions {
@@ -203,7 +203,7 @@ pub(super) fn described_consumers(
 
 /// Members of the classic protocol tell their topics and partitions in a form that only consumers agree on. Others, and
 /// what cannot be read, have none.
-pub(super) fn described_classic(
+pub(crate) fn described_classic(
     image: &MetadataImage,
     response: k::DescribeGroupsResponseDescribedGroup,
 ) -> pb::DescribeGroupResponse {
@@ -239,7 +239,7 @@ pub(super) fn described_classic(
 }
 
 /// Coordinators know topics by name here. Returns their request, and the partitions of topics that do not exist.
-pub(super) fn delete_offsets(
+pub(crate) fn delete_offsets(
     image: &MetadataImage,
     request: pb::DeleteOffsetsRequest,
 ) -> Result<(k::OffsetDeleteRequest, Vec<pb::RefusedPartition>), ApiError> {
@@ -258,7 +258,7 @@ pub(super) fn delete_offsets(
     Ok((k::OffsetDeleteRequest { group_id: request.group, topics }, unknown))
 }
 
-pub(super) fn deleted_offsets(
+pub(crate) fn deleted_offsets(
     image: &MetadataImage,
     group: &str,
     response: k::OffsetDeleteResponse,
@@ -278,7 +278,7 @@ pub(super) fn deleted_offsets(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::image;
+    use engine::testing::image;
     use kafka::records::{write_assignment, write_subscription};
 
     /// A topic of the image.

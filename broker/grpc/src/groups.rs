@@ -10,12 +10,12 @@ use protocol::rpc::pb::groups::v1::groups_server::Groups;
 use protocol::rpc::pb::groups::v1::*;
 use tonic::{Request, Response, Status};
 
-use super::group_messages as messages;
-use crate::coordinator::Coordinators;
-use crate::requests::admin::Admin;
-use crate::requests::groups::{ask, list, refusal};
-use crate::requests::{Caller, Listener};
-use crate::rpc::gate::caller;
+use crate::gate::caller;
+use crate::group_messages as messages;
+use coordinators::Coordinators;
+use requests::admin::Admin;
+use requests::groups::{ask, list, refusal};
+use requests::{Caller, Listener};
 
 /// Versions of Kafka's requests whose meaning ours have: members choose their ids, and topics are named by id.
 const HEARTBEAT: i16 = 1;
@@ -27,10 +27,10 @@ const ANY: i16 = 0;
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct GroupsService {
-    pub(crate) me: BrokerId,
-    pub(crate) admin: Admin,
-    pub(crate) coordinators: Coordinators,
+pub struct GroupsService {
+    pub me: BrokerId,
+    pub admin: Admin,
+    pub coordinators: Coordinators,
 }
 
 impl GroupsService {
@@ -61,7 +61,7 @@ impl GroupsService {
 }
 
 /// A coordinator answers each question in its kind.
-pub(super) fn mismatch() -> ApiError {
+pub(crate) fn mismatch() -> ApiError {
     ApiError::new(ErrorCode::Internal, "the coordinator has answered another question")
 }
 

@@ -1,13 +1,16 @@
-//! The broker's gRPC services. They turn messages into calls of [`crate::requests`] and back, and decide nothing.
+//! The broker's gRPC services. They turn messages into calls of [`requests`] and back, and decide nothing.
+// What is public here is used only by the layers above, and most of it is clear from its name.
+#![allow(missing_docs)]
 
-pub(crate) mod admin;
+pub mod admin;
 mod audit;
-pub(crate) mod data;
-pub(crate) mod gate;
+pub mod data;
+pub mod gate;
 mod group_messages;
-pub(crate) mod groups;
-pub(crate) mod listen;
-pub(crate) mod recovery;
-pub(crate) mod replication;
+pub mod groups;
+pub mod limits;
+pub mod recovery;
+pub mod replication;
+pub mod routes;
 pub mod translate;
-pub(crate) mod txn;
+pub mod txn;

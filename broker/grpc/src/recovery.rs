@@ -12,24 +12,24 @@ use tonic::{Request, Response, Status};
 use transport::recovery::{Consent, ImageStream, send_image};
 use uuid::Uuid;
 
-use crate::lease_cell::LeaseCell;
-use crate::link::Controllers;
-use crate::metadata::images::Images;
-use crate::replica::lease::Now;
-use crate::requests::Listener;
-use crate::requests::commands::escalation::expect_super_user;
-use crate::rpc::gate::caller;
+use crate::gate::caller;
+use engine::metadata::images::Images;
+use engine::time::lease_cell::LeaseCell;
+use membership::link::Controllers;
+use replica::lease::Now;
+use requests::Listener;
+use requests::commands::escalation::expect_super_user;
 
 #[derive(Debug, Clone)]
-pub(crate) struct RecoveryService {
-    pub(crate) me: BrokerId,
-    pub(crate) cluster_id: Uuid,
-    pub(crate) images: Arc<Images>,
-    pub(crate) lease: LeaseCell,
-    pub(crate) lease_ms: Millis,
-    pub(crate) controllers: Controllers,
+pub struct RecoveryService {
+    pub me: BrokerId,
+    pub cluster_id: Uuid,
+    pub images: Arc<Images>,
+    pub lease: LeaseCell,
+    pub lease_ms: Millis,
+    pub controllers: Controllers,
     /// The one recovery that this node takes part in.
-    pub(crate) consent: Arc<Consent>,
+    pub consent: Arc<Consent>,
 }
 
 /// Time since the last heartbeat that renewed the lease was sent, ms. The lease is renewed only if the active
@@ -75,7 +75,7 @@ impl Recovery for RecoveryService {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::lease::Lease;
+    use replica::lease::Lease;
 
     #[test]
     fn an_image_was_complete_when_the_heartbeat_that_renewed_the_lease_was_sent() {

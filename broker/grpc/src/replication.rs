@@ -1,5 +1,5 @@
 //! The replication service: checks the first message of a follower, then passes its stream to
-//! [`crate::replication::leader`].
+//! [`engine::replication::leader`].
 
 use futures_util::{Stream, StreamExt};
 use protocol::error::{ApiError, ErrorCode};
@@ -17,14 +17,13 @@ use transport::bulk::{Messages, Method, REPLICATE, SplitLeaderMessage};
 use transport::limits::{DATA_REQUEST_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
 use transport::peer::Guard;
 
-use crate::limits;
-use crate::metadata::images::Images;
-use crate::replication::leader::{FollowerStream, check_hello};
-use crate::shard::follower_reader::FollowerReader;
-use crate::shard::queues::Shards;
+use engine::mailbox::Shards;
+use engine::metadata::images::Images;
+use engine::replication::leader::{FollowerStream, check_hello};
+use engine::shard::follower_reader::FollowerReader;
 
 #[derive(Debug, Clone)]
-pub(crate) struct ReplicationService {
+pub struct ReplicationService {
     me: BrokerId,
     images: Arc<Images>,
     shards: Shards,
@@ -34,12 +33,12 @@ pub(crate) struct ReplicationService {
 
 impl ReplicationService {
     /// Serves partitions of these shards to brokers that the guard lets in.
-    pub(crate) fn new(me: BrokerId, images: Arc<Images>, shards: Shards, guard: Guard) -> Self {
+    pub fn new(me: BrokerId, images: Arc<Images>, shards: Shards, guard: Guard) -> Self {
         Self { me, images, shards, guard, numbers: Arc::default() }
     }
 
     async fn hello(&self, incoming: &mut Messages<wire::FollowerMessage>) -> Result<wire::Hello, ApiError> {
-        let patience = Duration::from_millis(limits::REPLICATION_HELLO_MS);
+        let patience = Duration::from_millis(engine::limits::REPLICATION_HELLO_MS);
         match tokio::time::timeout(patience, incoming.message()).await {
             Ok(Ok(Some(wire::FollowerMessage { message: Some(follower_message::Message::Hello(hello)) }))) => Ok(hello),
             _ => Err(ApiError::bad(ErrorCode::InvalidRequest, "hello", "missing", "the first message, in time")),

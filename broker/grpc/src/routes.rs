@@ -5,28 +5,28 @@ use tonic::service::Routes;
 use transport::peer::Guard;
 use transport::server;
 
-use super::admin::AdminForward;
-use super::audit::AuditService;
-use super::data::{DataService, FetchMethod, ProduceMethod};
-use super::gate::Gate;
-use super::groups::GroupsService;
-use super::recovery::RecoveryService;
-use super::replication::ReplicationService;
-use super::txn::TxnService;
-use crate::requests::transaction_coordinators::Transactions;
+use crate::admin::AdminForward;
+use crate::audit::AuditService;
+use crate::data::{DataService, FetchMethod, ProduceMethod};
+use crate::gate::Gate;
+use crate::groups::GroupsService;
+use crate::recovery::RecoveryService;
+use crate::replication::ReplicationService;
+use crate::txn::TxnService;
+use requests::transaction_coordinators::Transactions;
 
 /// Services for applications.
 #[derive(Clone)]
-pub(crate) struct ClientServices {
-    pub(crate) data: DataService,
-    pub(crate) groups: GroupsService,
-    pub(crate) txn: TxnService,
-    pub(crate) admin: AdminForward,
-    pub(crate) recovery: RecoveryService,
+pub struct ClientServices {
+    pub data: DataService,
+    pub groups: GroupsService,
+    pub txn: TxnService,
+    pub admin: AdminForward,
+    pub recovery: RecoveryService,
 }
 
 /// These services behind the gate of a listener.
-pub(crate) fn client_routes(services: ClientServices, gate: &Gate) -> Routes {
+pub fn client_routes(services: ClientServices, gate: &Gate) -> Routes {
     let ClientServices { data, groups, txn, admin, recovery } = services;
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(protocol::rpc::DESCRIPTORS)
@@ -44,7 +44,7 @@ pub(crate) fn client_routes(services: ClientServices, gate: &Gate) -> Routes {
 }
 
 /// Services for nodes of the cluster.
-pub(crate) fn internal_routes(
+pub fn internal_routes(
     replication: ReplicationService,
     transactions: Transactions,
     data: DataService,

@@ -1,4 +1,4 @@
-//! Between the messages of `data.v1` and the types of [`crate::requests`]. Owns every such mapping and decides nothing.
+//! Between the messages of `data.v1` and the types of [`requests`]. Owns every such mapping and decides nothing.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicPartition};
@@ -13,19 +13,19 @@ use protocol::rpc::pb::common::v1 as common;
 use protocol::rpc::pb::data::v1 as data;
 use uuid::Uuid;
 
-use crate::partition::{FoundOffset, OffsetQuestion};
-use crate::replica::RoleName;
-use crate::replica::aborted::AbortedTransaction;
-use crate::replica::describe::FollowerDescription;
-use crate::replica::read::FetchQuery;
-use crate::requests::fetch::{Fetch, FetchPartition};
-use crate::requests::offsets::{DeleteRecords, OffsetQuery};
-use crate::requests::produce::{Acks, Produce, Produced};
-use crate::requests::read_parts;
-use crate::requests::routing::{Routing, Topics};
-use crate::shard::answer::{Batches, PartitionAnswer, ReplicaState};
-use crate::shard::message::DescribedReplica;
-use crate::shard::room::Exceeding;
+use engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
+use engine::mailbox::message::DescribedReplica;
+use engine::mailbox::room::Exceeding;
+use engine::partition::{FoundOffset, OffsetQuestion};
+use replica::RoleName;
+use replica::aborted::AbortedTransaction;
+use replica::describe::FollowerDescription;
+use replica::read::FetchQuery;
+use requests::fetch::{Fetch, FetchPartition};
+use requests::offsets::{DeleteRecords, OffsetQuery};
+use requests::produce::{Acks, Produce, Produced};
+use requests::read_parts;
+use requests::routing::{Routing, Topics};
 
 /// Refuses messages of another cluster. Empty = unchecked.
 fn check_cluster(given: &[u8], ours: Uuid) -> Result<(), ApiError> {
@@ -277,9 +277,9 @@ fn routing_topic(image: &MetadataImage, topic: &Topic) -> data::RoutingTopic {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::lease::{Lease, Now};
     use bytes::Bytes;
     use protocol::ids::LeaderEpoch;
+    use replica::lease::{Lease, Now};
 
     #[test]
     fn an_offset_is_not_sent_after_the_lease_and_its_grace() {

@@ -9,12 +9,12 @@ use protocol::rpc::pb::txn::v1::*;
 use tonic::{Request, Response, Status};
 use transactions::{Request as Question, Response as Answer};
 
-use super::group_messages;
-use super::groups::{GroupsService, mismatch};
-use crate::requests::groups::refused;
-use crate::requests::transaction_coordinators::{self as coordinators, Transactions, refusal};
-use crate::requests::{Caller, Listener, transaction_offsets};
-use crate::rpc::gate::caller;
+use crate::gate::caller;
+use crate::group_messages;
+use crate::groups::{GroupsService, mismatch};
+use requests::groups::refused;
+use requests::transaction_coordinators::{self as coordinators, Transactions, refusal};
+use requests::{Caller, Listener, transaction_offsets};
 
 /// Versions of Kafka's requests whose meaning ours have: the producer's epoch rises with each transaction, and brokers add
 /// its partitions.
@@ -30,9 +30,9 @@ const TOO_MANY_LISTED: &str = "this broker has too many transactional ids for on
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct TxnService {
-    pub(crate) groups: GroupsService,
-    pub(crate) transactions: Transactions,
+pub struct TxnService {
+    pub groups: GroupsService,
+    pub transactions: Transactions,
 }
 
 fn application<T>(request: &Request<T>) -> Caller {

@@ -15,25 +15,23 @@ use tokio::time::{Instant, sleep};
 use transport::budget::Held;
 use transport::peer::Peer;
 
-use super::connection::Requests;
-use super::fetch::{self, FetchState};
-use super::frames::Frame;
-use super::login::LoginState;
-use super::muted::Muted;
-use super::outgoing::Answer;
-use super::produce::{self, Producing, Received};
-use super::table::{self, Row};
-use super::versions;
-use crate::kafka::closed::Closed;
-use crate::kafka::frames::Expected;
-use crate::kafka::service::{Asked, Service};
+use crate::closed::Closed;
+use crate::connection::Requests;
+use crate::fetch::{self, FetchState};
+use crate::frames::{Expected, Frame};
 use crate::limits;
-use crate::logins::LoginPolicy;
-use crate::requests::Caller;
-use crate::requests::caller::Listener;
+use crate::login::LoginState;
+use crate::muted::Muted;
+use crate::outgoing::Answer;
+use crate::produce::{self, Producing, Received};
+use crate::service::{Asked, Service};
+use crate::table::{self, Row, versions};
+use requests::Caller;
+use requests::caller::Listener;
+use requests::logins::LoginPolicy;
 
 #[derive(Debug)]
-pub(super) struct Client {
+pub(crate) struct Client {
     service: Service,
     peer: Peer,
     login: LoginState,
@@ -45,7 +43,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(service: Service, policy: &LoginPolicy, peer: Peer) -> Self {
+    pub(crate) fn new(service: Service, policy: &LoginPolicy, peer: Peer) -> Self {
         let caller = Caller {
             node: peer.node,
             address: peer.address,
@@ -119,7 +117,7 @@ impl Requests for Client {
         let Service { context, transactions, .. } = &self.service;
         let (image, quotas) = (context.images.load(), &context.quota_usage);
         // Another connection may have used the quota up. A longer wait would make the client send the records again.
-        let debt_ms = quotas.debt(&image, &caller, QuotaKind::BytesIn).min(limits::PRODUCE_HOLD_MS_MAX);
+        let debt_ms = quotas.debt(&image, &caller, QuotaKind::BytesIn).min(requests::limits::PRODUCE_HOLD_MS_MAX);
         if debt_ms > 0 {
             sleep(Duration::from_millis(debt_ms)).await;
         }

@@ -8,7 +8,7 @@ use transport::closures::Reason;
 
 /// Why this side closes a connection. Kafka's protocol has no other answer to these.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Closed {
+pub(crate) enum Closed {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("a request claims to have {length} bytes, allowed: {} to {limit}", RequestHeader::LEN_MIN)]
@@ -31,7 +31,7 @@ pub(super) enum Closed {
 
 impl Closed {
     /// Under which reason it is logged. None: no limit was reached, or the connection itself has logged it.
-    pub(super) fn reason(&self) -> Option<Reason> {
+    pub(crate) fn reason(&self) -> Option<Reason> {
         match self {
             Self::Io(_) | Self::Stopping => None,
             Self::Length { .. } => Some(Reason::RequestLength),

@@ -16,15 +16,15 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::closed::Closed;
-use super::fetch::FetchState;
-use super::frames::{Expected, Frame, Frames};
-use super::outgoing::{Answer, Outgoing};
-use super::produce::Producing;
+use crate::closed::Closed;
+use crate::fetch::FetchState;
+use crate::frames::{Expected, Frame, Frames};
 use crate::limits::{LAST_ANSWER_MS, PRODUCE_ANSWER_BYTES};
+use crate::outgoing::{Answer, Outgoing};
+use crate::produce::Producing;
 
 /// What becomes of requests.
-pub(super) trait Requests: Sync {
+pub(crate) trait Requests: Sync {
     /// Returns when the next request may be read.
     fn is_open(&self) -> impl Future<Output = ()> + Send;
 
@@ -86,7 +86,7 @@ impl Pipeline {
 
 /// Serves a connection until the client ends it, breaks the protocol, or `stop`. What has come by then is still
 /// answered.
-pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
+pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
     stream: S,
     requests: &impl Requests,
     stop: &CancellationToken,

@@ -92,15 +92,15 @@ fn denied(error: &ApiError) -> KafkaError {
 
 /// A partition's leader, for a client that has asked another broker.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Leader<'a> {
-    pub(super) id: i32,
-    pub(super) epoch: i32,
-    pub(super) host: &'a str,
-    pub(super) port: i32,
+pub(crate) struct Leader<'a> {
+    pub(crate) id: i32,
+    pub(crate) epoch: i32,
+    pub(crate) host: &'a str,
+    pub(crate) port: i32,
 }
 
 /// The leader that a client can turn to at once, without asking for metadata (KIP-951).
-pub(super) fn leader(error: &ApiError) -> Option<Leader<'_>> {
+pub(crate) fn leader(error: &ApiError) -> Option<Leader<'_>> {
     if !matches!(code(error), KafkaError::NotLeaderOrFollower | KafkaError::FencedLeaderEpoch) {
         return None;
     }
@@ -110,7 +110,7 @@ pub(super) fn leader(error: &ApiError) -> Option<Leader<'_>> {
 }
 
 /// The rack of such a leader, as in metadata: clients replace what they know of the broker with what the refusal says.
-pub(super) fn rack(image: &MetadataImage, node_id: i32) -> Option<String> {
+pub(crate) fn rack(image: &MetadataImage, node_id: i32) -> Option<String> {
     let broker = image.brokers.get(BrokerId(u32::try_from(node_id).ok()?))?;
     Some(broker.locality.to_string())
 }

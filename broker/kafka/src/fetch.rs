@@ -17,22 +17,21 @@ use std::time::Duration;
 use transport::budget::{Budget, Held};
 use transport::machine;
 
-use super::error;
-use super::sessions::{Begun, FetchSession, TopicKey, WITHOUT_SESSION, Wanted};
-use crate::kafka::service::{Asked, epoch, partition_of};
-use crate::quotas::fetch_bytes_max;
-use crate::replica::read::FetchQuery;
-use crate::requests::fetch::{self, Fetch, FetchPartition, Fetched};
-use crate::requests::{Context, check_count, read_parts, topic_id};
-use crate::shard::answer::{Batches, PartitionAnswer};
-use crate::shard::room::Exceeding;
-use crate::{limits, replica};
+use crate::service::{Asked, epoch, partition_of};
+use crate::sessions::{Begun, FetchSession, TopicKey, WITHOUT_SESSION, Wanted};
+use crate::{error, limits};
+use engine::mailbox::answer::{Batches, PartitionAnswer};
+use engine::mailbox::room::Exceeding;
+use replica::read::FetchQuery;
+use requests::fetch::{self, Fetch, FetchPartition, Fetched};
+use requests::quotas::fetch_bytes_max;
+use requests::{Context, check_count, read_parts, topic_id};
 
 /// The first version in which a follower may serve the request, and a leader name a nearer replica.
 const REPLICAS_SINCE: i16 = 11;
 
 /// The isolation level that wants only records of committed transactions, and of none.
-pub(super) const READ_COMMITTED: i8 = 1;
+pub(crate) const READ_COMMITTED: i8 = 1;
 
 /// For the sessions of all connections.
 static SESSIONS: LazyLock<Budget> =
@@ -40,7 +39,7 @@ static SESSIONS: LazyLock<Budget> =
 
 /// What a connection remembers from one fetch to the next.
 #[derive(Debug, Default)]
-pub(super) struct FetchState {
+pub(crate) struct FetchState {
     session: FetchSession,
     held: Option<Held>,
 }
@@ -69,7 +68,7 @@ struct Located {
 }
 
 /// Answers a request, with the budget that the answer holds until it has left.
-pub(super) async fn fetch(
+pub(crate) async fn fetch(
     context: &Context,
     me: BrokerId,
     asked: &Asked,
@@ -293,11 +292,11 @@ fn add(topics: &mut Vec<FetchableTopicResponse>, topic: &TopicKey, partition: Fe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::tests::{asked, batch};
-    use crate::requests::testing::{STATE, context};
-    use crate::shard::message::{PartitionRead, Request};
-    use crate::shard::queues::ShardQueues;
+    use crate::tests::{asked, batch};
+    use engine::mailbox::ShardQueues;
+    use engine::mailbox::message::{PartitionRead, Request};
     use kafka::messages::{FetchPartition as Partition, FetchTopic};
+    use requests::testing::{STATE, context};
 
     type Outcome = Result<Batches, ApiError>;
 

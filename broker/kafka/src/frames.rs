@@ -15,25 +15,25 @@ use transport::budget::{Budget, Held};
 use transport::limits::{HUGE_MESSAGE_BYTES, MESSAGE_FREE_BYTES};
 use transport::request_body::{for_huge_messages, from_applications};
 
-use super::closed::Closed;
+use crate::closed::Closed;
 use crate::limits;
-use crate::requests::charged::charged;
+use requests::charged::charged;
 
 pub(crate) const LENGTH_BYTES: usize = 4;
 
 /// What a client may send next.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Expected {
+pub(crate) struct Expected {
     /// The largest request, if its API permits none that is smaller.
-    pub(super) bytes_max: usize,
+    pub(crate) bytes_max: usize,
     /// It is a login's token without a header.
-    pub(super) is_bare: bool,
+    pub(crate) is_bare: bool,
 }
 
 #[cfg(test)]
 impl Expected {
     /// Whatever its API permits.
-    pub(super) fn any() -> Self {
+    pub(crate) fn any() -> Self {
         Self { bytes_max: usize::MAX, is_bare: false }
     }
 }
@@ -43,23 +43,23 @@ const BYTES_MIN: usize = 4;
 
 /// A request, without its length.
 #[derive(Debug)]
-pub(super) struct Frame {
-    pub(super) bytes: Bytes,
+pub(crate) struct Frame {
+    pub(crate) bytes: Bytes,
     /// Its part of the budget. None: it is small, and shares its memory with other requests.
-    pub(super) held: Option<Held>,
+    pub(crate) held: Option<Held>,
     /// It is a login's token and has no header.
-    pub(super) is_bare: bool,
+    pub(crate) is_bare: bool,
 }
 
 impl Frame {
-    pub(super) fn is_produce(&self) -> bool {
+    pub(crate) fn is_produce(&self) -> bool {
         !self.is_bare && self.bytes.starts_with(&ProduceRequest::KEY.to_be_bytes())
     }
 
     /// Its part of the budget while it is answered. A member that joins a group may wait minutes for the others, and would
     /// keep from them what their requests need. Its coordinator copies what it says. Until then, the bytes of a
     /// huge one keep their part, since many of them could wait for the coordinator.
-    pub(super) fn held_until_answered(&mut self) -> Option<Held> {
+    pub(crate) fn held_until_answered(&mut self) -> Option<Held> {
         let waits_for_others = self.bytes.starts_with(&JoinGroupRequest::KEY.to_be_bytes());
         let held = self.held.take()?;
         if !waits_for_others {
@@ -72,7 +72,7 @@ impl Frame {
     }
 
     /// The same in memory of its own, since it may have to wait, and parts of it may be kept.
-    pub(super) fn alone(self) -> Self {
+    pub(crate) fn alone(self) -> Self {
         match self.held {
             Some(_) => self,
             None => Self { bytes: Bytes::copy_from_slice(&self.bytes), ..self },
@@ -83,13 +83,13 @@ impl Frame {
 /// Lets the other connections of this thread have their turn. The runtime counts reads, however large they are, so a
 /// client that sends without a pause could keep the thread for longer than others wait.
 #[derive(Debug, Default)]
-pub(super) struct Turn {
+pub(crate) struct Turn {
     spent: usize,
 }
 
 impl Turn {
     /// Counts bytes that were received or have to be answered.
-    pub(super) fn spend(&mut self, bytes: usize) {
+    pub(crate) fn spend(&mut self, bytes: usize) {
         self.spent += bytes;
     }
 
@@ -104,18 +104,18 @@ impl Turn {
 }
 
 #[derive(Debug)]
-pub(super) struct Frames<S> {
+pub(crate) struct Frames<S> {
     stream: S,
     buffer: BytesMut,
     /// For large requests.
     budget: Budget,
     /// For huge ones.
     huge: Budget,
-    pub(super) turn: Turn,
+    pub(crate) turn: Turn,
 }
 
 impl<S: AsyncRead + Unpin> Frames<S> {
-    pub(super) fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         Self::within(from_applications(), stream)
     }
 
@@ -125,7 +125,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     }
 
     /// The next request, which has to be as `expected` says once its first bytes are there. None: the client has ended.
-    pub(super) async fn next(&mut self, expected: impl Fn() -> Expected) -> Result<Option<Frame>, Closed> {
+    pub(crate) async fn next(&mut self, expected: impl Fn() -> Expected) -> Result<Option<Frame>, Closed> {
         while self.buffer.len() < LENGTH_BYTES {
             // If no request uses the buffer any more, this begins again at its front.
             let is_new = self.buffer.is_empty();

@@ -16,17 +16,17 @@ use tokio::time::Instant;
 use transport::clock;
 use transport::peer::Peer;
 
-use super::table::Row;
-use crate::kafka::closed::Closed;
-use crate::kafka::frames::Expected;
+use crate::closed::Closed;
+use crate::frames::Expected;
 use crate::limits;
-use crate::logins::{LoginPolicy, Logins, REFUSAL};
+use crate::table::Row;
+use requests::logins::{LoginPolicy, Logins, REFUSAL};
 
 /// The first version of SaslHandshake after which tokens come in requests of their own.
 const REQUESTS_SINCE: i16 = 1;
 
 #[derive(Debug)]
-pub(super) struct LoginState {
+pub(crate) struct LoginState {
     logins: Logins,
     /// The ways that the listener offers on this connection.
     mechanisms: Vec<Mechanism>,
@@ -48,7 +48,7 @@ struct State {
 }
 
 impl LoginState {
-    pub(super) fn new(logins: Logins, policy: &LoginPolicy, peer: &Peer) -> Self {
+    pub(crate) fn new(logins: Logins, policy: &LoginPolicy, peer: &Peer) -> Self {
         let session = logins.at_once(policy, peer);
         let is_safe = |way: &&Mechanism| peer.is_private || matches!(way, Mechanism::Scram(_));
         let mechanisms = policy.authentication.mechanisms.iter().filter(is_safe).copied().collect();
@@ -58,12 +58,12 @@ impl LoginState {
     }
 
     /// When the connection ends unless its client has logged in by then.
-    pub(super) fn until(&self) -> Option<Instant> {
+    pub(crate) fn until(&self) -> Option<Instant> {
         self.state.lock().session.is_none().then_some(self.until)
     }
 
     /// What may come next.
-    pub(super) fn expects(&self) -> Expected {
+    pub(crate) fn expects(&self) -> Expected {
         let state = self.state.lock();
         let is_known = state.session.is_some();
         Expected {
@@ -73,7 +73,7 @@ impl LoginState {
     }
 
     /// Who sends this request. Closes the connection of a client that would have to log in first.
-    pub(super) fn enter(&self, row: &Row) -> Result<Option<Arc<Session>>, Closed> {
+    pub(crate) fn enter(&self, row: &Row) -> Result<Option<Arc<Session>>, Closed> {
         let session = self.state.lock().session.clone();
         match row.method.permission {
             Permission::Open => Ok(session),
@@ -82,7 +82,7 @@ impl LoginState {
         }
     }
 
-    pub(super) fn handshake(&self, version: i16, request: &SaslHandshakeRequest) -> SaslHandshakeResponse {
+    pub(crate) fn handshake(&self, version: i16, request: &SaslHandshakeRequest) -> SaslHandshakeResponse {
         let mechanisms = self.mechanisms.iter().map(|way| way.name().to_owned()).collect();
         let chosen = Mechanism::from_name(&request.mechanism).filter(|way| self.mechanisms.contains(way));
         let mut state = self.state.lock();
@@ -93,7 +93,7 @@ impl LoginState {
     }
 
     /// Answers a token, and says whether the connection goes on.
-    pub(super) async fn authenticate(
+    pub(crate) async fn authenticate(
         &self,
         request: SaslAuthenticateRequest,
     ) -> Result<(SaslAuthenticateResponse, bool), Closed> {
@@ -117,7 +117,7 @@ impl LoginState {
     }
 
     /// The same for a token without a header. Its refusal is that the connection ends.
-    pub(super) async fn take_bare(&self, token: Bytes) -> Result<Bytes, Closed> {
+    pub(crate) async fn take_bare(&self, token: Bytes) -> Result<Bytes, Closed> {
         let login = self.state.lock().login.take().ok_or(Closed::LoginFailed)?;
         let (answer, _) = self.step(login, token).await.map_err(|_| Closed::LoginFailed)?;
         let mut framed = BytesMut::with_capacity(size_of::<i32>() + answer.len());

@@ -7,11 +7,11 @@ use tokio::time::{Instant, sleep_until};
 
 /// Until when nothing more is read from a client that has used too much.
 #[derive(Debug, Default)]
-pub(super) struct Muted(Mutex<Option<Instant>>);
+pub(crate) struct Muted(Mutex<Option<Instant>>);
 
 impl Muted {
     /// From now on for so long, if it is not longer already.
-    pub(super) fn delay(&self, delay_ms: Millis) {
+    pub(crate) fn delay(&self, delay_ms: Millis) {
         if delay_ms == 0 {
             return;
         }
@@ -21,7 +21,7 @@ impl Muted {
     }
 
     /// Waits until it is over.
-    pub(super) async fn end(&self) {
+    pub(crate) async fn end(&self) {
         let until = self.0.lock().take();
         if let Some(until) = until {
             sleep_until(until).await;

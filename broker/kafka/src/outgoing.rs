@@ -16,12 +16,12 @@ const PIECES_PER_WRITE: usize = 64;
 
 /// An answer as it is sent. Empty if the client wants none.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
-    pub(super) pieces: Vec<Bytes>,
+pub(crate) struct Answer {
+    pub(crate) pieces: Vec<Bytes>,
     /// Its part of the budget for answers, until it has left.
-    pub(super) held: Option<Held>,
+    pub(crate) held: Option<Held>,
     /// The connection ends after it.
-    pub(super) is_last: bool,
+    pub(crate) is_last: bool,
 }
 
 impl From<Vec<Bytes>> for Answer {
@@ -36,7 +36,7 @@ async fn part(budget: &Budget, bytes: usize) -> Result<Option<Held>, ApiError> {
 }
 
 /// The same, and waits for it as long as it takes: a producer whose connection is closed may lose records.
-pub(super) async fn part_in_the_end(budget: &Budget, bytes: usize) -> Option<Held> {
+pub(crate) async fn part_in_the_end(budget: &Budget, bytes: usize) -> Option<Held> {
     let mut held = budget.try_take(0).filter(|_| bytes > MESSAGE_FREE_BYTES)?;
     held.grow(bytes).await;
     Some(held)
@@ -45,7 +45,7 @@ pub(super) async fn part_in_the_end(budget: &Budget, bytes: usize) -> Option<Hel
 impl Answer {
     /// An answer that may be large, such as a description of all topics. Then it takes its part of the budget, as far as
     /// it does not hold it already: many clients may ask for it and read nothing.
-    pub(super) async fn within(budget: &Budget, pieces: Vec<Bytes>, held: Option<Held>) -> Result<Self, ApiError> {
+    pub(crate) async fn within(budget: &Budget, pieces: Vec<Bytes>, held: Option<Held>) -> Result<Self, ApiError> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
         let missing = bytes.saturating_sub(held.as_ref().map_or(0, Held::bytes));
         let held = match (held, part(budget, missing).await?) {
@@ -60,7 +60,7 @@ impl Answer {
 }
 
 #[derive(Debug)]
-pub(super) struct Outgoing<S> {
+pub(crate) struct Outgoing<S> {
     stream: S,
     /// None of them is empty.
     pieces: VecDeque<Bytes>,
@@ -69,11 +69,11 @@ pub(super) struct Outgoing<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Outgoing<S> {
-    pub(super) fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         Self { stream, pieces: VecDeque::new(), bytes: 0, held: Vec::new() }
     }
 
-    pub(super) fn push(&mut self, answer: Answer) {
+    pub(crate) fn push(&mut self, answer: Answer) {
         for piece in answer.pieces.into_iter().filter(|piece| !piece.is_empty()) {
             self.bytes += piece.len();
             self.pieces.push_back(piece);
@@ -82,12 +82,12 @@ impl<S: AsyncWrite + Unpin> Outgoing<S> {
     }
 
     /// Whether so much has gathered that it should not wait for further answers.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes >= BULK_BYTES_MIN
     }
 
     /// Sends everything that was pushed.
-    pub(super) async fn send(&mut self) -> io::Result<()> {
+    pub(crate) async fn send(&mut self) -> io::Result<()> {
         if self.pieces.is_empty() {
             return Ok(());
         }
@@ -131,7 +131,7 @@ impl<S: AsyncWrite + Unpin> Outgoing<S> {
     }
 
     /// Ends the connection in this direction.
-    pub(super) async fn end(mut self) -> io::Result<()> {
+    pub(crate) async fn end(mut self) -> io::Result<()> {
         self.stream.shutdown().await
     }
 }

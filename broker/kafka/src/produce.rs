@@ -19,15 +19,14 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use transport::budget::Held;
 
-use super::error;
-use super::outgoing::{Answer, part_in_the_end};
-use crate::kafka::closed::Closed;
-use crate::kafka::service::partition_of;
-use crate::limits;
-use crate::metadata::images::Images;
-use crate::requests::produce::{Acks, Produce, ProduceReplies, ProduceReply, Produced, RECORDS, produce};
-use crate::requests::transactions::{self, Transaction, TransactionCoordinators};
-use crate::requests::{Caller, Context, topic_id};
+use crate::closed::Closed;
+use crate::outgoing::{Answer, part_in_the_end};
+use crate::service::partition_of;
+use crate::{error, limits};
+use engine::metadata::images::Images;
+use requests::produce::{Acks, Produce, ProduceReplies, ProduceReply, Produced, RECORDS, produce};
+use requests::transactions::{self, Transaction, TransactionCoordinators};
+use requests::{Caller, Context, topic_id};
 
 /// The oldest version that is served. Older ones are in the table because old clients do without compression otherwise.
 const VERSION_MIN: i16 = 3;
@@ -46,32 +45,32 @@ const KEPT_TIMES_MAX: usize = 4;
 
 /// What a produce request costs its client.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Received {
+pub(crate) struct Received {
     /// Its length.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// For how long the client is delayed.
-    pub(super) delay_ms: Millis,
+    pub(crate) delay_ms: Millis,
 }
 
 /// A produce request whose batches are with their shards.
 #[derive(Debug)]
-pub(super) struct Producing {
-    pub(super) version: i16,
-    pub(super) correlation_id: i32,
+pub(crate) struct Producing {
+    pub(crate) version: i16,
+    pub(crate) correlation_id: i32,
     /// False: with acks=0, a client expects nothing.
-    pub(super) is_answered: bool,
+    pub(crate) is_answered: bool,
     /// Comes when all batches are answered.
-    pub(super) response: oneshot::Receiver<ProduceResponse>,
+    pub(crate) response: oneshot::Receiver<ProduceResponse>,
     /// The places of its batches among those that the connection may have in flight.
-    pub(super) in_flight: OwnedSemaphorePermit,
+    pub(crate) in_flight: OwnedSemaphorePermit,
     /// What its answer holds of the budget for answers, if that is large.
-    pub(super) held: Option<Held>,
+    pub(crate) held: Option<Held>,
 }
 
 impl Producing {
     /// Waits for the batches. An error where the client expects no answer: it can learn of a refusal only by losing its
     /// connection.
-    pub(super) async fn answer(self) -> Result<Answer, Closed> {
+    pub(crate) async fn answer(self) -> Result<Answer, Closed> {
         let response = self.response.await.map_err(|_| Closed::Stopping)?;
         drop(self.in_flight);
         if self.is_answered {
@@ -95,7 +94,7 @@ fn answer_bytes(request: &ProduceRequest) -> usize {
 
 /// Hands the batches of a request to their shards. Waits for their queues and for the budget, so that the connection
 /// waits too. `slots` has a permit for each batch that the connection may have in flight.
-pub(super) async fn begin(
+pub(crate) async fn begin(
     context: &Context,
     coordinators: &impl TransactionCoordinators,
     caller: &Caller,
@@ -324,14 +323,14 @@ fn code(error: &ApiError, version: i16) -> KafkaError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::tests::{asked, batch};
-    use crate::replica::transactions::Confirmation;
-    use crate::requests::testing::{FixedCoordinators, STATE, batch_in_transaction, context};
-    use crate::shard::message::{Append, Request as Question};
-    use crate::shard::queues::ShardQueues;
+    use crate::tests::{asked, batch};
+    use engine::mailbox::ShardQueues;
+    use engine::mailbox::message::{Append, Request as Question};
     use kafka::messages::{PartitionProduceData, TopicProduceData};
     use kafka::wire::Records;
     use protocol::error::Hint;
+    use replica::transactions::Confirmation;
+    use requests::testing::{FixedCoordinators, STATE, batch_in_transaction, context};
     use std::time::Duration;
     use tokio::time::Instant;
     use uuid::Uuid;

@@ -7,21 +7,21 @@ use protocol::error::{ApiError, ErrorCode};
 use transport::closures;
 use transport::connections::Connection;
 
-use super::client::Client;
-use super::closed::Closed;
-use super::frames::LENGTH_BYTES;
-use super::muted::Muted;
-use super::service::Service;
-use super::{connection, table};
-use crate::logins::LoginPolicy;
-use crate::requests::Caller;
+use crate::client::Client;
+use crate::closed::Closed;
+use crate::frames::LENGTH_BYTES;
+use crate::muted::Muted;
+use crate::service::Service;
+use crate::{connection, table};
+use requests::Caller;
+use requests::logins::LoginPolicy;
 
 /// Requests that brokers send each other.
 const BETWEEN_BROKERS: [i16; 2] = [AddPartitionsToTxnRequest::KEY, WriteTxnMarkersRequest::KEY];
 
 impl Service {
     /// Answers another broker. Both frames are without their lengths.
-    pub(crate) async fn answer_broker(&self, frame: Bytes) -> Result<Bytes, ApiError> {
+    pub async fn answer_broker(&self, frame: Bytes) -> Result<Bytes, ApiError> {
         let refusal = |closed: Closed| ApiError::new(ErrorCode::InvalidRequest, closed.to_string());
         let (key, version, _) = RequestHeader::read_fixed(&frame).map_err(|error| refusal(error.into()))?;
         if !BETWEEN_BROKERS.contains(&key) {
@@ -33,7 +33,7 @@ impl Service {
     }
 
     /// Serves a connection in a task on the current runtime, until either side ends it or the broker stops.
-    pub(crate) fn spawn(&self, policy: LoginPolicy, connection: Connection) {
+    pub fn spawn(&self, policy: LoginPolicy, connection: Connection) {
         tokio::spawn(self.clone().serve(policy, connection));
     }
 

@@ -7,24 +7,24 @@ use protocol::metadata::image::MetadataImage;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::coordinator::Coordinators;
-use crate::logins::Logins;
-use crate::requests::admin::Admin;
-use crate::requests::transaction_coordinators::Transactions;
-use crate::requests::{Caller, Context, known_partition};
+use coordinators::Coordinators;
+use requests::admin::Admin;
+use requests::logins::Logins;
+use requests::transaction_coordinators::Transactions;
+use requests::{Caller, Context, known_partition};
 
 /// What handlers need. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Service {
-    pub(crate) me: BrokerId,
+pub struct Service {
+    pub me: BrokerId,
     /// The cluster of the data directory, known before any image is.
-    pub(crate) cluster_id: Uuid,
-    pub(crate) context: Context,
-    pub(crate) admin: Admin,
-    pub(crate) groups: Coordinators,
-    pub(crate) transactions: Transactions,
-    pub(crate) logins: Logins,
-    pub(crate) stop: CancellationToken,
+    pub cluster_id: Uuid,
+    pub context: Context,
+    pub admin: Admin,
+    pub groups: Coordinators,
+    pub transactions: Transactions,
+    pub logins: Logins,
+    pub stop: CancellationToken,
 }
 
 /// A request besides its message.

@@ -13,30 +13,30 @@ use uuid::Uuid;
 
 /// A topic as the client names it: by name up to version 12 of the request, by id from then on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TopicKey {
+pub(crate) enum TopicKey {
     Name(Arc<str>),
     Id(Uuid),
 }
 
 /// A partition that is to be read.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Wanted {
-    pub(super) topic: TopicKey,
-    pub(super) partition: FetchPartition,
+pub(crate) struct Wanted {
+    pub(crate) topic: TopicKey,
+    pub(crate) partition: FetchPartition,
 }
 
 /// What a request asks for.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Begun {
+pub(crate) struct Begun {
     /// The answer has to have all partitions, and not only those with news.
-    pub(super) is_full: bool,
+    pub(crate) is_full: bool,
     /// In the order in which they are read.
-    pub(super) wanted: Vec<Wanted>,
+    pub(crate) wanted: Vec<Wanted>,
 }
 
 /// The session of a connection, if it has one.
 #[derive(Debug, Default)]
-pub(super) struct FetchSession(Option<Session>);
+pub(crate) struct FetchSession(Option<Session>);
 
 #[derive(Debug)]
 struct Session {
@@ -62,14 +62,14 @@ struct Known {
 const UNKNOWN: (i64, i64) = (-1, -1);
 
 /// Epoch of requests that want no session.
-pub(super) const WITHOUT_SESSION: i32 = -1;
+pub(crate) const WITHOUT_SESSION: i32 = -1;
 
 /// Epoch of requests that begin one.
 const FIRST: i32 = 0;
 
 impl FetchSession {
     /// Takes the partitions out of a request. `new_id` names a session that begins with it.
-    pub(super) fn begin(&mut self, request: &mut FetchRequest, new_id: i32) -> Result<Begun, KafkaError> {
+    pub(crate) fn begin(&mut self, request: &mut FetchRequest, new_id: i32) -> Result<Begun, KafkaError> {
         let wanted = named(std::mem::take(&mut request.topics));
         match request.session_epoch {
             WITHOUT_SESSION => {
@@ -95,22 +95,22 @@ impl FetchSession {
     }
 
     /// Its number, or 0 if there is none.
-    pub(super) fn id(&self) -> i32 {
+    pub(crate) fn id(&self) -> i32 {
         self.0.as_ref().map_or(0, |session| session.id)
     }
 
     /// Memory that it takes, roughly.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         // The nodes of a map are half empty.
         self.0.as_ref().map_or(0, |session| session.partitions.len() * 2 * size_of::<(Key, Known)>())
     }
 
-    pub(super) fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.0 = None;
     }
 
     /// Whether an answer that is not full has to have this partition. Remembers that the client learns of it.
-    pub(super) fn is_news(&mut self, wanted: &Wanted, answer: &FetchResponsePartitionData) -> bool {
+    pub(crate) fn is_news(&mut self, wanted: &Wanted, answer: &FetchResponsePartitionData) -> bool {
         let Some(session) = &mut self.0 else { return true };
         let key = (wanted.topic.clone(), wanted.partition.partition);
         let Some(known) = session.partitions.get_mut(&key) else { return true };

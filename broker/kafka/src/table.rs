@@ -1,6 +1,8 @@
 //! The table of all APIs that are served: request, versions, handler. What clients are told of it, how requests find
 //! their handlers, and the table in docs/kafka.md all come from here.
 
+pub(crate) mod versions;
+
 use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::*;
@@ -8,39 +10,39 @@ use kafka::wire::Throttled;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 
-use super::{
+use crate::closed::Closed;
+use crate::handlers::{
     access, cluster, configs, group_offsets, groups, markers, metadata, offsets, producers, replicas, topics,
-    transaction_offsets, transactions, versions,
+    transaction_offsets, transactions,
 };
-use crate::kafka::closed::Closed;
-use crate::kafka::muted::Muted;
-use crate::kafka::service::{Asked, Service};
-use crate::requests::Caller;
-use crate::requests::caller::Method;
+use crate::muted::Muted;
+use crate::service::{Asked, Service};
+use requests::Caller;
+use requests::caller::Method;
 
 /// An API that is served.
 #[derive(Debug)]
-pub(super) struct Row {
-    pub(super) key: i16,
-    pub(super) versions: RangeInclusive<i16>,
-    pub(super) method: Method,
+pub(crate) struct Row {
+    pub(crate) key: i16,
+    pub(crate) versions: RangeInclusive<i16>,
+    pub(crate) method: Method,
 }
 
 /// A request on its way to its answer. Each takes only the memory that its own handler needs.
-pub(super) type Answering<'a> = Pin<Box<dyn Future<Output = Vec<Bytes>> + Send + 'a>>;
+pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = Vec<Bytes>> + Send + 'a>>;
 
 /// Without a handler: `client` answers it.
 macro_rules! table {
     ($($request:ident $versions:expr $(, $handler:path)?;)*) => {
         /// Every API that is served.
-        pub(super) static ROWS: &[Row] = &[$(Row {
+        pub(crate) static ROWS: &[Row] = &[$(Row {
             key: $request::KEY,
             versions: $versions,
             method: const { Method::of(<$request as Request>::NAME) },
         },)*];
 
         /// Reads a request and hands it to its handler.
-        pub(super) fn begin<'a>(
+        pub(crate) fn begin<'a>(
             service: &'a Service,
             caller: &Caller,
             muted: &'a Muted,
@@ -136,16 +138,16 @@ table! {
     AlterClientQuotasRequest 0..=1, access::alter_quotas;
 }
 
-pub(super) fn row(key: i16) -> Option<&'static Row> {
+pub(crate) fn row(key: i16) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.key == key)
 }
 
-pub(super) fn serves(key: i16, version: i16) -> bool {
+pub(crate) fn serves(key: i16, version: i16) -> bool {
     row(key).is_some_and(|row| row.versions.contains(&version))
 }
 
 /// Reads a request, if its API is served in its version.
-pub(super) fn read<R: Request>(frame: Bytes) -> Result<(RequestHeader, R), Closed> {
+pub(crate) fn read<R: Request>(frame: Bytes) -> Result<(RequestHeader, R), Closed> {
     let (key, version, _) = RequestHeader::read_fixed(&frame)?;
     if !serves(key, version) {
         return Err(Closed::NotServed { key, version });
@@ -160,7 +162,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::Path;
 
-    pub(super) fn documented<R: Request>(versions: RangeInclusive<i16>) -> String {
+    pub(crate) fn documented<R: Request>(versions: RangeInclusive<i16>) -> String {
         let (first, last) = versions.into_inner();
         let versions = if first == last { first.to_string() } else { format!("{first}-{last}") };
         format!("| {} | {versions} |\n", R::NAME)
@@ -171,7 +173,7 @@ mod tests {
         Bytes::from(pieces.concat()).slice(4..)
     }
 
-    pub(super) fn check_messages<R: Request>(version: i16) {
+    pub(crate) fn check_messages<R: Request>(version: i16) {
         let sent = RequestHeader { key: R::KEY, version, correlation_id: 7, client_id: None };
         let request = unframed(&frame::request(&sent, &R::default()));
         let (header, _) = read::<R>(request).unwrap_or_else(|error| panic!("{} {version}: {error}", R::NAME));
@@ -195,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_documented_table_is_this_one() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/kafka.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/kafka.md");
         let document = std::fs::read_to_string(path).expect("docs/kafka.md is there");
         // Further columns say who has tested a request.
         let request_and_versions = |row: &str| row.split_inclusive('|').take(3).chain(["\n"]).collect::<String>();

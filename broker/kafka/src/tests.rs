@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use protocol::batch::{BatchBuilder, Compression};
 
-use crate::kafka::service::Asked;
-use crate::requests::Caller;
+use crate::service::Asked;
+use requests::Caller;
 
 pub(crate) fn asked(version: i16) -> Asked {
     let caller = Caller::client();
@@ -12,7 +12,7 @@ pub(crate) fn asked(version: i16) -> Asked {
 }
 
 /// A record batch with a value of this size.
-pub(super) fn batch(bytes: usize) -> Bytes {
+pub(crate) fn batch(bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(1, None, Some(&vec![7; bytes]), &[]).expect("a legal record");
     builder.build().expect("a legal batch").into()

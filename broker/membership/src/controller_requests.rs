@@ -17,13 +17,13 @@ use transport::channel::lifecycle_client;
 use crate::handles::Handles;
 use crate::limits;
 use crate::link::{CallOptions, Repeat};
-use crate::replica::effect::LogEndReport;
-use crate::replica::input::IsrOutcome;
-use crate::shard::controller_queue::{ControllerQueueEnd, Proposal, Report};
-use crate::shard::message::Control;
+use engine::mailbox::message::Control;
+use engine::shard::controller_queue::{ControllerQueueEnd, Proposal, Report};
+use replica::effect::LogEndReport;
+use replica::input::IsrOutcome;
 
 /// Sends everything in the queue until all shards have stopped. Nothing is sent before this broker is registered.
-pub(crate) async fn send_all(
+pub async fn send_all(
     mut queue: ControllerQueueEnd,
     me: BrokerId,
     mut registered: watch::Receiver<Option<BrokerEpoch>>,
@@ -183,7 +183,7 @@ fn outcomes(response: &wire::AlterPartitionsResponse) -> BTreeMap<TopicPartition
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::controller_queue::ControllerQueue;
+    use engine::shard::controller_queue::ControllerQueue;
     use protocol::ids::{LeaderEpoch, TopicId};
     use std::cell::RefCell;
 

@@ -7,31 +7,31 @@ use std::sync::atomic::AtomicU64;
 use tokio_util::sync::CancellationToken;
 use transport::tls::Credentials;
 
-use crate::disk_room::DiskRoom;
-use crate::lease_cell::LeaseCell;
 use crate::link::Controllers;
-use crate::metadata::images::Images;
-use crate::shard::queues::Shards;
-use crate::wall_clock::WallClock;
+use engine::disk::room::DiskRoom;
+use engine::mailbox::Shards;
+use engine::metadata::images::Images;
+use engine::time::lease_cell::LeaseCell;
+use engine::time::wall_clock::WallClock;
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Handles {
-    pub(crate) images: Arc<Images>,
-    pub(crate) controllers: Controllers,
-    pub(crate) lease: LeaseCell,
-    pub(crate) wall: WallClock,
-    pub(crate) shards: Shards,
-    pub(crate) disk: Arc<DiskRoom>,
+pub struct Handles {
+    pub images: Arc<Images>,
+    pub controllers: Controllers,
+    pub lease: LeaseCell,
+    pub wall: WallClock,
+    pub shards: Shards,
+    pub disk: Arc<DiskRoom>,
     /// Partitions led here that have a stalled transaction.
-    pub(crate) stalled: Arc<AtomicU64>,
+    pub stalled: Arc<AtomicU64>,
     /// The certificates between nodes and those of each listener, whose expiry heartbeats report.
-    pub(crate) certificates: Arc<[Arc<Credentials>]>,
+    pub certificates: Arc<[Arc<Credentials>]>,
     /// Why this broker has no keys for tokens. None: it has some, or needs none. Heartbeats report it.
-    pub(crate) token_keys_error: Arc<ArcSwapOption<String>>,
-    pub(crate) data_dir: Arc<Path>,
+    pub token_keys_error: Arc<ArcSwapOption<String>>,
+    pub data_dir: Arc<Path>,
     /// Ends all tasks and listeners. Leaderships have moved by then.
-    pub(crate) stop: CancellationToken,
+    pub stop: CancellationToken,
     /// Asks the broker to leave the cluster.
-    pub(crate) stop_asked: CancellationToken,
+    pub stop_asked: CancellationToken,
 }

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Cheap to clone. All clones see the same state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct History(Arc<State>);
+pub struct History(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -24,14 +24,14 @@ struct State {
 
 impl History {
     /// Begins with the incarnation that is stored in the data directory, 0 for none.
-    pub(crate) fn of(incarnation: u64) -> Self {
+    pub fn of(incarnation: u64) -> Self {
         let history = Self::default();
         history.0.incarnation.store(incarnation, Ordering::Release);
         history
     }
 
     /// The incarnation that this broker belongs to, 0 before it knows of any.
-    pub(crate) fn incarnation(&self) -> u64 {
+    pub fn incarnation(&self) -> u64 {
         self.0.incarnation.load(Ordering::Acquire)
     }
 
@@ -73,12 +73,12 @@ impl History {
     }
 
     /// Resolves when this broker has to start again, to join a new incarnation.
-    pub(crate) async fn ended(&self) {
+    pub async fn ended(&self) {
         self.0.ended.cancelled().await;
     }
 
     /// The incarnation to store in the data directory before this process ends, if it joins another one.
-    pub(crate) fn next(&self) -> Option<u64> {
+    pub fn next(&self) -> Option<u64> {
         Some(self.0.next.load(Ordering::Acquire)).filter(|next| *next > 0)
     }
 

@@ -19,13 +19,13 @@ use transport::channel::{Dialer, Traffic};
 use transport::commands::Calls;
 use transport::tls::ExpectedPeer;
 
-use crate::backoff::jittered;
 use crate::history::History;
 use crate::limits;
+use engine::backoff::jittered;
 
 /// Whether a call whose outcome is unknown may be sent again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Repeat {
+pub enum Repeat {
     /// The command is idempotent or a compare-and-set.
     Harmless,
     /// Only a definite refusal may be followed by another attempt.
@@ -33,21 +33,21 @@ pub(crate) enum Repeat {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct CallOptions {
+pub struct CallOptions {
     pub(crate) repeat: Repeat,
-    pub(crate) deadline: Duration,
+    pub deadline: Duration,
     /// Only the active controller answers this call, so an answer shows who it is.
     pub(crate) answer_shows_active: bool,
 }
 
 impl CallOptions {
     /// A command that only the active controller takes.
-    pub(crate) fn command(repeat: Repeat, deadline: Duration) -> Self {
+    pub fn command(repeat: Repeat, deadline: Duration) -> Self {
         Self { repeat, deadline, answer_shows_active: true }
     }
 
     /// A question that standbys may answer too.
-    pub(crate) fn question(deadline: Duration) -> Self {
+    pub fn question(deadline: Duration) -> Self {
         Self { repeat: Repeat::Harmless, deadline, answer_shows_active: false }
     }
 }
@@ -69,22 +69,22 @@ struct Known {
 
 /// The controllers that this broker knows, and the one that it believes to be active. Shared, cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Controllers {
+pub struct Controllers {
     known: Arc<Mutex<Known>>,
     active: Arc<watch::Sender<Option<Endpoint>>>,
     voters: Arc<watch::Sender<Vec<Endpoint>>>,
-    pub(crate) dialer: Dialer,
-    pub(crate) history: History,
+    pub dialer: Dialer,
+    pub history: History,
 }
 
 impl Controllers {
-    pub(crate) fn new(endpoints: Vec<Endpoint>, dialer: Dialer, history: History) -> Self {
+    pub fn new(endpoints: Vec<Endpoint>, dialer: Dialer, history: History) -> Self {
         let known = Arc::new(Mutex::new(Known { endpoints, ..Known::default() }));
         let (active, voters) = (Arc::new(watch::Sender::new(None)), Arc::new(watch::Sender::new(Vec::new())));
         Self { known, active, voters, dialer, history }
     }
 
-    pub(crate) fn all(&self) -> Vec<Endpoint> {
+    pub fn all(&self) -> Vec<Endpoint> {
         self.known.lock().endpoints.clone()
     }
 
@@ -97,14 +97,14 @@ impl Controllers {
     }
 
     /// Adds a controller learned from a hint or a membership change.
-    pub(crate) fn learn(&self, endpoint: Endpoint) {
+    pub fn learn(&self, endpoint: Endpoint) {
         let mut known = self.known.lock();
         if !known.endpoints.contains(&endpoint) && known.endpoints.len() < limits::CONTROLLERS_MAX {
             known.endpoints.push(endpoint);
         }
     }
 
-    pub(crate) fn set_voters(&self, voters: Vec<Endpoint>) {
+    pub fn set_voters(&self, voters: Vec<Endpoint>) {
         self.voters.send_replace(voters);
     }
 
@@ -150,13 +150,13 @@ impl Controllers {
 
     /// Calls the active controller until it answers, refuses for good, or the deadline passes. `OutcomeUnknown`: the
     /// call may have had an effect and may not be repeated.
-    pub(crate) async fn call<T, F, Fut>(&self, options: CallOptions, operation: F) -> Result<T, ApiError>
+    pub async fn call<T, F, Fut>(&self, options: CallOptions, operation: F) -> Result<T, ApiError>
     where
         F: Fn(Arc<Calls>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let end = Instant::now() + options.deadline;
-        let mut pace = Pace { pause: Duration::from_millis(limits::RETRY_PAUSE_MS_MIN), redirects: 0 };
+        let mut pace = Pace { pause: Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MIN), redirects: 0 };
         loop {
             let Some(endpoint) = self.candidate() else {
                 return Err(ApiError::new(ErrorCode::NotReachable, "no controller is configured"));
@@ -188,7 +188,7 @@ impl Controllers {
             // While hints go round in a circle they say nothing about the active controller.
             _ => tokio::time::sleep(jittered(pace.pause)).await,
         }
-        pace.pause = (pace.pause * 2).min(Duration::from_millis(limits::RETRY_PAUSE_MS_MAX));
+        pace.pause = (pace.pause * 2).min(Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MAX));
     }
 
     /// Waits, or until a controller is known to be active: the answer to a heartbeat may show that first.
@@ -333,7 +333,7 @@ mod tests {
             std::future::ready(Err::<Response<()>, _>(Status::from(error)))
         });
         assert_eq!(answer.await.map_err(|e| e.code), Err(ErrorCode::NotController));
-        let pauses_at_least = 300 / (limits::RETRY_PAUSE_MS_MIN as usize / 2);
+        let pauses_at_least = 300 / (engine::limits::RETRY_PAUSE_MS_MIN as usize / 2);
         assert!(asked.into_inner() <= 2 + pauses_at_least);
     }
 

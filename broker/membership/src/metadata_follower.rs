@@ -19,33 +19,33 @@ use transport::channel::{Traffic, metadata_client};
 use transport::tls::ExpectedPeer;
 use uuid::Uuid;
 
-use super::feed::{FeedFault, FeedReader};
-use super::images::Images;
-use crate::backoff::jittered;
-use crate::fatal::{Fatal, Halt};
 use crate::limits;
 use crate::link::Controllers;
-use crate::shard::queues::Shards;
+use engine::backoff::jittered;
+use engine::fatal::{Fatal, Halt};
+use engine::mailbox::Shards;
+use engine::metadata::feed::{FeedFault, FeedReader};
+use engine::metadata::images::Images;
 
 #[derive(Debug)]
-pub(crate) struct Follower {
+pub struct Follower {
     /// The cluster for which the data directory was formatted.
-    pub(crate) cluster_id: Uuid,
-    pub(crate) node: BrokerId,
-    pub(crate) controllers: Controllers,
-    pub(crate) images: Arc<Images>,
+    pub cluster_id: Uuid,
+    pub node: BrokerId,
+    pub controllers: Controllers,
+    pub images: Arc<Images>,
     /// Notified when the feed stays behind what is committed.
-    pub(crate) change_source: Arc<Notify>,
+    pub change_source: Arc<Notify>,
     /// How long a controller may take to answer: one session timeout.
-    pub(crate) patience: Duration,
-    pub(crate) shards: Shards,
-    pub(crate) halt: Halt,
+    pub patience: Duration,
+    pub shards: Shards,
+    pub halt: Halt,
 }
 
 impl Follower {
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    pub async fn run(self, stop: CancellationToken) {
         let mut turn = usize::try_from(self.node.0).unwrap_or(0);
-        let mut pause = Duration::from_millis(limits::RETRY_PAUSE_MS_MIN);
+        let mut pause = Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MIN);
         while !stop.is_cancelled() {
             let sources = self.controllers.all();
             let Some(source) = sources.get(turn % sources.len().max(1)).cloned() else { return };
@@ -65,10 +65,10 @@ impl Follower {
                 }
             }
             if self.images.load().batch_no > before {
-                pause = Duration::from_millis(limits::RETRY_PAUSE_MS_MIN);
+                pause = Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MIN);
             }
             tokio::time::sleep(jittered(pause)).await;
-            pause = (pause * 2).min(Duration::from_millis(limits::RETRY_PAUSE_MS_MAX));
+            pause = (pause * 2).min(Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MAX));
         }
     }
 
@@ -181,7 +181,7 @@ impl Follower {
 mod tests {
     use super::*;
     use crate::history::History;
-    use crate::shard::queues::ShardSender;
+    use engine::mailbox::ShardSender;
     use protocol::ids::BatchNo;
     use protocol::metadata::batch::MetadataBatch;
     use protocol::metadata::record::{ClusterFormed, Fact};

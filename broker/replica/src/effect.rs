@@ -1,8 +1,8 @@
 //! What a replica wants done. Data only: the caller runs effects in the order given and decides nothing
-//! (see [`super::input`] for the contract).
+//! (see [`crate::input`] for the contract).
 
-use super::input::{Checkpoint, FollowerLog, RequestId, SubscriptionId, ToFollower};
-use super::lease::Guard;
+use crate::input::{Checkpoint, FollowerLog, RequestId, SubscriptionId, ToFollower};
+use crate::lease::Guard;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;
@@ -202,7 +202,7 @@ pub enum Effect {
         new_isr: Vec<(BrokerId, BrokerEpoch)>,
     },
     /// Nobody leads: report to the active controller what this log holds. To be repeated from
-    /// [`super::Replica::log_end_report`] when another controller becomes active.
+    /// [`crate::Replica::log_end_report`] when another controller becomes active.
     ReportLogEnd(LogEndReport),
     /// This replica leads no more in this epoch, although the image says so: a batch went to followers before its own
     /// append failed, so its offsets are taken, but not in this log. The broker stops, so that another is elected.

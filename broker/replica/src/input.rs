@@ -3,11 +3,11 @@
 //! `SavePolicy`, `SaveDirectory` and `AlterPartition` are answered whenever they are done, with other inputs in
 //! between.
 
-use super::producers::{Producers, Sequence};
-use super::transactions::TransactionStep;
-use super::view::PartitionView;
+use crate::producers::transactions::TransactionStep;
+use crate::producers::{Producers, Sequence};
+use crate::view::PartitionView;
 
-pub use super::request::{Acks, Produce, RequestId};
+pub use crate::producers::request::{Acks, Produce, RequestId};
 use log::epochs::EpochTable;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
@@ -195,7 +195,7 @@ pub enum Input {
     Assign(Box<PartitionView>),
     /// In the applied image, this broker has no replica of the partition.
     Withdraw,
-    /// Time has passed. Wanted at [`super::Replica::next_deadline`] or later.
+    /// Time has passed. Wanted at [`crate::Replica::next_deadline`] or later.
     Tick,
 
     /// A client wants a batch appended. The caller has made sure that the disk has room for it.
@@ -238,7 +238,7 @@ pub enum Input {
     },
     /// The log is on disk up to an offset. Ignored if the log was cut since the flush began.
     Flushed {
-        /// [`super::Replica::generation`] when the flush began.
+        /// [`crate::Replica::generation`] when the flush began.
         generation: u64,
         /// The log is on disk up to here.
         upto: u64,

@@ -2,13 +2,17 @@
 //!
 //! Each replica derives this from its own log. A new leader therefore knows it before it takes the first batch.
 
-use super::limits::{PRODUCER_BATCHES, PRODUCER_IDLE_MS, PRODUCER_REFUSED_MS, PRODUCERS_MAX};
-use super::transactions::Transactions;
+pub mod aborted;
+pub(crate) mod request;
+pub mod transactions;
+
+use crate::limits::{PRODUCER_BATCHES, PRODUCER_IDLE_MS, PRODUCER_REFUSED_MS, PRODUCERS_MAX};
 use protocol::batch::Header;
 use protocol::error::ErrorCode;
 use protocol::ids::Millis;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
+use transactions::Transactions;
 
 /// What a batch says about its idempotent producer. Sequence numbers count the producer's records in one partition, and
 /// begin again at 0 after `i32::MAX`.
@@ -53,7 +57,7 @@ impl Sequence {
     }
 
     /// The same after the leader has given the records this time; None: they keep theirs.
-    pub(super) fn appended_at(self, time_ms: Option<i64>) -> Self {
+    pub(crate) fn appended_at(self, time_ms: Option<i64>) -> Self {
         time_ms.map_or(self, |time| Self { max_timestamp: time, is_append_time: true, ..self })
     }
 }
@@ -76,14 +80,14 @@ impl StoredBatch {
     }
 
     /// The time that the leader gave its records, if it did.
-    pub(super) fn append_time_ms(&self) -> Option<i64> {
+    pub(crate) fn append_time_ms(&self) -> Option<i64> {
         self.sequence.is_append_time.then_some(self.sequence.max_timestamp)
     }
 }
 
 /// What a leader does with a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub enum Verdict {
     /// It is new and the next one.
     Append,
     /// It is a retry, and this is the first attempt.
@@ -191,12 +195,12 @@ impl Producers {
     }
 
     /// The last batch of each producer that is not forgotten.
-    pub(super) fn last_batches(&self, now: Millis) -> impl Iterator<Item = &StoredBatch> {
+    pub(crate) fn last_batches(&self, now: Millis) -> impl Iterator<Item = &StoredBatch> {
         self.known.values().filter(move |producer| !producer.is_forgotten(now)).filter_map(|known| known.batches.back())
     }
 
     /// All known batches of producers that are not forgotten.
-    pub(super) fn known_batches(&self, now: Millis) -> impl Iterator<Item = &StoredBatch> {
+    pub(crate) fn known_batches(&self, now: Millis) -> impl Iterator<Item = &StoredBatch> {
         self.known.values().filter(move |producer| !producer.is_forgotten(now)).flat_map(|known| &known.batches)
     }
 
@@ -207,7 +211,7 @@ impl Producers {
     /// What to do with a batch. A producer that nothing is known of may begin with any sequence number. But if that is not
     /// 0, its batch has to come twice: an earlier one may have been refused where nobody took note of it, for example
     /// before this broker knew the topic, and then it comes again first.
-    pub(super) fn judge(&self, batch: &Sequence, now: Millis) -> Verdict {
+    pub fn judge(&self, batch: &Sequence, now: Millis) -> Verdict {
         match self.get(batch.producer, now) {
             Some(known) => known.judge(batch),
             None if batch.first == 0 => Verdict::Append,
@@ -216,7 +220,7 @@ impl Producers {
     }
 
     /// A batch was appended to the log.
-    pub(super) fn appended(&mut self, batch: StoredBatch, now: Millis) {
+    pub fn appended(&mut self, batch: StoredBatch, now: Millis) {
         let StoredBatch { sequence, end, .. } = batch;
         let producer = self.entry(sequence.producer);
         (producer.epoch, producer.next) = (sequence.epoch, Next::Exactly(later(sequence.last, 1)));
@@ -229,7 +233,7 @@ impl Producers {
 
     /// A batch was refused for a reason that may pass. If nothing is known of its producer, the next one could be taken
     /// for its first.
-    pub(super) fn refused(&mut self, batch: &Sequence, log_end: u64, now: Millis) {
+    pub fn refused(&mut self, batch: &Sequence, log_end: u64, now: Millis) {
         let is_first = match self.get(batch.producer, now) {
             None => true,
             Some(known) => matches!(known.next, Next::NotAfter(_)) && known.judge(batch) == Verdict::Append,
@@ -270,13 +274,13 @@ impl Producers {
     }
 
     /// The log was cut at `to`.
-    pub(super) fn cut(&mut self, to: u64) {
+    pub fn cut(&mut self, to: u64) {
         self.known.values_mut().for_each(|producer| producer.cut(to));
         self.transactions.cut(to);
     }
 
     /// Frees the memory of producers that have been idle for long. To be called from time to time.
-    pub(super) fn forget_idle(&mut self, now: Millis) {
+    pub(crate) fn forget_idle(&mut self, now: Millis) {
         self.known.retain(|_, producer| {
             producer.heard_ms = producer.heard_ms.min(now);
             !producer.is_forgotten(now)

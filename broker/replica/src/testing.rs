@@ -1,14 +1,14 @@
 //! Inputs for the tests of the replica and of the layers above it.
 
-use crate::replica::input::{FollowerLog, SubscriptionId};
-use crate::replica::view::{Member, PartitionView, ReplicaConfig};
+use crate::input::{FollowerLog, SubscriptionId};
+use crate::view::{Member, PartitionView, ReplicaConfig};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::durability::DurabilityRule;
 use std::collections::BTreeSet;
 
 /// The empty log of broker 2, under this subscription.
-pub(crate) fn follower_log(subscription: u64) -> FollowerLog {
+pub fn follower_log(subscription: u64) -> FollowerLog {
     FollowerLog {
         follower: BrokerId(2),
         broker_epoch: BrokerEpoch(1),
@@ -24,7 +24,7 @@ pub(crate) fn follower_log(subscription: u64) -> FollowerLog {
 }
 
 /// Broker 1 leads in epoch 1. All three replicas are in sync, and two are needed.
-pub(crate) fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
+pub fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
     let ids = [1, 2, 3].map(BrokerId);
     let member = |id: BrokerId| Member {
         broker_epoch: Some(registration(id)),

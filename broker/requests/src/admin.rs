@@ -15,40 +15,40 @@ use tonic::Response;
 use transport::channel::admin_client;
 use transport::commands::Calls;
 
-use super::{Caller, commands};
-use crate::disk_room::DiskRoom;
-use crate::handles::Handles;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX};
-use crate::link::{CallOptions, Controllers, Repeat};
-use crate::metadata::images::Images;
+use crate::{Caller, commands};
+use engine::disk::room::DiskRoom;
+use engine::metadata::images::Images;
+use membership::handles::Handles;
+use membership::link::{CallOptions, Controllers, Repeat};
 
 /// What administration needs. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Admin {
+pub struct Admin {
     controllers: Controllers,
     images: Arc<Images>,
     disk: Arc<DiskRoom>,
     /// Where this broker keeps its partitions.
-    pub(crate) data_dir: Arc<Path>,
+    pub data_dir: Arc<Path>,
 }
 
 /// Changes something: not repeated unless it was refused.
-pub(crate) fn change() -> CallOptions {
+pub fn change() -> CallOptions {
     CallOptions::command(Repeat::OnlyIfRefused, Duration::from_millis(ADMIN_DEADLINE_MS))
 }
 
 /// Reads something that only the active controller answers.
-pub(crate) fn lookup() -> CallOptions {
+pub fn lookup() -> CallOptions {
     CallOptions::command(Repeat::Harmless, Duration::from_millis(ADMIN_DEADLINE_MS))
 }
 
 /// Reads something that every controller answers.
-pub(crate) fn question() -> CallOptions {
+pub fn question() -> CallOptions {
     CallOptions::question(Duration::from_millis(ADMIN_DEADLINE_MS))
 }
 
 /// Has the active controller carry out a client's command of any kind, if the client may give it.
-pub(crate) async fn execute(
+pub async fn execute(
     controllers: &Controllers,
     images: &Images,
     caller: &Caller,
@@ -82,7 +82,7 @@ async fn forward(controllers: &Controllers, command: AdminCommand) -> Result<Adm
 }
 
 /// Does the same with every item, with a few at a time, and returns the results in order.
-pub(crate) async fn each<T, R, F>(items: Vec<T>, work: impl Fn(T) -> F) -> Vec<R>
+pub async fn each<T, R, F>(items: Vec<T>, work: impl Fn(T) -> F) -> Vec<R>
 where
     F: Future<Output = R>,
 {
@@ -97,14 +97,14 @@ where
 }
 
 /// Waits for the creation of a topic that a request needs, but not for long. The topic may be created all the same.
-pub(crate) async fn needed<T>(creation: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
+pub async fn needed<T>(creation: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
     let patience = Duration::from_millis(NEEDED_TOPIC_MS_MAX);
     let late = |_| Err(ApiError::new(ErrorCode::Timeout, "the topic is not created yet: ask again"));
     tokio::time::timeout(patience, creation).await.unwrap_or_else(late)
 }
 
 impl Admin {
-    pub(crate) fn new(handles: &Handles) -> Self {
+    pub fn new(handles: &Handles) -> Self {
         Self {
             controllers: handles.controllers.clone(),
             images: handles.images.clone(),
@@ -114,7 +114,7 @@ impl Admin {
     }
 
     /// Has the active controller carry out a command.
-    pub(crate) async fn execute<R: AdminRequest>(&self, caller: &Caller, request: R) -> Result<R::Response, ApiError> {
+    pub async fn execute<R: AdminRequest>(&self, caller: &Caller, request: R) -> Result<R::Response, ApiError> {
         caller.expect_client()?;
         R::response(execute(&self.controllers, &self.images, caller, request.into()).await?).ok_or_else(|| {
             let text = "the controller answered another command, or in a way that this version does not know";
@@ -124,7 +124,7 @@ impl Admin {
 
     /// Waits until this broker and every other that takes part have applied a metadata batch. Goes on without those
     /// that need longer than `within`.
-    pub(crate) async fn applied_everywhere(&self, batch_no: u64, within: Duration) {
+    pub async fn applied_everywhere(&self, batch_no: u64, within: Duration) {
         let within = within.min(Duration::from_millis(APPLIED_EVERYWHERE_MS_MAX));
         let within_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
         let elsewhere = self.controllers.call(lookup(), |calls| {
@@ -148,7 +148,7 @@ impl Admin {
     }
 
     /// The controllers as one of them sees them, the active one if it is known.
-    pub(crate) async fn quorum(&self, caller: &Caller) -> Result<DescribeQuorumResponse, ApiError> {
+    pub async fn quorum(&self, caller: &Caller) -> Result<DescribeQuorumResponse, ApiError> {
         caller.expect_client()?;
         let operation = |calls: Arc<Calls>| {
             let mut client = admin_client(calls.channel());
@@ -158,7 +158,7 @@ impl Admin {
     }
 
     /// Free bytes and size of the file system that has this broker's partitions, once they are known.
-    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
+    pub fn disk_space(&self) -> Option<(u64, u64)> {
         self.disk.space()
     }
 }

@@ -6,8 +6,9 @@
 mod file;
 mod queue;
 
-pub(crate) use file::File;
-pub(crate) use queue::{Destination, Queue};
+pub use file::File;
+pub(crate) use queue::Destination;
+pub use queue::Queue;
 
 use access::{Principal, ResourceType};
 use parking_lot::Mutex;
@@ -26,7 +27,7 @@ use crate::metrics::REQUESTS_DENIED;
 
 /// Writes down who has changed what. Cheap to clone; the default writes nothing.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Audit(Option<Arc<Log>>);
+pub struct Audit(Option<Arc<Log>>);
 
 #[derive(Debug)]
 struct Log {
@@ -132,7 +133,7 @@ impl Log {
 
 impl Audit {
     /// A log with these destinations.
-    pub(crate) fn new(broker: BrokerId, queues: Vec<Queue>) -> Self {
+    pub fn new(broker: BrokerId, queues: Vec<Queue>) -> Self {
         Self((!queues.is_empty()).then(|| Arc::new(Log { broker, queues, repeats: Mutex::default() })))
     }
 
@@ -174,7 +175,7 @@ impl Audit {
 }
 
 /// An administrative change that is under way. It gets its line even if the client hangs up before the outcome is known.
-pub(crate) struct Change<'a> {
+pub struct Change<'a> {
     audit: &'a Audit,
     actor: Actor<'a>,
     event: &'static str,
@@ -192,7 +193,7 @@ impl<'a> Change<'a> {
     }
 
     /// It is done, was refused, or nobody will say.
-    pub(crate) fn end(mut self, error: Option<&ApiError>) {
+    pub fn end(mut self, error: Option<&ApiError>) {
         self.event = match error.map(|error| error.code.effect()) {
             None => "changed",
             Some(Effect::Unknown) => OUTCOME_UNKNOWN,
@@ -217,8 +218,8 @@ impl Drop for Change<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::caller::{Caller, Listener, Method};
-    use crate::testing::image;
+    use crate::caller::{Caller, Listener, Method};
+    use engine::testing::image;
     use protocol::error::ErrorCode;
     use serde_json::Value;
     use std::path::Path;

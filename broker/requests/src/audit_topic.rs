@@ -6,9 +6,9 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicPartition;
 use protocol::metadata::names::AUDIT_TOPIC;
 
-use super::Context;
-use super::produce::{Acks, Produce, produce_own, refusal};
+use crate::Context;
 use crate::limits::AUDIT_APPEND_MS;
+use crate::produce::{Acks, Produce, produce_own, refusal};
 
 /// Configs with which the topic takes every line, and keeps it for its time. Clients cannot change them.
 pub(crate) const FIXED_CONFIGS: [(&str, &str); 4] = [
@@ -19,7 +19,7 @@ pub(crate) const FIXED_CONFIGS: [(&str, &str); 4] = [
 ];
 
 /// Returns once all in-sync replicas have the lines. After an error they may be in the log all the same.
-pub(crate) async fn append(context: &Context, partition: u32, lines: &[String]) -> Result<(), ApiError> {
+pub async fn append(context: &Context, partition: u32, lines: &[String]) -> Result<(), ApiError> {
     let unknown = || ApiError::bad(ErrorCode::UnknownTopic, "topic", AUDIT_TOPIC, "a topic that exists");
     let topic = context.images.load().topics.by_name(AUDIT_TOPIC).ok_or_else(unknown)?.id;
     let (mut builder, now_ms) = (BatchBuilder::new(Compression::None), context.wall.time().ms);

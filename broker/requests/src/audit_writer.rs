@@ -12,19 +12,19 @@ use protocol::rpc::pb::audit::v1::AppendRequest;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+use crate::admin::Admin;
 use crate::audit::Destination;
 use crate::limits::{AUDIT_BATCH_BYTES_MAX, AUDIT_COMPLAINT_MS, AUDIT_RETENTION_MS, AUDIT_RETRY_MS};
 use crate::peers::Peers;
-use crate::requests::admin::Admin;
-use crate::requests::{Caller, Context, audit};
+use crate::{Caller, Context, audit_topic as audit};
 
 /// Writes to the local partition of the topic, or through the broker that leads it.
 #[derive(Debug)]
-pub(crate) struct Topic {
-    pub(crate) me: BrokerId,
-    pub(crate) context: Context,
-    pub(crate) admin: Admin,
-    pub(crate) peers: Peers,
+pub struct Topic {
+    pub me: BrokerId,
+    pub context: Context,
+    pub admin: Admin,
+    pub peers: Peers,
 }
 
 impl Destination for Topic {

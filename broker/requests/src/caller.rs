@@ -15,8 +15,8 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
-use super::has_metadata;
 use crate::audit::{Actor, Audit, Change, Denial};
+use crate::has_metadata;
 use transport::clock;
 
 /// Who asks, from where, and for what.
@@ -38,7 +38,7 @@ pub struct Caller {
     pub listener_name: Option<Arc<str>>,
     /// Where the client is, if its protocol says so.
     pub locality: Option<Locality>,
-    pub(crate) audit: Audit,
+    pub audit: Audit,
 }
 
 /// A listener of a broker.
@@ -77,7 +77,7 @@ pub(crate) static ANONYMOUS: LazyLock<Arc<Session>> =
 
 impl Caller {
     /// The broker itself.
-    pub(crate) fn own() -> Self {
+    pub fn own() -> Self {
         Self {
             node: None,
             session: Arc::clone(&ANONYMOUS),
@@ -92,14 +92,14 @@ impl Caller {
     }
 
     /// An application that calls something open to everybody.
-    #[cfg(test)]
-    pub(crate) fn client() -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn client() -> Self {
         let method = Method { name: "test", permission: Permission::Open };
         Self { listener: Listener::Client, method, ..Self::own() }
     }
 
     /// The same client with another method, which the one that it calls needs as well.
-    pub(crate) fn calling(&self, method: Method) -> Self {
+    pub fn calling(&self, method: Method) -> Self {
         Self { method, ..self.clone() }
     }
 
@@ -114,12 +114,12 @@ impl Caller {
     }
 
     /// Begins the audit log's entry for an administrative change that the caller asks for.
-    pub(crate) fn begin_change(&self, request: &dyn Debug) -> Change<'_> {
+    pub fn begin_change(&self, request: &dyn Debug) -> Change<'_> {
         Change::begin(&self.audit, self.actor(), request)
     }
 
     /// Refuses to go on after a login has ended: its token has expired, or the user's password was changed.
-    pub(crate) fn check_session(&self, image: &MetadataImage) -> Result<(), ApiError> {
+    pub fn check_session(&self, image: &MetadataImage) -> Result<(), ApiError> {
         if self.session.is_valid(&image.access.credentials, clock::wall_ms()) {
             return Ok(());
         }
@@ -127,7 +127,7 @@ impl Caller {
     }
 
     /// The check: whether the caller may do what its method does, with the resource of this name.
-    pub(crate) fn check(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> Result<(), ApiError> {
+    pub fn check(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> Result<(), ApiError> {
         if self.listener != Listener::Client {
             return Ok(());
         }
@@ -153,7 +153,7 @@ impl Caller {
     }
 
     /// The same for what is left out of an answer if the caller may not see it.
-    pub(crate) fn may_see(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> bool {
+    pub fn may_see(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> bool {
         let is_known = || has_metadata(image).is_ok() && self.is_permitted(&image.access.authorizer, resource, name);
         self.listener != Listener::Client || is_known()
     }
@@ -163,12 +163,12 @@ impl Caller {
     }
 
     /// [`Self::check`] for the cluster as a whole.
-    pub(crate) fn check_cluster(&self, image: &MetadataImage) -> Result<(), ApiError> {
+    pub fn check_cluster(&self, image: &MetadataImage) -> Result<(), ApiError> {
         self.check(image, ResourceType::Cluster, CLUSTER)
     }
 
     /// [`Self::check`] for a topic by its id. One that does not exist passes: whoever looks for it finds nothing.
-    pub(crate) fn check_topic(&self, image: &MetadataImage, topic: TopicId) -> Result<(), ApiError> {
+    pub fn check_topic(&self, image: &MetadataImage, topic: TopicId) -> Result<(), ApiError> {
         match image.topics.get(topic) {
             Some(topic) => self.check(image, ResourceType::Topic, &topic.name),
             None => Ok(()),
@@ -176,17 +176,17 @@ impl Caller {
     }
 
     /// What is wrong with a request for a topic. Whoever may not use the topic learns only that.
-    pub(crate) fn hide(&self, image: &MetadataImage, topic: TopicId, error: ApiError) -> ApiError {
+    pub fn hide(&self, image: &MetadataImage, topic: TopicId, error: ApiError) -> ApiError {
         self.check_topic(image, topic).err().unwrap_or(error)
     }
 
     /// What the caller may do with a resource, a bit for each operation as in Kafka's messages.
-    pub(crate) fn operations(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> i32 {
+    pub fn operations(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> i32 {
         image.access.authorizer.operations(self.asker(), resource, name)
     }
 
     /// Where this client reaches a broker: through the listener of the same name. None: the broker has none.
-    pub(crate) fn endpoint<'b>(&self, broker: &'b Broker) -> Option<&'b Endpoint> {
+    pub fn endpoint<'b>(&self, broker: &'b Broker) -> Option<&'b Endpoint> {
         broker.endpoint(self.listener_name.as_deref())
     }
 
@@ -198,7 +198,7 @@ impl Caller {
     }
 
     /// Refuses to write to a topic, or to delete its records, if only the broker itself may.
-    pub(super) fn expect_writable(&self, image: &MetadataImage, topic: TopicId) -> Result<(), ApiError> {
+    pub(crate) fn expect_writable(&self, image: &MetadataImage, topic: TopicId) -> Result<(), ApiError> {
         match image.topics.get(topic).filter(|topic| is_written_by_brokers(&topic.name)) {
             Some(topic) => self.expect_own(&topic.name, "topic", &topic.name, "a topic that is not the cluster's own"),
             None => Ok(()),
@@ -206,7 +206,7 @@ impl Caller {
     }
 
     /// Refuses what only the broker itself may do with one of its topics, whatever ACLs say.
-    pub(super) fn expect_own(&self, topic: &str, field: &str, value: &str, limit: &str) -> Result<(), ApiError> {
+    pub(crate) fn expect_own(&self, topic: &str, field: &str, value: &str, limit: &str) -> Result<(), ApiError> {
         if self.listener == Listener::Own {
             return Ok(());
         }
@@ -214,7 +214,7 @@ impl Caller {
         Err(ApiError::bad(ErrorCode::InvalidName, field, value, limit))
     }
 
-    pub(crate) fn expect_client(&self) -> Result<(), ApiError> {
+    pub fn expect_client(&self) -> Result<(), ApiError> {
         match self.listener {
             Listener::Client | Listener::Own => Ok(()),
             Listener::Internal => Err(ApiError::new(

@@ -15,6 +15,6 @@ impl AsRef<[u8]> for Charged {
 }
 
 /// The same bytes, not copied. `held` is given back when the last slice of them is dropped.
-pub(crate) fn charged(bytes: Bytes, held: Held) -> Bytes {
+pub fn charged(bytes: Bytes, held: Held) -> Bytes {
     Bytes::from_owner(Charged { bytes, _held: held })
 }

@@ -1,6 +1,6 @@
 //! What admin commands need, whichever protocol brings them, and what the audit log says of them.
 
-pub(crate) mod escalation;
+pub mod escalation;
 
 use access::{CLUSTER, ResourceType};
 use protocol::error::ApiError;
@@ -11,9 +11,9 @@ use protocol::rpc::commands::AdminCommand;
 use protocol::rpc::pb::admin::v1::{AlterConfigsRequest, ResourceKind, RestoreTopicRequest};
 use uuid::Uuid;
 
-use super::Caller;
-use super::audit::FIXED_CONFIGS;
-use super::caller::Method;
+use crate::Caller;
+use crate::audit_topic::FIXED_CONFIGS;
+use crate::caller::Method;
 use crate::limits::AUDIT_RETENTION_MS_MIN;
 
 macro_rules! methods {
@@ -30,7 +30,7 @@ macro_rules! methods {
 protocol::admin_commands!(methods);
 
 /// The resource that a request about configs names.
-pub(crate) fn config_resource(kind: i32, name: &str) -> (ResourceType, &str) {
+pub fn config_resource(kind: i32, name: &str) -> (ResourceType, &str) {
     match ResourceKind::try_from(kind) {
         Ok(ResourceKind::ResourceTopic) => (ResourceType::Topic, name),
         Ok(ResourceKind::ResourceGroup) => (ResourceType::Group, name),

@@ -12,36 +12,36 @@ use tokio::time::Instant;
 use transport::budget::{Budget, Held};
 use transport::limits::{BUDGET_PATIENCE_MS, BUDGET_WAITERS_MAX};
 
-use super::caller::Caller;
-use super::lookup::{exists, has_metadata};
-use super::producer_ids::ProducerIds;
-use crate::lease_cell::LeaseCell;
+use crate::caller::Caller;
 use crate::limits;
-use crate::metadata::images::Images;
+use crate::lookup::{exists, has_metadata};
+use crate::producer_ids::ProducerIds;
 use crate::quotas::QuotaUsage;
-use crate::shard::queues::Shards;
-use crate::wall_clock::WallClock;
+use engine::mailbox::Shards;
+use engine::metadata::images::Images;
+use engine::time::lease_cell::LeaseCell;
+use engine::time::wall_clock::WallClock;
 
 /// What requests need. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Context {
-    pub(crate) images: Arc<Images>,
-    pub(crate) shards: Shards,
+pub struct Context {
+    pub images: Arc<Images>,
+    pub shards: Shards,
     /// The lease, for answers that were put together over several turns.
-    pub(crate) lease: LeaseCell,
+    pub lease: LeaseCell,
     /// The time by which records are judged.
-    pub(crate) wall: WallClock,
+    pub wall: WallClock,
     /// Budget for batches being written, in units of [`limits::BUDGET_UNIT_BYTES`].
-    pub(crate) produce_budget: Arc<Semaphore>,
+    pub produce_budget: Arc<Semaphore>,
     /// One permit for each compressed batch that may be checked beside the shards at a time.
-    pub(crate) compressed_checks: Arc<Semaphore>,
+    pub compressed_checks: Arc<Semaphore>,
     /// Budget for batches whose transaction is not confirmed soon, in the same units.
-    pub(crate) unconfirmed: Arc<Semaphore>,
+    pub unconfirmed: Arc<Semaphore>,
     /// Budget for answers that have not left.
-    pub(crate) fetch_budget: Budget,
-    pub(crate) producer_ids: ProducerIds,
+    pub fetch_budget: Budget,
+    pub producer_ids: ProducerIds,
     /// What clients have used of their quotas.
-    pub(crate) quota_usage: QuotaUsage,
+    pub quota_usage: QuotaUsage,
 }
 
 /// Reads the parts of a request that names several partitions. A part that makes no sense is refused in its place of
@@ -52,7 +52,7 @@ pub fn read_parts<T, U, E>(parts: &[T], read: impl Fn(&T) -> Result<U, E>) -> Re
 }
 
 /// Refuses a request that names too many partitions.
-pub(crate) fn check_count(partitions: usize) -> Result<(), ApiError> {
+pub fn check_count(partitions: usize) -> Result<(), ApiError> {
     let limit = limits::REQUEST_PARTITIONS_MAX;
     if partitions > limit {
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "partitions", partitions, limit));
@@ -79,7 +79,7 @@ pub(crate) fn unknown_topics_deadline() -> Instant {
 
 impl Context {
     /// The image for a client, once this broker has one.
-    pub(crate) fn image(&self, caller: &Caller) -> Result<Arc<MetadataImage>, ApiError> {
+    pub fn image(&self, caller: &Caller) -> Result<Arc<MetadataImage>, ApiError> {
         caller.expect_client()?;
         let image = self.images.load();
         has_metadata(&image)?;
@@ -87,7 +87,7 @@ impl Context {
     }
 
     /// The same for a method that is about the cluster as a whole, if the client may call it.
-    pub(crate) fn cluster_image(&self, caller: &Caller) -> Result<Arc<MetadataImage>, ApiError> {
+    pub fn cluster_image(&self, caller: &Caller) -> Result<Arc<MetadataImage>, ApiError> {
         let image = self.image(caller)?;
         caller.check_cluster(&image)?;
         Ok(image)
@@ -125,7 +125,7 @@ impl Context {
 }
 
 /// The id of a topic that a request names. Whoever may not use a topic does not learn whether it exists.
-pub(crate) fn topic_id(caller: &Caller, image: &MetadataImage, name: &str) -> Result<TopicId, ApiError> {
+pub fn topic_id(caller: &Caller, image: &MetadataImage, name: &str) -> Result<TopicId, ApiError> {
     caller.check(image, ResourceType::Topic, name)?;
     if let Some(topic) = image.topics.by_name(name) {
         return Ok(topic.id);
@@ -143,18 +143,18 @@ pub(crate) fn stopping() -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::OffsetQuestion;
-    use crate::replica::lease::Lease;
-    use crate::replica::read::FetchQuery;
-    use crate::requests::Listener;
-    use crate::requests::fetch::{self, Fetch, FetchPartition};
-    use crate::requests::offsets::{self, EpochQuery, FoundOffset, OffsetQuery};
-    use crate::shard::answer::{Batches, PartitionAnswer, ReplicaState};
-    use crate::shard::message::Request;
-    use crate::shard::queues::{ShardQueues, ShardSender};
-    use crate::shard::room::Exceeding;
-    use crate::testing::{at, image};
+    use crate::Listener;
+    use crate::fetch::{self, Fetch, FetchPartition};
+    use crate::offsets::{self, EpochQuery, FoundOffset, OffsetQuery};
+    use engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
+    use engine::mailbox::message::Request;
+    use engine::mailbox::room::Exceeding;
+    use engine::mailbox::{ShardQueues, ShardSender};
+    use engine::partition::OffsetQuestion;
+    use engine::testing::{at, image};
     use protocol::ids::{BrokerId, LeaderEpoch, TopicId};
+    use replica::lease::Lease;
+    use replica::read::FetchQuery;
     use std::sync::LazyLock;
     use tokio::sync::watch;
     use transport::clock;

@@ -8,21 +8,21 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use transport::clock;
 
-use crate::coordinator::core::Appended;
-use crate::coordinator::leaderships::leads;
-use crate::coordinator::{CoordinatorLog, limits};
+use crate::fetch::{self, Fetch, FetchPartition};
 use crate::limits::BUDGET_UNIT_BYTES;
-use crate::metadata::images::Images;
-use crate::replica::lease::Guard;
-use crate::replica::read::FetchQuery;
-use crate::requests::fetch::{self, Fetch, FetchPartition};
-use crate::requests::offsets::{self, DeleteRecords};
-use crate::requests::produce::{self, Acks, Produce};
-use crate::requests::{Caller, Context};
-use crate::shard::room::Exceeding;
+use crate::offsets::{self, DeleteRecords};
+use crate::produce::{self, Acks, Produce};
+use crate::{Caller, Context};
+use coordinators::core::Appended;
+use coordinators::leaderships::leads;
+use coordinators::{CoordinatorLog, limits};
+use engine::mailbox::room::Exceeding;
+use engine::metadata::images::Images;
+use replica::lease::Guard;
+use replica::read::FetchQuery;
 
 /// Returns the function with which coordinators open the log of a partition that this broker leads.
-pub(crate) fn opener(
+pub fn opener(
     me: BrokerId,
     context: &Context,
 ) -> impl Fn(TopicPartition, LeaderEpoch) -> PartitionLog + Clone + Send + use<> {
@@ -34,7 +34,7 @@ pub(crate) fn opener(
 
 /// A partition under one leadership of this broker.
 #[derive(Debug)]
-pub(crate) struct PartitionLog {
+pub struct PartitionLog {
     me: BrokerId,
     at: TopicPartition,
     epoch: LeaderEpoch,

@@ -13,19 +13,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::admin::{Admin, needed};
-use super::{Caller, has_metadata};
-use crate::coordinator::decider::Decider;
-use crate::coordinator::{Coordinators, CreationFailure, limits};
-use crate::metadata::images::Images;
-use crate::requests::context::unknown_topics_deadline;
+use crate::admin::{Admin, needed};
+use crate::context::unknown_topics_deadline;
+use crate::{Caller, has_metadata};
+use coordinators::decider::Decider;
+use coordinators::{Coordinators, CreationFailure, limits};
+use engine::metadata::images::Images;
 
-pub use crate::coordinator::topics::partition_of;
+pub use coordinators::topics::partition_of;
 
 /// Where the names of one kind are coordinated, by an image that has their topic.
 #[derive(Debug)]
-pub(crate) struct CoordinatorRouting {
-    pub(crate) image: Arc<MetadataImage>,
+pub struct CoordinatorRouting {
+    pub image: Arc<MetadataImage>,
     topic: &'static str,
 }
 
@@ -35,7 +35,7 @@ impl CoordinatorRouting {
     }
 
     /// The partition that a name belongs to.
-    pub(crate) fn partition(&self, name: &str) -> TopicPartition {
+    pub fn partition(&self, name: &str) -> TopicPartition {
         partition_of(self.image.topics.by_name(self.topic).expect("this image has it"), name)
     }
 
@@ -51,7 +51,7 @@ impl CoordinatorRouting {
     }
 
     /// The same with the address at which a client reaches it.
-    pub(crate) fn endpoint(&self, caller: &Caller, name: &str) -> Result<(BrokerId, &Endpoint), ApiError> {
+    pub fn endpoint(&self, caller: &Caller, name: &str) -> Result<(BrokerId, &Endpoint), ApiError> {
         let broker = self.coordinator(name)?;
         let endpoint = caller.endpoint(broker).ok_or_else(|| {
             let text = format!("broker {} has no listener of the name that this client uses", broker.id);
@@ -83,7 +83,7 @@ pub(crate) async fn refer<D: Decider>(
 }
 
 /// Finds out where names are coordinated. Creates the topic if there is none.
-pub(crate) async fn coordinator_routing<D: Decider>(
+pub async fn coordinator_routing<D: Decider>(
     coordinators: &Coordinators<D>,
     admin: &Admin,
     caller: &Caller,
@@ -175,7 +175,7 @@ fn needs_own_minimum(topic: &str, replicas: u32, image: &MetadataImage) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{brokers, led_by};
+    use engine::testing::{brokers, led_by};
     use protocol::ids::{BrokerId, TopicId};
     use protocol::metadata::configs;
     use protocol::metadata::draft::Fold;

@@ -12,34 +12,33 @@ use tokio::time::Instant;
 use transport::budget::{Budget, Held};
 use transport::limits::{BUDGET_PATIENCE_MS, HUGE_MESSAGE_BYTES};
 
-use super::charged::charged;
-use super::{Caller, Context};
-use crate::limits;
-use crate::replica::read::FetchQuery;
-use crate::requests::context::{room_for_partitions, stopping, unknown_topics_deadline};
-use crate::requests::lookup::exists;
-use crate::shard::answer::{Batches, PartitionAnswer};
-use crate::shard::message::{PartitionRead, Read, Request};
-use crate::shard::room::{Exceeding, Room};
+use crate::charged::charged;
+use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
+use crate::lookup::exists;
+use crate::{Caller, Context, limits};
+use engine::mailbox::answer::{Batches, PartitionAnswer};
+use engine::mailbox::message::{PartitionRead, Read, Request};
+use engine::mailbox::room::{Exceeding, Room};
+use replica::read::FetchQuery;
 
 #[derive(Debug)]
-pub(crate) struct Fetch {
+pub struct Fetch {
     /// How long to wait for `min_bytes` at most.
-    pub(crate) max_wait_ms: Millis,
+    pub max_wait_ms: Millis,
     /// Bytes in all that are worth an answer.
-    pub(crate) min_bytes: usize,
+    pub min_bytes: usize,
     /// Bytes in all, except for `exceeding`.
-    pub(crate) max_bytes: usize,
+    pub max_bytes: usize,
     /// Which batches may be larger than the limits.
-    pub(crate) exceeding: Exceeding,
+    pub exceeding: Exceeding,
     /// From where; or why the protocol could make nothing of this part. Errors are boxed because thousands of these wait
     /// in memory.
-    pub(crate) partitions: Vec<Result<FetchPartition, Box<ApiError>>>,
+    pub partitions: Vec<Result<FetchPartition, Box<ApiError>>>,
 }
 
 impl Fetch {
     /// Asks how the partitions are, and for no records.
-    pub(crate) fn look_only(&mut self) {
+    pub fn look_only(&mut self) {
         self.max_wait_ms = 0;
         self.partitions.iter_mut().flatten().for_each(|partition| partition.max_bytes = 0);
     }
@@ -64,14 +63,14 @@ impl FetchPartition {
 }
 
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub struct Fetched {
     /// Whole batches for each partition, in the order of the request.
-    pub(crate) partitions: Vec<PartitionAnswer<Batches>>,
+    pub partitions: Vec<PartitionAnswer<Batches>>,
     /// Part of the budget; to be dropped once the bytes have left.
-    pub(crate) held: Held,
+    pub held: Held,
 }
 
-pub(crate) fn budget() -> Budget {
+pub fn budget() -> Budget {
     let patience = Duration::from_millis(BUDGET_PATIENCE_MS);
     Budget::new("fetched_bytes", limits::FETCH_BUDGET_BYTES, limits::FETCH_WAITERS_MAX, patience)
 }
@@ -103,7 +102,7 @@ fn keep_turn(partitions: &mut [PartitionAnswer<Batches>], turn: Held) {
 
 /// Reads from partitions that this broker leads, or follows if the query allows it. Errors that concern one partition
 /// stand in its answer.
-pub(crate) async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result<Fetched, ApiError> {
+pub async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result<Fetched, ApiError> {
     caller.expect_client()?;
     let Fetch { max_wait_ms, min_bytes, max_bytes, exceeding, partitions: wanted } = request;
     let _room = room_for_partitions(wanted.len()).await?;
@@ -269,7 +268,7 @@ fn by_shard(
 ///
 /// Name it only if the leader has read from the client's offset without an error, and serve a client that comes back
 /// with the same offset: a follower sends away whom it cannot serve, since it does not know what is out of range.
-pub(crate) fn nearest(image: &MetadataImage, at: TopicPartition, rack: &str) -> Option<BrokerId> {
+pub fn nearest(image: &MetadataImage, at: TopicPartition, rack: &str) -> Option<BrokerId> {
     let partition = image.topics.partition(at)?;
     let shared = |id: BrokerId| image.brokers.get(id).map_or(0, |broker| shared_parts(&broker.locality, rack));
     let from_leader = shared(partition.leader?);
@@ -290,15 +289,15 @@ fn shared_parts(broker: &Locality, client: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::lease::Lease;
-    use crate::requests::testing::{STATE, context};
-    use crate::shard::answer::ReplicaState;
-    use crate::shard::queues::{ShardQueues, ShardSender, Shards};
-    use crate::testing::{at, image};
+    use crate::testing::{STATE, context};
     use bytes::Bytes;
+    use engine::mailbox::answer::ReplicaState;
+    use engine::mailbox::{ShardQueues, ShardSender, Shards};
+    use engine::testing::{at, image};
     use protocol::error::ErrorCode;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{BrokerRef, Fact};
+    use replica::lease::Lease;
 
     #[test]
     fn parts_of_a_place_are_compared_at_the_level_that_the_client_names() {
@@ -439,7 +438,7 @@ mod tests {
             () = shard => panic!("the shard has ended"),
         };
         assert_eq!((fetched.partitions[0].record_bytes(), fetched.held.bytes()), (HUGE, HUGE));
-        assert!(crate::requests::check_count(fetched.partitions.len()).is_ok());
+        assert!(crate::check_count(fetched.partitions.len()).is_ok());
         let mut next = std::pin::pin!(turn_for(100 << 20));
         assert!(futures_util::poll!(next.as_mut()).is_pending(), "the first one has not left");
         assert!(!context.fetch_budget.has_waiters(), "ordinary fetches do not queue behind it");

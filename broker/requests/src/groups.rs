@@ -1,5 +1,7 @@
 //! What all protocols share when they ask coordinators of consumer groups.
 
+pub mod group_access;
+
 use access::ResourceType;
 use groups::{Client, Request, Response, Viewer};
 use kafka::error::KafkaError;
@@ -7,20 +9,20 @@ use kafka::messages::{ListGroupsRequest, ListedGroup};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::names::OFFSETS_TOPIC;
 
-use super::admin::Admin;
-use super::coordinators::refer;
-use super::{Caller, group_access, has_metadata};
-use crate::coordinator::Coordinators;
+use crate::admin::Admin;
+use crate::coordinators::refer;
+use crate::{Caller, has_metadata};
+use coordinators::Coordinators;
 
 /// What a coordinator is told of a client. `version`: of the request under Kafka's protocol.
-pub(crate) fn client(caller: &Caller, version: i16) -> Client {
+pub fn client(caller: &Caller, version: i16) -> Client {
     let host = caller.address.map_or_else(String::new, |address| format!("/{}", address.ip()));
     let viewer = Viewer { principal: caller.session.principal.clone(), address: caller.address.map(|from| from.ip()) };
     Client { id: caller.client_id.clone().unwrap_or_default(), host, viewer, version }
 }
 
 /// Asks the coordinator of a group. If that is another broker, the error's hint names it.
-pub(crate) async fn ask(
+pub async fn ask(
     groups: &Coordinators,
     admin: &Admin,
     caller: &Caller,
@@ -42,7 +44,7 @@ pub(crate) async fn ask(
 }
 
 /// What a client hears after this error. If another broker coordinates the group, the hint names it.
-pub(crate) async fn refused(
+pub async fn refused(
     groups: &Coordinators,
     admin: &Admin,
     caller: &Caller,
@@ -54,7 +56,7 @@ pub(crate) async fn refused(
 }
 
 /// Lists the groups that this broker coordinates, as far as the client may see them. If that are not all of them, there is an error as well.
-pub(crate) async fn list(
+pub async fn list(
     groups: &Coordinators,
     caller: &Caller,
     version: i16,
@@ -78,7 +80,7 @@ pub(crate) async fn list(
 }
 
 /// What a coordinator's error means to clients of our own protocol.
-pub(crate) fn refusal(error: KafkaError, group: &str) -> ApiError {
+pub fn refusal(error: KafkaError, group: &str) -> ApiError {
     use KafkaError as K;
     let (code, why) = match error {
         K::NotCoordinator => (ErrorCode::NotCoordinator, "another broker coordinates it"),

@@ -1,34 +1,41 @@
-//! What clients can ask of a broker: one function for each request, in the product's own types.
+//! What clients can ask of a broker: one function for each request, in Seawall's own types. The two protocols only
+//! translate to and from these.
 //!
-//! The protocols only translate ([`crate::rpc`]). Nothing here has state of its own: a request is checked and goes to
-//! the shard that owns the partition; its answer is checked against the lease when it is sent.
+//! A request is checked and goes to the shard that owns the partition, to a coordinator or to the active controller. Its
+//! answer is checked against the lease when it is sent. Logins, permissions, quotas and the audit log are here as well, so
+//! that they are the same for both protocols.
+// What is public here is used only by the layers above, and most of it is clear from its name.
+#![allow(missing_docs)]
 
-pub(crate) mod admin;
-pub(crate) mod audit;
-pub(crate) mod audit_writer;
+pub mod admin;
+pub mod audit;
+pub mod audit_topic;
+pub mod audit_writer;
 pub mod caller;
-pub(crate) mod charged;
-pub(crate) mod commands;
+pub mod charged;
+pub mod commands;
 mod context;
-pub(crate) mod coordinator_log;
+pub mod coordinator_log;
 pub mod coordinators;
-pub(crate) mod fetch;
-pub(crate) mod group_access;
-pub(crate) mod groups;
+pub mod fetch;
+pub mod groups;
+pub mod limits;
+pub mod logins;
 mod lookup;
-pub(crate) mod offsets;
+mod metrics;
+pub mod offsets;
+pub mod peers;
 pub mod produce;
-pub(crate) mod producer_ids;
-pub(crate) mod producers;
-mod records;
-pub(crate) mod routing;
-#[cfg(test)]
-pub(crate) mod testing;
-pub(crate) mod transaction_coordinators;
-pub(crate) mod transaction_offsets;
-pub(crate) mod transactions;
+pub mod producer_ids;
+pub mod producers;
+pub mod quotas;
+pub mod routing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod transaction_coordinators;
+pub mod transaction_offsets;
+pub mod transactions;
 
 pub use caller::{Caller, Listener};
-pub use context::read_parts;
-pub(crate) use context::{Context, check_count, topic_id};
-pub(crate) use lookup::{has_metadata, known_partition};
+pub use context::{Context, check_count, read_parts, topic_id};
+pub use lookup::{has_metadata, known_partition};

@@ -5,7 +5,7 @@ use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 
 /// A broker that has just started has no metadata, and so no answer about a topic.
-pub(crate) fn has_metadata(image: &MetadataImage) -> Result<(), ApiError> {
+pub fn has_metadata(image: &MetadataImage) -> Result<(), ApiError> {
     if image.cluster.is_formed() {
         return Ok(());
     }
@@ -28,7 +28,7 @@ pub(crate) fn exists(image: &MetadataImage, at: TopicPartition) -> Result<(), Ap
 
 /// A partition by the number that a request gives. If this broker does not know it, it is refused at once: the client
 /// refreshes its metadata and asks again, and everything else on its connection need not wait.
-pub(crate) fn known_partition(image: &MetadataImage, topic: TopicId, number: i32) -> Result<TopicPartition, ApiError> {
+pub fn known_partition(image: &MetadataImage, topic: TopicId, number: i32) -> Result<TopicPartition, ApiError> {
     let negative = |_| ApiError::bad(ErrorCode::UnknownPartition, "partition", number, "0 or more");
     let at = TopicPartition { topic, partition: u32::try_from(number).map_err(negative)? };
     exists(image, at).map(|()| at)

@@ -8,16 +8,15 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use transport::clock;
 
-use super::admin::each;
-use super::{Caller, Context};
-use crate::limits;
-use crate::partition::OffsetQuestion;
-use crate::requests::context::{room_for_partitions, stopping, unknown_topics_deadline};
-use crate::requests::lookup::exists;
-use crate::shard::answer::{PartitionAnswer, ReplicaState};
-use crate::shard::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
+use crate::admin::each;
+use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
+use crate::lookup::exists;
+use crate::{Caller, Context, limits};
+use engine::mailbox::answer::{PartitionAnswer, ReplicaState};
+use engine::mailbox::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
+use engine::partition::OffsetQuestion;
 
-pub(crate) use crate::partition::FoundOffset;
+pub use engine::partition::FoundOffset;
 
 /// One partition of a request to list offsets.
 #[derive(Debug)]
@@ -32,7 +31,7 @@ pub struct OffsetQuery {
 
 /// Finds one offset in each partition, for clients and for nodes of the cluster; None = there is no such record. `wanted`
 /// has an error where the protocol could make nothing of a part.
-pub(crate) async fn list_offsets(
+pub async fn list_offsets(
     context: &Context,
     caller: &Caller,
     wanted: Vec<Result<OffsetQuery, ApiError>>,
@@ -88,19 +87,19 @@ async fn find_offset(
 
 /// One partition of a request for the ends of epochs.
 #[derive(Debug)]
-pub(crate) struct EpochQuery {
-    pub(crate) at: TopicPartition,
+pub struct EpochQuery {
+    pub at: TopicPartition,
     /// The client's belief, None = any.
-    pub(crate) current_epoch: Option<LeaderEpoch>,
+    pub current_epoch: Option<LeaderEpoch>,
     /// Epoch of the last record that the client has read.
-    pub(crate) epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
 }
 
 /// For each partition: the largest epoch in the leader's log that is not above the one asked for, and where it ends. If
 /// that is below a client's position, the client has read records that are gone (KIP-320). If the log has none so low,
 /// that is no sign of a loss: the answer is the epoch asked for, which ended where the log begins. None: no leader has
 /// had that epoch yet.
-pub(crate) async fn epoch_ends(
+pub async fn epoch_ends(
     context: &Context,
     caller: &Caller,
     wanted: Vec<Result<EpochQuery, ApiError>>,
@@ -128,7 +127,7 @@ pub struct DeleteRecords {
 }
 
 /// Deletes records, and returns where the log begins on every member of the ISR.
-pub(crate) async fn delete_records(
+pub async fn delete_records(
     context: &Context,
     caller: &Caller,
     request: DeleteRecords,
@@ -139,7 +138,7 @@ pub(crate) async fn delete_records(
     caller.expect_writable(&image, at.topic)?;
     check_policy(&image.topic_config(at.topic))?;
     let (reply, answer) = oneshot::channel();
-    let patience = timeout_ms.clamp(1, limits::PRODUCE_TIMEOUT_MS_MAX);
+    let patience = timeout_ms.clamp(1, engine::limits::PRODUCE_TIMEOUT_MS_MAX);
     let delete = message::DeleteRecords { at, before, deadline: clock::now() + patience, reply };
     let topic = image.topics.get(at.topic).map_or("", |topic| &topic.name);
     let limit = before.map_or("the end".to_owned(), |offset| offset.to_string());
@@ -163,7 +162,7 @@ fn check_policy(config: &TopicConfig) -> Result<(), ApiError> {
 }
 
 /// Describes this broker's replica of a partition, to clients and to nodes of the cluster.
-pub(crate) async fn describe_replica(
+pub async fn describe_replica(
     context: &Context,
     caller: &Caller,
     at: TopicPartition,
@@ -177,7 +176,7 @@ pub(crate) async fn describe_replica(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::brokers;
+    use engine::testing::brokers;
     use protocol::ids::TopicId;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{ConfigResource, ConfigSet, Fact};

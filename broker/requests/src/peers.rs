@@ -19,26 +19,26 @@ use transport::channel::{Channel, Dialer, Traffic, audit_client, transactions_cl
 use transport::tls::ExpectedPeer;
 
 use crate::limits::AUDIT_APPEND_MS;
-use crate::metadata::images::Images;
+use engine::metadata::images::Images;
 
 /// Connections by address and, as for controllers, by runtime.
 type Channels = BTreeMap<Endpoint, HashMap<runtime::Id, Channel>>;
 
 /// The other brokers. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Peers {
+pub struct Peers {
     images: Arc<Images>,
     dialer: Dialer,
     channels: Arc<Mutex<Channels>>,
 }
 
 impl Peers {
-    pub(crate) fn new(images: Arc<Images>, dialer: Dialer) -> Self {
+    pub fn new(images: Arc<Images>, dialer: Dialer) -> Self {
         Self { images, dialer, channels: Arc::default() }
     }
 
     /// Asks a broker, and gives up early if that is fenced or starts again.
-    pub(crate) async fn ask<R: Request>(
+    pub async fn ask<R: Request>(
         &self,
         to: BrokerId,
         version: i16,

@@ -1,5 +1,7 @@
 //! Produce: what can be checked and done about a batch without its replica, then to the shard that owns the partition.
 
+mod records;
+
 use bytes::Bytes;
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, BatchError, BatchInfo, Compression, Header, Limits, Origin};
@@ -9,20 +11,18 @@ use protocol::metadata::configs::TopicConfig;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
-use transport::clock;
-use transport::machine;
+use transport::{clock, machine};
 
-use super::{Caller, Context, records};
-use crate::limits;
-use crate::replica::transactions::TransactionBatch;
-use crate::requests::context::stopping;
-use crate::shard::message::{Append, Refusal, Request};
+use crate::context::stopping;
+use crate::{Caller, Context, limits};
+use engine::mailbox::message::{Append, Refusal, Request};
+use replica::transactions::TransactionBatch;
 
-pub use crate::replica::input::Acks;
-pub(crate) use crate::shard::message::{ProduceReplies, ProduceReply, Produced};
+pub use engine::mailbox::message::{ProduceReplies, ProduceReply, Produced};
+pub use replica::input::Acks;
 
 /// What a refusal names if the records do not fit their batch, and nothing has damaged it on its way.
-pub(crate) const RECORDS: &str = "records";
+pub const RECORDS: &str = "records";
 
 /// A request to write one batch.
 #[derive(Debug)]
@@ -40,8 +40,8 @@ pub struct Produce {
 }
 
 /// Checks a batch and hands it to its shard, which answers. Waits for the shard's queue and for the budget, so that the
-/// connection waits too. Batches of transactions are refused: see [`super::transactions::produce`].
-pub(crate) async fn produce(context: &Context, caller: &Caller, mut request: Produce, reply: ProduceReply) {
+/// connection waits too. Batches of transactions are refused: see [`crate::transactions::produce`].
+pub async fn produce(context: &Context, caller: &Caller, mut request: Produce, reply: ProduceReply) {
     match check(context, caller, &mut request).await {
         Ok(info) if info.header.attributes.is_transactional() => {
             let limit = "one that belongs to no transaction, in a request without a transactional id";
@@ -60,12 +60,12 @@ pub(crate) async fn produce_own(context: &Context, request: Produce) -> Result<P
 }
 
 /// What so many bytes take of a budget for batches.
-pub(super) fn budget_units(bytes: usize) -> u32 {
+pub(crate) fn budget_units(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(limits::BUDGET_UNIT_BYTES)).unwrap_or(u32::MAX)
 }
 
 /// Takes a checked batch's share of the budget, and hands it to its shard.
-pub(super) async fn append(
+pub(crate) async fn append(
     context: &Context,
     request: Produce,
     info: BatchInfo,
@@ -77,13 +77,13 @@ pub(super) async fn append(
     let Ok(budget) = Arc::clone(&context.produce_budget).acquire_many_owned(units).await else {
         return reply.refuse(stopping());
     };
-    let deadline = clock::now() + timeout_ms.clamp(1, limits::PRODUCE_TIMEOUT_MS_MAX);
+    let deadline = clock::now() + timeout_ms.clamp(1, engine::limits::PRODUCE_TIMEOUT_MS_MAX);
     let append = Append { at, acks, deadline, leader_epoch, info, batch, transaction, budget, reply };
     context.shards.of(at).request(Request::Append(append)).await;
 }
 
 /// Checks the batch, corrects its header, and compresses it anew if the topic asks for another codec.
-pub(super) async fn check(context: &Context, caller: &Caller, request: &mut Produce) -> Result<BatchInfo, Refusal> {
+pub(crate) async fn check(context: &Context, caller: &Caller, request: &mut Produce) -> Result<BatchInfo, Refusal> {
     caller.expect_client()?;
     let (at, batch) = (request.at, &mut request.batch);
     let image = context.image_for(caller, at).await?;
@@ -108,7 +108,7 @@ fn batch_bytes_max(batch: &[u8], config: &TopicConfig) -> usize {
 }
 
 /// For a batch whose records are decompressed as a whole, and compressed anew.
-pub(super) fn repacking_limits(batch: &[u8], config: &TopicConfig) -> Limits {
+pub(crate) fn repacking_limits(batch: &[u8], config: &TopicConfig) -> Limits {
     Limits {
         max_decompressed_bytes: limits::RECOMPRESSED_BYTES_MAX,
         ..Limits::with_max_batch_bytes(batch_bytes_max(batch, config))
@@ -136,7 +136,7 @@ fn check_producer(header: &Header) -> Result<(), ApiError> {
     })
 }
 
-pub(super) fn refusal(error: &BatchError) -> ApiError {
+pub(crate) fn refusal(error: &BatchError) -> ApiError {
     let code = match error {
         // Clients then send fewer records at a time, which helps in both cases.
         BatchError::TooLarge { .. } | BatchError::Bomb { .. } => ErrorCode::MessageTooLarge,

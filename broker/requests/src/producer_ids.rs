@@ -12,23 +12,23 @@ use tokio::sync::watch;
 
 /// Gives out producer ids. Clones share the counter.
 #[derive(Debug, Clone)]
-pub(crate) struct ProducerIds {
+pub struct ProducerIds {
     registered: watch::Receiver<Option<BrokerEpoch>>,
     given: Arc<AtomicU32>,
 }
 
 impl ProducerIds {
     /// For the process whose broker epoch `registered` shows once it has one.
-    pub(crate) fn new(registered: watch::Receiver<Option<BrokerEpoch>>) -> Self {
+    pub fn new(registered: watch::Receiver<Option<BrokerEpoch>>) -> Self {
         Self { registered, given: Arc::default() }
     }
 
-    pub(crate) fn next(&self) -> Result<i64, ApiError> {
+    pub fn next(&self) -> Result<i64, ApiError> {
         self.take(1).map(|ids| ids.start)
     }
 
     /// So many ids in a row.
-    pub(crate) fn take(&self, count: u32) -> Result<Range<i64>, ApiError> {
+    pub fn take(&self, count: u32) -> Result<Range<i64>, ApiError> {
         let Some(BrokerEpoch(epoch)) = *self.registered.borrow() else {
             let text = "this broker is not registered yet: ask again or ask another";
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, text));

@@ -4,19 +4,19 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::image::MetadataImage;
 use tokio::sync::oneshot;
 
-use super::{Caller, Context, known_partition, topic_id};
-use crate::replica::describe::ProducerDescription;
-use crate::requests::context::stopping;
-use crate::shard::message::Request;
+use crate::context::stopping;
+use crate::{Caller, Context, known_partition, topic_id};
+use engine::mailbox::message::Request;
+use replica::describe::ProducerDescription;
 
 /// The epoch in which a producer begins. It raises the epoch itself.
-pub(crate) const FIRST_EPOCH: i16 = 0;
+pub const FIRST_EPOCH: i16 = 0;
 
 /// The `metadata.version` from which on every broker stores the batches of idempotent producers once and in order.
 const IN_ORDER_SINCE: u16 = 2;
 
 /// A producer id that nobody else has or had.
-pub(crate) fn init_producer(context: &Context, caller: &Caller) -> Result<i64, ApiError> {
+pub fn init_producer(context: &Context, caller: &Caller) -> Result<i64, ApiError> {
     caller.expect_client()?;
     caller.check_cluster(&context.images.load())?;
     context.producer_ids.next()
@@ -24,7 +24,7 @@ pub(crate) fn init_producer(context: &Context, caller: &Caller) -> Result<i64, A
 
 /// Refuses while the cluster may have brokers that store batches in whatever order they come. A producer that keeps several
 /// in flight relies on all of them.
-pub(crate) fn expect_order(image: &MetadataImage) -> Result<(), ApiError> {
+pub fn expect_order(image: &MetadataImage) -> Result<(), ApiError> {
     if image.cluster.metadata_version >= IN_ORDER_SINCE {
         return Ok(());
     }
@@ -35,7 +35,7 @@ pub(crate) fn expect_order(image: &MetadataImage) -> Result<(), ApiError> {
 }
 
 /// The idempotent producers that have written to a partition lately, from its leader.
-pub(crate) async fn describe_producers(
+pub async fn describe_producers(
     context: &Context,
     caller: &Caller,
     topic: &str,

@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use transport::clock;
 
+use crate::Caller;
+use crate::caller::Listener;
 use crate::limits::QUOTA_HOLD_MS_MAX;
-use crate::requests::Caller;
-use crate::requests::caller::Listener;
 
 /// Holds something back over gRPC, whose answers cannot tell the client to wait.
-pub(crate) async fn hold(delay_ms: Millis) {
+pub async fn hold(delay_ms: Millis) {
     if delay_ms > 0 {
         tokio::time::sleep(Duration::from_millis(delay_ms.min(QUOTA_HOLD_MS_MAX))).await;
     }
@@ -37,7 +37,7 @@ fn quota_of(image: &MetadataImage, caller: &Caller, kind: QuotaKind) -> Option<Q
 }
 
 /// How many bytes one fetch may bring if its client has a quota, so that records flow evenly. A larger batch is still sent whole.
-pub(crate) fn fetch_bytes_max(image: &MetadataImage, caller: &Caller) -> Option<usize> {
+pub fn fetch_bytes_max(image: &MetadataImage, caller: &Caller) -> Option<usize> {
     let quota = quota_of(image, caller, QuotaKind::BytesOut)?;
     Some((quota.per_second() * QUOTA_FETCH_BURST_MS as f64 / 1_000.0) as usize)
 }
@@ -53,33 +53,33 @@ fn exceeded(kind: QuotaKind, debt_ms: Millis) -> ApiError {
 
 /// Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct QuotaUsage(Arc<Mutex<Usage>>);
+pub struct QuotaUsage(Arc<Mutex<Usage>>);
 
 impl QuotaUsage {
     /// Adds what a client has used. Returns for how long to delay it, ms. Clients without a quota are not counted.
-    pub(crate) fn charge(&self, image: &MetadataImage, caller: &Caller, kind: QuotaKind, amount: f64) -> Millis {
+    pub fn charge(&self, image: &MetadataImage, caller: &Caller, kind: QuotaKind, amount: f64) -> Millis {
         quota_of(image, caller, kind).map_or(0, |quota| self.0.lock().add(&quota, amount, clock::now()))
     }
 
     /// For how long a client has to wait before it may use more, ms.
-    pub(crate) fn debt(&self, image: &MetadataImage, caller: &Caller, kind: QuotaKind) -> Millis {
+    pub fn debt(&self, image: &MetadataImage, caller: &Caller, kind: QuotaKind) -> Millis {
         self.charge(image, caller, kind, 0.0)
     }
 
     /// Refuses the records of a gRPC client that is further beyond its quota than holding it up can make good.
-    pub(crate) fn admit_records(&self, image: &MetadataImage, caller: &Caller) -> Result<(), ApiError> {
+    pub fn admit_records(&self, image: &MetadataImage, caller: &Caller) -> Result<(), ApiError> {
         let debt_ms = self.debt(image, caller, QuotaKind::BytesIn);
         if debt_ms > QUOTA_HOLD_MS_MAX { Err(exceeded(QuotaKind::BytesIn, debt_ms)) } else { Ok(()) }
     }
 
     /// For how long to delay a new connection from an address. None: close it.
-    pub(crate) fn new_connection(&self, image: &MetadataImage, from: IpAddr) -> Option<Duration> {
+    pub fn new_connection(&self, image: &MetadataImage, from: IpAddr) -> Option<Duration> {
         let Some(quota) = image.access.quotas.of_address(from) else { return Some(Duration::ZERO) };
         self.0.lock().connect(&quota, clock::now()).map(Duration::from_millis)
     }
 
     /// Runs a request, and returns for how long the time that it has taken delays its client, ms.
-    pub(crate) async fn timed<T>(
+    pub async fn timed<T>(
         &self,
         image: &MetadataImage,
         caller: &Caller,

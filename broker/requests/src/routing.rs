@@ -9,25 +9,25 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::Topic;
 use std::sync::Arc;
 
-use super::{Caller, Context};
+use crate::{Caller, Context};
 
 /// Topics that a client wants to know of. If it names none it gets brokers only.
 #[derive(Debug)]
-pub(crate) enum Topics {
+pub enum Topics {
     All,
     Named(Vec<String>),
 }
 
 #[derive(Debug)]
-pub(crate) struct Routing {
-    pub(crate) image: Arc<MetadataImage>,
-    pub(crate) caller: Caller,
+pub struct Routing {
+    pub image: Arc<MetadataImage>,
+    pub caller: Caller,
     wanted: Topics,
 }
 
 impl Routing {
     /// The topics in the order of the request; the error for one that does not exist has its name as `value`.
-    pub(crate) fn topics(&self) -> Vec<Result<&Topic, ApiError>> {
+    pub fn topics(&self) -> Vec<Result<&Topic, ApiError>> {
         match &self.wanted {
             Topics::All => {
                 let is_seen = |topic: &&Topic| self.caller.may_see(&self.image, ResourceType::Topic, &topic.name);
@@ -46,6 +46,6 @@ impl Routing {
     }
 }
 
-pub(crate) fn routing(context: &Context, caller: &Caller, wanted: Topics) -> Result<Routing, ApiError> {
+pub fn routing(context: &Context, caller: &Caller, wanted: Topics) -> Result<Routing, ApiError> {
     Ok(Routing { image: context.image(caller)?, caller: caller.clone(), wanted })
 }

@@ -14,23 +14,23 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 use transport::clock;
 
-use super::transactions::TransactionCoordinators;
-use crate::lease_cell::LeaseCell;
+use crate::producer_ids::ProducerIds;
 use crate::quotas::QuotaUsage;
-use crate::replica::lease::Lease;
-use crate::replica::transactions::Marker;
-use crate::requests::producer_ids::ProducerIds;
-use crate::requests::{Context, fetch};
-use crate::shard::answer::ReplicaState;
-use crate::shard::queues::{ShardQueues, ShardSender, Shards};
-use crate::testing::image;
-use crate::wall_clock::WallClock;
+use crate::transactions::TransactionCoordinators;
+use crate::{Context, fetch};
+use engine::mailbox::answer::ReplicaState;
+use engine::mailbox::{ShardQueues, ShardSender, Shards};
+use engine::testing::image;
+use engine::time::lease_cell::LeaseCell;
+use engine::time::wall_clock::WallClock;
+use replica::lease::Lease;
+use replica::transactions::Marker;
 
 /// Longer than any test.
 const LONG_MS: u64 = 3_600_000;
 
 /// What a leader says of itself.
-pub(crate) const STATE: ReplicaState = ReplicaState {
+pub const STATE: ReplicaState = ReplicaState {
     broker: BrokerId(1),
     leader_epoch: LeaderEpoch(3),
     high_watermark: Some(9),
@@ -40,7 +40,7 @@ pub(crate) const STATE: ReplicaState = ReplicaState {
 };
 
 /// A broker with a lease. It knows topic `t10`, see [`image`].
-pub(crate) fn context() -> (Context, ShardQueues) {
+pub fn context() -> (Context, ShardQueues) {
     let (shard, queues) = ShardSender::new();
     let context = Context {
         images: Arc::default(),
@@ -62,15 +62,15 @@ pub(crate) fn context() -> (Context, ShardQueues) {
 
 /// Coordinators that have the same to say about every partition.
 #[derive(Debug)]
-pub(crate) struct FixedCoordinators {
+pub struct FixedCoordinators {
     answer: KafkaError,
-    pub(crate) asked: Mutex<Vec<AddPartitionsToTxnTransaction>>,
+    pub asked: Mutex<Vec<AddPartitionsToTxnTransaction>>,
     /// Offsets that have become visible.
     pub(crate) ended: Mutex<Vec<(TopicPartition, Marker)>>,
 }
 
 impl FixedCoordinators {
-    pub(crate) fn with(answer: KafkaError) -> Self {
+    pub fn with(answer: KafkaError) -> Self {
         Self { answer, asked: Mutex::default(), ended: Mutex::default() }
     }
 }
@@ -101,7 +101,7 @@ impl TransactionCoordinators for FixedCoordinators {
 }
 
 /// A batch of producer 7 in epoch 3.
-pub(crate) fn batch_in_transaction() -> Vec<u8> {
+pub fn batch_in_transaction() -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.set_producer(7, 3, 0);
     builder.push(1, None, Some(b"a"), &[]).expect("small");

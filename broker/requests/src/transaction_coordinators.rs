@@ -13,37 +13,38 @@ use std::time::Duration;
 use tokio::time::sleep;
 use transactions::{Coordinator, Partition, Request, Response};
 
-use super::admin::Admin;
-use super::coordinators::{partition_of, refer};
-use super::group_access::{check_group, denied_as};
-use super::groups::client;
-use super::transactions::{TransactionCoordinators, expect_transactions};
-use super::{Caller, has_metadata};
-use crate::coordinator::{Coordinators, is_retriable};
-use crate::limits::{CONFIRMATION_MS, RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN, TRANSACTIONS_LISTED_BYTES_MAX};
+use crate::admin::Admin;
+use crate::coordinators::{partition_of, refer};
+use crate::groups::client;
+use crate::groups::group_access::{check_group, denied_as};
+use crate::limits::{CONFIRMATION_MS, TRANSACTIONS_LISTED_BYTES_MAX};
 use crate::peers::Peers;
-use crate::replica::transactions::Marker;
+use crate::transactions::{TransactionCoordinators, expect_transactions};
+use crate::{Caller, has_metadata};
+use coordinators::{Coordinators, is_retriable};
+use engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
+use replica::transactions::Marker;
 
 /// The version in which brokers ask. It has all error codes.
 const VERSION: i16 = 5;
 
 /// Reaches the coordinator of any transactional id. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Transactions {
-    pub(crate) me: BrokerId,
+pub struct Transactions {
+    pub me: BrokerId,
     /// Those on this broker.
-    pub(crate) coordinators: Coordinators<Coordinator>,
+    pub coordinators: Coordinators<Coordinator>,
     groups: Coordinators,
-    pub(crate) peers: Peers,
+    pub peers: Peers,
 }
 
 /// A partition of the groups' topic as a part of a transaction.
-pub(crate) fn offsets_partition(number: u32) -> Partition {
+pub fn offsets_partition(number: u32) -> Partition {
     Partition { topic: OFFSETS_TOPIC.to_owned(), index: i32::try_from(number).unwrap_or(i32::MAX) }
 }
 
 /// Asks the coordinator of a transactional id for a client. If that is another broker, the error's hint names it.
-pub(crate) async fn ask(
+pub async fn ask(
     transactions: &Transactions,
     admin: &Admin,
     caller: &Caller,
@@ -69,7 +70,7 @@ pub(crate) async fn ask(
 }
 
 /// The same, if this broker coordinates the transactional id, and the client may do this with it.
-pub(crate) async fn ask_own(
+pub async fn ask_own(
     transactions: &Transactions,
     caller: &Caller,
     version: i16,
@@ -94,14 +95,14 @@ pub(crate) async fn ask_own(
 }
 
 /// Refuses what the client may not do with a transactional id.
-pub(crate) fn check_id(caller: &Caller, image: &MetadataImage, id: &str) -> Result<(), KafkaError> {
+pub fn check_id(caller: &Caller, image: &MetadataImage, id: &str) -> Result<(), KafkaError> {
     let refused = |error| denied_as(KafkaError::TransactionalIdAuthorizationFailed, &error);
     caller.check(image, ResourceType::TransactionalId, id).map_err(refused)
 }
 
 /// Lists the transactional ids that this broker coordinates, as far as the client may see them. If they are not all there, the answer is an error, after
 /// which clients ask again. If they are too many for one answer, it is `PolicyViolation`.
-pub(crate) async fn list(
+pub async fn list(
     transactions: &Transactions,
     caller: &Caller,
     version: i16,
@@ -144,7 +145,7 @@ fn room_after(room: usize, listed: &[ListTransactionsResponseTransactionState]) 
 }
 
 /// What a coordinator's error means to clients of our own protocol.
-pub(crate) fn refusal(error: KafkaError, id: &str) -> ApiError {
+pub fn refusal(error: KafkaError, id: &str) -> ApiError {
     use KafkaError as K;
     let (code, why) = match error {
         K::NotCoordinator => (ErrorCode::NotCoordinator, "another broker coordinates it"),
@@ -182,7 +183,7 @@ fn own(version: i16) -> Client {
 }
 
 impl Transactions {
-    pub(crate) fn new(me: BrokerId, groups: &Coordinators, peers: Peers) -> Self {
+    pub fn new(me: BrokerId, groups: &Coordinators, peers: Peers) -> Self {
         let coordinators = Coordinators::new(me, Arc::clone(&groups.images));
         Self { me, coordinators, groups: groups.clone(), peers }
     }

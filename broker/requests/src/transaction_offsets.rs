@@ -10,14 +10,14 @@ use protocol::metadata::names::OFFSETS_TOPIC;
 use std::time::Duration;
 use tokio::time::timeout;
 
-use super::Caller;
-use super::coordinators::partition_of;
-use super::group_access::{check_group, permits, take_refused};
-use super::groups::client;
-use super::transaction_coordinators::{check_id, offsets_partition};
-use super::transactions::TransactionCoordinators;
-use crate::coordinator::Coordinators;
+use crate::Caller;
+use crate::coordinators::partition_of;
+use crate::groups::client;
+use crate::groups::group_access::{check_group, permits, take_refused};
 use crate::limits::CONFIRMATION_MS;
+use crate::transaction_coordinators::{check_id, offsets_partition};
+use crate::transactions::TransactionCoordinators;
+use coordinators::Coordinators;
 
 /// The first version whose clients leave it to the brokers to add the partition, as under `transaction.version` 2.
 const BROKERS_ADD_SINCE: i16 = 5;
@@ -26,7 +26,7 @@ const ABORTABLE_SINCE: i16 = 4;
 
 /// Commits offsets in the transaction that the request names, as far as the client may. Errors are known to clients of its
 /// version.
-pub(crate) async fn commit(
+pub async fn commit(
     groups: &Coordinators,
     transactions: &impl TransactionCoordinators,
     caller: &Caller,

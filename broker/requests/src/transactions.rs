@@ -16,19 +16,18 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::produce::{self, Acks, Produce, ProduceReply, budget_units};
-use super::{Caller, Context, has_metadata};
-use crate::limits;
-use crate::partition::markers;
-use crate::replica::transactions::{Confirmation, Marker, TransactionBatch};
-use crate::requests::context::{stopping, unknown_topics_deadline};
-use crate::shard::message::{Confirm, Request};
+use crate::context::{stopping, unknown_topics_deadline};
+use crate::produce::{self, Acks, Produce, ProduceReply, budget_units};
+use crate::{Caller, Context, has_metadata, limits};
+use engine::mailbox::message::{Confirm, Request};
+use engine::partition::markers;
+use replica::transactions::{Confirmation, Marker, TransactionBatch};
 
 /// The `metadata.version` from which on every broker knows the transactions in its logs.
 const TRANSACTIONS_SINCE: u16 = 3;
 
 /// The coordinators of all transactions, on whatever brokers they are.
-pub(crate) trait TransactionCoordinators: Sync {
+pub trait TransactionCoordinators: Sync {
     /// Asks the coordinator of the transactional id in the request. It adds the partitions to the producer's open
     /// transaction, or says whether they belong to it (`verify_only`). After an error, they may have been added.
     fn add_partitions(
@@ -48,7 +47,7 @@ pub(crate) trait TransactionCoordinators: Sync {
 
 /// Refuses while the cluster may have brokers that do not know the transactions in their logs. As leaders they would
 /// show records of open and aborted ones to everybody.
-pub(crate) fn expect_transactions(image: &MetadataImage) -> Result<(), ApiError> {
+pub fn expect_transactions(image: &MetadataImage) -> Result<(), ApiError> {
     if image.cluster.metadata_version >= TRANSACTIONS_SINCE {
         return Ok(());
     }
@@ -60,7 +59,7 @@ pub(crate) fn expect_transactions(image: &MetadataImage) -> Result<(), ApiError>
 
 /// Why producers with a transactional id are refused for good, if they are. A broker that has just started has no metadata
 /// yet, and does not know: clients are to ask again.
-pub(crate) fn needs_upgrade(image: &MetadataImage) -> Option<ApiError> {
+pub fn needs_upgrade(image: &MetadataImage) -> Option<ApiError> {
     has_metadata(image)
         .and_then(|()| expect_transactions(image))
         .err()
@@ -69,12 +68,12 @@ pub(crate) fn needs_upgrade(image: &MetadataImage) -> Option<ApiError> {
 
 /// The transaction that the batches of a request belong to.
 #[derive(Debug)]
-pub(crate) struct Transaction {
+pub struct Transaction {
     /// The transactional id of its producer.
-    pub(crate) id: String,
+    pub id: String,
     /// The client follows `transaction.version` 2: its epoch rises with each transaction, and the leaders add their
     /// partitions. Otherwise the client has added them.
-    pub(crate) epoch_rises: bool,
+    pub epoch_rises: bool,
 }
 
 /// A batch that was checked and waits for its confirmation. It takes nothing of the budget, since the coordinator may
@@ -96,7 +95,7 @@ impl Checked {
 
 /// As [`produce::produce`], for the batches of a request with a transactional id. The coordinator is asked once for all
 /// partitions where the transaction is not open yet.
-pub(crate) async fn produce(
+pub async fn produce(
     context: &Context,
     caller: &Caller,
     coordinators: &impl TransactionCoordinators,
@@ -253,7 +252,7 @@ fn refusal(error: KafkaError, at: TopicPartition) -> ApiError {
 }
 
 /// Ends a producer's transaction in any partition that this broker leads: see [`write_marker`].
-pub(crate) async fn end(
+pub async fn end(
     context: &Context,
     coordinators: &impl TransactionCoordinators,
     at: TopicPartition,
@@ -267,7 +266,7 @@ pub(crate) async fn end(
     if is_written_by_brokers(&topic) {
         return Err(ApiError::bad(ErrorCode::InvalidName, "topic", topic, "a topic that is not the cluster's own"));
     }
-    write_marker(context, at, marker, epoch_rises, limits::MARKER_MS).await
+    write_marker(context, at, marker, epoch_rises, engine::limits::MARKER_MS).await
 }
 
 /// Ends a producer's transaction in a partition that this broker leads, and returns once that is committed. A marker
@@ -296,10 +295,10 @@ pub(crate) async fn write_marker(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::testing::{FixedCoordinators, batch_in_transaction, context};
-    use crate::shard::message::{Append, Produced};
-    use crate::shard::queues::ShardQueues;
-    use crate::testing::{at, image, led_by};
+    use crate::testing::{FixedCoordinators, batch_in_transaction, context};
+    use engine::mailbox::ShardQueues;
+    use engine::mailbox::message::{Append, Produced};
+    use engine::testing::{at, image, led_by};
     use protocol::ids::{BrokerId, TopicId};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::TRANSACTIONS_TOPIC;

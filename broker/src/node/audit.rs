@@ -5,13 +5,13 @@ use tokio_util::sync::CancellationToken;
 use transport::channel::Dialer;
 use transport::machine::{SpawnError, Worker};
 
-use crate::audit::{Audit, File, Queue};
 use crate::config::Config;
-use crate::handles::Handles;
-use crate::peers::Peers;
-use crate::requests::admin::Admin;
-use crate::requests::audit_writer::Topic;
-use crate::rpc::data::DataService;
+use grpc_api::data::DataService;
+use membership::handles::Handles;
+use requests::admin::Admin;
+use requests::audit::{Audit, File, Queue};
+use requests::audit_writer::Topic;
+use requests::peers::Peers;
 
 /// One thread for each destination.
 pub(super) struct AuditThreads {

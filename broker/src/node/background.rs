@@ -17,15 +17,15 @@ use transport::http::{Render, serve};
 use transport::socket::Socket;
 
 use super::StartError;
-use crate::controller_queue::send_all;
-use crate::http::{Pages, router};
-use crate::lifecycle::state::Phase;
-use crate::lifecycle::task::{LifecycleParts, LifecycleTask};
 use crate::limits;
-use crate::link::{CallOptions, Controllers};
-use crate::metadata::follower::Follower;
-use crate::metadata::images::Images;
-use crate::shard::controller_queue::ControllerQueueEnd;
+use crate::node::http::{Pages, router};
+use engine::metadata::images::Images;
+use engine::shard::controller_queue::ControllerQueueEnd;
+use membership::controller_requests::send_all;
+use membership::lifecycle::state::Phase;
+use membership::lifecycle::task::{LifecycleParts, LifecycleTask};
+use membership::link::{CallOptions, Controllers};
+use membership::metadata_follower::Follower;
 
 pub(super) struct Tasks {
     pub(super) lifecycle: JoinHandle<bool>,

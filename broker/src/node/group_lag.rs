@@ -23,16 +23,16 @@ use transport::channel::{Dialer, Traffic, data_client};
 use transport::http::Render;
 use transport::tls::ExpectedPeer;
 
-use crate::coordinator::Coordinators;
 use crate::limits::{
     GROUP_LAG_AGE_MS_MAX, GROUP_LAG_PARTITIONS_MAX, GROUP_LAG_PATIENCE_MS, GROUP_LAG_PAUSE_MS, GROUP_LAG_SERIES_MAX,
-    REQUEST_PARTITIONS_FREE,
 };
 use crate::metrics::{GROUP_COMMITTED, GROUP_LAG, GROUPS_UNMEASURED};
-use crate::partition::OffsetQuestion;
-use crate::requests::groups::{client, list};
-use crate::requests::offsets::{OffsetQuery, list_offsets};
-use crate::requests::{Caller, Context};
+use coordinators::Coordinators;
+use engine::partition::OffsetQuestion;
+use requests::groups::{client, list};
+use requests::limits::REQUEST_PARTITIONS_FREE;
+use requests::offsets::{OffsetQuery, list_offsets};
+use requests::{Caller, Context};
 
 /// The version of Kafka's request that names topics by id.
 const BY_ID: i16 = 10;
@@ -222,7 +222,7 @@ fn escaped(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::at;
+    use engine::testing::at;
 
     #[test]
     fn the_lag_of_a_group_is_the_sum_over_the_partitions_of_a_topic() {

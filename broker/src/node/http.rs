@@ -11,10 +11,10 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use transport::http::{Render, verdict};
 
-use crate::lease_cell::LeaseCell;
-use crate::lifecycle::state::Phase;
-use crate::metadata::images::Images;
-use crate::replica::lease::Now;
+use engine::metadata::images::Images;
+use engine::time::lease_cell::LeaseCell;
+use membership::lifecycle::state::Phase;
+use replica::lease::Now;
 
 #[derive(Clone)]
 pub(crate) struct Pages {
@@ -90,10 +90,10 @@ fn behind(image: &MetadataImage, me: BrokerId) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::lease::Lease;
-    use crate::testing::{at, image};
+    use engine::testing::{at, image};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{Fact, PartitionChange, PartitionsChanged};
+    use replica::lease::Lease;
 
     #[test]
     fn a_broker_that_was_cut_off_is_not_ready_once_its_session_may_be_over() {

@@ -12,8 +12,7 @@ use transport::server::{self, ServerOptions};
 use transport::socket::{Listener, Socket};
 use transport::tls::Acceptor;
 
-use crate::kafka;
-use crate::logins::LoginPolicy;
+use requests::logins::LoginPolicy;
 
 /// A listener, on whose socket each shard's thread accepts connections.
 #[derive(Clone)]
@@ -25,7 +24,7 @@ pub(crate) struct RpcListener {
     pub(crate) acceptor: Option<Acceptor>,
     pub(crate) routes: Routes,
     /// None = gRPC only.
-    pub(crate) kafka: Option<(kafka::Service, LoginPolicy)>,
+    pub(crate) kafka: Option<(kafka_api::Service, LoginPolicy)>,
     /// It accepts connections once this is true. None = at once.
     pub(crate) opens: Option<watch::Receiver<bool>>,
     pub(crate) stop: CancellationToken,

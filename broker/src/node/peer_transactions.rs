@@ -1,8 +1,8 @@
 //! Questions of other brokers about transactions. They are requests of Kafka's protocol, and have the same handlers.
 
-use ::kafka::frame::{Request as _, RequestHeader};
-use ::kafka::messages::WriteTxnMarkersRequest;
 use bytes::Bytes;
+use kafka::frame::{Request as _, RequestHeader};
+use kafka::messages::WriteTxnMarkersRequest;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::convert::status;
 use protocol::rpc::pb::transactions::v1::KafkaMessage;
@@ -11,18 +11,17 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response, Status};
 
-use crate::kafka;
 use crate::limits::TRANSACTION_QUESTIONS_MAX;
 
 /// The gRPC service `transactions.v1`, which passes each request to the Kafka handlers.
 #[derive(Debug, Clone)]
 pub(crate) struct TransactionsService {
-    kafka: kafka::Service,
+    kafka: kafka_api::Service,
     places: Arc<Semaphore>,
 }
 
 impl TransactionsService {
-    pub(crate) fn new(kafka: kafka::Service) -> Self {
+    pub(crate) fn new(kafka: kafka_api::Service) -> Self {
         Self { kafka, places: Arc::new(Semaphore::new(TRANSACTION_QUESTIONS_MAX)) }
     }
 }
@@ -49,7 +48,7 @@ impl Transactions for TransactionsService {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ::kafka::messages::AddPartitionsToTxnRequest;
+    use kafka::messages::AddPartitionsToTxnRequest;
 
     #[test]
     fn markers_are_written_while_many_questions_wait_for_them() {

@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::StartError;
-use crate::checkpoints::{Checkpoints, NoCheckpoints, SledCheckpoints};
 use crate::config::Config;
-use crate::disk_room::DiskRoom;
-use crate::history::History;
-use crate::limits::{DISK_RESERVE_BYTES, RECOVERY_THREADS};
-use crate::partition::Opened;
-use crate::recovery::{read_restart_state, recover};
-use crate::restart_state::RestartState;
+use engine::disk::checkpoints::{Checkpoints, NoCheckpoints, SledCheckpoints};
+use engine::disk::recovery::{read_restart_state, recover};
+use engine::disk::restart_state::RestartState;
+use engine::disk::room::DiskRoom;
+use engine::limits::{DISK_RESERVE_BYTES, RECOVERY_THREADS};
+use engine::partition::Opened;
+use membership::history::History;
 
 pub(super) struct OpenedStorage {
     pub(super) data: Arc<DataDir>,

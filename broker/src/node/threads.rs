@@ -12,21 +12,20 @@ use transport::socket::Socket;
 use super::StartError;
 use super::certificates::Certificates;
 use crate::config::Config;
-use crate::handles::Handles;
-use crate::kafka;
-use crate::logins::LoginPolicy;
 use crate::node::listener::RpcListener;
 use crate::node::peer_transactions::TransactionsService;
-use crate::requests::Listener;
-use crate::rpc::admin::AdminForward;
-use crate::rpc::data::DataService;
-use crate::rpc::gate::Gate;
-use crate::rpc::groups::GroupsService;
-use crate::rpc::listen::{ClientServices, client_routes, internal_routes};
-use crate::rpc::recovery::RecoveryService;
-use crate::rpc::replication::ReplicationService;
-use crate::rpc::txn::TxnService;
-use crate::shard::{Shard, ShardParts};
+use engine::shard::{Shard, ShardParts};
+use grpc_api::admin::AdminForward;
+use grpc_api::data::DataService;
+use grpc_api::gate::Gate;
+use grpc_api::groups::GroupsService;
+use grpc_api::recovery::RecoveryService;
+use grpc_api::replication::ReplicationService;
+use grpc_api::routes::{ClientServices, client_routes, internal_routes};
+use grpc_api::txn::TxnService;
+use membership::handles::Handles;
+use requests::Listener;
+use requests::logins::LoginPolicy;
 
 /// What every shard listens on, given the sockets for applications, in the order of the configuration, and for nodes.
 pub(super) fn listeners<H: Health>(
@@ -36,7 +35,7 @@ pub(super) fn listeners<H: Health>(
     data: DataService,
     recovery: RecoveryService,
     health: HealthServer<H>,
-    kafka: &kafka::Service,
+    kafka: &kafka_api::Service,
 ) -> Vec<RpcListener> {
     let (guard, stop) = (certificates.guard(), handles.stop.clone());
     let quota_usage = data.context.quota_usage.clone();

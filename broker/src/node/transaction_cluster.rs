@@ -6,12 +6,12 @@ use protocol::error::ApiError;
 use protocol::ids::BrokerId;
 use std::ops::Range;
 
-use crate::coordinator::Cluster;
-use crate::coordinator::limits::{MARKERS_PATIENCE_MS, PRODUCER_IDS_TAKEN};
-use crate::kafka::write_markers;
-use crate::metadata::images::Images;
-use crate::requests::transaction_coordinators::Transactions;
-use crate::requests::{Caller, Context};
+use coordinators::Cluster;
+use coordinators::limits::{MARKERS_PATIENCE_MS, PRODUCER_IDS_TAKEN};
+use engine::metadata::images::Images;
+use kafka_api::write_markers;
+use requests::transaction_coordinators::Transactions;
+use requests::{Caller, Context};
 
 /// The version in which markers are sent. It has all fields.
 const VERSION: i16 = 2;

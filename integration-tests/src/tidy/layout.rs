@@ -3,7 +3,7 @@
 use super::RustFile;
 use super::source::word_positions;
 
-/// Pure folders and files. The `mod.rs` of a folder, or the single file, has the attribute [`DENY`].
+/// Pure folders and files. The `mod.rs` or `lib.rs` of a folder, or the single file, has the attribute [`DENY`].
 pub const PURE: [&str; 14] = [
     "protocol/src/batch",
     "protocol/src/metadata",
@@ -11,10 +11,10 @@ pub const PURE: [&str; 14] = [
     "log/src/epochs.rs",
     "log/src/retention.rs",
     "controller/src/decide",
-    "broker/src/compaction/choice.rs",
-    "broker/src/replica",
-    "broker/src/lifecycle/state.rs",
-    "broker/src/metadata/reconcile.rs",
+    "broker/engine/src/partition/compaction_choice.rs",
+    "broker/replica/src",
+    "broker/membership/src/lifecycle/state.rs",
+    "broker/engine/src/metadata/reconcile.rs",
     "client/core/src/routing.rs",
     "client/core/src/retry.rs",
     "client/core/src/producer/accumulator.rs",
@@ -50,7 +50,7 @@ struct Boundary {
 
 const BOUNDARIES: [Boundary; 2] = [
     Boundary { word: "openraft", allowed: &["controller/src/quorum/", "controller/tests/"] },
-    Boundary { word: "sled", allowed: &["broker/src/checkpoints"] },
+    Boundary { word: "sled", allowed: &["broker/engine/src/disk/checkpoints"] },
 ];
 
 /// Whether the file is listed as pure.
@@ -58,9 +58,17 @@ pub fn is_pure(path: &str) -> bool {
     PURE.iter().any(|pure| path == *pure || path.strip_prefix(pure).is_some_and(|rest| rest.starts_with('/')))
 }
 
+/// The file that has the attribute for an entry of [`PURE`].
+fn entry(pure: &str) -> String {
+    match pure {
+        file if file.ends_with(".rs") => file.to_owned(),
+        whole_crate if whole_crate.ends_with("/src") => format!("{whole_crate}/lib.rs"),
+        folder => format!("{folder}/mod.rs"),
+    }
+}
+
 /// Listed folders and files that do not exist or lack the attribute.
 pub fn unguarded(files: &[RustFile]) -> Vec<String> {
-    let entry = |pure: &str| if pure.ends_with(".rs") { pure.to_owned() } else { format!("{pure}/mod.rs") };
     let mut found = Vec::new();
     for pure in PURE {
         match files.iter().find(|file| file.path == entry(pure)) {
@@ -122,11 +130,7 @@ mod tests {
 
     #[test]
     fn pure_code_without_its_lints_is_found() {
-        let files: Vec<RustFile> = PURE
-            .iter()
-            .map(|pure| if pure.ends_with(".rs") { (*pure).to_owned() } else { format!("{pure}/mod.rs") })
-            .map(|path| RustFile::new(&path, DENY))
-            .collect();
+        let files: Vec<RustFile> = PURE.iter().map(|pure| RustFile::new(&entry(pure), DENY)).collect();
         assert!(unguarded(&files).is_empty());
         assert_eq!(unguarded(&files[1..]).len(), 1);
     }

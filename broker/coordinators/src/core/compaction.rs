@@ -7,10 +7,10 @@
 
 use groups::Record;
 
-use super::batches;
-use super::core::LogSizes;
-use super::decider::Decider;
-use super::limits::{COMPACTED_SHARE, SNAPSHOT_PART_BYTES};
+use crate::batches;
+use crate::core::LogSizes;
+use crate::decider::Decider;
+use crate::limits::{COMPACTED_SHARE, SNAPSHOT_PART_BYTES};
 
 /// A snapshot that is being written.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct Snapshot {
 }
 
 #[derive(Debug)]
-pub(super) struct Compaction {
+pub(crate) struct Compaction {
     sizes: LogSizes,
     /// Bytes of the log, without those that are to be deleted.
     log_bytes: usize,
@@ -39,13 +39,13 @@ pub(super) struct Compaction {
 }
 
 impl Compaction {
-    pub(super) fn new(sizes: LogSizes, log_bytes: usize, alive_bytes: usize, end: u64) -> Self {
+    pub(crate) fn new(sizes: LogSizes, log_bytes: usize, alive_bytes: usize, end: u64) -> Self {
         Self { sizes, log_bytes, alive_bytes, end, snapshot: None, finished: None }
     }
 
     /// The records to append next, if the log needs compaction. All earlier ones must be committed, or be in the same
     /// batch.
-    pub(super) fn next_part(&mut self, decider: &impl Decider) -> Vec<Record> {
+    pub(crate) fn next_part(&mut self, decider: &impl Decider) -> Vec<Record> {
         let is_due = self.log_bytes >= self.sizes.compacted_min.max(self.alive_bytes.saturating_mul(COMPACTED_SHARE));
         if self.snapshot.is_none() && !is_due {
             return Vec::new();
@@ -65,7 +65,7 @@ impl Compaction {
     }
 
     /// A batch is committed.
-    pub(super) fn appended(&mut self, end: u64, bytes: usize) {
+    pub(crate) fn appended(&mut self, end: u64, bytes: usize) {
         self.end = end;
         self.log_bytes += bytes;
         if let Some(snapshot) = &mut self.snapshot {
@@ -74,13 +74,13 @@ impl Compaction {
     }
 
     /// The offset before which a complete snapshot has made all records superfluous. Returned once.
-    pub(super) fn take_finished(&mut self) -> Option<u64> {
+    pub(crate) fn take_finished(&mut self) -> Option<u64> {
         self.finished.take()
     }
 }
 
 /// Bytes that everything alive takes as records.
-pub(super) fn alive_bytes(decider: &impl Decider) -> usize {
+pub(crate) fn alive_bytes(decider: &impl Decider) -> usize {
     let (mut bytes, mut after) = (0, None);
     loop {
         let part = decider.snapshot(after.as_ref(), SNAPSHOT_PART_BYTES);

@@ -10,9 +10,9 @@ use protocol::batch::{self, BatchError, Limits, StoredRecord};
 use protocol::error::{ApiError, ErrorCode};
 
 use super::compaction::{Compaction, alive_bytes};
-use super::core::{Appended, Config, LogSizes};
-use super::decider::Decider;
-use super::{batches, limits};
+use crate::core::{Appended, Config, LogSizes};
+use crate::decider::Decider;
+use crate::{batches, limits};
 
 /// What the log says, as far as it was read.
 #[derive(Debug)]
@@ -32,13 +32,13 @@ pub struct Load<D = groups::Coordinator> {
 }
 
 /// The batch to append before the log is read.
-pub(super) fn first_batch<D: Decider>(wall_ms: i64) -> Result<Bytes, ApiError> {
+pub(crate) fn first_batch<D: Decider>(wall_ms: i64) -> Result<Bytes, ApiError> {
     batches::pack(&[D::nothing()], wall_ms)
 }
 
 impl<D: Decider> Load<D> {
     /// Begins once that batch is committed.
-    pub(super) fn new(config: &Config<D::Settings>, seed: u64, first: Appended) -> Self {
+    pub(crate) fn new(config: &Config<D::Settings>, seed: u64, first: Appended) -> Self {
         Self {
             decider: D::new(config.settings.clone(), seed),
             sizes: config.log,
@@ -56,7 +56,7 @@ impl<D: Decider> Load<D> {
     }
 
     /// Whether [`Self::replay`] would hold up other coordinators.
-    pub(super) fn takes_long(&self, read: &Bytes) -> bool {
+    pub(crate) fn takes_long(&self, read: &Bytes) -> bool {
         read.len() > limits::REPLAYED_IN_PLACE_BYTES_MAX || self.log_bytes + read.len() >= self.sizes.compacted_min
     }
 
@@ -76,12 +76,12 @@ impl<D: Decider> Load<D> {
     }
 
     /// Whether everything was read that was in the log when reading began.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.end > self.last
     }
 
     /// What was read, and when the log is to be compacted.
-    pub(super) fn finish(self) -> (D, Compaction) {
+    pub(crate) fn finish(self) -> (D, Compaction) {
         if let Some((count, error)) = &self.unreadable {
             tracing::error!(topic = D::TOPIC, count, first = %error, "records make no sense and are left out");
         }

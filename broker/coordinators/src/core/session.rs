@@ -10,10 +10,10 @@ use protocol::ids::Millis;
 use std::collections::BTreeMap;
 
 use super::compaction::Compaction;
-use super::core::{Appended, Effect};
-use super::decider::{Decider, Decision};
 use super::writes::Writes;
-use super::{batches, limits};
+use crate::core::{Appended, Effect};
+use crate::decider::{Decider, Decision};
+use crate::{batches, limits};
 
 /// The batch that is being appended.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ enum Leaving<D: Decider> {
 
 /// A coordinator that has read its log. `W` is whoever waits for an answer.
 #[derive(Debug)]
-pub(super) struct Session<W, D: Decider> {
+pub(crate) struct Session<W, D: Decider> {
     decider: D,
     /// Requests without an answer.
     open: BTreeMap<RequestId, W>,
@@ -51,7 +51,7 @@ pub(super) struct Session<W, D: Decider> {
 
 impl<W, D: Decider> Session<W, D> {
     /// Begins with what the log says.
-    pub(super) fn new((mut decider, compaction): (D, Compaction), now: Now) -> Self {
+    pub(crate) fn new((mut decider, compaction): (D, Compaction), now: Now) -> Self {
         let decided = decider.begin(now);
         Self {
             decider,
@@ -68,7 +68,7 @@ impl<W, D: Decider> Session<W, D> {
     }
 
     /// Takes a request, or returns whom it refuses.
-    pub(super) fn ask(
+    pub(crate) fn ask(
         &mut self,
         waits: W,
         client: &Client,
@@ -88,25 +88,25 @@ impl<W, D: Decider> Session<W, D> {
     }
 
     /// Something came of a job.
-    pub(super) fn done(&mut self, done: D::Done, now: Now) {
+    pub(crate) fn done(&mut self, done: D::Done, now: Now) {
         self.decided.extend(self.decider.done(done, now));
     }
 
     /// The batch under way is committed.
-    pub(super) fn appended(&mut self, Appended { base, .. }: Appended) {
+    pub(crate) fn appended(&mut self, Appended { base, .. }: Appended) {
         self.compaction.appended(base + self.batch.records, self.batch.bytes);
         (self.is_committed, self.patience_until) = (true, None);
     }
 
-    pub(super) fn configure(&mut self, settings: D::Settings, now: Now) {
+    pub(crate) fn configure(&mut self, settings: D::Settings, now: Now) {
         self.decider.configure(settings, now);
     }
 
-    pub(super) fn wants_topics(&self) -> bool {
+    pub(crate) fn wants_topics(&self) -> bool {
         self.topics_due.is_none()
     }
 
-    pub(super) fn topics_changed(&mut self, now: Millis) {
+    pub(crate) fn topics_changed(&mut self, now: Millis) {
         self.topics_due.get_or_insert(now + limits::TOPICS_DELAY_MS);
     }
 
@@ -114,11 +114,11 @@ impl<W, D: Decider> Session<W, D> {
         self.decider.next_deadline().into_iter().chain(self.topics_due).min()
     }
 
-    pub(super) fn due(&self) -> Option<Millis> {
+    pub(crate) fn due(&self) -> Option<Millis> {
         self.decider_due().into_iter().chain(self.patience_until).min()
     }
 
-    pub(super) fn tick(&mut self, topics: &dyn Topics, now: Now) {
+    pub(crate) fn tick(&mut self, topics: &dyn Topics, now: Now) {
         if self.decider_due().is_some_and(|due| due <= now.mono) {
             self.topics_due = None;
             self.decided.extend(self.decider.tick(topics, now));
@@ -127,7 +127,7 @@ impl<W, D: Decider> Session<W, D> {
 
     /// Returns whoever has waited for long and has to ask again. The append goes on, and with it all that was decided:
     /// only another leader could undo it.
-    pub(super) fn give_up(&mut self, now: Millis) -> Vec<W> {
+    pub(crate) fn give_up(&mut self, now: Millis) -> Vec<W> {
         if self.patience_until.is_none_or(|until| now < until) {
             return Vec::new();
         }
@@ -145,7 +145,7 @@ impl<W, D: Decider> Session<W, D> {
     }
 
     /// The answers that may leave, and the jobs that may begin.
-    pub(super) fn take_ready(&mut self, is_leased: bool) -> Vec<Effect<W, D>> {
+    pub(crate) fn take_ready(&mut self, is_leased: bool) -> Vec<Effect<W, D>> {
         let is_committed = std::mem::take(&mut self.is_committed);
         let mut ready = if is_committed { self.writes.committed(is_leased) } else { Vec::new() };
         for decision in std::mem::take(&mut self.decided) {
@@ -169,7 +169,7 @@ impl<W, D: Decider> Session<W, D> {
 
     /// The batch to append next, unless an append is under way. Call it after [`Self::take_ready`]: a snapshot has to be
     /// in one batch with everything decided before.
-    pub(super) fn begin_append(&mut self, now: Now, may_compact: bool) -> Option<Result<Bytes, ApiError>> {
+    pub(crate) fn begin_append(&mut self, now: Now, may_compact: bool) -> Option<Result<Bytes, ApiError>> {
         let (compaction, decider) = (&mut self.compaction, &self.decider);
         let snapshot = || if may_compact { compaction.next_part(decider) } else { Vec::new() };
         let mut records = self.writes.begin(snapshot)?;
@@ -183,12 +183,12 @@ impl<W, D: Decider> Session<W, D> {
     }
 
     /// The offset before which a complete snapshot has replaced all records. Returned once.
-    pub(super) fn take_replaced(&mut self) -> Option<u64> {
+    pub(crate) fn take_replaced(&mut self) -> Option<u64> {
         self.compaction.take_finished()
     }
 
     /// An append has failed. Whoever waits has to ask again, except for those whose records can never be appended.
-    pub(super) fn end(mut self, error: &ApiError) -> Vec<(W, KafkaError)> {
+    pub(crate) fn end(mut self, error: &ApiError) -> Vec<(W, KafkaError)> {
         tracing::info!(topic = D::TOPIC, %error, waiting = self.open.len(), "a coordinator reads its log again");
         let mut refused = Vec::new();
         if error.code == ErrorCode::MessageTooLarge {

@@ -10,8 +10,8 @@
 use groups::Record;
 use std::collections::VecDeque;
 
-use super::batches;
-use super::limits::BATCH_BYTES;
+use crate::batches;
+use crate::limits::BATCH_BYTES;
 
 /// Records that belong together, and answers that wait for them. Without records: answers that wait for any append.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ struct Write<A> {
 
 /// The records that are not committed yet. `A` is an answer that waits for them.
 #[derive(Debug)]
-pub(super) struct Writes<A> {
+pub(crate) struct Writes<A> {
     /// In order.
     waiting: VecDeque<Write<A>>,
     is_under_way: bool,
@@ -34,12 +34,12 @@ pub(super) struct Writes<A> {
 }
 
 impl<A> Writes<A> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { waiting: VecDeque::new(), is_under_way: false, proved: Vec::new(), following: Vec::new() }
     }
 
     /// Adds records that are to be appended all or not at all.
-    pub(super) fn append(&mut self, records: Vec<Record>) {
+    pub(crate) fn append(&mut self, records: Vec<Record>) {
         if !records.is_empty() {
             let bytes = records.iter().map(batches::size).sum();
             self.waiting.push_back(Write { records, bytes, answers: Vec::new() });
@@ -47,13 +47,13 @@ impl<A> Writes<A> {
     }
 
     /// How many writes wait for their append.
-    pub(super) fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
     /// Takes an answer that depends on everything added so far, and returns it if it may leave now. `leased`: this
     /// broker leads the partition, and no other one can.
-    pub(super) fn answer(&mut self, answer: A, leased: bool) -> Option<A> {
+    pub(crate) fn answer(&mut self, answer: A, leased: bool) -> Option<A> {
         if let Some(last) = self.waiting.back_mut() {
             last.answers.push(answer);
             return None;
@@ -66,7 +66,7 @@ impl<A> Writes<A> {
     }
 
     /// Takes an answer that depends on no records, and returns it if it may leave now.
-    pub(super) fn answer_now(&mut self, answer: A, leased: bool) -> Option<A> {
+    pub(crate) fn answer_now(&mut self, answer: A, leased: bool) -> Option<A> {
         if leased {
             return Some(answer);
         }
@@ -82,7 +82,7 @@ impl<A> Writes<A> {
     ///
     /// `snapshot` adds records that tell of the present state. It is called only if everything in that state is either
     /// committed or in the same batch, and if the batch has room: a large group can fill one with each of its records.
-    pub(super) fn begin(&mut self, snapshot: impl FnOnce() -> Vec<Record>) -> Option<Vec<Record>> {
+    pub(crate) fn begin(&mut self, snapshot: impl FnOnce() -> Vec<Record>) -> Option<Vec<Record>> {
         if self.is_under_way {
             return None;
         }
@@ -103,7 +103,7 @@ impl<A> Writes<A> {
     }
 
     /// The append under way is committed. Returns the answers that may leave.
-    pub(super) fn committed(&mut self, leased: bool) -> Vec<A> {
+    pub(crate) fn committed(&mut self, leased: bool) -> Vec<A> {
         self.is_under_way = false;
         let mut ready = std::mem::take(&mut self.proved);
         for answer in std::mem::take(&mut self.following) {
@@ -113,7 +113,7 @@ impl<A> Writes<A> {
     }
 
     /// Returns all of these answers that wait, so that somebody can be told something else. Their records are still appended.
-    pub(super) fn give_up(&mut self, these: impl Fn(&A) -> bool) -> Vec<A> {
+    pub(crate) fn give_up(&mut self, these: impl Fn(&A) -> bool) -> Vec<A> {
         let of_writes = self.waiting.iter_mut().map(|write| &mut write.answers);
         let mut given_up = Vec::new();
         for answers in [&mut self.proved, &mut self.following].into_iter().chain(of_writes) {
@@ -123,7 +123,7 @@ impl<A> Writes<A> {
     }
 
     /// The append under way has failed. Returns the answers that it was to prove.
-    pub(super) fn failed(self) -> Vec<A> {
+    pub(crate) fn failed(self) -> Vec<A> {
         self.proved
     }
 }

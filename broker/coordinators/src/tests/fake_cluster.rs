@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::watch;
 
 use super::fake_log::simulated_pause;
-use crate::coordinator::Cluster;
-use crate::metadata::images::Images;
-use crate::testing::image;
+use crate::Cluster;
+use engine::metadata::images::Images;
+use engine::testing::image;
 
 #[derive(Debug)]
 pub(super) struct FakeCluster {
@@ -66,7 +66,7 @@ impl Cluster for FakeCluster {
 }
 
 /// The answer that has this code for every partition.
-pub(in crate::coordinator) fn answer(request: &WriteTxnMarkersRequest, error: KafkaError) -> WriteTxnMarkersResponse {
+pub(crate) fn answer(request: &WriteTxnMarkersRequest, error: KafkaError) -> WriteTxnMarkersResponse {
     let partition =
         |index: &i32| WritableTxnMarkerPartitionResult { partition_index: *index, error_code: error.code() };
     let topic = |topic: &WritableTxnMarkerTopic| WritableTxnMarkerTopicResult {

@@ -13,11 +13,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ME;
-use crate::coordinator::core::Appended;
-use crate::coordinator::limits;
-use crate::coordinator::partition_log::CoordinatorLog;
-use crate::metadata::images::Images;
-use crate::testing::led_by;
+use crate::core::Appended;
+use crate::limits;
+use crate::partition_log::CoordinatorLog;
+use engine::metadata::images::Images;
+use engine::testing::led_by;
 
 #[derive(Debug, Default)]
 struct State {

@@ -14,10 +14,10 @@ use transactions::{Coordinator, Request, Response};
 use super::fake_cluster::FakeCluster;
 use super::fake_log::FakeLog;
 use super::{LOADING, client, wait_until};
-use crate::coordinator::core::Answer;
-use crate::coordinator::handle::Question;
-use crate::coordinator::transaction_jobs::TransactionJobs;
-use crate::coordinator::{limits, task};
+use crate::core::Answer;
+use crate::handle::Question;
+use crate::transaction_jobs::TransactionJobs;
+use crate::{limits, task};
 
 /// The coordinator of one leadership, and the producer that it has let begin with the transactional id `t`.
 struct Transactions {

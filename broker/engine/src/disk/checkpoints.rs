@@ -9,7 +9,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use transport::machine::{SpawnError, Worker};
 
 use crate::limits;
-use crate::replica::Checkpoint;
+use replica::Checkpoint;
 
 /// Where high watermarks are remembered between runs.
 pub trait Checkpoints: Send + Sync {
@@ -120,13 +120,13 @@ impl Checkpoints for SledCheckpoints {
 
 /// Writes checkpoints on a thread of its own, so that no shard waits for files. If its queue is full they are dropped.
 #[derive(Debug, Clone)]
-pub(crate) struct CheckpointWriter {
+pub struct CheckpointWriter {
     queue: Sender<Vec<(TopicPartition, Checkpoint)>>,
 }
 
 impl CheckpointWriter {
     /// Starts the thread; it ends when every clone is dropped and the queue is empty.
-    pub(crate) fn start(checkpoints: Box<dyn Checkpoints>) -> Result<(Self, Worker), SpawnError> {
+    pub fn start(checkpoints: Box<dyn Checkpoints>) -> Result<(Self, Worker), SpawnError> {
         let (queue, mut values) = channel::<Vec<_>>(limits::CHECKPOINT_QUEUE);
         let work = async move {
             while let Some(values) = values.recv().await {

@@ -1,10 +1,6 @@
 //! Compacts logs beside the data path: one thread reads and writes them, one log at a time, in small steps with pauses
 //! between them. Shards choose the logs, and switch them to what is finished; they never wait for this thread.
 
-mod choice;
-
-pub(crate) use choice::{Need, need};
-
 use log::{Compaction, LogError, Progress};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,11 +10,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use transport::machine::{self, SpawnError, Worker};
 
-use crate::disk_room::DiskRoom;
+use crate::disk::room::DiskRoom;
 use crate::limits::COMPACTION_STEP_BYTES;
+use crate::mailbox::ShardSender;
+use crate::mailbox::message::Control;
 use crate::partition::io::PartitionInstance;
-use crate::shard::message::Control;
-use crate::shard::queues::ShardSender;
 
 #[derive(Debug)]
 struct Job {
@@ -29,7 +25,7 @@ struct Job {
 
 /// Hands compactions to the thread. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Compactor {
+pub struct Compactor {
     /// A shard has one compaction at a time, which bounds the queue.
     jobs: UnboundedSender<Job>,
     /// Bytes a second that may be read.
@@ -38,7 +34,7 @@ pub(crate) struct Compactor {
 
 impl Compactor {
     /// Starts the thread. It ends when every clone is dropped, finished or not.
-    pub(crate) fn start(disk: Arc<DiskRoom>) -> Result<(Self, Worker), SpawnError> {
+    pub fn start(disk: Arc<DiskRoom>) -> Result<(Self, Worker), SpawnError> {
         let (jobs, waiting) = unbounded_channel();
         let rate = Arc::new(AtomicU64::new(u64::MAX));
         let limit = rate.clone();

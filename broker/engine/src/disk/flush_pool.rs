@@ -9,9 +9,9 @@ use std::sync::Arc;
 use transport::machine::{self, SpawnError, Worker};
 
 use crate::limits;
+use crate::mailbox::ShardSender;
+use crate::mailbox::message::Control;
 use crate::partition::io::PartitionInstance;
-use crate::shard::message::Control;
-use crate::shard::queues::ShardSender;
 
 type Owner = (PartitionInstance, ShardSender);
 
@@ -111,13 +111,13 @@ impl Drop for Lanes {
 
 /// Hands jobs to the pool. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct FlushPool {
+pub struct FlushPool {
     lanes: Arc<Lanes>,
 }
 
 impl FlushPool {
     /// Starts the threads. They end when every clone is dropped and the lanes are empty.
-    pub(crate) fn start(journal: Arc<Journal>) -> Result<(Self, Vec<Worker>), SpawnError> {
+    pub fn start(journal: Arc<Journal>) -> Result<(Self, Vec<Worker>), SpawnError> {
         let lane = |threads| {
             Arc::new(Lane { state: Mutex::default(), changed: Condvar::new(), threads, journal: journal.clone() })
         };

@@ -16,12 +16,12 @@ use protocol::metadata::configs::FlushPolicy;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::checkpoints::Checkpoints;
+use crate::disk::checkpoints::Checkpoints;
+use crate::disk::registry_writer::key;
+use crate::disk::restart_state::{Found, RestartState};
 use crate::limits::RECOVERY_DESCRIPTOR_SHARE;
 use crate::partition::{Opened, producers};
-use crate::registry_writer::key;
-use crate::replica::producers::Producers;
-use crate::restart_state::{Found, RestartState};
+use replica::producers::Producers;
 
 #[derive(Debug)]
 struct One {

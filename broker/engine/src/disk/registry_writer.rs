@@ -14,9 +14,9 @@ use transport::machine::{self, SpawnError, Worker};
 
 use crate::fatal::{Fatal, Halt};
 use crate::limits;
+use crate::mailbox::ShardSender;
+use crate::mailbox::message::Control;
 use crate::partition::io::{PartitionInstance, RegistryEntry};
-use crate::shard::message::Control;
-use crate::shard::queues::ShardSender;
 
 struct Order {
     at: TopicPartition,
@@ -27,13 +27,13 @@ struct Order {
 
 /// Hands entries to the thread. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct RegistryWriter {
+pub struct RegistryWriter {
     orders: UnboundedSender<Order>,
 }
 
 impl RegistryWriter {
     /// Starts the thread; it ends when every clone is dropped and the queue is empty.
-    pub(crate) fn start(data: Arc<DataDir>, registry: Registry, halt: Halt) -> Result<(Self, Worker), SpawnError> {
+    pub fn start(data: Arc<DataDir>, registry: Registry, halt: Halt) -> Result<(Self, Worker), SpawnError> {
         let (orders, queue) = unbounded_channel();
         let writer = Writer { data, registry, queue };
         let thread = Worker::start("registry", move || Ok::<_, SpawnError>(writer.run(halt)))?;

@@ -16,14 +16,14 @@ use crate::limits::REMOVAL_RETRY_MS;
 
 /// Wakes the remover. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Remover {
+pub struct Remover {
     wakes: Sender<()>,
 }
 
 impl Remover {
     /// Starts the thread, which begins with what an earlier process has left. It ends when every clone is dropped,
     /// finished or not.
-    pub(crate) fn start(data: Arc<DataDir>, halt: Halt) -> Result<(Self, Worker), SpawnError> {
+    pub fn start(data: Arc<DataDir>, halt: Halt) -> Result<(Self, Worker), SpawnError> {
         // One wake-up is enough however much there is to delete.
         let (wakes, woken) = channel(1);
         let thread = Worker::start("removal", move || Ok::<_, SpawnError>(work(data, woken, halt)))?;

@@ -23,7 +23,7 @@ use crate::metrics;
 use crate::partition::io::Need;
 
 #[derive(Debug)]
-pub(crate) struct DiskRoom {
+pub struct DiskRoom {
     reserve: Arc<Reserve>,
     /// Whether produced records are refused; the next two say the same for the other needs.
     full: AtomicBool,
@@ -50,13 +50,13 @@ struct SpaceCheck {
 
 impl DiskRoom {
     /// Has no room until the free space was checked.
-    pub(crate) fn new(reserve: Arc<Reserve>) -> Arc<Self> {
+    pub fn new(reserve: Arc<Reserve>) -> Arc<Self> {
         let (full, refuses_replicated, refuses_coordination, short, left, space, checked) = Default::default();
         Arc::new(Self { reserve, full, refuses_replicated, refuses_coordination, short, left, space, checked })
     }
 
     /// Whether produced records are taken.
-    pub(crate) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         self.has_room_for(Need::Produced)
     }
 
@@ -75,7 +75,7 @@ impl DiskRoom {
 
     /// Whether data of deleted topics should go to make room. True before records are refused, and until they are taken
     /// again.
-    pub(crate) fn is_short(&self) -> bool {
+    pub fn is_short(&self) -> bool {
         self.short.load(Ordering::SeqCst)
     }
 
@@ -91,12 +91,12 @@ impl DiskRoom {
     }
 
     /// Free bytes and size of the file system, as last checked.
-    pub(crate) fn space(&self) -> Option<(u64, u64)> {
+    pub fn space(&self) -> Option<(u64, u64)> {
         Some(*self.space.lock()).filter(|(_, total)| *total > 0)
     }
 
     /// Takes room for `bytes` of records. False: there is none until a later check finds more.
-    pub(crate) fn take(&self, need: Need, bytes: usize) -> bool {
+    pub fn take(&self, need: Need, bytes: usize) -> bool {
         if !self.has_room_for(need) {
             return false;
         }
@@ -145,7 +145,7 @@ impl DiskRoom {
 
     /// Checks the free space now and then until stopped. Without room records are refused; reads, deletes, retention
     /// and groups go on.
-    pub(crate) async fn watch(self: Arc<Self>, data: Arc<DataDir>, usage: Arc<ResourceUsage>, stop: CancellationToken) {
+    pub async fn watch(self: Arc<Self>, data: Arc<DataDir>, usage: Arc<ResourceUsage>, stop: CancellationToken) {
         let mut tick = tokio::time::interval(Duration::from_millis(DISK_CHECK_MS));
         let mut checks = 0_u64;
         loop {

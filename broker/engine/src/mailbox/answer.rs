@@ -6,9 +6,9 @@ use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch};
 
-use crate::replica::aborted::AbortedTransaction;
-use crate::replica::effect::ProduceOutcome;
-use crate::replica::lease::{Guard, Lease, Now};
+use replica::aborted::AbortedTransaction;
+use replica::effect::ProduceOutcome;
+use replica::lease::{Guard, Lease, Now};
 
 /// What an answer says of the replica that gave it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct ReplicaState {
 
 impl ReplicaState {
     /// The first offset that readers may not see yet. `stable_only`: those who read up to the last stable offset.
-    pub(crate) fn readable_to(&self, stable_only: bool) -> Option<u64> {
+    pub fn readable_to(&self, stable_only: bool) -> Option<u64> {
         if stable_only { self.last_stable } else { self.high_watermark }
     }
 }
@@ -93,12 +93,12 @@ impl From<Bytes> for Batches {
 
 impl PartitionAnswer<Batches> {
     /// Size of the records that it brings.
-    pub(crate) fn record_bytes(&self) -> usize {
+    pub fn record_bytes(&self) -> usize {
         self.outcome.as_ref().map_or(0, |batches| batches.bytes.len())
     }
 
     /// The same, with a batch that is withheld.
-    pub(crate) fn needed_bytes(&self) -> usize {
+    pub fn needed_bytes(&self) -> usize {
         self.outcome.as_ref().map_or(0, |batches| batches.bytes.len() + batches.withheld)
     }
 }

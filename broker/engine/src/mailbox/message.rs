@@ -19,17 +19,17 @@ use super::room::Room;
 use crate::metadata::feed::Change;
 use crate::partition::io::{PartitionInstance, RegistryEntry};
 use crate::partition::{FoundOffset, OffsetQuestion};
-use crate::replica::describe::{Description, ProducerDescription};
-use crate::replica::input::{Acks, FollowerLog, IsrOutcome, SubscriptionId};
-use crate::replica::read::FetchQuery;
-use crate::replica::transactions::{Confirmation, TransactionBatch};
 use crate::replication::follower::LeaderStream;
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire::Said;
+use replica::describe::{Description, ProducerDescription};
+use replica::input::{Acks, FollowerLog, IsrOutcome, SubscriptionId};
+use replica::read::FetchQuery;
+use replica::transactions::{Confirmation, TransactionBatch};
 
 /// Completions and orders. `done` is answered once an image is applied, or with whether all logs were closed cleanly.
 #[derive(Debug)]
-pub(crate) enum Control {
+pub enum Control {
     Image {
         image: Arc<MetadataImage>,
         change: Arc<Change>,
@@ -67,7 +67,7 @@ pub(crate) enum Control {
 
 /// Requests of clients, and events of replication streams.
 #[derive(Debug)]
-pub(crate) enum Request {
+pub enum Request {
     Append(Append),
     Read(Read),
     ListOffset(ListOffset),
@@ -80,35 +80,35 @@ pub(crate) enum Request {
 }
 
 #[derive(Debug)]
-pub(crate) struct Append {
-    pub(crate) at: TopicPartition,
-    pub(crate) acks: Acks,
+pub struct Append {
+    pub at: TopicPartition,
+    pub acks: Acks,
     /// Boot-clock ms at which the answer is "unknown".
-    pub(crate) deadline: Millis,
-    pub(crate) leader_epoch: Option<LeaderEpoch>,
-    pub(crate) info: BatchInfo,
-    pub(crate) batch: Bytes,
+    pub deadline: Millis,
+    pub leader_epoch: Option<LeaderEpoch>,
+    pub info: BatchInfo,
+    pub batch: Bytes,
     /// What it has to do with a transaction.
-    pub(crate) transaction: Option<TransactionBatch>,
+    pub transaction: Option<TransactionBatch>,
     /// The batch's share of the broker's budget for bytes being written.
-    pub(crate) budget: OwnedSemaphorePermit,
-    pub(crate) reply: ProduceReply,
+    pub budget: OwnedSemaphorePermit,
+    pub reply: ProduceReply,
 }
 
 /// Asks what the next batch of a producer's transaction needs.
 #[derive(Debug)]
-pub(crate) struct Confirm {
-    pub(crate) at: TopicPartition,
+pub struct Confirm {
+    pub at: TopicPartition,
     /// Its id and epoch.
-    pub(crate) producer: (i64, i16),
+    pub producer: (i64, i16),
     /// Whether the epoch does with each transaction.
-    pub(crate) epoch_rises: bool,
+    pub epoch_rises: bool,
     /// None: nothing, since the transaction is open there.
-    pub(crate) reply: oneshot::Sender<Result<Option<Confirmation>, ApiError>>,
+    pub reply: oneshot::Sender<Result<Option<Confirmation>, ApiError>>,
 }
 
 /// Where a connection takes the answers to its produce requests, which come in any order.
-pub(crate) trait ProduceReplies: fmt::Debug + Send + Sync {
+pub trait ProduceReplies: fmt::Debug + Send + Sync {
     /// Sends the answer to the request with this [`ProduceReply::tag`]. Drops `in_flight` once the answer has left.
     fn answer(&self, tag: u64, answer: Produced, in_flight: OwnedSemaphorePermit);
 
@@ -118,10 +118,10 @@ pub(crate) trait ProduceReplies: fmt::Debug + Send + Sync {
 
 /// Why a batch is refused before it reaches its replica.
 #[derive(Debug)]
-pub(crate) struct Refusal {
-    pub(crate) error: ApiError,
+pub struct Refusal {
+    pub error: ApiError,
     /// Records that break a rule of the topic, each with its index in the batch.
-    pub(crate) records: Vec<(u32, Violation)>,
+    pub records: Vec<(u32, Violation)>,
 }
 
 impl From<ApiError> for Refusal {
@@ -132,28 +132,28 @@ impl From<ApiError> for Refusal {
 
 /// The way back of one produce request. Dropped without an answer, it leaves the outcome unknown.
 #[derive(Debug)]
-pub(crate) struct ProduceReply {
-    pub(crate) to: Arc<dyn ProduceReplies>,
+pub struct ProduceReply {
+    pub to: Arc<dyn ProduceReplies>,
     /// By which the connection knows the request.
-    pub(crate) tag: u64,
+    pub tag: u64,
     /// One of the requests that the connection may have in flight.
-    pub(crate) in_flight: OwnedSemaphorePermit,
+    pub in_flight: OwnedSemaphorePermit,
 }
 
 impl ProduceReply {
     /// A way back for a single request, and where its answer arrives.
-    pub(crate) fn single() -> (Self, oneshot::Receiver<Produced>) {
+    pub fn single() -> (Self, oneshot::Receiver<Produced>) {
         let (answer, answered) = oneshot::channel();
         let in_flight = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("nobody else has it");
         (Self { to: Arc::new(Single(Mutex::new(Some(answer)))), tag: 0, in_flight }, answered)
     }
 
-    pub(crate) fn answer(self, answer: Produced) {
+    pub fn answer(self, answer: Produced) {
         self.to.answer(self.tag, answer, self.in_flight);
     }
 
     /// Refuses the request without asking a replica.
-    pub(crate) fn refuse(self, refusal: impl Into<Refusal>) {
+    pub fn refuse(self, refusal: impl Into<Refusal>) {
         let Refusal { error, records } = refusal.into();
         if !records.is_empty() {
             self.to.name_records(self.tag, &records);
@@ -175,40 +175,40 @@ impl ProduceReplies for Single {
 }
 
 #[derive(Debug)]
-pub(crate) struct Produced {
+pub struct Produced {
     /// Offset of the batch's first record, or why it is not known to be written.
-    pub(crate) base_offset: Result<u64, ApiError>,
+    pub base_offset: Result<u64, ApiError>,
     /// None: no replica was asked.
-    pub(crate) state: Option<ReplicaState>,
+    pub state: Option<ReplicaState>,
     /// The time that the leader gave the records; None if they have the producer's.
-    pub(crate) append_time_ms: Option<i64>,
+    pub append_time_ms: Option<i64>,
 }
 
 /// Reads from partitions of one shard, in their order.
 #[derive(Debug)]
-pub(crate) struct Read {
-    pub(crate) partitions: Vec<PartitionRead>,
-    pub(crate) room: Room,
+pub struct Read {
+    pub partitions: Vec<PartitionRead>,
+    pub room: Room,
     /// The reader does not wait once it has so many bytes of one partition alone.
-    pub(crate) enough_bytes: usize,
+    pub enough_bytes: usize,
     /// Woken when there may be more; kept only if there was not enough.
-    pub(crate) waiter: Weak<Notify>,
+    pub waiter: Weak<Notify>,
     /// Gets an answer for each partition.
-    pub(crate) reply: oneshot::Sender<Vec<PartitionAnswer<Batches>>>,
+    pub reply: oneshot::Sender<Vec<PartitionAnswer<Batches>>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct PartitionRead {
-    pub(crate) at: TopicPartition,
-    pub(crate) query: FetchQuery,
+pub struct PartitionRead {
+    pub at: TopicPartition,
+    pub query: FetchQuery,
     /// At most so many, unless a batch may exceed them. 0: the replica is only looked at.
-    pub(crate) max_bytes: usize,
+    pub max_bytes: usize,
 }
 
 impl Read {
     /// The answers of all partitions. `read` gets the room that is left. If there is none, it only looks at the
     /// replica: clients want to know how far each log reaches.
-    pub(crate) fn answers(
+    pub fn answers(
         &self,
         mut read: impl FnMut(&PartitionRead, &Room) -> PartitionAnswer<Batches>,
     ) -> Vec<PartitionAnswer<Batches>> {
@@ -223,38 +223,38 @@ impl Read {
 }
 
 /// The field of the refusal of a search by time while stored timestamps are checked. Each repetition checks some more.
-pub(crate) const UNCHECKED_TIMES: &str = "stored timestamps";
+pub const UNCHECKED_TIMES: &str = "stored timestamps";
 
 #[derive(Debug)]
-pub(crate) struct ListOffset {
-    pub(crate) at: TopicPartition,
-    pub(crate) question: OffsetQuestion,
-    pub(crate) leader_epoch: Option<LeaderEpoch>,
+pub struct ListOffset {
+    pub at: TopicPartition,
+    pub question: OffsetQuestion,
+    pub leader_epoch: Option<LeaderEpoch>,
     /// The request can still wait for a step in the check of stored timestamps.
-    pub(crate) has_time: bool,
+    pub has_time: bool,
     /// None = there is no such record.
-    pub(crate) reply: oneshot::Sender<PartitionAnswer<Option<FoundOffset>>>,
+    pub reply: oneshot::Sender<PartitionAnswer<Option<FoundOffset>>>,
 }
 
 #[derive(Debug)]
-pub(crate) struct DeleteRecords {
-    pub(crate) at: TopicPartition,
+pub struct DeleteRecords {
+    pub at: TopicPartition,
     /// First offset to keep, None = high watermark.
-    pub(crate) before: Option<u64>,
+    pub before: Option<u64>,
     /// Boot-clock ms at which the answer is "unknown".
-    pub(crate) deadline: Millis,
-    pub(crate) reply: oneshot::Sender<Result<(u64, ReplicaState), ApiError>>,
+    pub deadline: Millis,
+    pub reply: oneshot::Sender<Result<(u64, ReplicaState), ApiError>>,
 }
 
 #[derive(Debug)]
-pub(crate) struct DescribedReplica {
-    pub(crate) replica: Description,
-    pub(crate) log_bytes: u64,
+pub struct DescribedReplica {
+    pub replica: Description,
+    pub log_bytes: u64,
 }
 
 /// What comes on a follower's stream, for the shard that owns the partition. `Credit` comes after there was none.
 #[derive(Debug)]
-pub(crate) enum FollowerEvent {
+pub enum FollowerEvent {
     Subscribe { at: TopicPartition, subscribe: FollowerLog },
     Unsubscribe(SubscriptionId),
     Acks(Vec<FollowerLog>),
@@ -264,7 +264,7 @@ pub(crate) enum FollowerEvent {
 
 /// What comes on the stream to a leader, for the shard that opened it.
 #[derive(Debug)]
-pub(crate) enum LeaderEvent {
+pub enum LeaderEvent {
     Up(Arc<LeaderStream>),
     /// The leader says something about a subscription.
     Said(SubscriptionId, Said),

@@ -1,4 +1,8 @@
-//! The queues through which other threads reach a shard, and which shard owns a partition.
+//! How other threads reach a shard: its queues, the messages in them and their answers, and which shard owns a partition.
+
+pub mod answer;
+pub mod message;
+pub mod room;
 
 use futures_util::future::join_all;
 use protocol::ids::TopicPartition;
@@ -6,37 +10,37 @@ use protocol::metadata::image::MetadataImage;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-use super::message::{Control, Request};
 use crate::limits;
 use crate::metadata::feed::Change;
+use message::{Control, Request};
 
 #[derive(Debug, Clone)]
-pub(crate) struct ShardSender {
+pub struct ShardSender {
     control: mpsc::UnboundedSender<Control>,
     requests: mpsc::Sender<Request>,
 }
 
 #[derive(Debug)]
-pub(crate) struct ShardQueues {
+pub struct ShardQueues {
     pub(crate) control: mpsc::UnboundedReceiver<Control>,
-    pub(crate) requests: mpsc::Receiver<Request>,
+    pub requests: mpsc::Receiver<Request>,
 }
 
 impl ShardSender {
-    pub(crate) fn new() -> (Self, ShardQueues) {
+    pub fn new() -> (Self, ShardQueues) {
         let (control, control_end) = mpsc::unbounded_channel();
         let (requests, requests_end) = mpsc::channel(limits::SHARD_QUEUE);
         (Self { control, requests }, ShardQueues { control: control_end, requests: requests_end })
     }
 
     /// Sends a completion or an order, without waiting. It is dropped if the shard has stopped.
-    pub(crate) fn control(&self, message: Control) {
+    pub fn control(&self, message: Control) {
         self.control.send(message).ok();
     }
 
     /// Sends a request, and waits while the queue is full. If the shard has stopped it is dropped, with the sender for
     /// its answer.
-    pub(crate) async fn request(&self, request: Request) {
+    pub async fn request(&self, request: Request) {
         self.requests.send(request).await.ok();
     }
 }
@@ -48,32 +52,32 @@ pub(crate) fn owner(at: TopicPartition, count: usize) -> usize {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Shards(Arc<[ShardSender]>);
+pub struct Shards(Arc<[ShardSender]>);
 
 impl Shards {
-    pub(crate) fn new(senders: Vec<ShardSender>) -> Self {
+    pub fn new(senders: Vec<ShardSender>) -> Self {
         assert!(!senders.is_empty(), "a broker has at least one shard: its configuration was checked");
         Self(senders.into())
     }
 
-    pub(crate) fn index_of(&self, at: TopicPartition) -> usize {
+    pub fn index_of(&self, at: TopicPartition) -> usize {
         owner(at, self.0.len())
     }
 
-    pub(crate) fn of(&self, at: TopicPartition) -> &ShardSender {
+    pub fn of(&self, at: TopicPartition) -> &ShardSender {
         self.at(self.index_of(at))
     }
 
-    pub(crate) fn at(&self, index: usize) -> &ShardSender {
+    pub fn at(&self, index: usize) -> &ShardSender {
         &self.0[index]
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &ShardSender> {
+    pub fn iter(&self) -> impl Iterator<Item = &ShardSender> {
         self.0.iter()
     }
 
     /// Hands an image to every shard and waits until each has taken it.
-    pub(crate) async fn take_image(&self, image: &Arc<MetadataImage>, change: &Arc<Change>) {
+    pub async fn take_image(&self, image: &Arc<MetadataImage>, change: &Arc<Change>) {
         let taken = self.iter().map(|shard| {
             let (done, taken) = oneshot::channel();
             shard.control(Control::Image { image: image.clone(), change: change.clone(), done });

@@ -2,11 +2,11 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::answer::{Batches, PartitionAnswer, ReplicaState};
-use crate::replica::read::FetchQuery;
+use replica::read::FetchQuery;
 
 /// Which batches may be larger than what is left. Without any, a reader could not get past a large one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Exceeding {
+pub enum Exceeding {
     /// The first one of the answer. Readers have to name another partition first each time.
     First,
     /// The first one of each partition.
@@ -15,39 +15,39 @@ pub(crate) enum Exceeding {
 
 /// What is left, and how the answer got there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Room {
+pub struct Room {
     /// Bytes. Once there are none, partitions are only looked at.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// Largest batch that is read although it exceeds them. A larger one is withheld.
-    pub(crate) batch_max: usize,
+    pub batch_max: usize,
     exceeding: Exceeding,
     has_records: bool,
     /// There are records that did not fit, so that waiting for more makes no sense.
-    pub(crate) is_too_small: bool,
+    pub is_too_small: bool,
 }
 
 impl Room {
-    pub(crate) fn new(bytes: usize, exceeding: Exceeding) -> Self {
+    pub fn new(bytes: usize, exceeding: Exceeding) -> Self {
         Self { bytes, batch_max: usize::MAX, exceeding, has_records: false, is_too_small: false }
     }
 
     /// The same for a reader that has the memory for no batch above `batch_max` bytes.
-    pub(crate) fn with_batch_max(self, batch_max: usize) -> Self {
+    pub fn with_batch_max(self, batch_max: usize) -> Self {
         Self { batch_max, ..self }
     }
 
     /// Whether the next batch may be larger than what is left.
-    pub(crate) fn may_be_exceeded(&self) -> bool {
+    pub fn may_be_exceeded(&self) -> bool {
         self.exceeding == Exceeding::FirstOfEach || !self.has_records
     }
 
     /// Whether partitions may find no room although they have records.
-    pub(crate) fn may_pass_over(&self) -> bool {
+    pub fn may_pass_over(&self) -> bool {
         self.exceeding == Exceeding::First
     }
 
     /// Counts the answer of a partition that was asked for at most `max_bytes`.
-    pub(crate) fn take(&mut self, query: &FetchQuery, max_bytes: usize, answer: &PartitionAnswer<Batches>) {
+    pub fn take(&mut self, query: &FetchQuery, max_bytes: usize, answer: &PartitionAnswer<Batches>) {
         let bytes = answer.needed_bytes();
         let has_more = |state: ReplicaState| state.readable_to(query.stable_only).is_some_and(|end| end > query.offset);
         let was_limited = !self.may_be_exceeded() && self.bytes.min(max_bytes) > 0;
@@ -66,9 +66,9 @@ impl Room {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::lease::Lease;
     use bytes::Bytes;
     use protocol::ids::{BrokerId, LeaderEpoch};
+    use replica::lease::Lease;
 
     const QUERY: FetchQuery =
         FetchQuery { offset: 0, leader_epoch: None, last_fetched_epoch: None, from_replica: false, stable_only: false };

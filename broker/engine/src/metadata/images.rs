@@ -11,11 +11,11 @@ use tokio::sync::watch;
 use super::lost::LostLeaders;
 
 #[derive(Debug)]
-pub(crate) struct Images {
+pub struct Images {
     current: ArcSwap<MetadataImage>,
     applied: watch::Sender<BatchNo>,
     /// What the image does not know yet.
-    pub(crate) lost_leaders: LostLeaders,
+    pub lost_leaders: LostLeaders,
 }
 
 impl Default for Images {
@@ -27,21 +27,21 @@ impl Default for Images {
 
 impl Images {
     /// The newest image that all shards have taken.
-    pub(crate) fn load(&self) -> Arc<MetadataImage> {
+    pub fn load(&self) -> Arc<MetadataImage> {
         self.current.load_full()
     }
 
     /// Its batch number, to be notified of new images.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<BatchNo> {
+    pub fn subscribe(&self) -> watch::Receiver<BatchNo> {
         self.applied.subscribe()
     }
 
-    pub(crate) fn cluster(&self) -> ClusterRef {
+    pub fn cluster(&self) -> ClusterRef {
         let image = self.load();
         cluster_ref(image.cluster.cluster_id, image.cluster.incarnation)
     }
 
-    pub(crate) fn publish(&self, image: Arc<MetadataImage>) {
+    pub fn publish(&self, image: Arc<MetadataImage>) {
         let batch_no = image.batch_no;
         self.current.store(image);
         self.applied.send_replace(batch_no);

@@ -16,7 +16,7 @@ struct Loss {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct LostLeaders(Mutex<BTreeMap<BrokerId, Loss>>);
+pub struct LostLeaders(Mutex<BTreeMap<BrokerId, Loss>>);
 
 impl LostLeaders {
     /// A stream to this leader has ended. Streams that keep ending say nothing about a leader's life.
@@ -38,7 +38,7 @@ impl LostLeaders {
 
     /// Those that may be dead although the image has them as leaders. If nobody is elected for so long, others can still
     /// reach them.
-    pub(crate) fn just_now(&self, now: Instant) -> BTreeSet<BrokerId> {
+    pub fn just_now(&self, now: Instant) -> BTreeSet<BrokerId> {
         let patience = Duration::from_millis(LOST_LEADER_MS_MAX);
         let is_lost = |loss: &Loss| !loss.is_back && now.saturating_duration_since(loss.since) < patience;
         self.0.lock().iter().filter(|(_, loss)| is_lost(loss)).map(|(leader, _)| *leader).collect()

@@ -12,11 +12,11 @@ use protocol::ids::TopicPartition;
 use super::io::PartitionIo;
 use super::producers::{sealed, unsealed};
 use super::{Partition, markers};
-use crate::replica::aborted::{AbortedPage, AbortedTransaction};
-use crate::replica::lease::Now;
-use crate::replica::limits::ABORTED_PER_PAGE;
-use crate::replica::read::ReadRefusal;
-use crate::replica::transactions::{TransactionStep, Transactions};
+use replica::aborted::{AbortedPage, AbortedTransaction};
+use replica::lease::Now;
+use replica::limits::ABORTED_PER_PAGE;
+use replica::read::ReadRefusal;
+use replica::transactions::{TransactionStep, Transactions};
 
 /// Version of the pages. Those of others are derived again.
 const VERSION: u32 = 1;
@@ -163,11 +163,11 @@ fn in_transactions(batches: &Bytes) -> Vec<(i64, u64)> {
 mod tests {
     use super::super::producers::recover;
     use super::*;
-    use crate::replica::transactions::Marker;
     use crate::tests::at;
     use log::LogConfig;
     use log::storage::memory::MemStorage;
     use protocol::batch::{BatchBuilder, Compression, set_transactional, stamp};
+    use replica::transactions::Marker;
     use std::path::Path;
     use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! Compaction of a partition's log: whether it needs one, where it begins, and the switch to what it has written.
-//! [`crate::compaction`] does the work in between on another thread.
+//! [`crate::disk::compactor`] does the work in between on another thread.
 //!
 //! Invariant: a compaction removes no tombstone that a follower may still have to copy. If one subscribes that is
 //! further behind than those that were there at the beginning, the compaction ends.
@@ -9,9 +9,9 @@ use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 
 use super::io::PartitionIo;
 use super::{Partition, aborted};
-use crate::compaction::{Need, need};
-use crate::replica::input::Input;
-use crate::replica::lease::Now;
+use crate::partition::compaction_choice::{Need, need};
+use replica::input::Input;
+use replica::lease::Now;
 
 /// What a partition knows of its compactions.
 #[derive(Debug, Default)]
@@ -106,7 +106,7 @@ impl Partition {
     }
 
     /// Switches the log to a segment that the compaction has ready. False: the compaction has to end.
-    pub(crate) fn switch(&mut self, compaction: &mut Compaction, now: Now, out: &mut dyn PartitionIo) -> bool {
+    pub fn switch(&mut self, compaction: &mut Compaction, now: Now, out: &mut dyn PartitionIo) -> bool {
         if self.dead || self.compaction.running.is_none() {
             return false;
         }

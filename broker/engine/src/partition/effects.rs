@@ -8,10 +8,10 @@ use protocol::ids::LeaderEpoch;
 use super::Partition;
 use super::io::{IsrProposal, Need, PartitionIo, RegistryEntry, Subscription};
 use crate::fatal::Fatal;
-use crate::replica::effect::{Effect, FatalReason};
-use crate::replica::input::Input;
-use crate::replica::lease::Now;
-use crate::strays;
+use crate::partition::strays;
+use replica::effect::{Effect, FatalReason};
+use replica::input::Input;
+use replica::lease::Now;
 
 impl Partition {
     /// Carries out one effect. The result of one on the log is the next input.

@@ -8,8 +8,8 @@ use log::{Flushed, LogError};
 use super::Partition;
 use super::io::{PartitionInstance, PartitionIo};
 use crate::fatal::Fatal;
-use crate::replica::input::Input;
-use crate::replica::lease::Now;
+use replica::input::Input;
+use replica::lease::Now;
 
 #[derive(Debug, Default)]
 pub(super) struct FlushState {

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use super::Partition;
 use super::io::PartitionIo;
 use crate::metrics::Gauges;
-use crate::replica::RoleName;
+use replica::RoleName;
 
 #[derive(Debug, Default)]
 pub(super) struct IdleState {
@@ -59,7 +59,7 @@ impl Partition {
         self.idle.counted
     }
 
-    pub(crate) fn count(&mut self) -> Gauges {
+    pub fn count(&mut self) -> Gauges {
         let (role, shortfall) = (self.replica.role(), self.replica.shortfall());
         self.idle.counted = Gauges {
             partitions: 1,

@@ -9,11 +9,11 @@ use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch, 
 use protocol::metadata::configs::FlushPolicy;
 
 use crate::fatal::Fatal;
-use crate::replica::Checkpoint;
-use crate::replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
-use crate::replica::input::{Produce, RequestId, SubscriptionId, ToFollower};
-use crate::replica::read::WireState;
-use crate::replica::transactions::TransactionBatch;
+use replica::Checkpoint;
+use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use replica::input::{Produce, RequestId, SubscriptionId, ToFollower};
+use replica::read::WireState;
+use replica::transactions::TransactionBatch;
 
 /// Batches on their way to a follower, with what travels beside them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct PushedBatches {
 pub struct PartitionInstance {
     /// Which partition.
     pub at: TopicPartition,
-    /// As [`crate::replica::Identity::slot`].
+    /// As [`replica::Identity::slot`].
     pub slot: u32,
 }
 
@@ -152,9 +152,9 @@ pub trait PartitionIo {
 mod tests {
     use super::*;
     use crate::partition::markers::batch_of;
-    use crate::replica::transactions::Marker;
     use bytes::Bytes;
     use protocol::batch::{BatchBuilder, Compression};
+    use replica::transactions::Marker;
 
     #[test]
     fn only_a_push_of_nothing_but_markers_may_use_the_room_of_coordinators() {

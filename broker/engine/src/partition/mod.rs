@@ -4,6 +4,7 @@
 
 mod aborted;
 mod compaction;
+pub(crate) mod compaction_choice;
 mod effects;
 mod flush;
 mod idle;
@@ -13,6 +14,7 @@ pub(crate) mod producers;
 mod pump;
 mod read;
 mod stalled;
+pub mod strays;
 #[cfg(test)]
 mod tests;
 
@@ -29,16 +31,16 @@ use std::sync::Arc;
 
 use crate::fatal::Fatal;
 use crate::limits;
-use crate::replica::effect::{Effect, ProduceOutcome};
-use crate::replica::input::{Input, IsrOutcome, Produce};
-use crate::replica::producers::Producers;
-use crate::replica::{Checkpoint, Identity, Now, RecoveredLog, Replica, RoleName};
 use compaction::CompactionState;
 use flush::FlushState;
 use idle::IdleState;
 use io::{PartitionInstance, PartitionIo, RegistryEntry};
 use producers::{Needs, SnapshotState};
 use pump::Pumps;
+use replica::effect::{Effect, ProduceOutcome};
+use replica::input::{Input, IsrOutcome, Produce};
+use replica::producers::Producers;
+use replica::{Checkpoint, Identity, Now, RecoveredLog, Replica, RoleName};
 use stalled::OpenTransaction;
 
 pub(crate) use flush::flushed_too_late;
@@ -200,7 +202,7 @@ impl Partition {
     }
 
     /// Refuses a batch before the replica sees it, for a reason that may pass.
-    pub(crate) fn refuse(&mut self, request: &Produce, code: ErrorCode, now: Now, out: &mut dyn PartitionIo) {
+    pub fn refuse(&mut self, request: &Produce, code: ErrorCode, now: Now, out: &mut dyn PartitionIo) {
         self.replica.refused(request, now);
         out.reply(self.at, request.id, ProduceOutcome::Refused(code), self.replica.wire_state());
     }
@@ -302,7 +304,7 @@ impl Partition {
     }
 
     /// Applies the topic's settings to what is appended from now on.
-    pub(crate) fn configure(&mut self, config: &TopicConfig) {
+    pub fn configure(&mut self, config: &TopicConfig) {
         self.log.reconfigure(log_config(config));
         self.log_append_time = config.log_append_time;
         self.compaction.configure(config.compaction);

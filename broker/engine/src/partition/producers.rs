@@ -15,9 +15,9 @@ use std::collections::VecDeque;
 
 use super::{Partition, aborted, markers};
 use crate::limits;
-use crate::replica::input::Input;
-use crate::replica::producers::{Producers, Sequence, StoredBatch};
-use crate::replica::transactions::Transactions;
+use replica::input::Input;
+use replica::producers::{Producers, Sequence, StoredBatch};
+use replica::transactions::Transactions;
 
 /// Version of the snapshot. A start ignores later ones.
 const VERSION: u32 = 2;
@@ -355,11 +355,11 @@ impl Partition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::transactions::{Marker, TransactionStep};
     use crate::tests::at;
     use log::LogConfig;
     use log::storage::memory::MemStorage;
     use protocol::batch::{BatchBuilder, Compression, set_producer, set_transactional, stamp};
+    use replica::transactions::{Marker, TransactionStep};
     use std::ops::Range;
     use std::path::Path;
     use std::sync::Arc;

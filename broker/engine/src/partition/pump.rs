@@ -12,9 +12,9 @@ use std::collections::VecDeque;
 use super::Partition;
 use super::io::{PartitionIo, PushedBatches, Subscription};
 use crate::limits;
-use crate::replica::input::{Input, SubscriptionId};
-use crate::replica::lease::Now;
-use crate::small_map::SmallMap;
+use replica::input::{Input, SubscriptionId};
+use replica::lease::Now;
+use replica::small_map::SmallMap;
 
 type Key = (BrokerId, SubscriptionId);
 

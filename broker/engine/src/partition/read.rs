@@ -8,9 +8,9 @@ use protocol::ids::LeaderEpoch;
 
 use super::Partition;
 use super::io::PartitionIo;
-use crate::replica::input::Input;
-use crate::replica::lease::Now;
-use crate::replica::read::{FetchQuery, ReadRefusal};
+use replica::input::Input;
+use replica::lease::Now;
+use replica::read::{FetchQuery, ReadRefusal};
 
 /// Which offset is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum OffsetQuestion {
 
 impl OffsetQuestion {
     /// Whether the log has to be searched by time for it.
-    pub(crate) fn is_search(self) -> bool {
+    pub fn is_search(self) -> bool {
         matches!(self, Self::Time(_) | Self::StableTime(_) | Self::MaxTimestamp | Self::StableMaxTimestamp)
     }
 }

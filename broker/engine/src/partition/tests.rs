@@ -6,13 +6,6 @@ mod transactions;
 
 use super::io::{IsrProposal, Need, PushedBatches, Subscription};
 use super::*;
-use crate::replica::effect::{LogEndReport, ToLeader};
-use crate::replica::input::{Acks, FollowerLog, IsrOutcome, RequestId, ToFollower};
-use crate::replica::lease::Lease;
-use crate::replica::producers::Sequence;
-use crate::replica::read::{FetchQuery, ReadRefusal, WireState};
-use crate::replica::transactions::TransactionBatch;
-use crate::replica::view::PartitionView;
 use crate::replication::wire::pushed;
 use log::FlushJob;
 use log::data_dir::{Expected, Identity as DirIdentity, Role};
@@ -21,6 +14,13 @@ use log::storage::memory::{Call, Fault, MemStorage, Op};
 use protocol::batch::{BatchBuilder, BatchError, Compression, Header, Limits, Origin, RecordHeader, check};
 use protocol::ids::{LeaderEpoch, Millis, TopicId};
 use protocol::limits::BULK_BYTES_MIN;
+use replica::effect::{LogEndReport, ToLeader};
+use replica::input::{Acks, FollowerLog, IsrOutcome, RequestId, ToFollower};
+use replica::lease::Lease;
+use replica::producers::Sequence;
+use replica::read::{FetchQuery, ReadRefusal, WireState};
+use replica::transactions::TransactionBatch;
+use replica::view::PartitionView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -136,7 +136,7 @@ fn open(storage: &MemStorage, id: BrokerId) -> (Log, Arc<DataDir>) {
 
 impl Trio {
     fn new() -> Self {
-        let mut view = crate::replica::testing::view(|id| BrokerEpoch(u64::from(id.0)));
+        let mut view = replica::testing::view(|id| BrokerEpoch(u64::from(id.0)));
         view.config.lag_max_ms = 500;
         let lease = Lease { valid_until: 1 << 40, grace_until: 1 << 41 };
         let now = Now { at: 1_000, lease };
@@ -661,7 +661,7 @@ fn a_follower_without_room_leaves_the_isr_and_comes_back_when_there_is_some() {
     assert!(!trio.view.isr.contains(&BrokerId(3)), "its lag takes it out");
     assert_eq!(trio.written(1), 4, "and the others go on");
     trio.nodes.get_mut(&BrokerId(3)).expect("one of three").out.disk_full = false;
-    trio.wait(crate::replica::limits::NO_ROOM_PAUSE_MS);
+    trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
     trio.wait(400);
     assert!(trio.view.isr.contains(&BrokerId(3)));
     trio.assert_equal(4);
@@ -691,7 +691,7 @@ fn on_a_full_disk_deletes_are_refused_and_can_be_repeated_later() {
     assert_eq!((trio.log(1).0, trio.log(2).0), (3, 0), "a follower without room keeps its head");
     assert_eq!(trio.nodes[&BrokerId(1)].out.deletes.len(), 1, "and the delete waits for it");
     trio.nodes.values().for_each(|node| node.storage.set_hook(None));
-    trio.wait(crate::replica::limits::NO_ROOM_PAUSE_MS);
+    trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
     assert!(ids().iter().all(|id| trio.log(id.0).0 == 3), "it tries again by itself");
     assert_eq!(trio.nodes[&BrokerId(1)].out.deletes.last(), Some(&Ok(3)));
     assert!(trio.nodes.values().all(|node| node.out.fatal.is_none()));

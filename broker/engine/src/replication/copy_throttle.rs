@@ -15,7 +15,7 @@ use crate::limits::{COPY_BURST_MS, COPY_RECHECK_MS};
 
 /// What has a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Limit {
+pub enum Limit {
     /// `reassignment.bytes.per.second`.
     Reassignment,
     /// `leader.replication.throttled.rate`.
@@ -41,7 +41,7 @@ impl Limits {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct CopyThrottle {
+pub struct CopyThrottle {
     buckets: Mutex<BTreeMap<Limit, Bucket>>,
 }
 
@@ -76,7 +76,7 @@ impl CopyThrottle {
         longest.map_or(Ok(()), |wait| Err(now.saturating_add(wait)))
     }
 
-    pub(crate) fn copied(&self, (sending, receiving): Lane, bytes: usize) {
+    pub fn copied(&self, (sending, receiving): Lane, bytes: usize) {
         let thousandths = i128::try_from(bytes).unwrap_or(i128::MAX).saturating_mul(1_000);
         let mut buckets = self.buckets.lock();
         for limit in [sending].into_iter().chain(receiving) {

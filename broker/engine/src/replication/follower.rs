@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 use super::outbox::{MergedAcks, Outbox};
 use super::wire as convert;
-use crate::replica::input::{FollowerLog, SubscriptionId};
+use replica::input::{FollowerLog, SubscriptionId};
 
 /// The sending half of an open stream to a leader.
 #[derive(Debug, Default)]
-pub(crate) struct LeaderStream {
-    pub(crate) outbox: Arc<Outbox<MergedAcks>>,
+pub struct LeaderStream {
+    pub outbox: Arc<Outbox<MergedAcks>>,
 }
 
 impl LeaderStream {
-    pub(crate) fn send(&self, message: follower_message::Message) {
+    pub fn send(&self, message: follower_message::Message) {
         self.outbox.push(wire::FollowerMessage { message: Some(message) });
     }
 
-    pub(crate) fn subscribe(&self, at: TopicPartition, subscribe: &FollowerLog) {
+    pub fn subscribe(&self, at: TopicPartition, subscribe: &FollowerLog) {
         self.send(follower_message::Message::Subscribe(convert::subscribe_message(at, subscribe)));
     }
 

@@ -16,15 +16,15 @@ use super::outbox::{MergedAdvances, Outbox};
 use super::wire as convert;
 use crate::limits;
 use crate::partition::io::PushedBatches;
-use crate::replica::input::{SubscriptionId, ToFollower};
+use replica::input::{SubscriptionId, ToFollower};
 
 #[derive(Debug)]
-pub(crate) struct FollowerStream {
+pub struct FollowerStream {
     /// Unique in this process.
-    pub(crate) id: u64,
-    pub(crate) broker: BrokerId,
-    pub(crate) broker_epoch: BrokerEpoch,
-    pub(crate) outbox: Arc<Outbox<MergedAdvances>>,
+    pub id: u64,
+    pub broker: BrokerId,
+    pub broker_epoch: BrokerEpoch,
+    pub outbox: Arc<Outbox<MergedAdvances>>,
     credit: AtomicI64,
     /// Subscriptions that shards have ended and the reader has not removed yet. Bounded by the open ones.
     ended: Mutex<Vec<SubscriptionId>>,
@@ -32,7 +32,7 @@ pub(crate) struct FollowerStream {
 
 impl FollowerStream {
     /// A stream whose follower grants this many bytes of credit to begin with.
-    pub(crate) fn new(id: u64, broker: BrokerId, broker_epoch: BrokerEpoch, credit: u64) -> Self {
+    pub fn new(id: u64, broker: BrokerId, broker_epoch: BrokerEpoch, credit: u64) -> Self {
         let credit = i64::try_from(credit.min(limits::CREDIT_BYTES_MAX)).unwrap_or(0);
         Self {
             id,
@@ -44,7 +44,7 @@ impl FollowerStream {
         }
     }
 
-    pub(crate) fn ended(&self, subscription: SubscriptionId) {
+    pub fn ended(&self, subscription: SubscriptionId) {
         self.ended.lock().push(subscription);
     }
 
@@ -58,22 +58,22 @@ impl FollowerStream {
     }
 
     /// Sends batches, with newer positions than those that may wait.
-    pub(crate) fn push(&self, to: SubscriptionId, push: &PushedBatches) {
+    pub fn push(&self, to: SubscriptionId, push: &PushedBatches) {
         let bytes = i64::try_from(push.batches.len()).unwrap_or(i64::MAX);
         self.credit.fetch_sub(bytes, Ordering::Relaxed);
         self.outbox.push_over(convert::push_message(to, push), |merged| merged.overtaken(to.0));
     }
 
     /// Sends the positions of a push without batches, unless a push overtakes them while they wait.
-    pub(crate) fn advance(&self, to: SubscriptionId, push: &PushedBatches) {
+    pub fn advance(&self, to: SubscriptionId, push: &PushedBatches) {
         self.outbox.merge(|merged| merged.advance(convert::advance_message(to, push)));
     }
 
-    pub(crate) fn answer(&self, to: SubscriptionId, answer: ToFollower) {
+    pub fn answer(&self, to: SubscriptionId, answer: ToFollower) {
         self.outbox.push(convert::handshake_message(to, answer).into());
     }
 
-    pub(crate) fn welcome(&self, leader: BrokerId, epoch: BrokerEpoch) {
+    pub fn welcome(&self, leader: BrokerId, epoch: BrokerEpoch) {
         let welcome = wire::Welcome { broker_id: leader.0, broker_epoch: epoch.0 };
         self.outbox.push(leader_message::Message::Welcome(welcome).into());
     }
@@ -89,7 +89,7 @@ impl FollowerStream {
 
 /// Checks the first message of a follower. It may be of another cluster or incarnation, for another broker, or of a
 /// registration that the image does not have (yet).
-pub(crate) fn check_hello(
+pub fn check_hello(
     hello: &wire::Hello,
     me: BrokerId,
     image: &MetadataImage,

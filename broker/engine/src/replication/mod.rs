@@ -2,7 +2,8 @@
 //! every broker that it follows; the leader pushes batches as far as the follower has granted credit, and one push
 //! more. A stream belongs to one registration of either broker.
 
+pub(crate) mod copy_throttle;
 pub(crate) mod follower;
-pub(crate) mod leader;
+pub mod leader;
 pub(crate) mod outbox;
 pub mod wire;

@@ -14,7 +14,7 @@ use transport::bulk::SplitLeaderMessage;
 use crate::limits;
 
 /// Messages that can be merged until they are sent.
-pub(crate) trait Merged: Default + Send + 'static {
+pub trait Merged: Default + Send + 'static {
     type Message: Debug + Send + 'static;
     /// Whether there is something that must be sent now.
     fn is_due(&self) -> bool;
@@ -24,7 +24,7 @@ pub(crate) trait Merged: Default + Send + 'static {
 
 /// Acknowledgements by subscription, and credit to give back.
 #[derive(Debug, Default)]
-pub(crate) struct MergedAcks {
+pub struct MergedAcks {
     acks: BTreeMap<u64, wire::Ack>,
     credit: u64,
 }
@@ -57,14 +57,14 @@ impl Merged for MergedAcks {
 
 /// High watermarks and log starts without data, by subscription.
 #[derive(Debug, Default)]
-pub(crate) struct MergedAdvances {
+pub struct MergedAdvances {
     advances: BTreeMap<u64, wire::Advance>,
     released: bool,
 }
 
 impl MergedAdvances {
     /// Replaces earlier positions of the same subscription.
-    pub(crate) fn advance(&mut self, advance: wire::Advance) {
+    pub fn advance(&mut self, advance: wire::Advance) {
         self.advances.insert(advance.subscription, advance);
     }
 
@@ -102,7 +102,7 @@ struct State<M: Merged> {
 
 /// The sending half of a stream, shared between all that send on it.
 #[derive(Debug)]
-pub(crate) struct Outbox<M: Merged> {
+pub struct Outbox<M: Merged> {
     state: Mutex<State<M>>,
     wake: Notify,
 }
@@ -116,7 +116,7 @@ impl<M: Merged> Default for Outbox<M> {
 
 impl<M: Merged> Outbox<M> {
     /// Queues a message. The queue is bounded by its senders: handshakes by subscriptions, pushes by credit.
-    pub(crate) fn push(&self, message: M::Message) {
+    pub fn push(&self, message: M::Message) {
         self.push_over(message, |_| {});
     }
 
@@ -128,7 +128,7 @@ impl<M: Merged> Outbox<M> {
         self.wake.notify_one();
     }
 
-    pub(crate) fn merge(&self, change: impl FnOnce(&mut M)) {
+    pub fn merge(&self, change: impl FnOnce(&mut M)) {
         let mut state = self.state.lock();
         change(&mut state.merged);
         let due = state.merged.is_due();
@@ -139,7 +139,7 @@ impl<M: Merged> Outbox<M> {
     }
 
     /// Ends the stream once the queue is sent.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.state.lock().closed = true;
         self.wake.notify_one();
     }
@@ -158,7 +158,7 @@ impl<M: Merged> Outbox<M> {
     }
 
     /// All messages in the order in which they are sent. For one reader.
-    pub(crate) fn messages(self: Arc<Self>) -> impl Stream<Item = M::Message> + Send + 'static {
+    pub fn messages(self: Arc<Self>) -> impl Stream<Item = M::Message> + Send + 'static {
         futures_util::stream::unfold(self, |outbox| async move {
             loop {
                 let woken = outbox.wake.notified();

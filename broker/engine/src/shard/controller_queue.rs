@@ -4,22 +4,22 @@
 use protocol::ids::TopicPartition;
 use tokio::sync::mpsc;
 
+use crate::mailbox::ShardSender;
 use crate::partition::io::IsrProposal;
-use crate::replica::effect::LogEndReport;
-use crate::shard::queues::ShardSender;
+use replica::effect::LogEndReport;
 
-pub(crate) type Proposal = (IsrProposal, ShardSender);
-pub(crate) type Report = (TopicPartition, LogEndReport);
+pub type Proposal = (IsrProposal, ShardSender);
+pub type Report = (TopicPartition, LogEndReport);
 
 /// The shards' end. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct ControllerQueue {
+pub struct ControllerQueue {
     proposals: mpsc::UnboundedSender<Proposal>,
     reports: mpsc::UnboundedSender<Report>,
 }
 
 impl ControllerQueue {
-    pub(crate) fn new() -> (Self, ControllerQueueEnd) {
+    pub fn new() -> (Self, ControllerQueueEnd) {
         let (proposals, proposals_end) = mpsc::unbounded_channel();
         let (reports, reports_end) = mpsc::unbounded_channel();
         (Self { proposals, reports }, ControllerQueueEnd { proposals: proposals_end, reports: reports_end })
@@ -33,14 +33,14 @@ impl ControllerQueue {
 
     /// Reports what a replica of a leaderless partition has. There is no answer: reports are repeated now and then, and
     /// when another controller becomes active.
-    pub(crate) fn report(&self, at: TopicPartition, report: LogEndReport) {
+    pub fn report(&self, at: TopicPartition, report: LogEndReport) {
         self.reports.send((at, report)).ok();
     }
 }
 
 /// The receiving end.
 #[derive(Debug)]
-pub(crate) struct ControllerQueueEnd {
-    pub(crate) proposals: mpsc::UnboundedReceiver<Proposal>,
-    pub(crate) reports: mpsc::UnboundedReceiver<Report>,
+pub struct ControllerQueueEnd {
+    pub proposals: mpsc::UnboundedReceiver<Proposal>,
+    pub reports: mpsc::UnboundedReceiver<Report>,
 }

@@ -22,17 +22,17 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use crate::limits;
+use crate::mailbox::answer::Batches;
 use crate::metadata::reconcile::Local;
 use crate::metrics::{Gauges, RETENTION_UNBELIEVED_MS};
 use crate::partition::io::{Need, PartitionInstance, PartitionIo, RegistryEntry, Subscription};
 use crate::partition::{FoundOffset, OffsetQuestion, Opened, Partition, flushed_too_late};
-use crate::replica::RoleName;
-use crate::replica::effect::ProduceOutcome;
-use crate::replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
-use crate::replica::lease::Now;
-use crate::replica::read::{FetchQuery, ReadRefusal, WireState};
-use crate::shard::answer::Batches;
 use compactions::Compactions;
+use replica::RoleName;
+use replica::effect::ProduceOutcome;
+use replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
+use replica::lease::Now;
+use replica::read::{FetchQuery, ReadRefusal, WireState};
 
 /// What a shard needs done around it, besides what its partitions do.
 pub trait CoreIo: PartitionIo {

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use transport::bulk::Messages;
 
 use crate::limits;
-use crate::replica::input::{FollowerLog, SubscriptionId};
+use crate::mailbox::Shards;
+use crate::mailbox::message::{FollowerEvent, Request};
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire as convert;
-use crate::shard::message::{FollowerEvent, Request};
-use crate::shard::queues::Shards;
+use replica::input::{FollowerLog, SubscriptionId};
 
 /// Reads a follower's stream to its end and hands its messages to the shards.
 #[derive(Debug)]
-pub(crate) struct FollowerReader {
+pub struct FollowerReader {
     stream: Arc<FollowerStream>,
     shards: Shards,
     /// Shard of each open subscription.
@@ -28,11 +28,11 @@ pub(crate) struct FollowerReader {
 }
 
 impl FollowerReader {
-    pub(crate) fn new(stream: Arc<FollowerStream>, shards: Shards) -> Self {
+    pub fn new(stream: Arc<FollowerStream>, shards: Shards) -> Self {
         Self { stream, shards, subscriptions: BTreeMap::new(), involved: BTreeSet::new() }
     }
 
-    pub(crate) async fn run(mut self, mut incoming: Messages<wire::FollowerMessage>) {
+    pub async fn run(mut self, mut incoming: Messages<wire::FollowerMessage>) {
         while let Ok(Some(message)) = incoming.message().await {
             if let Err(error) = self.take(message).await {
                 tracing::warn!(follower = %self.stream.broker, %error, "ending a replication stream");

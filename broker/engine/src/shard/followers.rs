@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::partition::io::Subscription;
-use crate::replica::input::{SubscriptionId, ToFollower};
 use crate::replication::leader::FollowerStream;
+use replica::input::{SubscriptionId, ToFollower};
 
 #[derive(Debug, Default)]
 pub(super) struct Followers {

@@ -15,37 +15,37 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use transport::channel::Dialer;
 use transport::clock;
 
-use super::answer::{self, ReplicaState};
 use super::core::CoreIo;
 use super::followers::Followers;
 use super::leaders::Leaders;
-use super::message::{ProduceReply, Produced};
 use super::waiters::Waiters;
-use crate::checkpoints::CheckpointWriter;
-use crate::compaction::Compactor;
-use crate::copy_throttle::{CopyLanes, CopyRates, CopyThrottle};
-use crate::disk_room::DiskRoom;
+use crate::disk::checkpoints::CheckpointWriter;
+use crate::disk::compactor::Compactor;
+use crate::disk::flush_pool::FlushPool;
+use crate::disk::registry_writer::RegistryWriter;
+use crate::disk::removal::Remover;
+use crate::disk::room::DiskRoom;
 use crate::fatal::{Fatal, Halt};
-use crate::flush_pool::FlushPool;
-use crate::lease_cell::LeaseCell;
 use crate::limits;
+use crate::mailbox::ShardSender;
+use crate::mailbox::answer::{self, ReplicaState};
+use crate::mailbox::message::{ProduceReply, Produced};
 use crate::metadata::images::Images;
 use crate::metrics::{ISR_CHANGES, REASSIGNMENT_BYTES_OUT, ShardMetrics};
 use crate::partition::io::{
     IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
 };
-use crate::registry_writer::RegistryWriter;
-use crate::removal::Remover;
-use crate::replica::Checkpoint;
-use crate::replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
-use crate::replica::input::{RequestId, ToFollower};
-use crate::replica::lease::{Guard, Lease, Now};
-use crate::replica::read::{ReadRefusal, WireState};
+use crate::replication::copy_throttle::{CopyLanes, CopyRates, CopyThrottle};
 use crate::replication::leader::FollowerStream;
 use crate::replication::outbox::MergedAdvances;
 use crate::shard::controller_queue::ControllerQueue;
-use crate::shard::queues::ShardSender;
-use crate::wall_clock::WallClock;
+use crate::time::lease_cell::LeaseCell;
+use crate::time::wall_clock::WallClock;
+use replica::Checkpoint;
+use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use replica::input::{RequestId, ToFollower};
+use replica::lease::{Guard, Lease, Now};
+use replica::read::{ReadRefusal, WireState};
 
 #[derive(Debug)]
 pub(super) enum Open {
@@ -78,23 +78,23 @@ pub(super) struct ShardIo {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Services {
-    pub(crate) me: BrokerId,
-    pub(crate) images: Arc<Images>,
-    pub(crate) dialer: Dialer,
-    pub(crate) lease: LeaseCell,
-    pub(crate) wall: WallClock,
-    pub(crate) checkpoints: CheckpointWriter,
-    pub(crate) flush_pool: FlushPool,
-    pub(crate) registry: RegistryWriter,
-    pub(crate) remover: Remover,
-    pub(crate) compactor: Compactor,
-    pub(crate) controller: ControllerQueue,
-    pub(crate) disk: Arc<DiskRoom>,
+pub struct Services {
+    pub me: BrokerId,
+    pub images: Arc<Images>,
+    pub dialer: Dialer,
+    pub lease: LeaseCell,
+    pub wall: WallClock,
+    pub checkpoints: CheckpointWriter,
+    pub flush_pool: FlushPool,
+    pub registry: RegistryWriter,
+    pub remover: Remover,
+    pub compactor: Compactor,
+    pub controller: ControllerQueue,
+    pub disk: Arc<DiskRoom>,
     /// The number of partitions led here that have a stalled transaction.
-    pub(crate) stalled: Arc<AtomicU64>,
-    pub(crate) copy_throttle: Arc<CopyThrottle>,
-    pub(crate) halt: Halt,
+    pub stalled: Arc<AtomicU64>,
+    pub copy_throttle: Arc<CopyThrottle>,
+    pub halt: Halt,
 }
 
 impl ShardIo {
@@ -375,7 +375,7 @@ impl CoreIo for ShardIo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkpoints::NoCheckpoints;
+    use crate::disk::checkpoints::NoCheckpoints;
     use crate::tests::{at, data_dir};
     use futures_util::FutureExt;
     use log::registry::Registry;

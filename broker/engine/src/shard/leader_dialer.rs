@@ -18,11 +18,11 @@ use transport::tls::ExpectedPeer;
 
 use crate::backoff::jittered;
 use crate::limits;
+use crate::mailbox::ShardSender;
+use crate::mailbox::message::{LeaderEvent, Request};
 use crate::metadata::images::Images;
 use crate::replication::follower::LeaderStream;
 use crate::replication::wire as convert;
-use crate::shard::message::{LeaderEvent, Request};
-use crate::shard::queues::ShardSender;
 
 /// Keeps one stream to one leader for one shard.
 #[derive(Debug)]

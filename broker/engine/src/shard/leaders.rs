@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-use crate::replica::effect::ToLeader;
-use crate::replica::input::{FollowerLog, SubscriptionId};
 use crate::replication::follower::LeaderStream;
+use replica::effect::ToLeader;
+use replica::input::{FollowerLog, SubscriptionId};
 
 #[derive(Debug, Default)]
 struct Leader {
@@ -132,8 +132,8 @@ impl Leaders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::testing::follower_log;
     use crate::tests::at;
+    use replica::testing::follower_log;
 
     #[test]
     fn a_lost_stream_loses_only_the_subscriptions_sent_on_it() {

@@ -9,19 +9,19 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 use transport::clock;
 
-use super::answer::{Batches, PartitionAnswer};
 use super::core::{CoreParts, ShardCore};
 use super::io::{Open, Services, ShardIo};
-use super::message::{
+use crate::limits;
+use crate::mailbox::answer::{Batches, PartitionAnswer};
+use crate::mailbox::message::{
     Append, Confirm, Control, DeleteRecords, DescribedReplica, ListOffset, PartitionRead, Read, Request,
     UNCHECKED_TIMES,
 };
-use super::room::Room;
-use crate::limits;
-use crate::replica::input::Produce;
-use crate::replica::lease::Now;
-use crate::replica::producers::Sequence;
-use crate::shard::queues::{ShardQueues, ShardSender};
+use crate::mailbox::room::Room;
+use crate::mailbox::{ShardQueues, ShardSender};
+use replica::input::Produce;
+use replica::lease::Now;
+use replica::producers::Sequence;
 
 /// A timer that fires at the first deadline or before. A later deadline leaves it as it is: setting a timer costs a
 /// system call, and under load deadlines move with every batch.
@@ -49,27 +49,27 @@ impl Alarm {
     }
 }
 
-pub(crate) struct ShardParts {
-    pub(crate) services: Services,
-    pub(crate) core: CoreParts,
-    pub(crate) sender: ShardSender,
-    pub(crate) queues: ShardQueues,
+pub struct ShardParts {
+    pub services: Services,
+    pub core: CoreParts,
+    pub sender: ShardSender,
+    pub queues: ShardQueues,
 }
 
-pub(crate) struct Shard {
+pub struct Shard {
     pub(super) core: ShardCore<ShardIo>,
     queues: ShardQueues,
     stopped: bool,
 }
 
 impl Shard {
-    pub(crate) fn new(parts: ShardParts) -> Self {
+    pub fn new(parts: ShardParts) -> Self {
         let io = ShardIo::new(parts.services, parts.sender);
         Self { core: ShardCore::new(parts.core, io, clock::now()), queues: parts.queues, stopped: false }
     }
 
     /// Runs until told to stop. To be driven on the shard's own thread.
-    pub(crate) async fn run(mut self) {
+    pub async fn run(mut self) {
         let mut requests = Vec::with_capacity(limits::SHARD_TURN);
         let mut alarm = Alarm::new();
         while !self.stopped {

@@ -9,13 +9,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::io::Services;
-use super::message::{FollowerEvent, LeaderEvent};
 use super::run::Shard;
+use crate::mailbox::message::{FollowerEvent, LeaderEvent};
 use crate::partition::io::{PushedBatches, Subscription};
-use crate::replica::input::{Input, SubscriptionId, ToFollower};
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire::{self, Said};
 use crate::shard::leader_dialer::LeaderDialer;
+use replica::input::{Input, SubscriptionId, ToFollower};
 
 impl Shard {
     pub(super) fn from_follower(&mut self, stream: &Arc<FollowerStream>, event: FollowerEvent) {

@@ -4,7 +4,7 @@
 //! changes none of them.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::limits::{CLOCK_ANSWER_MS_MAX, CLOCK_HEARD_MS_MAX, CLOCK_TOLERANCE_MS};
+use crate::limits::{CLOCK_ANSWER_MS_MAX, CLOCK_HEARD_MS_MAX, CLOCK_TOLERANCE_MS};
 use log::retention::Arrival;
 use protocol::ids::{ControllerId, Millis};
 use std::collections::BTreeMap;

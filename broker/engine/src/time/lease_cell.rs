@@ -7,27 +7,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use transport::clock;
 
-use crate::replica::lease::{Lease, Now};
+use replica::lease::{Lease, Now};
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LeaseCell {
+pub struct LeaseCell {
     valid_until: Arc<AtomicU64>,
     grace_until: Arc<AtomicU64>,
 }
 
 impl LeaseCell {
-    pub(crate) fn set(&self, lease: Lease) {
+    pub fn set(&self, lease: Lease) {
         self.valid_until.store(lease.valid_until, Ordering::Release);
         self.grace_until.store(lease.grace_until, Ordering::Release);
     }
 
-    pub(crate) fn get(&self) -> Lease {
+    pub fn get(&self) -> Lease {
         let grace_until = self.grace_until.load(Ordering::Acquire);
         Lease { valid_until: self.valid_until.load(Ordering::Acquire), grace_until }
     }
 
     /// The time and the lease, for a step or an answer.
-    pub(crate) fn now(&self) -> Now {
+    pub fn now(&self) -> Now {
         Now { at: clock::now(), lease: self.get() }
     }
 }

@@ -1,5 +1,5 @@
 //! The wall clock for records, segments and retention: this broker's own, or the controllers' time if the broker's is
-//! wrong ([`crate::lifecycle::clocks`]). Heartbeats bring the controllers' times. Leases and timeouts use
+//! wrong ([`crate::time::clocks`]). Heartbeats bring the controllers' times. Leases and timeouts use
 //! [`clock::now`].
 
 use parking_lot::Mutex;
@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use transport::clock;
 
-use crate::lifecycle::clocks::{Clocks, Middle, WallTime};
+use crate::time::clocks::{Clocks, Middle, WallTime};
 
 const UNKNOWN: i64 = i64::MIN;
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct WallClock(Arc<Inner>);
+pub struct WallClock(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -36,7 +36,7 @@ impl Default for Inner {
 impl WallClock {
     /// A controller answered the heartbeat that was sent at `asked`, with its wall time. `votes`: see
     /// [`Clocks::heard`].
-    pub(crate) fn heard(&self, controller: ControllerId, votes: bool, wall_ms: i64, asked: Millis) {
+    pub fn heard(&self, controller: ControllerId, votes: bool, wall_ms: i64, asked: Millis) {
         let (now, own) = (clock::now(), clock::wall_ms());
         let mut clocks = self.0.clocks.lock();
         clocks.heard(controller, votes, wall_ms, asked, now);
@@ -64,7 +64,7 @@ impl WallClock {
         (middle.low != UNKNOWN && middle.high != UNKNOWN).then_some(middle)
     }
 
-    pub(crate) fn time(&self) -> WallTime {
+    pub fn time(&self) -> WallTime {
         let wall_ms = clock::wall_ms();
         self.middle().map_or(WallTime::exactly(wall_ms), |middle| middle.time(wall_ms, clock::now()))
     }

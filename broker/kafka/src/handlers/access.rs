@@ -24,8 +24,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::topics::{outcome, repeated};
-use crate::kafka::service::{Asked, Service};
-use crate::limits::APPLIED_EVERYWHERE_MS_MAX;
+use crate::service::{Asked, Service};
+use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 
 /// The number that stands for everything in filters.
 const ANY: i8 = 1;

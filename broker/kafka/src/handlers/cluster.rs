@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::metadata::{cluster_id, cluster_operations, controller, node_id};
 use super::topics::outcome;
-use crate::kafka::service::{Asked, Service};
-use crate::requests::Caller;
-use crate::requests::admin::each;
-use crate::requests::offsets::describe_replica;
-use crate::shard::message::DescribedReplica;
+use crate::service::{Asked, Service};
+use engine::mailbox::message::DescribedReplica;
+use requests::Caller;
+use requests::admin::each;
+use requests::offsets::describe_replica;
 
 /// Which nodes a client asks for, as messages number them.
 const BROKERS: i8 = 1;
@@ -222,7 +222,7 @@ pub(crate) async fn describe_quorum(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{at, image};
+    use engine::testing::{at, image};
 
     #[test]
     fn only_replicas_on_this_broker_are_measured() {

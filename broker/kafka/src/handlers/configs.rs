@@ -28,12 +28,12 @@ use protocol::rpc::pb::admin::v1 as admin;
 use std::time::Duration;
 
 use super::topics::{distinct, find_for, outcome, repeated};
-use crate::kafka::service::{Asked, Service};
-use crate::limits::APPLIED_EVERYWHERE_MS_MAX;
-use crate::requests::Caller;
-use crate::requests::admin::each;
+use crate::service::{Asked, Service};
 use changes::{Change, replace, translate};
 use names::{Entry, Type, of_broker, of_brokers, of_topic, of_topics};
+use requests::Caller;
+use requests::admin::each;
+use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 use values::{NEW_TOPIC, Settings, Source};
 
 /// Kinds of resources, as messages number them.
@@ -142,7 +142,7 @@ fn describe(
 }
 
 /// The settings for a topic that a client creates with these configs.
-pub(super) fn of_new_topic(
+pub(crate) fn of_new_topic(
     image: &MetadataImage,
     topic: &str,
     configs: &[CreatableTopicConfig],
@@ -158,7 +158,7 @@ pub(super) fn of_new_topic(
 }
 
 /// Every config of a topic that was created with these settings.
-pub(super) fn describe_new_topic(
+pub(crate) fn describe_new_topic(
     image: &MetadataImage,
     topic: &str,
     settings: Vec<(String, String)>,
@@ -372,7 +372,7 @@ pub(crate) async fn list_config_resources(
     let image = match service.context.cluster_image(&asked.caller) {
         Ok(_) if asked.version == 0 => return ListConfigResourcesResponse::default(),
         Ok(image) => image,
-        Err(error) => return failed(super::error::code(&error)),
+        Err(error) => return failed(crate::error::code(&error)),
     };
     if wanted.iter().any(|kind| ![TOPIC, BROKER, GROUP].contains(kind) && !OTHERS.contains(kind)) {
         return failed(KafkaError::UnsupportedVersion);
@@ -391,7 +391,7 @@ pub(crate) async fn list_config_resources(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::image;
+    use engine::testing::image;
 
     /// The code for a request about one resource, or what it changes.
     fn altered(kind: i8, name: &str, configs: &[(&str, i8, Option<&str>)]) -> Result<String, ErrorCode> {

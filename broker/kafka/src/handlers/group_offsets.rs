@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::groups::{answer, ask};
-use crate::coordinator::is_retriable;
-use crate::kafka::service::{Asked, Service};
-use crate::requests::admin::each;
-use crate::requests::{Caller, group_access};
+use crate::service::{Asked, Service};
+use coordinators::is_retriable;
+use requests::Caller;
+use requests::admin::each;
+use requests::groups::group_access;
 
 /// The first version of OffsetCommit and OffsetFetch that has ids of topics and no names.
 const TOPIC_IDS_SINCE: i16 = 10;
@@ -250,9 +251,9 @@ pub(crate) async fn delete_committed(
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::asked;
     use super::*;
-    use crate::testing::image;
+    use crate::tests::asked;
+    use engine::testing::image;
 
     const UNKNOWN: i16 = 3;
 

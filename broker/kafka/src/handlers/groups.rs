@@ -7,13 +7,14 @@ use kafka::messages::*;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::image::MetadataImage;
 
-use super::error::code;
 use super::transactions::image_once;
-use crate::coordinator::limits;
-use crate::kafka::service::{Asked, Service};
-use crate::requests::coordinators::{CoordinatorRouting, coordinator_routing};
-use crate::requests::transactions::needs_upgrade;
-use crate::requests::{self, Caller, group_access};
+use crate::error::code;
+use crate::service::{Asked, Service};
+use coordinators::limits;
+use requests::Caller;
+use requests::coordinators::{CoordinatorRouting, coordinator_routing};
+use requests::groups::group_access;
+use requests::transactions::needs_upgrade;
 
 /// The first version of FindCoordinator that asks for several keys.
 const KEYS_SINCE: i16 = 4;
@@ -23,7 +24,7 @@ const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 
 /// Asks the coordinator of a group.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     service: &Service,
     asked: &Asked,
     group: &str,
@@ -42,7 +43,7 @@ macro_rules! answer {
         }
     };
 }
-pub(super) use answer;
+pub(crate) use answer;
 
 pub(crate) async fn find_coordinator(
     service: &Service,

@@ -9,11 +9,11 @@ use kafka::messages::{
 };
 use protocol::error::ApiError;
 
-use super::error;
-use crate::kafka::service::{Asked, Service, partition_of};
-use crate::replica::transactions::Marker;
-use crate::requests::transactions::{self, TransactionCoordinators};
-use crate::requests::{Caller, Context, check_count, topic_id};
+use crate::error;
+use crate::service::{Asked, Service, partition_of};
+use replica::transactions::Marker;
+use requests::transactions::{self, TransactionCoordinators};
+use requests::{Caller, Context, check_count, topic_id};
 
 /// The first `transaction.version` whose markers have a higher epoch than the records of their transaction.
 const EPOCH_RISES_SINCE: i8 = 2;
@@ -27,7 +27,7 @@ pub(crate) async fn write_markers(
 }
 
 /// Writes markers to partitions that this broker leads.
-pub(crate) async fn write_all(
+pub async fn write_all(
     context: &Context,
     coordinators: &impl TransactionCoordinators,
     caller: &Caller,
@@ -89,10 +89,10 @@ async fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::transactions::TransactionBatch;
-    use crate::requests::testing::{FixedCoordinators, context};
-    use crate::shard::message::{Produced, Request};
+    use engine::mailbox::message::{Produced, Request};
     use protocol::error::ErrorCode;
+    use replica::transactions::TransactionBatch;
+    use requests::testing::{FixedCoordinators, context};
 
     #[tokio::test]
     async fn each_partition_has_its_own_answer_in_the_order_of_the_request() {

@@ -16,8 +16,7 @@ use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::AUTO_CREATE_TOPICS;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
-use protocol::metadata::record::ConfigResource;
-use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
+use protocol::metadata::record::{ConfigResource, KAFKA_CONFIGS_VERSION};
 use protocol::metadata::topics::{Partition, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -26,14 +25,15 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::topics::{create, find_for, outcome};
-use crate::kafka::service::{Asked, Service};
-use crate::limits::{APPLIED_EVERYWHERE_MS_MAX, PARTITIONS_PER_PAGE_MAX};
-use crate::requests::Caller;
-use crate::requests::admin::{each, needed};
-use crate::requests::coordinators::coordinator_routing;
+use crate::limits::PARTITIONS_PER_PAGE_MAX;
+use crate::service::{Asked, Service};
+use requests::Caller;
+use requests::admin::{each, needed};
+use requests::coordinators::coordinator_routing;
+use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 
 /// What a client may do with the cluster, a bit for each operation, if it wants to know.
-pub(super) fn cluster_operations(caller: &Caller, image: &MetadataImage, is_wanted: bool) -> i32 {
+pub(crate) fn cluster_operations(caller: &Caller, image: &MetadataImage, is_wanted: bool) -> i32 {
     if is_wanted { caller.operations(image, ResourceType::Cluster, CLUSTER) } else { i32::MIN }
 }
 
@@ -43,16 +43,16 @@ fn topic_operations(caller: &Caller, image: &MetadataImage, topic: &Topic) -> i3
 }
 
 /// A broker's number in messages.
-pub(super) fn node_id(broker: BrokerId) -> i32 {
+pub(crate) fn node_id(broker: BrokerId) -> i32 {
     broker.0.cast_signed()
 }
 
-pub(super) fn node_ids(brokers: &[BrokerId]) -> Vec<i32> {
+pub(crate) fn node_ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().copied().map(node_id).collect()
 }
 
 /// Brokers that clients can ask.
-pub(super) fn serving(image: &MetadataImage) -> impl Iterator<Item = &Broker> {
+pub(crate) fn serving(image: &MetadataImage) -> impl Iterator<Item = &Broker> {
     image.brokers.iter().filter(|broker| !broker.is_fenced())
 }
 
@@ -61,7 +61,7 @@ fn serves(image: &MetadataImage, broker: BrokerId) -> bool {
 }
 
 /// The broker to which clients take what is for the controller. Any broker passes it on, so this one will do.
-pub(super) fn controller(image: &MetadataImage, me: BrokerId) -> i32 {
+pub(crate) fn controller(image: &MetadataImage, me: BrokerId) -> i32 {
     let other = || serving(image).next().map_or(-1, |broker| node_id(broker.id));
     if serves(image, me) { node_id(me) } else { other() }
 }
@@ -219,7 +219,7 @@ pub(crate) async fn metadata(service: &Service, asked: &Asked, request: Metadata
 
 /// The cluster's id for clients. Older brokers write it as a UUID, which Kafka's `Uuid` cannot parse. All brokers change
 /// to Kafka's form together, so that clients see one change instead of one for each broker that they ask.
-pub(super) fn cluster_id(id: uuid::Uuid, image: &MetadataImage) -> String {
+pub(crate) fn cluster_id(id: uuid::Uuid, image: &MetadataImage) -> String {
     if image.cluster.metadata_version >= KAFKA_CONFIGS_VERSION { kafka_form(id) } else { id.to_string() }
 }
 
@@ -394,10 +394,10 @@ pub(crate) async fn describe_topic_partitions(
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::asked;
     use super::*;
-    use crate::testing::{at, image};
+    use crate::tests::asked;
     use ::kafka::messages::{DescribeTopicPartitionsRequestCursor, DescribeTopicPartitionsRequestTopicRequest};
+    use engine::testing::{at, image};
     use protocol::ids::BrokerEpoch;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::OFFSETS_TOPIC;

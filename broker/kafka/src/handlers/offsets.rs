@@ -8,14 +8,14 @@ use protocol::ids::{LeaderEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::known_or_minus_one;
 
-use super::error;
-use super::fetch::READ_COMMITTED;
-use crate::kafka::service::{Asked, Service, epoch};
+use crate::error;
+use crate::fetch::READ_COMMITTED;
 use crate::limits::DELETE_RECORDS_MS_MIN;
-use crate::partition::OffsetQuestion;
-use crate::requests::offsets::{self, DeleteRecords, EpochQuery, FoundOffset, OffsetQuery};
-use crate::requests::{Caller, known_partition, read_parts, topic_id};
-use crate::shard::answer::PartitionAnswer;
+use crate::service::{Asked, Service, epoch};
+use engine::mailbox::answer::PartitionAnswer;
+use engine::partition::OffsetQuestion;
+use requests::offsets::{self, DeleteRecords, EpochQuery, FoundOffset, OffsetQuery};
+use requests::{Caller, known_partition, read_parts, topic_id};
 
 /// Timestamps that stand for an offset.
 const LATEST: i64 = -1;
@@ -211,7 +211,7 @@ fn deleted(partition_index: i32, outcome: Result<u64, ApiError>) -> DeleteRecord
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{at, image};
+    use engine::testing::{at, image};
 
     fn wanted(timestamp: i64) -> ListOffsetsPartition {
         ListOffsetsPartition { partition_index: 2, timestamp, ..Default::default() }

@@ -7,11 +7,11 @@ use kafka::messages::{
 };
 use protocol::rpc::convert::known_or_minus_one;
 
-use super::error::code;
 use super::transactions;
-use crate::kafka::service::{Asked, Service};
-use crate::replica::describe::ProducerDescription;
-use crate::requests::producers;
+use crate::error::code;
+use crate::service::{Asked, Service};
+use replica::describe::ProducerDescription;
+use requests::producers;
 
 /// Gives a producer its id. One with a transactional id gets it from the coordinator of that.
 pub(crate) async fn init_producer_id(

@@ -18,9 +18,10 @@ use std::time::Duration;
 
 use super::metadata::node_ids;
 use super::topics::{broker_ids, find, outcome};
-use crate::kafka::service::{Asked, Service};
-use crate::limits::{APPLIED_EVERYWHERE_MS_MAX, MOVES_PER_COMMAND};
-use crate::requests::admin::each;
+use crate::limits::MOVES_PER_COMMAND;
+use crate::service::{Asked, Service};
+use requests::admin::each;
+use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 
 /// Kinds of elections, as messages number them.
 const PREFERRED: i8 = 0;
@@ -299,8 +300,8 @@ pub(crate) async fn list_reassignments(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{at, image, led_by};
     use ::kafka::messages::ListPartitionReassignmentsTopics;
+    use engine::testing::{at, image, led_by};
     use protocol::ids::BrokerId;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::OFFSETS_TOPIC;

@@ -2,7 +2,7 @@
 //!
 //! An answer waits until every broker has applied the change, so that a client may go on with any of them.
 
-pub(super) mod mutations;
+pub(crate) mod mutations;
 
 use ::access::ResourceType;
 use ::access::quotas::QuotaKind;
@@ -25,11 +25,11 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::configs;
-use super::error::code;
-use crate::kafka::service::{Asked, Service};
-use crate::requests::Caller;
-use crate::requests::admin::each;
-use crate::requests::caller::Method;
+use crate::error::code;
+use crate::service::{Asked, Service};
+use requests::Caller;
+use requests::admin::each;
+use requests::caller::Method;
 
 /// The first `metadata.version` at which every controller places partitions as a request says.
 const ASSIGNED_SINCE: u16 = 2;
@@ -38,7 +38,7 @@ const CREATE: Method = Method::of("CreateTopics");
 const DESCRIBE_CONFIGS: Method = Method::of("DescribeConfigs");
 
 /// Code and text of one item in a response.
-pub(super) fn outcome<T>(result: &Result<T, ApiError>) -> (i16, Option<String>) {
+pub(crate) fn outcome<T>(result: &Result<T, ApiError>) -> (i16, Option<String>) {
     let Err(error) = result else { return (KafkaError::None.code(), None) };
     let code = match error.field.as_str() {
         "assignments" => KafkaError::InvalidReplicaAssignment,
@@ -49,13 +49,13 @@ pub(super) fn outcome<T>(result: &Result<T, ApiError>) -> (i16, Option<String>) 
 }
 
 /// The items that occur more than once.
-pub(super) fn repeated<T: Ord + Clone>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
+pub(crate) fn repeated<T: Ord + Clone>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     items.filter(|item| !seen.insert(item.clone())).collect()
 }
 
 /// One item for each key, and whether the request has more with it.
-pub(super) fn distinct<T, K: Ord + Clone>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
+pub(crate) fn distinct<T, K: Ord + Clone>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
     let (twice, mut kept) = (repeated(items.iter().map(&key)), BTreeSet::new());
     let mut distinct = Vec::with_capacity(items.len());
     for item in items {
@@ -69,7 +69,7 @@ pub(super) fn distinct<T, K: Ord + Clone>(items: Vec<T>, key: impl Fn(&T) -> K) 
 }
 
 /// A topic by its name.
-pub(super) fn find<'i>(image: &'i MetadataImage, name: &str) -> Result<&'i Topic, ApiError> {
+pub(crate) fn find<'i>(image: &'i MetadataImage, name: &str) -> Result<&'i Topic, ApiError> {
     image.topics.by_name(name).ok_or_else(|| match names::check_form(name) {
         Ok(()) => ApiError::bad(ErrorCode::UnknownTopic, "topic", name, "a topic that exists"),
         Err(illegal) => illegal,
@@ -77,13 +77,13 @@ pub(super) fn find<'i>(image: &'i MetadataImage, name: &str) -> Result<&'i Topic
 }
 
 /// The same for a client. Whoever may not use a topic does not learn whether it exists.
-pub(super) fn find_for<'i>(caller: &Caller, image: &'i MetadataImage, name: &str) -> Result<&'i Topic, ApiError> {
+pub(crate) fn find_for<'i>(caller: &Caller, image: &'i MetadataImage, name: &str) -> Result<&'i Topic, ApiError> {
     caller.check(image, ResourceType::Topic, name)?;
     find(image, name)
 }
 
 /// The ids of brokers that a client has chosen.
-pub(super) fn broker_ids(field: &str, ids: &[i32]) -> Result<Vec<u32>, ApiError> {
+pub(crate) fn broker_ids(field: &str, ids: &[i32]) -> Result<Vec<u32>, ApiError> {
     let read = |id: &i32| {
         let id = u32::try_from(*id).ok().filter(|id| *id > 0);
         id.ok_or_else(|| ApiError::bad(ErrorCode::InvalidRequest, field, format!("{ids:?}"), "ids from 1 on"))
@@ -117,9 +117,9 @@ fn assignments<'r>(
 
 /// A topic that was created, or could be.
 #[derive(Debug)]
-pub(super) struct Created {
+pub(crate) struct Created {
     id: Uuid,
-    pub(super) batch_no: u64,
+    pub(crate) batch_no: u64,
     partitions: usize,
     replicas: usize,
     /// None: the client may not describe them.
@@ -173,7 +173,7 @@ fn counts(image: &MetadataImage, topic: &CreatableTopic) -> Result<(u32, u32), A
 }
 
 /// Creates a topic. It may take a moment until all brokers know it.
-pub(super) async fn create(
+pub(crate) async fn create(
     service: &Service,
     asked: &Asked,
     topic: &CreatableTopic,
@@ -331,8 +331,8 @@ pub(crate) async fn create_partitions(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{at, image};
     use ::kafka::messages::{CreatableReplicaAssignment, CreatableTopicConfig};
+    use engine::testing::{at, image};
 
     fn topic(partitions: i32, replicas: i16, assigned: &[(i32, &[i32])]) -> CreatableTopic {
         let assignment = |(partition_index, ids): &(i32, &[i32])| CreatableReplicaAssignment {

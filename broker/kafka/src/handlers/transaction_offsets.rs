@@ -3,8 +3,8 @@
 use kafka::error::KafkaError;
 use kafka::messages::*;
 
-use crate::kafka::service::{Asked, Service};
-use crate::requests::transaction_offsets;
+use crate::service::{Asked, Service};
+use requests::transaction_offsets;
 
 pub(crate) async fn commit(
     service: &Service,

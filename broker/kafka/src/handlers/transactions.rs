@@ -12,13 +12,13 @@ use tokio::time::{Instant, timeout_at};
 use transactions::{Coordinator, Request, Response};
 use uuid::Uuid;
 
-use crate::coordinator::core::Answer;
-use crate::kafka::service::{Asked, Service};
-use crate::limits::UNKNOWN_TOPIC_PATIENCE_MS;
-use crate::requests::admin::each;
-use crate::requests::coordinators::coordinator_routing;
-use crate::requests::group_access;
-use crate::requests::transaction_coordinators::{self, offsets_partition};
+use crate::service::{Asked, Service};
+use coordinators::core::Answer;
+use requests::admin::each;
+use requests::coordinators::coordinator_routing;
+use requests::groups::group_access;
+use requests::limits::UNKNOWN_TOPIC_PATIENCE_MS;
+use requests::transaction_coordinators::{self, offsets_partition};
 
 /// The first version of AddPartitionsToTxn that has several transactions. Brokers send it.
 const SEVERAL_TRANSACTIONS_SINCE: i16 = 4;
@@ -41,7 +41,7 @@ macro_rules! answer {
 
 /// Lets a producer with a transactional id begin. If the cluster is not upgraded, nobody coordinates it, and the client is
 /// told why when it looks for the coordinator.
-pub(super) async fn begin(service: &Service, asked: &Asked, request: InitProducerIdRequest) -> InitProducerIdResponse {
+pub(crate) async fn begin(service: &Service, asked: &Asked, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let refused = |error: KafkaError| InitProducerIdResponse {
         error_code: error.code(),
         producer_id: -1,
@@ -140,7 +140,7 @@ fn has_all(image: &MetadataImage, topics: &[AddPartitionsToTxnTopic]) -> bool {
 
 /// An image for which `is_ready` holds, if one comes soon, else the last one: whoever asks may have heard of a change
 /// first.
-pub(super) async fn image_once(service: &Service, is_ready: impl Fn(&MetadataImage) -> bool) -> Arc<MetadataImage> {
+pub(crate) async fn image_once(service: &Service, is_ready: impl Fn(&MetadataImage) -> bool) -> Arc<MetadataImage> {
     let images = &service.context.images;
     let (mut applied, deadline) =
         (images.subscribe(), Instant::now() + Duration::from_millis(UNKNOWN_TOPIC_PATIENCE_MS));
@@ -214,7 +214,7 @@ pub(crate) async fn list(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{image, led_by};
+    use engine::testing::{image, led_by};
     use protocol::ids::BrokerId;
     use protocol::metadata::names::TRANSACTIONS_TOPIC;
 

@@ -7,9 +7,9 @@ use kafka::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Final
 use protocol::metadata::image::MetadataImage;
 use std::ops::RangeInclusive;
 
-use super::table::{ROWS, Row};
-use crate::kafka::service::{Asked, Service};
-use crate::requests::transactions::expect_transactions;
+use crate::service::{Asked, Service};
+use crate::table::{ROWS, Row};
+use requests::transactions::expect_transactions;
 
 /// What clients choose their requests by, besides versions.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ fn told(image: &MetadataImage) -> ApiVersionsResponse {
 
 /// The answer to an ApiVersions request of a version that is not served. Clients read it as version 0, and ask again in
 /// one that it names.
-pub(super) fn unsupported(correlation_id: i32) -> Vec<Bytes> {
+pub(crate) fn unsupported(correlation_id: i32) -> Vec<Bytes> {
     let own = ROWS.iter().filter(|row| row.key == ApiVersionsRequest::KEY).map(offered).collect();
     let error_code = KafkaError::UnsupportedVersion.code();
     let response = ApiVersionsResponse { error_code, api_keys: own, ..Default::default() };
@@ -72,7 +72,7 @@ pub(super) fn unsupported(correlation_id: i32) -> Vec<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::image;
+    use engine::testing::image;
 
     #[test]
     fn producers_learn_of_the_newest_transactions_once_every_broker_has_them() {

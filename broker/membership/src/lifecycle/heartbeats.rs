@@ -3,11 +3,11 @@
 //! follows the smallest `max.inter.dc.rtt.ms` of this broker and its controllers: each fences by its own setting.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::limits::{HEARTBEATS_REMEMBERED_MAX, RESTING_HEARTBEATS, SETTING_KEPT_MS, STANDBY_HEARTBEATS};
-use crate::replica::lease::Lease;
+use crate::limits::{HEARTBEATS_REMEMBERED_MAX, RESTING_HEARTBEATS, SETTING_KEPT_MS, STANDBY_HEARTBEATS};
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, BrokerEpoch, ControllerId, Millis};
 use protocol::timers::Timers;
+use replica::lease::Lease;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A heartbeat to send.

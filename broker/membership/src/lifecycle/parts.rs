@@ -12,9 +12,9 @@ use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::state::{HeartbeatAnswer, Input, Phase};
-use crate::fatal::Halt;
 use crate::handles::Handles;
-use crate::restart_state::RestartState;
+use engine::disk::restart_state::RestartState;
+use engine::fatal::Halt;
 
 #[derive(Debug)]
 pub(super) enum Event {
@@ -28,33 +28,33 @@ pub(super) enum Event {
 
 /// What this process says about itself when it registers.
 #[derive(Debug, Clone)]
-pub(crate) struct Registrant {
-    pub(crate) me: BrokerId,
+pub struct Registrant {
+    pub me: BrokerId,
     /// Differs for every process.
-    pub(crate) process_id: Uuid,
-    pub(crate) internal: Endpoint,
-    pub(crate) client: Endpoint,
+    pub process_id: Uuid,
+    pub internal: Endpoint,
+    pub client: Endpoint,
     /// Others for applications.
-    pub(crate) listeners: Vec<NamedListener>,
+    pub listeners: Vec<NamedListener>,
     /// `region/dc/rack`
-    pub(crate) locality: String,
-    pub(crate) directory: Uuid,
+    pub locality: String,
+    pub directory: Uuid,
 }
 
-pub(crate) struct LifecycleParts {
-    pub(crate) registrant: Registrant,
-    pub(crate) timers: Timers,
-    pub(crate) handles: Handles,
-    pub(crate) data: Arc<DataDir>,
-    pub(crate) restart_state: Arc<RestartState>,
+pub struct LifecycleParts {
+    pub registrant: Registrant,
+    pub timers: Timers,
+    pub handles: Handles,
+    pub data: Arc<DataDir>,
+    pub restart_state: Arc<RestartState>,
     /// Makes the metadata feed follow another controller.
-    pub(crate) change_source: Arc<Notify>,
+    pub change_source: Arc<Notify>,
     /// The broker epoch, once it is durable.
-    pub(crate) registered: watch::Sender<Option<BrokerEpoch>>,
+    pub registered: watch::Sender<Option<BrokerEpoch>>,
     /// How far the broker has come, for `/readyz`.
-    pub(crate) phase: watch::Sender<Phase>,
+    pub phase: watch::Sender<Phase>,
     /// What the active controller finds wrong with this broker, for `/readyz`.
-    pub(crate) findings: watch::Sender<Vec<String>>,
-    pub(crate) resource_usage: Arc<ResourceUsage>,
-    pub(crate) halt: Halt,
+    pub findings: watch::Sender<Vec<String>>,
+    pub resource_usage: Arc<ResourceUsage>,
+    pub halt: Halt,
 }

@@ -6,14 +6,14 @@
 
 pub use super::heartbeats::{Heartbeat, HeartbeatAnswer};
 use super::heartbeats::{HeartbeatSchedule, LeaseRenewal, RttSettings};
-use super::limits::{PROOF_RETRY_MS, REGISTER_RETRY_MS, STOP_PATIENCE_MS};
-use crate::replica::lease::Lease;
+use crate::limits::{PROOF_RETRY_MS, REGISTER_RETRY_MS, STOP_PATIENCE_MS};
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, ControllerId, Millis};
 use protocol::metadata::brokers::BrokerState;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
 use protocol::timers::Timers;
+use replica::lease::Lease;
 use std::collections::BTreeSet;
 
 /// What an image says about this broker.

@@ -15,19 +15,18 @@ use transport::clock;
 
 use super::heartbeat_streams::HeartbeatStreams;
 use super::parts::Event;
-pub(crate) use super::parts::{LifecycleParts, Registrant};
+pub use super::parts::{LifecycleParts, Registrant};
 use super::registration::{register, send_proof, store_epoch};
 use super::state::{Effect, FatalReason, Heartbeat, HeartbeatAnswer, ImageSummary, Input, Lifecycle};
-use crate::fatal::Fatal;
-use crate::limits;
-use crate::metrics;
-use crate::replica::lease::Lease;
-use crate::shard::message::Control;
+use crate::{limits, metrics};
+use engine::fatal::Fatal;
+use engine::mailbox::message::Control;
+use replica::lease::Lease;
 
 /// The most characters of an error that are reported: every heartbeat repeats it.
 const REPORTED_ERROR_CHARS_MAX: usize = 500;
 
-pub(crate) struct LifecycleTask {
+pub struct LifecycleTask {
     parts: Arc<LifecycleParts>,
     state: Lifecycle,
     streams: HeartbeatStreams,
@@ -41,7 +40,7 @@ pub(crate) struct LifecycleTask {
 }
 
 impl LifecycleTask {
-    pub(crate) fn new(parts: LifecycleParts) -> Self {
+    pub fn new(parts: LifecycleParts) -> Self {
         let (events, queue) = mpsc::channel(limits::LIFECYCLE_QUEUE);
         let parts = Arc::new(parts);
         Self {
@@ -57,7 +56,7 @@ impl LifecycleTask {
     }
 
     /// Runs until the broker has left the cluster. Returns whether its leaderships were moved first.
-    pub(crate) async fn run(mut self) -> bool {
+    pub async fn run(mut self) -> bool {
         let mut images = self.parts.handles.images.subscribe();
         // An image may have been published before.
         images.mark_changed();

@@ -1,7 +1,7 @@
 //! Which transactions were aborted, so that readers can leave out their records. The last ones are in memory. Older
 //! ones are in pages beside the log, which the caller reads and writes: here is only where each of them reaches.
 
-use super::limits::ABORTED_PER_PAGE;
+use crate::limits::ABORTED_PER_PAGE;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -30,7 +30,7 @@ pub struct AbortedPage {
 
 impl AbortedPage {
     /// How many of these offsets, which are in order, lie between its first and its last marker.
-    pub(crate) fn count_of(&self, markers: &[u64]) -> usize {
+    pub fn count_of(&self, markers: &[u64]) -> usize {
         let (first, last) = self.markers;
         markers.partition_point(|marker| *marker <= last) - markers.partition_point(|marker| *marker < first)
     }
@@ -47,18 +47,18 @@ pub struct AbortedIndex {
 }
 
 impl AbortedIndex {
-    pub(super) fn add(&mut self, aborted: AbortedTransaction) {
+    pub fn add(&mut self, aborted: AbortedTransaction) {
         self.recent.push_back(aborted);
     }
 
     /// The log was cut at `to`, which is not below the marker of a page.
-    pub(super) fn cut(&mut self, to: u64) {
+    pub fn cut(&mut self, to: u64) {
         while self.recent.pop_back_if(|aborted| aborted.marker >= to).is_some() {}
     }
 
     /// The oldest transactions in memory, if they fill a page and none of their markers can be cut any more: all are
     /// below `settled`.
-    pub(super) fn full_page(&self, settled: u64) -> Option<(AbortedPage, Vec<AbortedTransaction>)> {
+    pub fn full_page(&self, settled: u64) -> Option<(AbortedPage, Vec<AbortedTransaction>)> {
         let last = self.recent.get(ABORTED_PER_PAGE - 1).filter(|last| last.marker < settled)?;
         let transactions: Vec<_> = self.recent.range(..ABORTED_PER_PAGE).copied().collect();
         let first = transactions.iter().map(|aborted| aborted.first).min()?;
@@ -67,27 +67,27 @@ impl AbortedIndex {
     }
 
     /// What [`Self::full_page`] has returned is stored.
-    pub(super) fn page_stored(&mut self, page: AbortedPage) {
+    pub fn page_stored(&mut self, page: AbortedPage) {
         self.recent.drain(..ABORTED_PER_PAGE);
         self.next_page = page.number + 1;
         self.pages.push_back(page);
     }
 
     /// Forgets transactions whose markers are below the log start, and returns their pages.
-    pub(super) fn trim(&mut self, start: u64) -> Vec<AbortedPage> {
+    pub fn trim(&mut self, start: u64) -> Vec<AbortedPage> {
         while self.recent.pop_front_if(|aborted| aborted.marker < start).is_some() {}
         std::iter::from_fn(|| self.pages.pop_front_if(|page| page.markers.1 < start)).collect()
     }
 
     /// Compaction has removed the markers at these offsets, which are in order: nothing is left of their transactions.
     /// Forgets those in memory, and returns the pages that have others.
-    pub(super) fn compacted(&mut self, markers: &[u64]) -> Vec<AbortedPage> {
+    pub fn compacted(&mut self, markers: &[u64]) -> Vec<AbortedPage> {
         self.recent.retain(|aborted| markers.binary_search(&aborted.marker).is_err());
         self.pages.iter().filter(|page| page.count_of(markers) > 0).copied().collect()
     }
 
     /// Nothing is left of the transactions in this page.
-    pub(super) fn page_removed(&mut self, number: u64) {
+    pub fn page_removed(&mut self, number: u64) {
         self.pages.retain(|page| page.number != number);
     }
 

@@ -1,7 +1,7 @@
 //! A producer's request to append one batch, as the replica sees it: everything but the records.
 
-use super::producers::Sequence;
 use super::transactions::TransactionBatch;
+use crate::producers::Sequence;
 use protocol::ids::{LeaderEpoch, Millis};
 
 /// Identifies a request. The caller chooses it; it is unique in the process while the request is unanswered.
@@ -37,7 +37,7 @@ pub struct Produce {
     /// What the batch says about its idempotent producer; None if it is of no such producer.
     pub sequence: Option<Sequence>,
     /// The time that the leader gives the records; None if they keep the producer's.
-    /// [`crate::partition::Partition::produce`] sets it.
+    /// The engine's `Partition::produce` sets it.
     pub append_time_ms: Option<i64>,
     /// What the batch has to do with a transaction; None if it belongs to none.
     pub transaction: Option<TransactionBatch>,

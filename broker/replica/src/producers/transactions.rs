@@ -4,9 +4,9 @@
 //! what they have changed is undone then.
 
 use super::aborted::{AbortedIndex, AbortedPage, AbortedTransaction};
-use super::limits::{OPEN_TRANSACTIONS_MAX, TRANSACTIONAL_PRODUCERS_MAX};
-use super::producers::Verdict;
 use super::request::Produce;
+use crate::limits::{OPEN_TRANSACTIONS_MAX, TRANSACTIONAL_PRODUCERS_MAX};
+use crate::producers::Verdict;
 use protocol::batch::Header;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
@@ -73,7 +73,7 @@ pub enum TransactionBatch {
 }
 
 impl TransactionBatch {
-    pub(super) fn step(&self) -> TransactionStep {
+    pub fn step(&self) -> TransactionStep {
         match *self {
             Self::Records { producer, epoch, .. } => TransactionStep::Records { producer, epoch },
             Self::Marker { marker, .. } => TransactionStep::End(marker),
@@ -82,7 +82,7 @@ impl TransactionBatch {
 }
 
 /// Lets a producer's next batch open a transaction, provided that the coordinator was asked after it was handed out
-/// ([`super::Replica::confirmation`]) and has said that the partition belongs to an open one.
+/// ([`crate::Replica::confirmation`]) and has said that the partition belongs to an open one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Confirmation {
     leader_epoch: LeaderEpoch,
@@ -92,30 +92,30 @@ pub struct Confirmation {
     epoch_rises: bool,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Confirmation {
     /// Handed out by a leader without records.
-    pub(crate) fn of_an_empty_log() -> Self {
+    pub fn of_an_empty_log() -> Self {
         Self { leader_epoch: LeaderEpoch(1), log_end: 0, epoch_rises: true }
     }
 }
 
 /// A marker in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StoredMarker {
-    pub(super) marker: Marker,
+pub struct StoredMarker {
+    pub marker: Marker,
     base: u64,
     end: u64,
 }
 
 /// What is known of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Known {
+pub struct Known {
     /// Batches of lower epochs are refused.
-    pub(super) epoch: i16,
+    pub epoch: i16,
     /// First offset of its open transaction.
-    pub(super) open: Option<u64>,
-    pub(super) last: Option<StoredMarker>,
+    pub open: Option<u64>,
+    pub last: Option<StoredMarker>,
     /// Batches of the transaction that `last` has ended have the epoch of the next one, too. Only the leader that has
     /// appended the marker knows this, and others need not: no confirmation holds in two leader epochs.
     #[serde(skip)]
@@ -179,7 +179,7 @@ impl Transactions {
     }
 
     /// This replica leads, and has appended a marker that has the same epoch as the records of its transaction.
-    pub(super) fn epoch_stayed(&mut self, producer: i64) {
+    pub(crate) fn epoch_stayed(&mut self, producer: i64) {
         if let Some(known) = self.known.get_mut(&producer) {
             known.epoch_stayed = true;
         }
@@ -220,12 +220,12 @@ impl Transactions {
     }
 
     /// Whether a cut at `to` can be undone here. After one that goes deeper, all has to be derived from the log again.
-    pub(crate) fn can_cut(&self, to: u64) -> bool {
+    pub fn can_cut(&self, to: u64) -> bool {
         to >= self.settled
     }
 
     /// The log was cut at `to`.
-    pub(super) fn cut(&mut self, to: u64) {
+    pub fn cut(&mut self, to: u64) {
         while let Some(change) = self.changes.pop_back_if(|change| change.end > to) {
             match change.before {
                 Some(known) => self.known.insert(change.producer, known),
@@ -242,47 +242,47 @@ impl Transactions {
     }
 
     /// Whether some transaction is open.
-    pub(crate) fn are_open(&self) -> bool {
+    pub fn are_open(&self) -> bool {
         self.first_open().is_some()
     }
 
     /// Where the oldest open transaction begins.
-    pub(super) fn first_open(&self) -> Option<u64> {
+    pub(crate) fn first_open(&self) -> Option<u64> {
         self.known.values().filter_map(|known| known.open).min()
     }
 
     /// All producers that are known here, in order of their ids.
-    pub(super) fn producers(&self) -> impl Iterator<Item = (i64, &Known)> {
+    pub fn producers(&self) -> impl Iterator<Item = (i64, &Known)> {
         self.known.iter().map(|(id, known)| (*id, known))
     }
 
     /// The aborted ones.
-    pub(crate) fn aborted(&self) -> &AbortedIndex {
+    pub fn aborted(&self) -> &AbortedIndex {
         &self.aborted
     }
 
     /// Aborted transactions that are to be stored as a page, if there are enough.
-    pub(crate) fn full_page(&self) -> Option<(AbortedPage, Vec<AbortedTransaction>)> {
+    pub fn full_page(&self) -> Option<(AbortedPage, Vec<AbortedTransaction>)> {
         self.aborted.full_page(self.settled)
     }
 
     /// That page is stored, and its transactions need no memory any more.
-    pub(crate) fn page_stored(&mut self, page: AbortedPage) {
+    pub fn page_stored(&mut self, page: AbortedPage) {
         self.aborted.page_stored(page);
     }
 
     /// Compaction has removed these markers, see [`AbortedIndex::compacted`].
-    pub(crate) fn compacted(&mut self, markers: &[u64]) -> Vec<AbortedPage> {
+    pub fn compacted(&mut self, markers: &[u64]) -> Vec<AbortedPage> {
         self.aborted.compacted(markers)
     }
 
     /// Nothing is left of the transactions in this page.
-    pub(crate) fn page_removed(&mut self, number: u64) {
+    pub fn page_removed(&mut self, number: u64) {
         self.aborted.page_removed(number);
     }
 
     /// Forgets aborted transactions whose records are below the log start, and returns their pages.
-    pub(crate) fn trim(&mut self, start: u64) -> Vec<AbortedPage> {
+    pub fn trim(&mut self, start: u64) -> Vec<AbortedPage> {
         self.aborted.trim(start)
     }
 }
@@ -290,7 +290,7 @@ impl Transactions {
 /// What a leader takes.
 impl Transactions {
     /// None if the producer's transaction is open in this epoch: nobody has to be asked.
-    pub(super) fn confirmation(
+    pub fn confirmation(
         &self,
         (producer, epoch): (i64, i16),
         epoch_rises: bool,
@@ -303,7 +303,7 @@ impl Transactions {
     }
 
     /// Why a client's batch must not be appended in this leader epoch; None if nothing is wrong with it.
-    pub(super) fn refusal(&self, request: &Produce, leader_epoch: LeaderEpoch) -> Option<ErrorCode> {
+    pub fn refusal(&self, request: &Produce, leader_epoch: LeaderEpoch) -> Option<ErrorCode> {
         let Some(TransactionBatch::Records { producer, epoch, confirmation }) = request.transaction else {
             // While its transaction is open, a producer writes nothing else.
             let known = request.sequence.and_then(|batch| self.known.get(&batch.producer));
@@ -336,7 +336,7 @@ impl Transactions {
     }
 
     /// What to do with a marker. From `uncommitted` on, the log has only records that no coordinator was told of.
-    pub(super) fn judge_marker(&self, marker: &Marker, epoch_rises: bool, uncommitted: u64) -> Verdict {
+    pub(crate) fn judge_marker(&self, marker: &Marker, epoch_rises: bool, uncommitted: u64) -> Verdict {
         let Some(known) = self.known.get(&marker.producer) else { return Verdict::Append };
         if let Some(StoredMarker { marker: last, base, end }) = known.last {
             if marker.coordinator_epoch < last.coordinator_epoch {

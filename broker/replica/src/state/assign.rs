@@ -2,12 +2,12 @@
 //! records could share offset and epoch. So a leader epoch is barred if the image named this broker as leader in it
 //! before this process could lead: not yet registered, or fenced.
 
-use super::effect::{Effect, FatalReason};
 use super::follower::Following;
 use super::leader::Leadership;
-use super::lease::Now;
-use super::view::PartitionView;
 use super::{Replica, Role};
+use crate::effect::{Effect, FatalReason};
+use crate::lease::Now;
+use crate::view::PartitionView;
 use protocol::ids::BrokerId;
 
 enum Wanted {

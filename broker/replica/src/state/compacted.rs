@@ -9,20 +9,20 @@
 //! a compaction respects all followers that are subscribed, and ends if one comes that is further behind.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::input::{FollowerLog, ToFollower};
 use super::leader::Leadership;
-use super::lease::Now;
 use super::own::Own;
 use super::{Replica, Role};
+use crate::input::{FollowerLog, ToFollower};
+use crate::lease::Now;
 
 impl Replica {
     /// Records below this offset may be compacted. None: this replica neither leads nor follows.
-    pub(crate) fn compactable_to(&self) -> Option<u64> {
+    pub fn compactable_to(&self) -> Option<u64> {
         matches!(self.role, Role::Leader(_) | Role::Follower(_)).then(|| self.own.compactable_to())
     }
 
     /// Whether this replica is in the ISR, and not alone there.
-    pub(crate) fn is_redundant(&self) -> bool {
+    pub fn is_redundant(&self) -> bool {
         let isr = match &self.role {
             Role::Leader(leadership) => &leadership.view.isr,
             Role::Follower(following) => &following.view.isr,
@@ -32,7 +32,7 @@ impl Replica {
     }
 
     /// All followers of this replica that are subscribed have the tombstones below this offset.
-    pub(crate) fn replicated_to(&self) -> u64 {
+    pub fn replicated_to(&self) -> u64 {
         match &self.role {
             Role::Leader(leadership) => leadership.positions.lowest_end(),
             _ => u64::MAX,
@@ -41,7 +41,7 @@ impl Replica {
 
     /// Last offsets of the batches that say how far each producer has come. These are several, because a new leader may
     /// have the latest cut off.
-    pub(crate) fn producers_last_offsets(&self, now: Now) -> impl Iterator<Item = u64> {
+    pub fn producers_last_offsets(&self, now: Now) -> impl Iterator<Item = u64> {
         self.own.producers.known_batches(now.at).map(|batch| batch.end - 1)
     }
 

@@ -2,8 +2,8 @@
 
 use super::leader::Leadership;
 use super::positions::Follower;
-use super::producers::StoredBatch;
 use super::{Replica, Role, RoleName};
+use crate::producers::StoredBatch;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
@@ -24,7 +24,7 @@ pub struct FollowerDescription {
 
 /// What is missing in a leader's committed ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Shortfall {
+pub struct Shortfall {
     /// Some replica that is neither an observer nor being added is not in it.
     pub under_replicated: bool,
     /// It does not satisfy the durability rule.
@@ -75,7 +75,7 @@ pub struct ProducerDescription {
 
 impl Replica {
     /// The producers in order of ids, if this replica leads.
-    pub(crate) fn describe_producers(&self, now: Millis) -> Result<Vec<ProducerDescription>, ErrorCode> {
+    pub fn describe_producers(&self, now: Millis) -> Result<Vec<ProducerDescription>, ErrorCode> {
         let Role::Leader(_) = &self.role else { return Err(self.not_leading()) };
         let describe = |batch: &StoredBatch| ProducerDescription {
             id: batch.sequence.producer,
@@ -109,7 +109,7 @@ impl Replica {
     }
 
     /// Where the oldest open transaction begins, if this replica leads.
-    pub(crate) fn first_open_transaction(&self) -> Option<u64> {
+    pub fn first_open_transaction(&self) -> Option<u64> {
         match &self.role {
             Role::Leader(_) => self.own.producers.transactions().first_open(),
             _ => None,
@@ -117,7 +117,7 @@ impl Replica {
     }
 
     /// What is missing in the committed ISR; nothing unless this replica leads.
-    pub(crate) fn shortfall(&self) -> Shortfall {
+    pub fn shortfall(&self) -> Shortfall {
         let Role::Leader(leadership) = &self.role else { return Shortfall::default() };
         let (view, committed) = (&leadership.view, leadership.isr.committed());
         let missing = |id: &BrokerId| !committed.contains(id) && !view.adding.contains(id);

@@ -4,12 +4,12 @@
 //! records; they are kept aside. A compacted log lacks the older records of their keys, so it is not truncated, but
 //! copied anew.
 
-use super::effect::{Effect, FatalReason, ToLeader};
-use super::input::{FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
-use super::lease::Now;
-use super::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
 use super::own::{LogOp, Own};
-use super::view::PartitionView;
+use crate::effect::{Effect, FatalReason, ToLeader};
+use crate::input::{FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
+use crate::lease::Now;
+use crate::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
+use crate::view::PartitionView;
 use log::epochs::EpochEnd;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;

@@ -2,9 +2,9 @@
 //! proposal without an answer may still be committed, so until the partition epoch moves, or it is definitely refused,
 //! the high watermark waits for its members, too. Together with the committed ones they are the *maximal* ISR.
 
-use super::input::IsrOutcome;
-use super::limits::ISR_RETRY_PAUSE_MS;
-use super::view::PartitionView;
+use crate::input::IsrOutcome;
+use crate::limits::ISR_RETRY_PAUSE_MS;
+use crate::view::PartitionView;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, PartitionEpoch};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,17 +3,17 @@
 //! satisfies the durability rule: to count proposed members for it would lose data (docs/design.md, "In-sync
 //! replicas").
 
-use super::effect::{Effect, ProduceOutcome};
-use super::input::{Acks, BatchSpan, FollowerLog, Input, Produce, RequestId, SubscriptionId, ToFollower};
 use super::isr::{Isr, Members};
-use super::lease::{Guard, Now};
-use super::limits::PENDING_ANSWERS_MAX;
 use super::own::{LogOp, Own, ProducedBatch};
 use super::positions::{Follower, Positions};
-use super::producers::Verdict;
-use super::transactions::TransactionBatch;
-use super::view::PartitionView;
 use super::waiting::{WaitingDelete, WaitingDeletes, WaitingProduce, WaitingProduces};
+use crate::effect::{Effect, ProduceOutcome};
+use crate::input::{Acks, BatchSpan, FollowerLog, Input, Produce, RequestId, SubscriptionId, ToFollower};
+use crate::lease::{Guard, Now};
+use crate::limits::PENDING_ANSWERS_MAX;
+use crate::producers::Verdict;
+use crate::producers::transactions::TransactionBatch;
+use crate::view::PartitionView;
 use log::epochs::EpochEnd;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};

@@ -1,50 +1,35 @@
-//! One partition on one broker, as a pure state machine: `step(input, now, &mut effects)`. It has all rules of
-//! replication that a broker enforces. `assign` picks the role, `leader` and `follower` have its rules. Invariants: the
-//! high watermark never falls, except by an unclean election or where the log is copied anew; committed state comes
-//! from an applied image only; no member of ISR or ELR truncates below its high watermark.
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+//! The state machine: the role of a replica, and how each input changes it. `assign` picks the role, and `leader` and
+//! `follower` have the rules of theirs.
 
-pub mod aborted;
 mod assign;
 mod compacted;
 pub mod describe;
-pub mod effect;
 mod follower;
-pub mod input;
 mod isr;
 mod leader;
-pub mod lease;
-pub mod limits;
 mod own;
 mod own_log;
 mod policy;
 mod positions;
-pub mod producers;
 pub mod read;
-mod request;
-#[cfg(test)]
-pub(crate) mod testing;
-pub mod transactions;
-pub mod view;
 mod waiting;
 mod watermark;
 
 #[cfg(test)]
 mod tests;
 
-pub use effect::Effect;
-pub use input::{Checkpoint, Input, RecoveredLog};
-pub use lease::{Guard, Lease, Now};
-pub use own::Identity;
-pub use view::PartitionView;
-
-use self::transactions::Confirmation;
-use effect::{FatalReason, LogEndReport, ProduceOutcome};
 use follower::Following;
-use input::Produce;
 use leader::Leadership;
 use own::{LogOp, Own};
-use producers::{Producers, Verdict};
+
+pub use own::Identity;
+
+use crate::effect::{Effect, FatalReason, LogEndReport, ProduceOutcome};
+use crate::input::{Checkpoint, Input, Produce, RecoveredLog};
+use crate::lease::Now;
+use crate::producers::transactions::Confirmation;
+use crate::producers::{Producers, Verdict};
+use crate::view::PartitionView;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, PartitionEpoch};
 use watermark::HighWatermark;
@@ -238,7 +223,7 @@ impl Replica {
     }
 
     /// Whether this is a retry of a batch that the log has, which needs no room.
-    pub(crate) fn has_stored(&self, request: &Produce, now: Now) -> bool {
+    pub fn has_stored(&self, request: &Produce, now: Now) -> bool {
         let Role::Leader(leadership) = &self.role else { return false };
         let verdict = self.own.judge(request, leadership.epoch(), now.at);
         matches!(verdict, Verdict::Stored(_) | Verdict::Marked { .. })
@@ -253,7 +238,7 @@ impl Replica {
     }
 
     /// A batch was refused before it came here, for a reason that may pass.
-    pub(crate) fn refused(&mut self, request: &Produce, now: Now) {
+    pub fn refused(&mut self, request: &Produce, now: Now) {
         self.own.refused(request, now.at);
     }
 
@@ -263,12 +248,12 @@ impl Replica {
     }
 
     /// The same, to be changed by who stores them or derives them from the log again.
-    pub(crate) fn producers_mut(&mut self) -> &mut Producers {
+    pub fn producers_mut(&mut self) -> &mut Producers {
         &mut self.own.producers
     }
 
     /// Frees the memory of producers that have been idle for long.
-    pub(crate) fn forget_idle_producers(&mut self, now: Now) {
+    pub fn forget_idle_producers(&mut self, now: Now) {
         self.own.producers.forget_idle(now.at);
     }
 
@@ -390,7 +375,7 @@ impl Replica {
     }
 
     /// While nobody leads: the report for the active controller. To be sent again when another one becomes active.
-    pub(crate) fn log_end_report(&self) -> Option<LogEndReport> {
+    pub fn log_end_report(&self) -> Option<LogEndReport> {
         let Role::Leaderless(view) = &self.role else { return None };
         Some(LogEndReport {
             leader_epoch: view.leader_epoch,

@@ -1,12 +1,12 @@
 //! What a replica has in every role: its identity, log and high watermark, and the log operation that it waits for.
 
-use super::effect::Effect;
-use super::input::{BatchSpan, Checkpoint, Produce, Pushed, RecoveredLog, SubscriptionId};
 use super::own_log::OwnLog;
-use super::producers::{Producers, StoredBatch, Verdict};
-use super::transactions::TransactionBatch;
 use super::waiting::WaitingDelete;
 use super::watermark::HighWatermark;
+use crate::effect::Effect;
+use crate::input::{BatchSpan, Checkpoint, Produce, Pushed, RecoveredLog, SubscriptionId};
+use crate::producers::transactions::TransactionBatch;
+use crate::producers::{Producers, StoredBatch, Verdict};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 
 /// Which replica this is.

@@ -2,9 +2,9 @@
 //! log was cut proves nothing about the bytes appended since. Nothing counts as durable before the registry has the
 //! log's directory: if that vanished, the replica would seem never to have had data.
 
-use super::effect::Effect;
-use super::input::{BatchSpan, RecoveredLog};
 use super::policy::SavedPolicy;
+use crate::effect::Effect;
+use crate::input::{BatchSpan, RecoveredLog};
 use log::epochs::EpochTable;
 use protocol::ids::{LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;

@@ -2,7 +2,7 @@
 //! follower's broker and one subscription, and only if the logs agreed when that subscription began. So neither an
 //! earlier process nor a late message can vouch for records.
 
-use super::input::{FollowerLog, SubscriptionId};
+use crate::input::{FollowerLog, SubscriptionId};
 use crate::small_map::SmallMap;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis};
 use protocol::metadata::configs::FlushPolicy;
@@ -179,7 +179,7 @@ impl Positions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::testing::follower_log;
+    use crate::testing::follower_log;
 
     const TWO: BrokerId = BrokerId(2);
 

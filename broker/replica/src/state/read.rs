@@ -8,8 +8,8 @@
 
 use super::follower::Following;
 use super::leader::{Leadership, epoch_refusal};
-use super::lease::{Guard, Now};
 use super::{Replica, Role};
+use crate::lease::{Guard, Now};
 use log::epochs::EpochEnd;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch};
@@ -58,8 +58,8 @@ pub struct WireState {
 
 impl Replica {
     /// The first offset that a client who reads from `query.offset` must not see. If nothing lies between them, it has to
-    /// wait for [`Effect::Moved`](super::Effect::Moved).
-    pub(crate) fn fetch(&self, query: &FetchQuery, now: Now) -> Result<u64, ReadRefusal> {
+    /// wait for [`Effect::Moved`](crate::Effect::Moved).
+    pub fn fetch(&self, query: &FetchQuery, now: Now) -> Result<u64, ReadRefusal> {
         match &self.role {
             Role::Follower(following) if query.from_replica => self.check_follower(following, query, now)?,
             _ => self.check_leader(query, now)?,
@@ -118,7 +118,7 @@ impl Replica {
 
     /// The largest epoch in this log up to `epoch`, and where it ends (KIP-320). If the log has none so low, what there
     /// was of `epoch` ended where the log begins. None: no leader has had that epoch yet.
-    pub(crate) fn epoch_end(
+    pub fn epoch_end(
         &self,
         epoch: LeaderEpoch,
         leader_epoch: Option<LeaderEpoch>,
@@ -132,17 +132,17 @@ impl Replica {
     }
 
     /// The offset after the last record that may be read ("latest").
-    pub(crate) fn latest(&self, leader_epoch: Option<LeaderEpoch>, now: Now) -> Result<u64, ReadRefusal> {
+    pub fn latest(&self, leader_epoch: Option<LeaderEpoch>, now: Now) -> Result<u64, ReadRefusal> {
         let known = self.reading(leader_epoch, now)?.known_high_watermark(&self.own);
         known.ok_or(ReadRefusal::Code(ErrorCode::OffsetNotAvailable))
     }
 
     /// The same for readers of stable records only.
-    pub(crate) fn last_stable(&self, leader_epoch: Option<LeaderEpoch>, now: Now) -> Result<u64, ReadRefusal> {
+    pub fn last_stable(&self, leader_epoch: Option<LeaderEpoch>, now: Now) -> Result<u64, ReadRefusal> {
         self.latest(leader_epoch, now).map(|_| self.last_stable_offset())
     }
 
-    pub(crate) fn earliest(&self, leader_epoch: Option<LeaderEpoch>, now: Now) -> Result<u64, ReadRefusal> {
+    pub fn earliest(&self, leader_epoch: Option<LeaderEpoch>, now: Now) -> Result<u64, ReadRefusal> {
         self.reading(leader_epoch, now).map(|_| self.own.log.start)
     }
 
@@ -157,7 +157,7 @@ impl Replica {
     }
 
     /// Whether this follower is being added by a reassignment and acks=all does not wait for it yet.
-    pub(crate) fn is_copying(&self, follower: BrokerId) -> bool {
+    pub fn is_copying(&self, follower: BrokerId) -> bool {
         matches!(&self.role, Role::Leader(leadership) if leadership.is_copying(follower))
     }
 
@@ -188,7 +188,7 @@ impl Replica {
     }
 
     /// Retention may delete records below this offset. A follower deletes only what its leader has deleted.
-    pub(crate) fn retention_limit(&self) -> u64 {
+    pub fn retention_limit(&self) -> u64 {
         match &self.role {
             Role::Leader(_) => self.own.deletable_to(),
             _ => self.own.log.start,

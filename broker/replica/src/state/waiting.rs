@@ -1,9 +1,9 @@
 //! Requests that a leader has carried out but not answered yet. Their number is limited, and each has a deadline.
 
-use super::effect::Effect;
-use super::input::RequestId;
-use super::lease::{Guard, Now};
-use super::limits::DELETES_WAITING_MAX;
+use crate::effect::Effect;
+use crate::input::RequestId;
+use crate::lease::{Guard, Now};
+use crate::limits::DELETES_WAITING_MAX;
 use protocol::error::ErrorCode;
 use protocol::ids::Millis;
 use std::collections::{BTreeSet, VecDeque};

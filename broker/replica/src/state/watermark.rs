@@ -1,6 +1,6 @@
 //! The high watermark: every member of the ISR holds all records below it, and clients may read them.
 
-use super::input::{Checkpoint, RecoveredLog};
+use crate::input::{Checkpoint, RecoveredLog};
 
 /// An offset that only rises, except when an unclean election overrules it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

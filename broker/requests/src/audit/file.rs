@@ -8,7 +8,7 @@ use super::queue::{Destination, count_lost};
 
 /// The path of the file.
 #[derive(Debug)]
-pub(crate) struct File(pub(crate) PathBuf);
+pub struct File(pub PathBuf);
 
 impl Destination for File {
     const NAME: &'static str = "file";

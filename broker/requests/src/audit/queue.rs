@@ -10,7 +10,7 @@ use crate::limits::{AUDIT_QUEUE_LINES, AUDIT_STOP_MS};
 use crate::metrics::AUDIT_LINES_LOST;
 
 /// Where lines go.
-pub(crate) trait Destination: Send + 'static {
+pub trait Destination: Send + 'static {
     /// For logs and the name of the thread.
     const NAME: &'static str;
 
@@ -20,7 +20,7 @@ pub(crate) trait Destination: Send + 'static {
 
 /// The lines that wait for a destination.
 #[derive(Debug)]
-pub(crate) struct Queue(Sender<String>);
+pub struct Queue(Sender<String>);
 
 pub(super) fn count_lost(lines: usize) {
     metrics::counter!(AUDIT_LINES_LOST).increment(lines as u64);
@@ -28,7 +28,7 @@ pub(super) fn count_lost(lines: usize) {
 
 impl Queue {
     /// Begins to write, until shortly after `stop`.
-    pub(crate) fn start<D: Destination>(to: D, stop: CancellationToken) -> Result<(Self, Worker), SpawnError> {
+    pub fn start<D: Destination>(to: D, stop: CancellationToken) -> Result<(Self, Worker), SpawnError> {
         let (lines, queue) = channel(AUDIT_QUEUE_LINES);
         let work = move || Ok::<_, SpawnError>(async { count_lost(write_all(to, queue, stop).await) });
         Ok((Self(lines), Worker::start_with_sockets(&format!("audit-{}", D::NAME), work)?))

@@ -10,9 +10,9 @@ use protocol::rpc::commands::AdminCommand;
 use protocol::rpc::pb::admin::v1::AlterConfigsRequest;
 
 use super::{config_resource, restored};
+use crate::Caller;
 use crate::audit::Denial;
-use crate::requests::Caller;
-use crate::requests::caller::{Listener, Method};
+use crate::caller::{Listener, Method};
 
 /// A topic that is restored under another name is read by whoever may read that name, and fills it with records.
 const READING_RESTORED: Method = Method { name: "admin.RestoreTopic (read)", permission: of("data.Fetch") };
@@ -61,7 +61,7 @@ fn check_settings(caller: &Caller, image: &MetadataImage, request: &AlterConfigs
 }
 
 /// Refuses an action to everybody but super users, whatever ACLs say, unless authorization is switched off.
-pub(crate) fn expect_super_user(caller: &Caller, image: &MetadataImage, action: &str) -> Result<(), ApiError> {
+pub fn expect_super_user(caller: &Caller, image: &MetadataImage, action: &str) -> Result<(), ApiError> {
     let (authorizer, principal) = (&image.access.authorizer, &caller.session.principal);
     if caller.listener != Listener::Client || authorizer.super_users.contains(principal) {
         return Ok(());

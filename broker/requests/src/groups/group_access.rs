@@ -10,16 +10,16 @@ use protocol::ids::TopicId;
 use protocol::metadata::image::MetadataImage;
 use uuid::Uuid;
 
-use super::Caller;
-use super::groups::{client, refusal};
+use crate::Caller;
 use crate::audit::Change;
-use crate::coordinator::Coordinators;
+use crate::groups::{client, refusal};
+use coordinators::Coordinators;
 
 const REFUSED: KafkaError = KafkaError::TopicAuthorizationFailed;
 
 /// Whether the client may do what its method does with a topic, given by name or by id. One that does not exist by its id
 /// is for the coordinator to refuse.
-pub(crate) fn permits(caller: &Caller, image: &MetadataImage, name: &str, id: Uuid) -> bool {
+pub fn permits(caller: &Caller, image: &MetadataImage, name: &str, id: Uuid) -> bool {
     match name {
         "" => caller.check_topic(image, TopicId(id)).is_ok(),
         name => caller.check(image, ResourceType::Topic, name).is_ok(),
@@ -27,14 +27,14 @@ pub(crate) fn permits(caller: &Caller, image: &MetadataImage, name: &str, id: Uu
 }
 
 /// Takes the items that are not permitted out of a list.
-pub(super) fn take_refused<T>(items: &mut Vec<T>, is_permitted: impl Fn(&T) -> bool) -> Vec<T> {
+pub(crate) fn take_refused<T>(items: &mut Vec<T>, is_permitted: impl Fn(&T) -> bool) -> Vec<T> {
     let (permitted, refused) = std::mem::take(items).into_iter().partition(is_permitted);
     *items = permitted;
     refused
 }
 
 /// Refuses what the client may not do with the group itself.
-pub(crate) fn check_group(caller: &Caller, image: &MetadataImage, group: &str) -> Result<(), KafkaError> {
+pub fn check_group(caller: &Caller, image: &MetadataImage, group: &str) -> Result<(), KafkaError> {
     caller
         .check(image, ResourceType::Group, group)
         .map_err(|error| denied_as(KafkaError::GroupAuthorizationFailed, &error))
@@ -42,12 +42,12 @@ pub(crate) fn check_group(caller: &Caller, image: &MetadataImage, group: &str) -
 
 /// The error of a check as coordinators have it. Clients give up at a denial, so it is not for a broker without metadata or a login
 /// that has ended.
-pub(super) fn denied_as(denial: KafkaError, error: &ApiError) -> KafkaError {
+pub(crate) fn denied_as(denial: KafkaError, error: &ApiError) -> KafkaError {
     if error.code == ErrorCode::NotAuthorized { denial } else { KafkaError::CoordinatorNotAvailable }
 }
 
 /// As [`Coordinators::ask`]. `patiently`: as [`Coordinators::ask_patiently`].
-pub(crate) async fn ask(
+pub async fn ask(
     groups: &Coordinators,
     caller: &Caller,
     version: i16,
@@ -207,8 +207,8 @@ fn described(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::transaction_coordinators::check_id;
-    use crate::testing::led_by;
+    use crate::transaction_coordinators::check_id;
+    use engine::testing::led_by;
     use protocol::ids::BrokerId;
     use std::sync::Arc;
 

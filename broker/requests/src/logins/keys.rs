@@ -58,7 +58,7 @@ impl TokenConfig {
     }
 
     /// Reads the keys in the background until `stop`. While the broker has none, `missing` says why.
-    pub(crate) fn watch(self, missing: Arc<ArcSwapOption<String>>, stop: CancellationToken) -> Issuer {
+    pub fn watch(self, missing: Arc<ArcSwapOption<String>>, stop: CancellationToken) -> Issuer {
         let (waiters, waiting) = mpsc::channel(KEYS_WAITERS_MAX);
         let rules = Arc::<ArcSwapOption<TokenRules>>::default();
         let watching = self.keep_current(Arc::clone(&rules), missing, waiting);
@@ -107,7 +107,7 @@ type Waiter = oneshot::Sender<bool>;
 
 /// The current keys of the issuer. The default is a broker that takes no tokens.
 #[derive(Debug, Default)]
-pub(crate) struct Issuer {
+pub struct Issuer {
     rules: Arc<ArcSwapOption<TokenRules>>,
     waiters: Option<mpsc::Sender<Waiter>>,
 }

@@ -17,7 +17,7 @@ use crate::limits::KNOWN_LOGINS_STORE_MS;
 
 /// What a broker knows of logins with passwords.
 #[derive(Debug, Default)]
-pub(crate) struct LoginHistory {
+pub struct LoginHistory {
     pub(super) guesses: Mutex<LoginThrottle>,
     /// A password was checked, so there may be something to store.
     pub(super) checked: Notify,
@@ -39,7 +39,7 @@ fn write(path: &Path, known: &KnownLogins) -> io::Result<()> {
 
 impl LoginHistory {
     /// Reads the file, and keeps it up to date until `stop`.
-    pub(crate) fn open(path: PathBuf, stop: CancellationToken) -> Arc<Self> {
+    pub fn open(path: PathBuf, stop: CancellationToken) -> Arc<Self> {
         // A simulated machine has no real files.
         if machine::simulated().is_some() {
             return Arc::default();

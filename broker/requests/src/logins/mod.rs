@@ -1,8 +1,8 @@
 //! Logins of clients over either protocol. The rules are in the crate `access`; this adds the time, random bytes, and
 //! threads for hashes that take long.
 
-pub(crate) mod keys;
-pub(crate) mod known;
+pub mod keys;
+pub mod known;
 #[cfg(test)]
 mod tests;
 
@@ -26,9 +26,9 @@ use transport::peer::Peer;
 use transport::{clock, machine};
 
 use crate::audit::Audit;
+use crate::caller::ANONYMOUS;
 use crate::limits::{LOGIN_CHECK_MS, LOGIN_REFUSALS_LOGGED_MAX, LOGIN_REFUSALS_PERIOD_MS, LOGINS_REMEMBERED_MAX};
-use crate::metadata::images::Images;
-use crate::requests::caller::ANONYMOUS;
+use engine::metadata::images::Images;
 use keys::Issuer;
 use known::LoginHistory;
 
@@ -45,15 +45,15 @@ pub struct Authentication {
 
 /// A listener for applications, as far as logins depend on it. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LoginPolicy {
+pub struct LoginPolicy {
     /// None: the first one.
-    pub(crate) name: Option<Arc<str>>,
-    pub(crate) authentication: Arc<Authentication>,
+    pub name: Option<Arc<str>>,
+    pub authentication: Arc<Authentication>,
 }
 
 /// Checks the logins of all clients of this broker. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Logins(Arc<Inner>);
+pub struct Logins(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -129,13 +129,13 @@ impl Inner {
 
 /// Whether a client has to log in again: its token has expired, or the user has another password. Its streams end then, so that the
 /// client opens others with what it has by now.
-pub(crate) fn login_has_ended(session: &Session, images: &Images) -> bool {
+pub fn login_has_ended(session: &Session, images: &Images) -> bool {
     let now_ms = clock::wall_ms();
     session.is_expired(now_ms) || !session.is_valid(&images.load().access.credentials, now_ms)
 }
 
 /// Returns once [`login_has_ended`].
-pub(crate) async fn login_ends(session: Arc<Session>, images: Arc<Images>) {
+pub async fn login_ends(session: Arc<Session>, images: Arc<Images>) {
     let mut applied = images.subscribe();
     while !login_has_ended(&session, &images) {
         let left_ms = session.expires_ms.map_or(i64::MAX, |at| at.saturating_sub(clock::wall_ms()));
@@ -148,10 +148,10 @@ pub(crate) async fn login_ends(session: Arc<Session>, images: Arc<Images>) {
 
 /// What a client hears if it cannot log in, whether or not the user exists. Only how soon guesses are slowed down shows something: whether
 /// the user has logged in from the client's own address.
-pub(crate) const REFUSAL: &str = "authentication failed: the credentials are invalid";
+pub const REFUSAL: &str = "authentication failed: the credentials are invalid";
 
 impl Logins {
-    pub(crate) fn new(
+    pub fn new(
         images: Arc<Images>,
         issuer: Issuer,
         memory: Arc<LoginHistory>,
@@ -173,12 +173,12 @@ impl Logins {
         self.0.audit.login_failed(from, why);
     }
 
-    pub(crate) fn audit(&self) -> &Audit {
+    pub fn audit(&self) -> &Audit {
         &self.0.audit
     }
 
     /// Who a new connection is before it sends anything. None: it has to log in.
-    pub(crate) fn at_once(&self, policy: &LoginPolicy, peer: &Peer) -> Option<Arc<Session>> {
+    pub fn at_once(&self, policy: &LoginPolicy, peer: &Peer) -> Option<Arc<Session>> {
         let Authentication { anonymous, certificates, .. } = &*policy.authentication;
         let name = certificates.as_ref().zip(peer.subject.as_deref()).map(|(rules, der)| named(rules, der));
         match name {
@@ -197,7 +197,7 @@ impl Logins {
     }
 
     /// Takes a message of a client that logs in by SASL. A password may have to wait if others have been wrong.
-    pub(crate) async fn step(
+    pub async fn step(
         &self,
         mut login: Login,
         message: Bytes,
@@ -250,7 +250,7 @@ impl Logins {
     }
 
     /// Checks what a gRPC client sends with a call.
-    pub(crate) async fn check(&self, text: &str, peer: &Peer) -> Result<Arc<Session>, LoginError> {
+    pub async fn check(&self, text: &str, peer: &Peer) -> Result<Arc<Session>, LoginError> {
         if !self.is_ready() {
             return Err(LoginError::Unavailable);
         }
@@ -320,7 +320,7 @@ impl Logins {
     }
 
     /// In what time a client has to log in again, ms. 0: never.
-    pub(crate) fn lifetime_ms(&self, session: &Session) -> i64 {
+    pub fn lifetime_ms(&self, session: &Session) -> i64 {
         session.lifetime_ms(clock::wall_ms(), self.0.longest_ms).unwrap_or(0)
     }
 }

@@ -3,12 +3,12 @@
 use super::keys::{KeySource, TokenConfig};
 use super::*;
 use crate::limits::{KEYS_PAUSE_MS, KEYS_REFRESH_MS};
-use crate::testing::brokers;
 use access::scram::{Client, Credential, ScramMechanism};
 use access::{Credentials, Secret};
 use arc_swap::ArcSwapOption;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use engine::testing::brokers;
 use futures_util::future::join_all;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::json;

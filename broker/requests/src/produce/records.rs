@@ -11,15 +11,15 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 use transport::machine;
 
-use super::produce::{RECORDS, refusal, repacking_limits};
-use crate::lifecycle::clocks::WallTime;
+use crate::context::stopping;
 use crate::limits;
-use crate::requests::context::stopping;
-use crate::shard::message::Refusal;
+use crate::produce::{RECORDS, refusal, repacking_limits};
+use engine::mailbox::message::Refusal;
+use engine::time::clocks::WallTime;
 
 /// Checks the records of a batch whose header and checksum are checked, and corrects it. What may take long is done on
 /// another thread, as many at a time as `elsewhere` has permits. Nobody else holds `batch` afterwards.
-pub(super) async fn check(
+pub(crate) async fn check(
     elsewhere: &Semaphore,
     (batch, info): (&mut Bytes, &mut BatchInfo),
     config: &TopicConfig,
@@ -116,7 +116,7 @@ async fn renumber(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::produce::check_batch;
+    use crate::produce::check_batch;
     use protocol::batch::{BatchBuilder, Origin};
     use protocol::metadata::image::MetadataImage;
 

@@ -9,7 +9,7 @@ use protocol::rpc::commands::AdminCommand;
 use transport::clock;
 
 use super::{QuotaUsage, exceeded, quota_of};
-use crate::requests::Caller;
+use crate::Caller;
 
 /// How many partitions a command would create or delete.
 fn mutations(image: &MetadataImage, command: &AdminCommand) -> usize {
@@ -31,12 +31,12 @@ fn mutations(image: &MetadataImage, command: &AdminCommand) -> usize {
 
 /// What a command was charged for the partitions that it creates or deletes.
 #[derive(Debug)]
-pub(crate) struct Mutations(Option<(Quota, f64)>);
+pub struct Mutations(Option<(Quota, f64)>);
 
 impl QuotaUsage {
     /// Charges for the partitions that a command creates or deletes. As in Kafka, a command of any size passes while the quota is not used
     /// up. After that it is refused, if its client `understands` such a refusal.
-    pub(crate) fn begin_mutations(
+    pub fn begin_mutations(
         &self,
         image: &MetadataImage,
         caller: &Caller,
@@ -57,7 +57,7 @@ impl QuotaUsage {
     }
 
     /// Takes the charge for a command back if its error says that it has changed nothing.
-    pub(crate) fn mutations_failed(&self, mutations: Mutations, error: &ApiError) {
+    pub fn mutations_failed(&self, mutations: Mutations, error: &ApiError) {
         if let Some((quota, count)) = mutations.0.filter(|_| error.code.effect() == Effect::None) {
             self.0.lock().add(&quota, -count, clock::now());
         }

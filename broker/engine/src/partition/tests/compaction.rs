@@ -1,11 +1,11 @@
 //! Compacted logs with replicas that copy them, were away, or had other records.
 
 use super::*;
-use crate::replica::limits::ABORTED_PER_PAGE;
 use log::Progress;
 use protocol::batch::{batches, records};
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 use protocol::metadata::image::MetadataImage;
+use replica::limits::ABORTED_PER_PAGE;
 
 /// Compacts whatever can be, and keeps no tombstones.
 fn compacted_topic() -> TopicConfig {

@@ -5,10 +5,10 @@ use super::super::markers::{batch_of, step_of};
 use super::super::producers::recover;
 use super::*;
 use crate::limits::TRANSACTION_OVERDUE_MS;
-use crate::replica::aborted::AbortedTransaction;
-use crate::replica::transactions::{Marker, TransactionStep};
 use protocol::batch::{batches, set_transactional};
 use protocol::metadata::image::MetadataImage;
+use replica::aborted::AbortedTransaction;
+use replica::transactions::{Marker, TransactionStep};
 
 /// A batch of a transaction.
 fn records(producer: i64, value: &str) -> Bytes {

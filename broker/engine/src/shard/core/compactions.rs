@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 
 use super::{CoreIo, ShardCore};
-use crate::compaction::Need;
+use crate::partition::compaction_choice::Need;
 use crate::partition::io::PartitionInstance;
-use crate::replica::lease::Now;
+use replica::lease::Now;
 
 #[derive(Debug, Default)]
 pub(super) struct Compactions {

@@ -12,13 +12,13 @@ use std::sync::atomic::Ordering;
 
 use super::{CoreIo, ShardCore};
 use crate::fatal::Fatal;
+use crate::mailbox::owner;
 use crate::metadata::feed::Change;
 use crate::metadata::reconcile::{Local, Me, Op, Scope, plan};
 use crate::partition::{Opened, Partition, log_config};
-use crate::replica::input::Input;
-use crate::replica::lease::Now;
-use crate::replica::producers::Producers;
-use crate::shard::queues::owner;
+use replica::input::Input;
+use replica::lease::Now;
+use replica::producers::Producers;
 
 impl<Io: CoreIo> ShardCore<Io> {
     /// This process is registered under this epoch.

@@ -5,9 +5,6 @@ use crate::fatal::Fatal;
 use crate::metadata::feed::Change;
 use crate::metadata::reconcile::Op;
 use crate::partition::io::{IsrProposal, Need, PushedBatches};
-use crate::replica::Checkpoint;
-use crate::replica::effect::{LogEndReport, ToLeader};
-use crate::replica::lease::Lease;
 use crate::testing::{at, image};
 use log::data_dir::{Expected, Identity, Role};
 use log::storage::Storage;
@@ -19,6 +16,9 @@ use protocol::metadata::record::{
     Assignment, ConfigSet, Fact, LeaderChange, PartitionChange, PartitionsChanged, PartitionsCreated, TopicCreated,
     TopicDeleted, TopicUndeleted,
 };
+use replica::Checkpoint;
+use replica::effect::{LogEndReport, ToLeader};
+use replica::lease::Lease;
 use std::path::Path;
 use transport::clock;
 use uuid::Uuid;

@@ -9,8 +9,8 @@ use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::rpc::commands::AdminRequest;
 
-use crate::kafka::service::{Asked, Service};
-use crate::requests::Caller;
+use crate::service::{Asked, Service};
+use requests::Caller;
 
 /// The first version of each request that can be refused for the quota.
 const REFUSED_SINCE: [(&str, i16); 3] = [("CreateTopics", 6), ("CreatePartitions", 3), ("DeleteTopics", 5)];
@@ -44,6 +44,6 @@ pub(super) fn retry_after_ms(service: &Service, asked: &Asked, mut codes: impl I
 }
 
 /// For how long a connection pauses after a request that could not be refused.
-pub(in crate::kafka) fn pause_ms(service: &Service, asked: &Asked) -> Millis {
+pub(crate) fn pause_ms(service: &Service, asked: &Asked) -> Millis {
     if is_too_old(asked) { debt_ms(service, asked) } else { 0 }
 }

@@ -1,7 +1,7 @@
 //! One broker with its controllers played by hand, and a property test of the lease.
 
-use super::super::limits::{RESTING_HEARTBEATS, SETTING_KEPT_MS, STANDBY_HEARTBEATS};
 use super::*;
+use crate::limits::{RESTING_HEARTBEATS, SETTING_KEPT_MS, STANDBY_HEARTBEATS};
 use proptest::prelude::*;
 
 const GRACE: Millis = 600_000;

@@ -1,7 +1,7 @@
 //! Transactions of a partition against simple models, with random batches, markers, cuts, restarts and failovers.
 
-use super::super::input::{Acks, RequestId};
 use super::*;
+use crate::input::{Acks, RequestId};
 
 /// Random numbers below a limit.
 #[derive(Debug)]

@@ -1,11 +1,11 @@
 //! Logs that were compacted: gaps between offsets, and tombstones that are gone.
 
-use super::super::RecoveredLog;
-use super::super::effect::{Effect, ToLeader};
-use super::super::input::{FollowerLog, Input, SubscriptionId, ToFollower};
-use super::super::view::PartitionView;
 use super::follower::{diverge, start};
 use super::harness::*;
+use crate::RecoveredLog;
+use crate::effect::{Effect, ToLeader};
+use crate::input::{FollowerLog, Input, SubscriptionId, ToFollower};
+use crate::view::PartitionView;
 use protocol::ids::{LeaderEpoch, PartitionEpoch};
 
 /// A view in which topics are compacted, and only this replica and broker 2 are in sync.

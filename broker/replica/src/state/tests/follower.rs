@@ -1,11 +1,12 @@
 //! Following: subscriptions, truncation, appends and reports to the leader; and partitions without a leader.
 
-use super::super::effect::{Effect, FatalReason, ToLeader};
-use super::super::input::{BatchSpan, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
-use super::super::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
-use super::super::view::PartitionView;
-use super::super::{Checkpoint, RecoveredLog, RoleName};
+use super::super::RoleName;
 use super::harness::*;
+use crate::effect::{Effect, FatalReason, ToLeader};
+use crate::input::{BatchSpan, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
+use crate::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
+use crate::view::PartitionView;
+use crate::{Checkpoint, RecoveredLog};
 use protocol::error::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;

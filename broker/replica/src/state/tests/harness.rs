@@ -1,12 +1,11 @@
 //! Drives one replica by hand. Log operations succeed at once; everything else is up to the test.
 
-use super::super::effect::{Effect, ProduceOutcome, ToLeader};
-use super::super::input::{
-    Acks, BatchSpan, FollowerLog, Input, Produce, Pushed, RequestId, SubscriptionId, ToFollower,
-};
-use super::super::lease::{Lease, Now};
-use super::super::view::PartitionView;
-use super::super::{Checkpoint, Identity, RecoveredLog, Replica};
+use super::super::Replica;
+use crate::effect::{Effect, ProduceOutcome, ToLeader};
+use crate::input::{Acks, BatchSpan, FollowerLog, Input, Produce, Pushed, RequestId, SubscriptionId, ToFollower};
+use crate::lease::{Lease, Now};
+use crate::view::PartitionView;
+use crate::{Checkpoint, Identity, RecoveredLog};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
@@ -25,7 +24,7 @@ pub(super) fn epoch_of(id: BrokerId) -> BrokerEpoch {
 
 /// Broker 1, which runs the replica, leads in epoch 1. All three replicas are in sync, and two are needed.
 pub(super) fn view() -> PartitionView {
-    let mut view = crate::replica::testing::view(epoch_of);
+    let mut view = crate::testing::view(epoch_of);
     (view.config.max_batch_bytes, view.config.lag_max_ms) = (1_000, LAG);
     view
 }

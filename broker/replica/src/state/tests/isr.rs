@@ -1,11 +1,11 @@
 //! Leading: who leaves the ISR, who joins it, and what an unanswered proposal means.
 
-use super::super::RecoveredLog;
-use super::super::effect::Effect;
-use super::super::input::{Acks, Input, IsrOutcome, SubscriptionId, ToFollower};
-use super::super::limits::ISR_RETRY_PAUSE_MS;
-use super::super::view::{Member, PartitionView};
 use super::harness::*;
+use crate::RecoveredLog;
+use crate::effect::Effect;
+use crate::input::{Acks, Input, IsrOutcome, SubscriptionId, ToFollower};
+use crate::limits::ISR_RETRY_PAUSE_MS;
+use crate::view::{Member, PartitionView};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 

@@ -1,12 +1,13 @@
 //! Leading: produce requests, the high watermark, subscriptions, deletes, and how a leadership ends.
 
-use super::super::effect::{Effect, ProduceOutcome};
-use super::super::input::{Acks, FollowerLog, Input, IsrOutcome, Produce, RequestId, SubscriptionId, ToFollower};
-use super::super::lease::{Guard, Lease};
-use super::super::view::PartitionView;
-use super::super::{RecoveredLog, RoleName};
+use super::super::RoleName;
 use super::harness::*;
-use crate::replica::testing::follower_log;
+use crate::RecoveredLog;
+use crate::effect::{Effect, ProduceOutcome};
+use crate::input::{Acks, FollowerLog, Input, IsrOutcome, Produce, RequestId, SubscriptionId, ToFollower};
+use crate::lease::{Guard, Lease};
+use crate::testing::follower_log;
+use crate::view::PartitionView;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;

@@ -2,7 +2,7 @@
 //! apply later. ISR changes are checked in the same order as in the product, and members that leave an ISR below the
 //! durability rule stay in the ELR.
 
-use super::super::view::{Member, PartitionView, ReplicaConfig};
+use crate::view::{Member, PartitionView, ReplicaConfig};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;

@@ -1,9 +1,9 @@
 //! A model of a partition's log on disk: batches, which of them are synced, the saved flush policy and checkpoint.
 
-use super::super::input::BatchSpan;
-use super::super::producers::{Producers, Sequence, StoredBatch};
-use super::super::{Checkpoint, RecoveredLog};
 use super::sim::Rng;
+use crate::input::BatchSpan;
+use crate::producers::{Producers, Sequence, StoredBatch};
+use crate::{Checkpoint, RecoveredLog};
 use log::epochs::EpochTable;
 use protocol::ids::LeaderEpoch;
 use protocol::metadata::configs::FlushPolicy;

@@ -1,13 +1,13 @@
 //! Retries of idempotent producers: each batch is in the log once, and every attempt gets the same answer.
 
-use super::super::effect::{Effect, ProduceOutcome};
-use super::super::input::{Acks, BatchSpan, Input, Produce, RequestId};
-use super::super::lease::Guard;
-use super::super::limits::PRODUCER_IDLE_MS;
-use super::super::producers::Sequence;
-use super::super::view::PartitionView;
 use super::follower::{copying, diverge, start};
 use super::harness::*;
+use crate::effect::{Effect, ProduceOutcome};
+use crate::input::{Acks, BatchSpan, Input, Produce, RequestId};
+use crate::lease::Guard;
+use crate::limits::PRODUCER_IDLE_MS;
+use crate::producers::Sequence;
+use crate::view::PartitionView;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
 use protocol::ids::{LeaderEpoch, PartitionEpoch};
 

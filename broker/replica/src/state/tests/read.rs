@@ -1,11 +1,11 @@
 //! Reading: what clients may see, and when they have to wait.
 
-use super::super::RecoveredLog;
-use super::super::input::{Acks, Input, SubscriptionId, ToFollower};
-use super::super::lease::Lease;
 use super::super::read::{FetchQuery, ReadRefusal};
-use super::super::view::PartitionView;
 use super::harness::*;
+use crate::RecoveredLog;
+use crate::input::{Acks, Input, SubscriptionId, ToFollower};
+use crate::lease::Lease;
+use crate::view::PartitionView;
 use protocol::error::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionEpoch};
 

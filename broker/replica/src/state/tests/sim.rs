@@ -1,16 +1,15 @@
 //! Simulates one partition on three brokers from a seed, with a model of the controller and the disks. Network streams
 //! keep the order of messages, but may break at any time and still deliver what they held.
 
-use super::super::effect::{Effect, ProduceOutcome, ToLeader};
-use super::super::input::{
-    Acks, FollowerLog, Input, IsrOutcome, Produce, Pushed, RequestId, SubscriptionId, ToFollower,
-};
-use super::super::lease::{Lease, Now};
-use super::super::{Identity, Replica, RoleName};
+use super::super::{Replica, RoleName};
 use super::model_controller::{BROKERS, Controller, LEASE_MS};
 use super::model_disk::{Batch, Disk};
 use super::sim_laws::Laws;
 use super::writers::{Writer, writer_of};
+use crate::Identity;
+use crate::effect::{Effect, ProduceOutcome, ToLeader};
+use crate::input::{Acks, FollowerLog, Input, IsrOutcome, Produce, Pushed, RequestId, SubscriptionId, ToFollower};
+use crate::lease::{Lease, Now};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch, TopicId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::durability::DurabilityRule;

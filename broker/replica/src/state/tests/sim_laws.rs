@@ -1,13 +1,13 @@
 //! What must hold in every run of the simulation.
 
-use super::super::input::Acks;
-use super::super::lease::{Guard, Now};
 use super::super::read::{FetchQuery, ReadRefusal};
 use super::super::{Replica, RoleName};
 use super::model_controller::{Controller, LEASE_MS};
 use super::model_disk::{Batch, Disk};
 use super::sim::{Broker, Sim, Tally};
 use super::writers::writer_of;
+use crate::input::Acks;
+use crate::lease::{Guard, Now};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,12 +1,12 @@
 //! Transactions: what readers of stable records see, on a leader and on followers, and when markers are answered.
 
-use super::super::effect::Effect;
-use super::super::input::{Acks, BatchSpan, Input, Produce, SubscriptionId};
 use super::super::read::FetchQuery;
-use super::super::transactions::{Marker, TransactionBatch, TransactionStep};
-use super::super::view::PartitionView;
 use super::follower::{copying, diverge, start};
 use super::harness::*;
+use crate::effect::Effect;
+use crate::input::{Acks, BatchSpan, Input, Produce, SubscriptionId};
+use crate::producers::transactions::{Marker, TransactionBatch, TransactionStep};
+use crate::view::PartitionView;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
 

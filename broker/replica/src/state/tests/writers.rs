@@ -1,11 +1,11 @@
 //! Idempotent producers of the simulation. Each has up to five batches in flight and repeats them, in order, until they
 //! are acknowledged. Answers get lost, and repeated batches go to any broker.
 
-use super::super::effect::ProduceOutcome;
-use super::super::input::RequestId;
-use super::super::limits::PRODUCER_BATCHES;
-use super::super::producers::Sequence;
 use super::sim::Rng;
+use crate::effect::ProduceOutcome;
+use crate::input::RequestId;
+use crate::limits::PRODUCER_BATCHES;
+use crate::producers::Sequence;
 use protocol::error::ErrorCode;
 use std::collections::VecDeque;
 

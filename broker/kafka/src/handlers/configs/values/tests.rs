@@ -2,7 +2,7 @@
 
 use super::super::names::{of_broker, of_brokers, of_topic, of_topics};
 use super::*;
-use crate::testing::{at, image};
+use engine::testing::{at, image};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::record::{ConfigSet, Fact};

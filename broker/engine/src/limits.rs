@@ -1,0 +1,139 @@
+//! Limits and timers of partitions, shards, replication and disks, each with its reason.
+
+use protocol::ids::Millis;
+
+/// First pause before a command is tried again, ms: an election takes longer, a hand-over does not.
+pub const RETRY_PAUSE_MS_MIN: u64 = 20;
+/// How long a leader may be taken for dead because a replication stream to it has ended, ms: within this time another one
+/// is elected if it is.
+pub const LOST_LEADER_MS_MAX: u64 = 1_000;
+/// Time after which that can happen to the same leader again, ms.
+pub const LOST_LEADER_AGAIN_MS_MIN: u64 = 10_000;
+/// Longest such pause, ms: a new active controller is found within a fifth of a second of its election.
+pub const RETRY_PAUSE_MS_MAX: u64 = 200;
+/// Largest metadata snapshot taken from a feed, bytes: a million partitions stay far below; a lying source must not
+/// fill memory.
+pub const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
+/// Bytes a follower takes in advance on one stream: a round trip at 2 GB/s over 4 ms; 2, 8 and 32 MiB measured alike.
+pub const CREDIT_BYTES: u64 = 8 << 20;
+/// Credit that a follower gives back with its next acknowledgement only, bytes: dozens of small batches cost no message
+/// of their own. That of a large batch goes back at once: under `sync` its acknowledgement comes a flush later, and a
+/// leader out of credit reads from its log what it had in memory.
+pub const CREDIT_BYTES_WITHHELD: u64 = 32 * 1024;
+/// Time that high watermarks and log starts wait for a batch that takes them along to a follower, ms: nobody waits for
+/// them but a follower that is to join the ISR and who deletes records. A leader at 1,000 batches a second sends a
+/// third of the messages.
+pub const ADVANCE_DELAY_MS: u64 = 10;
+/// Most credit that a leader accepts from a follower, bytes: it costs memory of the leader.
+pub const CREDIT_BYTES_MAX: u64 = 64 << 20;
+/// Bytes in one push, one batch excepted: frames of 1 MiB cost a quarter less CPU than frames of 16 KiB.
+pub const PUSH_BYTES: usize = 1 << 20;
+/// Copying that an idle throttle of reassignments allows at once, in ms at its rate: enough to bridge turns of the
+/// loop.
+pub const COPY_BURST_MS: u64 = 100;
+/// Longest time until a throttled copy asks again, ms, so that a higher rate takes effect soon.
+pub const COPY_RECHECK_MS: u64 = 1_000;
+/// Bytes that a compaction reads at a time, in some ms: in between, others get the core, and the disk rests as the rate
+/// asks.
+pub const COMPACTION_STEP_BYTES: u64 = 256 * 1024;
+/// Subscriptions on one replication stream: a broker's partitions of one leader and shard, with room.
+pub const SUBSCRIPTIONS_PER_STREAM: usize = 100_000;
+/// Time for the first message of a replication stream in either direction, ms.
+pub const REPLICATION_HELLO_MS: u64 = 2_000;
+/// Longest pause before a leader is dialled again, ms: short against `replica.lag.max.ms`, so that a returning leader
+/// finds its followers before they leave the ISR.
+pub const REPLICATION_PAUSE_MS_MAX: u64 = 250;
+/// Batches of one partition kept in memory for followers that have not been sent them, bytes: two pushes. Followers
+/// that are further behind are served from the log.
+pub const KEPT_BYTES_PER_PARTITION: usize = 2 << 20;
+/// Requests waiting for one shard at most; senders wait beyond it. Two turns' worth of small batches.
+pub const SHARD_QUEUE: usize = 1_024;
+/// Messages that a shard takes in one turn, before it looks at deadlines and lets its connections run.
+pub const SHARD_TURN: usize = 128;
+/// Threads that sync files: three files synced in parallel on one disk take little longer than one.
+pub const FLUSH_THREADS: usize = 4;
+/// Threads for first flushes of logs, several syncs each: three brokers' on one disk made half as many more with 12 as
+/// with 4.
+pub const FLUSH_NEW_THREADS: usize = 12;
+/// Flush jobs that need their own files and that one thread takes at a time: few enough to share among the threads.
+pub const FLUSH_JOBS_TOGETHER: usize = 16;
+/// Number of waiting flush jobs from which on no end mark of an idle log is added: a record for that log would wait for
+/// all of them, some 100 ms.
+pub const FLUSH_JOBS_BUSY: usize = 256;
+/// Small flush jobs that one thread takes at a time, for one sync of the journal: the answers of all of them wait for
+/// it.
+pub const FLUSH_JOURNAL_JOBS: usize = 1_024;
+/// Registry entries that one sync makes durable at most: a broker that opens thousands of partitions syncs a few times.
+pub const REGISTRY_ENTRIES_PER_SYNC: usize = 4_096;
+/// Readers that may wait for new records of one partition; others ask again.
+pub const WAITERS_PER_PARTITION: usize = 10_000;
+/// Such readers in one shard, a hundred bytes for each partition they wait for: a thousand consumers of a hundred
+/// partitions.
+pub const WAITERS_PER_SHARD: usize = 100_000;
+/// Number of such readers from which on those that have gone are searched for and removed: fewer take hardly any
+/// memory.
+pub const WAITERS_SCANNED_MIN: usize = 1_024;
+/// Time between rounds of housekeeping in a shard, ms: half of the second in which an idle log's end mark must be
+/// durable.
+pub const HOUSEKEEPING_MS: u64 = 500;
+/// How much longer a shard without partitions waits between two rounds, ms: it has hardly anything to do.
+pub const EMPTY_SHARD_DELAY_MS: u64 = 4_500;
+/// Time between reports of a replica of a partition without a leader, ms: a report may be lost, or forgotten when
+/// controllers change.
+pub const REPORT_AGAIN_MS: u64 = 5_000;
+/// Time between checkpoints of high watermarks, ms: what a restart may have to learn again from the ISR.
+pub const CHECKPOINT_MS: u64 = 5_000;
+/// Bytes appended to a partition after which its idempotent producers are saved again: a start reads the headers of as
+/// many, which takes some milliseconds.
+pub const PRODUCERS_SAVED_EVERY_BYTES: u64 = 16 << 20;
+/// Bytes at the end of a log whose headers a start reads at most to find idempotent producers: what can be behind the
+/// saved ones, with three of the largest batches. A client repeats what it sent within the last seconds.
+pub const PRODUCERS_READ_BYTES: u64 = 320 << 20;
+/// Partition directories opened at a time at start: reading is quick, the syncs of recovery overlap.
+pub const RECOVERY_THREADS: usize = 8;
+/// Recovered logs keep one in so many of the allowed file descriptors. The files of further logs are closed.
+pub const RECOVERY_DESCRIPTOR_SHARE: u64 = 4;
+/// How long a transaction is open beyond `transaction.max.timeout.ms` before it is reported, ms: its coordinator may be
+/// away for a while.
+pub const TRANSACTION_OVERDUE_MS: u64 = 15 * 60_000;
+/// Time for the marker of a transaction to be committed, ms: less than who has sent it waits for an answer.
+pub const MARKER_MS: u64 = 20_000;
+/// Longest time a produce or delete-records waits, ms.
+pub const PRODUCE_TIMEOUT_MS_MAX: u64 = 120_000;
+/// Bytes of stored records whose timestamps a shard checks at a time before a search by time: some milliseconds' work.
+pub const TIMES_CHECK_STEP_BYTES: u64 = 4 << 20;
+/// Free bytes below which produced records are refused; with twice as many they are taken again. Leaves
+/// room for writes under way and for metadata.
+pub const DISK_FLOOR_BYTES: u64 = 128 << 20;
+/// Free bytes below which followers refuse records. When all disks fill up together, they can still copy what their
+/// leaders have accepted, so that it gets committed. Above the floor of controllers, which may share the disk.
+pub const DISK_REPLICATION_FLOOR_BYTES: u64 = 96 << 20;
+/// Free bytes below which the records of groups and transactions are refused, too. Less than a compaction leaves, and
+/// in addition to the reserve.
+pub const DISK_COORDINATION_FLOOR_BYTES: u64 = 16 << 20;
+/// Free bytes that a compaction leaves on a full disk, where it may be the only way to get room: enough for metadata.
+pub const COMPACTION_LEAVES_BYTES: u64 = 32 << 20;
+/// Checks of the free space for each count of open file descriptors: with many descriptors counting takes long.
+pub const DESCRIPTORS_COUNTED_EVERY: u64 = 10;
+/// Bytes kept back in a file of the data directory for registry entries, log states and names, which must find room
+/// even if another program has filled the disk: enough for the first states of some 8,000 partitions.
+pub const DISK_RESERVE_BYTES: u64 = 32 << 20;
+/// Time between checks of the free space, ms.
+pub const DISK_CHECK_MS: u64 = 1_000;
+/// Pause before small files that found no room on disk are written again, ms: as often as the free space is checked.
+pub const STORE_RETRY_MS: u64 = 1_000;
+/// Pause before a failed deletion of removed partitions is tried again, ms: it only costs disk space.
+pub const REMOVAL_RETRY_MS: u64 = 10_000;
+/// Time by which the wall clock may be ahead of retention's before a warning is logged, ms. Smaller corrections are
+/// caught up with within minutes.
+pub const RETENTION_UNBELIEVED_WARN_MS: i64 = 60_000;
+/// Batches of checkpoints that wait to be written at most: one per shard, and some more. Others are dropped.
+pub const CHECKPOINT_QUEUE: usize = 256;
+/// Longest time between a heartbeat and its answer, ms, for which the answer's clock is used. The comparison may be
+/// wrong by half of it.
+pub const CLOCK_ANSWER_MS_MAX: Millis = 2_000;
+/// A controller's clock is forgotten after this time without an answer, ms. Controllers answer several times a minute.
+pub const CLOCK_HEARD_MS_MAX: Millis = 60_000;
+/// This broker's clock is taken for wrong if it differs from the median of the cluster's clocks by more than this, ms.
+/// With NTP, clocks differ by less, and so does the error of the comparison.
+pub const CLOCK_TOLERANCE_MS: i64 = 10_000;

@@ -1,0 +1,15 @@
+//! A broker as a member of the cluster: everything that it says to controllers, and hears from them.
+//!
+//! [`link`] finds the active controller. [`lifecycle`] registers the broker and keeps its lease, [`metadata_follower`] keeps
+//! its image current, and [`controller_requests`] sends the ISR changes that shards ask for.
+// What is public here is used only by the layers above, and most of it is clear from its name.
+#![allow(missing_docs)]
+
+pub mod controller_requests;
+pub mod handles;
+pub mod history;
+pub mod lifecycle;
+pub mod limits;
+pub mod link;
+pub mod metadata_follower;
+mod metrics;

@@ -1,0 +1,44 @@
+//! Limits and timers of registration, heartbeats, shutdown and calls to controllers, each with its reason.
+
+use protocol::ids::Millis;
+
+/// Controllers remembered at most, configured and learned: a quorum has five or seven; hints must not fill memory.
+pub const CONTROLLERS_MAX: usize = 32;
+/// Items of the metadata feed folded into one image: a busy broker plans once for what came meanwhile, and a thread is
+/// not held for long.
+pub const FEED_GROUP_MAX: usize = 64;
+/// ISR changes in one request: 100 bytes each, so a request stays far below the message limit.
+pub const ISR_CHANGES_PER_REQUEST: usize = 2_000;
+/// Time for one request of ISR changes, all attempts, ms: then its outcome counts as unknown and the replica asks
+/// again.
+pub const ISR_DEADLINE_MS: u64 = 2_000;
+/// Log ends of leaderless partitions in one request: 50 bytes each, far below the message limit.
+pub const REPORTS_PER_REQUEST: usize = 10_000;
+/// Time for one such request, all attempts, ms: a new active controller gets all reports again in any case.
+pub const REPORT_DEADLINE_MS: u64 = 5_000;
+/// Events waiting for the lifecycle task at most: a few heartbeats of every controller.
+pub const LIFECYCLE_QUEUE: usize = 256;
+/// Longest sleep of the lifecycle task, ms: it wakes for heartbeats anyway, this bounds how late a stop is seen.
+pub const LIFECYCLE_TICK_MS: u64 = 1_000;
+/// Time for one registration or proof chunk, all attempts, ms: longer than a controller failover.
+pub const REGISTER_DEADLINE_MS: u64 = 5_000;
+/// Partitions named in one chunk of a restart proof: 5 bytes each, far below the message limit.
+pub const PROOF_PARTITIONS_PER_REQUEST: usize = 50_000;
+/// Pause before a registration is tried again, ms. A failover of the controllers takes several of these.
+pub const REGISTER_RETRY_MS: Millis = 200;
+/// Pause before a restart proof is sent again, ms. The broker serves nothing until it is accepted.
+pub const PROOF_RETRY_MS: Millis = 200;
+/// Longest time that a shutdown waits until the broker's leaderships have moved, ms. Then the broker stops anyway, and
+/// they move as after a crash. No record is lost.
+pub const STOP_PATIENCE_MS: Millis = 30_000;
+/// Most heartbeats whose send time is remembered. A lease lasts for 4 of them, and answers to older ones are useless.
+pub const HEARTBEATS_REMEMBERED_MAX: usize = 64;
+/// The setting of a controller that is no longer a voter is forgotten after this time, ms. A controller that has just
+/// become a voter is named by the others within a few seconds.
+pub const SETTING_KEPT_MS: Millis = 60_000;
+/// While the active controller answers, standbys get a heartbeat only after this many intervals. That is a quarter of a
+/// session, and each message wakes up both sides.
+pub const STANDBY_HEARTBEATS: Millis = 5;
+/// A broker that is in no ISR sends a heartbeat only after this many intervals. It must be less than a lease (4), so
+/// that the broker has one when it is made leader.
+pub const RESTING_HEARTBEATS: Millis = 3;

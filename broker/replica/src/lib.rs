@@ -1,0 +1,25 @@
+//! One partition on one broker, as a pure state machine: `step(input, now, &mut effects)`. It has all rules of
+//! replication that a broker enforces. Invariants: the
+//! high watermark never falls, except by an unclean election or where the log is copied anew; committed state comes
+//! from an applied image only; no member of ISR or ELR truncates below its high watermark.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+// What is public here is used only by the layers above, and most of it is clear from its name.
+#![allow(missing_docs)]
+
+pub mod effect;
+pub mod input;
+pub mod lease;
+pub mod limits;
+pub mod producers;
+pub mod small_map;
+mod state;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod view;
+
+pub use effect::Effect;
+pub use input::{Checkpoint, Input, RecoveredLog};
+pub use lease::{Guard, Lease, Now};
+pub use producers::{aborted, transactions};
+pub use state::{Identity, Replica, RoleName, describe, read};
+pub use view::PartitionView;
