@@ -37,7 +37,17 @@ pub fn settings(format: Option<&str>, level: Option<&str>) -> Result<(Format, Ta
     if is_too_fine(&filter, STATIC_MAX_LEVEL) {
         return Err(format!("config log.level is {level:?}, the finest level of this build is {STATIC_MAX_LEVEL}"));
     }
-    Ok((format, filter))
+    Ok((format, with_broker_modules(filter)))
+}
+
+/// Lets names such as `broker::shard` select the modules in the crates of the broker's layers.
+fn with_broker_modules(filter: Targets) -> Targets {
+    let pairs: Vec<_> = filter.iter().collect();
+    if !pairs.iter().any(|(target, _)| target.starts_with("broker::")) {
+        return filter;
+    }
+    let added = broker::log_targets::by_module(&pairs, filter.default_level().unwrap_or(LevelFilter::OFF));
+    filter.with_targets(added)
 }
 
 fn is_too_fine(filter: &Targets, most: LevelFilter) -> bool {
@@ -73,6 +83,24 @@ mod tests {
         assert!(settings(Some("xml"), None).is_err_and(|error| error.contains("log.format")));
         for bad in ["loud", "broker=loud"] {
             assert!(settings(None, Some(bad)).is_err_and(|error| error.contains("log.level")), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_names_of_a_brokers_parts_select_their_messages_in_whatever_crate() {
+        let shows = |levels, target| {
+            settings(None, Some(levels)).expect("a filter").1.would_enable(target, &tracing::Level::DEBUG)
+        };
+        let (core, dialer) = ("broker_engine::shard::core", "broker_engine::shard::leader_dialer");
+        for (levels, expected) in [
+            ("info,broker=debug", [true, true]),
+            ("info,broker::shard=debug", [true, false]),
+            ("info,broker::shard::core=debug", [true, false]),
+            ("info,broker::replication=debug", [false, true]),
+            ("info,broker=debug,broker::shard=warn", [false, true]),
+            ("info,broker_engine=debug,broker::kafka=warn", [true, true]),
+        ] {
+            assert_eq!([shows(levels, core), shows(levels, dialer)], expected, "{levels}");
         }
     }
 
