@@ -1,6 +1,7 @@
 //! Applies the rules of `integration_tests::tidy` to this repository.
 
-use integration_tests::tidy::{self, dependencies, documents, layout, limits, patches, rules};
+use integration_tests::tidy::workspace::Workspace;
+use integration_tests::tidy::{self, dependencies, documents, layers, layout, limits, patches, rules};
 use planted::Bug;
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,6 +14,10 @@ fn files() -> Vec<tidy::RustFile> {
 
 fn sources() -> Vec<tidy::RustFile> {
     files().into_iter().filter(|file| file.path.contains("/src/")).collect()
+}
+
+fn workspace() -> Workspace {
+    Workspace::read(&tidy::root()).expect("the manifests are readable")
 }
 
 fn none(violations: Vec<String>) {
@@ -111,16 +116,38 @@ fn dependencies_have_their_security_fixes() {
 
 #[test]
 fn no_dependency_is_unused() {
-    let files = files();
+    let (workspace, files) = (workspace(), files());
     let mut found = Vec::new();
-    for member in tidy::CRATES {
-        let text = std::fs::read_to_string(tidy::root().join(member).join("Cargo.toml")).expect("every member has one");
-        let manifest: toml::Value = toml::from_str(&text).expect("a manifest is toml");
-        let code: String =
-            files.iter().filter(|file| file.crate_dir() == member).map(|f| f.source.code.as_str()).collect();
-        found.extend(dependencies::unused(member, &manifest, &code));
+    for member in workspace.members() {
+        let own = files.iter().filter(|file| workspace.member_of(&file.path) == Some(member));
+        let code: String = own.map(|file| file.source.code.as_str()).collect();
+        found.extend(dependencies::unused(member, workspace.manifest(member), &code));
     }
     none(found);
+}
+
+#[test]
+fn every_dependency_between_crates_points_down_in_the_diagram() {
+    let architecture = std::fs::read_to_string(tidy::root().join("ARCHITECTURE.md")).expect("it exists");
+    let workspace = workspace();
+    assert!(workspace.members_used_by("broker").contains("broker/engine"), "the manifests are not being read");
+    none(layers::against_diagram(&workspace, &layers::rows(&architecture)));
+}
+
+#[test]
+fn the_modules_of_a_brokers_crates_import_each_other_in_no_cycle() {
+    let (workspace, files) = (workspace(), files());
+    let crates: Vec<_> = workspace.members().filter(|member| member.starts_with("broker")).collect();
+    assert!(crates.len() > 1, "the broker's crates are not being found");
+    none(crates.into_iter().flat_map(|folder| layers::module_cycles(folder, &files)).collect());
+}
+
+#[test]
+fn no_crate_is_linked_with_a_package_that_is_banned_for_it() {
+    let workspace = workspace();
+    let linked = workspace.linked_with("broker", tidy::workspace::Features::Default);
+    assert!(linked.contains("hyper"), "indirect dependencies are not being found");
+    none(dependencies::BANS.iter().flat_map(|ban| dependencies::banned(&workspace, ban)).collect());
 }
 
 #[test]

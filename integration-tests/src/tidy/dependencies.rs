@@ -1,6 +1,7 @@
-//! Rules for dependencies: licences, versions with security fixes, and no unused ones. They work without a network, so
-//! the security fixes are listed here as minimum versions.
+//! Rules for dependencies: licences, versions with security fixes, what a crate must not be linked with, and no unused
+//! ones. They work without a network, so the security fixes are listed here as minimum versions.
 
+use super::workspace::{Features, Workspace};
 use std::collections::BTreeMap;
 
 /// Allowed licences, as SPDX ids. With `OR`, one of the alternatives must be allowed.
@@ -34,6 +35,55 @@ pub const UNNAMED: [(&str, &str); 5] = [
     ("tonic-prost", "named by generated code"),
     ("prost-types", "named by generated code"),
 ];
+
+/// Packages that some of our crates must not be linked with, directly or indirectly. Their tests may use them.
+#[derive(Debug)]
+pub struct Ban {
+    /// The folders of these crates.
+    pub crates: &'static [&'static str],
+    /// With which of their features it holds.
+    pub features: Features,
+    /// The packages.
+    pub packages: &'static [&'static str],
+    /// The reason.
+    pub why: &'static str,
+}
+
+/// What the diagram of the crates cannot show.
+pub const BANS: [Ban; 5] = [
+    Ban {
+        crates: &["access", "broker/replica", "groups", "log", "protocol", "protocol/kafka", "transactions"],
+        features: Features::Default,
+        packages: &["tokio", "tonic", "hyper", "rand", "openraft", "sled"],
+        why: "simulations run it without a runtime, a network or randomness",
+    },
+    Ban { crates: &["client"], features: Features::All, packages: &["seawall-log"], why: "it stores nothing" },
+    Ban {
+        crates: &["broker", "client"],
+        features: Features::All,
+        packages: &["openraft"],
+        why: "only controllers run Raft",
+    },
+    Ban { crates: &["controller"], features: Features::All, packages: &["sled"], why: "only brokers keep checkpoints" },
+    Ban {
+        crates: &["deploy"],
+        features: Features::All,
+        packages: &["proptest", "seawall-planted"],
+        why: "the program contains no code of tests",
+    },
+];
+
+/// The packages that crates are linked with although they are banned.
+pub fn banned(workspace: &Workspace, ban: &Ban) -> Vec<String> {
+    let mut found = Vec::new();
+    for member in ban.crates {
+        let linked = workspace.linked_with(member, ban.features);
+        for package in ban.packages.iter().filter(|package| linked.contains(**package)) {
+            found.push(format!("{member} must not depend on {package}: {}", ban.why));
+        }
+    }
+    found
+}
 
 /// Whether [`LICENCES`] satisfy an SPDX expression.
 pub fn licence_allowed(expression: &str) -> bool {
@@ -165,6 +215,18 @@ mod tests {
         )
         .expect("the text above is toml");
         assert_eq!(outdated_packages(&lock).len(), 2);
+    }
+
+    #[test]
+    fn a_banned_package_is_found_behind_other_crates() {
+        let workspace = crate::tidy::workspace::tests::workspace(&[
+            ("groups", ""),
+            ("log", "[dependencies]\nprotocol.workspace = true"),
+            ("protocol", "[dependencies]\ntonic.workspace = true"),
+        ]);
+        let ban =
+            Ban { crates: &["groups", "log"], features: Features::Default, packages: &["tokio"], why: "it is pure" };
+        assert_eq!(banned(&workspace, &ban), ["log must not depend on tokio: it is pure"]);
     }
 
     #[test]

@@ -2,17 +2,19 @@
 //!
 //! [`source`]: reads Rust files. [`rules`]: single files. [`layout`]: pure code and boundaries between crates.
 //! [`dependencies`]: dependencies. [`limits`]: docs/limits.md. [`documents`]: paths in documents.
-//! [`patches`]: planted bugs.
+//! [`patches`]: planted bugs. [`workspace`]: reads manifests. [`layers`]: the direction of dependencies.
 //!
 //! No rule has a list of exceptions, and each has a test that makes it fail.
 
 pub mod dependencies;
 pub mod documents;
+pub mod layers;
 pub mod layout;
 pub mod limits;
 pub mod patches;
 pub mod rules;
 pub mod source;
+pub mod workspace;
 
 use std::path::{Path, PathBuf};
 
