@@ -1,5 +1,5 @@
 //! The replication service: checks the first message of a follower, then passes its stream to
-//! [`engine::replication::leader`].
+//! a [`FollowerReader`].
 
 use futures_util::{Stream, StreamExt};
 use protocol::error::{ApiError, ErrorCode};

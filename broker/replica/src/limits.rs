@@ -49,6 +49,6 @@ pub const OPEN_TRANSACTIONS_MAX: usize = 16_384;
 /// markers come within seconds, and hardly any partition has more producers in that time.
 pub const TRANSACTIONAL_PRODUCERS_MAX: usize = 4_096;
 
-/// Aborted transactions in one page of the log's producer snapshot, 24 bytes each. About as many are in memory before they fill
-/// a page.
+/// Aborted transactions in one page of the log's producer snapshot, 24 bytes each. About as many are in memory before
+/// they fill a page.
 pub const ABORTED_PER_PAGE: usize = 4_096;

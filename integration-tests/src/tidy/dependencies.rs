@@ -66,7 +66,7 @@ pub const BANS: [Ban; 5] = [
     },
     Ban { crates: &["controller"], features: Features::All, packages: &["sled"], why: "only brokers keep checkpoints" },
     Ban {
-        crates: &["deploy"],
+        crates: &["deploy", "deploy/program"],
         features: Features::All,
         packages: &["proptest", "seawall-planted"],
         why: "the program contains no code of tests",

@@ -1,5 +1,5 @@
-//! Aborted transactions that are not in memory but in pages of the log's producer snapshot, and which of all of them a reader has to
-//! know.
+//! Aborted transactions that are not in memory but in pages of the log's producer snapshot, and which of all of them a
+//! reader has to know.
 //!
 //! Invariant: a page is believed only if it is whole and belongs to this history of the log. Otherwise it is derived
 //! from the log again.
