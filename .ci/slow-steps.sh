@@ -1,0 +1,218 @@
+# shellcheck shell=bash
+# The steps that run when their files change, and otherwise take turns. `.ci/run` reads this file, and `.ci/steps` lists their files.
+# Their sizes suit two slow cores. `.ci/nightly` has the full sizes.
+
+step_docs() {
+  # With --document-private-items, links to private items work.
+  RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --locked --workspace --all-features --no-deps --document-private-items
+}
+
+# Simulations
+
+# `sims_cargo ARGUMENTS`: runs cargo in a copy of the repository that has the planted bugs. The copy has its own target directory because
+# `--cfg tokio_unstable`, which makes the runtime's choices repeatable, recompiles every crate. Cargo.lock changes there, because the
+# product depends on the crate `planted`.
+sims_cargo() {
+  integration-tests/mistakes/apply "$SIMS_BUILD/src"
+  (
+    cd "$SIMS_BUILD/src" || exit
+    RUSTFLAGS="--cfg tokio_unstable" CARGO_TARGET_DIR="$SIMS_BUILD" cargo "$@"
+  )
+}
+
+step_build-sims() {
+  sims_cargo build --profile sims -p seawall-integration-tests --bins
+  ln -sf seawall-network "$SIMS/seawall-ring3" # Another name for it, which scripts may use.
+}
+
+step_core-sim() {
+  "$SIMS/seawall-sim" regressions
+  "$SIMS/seawall-sim" pairs
+  "$SIMS/seawall-sim" run --seeds 1..701 --jobs "$(nproc)"
+  "$SIMS/seawall-sim" twice --seeds 1..31
+}
+
+step_service-sim() {
+  "$SIMS/seawall-sim" services --seeds 1..16
+}
+
+# Tests of the tests: each plants a bug and must notice it. One of them takes minutes and is left for the night.
+step_planted() {
+  install_tool strace strace
+  local -a skip=(--skip planted_bugs::a_missing_partition_sync_is_seen)
+  [ "${SEAWALL_TEST_CHAOS:-}" != full ] || skip=()
+  sims_cargo test --profile sims -p seawall-integration-tests --test it -- planted_bugs:: --test-threads 1 "${skip[@]}"
+}
+
+# Six of the planted bugs, others for each commit. `seawall-sim mutants` runs them all.
+step_mutants() {
+  "$SIMS/seawall-sim" mutants --rotate "$(git rev-parse HEAD)" --count 6
+}
+
+step_torture() {
+  "$SIMS/seawall-torture" all --step 5
+}
+
+step_fuzz() {
+  "$SIMS/seawall-fuzz" --inputs 5000
+}
+
+# These nodes are not the release build, because a killed node has to lose its unsynced data.
+step_network() {
+  install_tool ip iproute2
+  install_tool nft nftables
+  install_tool iptables-legacy iptables
+  local lacking="network faults between real processes: this machine permits no network namespaces"
+  if_possible network "$lacking" "$SIMS/seawall-network" run --seed 1 --minutes 2
+  if_possible network "$lacking" "$SIMS/seawall-network" pair-cut --times 3
+}
+
+# Tests of the release build
+
+# The unoptimised programs that drive it, as `cargo test --workspace` leaves them.
+step_build-tools() {
+  cargo test --locked --workspace --no-run
+}
+
+# Checks what happens and how much memory it takes. How long it takes is only printed.
+step_hostile() {
+  local hostile="$TOOLS/seawall-hostile"
+  "$hostile" all --seconds 2 --program "$SEAWALL"
+  "$hostile" garbage handshakes --tls --seconds 2 --program "$SEAWALL"
+  "$hostile" overload --seconds 9 --program "$SEAWALL"
+  "$hostile" large-requests --clients 4 --program "$SEAWALL"
+  if_possible full-disk "full disks: this machine permits no loop devices" "$hostile" full-disk --program "$SEAWALL"
+}
+
+# `benchmark_works ARGUMENTS`: its figures do not matter, so exit code 3 (a goal was missed, or the machine was busy) is fine.
+benchmark_works() {
+  local code=0
+  "$SEAWALL" bench "$@" || code=$?
+  [ "$code" -eq 0 ] || [ "$code" -eq 3 ]
+}
+
+step_bench() {
+  local -a short=(-n 1 --seconds 0.2 --bytes 32MiB --ideal-files 8MiB)
+  benchmark_works compare --only os-64kib --only records --only latency-sync --only rounds --only consume "${short[@]}"
+  benchmark_works metadata --clients 1,8 "${short[@]}"
+  benchmark_works startup -n 1
+  benchmark_works elections --seconds 1
+  benchmark_works failover -n 1 --scenario controller-kill --standing 100
+  benchmark_works footprint --partitions 30 --seconds 0.5
+}
+
+# Compares our messages with the definitions in the jars of Kafka's tools.
+kafka_messages() {
+  local jars="$TARGET/clients/kafka-tools" jar
+  install_tool unzip unzip
+  for jar in "$jars"/kafka-clients-*.jar "$jars"/kafka-{group,transaction}-coordinator-[0-9]*.jar; do
+    if ! unzip -qo "$jar" 'common/message/*.json' -d "$TARGET/clients"; then
+      skipped kafka "Kafka's message definitions: they cannot be taken out of $jar"
+      return
+    fi
+  done
+  # With --workspace, cargo finds the test built already.
+  KAFKA_MESSAGES="$TARGET/clients/common/message" cargo test --locked --workspace --lib every_message
+}
+
+# Runs small programs against three brokers, each with another Kafka client.
+step_kafka-clients() {
+  install_tool mvn maven
+  install_tool npm npm
+  install_tool go golang
+  install_tool kcat kcat
+  local folder="$TARGET/kafka-clients" brokers=127.0.0.1:27210 client failed=0
+  local -a cluster=(--data-dir "$folder/dev")
+  # Keeps the cluster from becoming the default one of this machine's user.
+  local -x XDG_STATE_HOME="$folder"
+  # An interrupted run may have left a cluster.
+  [ ! -e "$folder/dev/dev.json" ] || "$SEAWALL" dev purge "${cluster[@]}"
+  "$SEAWALL" dev "${cluster[@]}" --port-base 27100 --detach >/dev/null
+  for client in java kafka-tools confluent-kafka kafka-python aiokafka kafkajs sarama franz-go kcat; do
+    # kcat cannot create topics, so it comes last and has them created by the first record.
+    [ "$client" != kcat ] || "$SEAWALL" -b "$brokers" config set auto.create.topics.enable=true >/dev/null || failed=1
+    if_possible kafka "the Kafka client $client: it cannot be installed here" "$CLIENTS/run" "$client" -b "$brokers" || failed=1
+  done
+  [ "$failed" -eq 0 ] || echo "The logs of the brokers are in $folder/dev" >&2
+  "$SEAWALL" dev stop "${cluster[@]}"
+  kafka_messages || failed=1
+  return "$failed"
+}
+
+# Members and brokers of a consumer group die. The other group protocol takes two minutes and is left for the night.
+step_kafka-failover() {
+  if_possible kafka "deaths in a consumer group: confluent-kafka cannot be installed here" \
+    "$CLIENTS/failover/run" --protocol classic --outcomes-only --program "$SEAWALL"
+}
+
+# Programs pass records on in transactions, while they and the brokers die.
+step_exactly-once() {
+  install_tool mvn maven
+  if_possible kafka "transactions while brokers and programs die: the clients cannot be installed here" \
+    "$CLIENTS/exactly-once/run" --quick --program "$SEAWALL" --copier "$TOOLS/seawall-copier"
+}
+
+# Clients log in, and are refused what they may not do.
+step_kafka-access() {
+  install_tool mvn maven
+  install_tool npm npm
+  install_tool go golang
+  if_possible kafka "logins and ACLs: the clients cannot be installed here" "$CLIENTS/access/run" --program "$SEAWALL"
+}
+
+# What is deployed
+
+readonly KUBERNETES_VALIDATE=1.37.0
+
+# `validator VENV`: installs the validator into VENV unless it is there. `set -e` has no effect in it: it is called as a condition.
+validator() {
+  "$1/bin/kubernetes-validate" --version >/dev/null 2>&1 && return
+  python3 -m venv "$1" && "$1/bin/pip" install -q "kubernetes-validate==${KUBERNETES_VALIDATE}" "setuptools<81"
+}
+
+# Checks alert rules, Kubernetes manifests and systemd units with the tools that will read them.
+step_manifests() {
+  install_tool promtool prometheus
+  if command -v promtool >/dev/null; then
+    promtool check rules deploy/prometheus/alerts.yaml
+    promtool check config deploy/prometheus/prometheus.yaml
+  else
+    skipped manifests "the rules for Prometheus: promtool cannot be installed here"
+  fi
+  local venv="$TARGET/manifests-venv"
+  if validator "$venv"; then
+    if_possible manifests "the Kubernetes manifests with TLS: there is no kubectl here" deploy/kubernetes/check "$venv/bin"
+  else
+    skipped manifests "the Kubernetes manifests: kubernetes-validate cannot be installed here"
+  fi
+  if_possible manifests "the systemd units: there is no systemd-analyze here" deploy/systemd/check
+}
+
+# Kills two data centres of the shipped compose project, one after the other, and cuts two off. How long that takes is not checked.
+step_compose() {
+  install_tool dockerd docker.io
+  install_tool docker-compose docker-compose
+  install_tool debootstrap debootstrap
+  if ! docker_engine; then
+    skipped compose "losses of a data centre: Docker does not answer"
+    return
+  fi
+  export IMAGE=seawall:ci WAN_IMAGE=seawall-wan:ci
+  local code=0
+  deploy/docker/build-local.sh "$SEAWALL" || code=$?
+  if [ "$code" -eq 4 ]; then
+    skipped compose "losses of a data centre: no base image can be made here"
+    return
+  fi
+  [ "$code" -eq 0 ] || return "$code"
+  "$TOOLS/seawall-dc-loss" --losses 4 --outcomes-only || code=$?
+  docker rmi "$IMAGE" "$WAN_IMAGE" >/dev/null
+  return "$code"
+}
+
+# Tests the dashboard and the alerts with a real Prometheus.
+step_observe() {
+  install_tool prometheus prometheus
+  if_possible observe "dashboard and alerts: there is no Prometheus here, or no loop device for a small disk" \
+    "$TOOLS/seawall-observe" --program "$SEAWALL"
+}
