@@ -4,9 +4,9 @@ use access::permissions::{Permission, of};
 use access::{Requester, ResourceType};
 use groups::{Timing, Topic, Topics, Viewer};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::AUDIT_TOPIC;
-use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 use protocol::metadata::topics;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl Topics for ImageTopics {
     /// Those that a pattern can find. That is never the audit log. Kafka's internal topics are among them once every
     /// coordinator agrees on that, or assignments would change whenever a coordinator moves during an upgrade.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        let finds_internal = self.0.cluster.metadata_version >= KAFKA_CONFIGS_VERSION;
+        let finds_internal = self.0.cluster.allows(Feature::InternalTopicPatterns);
         let topics = self.0.topics.iter().filter(|topic| topic.is_live() && topic.name != AUDIT_TOPIC);
         let topics = topics.filter(move |topic| finds_internal || !topic.is_internal());
         Box::new(topics.map(|topic| topic.name.as_str()))
@@ -100,6 +100,9 @@ mod tests {
             image.cluster.metadata_version = version;
             ImageTopics(Arc::new(image)).names().any(|name| name == OFFSETS_TOPIC)
         };
-        assert_eq!([finds(KAFKA_CONFIGS_VERSION - 1), finds(KAFKA_CONFIGS_VERSION)], [false, true]);
+        assert_eq!(
+            [finds(Feature::InternalTopicPatterns.since() - 1), finds(Feature::InternalTopicPatterns.since())],
+            [false, true]
+        );
     }
 }

@@ -5,8 +5,9 @@ use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicPar
 use protocol::metadata::brokers::BrokerState;
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::durability::DurabilityRule;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{COMPACTION_VERSION, ConfigResource, RecoveryState};
+use protocol::metadata::record::{ConfigResource, RecoveryState};
 use std::collections::BTreeSet;
 
 /// The broker of one replica.
@@ -102,7 +103,7 @@ impl PartitionView {
                 max_batch_bytes: config.max_message_bytes,
                 lag_max_ms,
                 compacts: config.compaction.is_some(),
-                takes_gaps: image.cluster.metadata_version >= COMPACTION_VERSION,
+                takes_gaps: image.cluster.allows(Feature::Compaction),
             },
         })
     }

@@ -5,9 +5,10 @@ use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::Placement;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::TRANSACTIONS_TOPIC;
-use protocol::metadata::record::{ConfigResource, Endpoint, KAFKA_CONFIGS_VERSION};
+use protocol::metadata::record::{ConfigResource, Endpoint};
 use protocol::rpc::pb::admin::v1 as wire;
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,7 +169,7 @@ fn creation(topic: &str, image: &MetadataImage) -> wire::CreateTopicRequest {
 fn needs_own_minimum(topic: &str, replicas: u32, image: &MetadataImage) -> bool {
     topic == TRANSACTIONS_TOPIC
         && replicas == limits::REPLICAS_MAX
-        && image.cluster.metadata_version >= KAFKA_CONFIGS_VERSION
+        && image.cluster.allows(Feature::KafkaConfigs)
         && image.config_number::<u32>(ConfigResource::Cluster, "min.insync.replicas") == Some(1)
 }
 
@@ -221,7 +222,7 @@ mod tests {
     #[test]
     fn transactions_need_two_replicas_although_other_topics_need_one() {
         let mut usual = MetadataImage::default();
-        usual.cluster.metadata_version = KAFKA_CONFIGS_VERSION;
+        usual.cluster.metadata_version = Feature::KafkaConfigs.since();
         let one = [("min.insync.replicas".to_owned(), Some("1".to_owned()))].into();
         let lax = usual.with_configs(ConfigResource::Cluster, &one);
         assert!(needs_own_minimum(TRANSACTIONS_TOPIC, 3, &lax));

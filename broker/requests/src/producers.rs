@@ -1,6 +1,7 @@
 //! Requests about idempotent producers: a new id, and which producers have written to a partition.
 
 use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use tokio::sync::oneshot;
 
@@ -13,7 +14,7 @@ use replica::describe::ProducerDescription;
 pub const FIRST_EPOCH: i16 = 0;
 
 /// The `metadata.version` from which on every broker stores the batches of idempotent producers once and in order.
-const IN_ORDER_SINCE: u16 = 2;
+const IN_ORDER_SINCE: u16 = Feature::IdempotentProducers.since();
 
 /// A producer id that nobody else has or had.
 pub fn init_producer(context: &Context, caller: &Caller) -> Result<i64, ApiError> {

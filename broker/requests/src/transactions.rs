@@ -8,6 +8,7 @@ use kafka::messages::{AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPart
 use protocol::batch::{self, BatchInfo, Limits, Origin};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicPartition};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, is_written_by_brokers};
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ use engine::partition::markers;
 use replica::transactions::{Confirmation, Marker, TransactionBatch};
 
 /// The `metadata.version` from which on every broker knows the transactions in its logs.
-const TRANSACTIONS_SINCE: u16 = 3;
+const TRANSACTIONS_SINCE: u16 = Feature::Transactions.since();
 
 /// The coordinators of all transactions, on whatever brokers they are.
 pub trait TransactionCoordinators: Sync {

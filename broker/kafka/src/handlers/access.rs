@@ -16,7 +16,7 @@ use ::kafka::messages::{
     ScramCredentialUpsertion,
 };
 use protocol::error::{ApiError, ErrorCode};
-use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
+use protocol::metadata::features::Feature;
 use protocol::rpc::access as convert;
 use protocol::rpc::pb::admin::v1 as admin;
 use std::collections::{BTreeMap, BTreeSet};
@@ -402,7 +402,7 @@ fn quota_command(
         match (QuotaKind::from_name(&op.key), op.remove) {
             // Nobody has these, so there is nothing to remove. A controller that is not upgraded yet would refuse the name.
             (None, true) => {}
-            (Some(QuotaKind::Mutations), true) if metadata_version < KAFKA_CONFIGS_VERSION => {}
+            (Some(QuotaKind::Mutations), true) if !Feature::MutationQuota.is_allowed_at(metadata_version) => {}
             (Some(kind), true) => command.remove.push(convert::quota_wire(&entity, kind, op.value)),
             (Some(kind), false) => command.set.push(convert::quota_wire(&entity, kind, op.value)),
             (None, false) => return Err(invalid("quota", &op.key, QuotaKind::ALL.map(QuotaKind::name).join(", "))),
@@ -451,13 +451,17 @@ mod tests {
     fn quotas_that_nobody_has_can_be_removed_beside_those_that_are_set() {
         let (bytes, mutations) = ("producer_byte_rate", "controller_mutation_rate");
         let ops = [(bytes, false), (mutations, true), ("of_a_plugin", true)];
-        assert_eq!(command("shop", &ops, KAFKA_CONFIGS_VERSION), Ok([vec![bytes.into()], vec![mutations.into()]]));
-        assert_eq!(command("shop", &ops, KAFKA_CONFIGS_VERSION - 1), Ok([vec![bytes.into()], vec![]]));
+        assert_eq!(
+            command("shop", &ops, Feature::MutationQuota.since()),
+            Ok([vec![bytes.into()], vec![mutations.into()]])
+        );
+        assert_eq!(command("shop", &ops, Feature::MutationQuota.since() - 1), Ok([vec![bytes.into()], vec![]]));
     }
 
     #[test]
     fn unknown_and_repeated_quotas_and_empty_names_are_refused() {
-        let refused = |user, ops: &[(&str, bool)]| command(user, ops, KAFKA_CONFIGS_VERSION).expect_err("it is wrong");
+        let refused =
+            |user, ops: &[(&str, bool)]| command(user, ops, Feature::MutationQuota.since()).expect_err("it is wrong");
         assert_eq!(refused("shop", &[("of_a_plugin", false)]), "quota");
         assert_eq!(refused("shop", &[("request_percentage", false), ("request_percentage", true)]), "quota");
         assert_eq!(refused("", &[("request_percentage", false)]), USER);

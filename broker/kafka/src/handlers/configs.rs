@@ -22,8 +22,9 @@ use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::definition;
 use protocol::metadata::configs::groups::check_group_id;
 use protocol::metadata::configs::synonyms::{Changes, resolve};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{ConfigResource, KAFKA_CONFIGS_VERSION};
+use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::admin::v1 as admin;
 use std::time::Duration;
 
@@ -274,7 +275,7 @@ impl Alteration {
         let settings = Settings::of(image, target.resource);
         let mut changes =
             if self.replaces { replace(&settings, target.entries(), wanted)? } else { translate(&settings, wanted)? };
-        if image.cluster.metadata_version < KAFKA_CONFIGS_VERSION {
+        if !image.cluster.allows(Feature::KafkaConfigs) {
             // The active controller may be too old to know Kafka's names.
             changes = resolve(image, target.resource, changes)?;
         }
@@ -396,7 +397,7 @@ mod tests {
     /// The code for a request about one resource, or what it changes.
     fn altered(kind: i8, name: &str, configs: &[(&str, i8, Option<&str>)]) -> Result<String, ErrorCode> {
         let mut image = image();
-        image.cluster.metadata_version = KAFKA_CONFIGS_VERSION;
+        image.cluster.metadata_version = Feature::KafkaConfigs.since();
         let config = |(name, operation, value): &(&str, i8, Option<&str>)| {
             ((*name).to_owned(), *operation, value.map(str::to_owned))
         };

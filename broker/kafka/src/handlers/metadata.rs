@@ -14,9 +14,10 @@ use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::ids::{BrokerId, TopicId};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::AUTO_CREATE_TOPICS;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
-use protocol::metadata::record::{ConfigResource, KAFKA_CONFIGS_VERSION};
+use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::{Partition, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -220,7 +221,7 @@ pub(crate) async fn metadata(service: &Service, asked: &Asked, request: Metadata
 /// The cluster's id for clients. Older brokers write it as a UUID, which Kafka's `Uuid` cannot parse. All brokers change
 /// to Kafka's form together, so that clients see one change instead of one for each broker that they ask.
 pub(crate) fn cluster_id(id: uuid::Uuid, image: &MetadataImage) -> String {
-    if image.cluster.metadata_version >= KAFKA_CONFIGS_VERSION { kafka_form(id) } else { id.to_string() }
+    if image.cluster.allows(Feature::KafkaClusterId) { kafka_form(id) } else { id.to_string() }
 }
 
 /// Says of the partitions of these leaders that they have none. Clients then ask again within a tenth of a second.
@@ -499,7 +500,7 @@ mod tests {
             image.cluster.metadata_version = version;
             cluster_id(uuid::Uuid::from_u128(1), &image)
         };
-        assert_eq!(at_version(KAFKA_CONFIGS_VERSION - 1), "00000000-0000-0000-0000-000000000001");
-        assert_eq!(at_version(KAFKA_CONFIGS_VERSION), "AAAAAAAAAAAAAAAAAAAAAQ");
+        assert_eq!(at_version(Feature::KafkaClusterId.since() - 1), "00000000-0000-0000-0000-000000000001");
+        assert_eq!(at_version(Feature::KafkaClusterId.since()), "AAAAAAAAAAAAAAAAAAAAAQ");
     }
 }

@@ -9,8 +9,8 @@ use ::kafka::messages::{
 };
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicPartition;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as admin;
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,7 +191,7 @@ async fn reassign(
         Ok(image) => image,
         Err(error) => return moves.iter().map(|_| Err(error.clone())).collect(),
     };
-    let by_topic = recounts && image.cluster.metadata_version < KAFKA_CONFIGS_VERSION;
+    let by_topic = recounts && !image.cluster.allows(Feature::PartitionReplicationFactor);
     let commands = if by_topic { recounted(&image, &moves) } else { Vec::new() };
     let (mut altered, mut last) = (BTreeMap::new(), 0);
     for command in commands {

@@ -14,6 +14,7 @@ use ::kafka::messages::{
 };
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
 use protocol::metadata::record::ConfigResource;
@@ -32,7 +33,7 @@ use requests::admin::each;
 use requests::caller::Method;
 
 /// The first `metadata.version` at which every controller places partitions as a request says.
-const ASSIGNED_SINCE: u16 = 2;
+const ASSIGNED_SINCE: u16 = Feature::ManualAssignment.since();
 
 const CREATE: Method = Method::of("CreateTopics");
 const DESCRIBE_CONFIGS: Method = Method::of("DescribeConfigs");

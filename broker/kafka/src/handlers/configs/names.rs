@@ -8,9 +8,9 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::synonyms::stands_for;
 use protocol::metadata::configs::throttles::{FOLLOWER_RATE, LEADER_RATE, LOG_DIRS_RATE};
 use protocol::metadata::configs::{CLEANUP_POLICY, Definition, INTERNAL_SEGMENT_BYTES, Kind, SCHEMA, definition};
+use protocol::metadata::features::Feature;
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
 use protocol::metadata::properties::broker_name;
-use protocol::metadata::record::KAFKA_CONFIGS_VERSION;
 
 /// The type of a value, as responses number it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,7 @@ const TOPIC: &[Entry] = &[
 ];
 
 /// Configs of brokers that tools look for or change, beside the defaults of topics and the settings that
-/// [`KAFKA_CONFIGS_VERSION`] has added under Kafka's names.
+/// [`Feature::KafkaConfigs`] has added under Kafka's names.
 const BROKER: &[Entry] = &[
     same("auto.create.topics.enable", Type::Boolean),
     same("default.replication.factor", Type::Int),
@@ -174,7 +174,7 @@ pub(super) fn of_topics() -> impl Iterator<Item = Entry> {
 /// Every config of a broker. Among them are the defaults of topics, under their names on brokers.
 pub(super) fn of_brokers() -> impl Iterator<Item = Entry> {
     let defaults = TOPIC.iter().filter(|entry| definition(entry.name).is_some_and(|d| d.cluster));
-    let settings = SCHEMA.iter().filter(|d| !d.topic && d.since == KAFKA_CONFIGS_VERSION).map(of_setting);
+    let settings = SCHEMA.iter().filter(|d| !d.topic && d.feature == Feature::KafkaConfigs).map(of_setting);
     defaults.map(|entry| Entry { name: entry.on_brokers(), ..*entry }).chain(BROKER.iter().copied()).chain(settings)
 }
 

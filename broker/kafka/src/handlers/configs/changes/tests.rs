@@ -5,9 +5,10 @@ use super::super::values::NEW_TOPIC;
 use super::*;
 use Change::{Append, Set, Subtract, Unset};
 use protocol::metadata::configs::{ALLOW_WITHOUT_ACL, NEVER};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::OFFSETS_TOPIC;
-use protocol::metadata::record::{COMPACTION_VERSION, ConfigResource, KAFKA_CONFIGS_VERSION};
+use protocol::metadata::record::ConfigResource;
 
 type Outcome = Result<Vec<(String, Option<String>)>, (ErrorCode, String)>;
 
@@ -15,7 +16,7 @@ type Outcome = Result<Vec<(String, Option<String>)>, (ErrorCode, String)>;
 fn image(resource: ConfigResource, own: &[(&str, &str)]) -> MetadataImage {
     let own = own.iter().map(|(key, value)| to(key, value)).collect();
     let mut image = MetadataImage::default().with_configs(resource, &own);
-    image.cluster.metadata_version = KAFKA_CONFIGS_VERSION;
+    image.cluster.metadata_version = Feature::KafkaConfigs.since();
     image
 }
 
@@ -71,9 +72,9 @@ fn the_default_of_a_setting_can_be_named_before_the_cluster_is_upgraded() {
         read(translate(&Settings::of_new_topic(&image, "t"), entries(&[(name, change)])))
     };
     let policy = |version| changes(version, "cleanup.policy", Set("delete"));
-    assert_eq!(policy(COMPACTION_VERSION - 1), Ok(vec![]), "Kafka Streams names it for each of its topics");
-    assert_eq!(policy(COMPACTION_VERSION), Ok(vec![to("cleanup.policy", "delete")]));
-    let older = KAFKA_CONFIGS_VERSION - 1;
+    assert_eq!(policy(Feature::Compaction.since() - 1), Ok(vec![]), "Kafka Streams names it for each of its topics");
+    assert_eq!(policy(Feature::Compaction.since()), Ok(vec![to("cleanup.policy", "delete")]));
+    let older = Feature::KafkaConfigs.since() - 1;
     assert_eq!(changes(older, "leader.replication.throttled.replicas", Unset), Ok(vec![]));
     assert_eq!(changes(older, "flush.messages", Set("1")), Ok(vec![to("flush.messages", "1")]));
 }

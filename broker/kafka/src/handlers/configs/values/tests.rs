@@ -4,6 +4,7 @@ use super::super::names::{of_broker, of_brokers, of_topic, of_topics};
 use super::*;
 use engine::testing::{at, image};
 use protocol::metadata::draft::Fold;
+use protocol::metadata::features::Feature;
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::record::{ConfigSet, Fact};
 
@@ -100,7 +101,7 @@ fn the_internal_topic_is_shown_as_compacted() {
 #[test]
 fn a_throttle_is_described_only_while_it_is_set() {
     let (mut image, broker) = (image(), ConfigResource::Broker(protocol::ids::BrokerId(1)));
-    image.cluster.metadata_version = protocol::metadata::record::KAFKA_CONFIGS_VERSION;
+    image.cluster.metadata_version = Feature::KafkaConfigs.since();
     let rate = of_broker("leader.replication.throttled.rate").expect("known");
     assert_eq!(shown(&Settings::of(&image, broker), &rate), None);
     set(&mut image, broker, rate.name, "1000");
