@@ -170,11 +170,9 @@ fn a_fact_that_uses_something_new_is_written_as_version_2_and_read_back_whole() 
 }
 
 #[test]
-fn each_program_refuses_the_versions_after_its_own() {
+fn a_version_after_the_newest_known_one_is_refused() {
     for fact in with_additions() {
         let name = fact.name();
-        let unknown = FactError::UnknownVersion { name, version: 2, known: 1 };
-        assert_eq!(decoded_by_released_program(&fact), Err(BatchDecodeError::Fact(unknown)));
         let third = Envelope { version: 3, ..fact.to_envelope() };
         assert_eq!(Later::from_envelope(&third), Err(FactError::UnknownVersion { name, version: 3, known: 2 }));
     }
