@@ -14,7 +14,10 @@ from pathlib import Path
 
 ADDRESSES = {f"{role}{n}": f"127.0.{net}.{n}" for role, net in [("c", 1), ("b", 2)] for n in range(1, 7)}
 OWN_FOLDERS = ["/etc/seawall", "/var/lib/seawall"]
-TOOLS = ["sudo", "systemctl", "journalctl", "start-cluster", "secure-cluster", "add-node", "roll", "crash", "lose-disk", "small-disk", "wait-for"]
+TOOLS = [
+    *["sudo", "systemctl", "journalctl"],
+    *["start-cluster", "secure-cluster", "add-node", "roll", "crash", "lose-disk", "small-disk", "open-transaction", "wait-for"],
+]
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1
 
 

@@ -14,6 +14,7 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
+import transaction
 from sandbox import ADDRESSES, folder, on_machine
 
 SCRATCH = Path(os.environ["MANUAL_SCRATCH"])
@@ -223,6 +224,11 @@ def small_disk(arguments: list[str]) -> None:
     subprocess.run(["nsenter", "--target", "1", "--mount", *mount], check=True)
 
 
+def open_transaction(arguments: list[str]) -> None:
+    transactional_id, topic = arguments
+    transaction.leave_open(transactional_id, topic, [(f"b{n}.example", 9092) for n in (1, 2, 3)])
+
+
 def wait_for(arguments: list[str]) -> None:
     pattern, command = (arguments[1], arguments[2:]) if arguments[0] == "--output" else (None, arguments)
     deadline = time.monotonic() + WAIT_SECONDS
@@ -246,6 +252,7 @@ COMMANDS: dict[str, Callable[[list[str]], None]] = {
     "crash": crash,
     "lose-disk": lose_disk,
     "small-disk": small_disk,
+    "open-transaction": open_transaction,
     "wait-for": wait_for,
 }
 
