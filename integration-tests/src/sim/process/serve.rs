@@ -406,7 +406,7 @@ fn push_keyed(builder: &mut BatchBuilder, value: u64, now: Millis) {
     let is_hot = value.is_multiple_of(5);
     let key = if is_hot { "hot".to_owned() } else { format!("{} {}", value / KEYS_LAST, value % 7) };
     // The values are large, so that a few of them fill a segment.
-    let content = (value % 3 > 0).then(|| vec![b'x'; 1_500 + usize::try_from(value % 800).unwrap_or(0)]);
+    let content = (!value.is_multiple_of(3)).then(|| vec![b'x'; 1_500 + usize::try_from(value % 800).unwrap_or(0)]);
     let number = RecordHeader { key: "n".into(), value: Some(Bytes::copy_from_slice(&value.to_be_bytes())) };
     let pushed = builder.push(wall(now), Some(key.as_bytes()), content.as_deref(), &[number]);
     pushed.expect("a value of a few bytes fits a batch");
