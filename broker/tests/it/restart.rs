@@ -329,8 +329,8 @@ fn a_log_that_is_opened_again_for_lack_of_descriptors_is_judged_by_what_the_firs
         let left = AtomicU32::new(1);
         node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
             // It is read once the log is recovered.
-            let is_note = call.op == Op::Open && call.path.ends_with("note");
-            let hit = is_note && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+            let is_producer_snapshot = call.op == Op::Open && call.path.ends_with("note");
+            let hit = is_producer_snapshot && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
             hit.then(|| Fault::Fail(std::io::Error::from_raw_os_error(24)))
         })));
         assert_eq!(node.proves(true), !has_long_tail);

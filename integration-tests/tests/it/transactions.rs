@@ -90,7 +90,7 @@ fn each_record_is_copied_once_although_brokers_die_and_transactions_are_given_up
 }
 
 #[test]
-fn a_newer_producer_with_the_same_id_shuts_out_the_older_one() {
+fn a_newer_producer_with_the_same_id_fences_the_older_one() {
     let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
     runtime().block_on(async {
