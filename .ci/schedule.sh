@@ -92,6 +92,7 @@ slow_steps() {
     read -ra paths <<<"${PATHS[$step]}"
     if git diff --quiet "$1" -- "${paths[@]}"; then unchanged+=("$step"); else changed+=("$step"); fi
   done
-  rotated "$turn" "${changed[@]}"
+  # A broken link in the documentation matters less than any test.
+  rotated "$turn" "${changed[@]}" | awk '$0 == "docs" { last = $0; next } { print } END { if (last) print last }'
   rotated "$turn" "${unchanged[@]}" | sed -n "1,${TURNS}p"
 }
