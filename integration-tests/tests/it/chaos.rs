@@ -1,5 +1,6 @@
 //! Random kills, freezes and power cuts. No acknowledged record may be lost, no epoch may have two leaders, and the
-//! replicas on disk must be equal below the high watermark.
+//! replicas on disk must be equal below the high watermark. A consumer group, transactional producers and a pipeline
+//! run as well, and must keep their promises.
 //!
 //! Unsynced data dies with a process, so every kill is a power cut. `SEAWALL_TEST_SEED` repeats the faults of a seed,
 //! which each run prints. `SEAWALL_TEST_CHAOS=full` makes the run large.
@@ -7,6 +8,8 @@
 use crate::{POWER_LOSS, runtime, size};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::http;
+use integration_tests::chaos::applications::threads::{Running, input_target};
+use integration_tests::chaos::applications::{Feature, INPUT};
 use integration_tests::chaos::history::{self, RunHistory, Watched};
 use integration_tests::chaos::metadata::{self, MetadataSummary, Watch};
 use integration_tests::chaos::nemesis::{self, Done};
@@ -34,9 +37,10 @@ const PARTITIONS: u32 = 6;
 const SCRAPE: Duration = Duration::from_millis(150);
 
 /// The topics that are judged. Retention deletes the oldest records of the second one all the time.
-const CHECKED: [Watched; 2] = [
+const CHECKED: [Watched; 3] = [
     Watched { topic: "checked", partitions: PARTITIONS, retention: false },
     Watched { topic: "trimmed", partitions: 2, retention: true },
+    INPUT,
 ];
 
 /// This topic may lose records in a power cut, so it is recorded but not judged.
@@ -44,6 +48,8 @@ const UNCHECKED: [Watched; 1] = [Watched { topic: "unsynced", partitions: 2, ret
 
 pub(crate) struct Run {
     pub(crate) seed: u64,
+    /// The applications that run besides the plain producers.
+    pub(crate) features: &'static [Feature],
     size: Size,
     acks: u64,
     full: bool,
@@ -54,10 +60,10 @@ pub(crate) fn options() -> Run {
     let seed = size("SEAWALL_TEST_SEED", u64::from(std::process::id()));
     if full {
         let size = Size { kills: 30, kills_of_role: 5, power_losses: 2, directed: 2, pauses: 5 };
-        return Run { seed, size, acks: 100_000, full };
+        return Run { seed, features: &Feature::ALL, size, acks: 100_000, full };
     }
     let size = Size { kills: 8, kills_of_role: 2, power_losses: 1, directed: 0, pauses: 1 };
-    Run { seed, size, acks: 10_000, full }
+    Run { seed, features: &Feature::ALL, size, acks: 10_000, full }
 }
 
 #[test]
@@ -83,7 +89,7 @@ pub(crate) fn start(run: &Run, planted: Option<Bug>) -> TestCluster {
     let options = Options { planted, ..Options::default() }.with(&settings);
     let cluster = TestCluster::start(POWER_LOSS, &options.alone());
     create_topics(&cluster);
-    // The default is a minute.
+    // By default retention runs once a minute, which is too seldom for this test.
     let often = [("retention.check.interval.ms", "300")];
     runtime().block_on(workload::set_for_cluster(&cluster.bootstrap(), &often));
     cluster
@@ -91,7 +97,7 @@ pub(crate) fn start(run: &Run, planted: Option<Bug>) -> TestCluster {
 
 pub(crate) fn go(run: &Run, cluster: &TestCluster) {
     let runtime = runtime();
-    let background = Background::start(cluster, &runtime, run.seed);
+    let background = Background::start(cluster, &runtime, run);
     let done = background.run(cluster, &runtime, run);
     let results = background.finish(cluster, &runtime);
     judge(run, &done, &results);
@@ -110,6 +116,7 @@ fn create_topics(cluster: &TestCluster) {
     let unsynced =
         ["topic", "create", "unsynced", "--partitions", "2", "--replicas", "3", "--config", "flush.policy=os"];
     cluster.cli_ok(&[&unsynced[..], &small].concat());
+    cluster.cli_ok(&["topic", "create", INPUT.topic, "--partitions", &INPUT.partitions.to_string(), "--replicas", "3"]);
 }
 
 /// Clients and readers of metrics that run during the faults.
@@ -122,6 +129,7 @@ struct Background {
     scraper: std::thread::JoinHandle<()>,
     writers: Vec<tokio::task::JoinHandle<()>>,
     others: Vec<tokio::task::JoinHandle<()>>,
+    applications: Running,
 }
 
 /// What a run has shown.
@@ -137,7 +145,8 @@ struct Results {
 }
 
 impl Background {
-    fn start(cluster: &TestCluster, runtime: &tokio::runtime::Runtime, seed: u64) -> Self {
+    fn start(cluster: &TestCluster, runtime: &tokio::runtime::Runtime, run: &Run) -> Self {
+        let Run { seed, features, .. } = *run;
         let _inside = runtime.enter();
         let begin = |run: &str, watched: &[Watched]| {
             let path = cluster.folder().join(format!("{run}.history"));
@@ -155,6 +164,10 @@ impl Background {
             write(&shared, "checked", PARTITIONS, writer);
         }
         write(&shared, "trimmed", 2, 3);
+        let target = input_target();
+        writers.push(runtime.spawn(workload::write(shared.clone(), target.producer(&bootstrap), target, 5)));
+        let applications = Running::start(runtime, &shared.history, bootstrap.clone(), features, seed);
+        let applications = applications.unwrap_or_else(|why| panic!("{why}"));
         // Its partitions go offline for good, so its writer is aborted at the end.
         let target = Target::new("unsynced", 2, 16);
         let producer = target.producer(&bootstrap);
@@ -171,7 +184,7 @@ impl Background {
         let scraping = Arc::new(AtomicBool::new(true));
         let scraper = scraper(cluster, counters.clone(), scraping.clone());
         let others = vec![unsynced, follower, administrator];
-        Self { shared, unchecked, watch, counters, scraping, scraper, writers, others }
+        Self { shared, unchecked, watch, counters, scraping, scraper, writers, others, applications }
     }
 
     fn run(&self, cluster: &TestCluster, runtime: &tokio::runtime::Runtime, run: &Run) -> Done {
@@ -204,7 +217,8 @@ impl Background {
         done
     }
 
-    fn finish(self, cluster: &TestCluster, runtime: &tokio::runtime::Runtime) -> Results {
+    fn finish(mut self, cluster: &TestCluster, runtime: &tokio::runtime::Runtime) -> Results {
+        let progress = self.applications.await_progress();
         self.shared.stop.store(true, Ordering::Relaxed);
         self.unchecked.stop.store(true, Ordering::Relaxed);
         runtime.block_on(async {
@@ -212,13 +226,20 @@ impl Background {
                 writer.await.expect("no writer panics");
             }
         });
+        let caught_up = progress.and_then(|()| self.applications.catch_up(runtime));
+        self.applications.stop();
         let bootstrap = cluster.bootstrap();
         self.shared.history.phase(Phase::FinalReads);
+        let read_back = self.applications.read_back(runtime);
+        let failures: Vec<String> = [caught_up.err(), read_back.err()].into_iter().flatten().collect();
+        // The checker may fail first, and these would help to understand why.
+        failures.iter().for_each(|why| eprintln!("{why}"));
         let mut read: BTreeMap<_, ReadBack> = BTreeMap::new();
-        for topic in ["checked", "trimmed"] {
+        for topic in CHECKED.map(|watched| watched.topic) {
             read.extend(runtime.block_on(read_back::read_topic(&self.shared.history, &bootstrap, topic)));
         }
-        let ids: Vec<(String, u32, uuid::Uuid)> = ["checked", "trimmed"]
+        let ids: Vec<(String, u32, uuid::Uuid)> = CHECKED
+            .map(|watched| watched.topic)
             .into_iter()
             .flat_map(|topic| {
                 let (id, led) = runtime.block_on(read_back::whole_topic(&bootstrap, topic));
@@ -236,9 +257,11 @@ impl Background {
             self.shared.history.led(&partition, epoch, leader);
         }
         let segments = compare_replicas(cluster, &ids, &read);
+        let findings = self.shared.history.expect_valid();
+        assert_eq!(failures, Vec::<String>::new(), "the applications failed");
         Results {
             acks: self.shared.acks(),
-            findings: self.shared.history.expect_valid(),
+            findings,
             summary: watch.summary().clone(),
             counters: self.counters.lock().expect("the scraper did not panic").clone(),
             segments,
@@ -342,7 +365,10 @@ fn valid(run: &Run, done: &Done, results: &Results) {
     must(done.kills >= run.size.kills && done.power_losses >= run.size.power_losses, "too few kills");
     let of_role = done.controllers.min(done.brokers);
     must(of_role >= run.size.kills_of_role, "too few kills of controllers or brokers");
-    must(results.segments > 3 * 8, "no log got a second segment");
+    must(
+        results.segments > 3 * CHECKED.iter().map(|topic| topic.partitions as usize).sum::<usize>(),
+        "no log got a second segment",
+    );
     must(results.head_deleted, "no record was deleted by retention");
     must(summary.unproved_restarts > 0, "every restart was proved");
     if run.full {
