@@ -97,6 +97,8 @@ fn signs<'a>(text: &str, cluster: &TestCluster, signs: &[&'a str]) -> Vec<&'a st
 /// Repeats the run with `bug` until one fails.
 fn is_seen(bug: Bug, by: &[&str]) {
     let mut run = options();
+    // Applications that wait for lost records would only delay the failure.
+    run.features = &[];
     for _ in 0..RUNS {
         // The start of the cluster is not part of the test.
         let cluster = start(&run, Some(bug));
