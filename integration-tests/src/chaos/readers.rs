@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Every so many rounds also ask for the first and the last offset.
 const LIST_EVERY: usize = 5;
 
-/// After the writers have stopped, the consumer has read everything once nothing arrived for this long.
+/// Once the writers have stopped, the consumer ends when no record has arrived for this long.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// Most records of a partition that go into the history as one read.

@@ -40,7 +40,7 @@ pub fn same(findings: &Findings, anomaly: &Anomaly) -> bool {
 struct Units {
     /// Requests that changed a topic, with the first one for the same topic.
     changes: BTreeMap<u64, u64>,
-    /// Other requests for these topics, likewise.
+    /// Requests that did not change their topic, each with the first request that did.
     reads: BTreeMap<u64, u64>,
 }
 

@@ -411,21 +411,15 @@ fn answers_about_a_topic_that_no_order_explains() {
     // Overlapping requests may take effect in any order, and one with unknown outcome at any time or never.
     let overlapping = script().begin(1, ask(Change::Create)).begin(2, ask(Change::Delete));
     let ok = |of| Body::Ok { of, answer: Answer::Done };
-    sends(&[]).passes_with(overlapping.end(0, ok).end(0, ok).admin(3, Change::Describe, Answer::Exists(false)));
+    overlapping.end(0, ok).end(0, ok).admin(3, Change::Describe, Answer::Exists(false)).passes();
     let unknown = script().begin(1, ask(Change::Create)).end(0, |of| Body::Info { of, code: 0 });
     let unknown =
         unknown.admin(2, Change::Describe, Answer::Exists(false)).admin(2, Change::Describe, Answer::Exists(true));
-    sends(&[]).passes_with(unknown);
+    unknown.passes();
     let twice = script().begin(1, ask(Change::Create)).end(0, |of| Body::Info { of, code: 0 });
     let twice =
         twice.admin(2, Change::Describe, Answer::Exists(true)).admin(2, Change::Describe, Answer::Exists(false));
     twice.shows(class);
-}
-
-impl Script {
-    fn passes_with(self, other: Script) {
-        other.passes();
-    }
 }
 
 #[test]
@@ -471,7 +465,7 @@ fn without_everything_looked_at_nothing_is_valid() {
     // Nothing was acknowledged, so nothing could be lost; whether or not the end was read.
     assert_eq!(script().unknown(1, &[5]).failed(1, 6).findings().verdict(), Verdict::Unknown);
     assert_eq!(script().unknown(1, &[5]).finally(&[5]).findings().verdict(), Verdict::Unknown);
-    // What ends after the final reads had begun is neither promised to be among them nor judged.
+    // A send that ends after the final reads have begun need not be among them, so it cannot be judged.
     let op = Op::Send { key: 0, values: vec![7], acks: -1 };
     let late = sends(&[0]).begin(1, op).finally(&[0]);
     let late = late.end(0, |of| Body::Ok { of, answer: Answer::Sent { base: Some(1), source: led_by(1, 1) } });
@@ -498,7 +492,7 @@ fn valid_for(class: Class, seed: u64, shape: Shape) -> History {
     }
 }
 
-/// How many histories of each sort. A build without optimisation takes seconds for them.
+/// How many random histories a test makes. An unoptimised build needs some seconds for them.
 const HISTORIES: u64 = 5_000;
 
 #[test]

@@ -103,7 +103,7 @@ impl Client {
         (self.number, 1)
     }
 
-    /// Call it first: it says which host the client runs on.
+    /// Tells the links which host this client runs on. Call it before the first connection.
     pub fn enter_host(&self) {
         self.links.enter_host(&self.host);
     }

@@ -293,7 +293,7 @@ impl Run {
         }
     }
 
-    /// Only complete runs have a history to judge.
+    /// Makes the report. The history is judged only if no violation has ended the run early.
     fn judge(&self, at: Duration) -> Report {
         let mut record = self.record.borrow_mut();
         let inconclusive = if record.violations.is_empty() { record.judge(self.plan.seed, at) } else { Vec::new() };

@@ -33,7 +33,7 @@ enum Class {
     Slow,
     Voters,
     ForgetLease,
-    /// Only in its scenario.
+    /// Happens only in [`Scenario::LostDisk`].
     LoseDisk,
     CrashBroker,
     CutBroker,
@@ -195,7 +195,7 @@ impl Nemesis {
         self.begin(class, at, sim);
     }
 
-    /// Only ends faults. False once every planned fault has taken effect.
+    /// Ends the faults that are due and begins no new ones. Returns false once every planned fault has taken effect.
     pub fn awaits_effects(&mut self, at: Duration, sim: &mut Sim<'_>) -> bool {
         self.confirm_link_faults(at);
         self.undo_due(at, sim);

@@ -1,4 +1,4 @@
-//! What one run was like, and statistics of many.
+//! The report of one run, and statistics of many.
 
 use super::record::Violation;
 use crate::checker::anomaly::ApplicationCounts;
@@ -8,7 +8,7 @@ use std::fmt;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// Without these a run proves nothing.
+/// A run in which one of these counts is zero is inconclusive.
 const MUST_HAPPEN: [&str; 6] =
     ["acknowledged", "read", "metadata writes", "metadata reads", "leader terms", "partition leaders"];
 
@@ -40,7 +40,7 @@ const SEEDS_WITH_FAULT: usize = 5;
 /// Kinds of faults, as the history names them.
 const CLASSES: [&str; 7] = ["cut", "held link", "kill", "one-way cut", "orderly stop", "power cut", "slow link"];
 
-/// What one run was like.
+/// The result of one run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Report {
     /// Hash of the trace.

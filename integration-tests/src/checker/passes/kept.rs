@@ -15,7 +15,7 @@ struct End {
     /// First offset by value.
     of: BTreeMap<u64, u64>,
     log_start: u64,
-    /// All existing records below were read.
+    /// The final reads returned every existing record below this offset.
     read_to: u64,
     /// Whether the reads reached the high watermark.
     complete: bool,
@@ -43,7 +43,7 @@ impl End {
     }
 }
 
-/// Checks everything that was promised.
+/// Checks that the final reads contain every record that was acknowledged or read before.
 pub fn at_the_end(
     key: KeyId,
     view: &KeyView,
@@ -155,7 +155,7 @@ fn missing(key: KeyId, sent: &Sent, value: u64, acknowledged: Option<u64>, end: 
     }
 }
 
-/// Checks that no batch is there in part.
+/// Checks that a batch with an unknown outcome is stored completely or not at all.
 fn torn(key: KeyId, sent: &Sent, end: &End, findings: &mut Findings) {
     if sent.failed || sent.values.len() < 2 {
         return;
@@ -177,7 +177,7 @@ fn reads(key: KeyId, view: &KeyView, seen: &[Seen], end: &End, begin: u64, findi
     for one in seen.iter().filter(|one| one.read && one.seq < begin && one.offset >= end.log_start) {
         let newest = era(&view.cuts, one.offset, Some(u32::MAX));
         if last == Some(one.offset) || one.era.is_none() || one.era != newest || end.at.contains_key(&one.offset) {
-            continue; // another value there is an inconsistent offset
+            continue; // If the offset holds another value at the end, `offsets::consistent` reports that.
         }
         last = Some(one.offset);
         if one.offset < end.read_to || end.complete {

@@ -91,7 +91,7 @@ struct Start {
     epoch: Option<u32>,
     /// The first offset.
     at: u64,
-    /// It answered a deletion. Nothing may bring these records back.
+    /// Whether this is the answer to a deletion, after which the first offset must never be lower again.
     delete: bool,
 }
 
@@ -147,7 +147,7 @@ pub fn log_start(key: KeyId, view: &KeyView, findings: &mut Findings) {
     }
 }
 
-/// Without retention the first offset is at most what somebody asked for before.
+/// Without retention, the first offset never passes the highest offset up to which a client has asked to delete.
 fn passed(key: KeyId, starts: &[Start], others: &[Done], findings: &mut Findings) {
     let mut asked: Vec<(u64, u64)> = Vec::new();
     for done in others {

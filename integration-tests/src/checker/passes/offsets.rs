@@ -80,7 +80,7 @@ pub fn consistent(key: KeyId, seen: &[Seen], findings: &mut Findings) {
         let group = &seen[at..at + same];
         at += same;
         if first.era.is_none() {
-            continue; // it may be of either side of a permitted loss
+            continue; // Without an era it may have been seen before or after an election that lost records.
         }
         if let Some(other) = group.iter().find(|one| one.value != first.value) {
             let what = format!("offset {} holds {} and {}", first.offset, first.value, other.value);

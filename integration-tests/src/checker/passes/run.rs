@@ -21,11 +21,11 @@ pub fn leaders(key: KeyId, view: &KeyView, findings: &mut Findings) {
 pub fn liveness(view: &View, findings: &mut Findings) {
     let Some(bound) = view.history.header.rules.liveness_ns else { return };
     let Some((healed, _)) = view.phases.iter().rev().find(|(_, phase)| *phase == Phase::Healed) else {
-        findings.doubts.push("no heal: whether the cluster comes back was not seen".to_owned());
+        findings.doubts.push("the faults never ended, so the recovery was not checked".to_owned());
         return;
     };
     for (key, on) in view.keys.iter().filter(|(_, on)| on.sends.iter().any(|sent| sent.acks == -1)) {
-        // An acknowledgement of the leader alone proves nothing.
+        // Only acks=all shows that replication works again.
         let after = || on.sends.iter().filter(|sent| sent.invoke.seq > healed.seq && sent.acks == -1);
         let in_time = |mono_ns: u64| mono_ns <= healed.mono_ns + bound;
         if after().next().is_none() {

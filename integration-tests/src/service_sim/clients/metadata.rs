@@ -1,7 +1,8 @@
 //! Clients that write and read metadata. One sets a register (a config of a topic) to one value after the other, others
 //! read it and the number of the newest batch.
 //!
-//! They use gRPC directly and never retry: if a value might be written twice, nobody could say whether an answer is old.
+//! They use gRPC directly and never retry: if a value could be written twice, the checker could not tell a stale
+//! answer from a second write.
 
 use super::{Client, now, simulated_pause};
 use crate::checker::event::{Answer, Op};
@@ -24,7 +25,7 @@ pub(super) const REGISTER: &str = "register";
 const REGISTER_KEY: &str = "retention.ms";
 /// Added to each value so that it is legal for the config.
 const REGISTER_BASE: u64 = 3_600_000;
-/// Shortest and longest timeout of a request, ms. Who gives up early finds the next leader early.
+/// Shortest and longest timeout of a request, ms. A client with a short one finds a new leader sooner.
 const PATIENCE_MS: (u64, u64) = (60, 900);
 
 /// Code and text of an error.
@@ -108,7 +109,7 @@ impl Client {
         let mut random = Random::new(self.seed);
         let mut last = 0;
         while !self.signals.stop.get() {
-            // Mostly the one that answered last: it may have lost its leadership.
+            // Prefer the controller that answered last, to catch it answering after it has lost its leadership.
             let at = match random.chance(30) {
                 true => usize::try_from(random.below(controllers.len() as u64)).unwrap_or(0),
                 false => last,
@@ -140,7 +141,7 @@ impl Client {
             Ok(configs) => {
                 let held = configs.entries.iter().find(|entry| entry.key == REGISTER_KEY);
                 let held = held.and_then(|entry| entry.value.parse::<u64>().ok()).unwrap_or(0);
-                // The default is no written value.
+                // The config's default counts as 0, the register's initial value.
                 let value = held.checked_sub(REGISTER_BASE).filter(|value| *value < 1_000_000).unwrap_or(0);
                 record.ok(self.process(), of, Answer::Holds(value));
                 record.note(now(), &format!("register is {value}"));

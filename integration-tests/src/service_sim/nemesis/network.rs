@@ -62,7 +62,7 @@ impl Nemesis {
     /// Applies all faults of a link to the simulated network.
     fn apply(&self, (a, b): Direction, sim: &Sim<'_>) {
         let (there, back) = (self.links.on((a, b)), self.links.on((b, a)));
-        let slowest = there.iter().chain(&back).filter_map(|spoilt| match spoilt {
+        let slowest = there.iter().chain(&back).filter_map(|fault| match fault {
             LinkFault::Slow(time) => Some(*time),
             _ => None,
         });
