@@ -1,4 +1,4 @@
-//! Bugs in Raft, storage and services, which the service simulation should notice. Each run is a seed.
+//! Bugs in Raft, storage, services, groups and transactions, which the service simulation should notice. Each run is a seed.
 
 use super::{Detector, Seen};
 use crate::service_sim::{Law, old_disk, run_in_own_process};
@@ -8,7 +8,15 @@ use planted::{Bug, planted};
 pub(super) const DETECTOR: Detector =
     Detector { name: "service simulation", bugs: BUGS, attempt, parallel: true, runs_max: 500 };
 
-const BUGS: &[Bug] = &[Bug::ReplyBeforeVerdict, Bug::NoReadBarrier, Bug::RestartedVoterVotes, Bug::WipedVoterVotes];
+const BUGS: &[Bug] = &[
+    Bug::ReplyBeforeVerdict,
+    Bug::NoReadBarrier,
+    Bug::RestartedVoterVotes,
+    Bug::WipedVoterVotes,
+    Bug::GroupAnswerBeforeCommit,
+    Bug::AbortedRecordsShown,
+    Bug::ReplacedProducerAccepted,
+];
 
 fn attempt(bug: Bug, seed: u64) -> Seen {
     let report = match run_in_own_process(seed, Some(bug)) {
