@@ -60,8 +60,9 @@ pub struct Expected {
 pub struct BrokerState {
     /// Broker epoch of the last registration.
     pub broker_epoch: u64,
-    /// Broker epoch under which the broker was last unfenced, if that is not known of `broker_epoch`. Without it, a
-    /// process that dies before it is unfenced would lose the restart proof of the one before.
+    /// Broker epoch under which the broker was last unfenced, as long as `broker_epoch` is not known to have been
+    /// unfenced. Without this field, a process that dies before it is unfenced would lose the previous process's
+    /// restart proof.
     pub earlier_epoch: Option<u64>,
     /// The machine's boot id at that time, if known. The page cache survives as long as it stays the same.
     pub boot_id: Option<String>,
@@ -121,7 +122,7 @@ pub struct DataDir {
     storage: Arc<dyn Storage>,
     root: PathBuf,
     identity: Identity,
-    /// What the file has, which may be another identity than that of this process.
+    /// The contents of the identity file, which may differ from the identity that this process runs with.
     stored: Mutex<Stored>,
     journal: Arc<Journal>,
     spares: Arc<Spares>,
@@ -208,7 +209,7 @@ impl DataDir {
         let unformatted = || DataDirError::Unformatted { path: root.to_owned() };
         Self::peek(&storage, root)?.ok_or_else(unformatted)?;
         let lock = lock(&storage, root)?;
-        // Again: the process that had the lock may have changed it.
+        // Read the identity again, because the previous holder of the lock may have changed it.
         let stored = load_identity(&storage, root)?.ok_or_else(unformatted)?;
         let identity = stored.identity;
         let path = root.to_owned();
@@ -227,7 +228,8 @@ impl DataDir {
         let journal = Arc::new(Journal::new(storage.clone(), root, JournalConfig::default()));
         let spares = Spares::new(storage.clone(), root, identity.directory, SparesConfig::default());
         if identity.role == Role::Broker {
-            // The last process may have moved a file from there into a log, and died before it synced both directories.
+            // The previous process may have moved a spare file into a log, and crashed before it synced both
+            // directories.
             spares.sync_taken()?;
         }
         let stored = Mutex::new(stored);
@@ -266,8 +268,8 @@ impl DataDir {
         &self.identity
     }
 
-    /// Stores another directory id, which counts from the next opening on. Whoever knows the old id takes this for
-    /// another disk.
+    /// Stores a new directory id, which takes effect the next time the directory is opened. Nodes that know the old id
+    /// will then treat this as a different disk.
     pub fn rename(&self, directory: Uuid) -> Result<(), LogError> {
         self.change_stored(|stored| stored.identity.directory = directory)
     }
@@ -377,7 +379,7 @@ fn refuse_foreign_files(
 ) -> Result<(), DataDirError> {
     for entry in storage.list(root).map_err(LogError::read(root))? {
         let ours = match entry.name.as_str() {
-            // Every new ext4 file system has the last one.
+            // `lost+found` exists on every new ext4 file system.
             LOCK | "identity.tmp" | "lost+found" => true,
             REGISTRY => entry.is_dir,
             PARTITIONS | STRAYS | RAFT | CACHE => {

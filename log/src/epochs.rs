@@ -13,7 +13,7 @@ pub struct EpochStart {
     pub start: u64,
 }
 
-/// Where the records of an epoch, or of the last one before it, end in a log.
+/// The end offset of the requested epoch or, if the log does not have that epoch, of the closest earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The epoch; `None` if the log knows none up to the one asked for.
@@ -70,9 +70,9 @@ impl EpochTable {
         EpochEnd { epoch: at.checked_sub(1).map(|i| self.entries[i].epoch), end }
     }
 
-    /// For a leader: compares this log with a follower's, which ends at `their_end` with `their_epoch`. `None`: that is
-    /// a prefix of this log. Else returns where this log ends for the largest epoch up to theirs. The follower
-    /// truncates to [`EpochTable::truncation_point`] and asks again.
+    /// Called on a leader to compare this log with a follower's, which ends at `their_end` in `their_epoch`. Returns
+    /// `None` if the follower's log is a prefix of this one. Otherwise returns the largest epoch up to the follower's,
+    /// with its end offset in this log. The follower then truncates to [`EpochTable::truncation_point`] and asks again.
     pub fn divergence(&self, their_epoch: Option<u32>, their_end: u64, log_end: u64) -> Option<EpochEnd> {
         let their_epoch = their_epoch?;
         let ours = self.end_offset_for(their_epoch, log_end);
@@ -87,8 +87,8 @@ impl EpochTable {
             Some(epoch) => self.end_offset_for(epoch, log_end),
             None => EpochEnd { epoch: None, end: theirs.end },
         };
-        // If the leader does not have one of our epochs, its records lie above the end of the last epoch that both
-        // have.
+        // If the leader lacks one of our epochs, that epoch's records lie above the end of the last epoch that both
+        // logs share.
         ours.end.min(theirs.end).min(log_end)
     }
 
@@ -97,8 +97,8 @@ impl EpochTable {
         self.entries.retain(|e| e.start < to);
     }
 
-    /// Removes epochs that end below a new log start. The epoch of the record before `start` stays: it is the last
-    /// epoch of the log if that is truncated to its start.
+    /// Removes epochs that end below a new log start. The epoch of the record just before `start` is kept, because it
+    /// becomes the log's last epoch if the log is truncated to its start.
     pub fn trim_head(&mut self, start: u64) {
         let covering = self.entries.partition_point(|e| e.start < start).saturating_sub(1);
         self.entries.drain(..covering);

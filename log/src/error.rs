@@ -1,4 +1,4 @@
-//! The errors of the storage engine. After all but `Io` and `Poisoned`, the log is as it was before the call.
+//! The errors of the storage engine. All errors except `Io` and `Poisoned` leave the log unchanged.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::storage::Shortage;
 
-/// Bytes that were durable are bad or missing. Nothing repairs them or cuts them off.
+/// Bytes that were durable are corrupt or missing. The log never repairs or truncates them.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("damage in {} at byte {position}: {what}", file.display())]
 pub struct Damage {
@@ -61,7 +61,8 @@ impl LogError {
         move |source| LogError::Io { op, path: path.to_owned(), source }
     }
 
-    /// For `map_err`: a call that needs `wanted` more bytes, and has done no harm if there is no room for them.
+    /// For `map_err`: a call that needs `wanted` more bytes, and that can safely be retried if there was no room for
+    /// them.
     pub fn room<'a>(op: &'static str, path: &'a Path, wanted: u64) -> impl FnOnce(io::Error) -> LogError + 'a {
         move |source| match Shortage::of(&source) {
             Some(shortage) => LogError::DiskFull { shortage, path: path.to_owned(), wanted },
@@ -69,8 +70,8 @@ impl LogError {
         }
     }
 
-    /// For `map_err`: a call that syncs or lists directories. It can be repeated if there was no file descriptor. A
-    /// sync that found no space has failed: what it should make durable may be lost.
+    /// For `map_err`: a call that syncs or lists directories. It can be retried if no file descriptor was available.
+    /// Running out of space during a sync is fatal, because the changes being synced may be lost.
     pub(crate) fn opening<'a>(op: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> LogError + 'a {
         move |source| match Shortage::of(&source) {
             Some(shortage @ Shortage::Descriptors) => LogError::DiskFull { shortage, path: path.to_owned(), wanted: 0 },
@@ -83,13 +84,13 @@ impl LogError {
         move |source| LogError::Read { path: path.to_owned(), source }
     }
 
-    /// Whether the disk or what is on it causes the error, and not the caller.
+    /// Whether the error is caused by the disk or its contents, rather than by the caller.
     pub fn is_storage_error(&self) -> bool {
         use LogError::{AboveEnd, Batch, BelowStart, NotNext};
         !matches!(self, BelowStart { .. } | AboveEnd { .. } | NotNext(_) | Batch(_))
     }
 
-    /// What has run out, if that is all that is wrong. The call can be repeated.
+    /// The exhausted resource, if a shortage is the only problem. In that case the call can be retried.
     pub fn shortage(&self) -> Option<Shortage> {
         match self {
             LogError::DiskFull { shortage, .. } => Some(*shortage),

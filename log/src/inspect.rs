@@ -56,7 +56,8 @@ pub struct LogReport {
     pub damage: Option<Damage>,
     /// What opening would keep and cut off above the end mark.
     pub recovery: Recovery,
-    /// The log is being truncated to this offset. Opening finishes that first, so damage is not looked for.
+    /// A truncation to this offset is in progress. Opening the log would complete it first, so the damage check is
+    /// skipped.
     pub truncating_to: Option<u64>,
 }
 

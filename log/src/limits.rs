@@ -10,12 +10,12 @@ pub const REUSED_SEGMENT_VERSION: u32 = 2;
 /// Version of segments that compaction has written: offsets may be missing between their batches.
 pub const COMPACTED_SEGMENT_VERSION: u32 = 3;
 
-/// Version of a broker's data directory. It differs from [`FORMAT_VERSION`], which controllers' directories have, so
-/// that no build opens it that knows neither the flush journal nor reused segment files.
+/// Version of a broker's data directory. It differs from [`FORMAT_VERSION`], which controllers' directories use, so
+/// that builds without the flush journal and reused segment files refuse to open the directory.
 pub const BROKER_DIRECTORY_VERSION: u32 = 3;
 
-/// Version of a broker's data directory from the first compaction in it on. Builds that do not know segments of
-/// [`COMPACTED_SEGMENT_VERSION`] would take them for damage, so they must not open it.
+/// Version of a broker's data directory once any compaction has run in it. Builds that do not know segments of
+/// [`COMPACTED_SEGMENT_VERSION`] would mistake them for damage, so they must not open the directory.
 pub const COMPACTED_DIRECTORY_VERSION: u32 = 4;
 
 /// Page of memory, and block of usual file systems, in bytes. Writing a part of a page that is not in memory first
@@ -26,11 +26,11 @@ pub const PAGE_BYTES: u64 = 4096;
 /// are a minute apart.
 pub const SPARE_BYTES: u64 = 4 * 1024 * 1024 * 1024;
 
-/// Spare files may use one in so many bytes of the free disk space, so they are deleted as the disk fills.
+/// Spare files may use at most 1/N of the free disk space, so they are deleted as the disk fills.
 pub const SPARE_SHARE: u64 = 16;
 
-/// Smallest segment file in bytes that is worth keeping as a spare: creating a new one costs less than the syncs that
-/// this takes.
+/// Smallest segment file, in bytes, that is worth keeping as a spare. Below this size, creating a new file costs less
+/// than the syncs needed for recycling.
 pub const LEAST_SPARE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Bytes before the first batch of a segment. A whole page, so that batches begin at a page boundary.
@@ -50,15 +50,15 @@ pub const DEFAULT_SEGMENT_BYTES: u64 = 256 * 1024 * 1024;
 /// Smallest allowed segment size in bytes. Only tests use segments this small.
 pub const MIN_SEGMENT_BYTES: u64 = 1024;
 
-/// Earlier timestamps, in ms since 1970, come from machines whose clock was never set: this format of record batches
-/// exists since 2017.
+/// Timestamps before this one (ms since 1970) are assumed to come from machines whose clock was never set, since the
+/// record batch format dates from 2017.
 pub const CLOCK_SET_SINCE_MS: i64 = 1_483_228_800_000;
 
-/// However old its timestamp is, a record stays for one in so many parts of `retention.ms` after its arrival, so that
-/// imported records can be read.
+/// However old its timestamp is, a record is kept for 1/N of `retention.ms` after it arrives, so that imported records
+/// can be read.
 pub const LEAST_STAY_SHARE: u64 = 4;
 
-/// Longest time in ms that results from [`LEAST_STAY_SHARE`]: a day is enough to read imported records.
+/// Cap, in ms, on the minimum stay that [`LEAST_STAY_SHARE`] gives: a day is enough to read imported records.
 pub const LEAST_STAY_MS: u64 = 86_400_000;
 
 /// Default distance of index entries in bytes. A read may walk over as many bytes to find its first batch, and again to
@@ -75,36 +75,37 @@ pub const MAX_PREALLOCATION_STEP_BYTES: u64 = 16 * 1024 * 1024;
 /// Bytes that are read at a time when a segment is scanned, and written at a time to fill a file with zeros.
 pub const SCAN_CHUNK_BYTES: usize = 1024 * 1024;
 
-/// Bytes that are read at a time to look at headers of batches only: a few dozen small ones, and little of large ones.
+/// Read size when scanning only batch headers. One read covers a few dozen small batches, and wastes little on large
+/// ones.
 pub const HEADERS_READ_BYTES: usize = 16 * 1024;
 
 /// Most bytes of a compressed batch that a search by time decompresses. A small batch can contain gigabytes. Where the
 /// search stops, it returns the first record that it did not see.
 pub const SEARCH_DECOMPRESSED_BYTES_MAX: usize = 100 * 1024 * 1024;
 
-/// Segments with wrong headers for which a log keeps the real timestamps between any two index entries, in a thousandth
-/// of their size. One search needs five at most.
+/// Number of segments with wrong headers for which a log caches the real timestamp of each index interval. The cache
+/// takes about a thousandth of the segments' size. One search needs at most five segments.
 pub const CHECKED_SEGMENTS_KEPT: usize = 8;
 
-/// Bytes of records that the first check of a log's timestamps reads even if it has no time left: all of a small log, and
-/// dozens of batches of a large one.
+/// Bytes of records that a log's first timestamp check reads even if its budget is zero: all of a small log, or dozens
+/// of batches of a large one.
 pub const TIMES_CHECK_FIRST_BYTES: u64 = 256 * 1024;
 
-/// What opening a segment counts for while timestamps are checked, in bytes of records that could be read in that time.
+/// The cost of opening a segment during a timestamp check, expressed as the bytes of records that could be read in the
+/// same time.
 pub const TIMES_CHECK_OPENING_BYTES: u64 = 64 * 1024;
 
 /// Indexes of older segments that a log keeps in memory. A lagging consumer reads one or two segments at a time.
 pub const MAX_LOADED_INDEXES: usize = 4;
 
-/// A flush writes the index file of the active segment when that has grown by as many bytes, and by an eighth. This
-/// limits what is scanned after an unclean stop.
+/// A flush rewrites the active segment's index file once the part that the file does not cover reaches this many bytes
+/// and an eighth of the segment. This limits how much is scanned after an unclean shutdown.
 pub const INDEX_SNAPSHOT_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Largest state file in bytes. It is read as a whole.
 pub const MAX_STATE_FILE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// The partition registry is compacted when it is opened with more outdated events than this, and more than current
-/// ones.
+/// The partition registry is compacted on opening if its obsolete events outnumber both this limit and the live events.
 pub const REGISTRY_COMPACTION_EVENTS: u64 = 1024;
 
 /// Most events in one batch of the partition registry.
@@ -114,20 +115,20 @@ pub const REGISTRY_BATCH_EVENTS: usize = 4096;
 /// million. Records with more keys wait for the next compaction, which reads the whole log again.
 pub const COMPACTION_KEYS_BYTES: usize = 192 * 1024 * 1024;
 
-/// One in so many cells of this memory stays free. When it is full, the search for a key that is not there looks at 33
-/// cells, which are next to each other.
+/// 1/N of the offset map's cells stay free. In a full map, looking up a missing key then probes about 33 adjacent
+/// cells.
 pub const COMPACTION_FREE_SHARE: usize = 8;
 
 /// Most bytes of decompressed records in a batch that is compacted; a larger one stays as it is. A compaction holds up
 /// to four copies of one batch besides the keys.
 pub const COMPACTION_RECORDS_BYTES_MAX: usize = 100 * 1024 * 1024;
 
-/// Most aborted transactions that a compaction remembers, with about 50 bytes each. What follows them waits for the
-/// next one.
+/// Most aborted transactions that a compaction tracks, at about 50 bytes each. Once the limit is reached, the rest of
+/// the log waits for the next compaction.
 pub const COMPACTION_ABORTED_MAX: usize = 1 << 20;
 
-/// A compaction syncs its output each time it has written so many bytes. A single sync of a whole segment would hold up
-/// those of other logs.
+/// A compaction syncs its output each time it has written this many bytes. Syncing a whole segment at once would delay
+/// the syncs of other logs.
 pub const COMPACTION_SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Version of the flush journal's format.
@@ -141,24 +142,25 @@ pub const JOURNAL_FILE_BYTES: u64 = 16 * 1024 * 1024;
 /// one group cannot harm the one before it.
 pub const JOURNAL_GROUP_ALIGN: usize = 512;
 
-/// Fewer small ranges than this are synced by their own files, in parallel: that is as fast, and writes them only once.
+/// With fewer eligible flush jobs than this, the logs sync their own files in parallel. That is just as fast, and
+/// writes the bytes only once.
 pub const JOURNAL_LEAST_JOBS: usize = 8;
 
 /// Largest range in bytes that goes through the journal. Writing more than that twice costs more than a sync.
 pub const JOURNAL_RANGE_BYTES: u64 = 32 * 1024;
 
-/// Logs that are written back before the thread looks after waiting flushes again.
+/// Number of logs that are written back before the thread returns to waiting flushes.
 pub const JOURNAL_WRITTEN_BACK_TOGETHER: usize = 64;
 
 /// A journal file is created only if the free disk space is this many times its size.
 pub const JOURNAL_ROOM_FACTOR: u64 = 8;
 
-/// One in so many bytes of a journal file is kept for releasing logs, so that a truncation need not wait until hundreds
-/// of other logs are written back.
+/// 1/N of a journal file is reserved for frames that release logs, so that a truncation does not have to wait until
+/// hundreds of other logs are written back.
 pub const JOURNAL_RELEASE_SHARE: u64 = 64;
 
-/// How often the sync of a directory is tried again if there is no file descriptor for it.
+/// How many times the sync of a directory is attempted while no file descriptor is available.
 pub const DESCRIPTOR_TRIES: u32 = 1_000;
 
-/// Pause between these tries in ms. Others use most descriptors only for a moment.
+/// Pause between those attempts, in ms. Most descriptors are held only briefly, so one should soon be free.
 pub const DESCRIPTOR_PAUSE_MS: u64 = 10;

@@ -1,8 +1,8 @@
 //! Which partitions ever had data in this directory, and under which flush policy.
 //!
-//! A partition's directory is created with its first record. So a missing one means either that the partition is empty,
-//! or that everything is lost, and only a record in another place can tell. An event is durable before anyone relies on
-//! it.
+//! A partition's directory is created with its first record. A missing directory therefore means either that the
+//! partition is empty or that all its data is lost, and only a record kept elsewhere can tell which. Every event is
+//! made durable before anything relies on it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ pub struct PartitionKey {
 pub enum Event {
     /// Its directory is about to be created.
     DirCreated,
-    /// This policy applies from now on. `Sync`: everything before is synced.
+    /// This flush policy applies from now on. If it is `Sync`, all earlier records have been synced.
     PolicySaved(FlushPolicy),
     /// Its data were deleted, because the metadata says so.
     Removed,
@@ -56,7 +56,7 @@ pub struct Entry {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum RegistryEvent {
-    /// The first event of each log, so that an empty log is damage.
+    /// The first event of every registry log, so that an empty log can be recognised as damage.
     Begin,
     Partition(PartitionKey, Event),
 }
@@ -237,7 +237,8 @@ fn replay(log: &Log) -> Result<BTreeMap<PartitionKey, Entry>, LogError> {
                     RegistryEvent::Partition(key, event) => fold(&mut entries, key, event),
                 }
             }
-            // Not after the last record: the batch may end behind it, and would be read again for ever.
+            // Continue from the batch's end, not from its last record: the batch may extend past that record, and would
+            // then be read again forever.
             at = next;
         }
     }
@@ -259,7 +260,7 @@ fn write_log(
     Ok(log)
 }
 
-/// Removes logs that were replaced by a compaction, or that one has not finished.
+/// Removes logs that a compaction has replaced or left unfinished.
 fn remove_others(storage: &Arc<dyn Storage>, dir: &Path, current: u64) -> Result<(), LogError> {
     for entry in storage.list(dir).map_err(LogError::read(dir))? {
         let number = entry.name.strip_prefix("log-").and_then(|n| n.parse::<u64>().ok());

@@ -1,7 +1,7 @@
-//! Which segments of a log retention deletes, and from which time the age of a record counts.
+//! Decides which segments retention deletes, and from which time the age of a record is measured.
 //!
-//! It only chooses whole segments from the beginning of the log, and nothing at or above the high watermark. A wall
-//! clock that jumps ahead makes no record older than the time that has really passed.
+//! Retention deletes only whole segments from the start of the log, and nothing at or above the high watermark. A wall
+//! clock that jumps forward does not age records faster than real time.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::limits::{CLOCK_SET_SINCE_MS, LEAST_STAY_MS, LEAST_STAY_SHARE};
@@ -19,9 +19,11 @@ pub struct SegmentMeta {
     pub max_timestamp: i64,
     /// Wall time in ms at which its first record arrived; `None` until [`crate::Log::date_segments`] was called.
     pub began: Option<i64>,
-    /// Wall time in ms from which its age counts, see [`counts_from`]; `None` as above.
+    /// Wall time in ms from which the segment's age is measured, see [`counts_from`]. `None` until the segment has been
+    /// dated, like `began`.
     pub newest: Option<i64>,
-    /// Compaction has compared its records with all below this offset; its own offset if it never did.
+    /// The segment has been deduplicated against all records below this offset. Equal to `base` if it was never
+    /// compacted.
     pub compacted: u64,
     /// Its end is durable and nothing will be appended.
     pub sealed: bool,
@@ -36,7 +38,8 @@ pub struct RetentionLimits {
     pub max_bytes: Option<u64>,
 }
 
-/// When a record arrives, as wall times in ms. The two differ if clocks disagree and nobody knows which one is right.
+/// The arrival time of a record, as a range of wall times in ms. The bounds differ if clocks disagree and it is unknown
+/// which one is right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arrival {
     /// The earliest possible time.
@@ -52,10 +55,10 @@ impl Arrival {
     }
 }
 
-/// The wall time in ms from which the age of a record counts that arrives now. That is the record's own time, if it can
-/// be right: it must be neither missing, nor before clocks were ever set, nor in the future. Otherwise it is the latest
-/// time of its arrival. However old the record is, it stays for a part of `retention_ms` (see [`LEAST_STAY_SHARE`])
-/// after the earliest time of its arrival.
+/// The wall time in ms from which the age of an arriving record is measured. This is the record's own timestamp if that
+/// is plausible: not missing, not from a clock that was never set, and not in the future. Otherwise it is the latest
+/// possible arrival time. However old the record is, it is kept for a fraction of `retention_ms` (see
+/// [`LEAST_STAY_SHARE`]) after the earliest possible arrival time.
 pub fn counts_from(timestamp: i64, arrives: Arrival, retention_ms: Option<u64>) -> i64 {
     if timestamp < CLOCK_SET_SINCE_MS || timestamp > arrives.latest {
         return arrives.latest;
@@ -89,9 +92,9 @@ pub fn new_start(segments: &[SegmentMeta], limits: &RetentionLimits, now_ms: i64
     start
 }
 
-/// The wall clock as retention uses it. Deleted records do not come back when a clock is corrected. So this time
-/// follows the wall clock back at once, but ahead only by what has passed on the boot-time clock and a tenth more, for
-/// a clock that is slewed. It does not notice if the wall clock is wrong from the beginning.
+/// The wall clock as retention sees it. Deleted records do not come back when a clock is corrected, so this clock
+/// follows the wall clock backwards at once, but moves forward only by the time elapsed on the boot-time clock, plus
+/// 10% to allow for slewing. It cannot detect a wall clock that was wrong from the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetentionClock {
     boot_ms: u64,
@@ -110,7 +113,8 @@ impl RetentionClock {
         let room = i64::try_from(passed.saturating_add(passed / 10)).unwrap_or(i64::MAX);
         let furthest = self.believed_ms.saturating_add(room);
         self.boot_ms = self.boot_ms.max(boot_ms);
-        // Does not follow the wall clock back here, so that it is believed again when it returns.
+        // `believed_ms` never moves backwards, so a wall clock that is set back and then restored is trusted again at
+        // once.
         self.believed_ms = wall_ms.clamp(self.believed_ms, furthest);
         self.believed_ms.min(wall_ms)
     }

@@ -1,9 +1,9 @@
-//! Spare segment files: logs drop them, and new segments overwrite them. Syncing a file whose blocks are allocated and
-//! written is faster.
+//! Spare segment files: logs hand over the files of deleted segments, and new segments overwrite them. Syncing is
+//! faster in a file whose blocks are already allocated and written.
 //!
-//! A file can be taken only when it is durable that it has no other name, and that no segment begins in it. Only sealed
-//! segments become spare files, because nobody writes to them any more. The spare files of an earlier process are
-//! deleted.
+//! A spare can be taken only after two things are durable: the removal of its old name, and the erasure of its segment
+//! header. Only sealed segments become spares, because nothing writes to them any more. Spares left by an earlier
+//! process are deleted.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -77,7 +77,7 @@ impl Spares {
         Spares { storage, dir, directory, config, limit, state: Mutex::default() }
     }
 
-    /// Adapts to the free space on the disk. [`Spares::prepare`] deletes files that are too many.
+    /// Adjusts the limit to the free disk space. [`Spares::prepare`] deletes the files that exceed the limit.
     pub fn set_free_space(&self, free: u64) {
         self.limit.store(self.config.bytes.min(free / SPARE_SHARE), Ordering::Relaxed);
     }
@@ -103,8 +103,8 @@ impl Spares {
         must_begin || !state.dropped.is_empty() || state.held > limit
     }
 
-    /// Takes the file of a segment that its log has dropped, without a sync. Returns false if the caller is to delete
-    /// it.
+    /// Takes over the file of a deleted segment, without syncing. Returns false if the file is not wanted, in which
+    /// case the caller must delete it.
     pub(crate) fn keep(&self, path: &Path) -> bool {
         let room = |state: &State, len: u64| state.usable && state.held + len <= self.limit();
         if !room(&self.state.lock(), self.config.least_bytes) {
@@ -132,8 +132,8 @@ impl Spares {
         renamed.is_ok()
     }
 
-    /// A file for a segment of `bytes`: the largest that is not longer, or else the shortest, which must be cut. `None`
-    /// for small segments: their logs never give a file back.
+    /// Takes a file for a segment of `bytes`: the largest file that is not longer, or else the shortest one, which the
+    /// caller must truncate. Returns `None` for small segments, because their logs never give a file back.
     pub(crate) fn take(&self, bytes: u64) -> Option<Spare> {
         if bytes <= self.config.least_bytes {
             return None;
@@ -148,9 +148,9 @@ impl Spares {
         Some(spare)
     }
 
-    /// Makes dropped files ready to be taken, and deletes those that are too many. Waits for the disk. After a shortage
-    /// the next call does it. After a failed write or sync the process must stop, because the lost bytes may belong to
-    /// a log.
+    /// Makes newly received files ready to be taken, and deletes those that exceed the limit. Blocks on the disk. If
+    /// space or file descriptors run out, the next call retries. After a failed write or sync the process must stop,
+    /// because the lost bytes may belong to a log.
     pub fn prepare(&self) -> Result<(), LogError> {
         if !self.state.lock().usable && !self.begin()? {
             return Ok(());
@@ -194,7 +194,7 @@ impl Spares {
         Ok(true)
     }
 
-    /// Makes durable which files were taken.
+    /// Syncs the spare directory, so that files which were taken cannot reappear in it.
     pub(crate) fn sync_taken(&self) -> Result<(), LogError> {
         self.sync_names(&self.dir)
     }
@@ -211,7 +211,7 @@ impl Spares {
         }
     }
 
-    /// Makes the names in a directory durable, or, if it was removed, that it is gone.
+    /// Syncs a directory or, if the directory has been removed, its parent, so that the removal is durable.
     fn sync_names(&self, dir: &Path) -> Result<(), LogError> {
         let gone = |e: &io::Error| e.kind() == io::ErrorKind::NotFound;
         match (self.storage.sync_dir(dir), dir.parent()) {
@@ -220,7 +220,8 @@ impl Spares {
         }
     }
 
-    /// Writes durably that no segment begins in the file. `None`: it had no sealed segment, or something has run out.
+    /// Durably overwrites the file's segment header with a spare header, and returns the salt for its next segment.
+    /// Returns `None` if the file did not hold a sealed segment, or if space or file descriptors ran out.
     fn make_ready(&self, spare: &Spare) -> Result<Option<Salt>, LogError> {
         let Ok(file) = self.storage.open(&spare.path) else { return Ok(None) };
         let page = read_up_to(&*file, 0, SEGMENT_HEADER_BYTES as usize).unwrap_or_default();

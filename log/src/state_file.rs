@@ -79,8 +79,8 @@ impl StateFile {
         Ok(found)
     }
 
-    /// As [`StateFile::load`], but after a power cut an older record may be back. For callers that sync the directory
-    /// themselves before they act on it.
+    /// Like [`StateFile::load`], but does not sync the directory, so an older record may reappear after a power cut.
+    /// For callers that sync the directory themselves before they act on the record.
     pub(crate) fn read(&self) -> Result<Option<Vec<u8>>, LogError> {
         let found = if_exists(self.storage.open(&self.path)).map_err(LogError::read(&self.path))?;
         let Some(file) = found else { return Ok(None) };
@@ -134,7 +134,7 @@ impl StateFile {
     /// Removes the record durably. A missing one is fine.
     pub fn delete(&self) -> Result<(), LogError> {
         remove_if_exists(&*self.storage, &self.path).map_err(LogError::io("remove", &self.path))?;
-        // Also if it was missing: the last process may have died before this sync.
+        // Sync even if the file was missing: the previous process may have removed it and crashed before this sync.
         self.sync_parent()
     }
 

@@ -25,7 +25,7 @@ pub(super) enum IndexOutcome {
     Indexed,
     /// It belongs to a transaction, and how that ended must be known first.
     NeedsTransactionOutcome,
-    /// There is no room for its keys, or it is behind the part that is compacted.
+    /// The offset map is full, or the batch is past the range being compacted.
     Stop,
 }
 
@@ -40,9 +40,9 @@ pub(super) enum BatchRetention {
 /// What filtering has seen so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FilterState {
-    /// Producers of a batch that belongs to a transaction whose marker comes later.
+    /// Producers with a transaction that has batches in the log so far, and whose marker has not been reached yet.
     open: BTreeSet<i64>,
-    /// There was a batch with unknown keys.
+    /// A batch whose keys could not be read has been seen.
     unknown_keys: bool,
 }
 
@@ -55,9 +55,9 @@ pub(super) struct Cleaner {
     latest: OffsetMap,
     transactions: Option<Transactions>,
     seen: FilterState,
-    /// Offsets of markers that are gone.
+    /// Offsets of the transaction markers that were removed.
     markers: Vec<u64>,
-    /// Offset behind the last tombstone or marker that is gone.
+    /// Offset after the last tombstone or marker that was removed.
     forgotten: u64,
     /// Offset of the first batch with unknown keys.
     unreadable: Option<u64>,
@@ -80,7 +80,7 @@ impl Cleaner {
         }
     }
 
-    /// Offset up to which records are compacted. It is final when all keys are learned.
+    /// Offset up to which this compaction runs. It is final once all keys have been indexed.
     pub(super) fn upto(&self) -> u64 {
         self.upto
     }
@@ -103,7 +103,7 @@ impl Cleaner {
             _ => {}
         }
         let (from, mut full) = (self.from, None);
-        // If they cannot be read, the batch will stay as it is.
+        // If the keys cannot be read, filtering keeps the batch unchanged.
         batch::keys(batch, &self.limits, |record| {
             if let Some(key) = record.key.filter(|_| record.offset >= from && full.is_none())
                 && !self.latest.insert(key, record.offset)
@@ -117,12 +117,13 @@ impl Cleaner {
         IndexOutcome::Stop
     }
 
-    /// Reads how transactions ended. False: it does not need to see more.
+    /// Feeds a batch to `to`, which tracks how transactions ended. Returns false if no further batches are needed.
     pub(super) fn read_transaction(&self, to: &mut Transactions, header: &Header, batch: &[u8]) -> bool {
         header.next_offset() <= self.from || (header.base_offset < self.upto && to.read(header, batch, &self.limits))
     }
 
-    /// All transactions below `end` are known. Nothing is compacted from the first one on that has no marker there.
+    /// Supplies the transactions found below `end`. Compaction stops at the first transaction that has no marker in
+    /// that range.
     pub(super) fn know_transactions(&mut self, transactions: Transactions, end: u64) {
         self.upto = self.upto.min(end).min(transactions.first_open().unwrap_or(u64::MAX));
         self.transactions = Some(transactions);
@@ -194,7 +195,8 @@ impl Cleaner {
             .map_or(BatchRetention::Retain, BatchRetention::from)
     }
 
-    /// The time until which tombstones and markers stay that this compaction is the first to meet.
+    /// The delete horizon for tombstones and markers that this compaction is the first to see: the time until which
+    /// they are kept.
     fn horizon(&self) -> i64 {
         self.rules.now_ms.saturating_add_unsigned(self.rules.delete_retention_ms)
     }
@@ -205,7 +207,7 @@ impl Cleaner {
         is_due && header.last_offset() < self.rules.replicated && !self.seen.unknown_keys
     }
 
-    /// Tombstones and markers that are gone were below this offset.
+    /// All tombstones and markers removed so far were below this offset.
     pub(super) fn forgotten(&self) -> u64 {
         self.forgotten
     }
@@ -226,7 +228,7 @@ impl Cleaner {
         self.unreadable
     }
 
-    /// Offsets of markers that went since the last call.
+    /// Offsets of the markers removed since the last call.
     pub(super) fn take_markers(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.markers)
     }

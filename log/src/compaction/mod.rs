@@ -18,27 +18,29 @@
 //! 2. It reads the log from its beginning up to there, and writes what stays (`cleaner.rs`) into new segments, each in
 //!    place of one or, if they have become small, of several old ones.
 //!
-//! Offsets never change, so some are missing between the batches of a compacted segment. Where a segment ends and where
-//! a leader epoch begins, there is always a batch, if need be one without records. So readers get past the end, and
-//! followers find the point at which their log diverges. Batches of which everything stays are copied as they are.
+//! Offsets never change, so a compacted segment has gaps between its batches. There is always a batch at the end of a
+//! segment and at the start of a leader epoch, an empty one if necessary. That lets readers advance past the segment's
+//! end, and lets followers find the point at which their log diverges. Batches that keep all their records are copied
+//! unchanged.
 //!
 //! # How the log switches to a new segment
 //!
-//! The new file is durable under a temporary name. Then it is renamed over the first segment that it replaces. That one
-//! entry of the directory decides: before it is durable, all old segments are there; afterwards the new one covers
-//! them, and those that are left are garbage (`engine/recovery.rs`). They are removed when the directory is synced, and
-//! only then the next switch may come: it could remove a tombstone for records that come back with an old segment.
+//! The new file is made durable under a temporary name, and is then renamed over the first segment that it replaces.
+//! That rename is the commit point: until it is durable, all old segments exist; afterwards the new segment covers
+//! them, and any that remain are garbage (`engine/recovery.rs`). They are removed once the directory is synced, and
+//! only then may the next switch happen. An earlier switch could remove a tombstone for records that reappear with an
+//! old segment after a crash.
 //!
 //! # Where the next compaction begins
 //!
-//! Each new segment says up to which offset its records were compared with others. The lowest of these numbers in the
-//! log counts. So a compaction may end anywhere, and the next one repeats what it has not finished. After a truncation
-//! the number of the segment that was cut does not count any more.
+//! Each new segment records the offset up to which its records were deduplicated. The next compaction starts from the
+//! lowest of these offsets in the log, so a compaction may stop anywhere and the next one redoes the unfinished part. A
+//! segment that has been truncated loses its recorded offset.
 //!
 //! # What may happen to the log meanwhile
 //!
-//! It may be appended to, read, flushed, and its head may be dropped. A truncation, a reset or a stop ends the
-//! compaction.
+//! The log may be appended to, read and flushed, and its head may be dropped. Truncating, resetting or closing the log
+//! ends the compaction.
 
 mod cleaner;
 mod offset_map;
@@ -67,10 +69,10 @@ pub struct CompactionRules {
     pub now_ms: i64,
     /// How long tombstones and markers of transactions stay after the first compaction that could remove them, in ms.
     pub delete_retention_ms: u64,
-    /// Some replica may not have the records from this offset on, so tombstones and markers there stay.
+    /// Some replica may not have the records at or after this offset, so tombstones and markers there are kept.
     pub replicated: u64,
-    /// Last offsets of batches that must stay, if only without records: the last batch of each producer, which says how
-    /// far it has come.
+    /// Last offsets of the batches that must be kept, even if only as empty batches: each producer's last batch, which
+    /// carries its sequence number.
     pub producers: BTreeSet<u64>,
     /// Memory for keys, in bytes.
     pub keys_bytes: usize,
@@ -89,7 +91,7 @@ impl Default for CompactionRules {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "it says what to do next"]
 pub enum Progress {
-    /// There is more to do. This step has read so many bytes, and written no more than that.
+    /// There is more to do. This step read the given number of bytes, and wrote at most as many.
     Working(u64),
     /// A new segment is ready: call [`crate::Log::switch`], and then go on.
     Ready,
@@ -105,11 +107,11 @@ pub struct Switched {
     pub bytes_before: u64,
     /// Bytes of the batches in the new one.
     pub bytes_after: u64,
-    /// Offsets of markers that are gone. No record of their transactions is left. Readers must not be told any more
-    /// that these were aborted: without the marker, they would leave out what the producer wrote later.
+    /// Offsets of the removed markers, whose transactions have no records left. These transactions must no longer be
+    /// reported to consumers as aborted: without the marker, a consumer would also skip the producer's later records.
     pub markers: Vec<u64>,
     /// All tombstones and markers that this compaction has removed so far were below this offset.
     pub forgotten: u64,
-    /// The first batch that this compaction could not read. It stays, and so do all tombstones behind it.
+    /// The first batch that this compaction could not read. That batch is kept, and so are all tombstones after it.
     pub unreadable: Option<u64>,
 }

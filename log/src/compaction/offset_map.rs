@@ -1,8 +1,8 @@
 //! The latest offset of each key, in a fixed amount of memory.
 //!
-//! A cell has 88 bits of a key's hash and 40 bits of an offset. The search for a key begins at a cell that other bits
-//! of the hash choose, and ends at a free one. Two keys are taken for one only if they agree in the 88 bits and lie
-//! near each other: with ten billion records, that happens in one of 10^15 compactions.
+//! The map is a hash table with linear probing. A cell holds 88 bits of a key's hash and a 40-bit offset. Probing
+//! starts at a cell chosen by other bits of the hash, and ends at a free cell. Two keys collide only if they agree in
+//! all 88 bits and land near each other: with ten billion records, that happens in one of 10^15 compactions.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::hash::{DefaultHasher, Hasher};
@@ -46,7 +46,7 @@ impl OffsetMap {
         (at, hash)
     }
 
-    /// Notes a record. False: there is no room for another key, or for so high an offset.
+    /// Records the offset of a key. Returns false if the map is full, or if the offset is too far from `base`.
     pub(super) fn insert(&mut self, key: &[u8], offset: u64) -> bool {
         let distance = u128::from(offset - self.base) + 1;
         let (at, hash) = self.find(key);

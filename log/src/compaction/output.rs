@@ -1,7 +1,7 @@
 //! Writing a compacted segment into a temporary file. It is complete and durable before the log learns of it.
 //!
-//! Its last batch ends where that of the segments before it did, and each leader epoch begins where it did. If the
-//! records there are gone, batches without records take their place.
+//! The new segment ends at the same offset as the segments that it replaces, and each leader epoch starts where it did
+//! before. If the records at those places were removed, empty batches take their place.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::limits::{COMPACTION_SYNC_BYTES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTE
 use crate::segment::{Compacted, Dates, EndMark, Identity, Salt, SegmentIndex, Times, chain_seed, mix, segment_path};
 use crate::storage::{Storage, StorageFile, remove_if_exists};
 
-/// Ending of the names of unfinished files. Starts and later compactions delete them.
+/// Suffix of unfinished files, which are deleted at startup or by a later compaction.
 pub(super) const TEMPORARY: &str = "log.tmp";
 
 #[derive(Debug)]
@@ -48,7 +48,8 @@ impl Output {
         let path = segment_path(dir, base).with_extension(TEMPORARY);
         remove_if_exists(storage, &path).map_err(LogError::io("remove", &path))?;
         let file = storage.create(&path).map_err(LogError::room("create", &path, 0))?;
-        // Another chain hash for each compaction, so that no index of another version fits.
+        // Seed the chain hash differently for each compaction, so that the index of another version of the segment
+        // cannot match.
         let chain = mix(chain_seed(base), upto);
         let identity = Identity { chain, salt: Salt::NONE, compacted: None, ..first.identity };
         Ok(Output {

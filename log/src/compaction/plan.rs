@@ -1,5 +1,5 @@
-//! Which part of a log a compaction can go through. It takes whole segments from the beginning of the log, and nothing
-//! at or above the last stable offset.
+//! Decides which part of a log can be compacted: whole segments from the start of the log, and nothing at or above the
+//! last stable offset.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::retention::{SegmentMeta, is_older};
@@ -7,25 +7,26 @@ use crate::retention::{SegmentMeta, is_older};
 /// What a compaction would do, so that the caller can decide whether it is worth it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompactionPlan {
-    /// Earlier compactions came up to here.
+    /// Offset that earlier compactions have reached.
     pub from: u64,
-    /// This one can go up to here.
+    /// Offset that this compaction can reach.
     pub upto: u64,
     /// Bytes of batches below `from`. They are read and written again, too.
     pub clean_bytes: u64,
-    /// Bytes of the others.
+    /// Bytes of the batches from `from` on.
     pub dirty_bytes: u64,
-    /// Wall time in ms at which the first record arrived that no compaction has seen, if that is known.
+    /// Wall time in ms at which the first dirty record arrived, if known.
     pub since: Option<i64>,
 }
 
-/// Up to which offset earlier compactions have compared all records with each other.
+/// The offset up to which earlier compactions have deduplicated the whole log.
 pub(crate) fn compacted_upto(segments: &[SegmentMeta]) -> u64 {
     segments.iter().map(|segment| segment.compacted).min().unwrap_or(0)
 }
 
-/// What a compaction of these segments can do; `None`: nothing. `stable` is the lower of the last stable offset and the
-/// high watermark. Records stay untouched until they are older than `min_lag_ms` at the wall time `now_ms`.
+/// Plans a compaction of these segments, or returns `None` if there is nothing to do. `stable` is the lower of the last
+/// stable offset and the high watermark. Records are left alone until they are older than `min_lag_ms` at the wall time
+/// `now_ms`.
 pub fn plan(segments: &[SegmentMeta], stable: u64, min_lag_ms: u64, now_ms: i64) -> Option<CompactionPlan> {
     let from = compacted_upto(segments);
     let rests = |segment: &SegmentMeta| {

@@ -17,7 +17,7 @@ pub(crate) struct Source {
     pub(crate) mark: EndMark,
 }
 
-/// Looks at a batch. False: not yet.
+/// A callback for each batch. Returning false pauses the reader in front of that batch.
 pub(super) type Visit<'a> = dyn FnMut(&Header, &[u8]) -> Result<bool, LogError> + 'a;
 
 /// Why a reader has paused.
@@ -57,8 +57,8 @@ impl Reader {
         self.index.end
     }
 
-    /// Shows `visit` the batches of about `bytes`, until it returns false. Errors: those of `visit`; damage that a
-    /// single read has found.
+    /// Passes about `bytes` of batches to `visit`, stopping early if it returns false. Errors: those of `visit`;
+    /// damage, reported without retrying the read.
     pub(super) fn read(&mut self, dir: &Path, bytes: u64, visit: &mut Visit<'_>) -> Result<Pause, LogError> {
         let Source { identity, mark } = self.source;
         let until = self.index.end.saturating_add(bytes);

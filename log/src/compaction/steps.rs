@@ -18,7 +18,7 @@ use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
 use crate::segment::{Dates, SegmentIndex, Times};
 use crate::storage::{Shortage, StorageFile, remove_if_exists};
 
-/// A compaction under way. `Send`. Dropping it ends it; what it has finished stays.
+/// A running compaction. `Send`. Dropping it cancels the rest; segments that were already switched stay in place.
 #[derive(Debug)]
 pub struct Compaction {
     shared: Arc<SharedLogState>,
@@ -28,20 +28,22 @@ pub struct Compaction {
     /// Segments that are left, in order.
     sources: VecDeque<Source>,
     phase: Phase,
-    /// Bases of segments that could not be read once, and not to their end since. That alone is no damage.
+    /// Base offsets of segments that had one failed read and have not been read to the end since. A single failure does
+    /// not count as damage.
     suspect_segments: BTreeSet<u64>,
     /// What is left to do after the last switch.
     after_switch: Option<AfterSwitch>,
-    /// Bytes of the disk that are for others.
+    /// Bytes of disk space that the compaction must leave free.
     keeps_free: u64,
-    /// A log has one compaction at a time.
+    /// A token that limits the log to one compaction at a time.
     _only: Arc<()>,
 }
 
 #[derive(Debug)]
 struct AfterSwitch {
     index: Arc<SegmentIndex>,
-    /// Frees the file that was replaced when this is dropped. That takes long, so it is not done on the log's thread.
+    /// Keeps the replaced file open. Closing it frees its blocks, which is slow and must not happen on the log's
+    /// thread.
     _replaced: Option<Arc<dyn StorageFile>>,
 }
 
@@ -56,23 +58,23 @@ struct SourcePosition {
 #[derive(Debug)]
 enum Phase {
     Keys(SourcePosition),
-    /// Reads how transactions ended, and then goes on with the keys.
+    /// Reads the outcomes of transactions, and then resumes indexing keys at `keys`.
     Transactions {
         found: Transactions,
         place: SourcePosition,
         keys: SourcePosition,
     },
-    /// `None`: with the next segment.
+    /// Writing a new segment. `None` means that a new group starts with the next source segment.
     Write(Option<Box<Group>>),
     Ready(Box<Ready>),
     Done,
 }
 
-/// Segments that are being replaced by one.
+/// Consecutive segments that are being merged into one new segment.
 #[derive(Debug)]
 struct Group {
     output: Output,
-    /// Reads the last one of `sources`. `None`: at its beginning.
+    /// The reader of the last segment in `sources`, or `None` if reading that segment has not started.
     reader: Option<Box<Reader>>,
     first_file: Option<Arc<dyn StorageFile>>,
     sources: Vec<Source>,
@@ -95,7 +97,7 @@ pub(crate) struct Ready {
     pub(crate) markers: Vec<u64>,
     pub(crate) forgotten: u64,
     pub(crate) unreadable: Option<u64>,
-    /// The file of the first one.
+    /// The open file of the first source segment.
     pub(crate) first_file: Option<Arc<dyn StorageFile>>,
     before: FilterState,
 }
@@ -142,13 +144,13 @@ impl Compaction {
         }
     }
 
-    /// From now on leaves so many bytes of the disk free. Where that is not possible, a step removes what is unfinished
-    /// and returns `DiskFull`.
+    /// From now on, leaves at least `bytes` of disk space free. If that is not possible, a step deletes the unfinished
+    /// output and returns `DiskFull`.
     pub fn keep_free(&mut self, bytes: u64) {
         self.keeps_free = bytes;
     }
 
-    /// Whether a step may write what it reads, and what was held back before.
+    /// Checks that the disk has room for a step's `bytes` plus the output that is still buffered.
     fn check_room(&self, bytes: u64) -> Result<(), LogError> {
         if self.keeps_free == 0 {
             return Ok(());
@@ -158,13 +160,13 @@ impl Compaction {
             Ok(free) if free < self.keeps_free.saturating_add(wanted) => {
                 Err(LogError::DiskFull { shortage: Shortage::Space, path: dir.to_owned(), wanted })
             }
-            // If it is not known, a write shows whether there is any.
+            // If the free space is unknown, go ahead: a write will reveal a full disk.
             _ => Ok(()),
         }
     }
 
-    /// Does the next part of the work, in which it reads about `bytes`. After an error the compaction is over, but what
-    /// it has finished stays. Errors: `DiskFull`; damage that a second read finds, too; those of the disk.
+    /// Runs the next step, which reads about `bytes`. An error ends the compaction, but finished segments stay in
+    /// place. Errors: `DiskFull`; damage that persists when the read is retried; I/O errors.
     pub fn step(&mut self, bytes: u64) -> Result<Progress, LogError> {
         let result = self.next(bytes);
         self.shared.guard(result)
@@ -175,7 +177,7 @@ impl Compaction {
         let phase = std::mem::replace(&mut self.phase, Phase::Done);
         let after_switch = self.after_switch.take();
         shared.finish_switch(after_switch.as_ref().map(|after| &*after.index))?;
-        // Now the space of what was replaced is free.
+        // Dropping the last handle frees the disk space of the replaced file.
         drop(after_switch);
         if !matches!(phase, Phase::Ready(_) | Phase::Done)
             && let Err(error) = self.check_room(bytes)
@@ -202,8 +204,8 @@ impl Compaction {
         }
     }
 
-    /// Shows `visit` the batches of about `bytes`, until it returns false. Returns how many bytes it has read; `None`:
-    /// there are no more batches.
+    /// Passes about `bytes` of batches to `visit`, stopping early if it returns false. Returns the number of bytes
+    /// read, or `None` if there are no more batches.
     fn read(
         &mut self,
         place: &mut SourcePosition,
@@ -228,19 +230,20 @@ impl Compaction {
         Ok(Some(read))
     }
 
-    /// Whether the head of the log was dropped with this segment in it.
+    /// Whether the log start has moved past this segment, which has therefore been deleted.
     fn has_left(&self, source: &Source) -> bool {
         self.shared.lock().state.start >= source.mark.next
     }
 
-    /// Whether a segment should be read again, or left out if it has left the log. Returns the error if not.
+    /// Tolerates a read error if it is the segment's first one (the read is retried) or if the segment has been deleted
+    /// (it is skipped). Otherwise returns the error.
     fn tolerate_read_error(&mut self, source: &Source, error: LogError) -> Result<(), LogError> {
         let is_of_source = matches!(error, LogError::Damaged(_) | LogError::Read { .. });
         let is_excused = is_of_source && (self.has_left(source) || self.suspect_segments.insert(source.identity.base));
         if is_excused { Ok(()) } else { Err(error) }
     }
 
-    /// Where to go on after an error at this place.
+    /// Returns the number of the source segment at which to resume after an error in segment `number`.
     fn after_error(&mut self, number: usize, error: LogError) -> Result<usize, LogError> {
         let source = self.sources[number];
         self.tolerate_read_error(&source, error)?;
@@ -285,7 +288,8 @@ impl Compaction {
         });
         let read = match read {
             Err(error) => {
-                // From the beginning: a marker that is read twice would lose the first batches of its transaction.
+                // Restart the scan with empty state: reading a marker twice would lose the first batches of its
+                // transaction.
                 let next = self.after_error(place.number, error)?;
                 let number = if next > place.number { next } else { keys.number };
                 let (found, place) = (Transactions::default(), SourcePosition { number, reader: None });
@@ -303,8 +307,8 @@ impl Compaction {
         Ok(Progress::Working(read.unwrap_or(0)))
     }
 
-    /// Begins a new segment. `start`: the log start. The caller has locked the log, because the directory may belong to
-    /// another one after it was closed.
+    /// Starts a new output segment. `start` is the log start offset. The caller must hold the log's lock, because once
+    /// the log is closed its directory may belong to another log.
     fn begin_group(&mut self, start: u64) -> Result<Progress, LogError> {
         let (storage, dir) = (self.shared.storage(), self.shared.dir());
         for entry in storage.list(dir).map_err(LogError::read(dir))? {
@@ -341,7 +345,7 @@ impl Compaction {
         Ok(Progress::Working(read))
     }
 
-    /// Copies what stays of about `bytes`.
+    /// Filters about `bytes` of batches, and copies what is retained to the output.
     fn copy(&mut self, group: &mut Group, bytes: u64) -> Result<(Pause, u64), LogError> {
         let dir = self.shared.dir();
         let source = *group.last();
@@ -359,8 +363,8 @@ impl Compaction {
         Ok((pause, read))
     }
 
-    /// Whether the next segment goes into the same new one. Not if there may be too little room for it: what is
-    /// finished frees some. `bytes`: those of a step.
+    /// Adds the next source segment to the group if it fits, and returns whether it did. The segment is not added if
+    /// the disk may be too full, because finishing the group first frees some space. `bytes` is the size of a step.
     fn takes_next(&mut self, group: &mut Group, bytes: u64) -> bool {
         let (upto, end, most) = (self.cleaner.upto(), group.output.end(), self.config.segment_bytes);
         let fits = |next: &&Source| next.identity.base < upto && end + next.mark.end - SEGMENT_HEADER_BYTES <= most;
@@ -400,12 +404,13 @@ impl Compaction {
             Some(mut locked) if locked.state.forgotten < forgotten => {
                 self.shared.change_state(&mut locked, |state| state.forgotten = forgotten)
             }
-            // Otherwise it is known, or the log has changed and will not switch.
+            // Either the offset is already stored, or the log's generation has ended and no switch will happen.
             _ => Ok(()),
         }
     }
 
-    /// Begins the group again if a segment could not be read once, or has left the log.
+    /// Discards the group's output after an error. Restarts the group if the error is tolerable (see
+    /// `tolerate_read_error`), and otherwise returns the error.
     fn give_up(&mut self, group: Group, error: LogError) -> Result<Progress, LogError> {
         self.remove(group.output.path(), &error)?;
         self.tolerate_read_error(group.last(), error)?;
@@ -414,7 +419,8 @@ impl Compaction {
         Ok(Progress::Working(0))
     }
 
-    /// Removes an unfinished file after an error: it may take up the space that is missing.
+    /// Removes an unfinished file after an error, because on a full disk that file may be holding the space that is
+    /// needed.
     fn remove(&self, path: &Path, error: &LogError) -> Result<(), LogError> {
         if error.is_fatal() {
             return Ok(());
@@ -429,7 +435,8 @@ impl Compaction {
         self.phase = Phase::Write(None);
     }
 
-    /// The new segment, if there is one and the log is still the same.
+    /// Takes the finished segment, if there is one and the log and its generation are those that the compaction began
+    /// with.
     pub(crate) fn take_ready(&mut self, shared: &Arc<SharedLogState>, generation: u64) -> Option<Box<Ready>> {
         if !Arc::ptr_eq(shared, &self.shared) || generation != self.generation {
             return None;
@@ -448,7 +455,7 @@ impl Compaction {
         self.phase = Phase::Ready(ready);
     }
 
-    /// Some of the segments have left the log, so the new one has to be written again.
+    /// Some of the source segments have been deleted from the log, so the new segment has to be rewritten.
     pub(crate) fn write_again(&mut self, ready: Ready) {
         self.repeat(ready.sources, ready.before);
     }

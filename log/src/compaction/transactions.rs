@@ -1,4 +1,5 @@
-//! How transactions ended. Their records come before the marker that says so, so all markers are read first.
+//! Finds out how transactions ended. A transaction's records precede its marker, so all markers are read in a separate
+//! pass first.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeMap;
@@ -7,12 +8,12 @@ use protocol::batch::{self, Header, Limits};
 
 use crate::limits::COMPACTION_ABORTED_MAX;
 
-/// Type of a marker in the key of its record, behind a version of two bytes.
+/// The marker type in a control record's key, where it follows a two-byte version.
 const ABORT: [u8; 2] = [0, 0];
 const COMMIT: [u8; 2] = [0, 1];
 
-/// Whether a control batch says that its producer's transaction was committed or aborted; `None`: it says something
-/// else, or nothing any more.
+/// Whether a control batch is a commit marker (true) or an abort marker (false). `None` if it is another kind of
+/// control batch, or has lost its record.
 pub(super) fn is_commit(control: &[u8], limits: &Limits) -> Option<bool> {
     let mut kind = None;
     let read = batch::keys(control, limits, |record| {
@@ -28,14 +29,15 @@ pub(super) fn is_commit(control: &[u8], limits: &Limits) -> Option<bool> {
 /// The transactions in a part of the log.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// First offset of those without a marker, by producer.
+    /// First offset of each transaction that has no marker yet, by producer.
     open: BTreeMap<i64, u64>,
-    /// First offset of those that were aborted, by producer and offset of the marker.
+    /// First offset of each aborted transaction, by producer and offset of the abort marker.
     aborted: BTreeMap<(i64, u64), u64>,
 }
 
 impl Transactions {
-    /// Reads the next batch. False: there are too many aborted transactions, so it does not count.
+    /// Processes the next batch. Returns false, and ignores the batch, if the limit on tracked aborted transactions is
+    /// reached.
     pub(super) fn read(&mut self, header: &Header, batch: &[u8], limits: &Limits) -> bool {
         let producer = header.producer_id;
         if !header.attributes.is_control() {

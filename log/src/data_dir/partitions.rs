@@ -38,13 +38,13 @@ impl DataDir {
         Ok(entries.iter().filter(|e| e.is_dir).filter_map(|e| parse_partition(&e.name)).collect())
     }
 
-    /// Opens a partition's log; it is empty if the partition has no directory. Syncs on this thread only if a log was
-    /// removed from there a moment ago.
+    /// Opens a partition's log, which is empty if the partition has no directory. Syncs the `partitions` directory on
+    /// this thread only if an earlier log of this partition was just removed.
     pub fn open_partition(&self, topic: Uuid, partition: u32, config: LogConfig) -> Result<(Log, Recovery), LogError> {
         self.open_partition_announcing(topic, partition, config, &|_| Ok(()))
     }
 
-    /// The same with [`Log::open_announcing`].
+    /// Like `open_partition`, but uses [`Log::open_announcing`].
     pub fn open_partition_announcing(
         &self,
         topic: Uuid,
@@ -61,8 +61,8 @@ impl DataDir {
         Ok((log, recovery))
     }
 
-    /// Makes durable which partitions have a directory, and then takes the removed ones out of the flush journal.
-    /// `DiskFull`: there was no file descriptor for it; call it again.
+    /// Syncs the `partitions` directory, and then releases the removed partitions from the flush journal. `DiskFull`
+    /// means that no file descriptor was available, and the call can be retried.
     pub fn sync_partition_names(&self) -> Result<(), LogError> {
         let dir = self.root.join(PARTITIONS);
         let sync = || self.storage.try_sync_dir(&dir).map_err(LogError::opening("sync of directory", &dir));
@@ -153,8 +153,9 @@ impl DataDir {
         Ok(entries.into_iter().flatten().map(|e| dir.join(e.name)).collect())
     }
 
-    /// Deletes one of [`DataDir::removed`], file by file while `go_on` returns true. Some segment files become spare
-    /// files instead. Call [`DataDir::sync_partition_names`] between the two.
+    /// Deletes one of the directories listed by [`DataDir::removed`], file by file for as long as `go_on` returns true.
+    /// Some segment files are kept as spares instead. Call [`DataDir::sync_partition_names`] after listing and before
+    /// deleting.
     pub fn delete_removed(&self, removed: &Path, go_on: &dyn Fn() -> bool) -> Result<(), LogError> {
         assert_eq!(removed.parent(), Some(&*self.root.join(REMOVED)), "only removed partitions are deleted");
         for entry in self.storage.list(removed).map_err(LogError::read(removed))? {

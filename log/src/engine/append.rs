@@ -1,5 +1,5 @@
-//! Appending batches, beginning new segments and reserving space. Nothing here syncs. After an error that is not fatal
-//! the log is as before, and takes the next batch at the same offset.
+//! Appending batches, rolling new segments and reserving space. Nothing here syncs. A non-fatal error leaves the log
+//! unchanged, and the next batch can be appended at the same offset.
 
 use std::sync::Arc;
 
@@ -15,18 +15,19 @@ use crate::segment::{Dates, Identity, Salt, SegmentFile, SegmentIndex, Times, ch
 use crate::storage::ensure_dir;
 
 impl Log {
-    /// Appends a batch that has its offset and leader epoch, and whose checksum the caller has checked. `base_offset`
-    /// is the log end and the batch's own base offset. The batch can be read at once, and is durable after a flush.
+    /// Appends a batch that already has its offset and leader epoch, and whose checksum the caller has verified.
+    /// `base_offset` must equal both the log end offset and the batch's own base offset. The batch is readable at once,
+    /// and durable after a flush.
     pub fn append(&mut self, base_offset: u64, batch: &[u8]) -> Result<(), LogError> {
         self.append_parts(base_offset, [batch, &[]])
     }
 
-    /// As [`Log::append`], for a batch in two parts. The first one has the whole header.
+    /// Like [`Log::append`], for a batch split into two slices. The first slice must contain the whole header.
     pub fn append_parts(&mut self, base_offset: u64, batch: [&[u8]; 2]) -> Result<(), LogError> {
         self.append_at(base_offset, batch, None)
     }
 
-    /// As [`Log::append_parts`], for a log that retention cuts by age.
+    /// Like [`Log::append_parts`], but also records the arrival time, which time-based retention needs.
     pub fn append_arrived(&mut self, base_offset: u64, batch: [&[u8]; 2], now: Arrival) -> Result<(), LogError> {
         self.append_at(base_offset, batch, Some(now))
     }
@@ -38,7 +39,7 @@ impl Log {
         self.shared.guard(result)
     }
 
-    /// Makes sure that there is room for an append of `len` bytes. Errors: `DiskFull`, and those of the disk.
+    /// Ensures that there is room to append `len` bytes. Errors: `DiskFull` and I/O errors.
     pub fn ensure_space(&mut self, len: usize) -> Result<(), LogError> {
         self.shared.check()?;
         let result = self.make_room(len as u64);
@@ -63,19 +64,20 @@ impl Log {
         self.make_room(wanted)?;
         let active = self.active.as_mut().expect("making room creates the first segment");
         let end = active.index.end + wanted;
-        // Before the write, which may leave a part of the batch when it fails: the next append overwrites that, or the
-        // segment is cut before it.
+        // Updated before the write, because a failed write may leave a partial batch in the file. The next append
+        // overwrites the partial batch, or the segment is truncated just before it.
         active.allocated = active.allocated.max(end);
         let zeros = active.old_bytes.zeros_behind(end);
         if let Err(error) = active.file.write_batch(active.index.end, batch, zeros) {
-            // It may have overwritten some of the zeros.
+            // The failed write may have overwritten some of the zeros after the last batch.
             active.old_bytes.cleared = 0;
             return Err(LogError::room("write", &active.file.path, wanted)(error));
         }
         active.old_bytes.cleared = active.old_bytes.cleared.max(end + zeros as u64);
         let index = Arc::make_mut(&mut active.index);
         if index.entries.is_empty() {
-            // Leaders correct the headers of producers. Adding a batch notices one that was stored without that.
+            // Leaders correct the max timestamp in producers' batch headers, so a new segment starts out trusted.
+            // `SegmentIndex::add` withdraws that trust if a header looks uncorrected.
             index.times = Times::InHeaders;
         }
         if let Some(now) = now {
@@ -96,11 +98,12 @@ impl Log {
         match &self.active {
             None => self.begin_segment(false)?,
             Some(active) if full(active) => self.begin_segment(true)?,
-            // The log is not synced any more, so it leaves the reused file.
+            // Reuse has been turned off because the log is no longer synced, so roll out of the reused file.
             Some(active) if !self.config.reuse && active.file.is_reused() && !active.is_empty() => {
                 self.begin_segment(false)?
             }
-            // Where offsets may be missing, a wrong one would not be noticed above the end mark.
+            // Never append to a compacted segment: it may have offset gaps, so recovery could not detect a corrupt
+            // offset above the end mark.
             Some(active) if active.file.identity.compacted.is_some() && !active.is_empty() => {
                 self.begin_segment(false)?
             }
@@ -135,7 +138,7 @@ impl Log {
         Ok(())
     }
 
-    /// Freezes the active segment and begins a new one at the log end. `was_full`: the log fills its segments.
+    /// Freezes the active segment and starts a new one at the log end. `was_full` says that the roll is due to size.
     fn begin_segment(&mut self, was_full: bool) -> Result<(), LogError> {
         self.make_dir()?;
         let (chain, epoch) = match &self.active {
@@ -164,8 +167,8 @@ impl Log {
         Ok(())
     }
 
-    /// Begins a segment in a spare file, if there is one, and returns it with its length. Only for logs that fill their
-    /// segments: in others the space could be wasted for ever.
+    /// Starts a segment in a spare file, if one is available, and returns the segment and its file length. Only logs
+    /// that fill their segments get a spare: in other logs most of the file might stay unused forever.
     fn reuse(&self, identity: Identity, was_full: bool) -> Result<Option<(SegmentFile, u64)>, LogError> {
         let spares = self.spares.as_ref().filter(|_| self.config.preallocate && self.config.reuse && was_full);
         let Some(spare) = spares.and_then(|spares| spares.take(self.config.segment_bytes)) else { return Ok(None) };
@@ -194,7 +197,8 @@ impl Log {
         active.file.reopen().map_err(LogError::room("open", &active.file.path, 0))
     }
 
-    /// Begins a new segment if the active one has records, so that they can be dropped. Returns whether it did.
+    /// Rolls a new segment if the active one has records, so that those records can be deleted. Returns whether it
+    /// rolled.
     pub fn roll(&mut self) -> Result<bool, LogError> {
         self.shared.check()?;
         let any = self.active.as_ref().is_some_and(|active| !active.is_empty());

@@ -1,4 +1,4 @@
-//! What happens to a log when nothing more is appended: it becomes idle, or is closed, or discarded.
+//! What happens to a log when appends stop: the log goes idle, is closed, or is discarded.
 
 use super::Log;
 use super::flush::FlushJob;
@@ -9,7 +9,7 @@ use crate::segment::EndMark;
 use crate::storage::Shortage;
 
 impl Log {
-    /// Whether records or the newest end mark are not durable.
+    /// Whether any records, or the newest end mark, still have to be made durable.
     pub fn needs_idle_mark(&self) -> bool {
         self.is_dirty() || (self.active.is_some() && self.marked < self.durable_end)
     }
@@ -29,12 +29,13 @@ impl Log {
         Ok(())
     }
 
-    /// Cuts the old bytes off a reused file, which an idle log may never need. Call it before [`Log::idle_job`], whose
-    /// sync covers the new length: a file with unsynced changes cannot be closed. Does nothing if there is no space for
-    /// the change.
+    /// Truncates the stale bytes at the end of a reused file, since an idle log may never need that space. Call this
+    /// before [`Log::idle_job`], whose sync then covers the new length: a file with unsynced changes cannot be closed.
+    /// Does nothing if the disk has no space for the change.
     pub fn cut_old_bytes(&mut self) -> Result<(), LogError> {
         self.shared.check()?;
-        // Space that was reserved since stays, or each record after a pause would reserve it again.
+        // Space that the log preallocated itself is kept. Otherwise every record after a pause would preallocate it
+        // again.
         let has_old_bytes = |active: &&mut Active| active.old_bytes.end > active.index.end;
         let Some(active) = self.active.as_mut().filter(has_old_bytes) else { return Ok(()) };
         match active.file.file.set_len(active.index.end) {
@@ -48,8 +49,8 @@ impl Log {
         Ok(())
     }
 
-    /// Closes the file of an idle log until it is read or written again, so that a broker can have more partitions than
-    /// file descriptors. Does nothing if anything is not durable.
+    /// Closes the file of an idle log until the next read or write, so that a broker can have more partitions than file
+    /// descriptors. Does nothing unless everything is durable.
     pub fn close_idle_file(&self) {
         let idle = !self.needs_idle_mark() && self.frozen.values().next_back().is_none_or(|f| f.pending.is_none());
         if let Some(active) = self.active.as_ref().filter(|_| idle) {
@@ -57,12 +58,13 @@ impl Log {
         }
     }
 
-    /// Makes everything durable, gives back reserved space, and marks the log as closed, so that the next start need
-    /// not recover it. Writes nothing if nothing has changed. Flushes that are still running do not count. On return
-    /// the directory may be moved, and another log may begin in its place.
+    /// Makes everything durable, releases preallocated space, and marks the log as cleanly closed, so that the next
+    /// start can skip recovery. Writes nothing if nothing has changed. Flushes that are still running have no effect.
+    /// On return the directory may be moved, and a new log may be created in its place.
     ///
-    /// Without space for the log's first state, all its bytes and names are durable, but the next start recovers it.
-    /// Errors: those of the disk, and `DiskFull` if there was no file descriptor to make the names durable.
+    /// If there is no space to store the log's state file for the first time, all data and directory entries are still
+    /// durable, but the next start runs recovery. Errors: I/O errors, and `DiskFull` if no file descriptor was
+    /// available to sync the directories.
     pub fn close_clean(mut self) -> Result<(), LogError> {
         match self.sync().and_then(|()| self.reopen()) {
             Err(error @ LogError::DiskFull { .. }) => {
@@ -70,7 +72,7 @@ impl Log {
                 let job = self.flush_job();
                 let released = self.shared.begin_generation(&mut self.shared.lock());
                 self.shared.guard(released)?;
-                // It may have failed for lack of a file descriptor, before these were synced.
+                // The flush may have run out of file descriptors before it synced the directories.
                 return job.map_or(Ok(()), |job| self.shared.guard(job.sync_directories()));
             }
             other => other?,
@@ -97,9 +99,9 @@ impl Log {
         file.sync()
     }
 
-    /// Gives up a log whose data are to be deleted: makes nothing durable. Flushes that are still running do not count.
-    /// On return the directory may be removed, and [`crate::data_dir::DataDir::open_partition`] may begin another log
-    /// in its place.
+    /// Abandons a log that is about to be deleted, without making anything durable. Flushes that are still running have
+    /// no effect. On return the directory may be removed, and [`crate::data_dir::DataDir::open_partition`] may create a
+    /// new log in its place.
     pub fn discard(self) {
         self.shared.end_generation(&mut self.shared.lock());
     }

@@ -1,5 +1,5 @@
-//! Where a compaction meets its log: it begins here, and the log switches to the segments that it has written. Gaps of
-//! a compacted log are filled here as well when another log copies it.
+//! The log's side of compaction: starting a compaction, and switching to the segments that it has written. Also fills
+//! offset gaps when this log replicates a compacted one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use crate::error::LogError;
 use crate::limits::{MAX_LOADED_INDEXES, SEGMENT_HEADER_BYTES};
 use crate::segment::segment_path;
 
-/// Where compaction has gone through a part of a segment.
+/// The cached size of the clean part of a segment that is only partly compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CleanPart {
-    /// Chain hash at the end of the segment, and the offset up to which it was compacted.
+    /// The cache key: the chain hash at the end of the segment, and the offset up to which the segment is compacted.
     of: (u64, u64),
-    /// Bytes of the batches below that.
+    /// Size of the batches below that offset.
     bytes: u64,
 }
 
 impl Log {
-    /// What a compaction can do, see [`plan`]. If the last one ended within a segment, only the bytes behind that point
-    /// count as new.
+    /// Plans the next compaction, see [`plan`]. If the previous compaction stopped in the middle of a segment, only the
+    /// bytes after that point count as dirty.
     pub fn compaction_plan(&mut self, stable: u64, min_lag_ms: u64, now_ms: i64) -> Option<CompactionPlan> {
         let plan = plan(&self.segments(), stable, min_lag_ms, now_ms)?;
         let clean = self.clean_within(plan.from).min(plan.dirty_bytes);
@@ -34,14 +34,14 @@ impl Log {
         Some(CompactionPlan { clean_bytes, dirty_bytes, ..plan })
     }
 
-    /// Bytes of the batches below `from` in the segment that has records on both sides.
+    /// Size of the batches below `from` in the segment that straddles `from`.
     fn clean_within(&mut self, from: u64) -> u64 {
         let Some((base, frozen)) = self.frozen.range(..from).next_back().filter(|(_, f)| f.mark.next > from) else {
             return 0;
         };
         let (base, of) = (*base, (frozen.mark.chain, from));
         if self.clean_part.is_none_or(|known| known.of != of) {
-            // An index that cannot be read now may be readable later. Until then all of the segment counts as new.
+            // An index that cannot be read now may be readable later. Until then the whole segment counts as dirty.
             let Ok(segment) = self.segment_at(base) else { return 0 };
             let bytes = segment.index.floor(from).map_or(0, |entry| entry.position - SEGMENT_HEADER_BYTES);
             self.clean_part = Some(CleanPart { of, bytes });
@@ -49,8 +49,8 @@ impl Log {
         self.clean_part.map_or(0, |known| known.bytes)
     }
 
-    /// A compaction of the sealed segments up to `upto`, see [`crate::compaction`]. `None`: there is one already. The
-    /// caller keeps `upto` at or below the last stable offset and the high watermark.
+    /// Starts a compaction of the sealed segments up to `upto`, see [`crate::compaction`]. Returns `None` if one is
+    /// already running. The caller must keep `upto` at or below the last stable offset and the high watermark.
     pub fn compaction(&self, upto: u64, rules: CompactionRules) -> Result<Option<Compaction>, LogError> {
         self.shared.check()?;
         if Arc::strong_count(&self.compactions) > 1 {
@@ -65,13 +65,13 @@ impl Log {
         Ok(Some(Compaction::new(log, self.config.clone(), sources, (from, upto), rules, only)))
     }
 
-    /// Switches to the segment that a compaction has ready. Syncs nothing; the next step of the compaction makes it
-    /// durable. `None`: the compaction has none for this log, or has to write it again because the log's head was
-    /// dropped, or a job is dropping that. Errors: `DiskFull`, after which it can be tried again, and those of the
-    /// disk.
+    /// Swaps in the segment that a compaction has finished. Syncs nothing; the compaction's next step makes the swap
+    /// durable. Returns `None` if the compaction has no segment ready for this log, if it has to rewrite the segment
+    /// because the log's head was dropped, or if a job is dropping the head right now. Errors: `DiskFull`, after which
+    /// the call can be retried, and I/O errors.
     pub fn switch(&mut self, compaction: &mut Compaction) -> Result<Option<Switched>, LogError> {
         self.shared.check()?;
-        // Such a job removes the files of segments that it has chosen before.
+        // A head job deletes segment files that it chose earlier, and could delete the new segment by mistake.
         if Arc::strong_count(&self.head_jobs) > 1 {
             return Ok(None);
         }
@@ -97,7 +97,8 @@ impl Log {
         self.shared.switched(&bases[1..]);
         let old: Vec<Frozen> = bases.iter().filter_map(|base| self.frozen.remove(base)).collect();
         if mark.dates.is_none() {
-            // They may have got dates since the compaction began. These are then written into the new segment.
+            // The old segments may have been given dates since the compaction began. If so, these dates still have to
+            // be written into the new segment.
             mark.dates = old.iter().map(|frozen| frozen.mark.dates).reduce(join_dates).flatten();
             self.undated.extend(mark.dates.map(|_| base));
         }
@@ -119,8 +120,8 @@ impl Log {
         }
     }
 
-    /// Appends batches without records up to `upto`, for a log that copies a compacted one: the next batch there begins
-    /// at `upto`. `epoch` is that batch's leader epoch, which counts only if this log has none yet.
+    /// Fills the offsets up to `upto` with empty batches. Used when this log replicates a compacted log whose next
+    /// batch starts at `upto`. `epoch` is that batch's leader epoch, and is used only if this log has no epoch yet.
     pub fn append_gap(&mut self, upto: u64, epoch: u32) -> Result<(), LogError> {
         while self.end < upto {
             let batch = batch::gap(self.end, upto, self.last_epoch().unwrap_or(epoch));

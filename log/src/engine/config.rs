@@ -4,7 +4,7 @@ use protocol::batch::limits::{DEFAULT_MAX_BATCH_BYTES, MAX_BATCH_BYTES_CEILING};
 
 use crate::limits::{DEFAULT_INDEX_INTERVAL_BYTES, DEFAULT_SEGMENT_BYTES, MIN_SEGMENT_BYTES};
 
-/// How much is checked when a log is opened. Bytes above the end mark always are.
+/// How much is verified when a log is opened. Bytes above the end mark are always verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verify {
     /// The active segment, from where its index file ends. Other bytes are checked when they are read.
@@ -23,14 +23,15 @@ pub struct LogConfig {
     pub index_interval_bytes: u64,
     /// Largest batch in bytes that can be appended.
     pub max_batch_bytes: usize,
-    /// Reserve space ahead, in growing steps. A sync then costs half as much, and a full disk refuses a batch before it
-    /// gets an offset. Off for logs that hardly grow.
+    /// Preallocate disk space in growing steps. This halves the cost of a sync, and a full disk rejects a batch before
+    /// the batch gets an offset. Off for logs that hardly grow.
     pub preallocate: bool,
-    /// Overwrite segment files that other logs have dropped, and leave its own to them. This makes syncs faster. It is
-    /// of no use to logs that are not synced, and weakens what a restart can prove ([`crate::Recovery::old_bytes`]).
+    /// Recycle segment files: overwrite files that other logs have deleted, and offer this log's deleted files to them.
+    /// This makes syncs faster. It does not help logs that are never synced, and it weakens what a restart can prove
+    /// ([`crate::Recovery::old_bytes`]).
     pub reuse: bool,
-    /// Age in ms at which records are deleted; `None`: never. It limits how old a record may count, see
-    /// [`crate::retention::counts_from`].
+    /// Age in ms at which records are deleted, or `None` to keep them forever. It also caps how old a record can be
+    /// considered on arrival, see [`crate::retention::counts_from`].
     pub retention_ms: Option<u64>,
     /// How much is checked when the log is opened.
     pub verify: Verify,
@@ -51,7 +52,7 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// The same settings, with every value moved into its limits.
+    /// The same settings, with every value clamped to its limits.
     pub(crate) fn checked(mut self) -> LogConfig {
         self.segment_bytes = self.segment_bytes.max(MIN_SEGMENT_BYTES);
         self.index_interval_bytes = self.index_interval_bytes.max(1);

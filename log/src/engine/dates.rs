@@ -1,8 +1,8 @@
-//! Giving dates to segments that have none: those that c2f7606 wrote, and those whose last records a dead process had
-//! not marked.
+//! Assigns dates (the times from which a segment's age is measured) to segments that have none: segments written by
+//! build c2f7606, and segments whose last records were above the end mark when the process crashed.
 //!
-//! If a date depends on when it was given, it is written into the segment. Otherwise each start would give a later one,
-//! and a broker that restarts every day would never delete the segment.
+//! A date that depends on the current time is written into the segment. Otherwise every start would assign a later
+//! date, and a broker that restarts daily would never delete the segment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use crate::error::LogError;
 use crate::retention::{Arrival, counts_from};
 use crate::segment::{Dates, EndMark};
 
-/// Segments without dates that the last process had not sealed. It may have died while old records were imported.
+/// The segments without dates that the previous process had not sealed. That process may have crashed while importing
+/// records with old timestamps.
 pub(super) fn undated(frozen: &BTreeMap<u64, Frozen>, active: Option<&Active>) -> BTreeSet<u64> {
     let pending = frozen.iter().filter(|(_, frozen)| frozen.pending.is_some() && frozen.mark.dates.is_none());
     let active = active.filter(|active| !active.is_empty() && active.index.dates.is_none());
@@ -21,10 +22,10 @@ pub(super) fn undated(frozen: &BTreeMap<u64, Frozen>, active: Option<&Active>) -
 }
 
 impl Log {
-    /// Gives dates to segments that have none. If the last process had not sealed a segment, its records count as if
-    /// they arrived now. Other segments go by the timestamps of their records, as far as these can be right. Each call
-    /// writes the dates of one segment into its file, so call it regularly. Errors: those of the disk. If something has
-    /// run out, a later call does it.
+    /// Assigns dates to segments that have none. If the previous process had not sealed a segment, its records are
+    /// treated as if they had just arrived. Other segments are dated by their record timestamps, as far as those are
+    /// plausible. Each call persists the dates of only one segment, so call this regularly. Errors: I/O errors. If disk
+    /// space or file descriptors have run out, a later call retries.
     pub fn date_segments(&mut self, now: Arrival) -> Result<(), LogError> {
         self.shared.check()?;
         let retention_ms = self.config.retention_ms;
@@ -45,9 +46,10 @@ impl Log {
         self.shared.guard(written)
     }
 
-    /// Writes the dates of one segment. After an upgrade there may be many, and each has to be opened.
+    /// Persists the dates of a single segment, because after an upgrade there may be many, and each file has to be
+    /// opened.
     fn write_dates(&mut self) -> Result<(), LogError> {
-        // Sealing a segment writes its end mark without dates, so this waits for it.
+        // Sealing would overwrite the end mark with one that has no dates, so skip segments that still await sealing.
         let is_sealed = |base: &&u64| self.frozen.get(*base).is_none_or(|frozen| frozen.pending.is_none());
         let Some(base) = self.undated.iter().find(is_sealed).copied() else { return Ok(()) };
         let frozen = self.frozen.get(&base).map(|frozen| frozen.mark.dates);
@@ -60,13 +62,13 @@ impl Log {
                         let mark = EndMark { dates, ..slots.mark };
                         file.write_mark(&mut slots, mark)?;
                         if active.is_some() {
-                            // Its end mark must be synced again.
+                            // The active segment's end mark has to be synced again.
                             self.marked = 0;
                         }
                     }
                 }
                 Err(error) if error.shortage().is_some() => return Ok(()),
-                // The records may be good all the same. If not, whoever reads them finds the damage.
+                // The records may still be intact. If they are not, their next reader detects the damage.
                 Err(error) if !error.is_fatal() => {
                     tracing::warn!(dir = %self.dir.display(), base, %error, "the dates of a segment cannot be written");
                 }

@@ -1,10 +1,10 @@
 //! Making appended bytes durable: the log hands out a [`FlushJob`], another thread runs it, and the log applies the
 //! outcome.
 //!
-//! A job syncs the records, then the names of new files, stores that the log is not empty, seals finished segments, and
-//! writes the end mark of the active segment. In this order a mark proves everything before it. If the records are
-//! durable already, in the log's files or in the flush journal, the mark comes first, and one sync makes both durable.
-//! No sync is ever repeated after an error.
+//! A job syncs the records, syncs the directory entries of new files, records in the state file that the log is not
+//! empty, seals finished segments, and writes the end mark of the active segment. Because of this order, an end mark
+//! proves that all earlier steps completed. If the records are already durable, in the log's files or in the flush
+//! journal, the mark is written first and a single sync covers both. A failed sync is never retried.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use crate::limits::INDEX_SNAPSHOT_BYTES;
 use crate::segment::{EndMark, SegmentFile, SegmentIndex};
 use crate::spares::Spares;
 
-/// Everything that is needed to make a log durable up to its end at the time. `Send`; run it once, on any thread.
+/// Everything needed to make a log durable up to the end offset that it had when the job was created. `Send`; run it
+/// once, on any thread.
 #[derive(Debug)]
 #[must_use = "bytes become durable only when the job is run and its outcome applied"]
 pub struct FlushJob {
@@ -24,19 +25,19 @@ pub struct FlushJob {
     pub(crate) generation: u64,
     /// Frozen segments that are not sealed, oldest first.
     frozen: Vec<(Arc<SegmentFile>, Arc<SegmentIndex>)>,
-    /// The active segment, and its end mark once it is synced.
+    /// The active segment, and the end mark to write once the segment is synced.
     pub(crate) active: Option<(Arc<SegmentFile>, EndMark)>,
     /// The active segment's index, if its file is due to be written.
     index: Option<Arc<SegmentIndex>>,
     sync_parent: bool,
     sync_names: bool,
-    /// Where a reused file comes from: its new name is durable once both directories are synced.
+    /// The pool that a reused file came from. The file's rename is durable only once both directories are synced.
     spares: Option<Arc<Spares>>,
     names: u64,
     upto: u64,
     /// The records are durable already, so the end mark may come before the sync.
     is_durable: bool,
-    /// Where the bytes for the journal begin in the active segment; `None`: this job needs the log's own files.
+    /// Position in the active segment of the first byte to journal. `None` if this job must sync the log's own files.
     pub(crate) journaled_from: Option<u64>,
 }
 
@@ -46,16 +47,16 @@ pub struct FlushJob {
 pub struct Flushed {
     generation: u64,
     upto: u64,
-    /// The log was truncated or closed meanwhile, and no mark was written.
+    /// The log was truncated or closed while the job ran, so no mark was written and the outcome must be ignored.
     void: bool,
     sealed: Vec<u64>,
     parent_synced: bool,
     names: u64,
     /// Offset of the end mark that is durable.
     marked: u64,
-    /// Base of the segment whose index file was written, and its end there.
+    /// Base offset of the segment whose index file was written, and the segment position that the index file covers.
     index_file: Option<(u64, u64)>,
-    /// Base of the active segment, and the position in it up to which it is durable.
+    /// Base offset of the active segment, and the position up to which that segment is durable.
     reached: Option<(u64, u64)>,
     journaled: bool,
 }
@@ -66,7 +67,7 @@ impl Flushed {
         self.journaled
     }
 
-    /// Offset up to which the log is durable, if its generation is the same.
+    /// Offset up to which the log is durable, provided that the log's generation has not changed.
     pub fn upto(&self) -> u64 {
         self.upto
     }
@@ -88,14 +89,14 @@ impl FlushJob {
         self.generation
     }
 
-    /// Number of bytes for the journal; `None`: this job needs the log's own files.
+    /// Number of bytes to write to the journal. `None` if this job must sync the log's own files.
     pub fn journal_bytes(&self) -> Option<u64> {
         let (_, mark) = self.active.as_ref()?;
         Some(mark.end - self.journaled_from?)
     }
 
-    /// Whether it only syncs records in a file with a durable name, and somebody waits for them. Other jobs sync new
-    /// files (several syncs, one after the other), or only an end mark.
+    /// Whether the job only has to sync records that someone is waiting for, in a file whose directory entry is already
+    /// durable. Other jobs either sync new files (several syncs in sequence) or sync only an end mark.
     pub fn is_quick(&self) -> bool {
         !(self.sync_parent || self.sync_names || !self.frozen.is_empty() || self.is_durable)
     }
@@ -110,7 +111,7 @@ impl FlushJob {
         }
     }
 
-    /// The outcome if the journal made the records durable. `void`: they may have been cut off meanwhile.
+    /// The outcome of a job that the journal handled. `void` means that the records may have been truncated meanwhile.
     pub(crate) fn journaled(&self, void: bool) -> Flushed {
         Flushed { journaled: true, ..self.outcome(void) }
     }
@@ -155,9 +156,9 @@ impl FlushJob {
         Ok(outcome)
     }
 
-    /// Makes the names of new files durable, and then stores that the log is not empty: from now on missing segments are
-    /// damage. Returns false if the generation is over: after the log was closed, the directory may belong to another
-    /// one.
+    /// Syncs the directory entries of new files, and then records that the log is not empty: from then on, a missing
+    /// segment counts as damage. Returns false if the job's generation has ended, because once the log is closed its
+    /// directory may belong to another log.
     fn names(&self) -> Result<bool, LogError> {
         let Some(mut locked) = self.shared.lock_current(self.generation)? else { return Ok(false) };
         self.shared.guard(self.sync_directories())?;
@@ -180,8 +181,8 @@ impl FlushJob {
         }
     }
 
-    /// Writes the end mark of the active segment, and its index file if that is due. Returns false if the generation is
-    /// over.
+    /// Writes the end mark of the active segment, and the index file if one is due. Returns false if the job's
+    /// generation has ended.
     fn mark(&self, with_index: bool) -> Result<bool, LogError> {
         let Some(_locked) = self.shared.lock_current(self.generation)? else { return Ok(false) };
         if let Some((file, mark)) = &self.active {
@@ -204,8 +205,9 @@ impl Log {
             || (self.active.is_some() && (self.names > self.names_synced || self.parent_unsynced))
     }
 
-    /// A job that makes everything appended so far durable; `None` if it is. Run it on any thread ([`FlushJob::run`])
-    /// while appends go on, then pass the outcome to [`Log::flushed`]. There may be several at once.
+    /// Returns a job that makes everything appended so far durable, or `None` if there is nothing to flush. Run the job
+    /// on any thread ([`FlushJob::run`]) while appends continue, then pass the outcome to [`Log::flushed`]. Several
+    /// jobs may run at once.
     pub fn flush_job(&self) -> Option<FlushJob> {
         self.is_dirty().then(|| self.job())
     }
@@ -234,8 +236,8 @@ impl Log {
         }
     }
 
-    /// The journal takes only bytes. Everything else that the active segment needs must have been made durable by a
-    /// flush of the log's own files.
+    /// The journal stores only record bytes. It can be used only after a flush of the log's own files has made
+    /// everything else durable: the directory entries and the seals of earlier segments.
     fn journaled_from(&self) -> Option<u64> {
         let active = self.active.as_ref()?;
         let named = self.names == self.names_synced && !self.parent_unsynced;

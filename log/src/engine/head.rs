@@ -1,5 +1,5 @@
-//! Dropping the head of a log: a [`HeadJob`] makes a higher log start durable, and then removes the segments below it.
-//! The log may be appended to, read and flushed meanwhile, but not truncated or reset.
+//! Deleting the head (the oldest records) of a log: a [`HeadJob`] durably raises the log start offset, and then removes
+//! the segments below it. Meanwhile the log may be appended to, read and flushed, but not truncated or reset.
 
 use std::sync::Arc;
 
@@ -30,13 +30,14 @@ pub struct HeadJob {
     spares: Option<Arc<Spares>>,
     generation: u64,
     upto: u64,
-    /// The epoch of the record before the new start, which may begin in a dropped segment.
+    /// The leader epoch of the record before the new log start. That epoch may begin in a segment that is being
+    /// removed.
     covering: Vec<EpochStart>,
     /// Makes the records up to the new start durable first.
     flush: Option<FlushJob>,
     /// Base offsets of the segments to be removed.
     gone: Vec<u64>,
-    /// No compacted segment may take the place of one of these meanwhile.
+    /// While this token is held, compaction must not swap a new segment in for one of those in `gone`.
     turn: Arc<()>,
 }
 
@@ -67,7 +68,7 @@ impl HeadJob {
         Ok(HeadDropped { generation: self.generation, upto: self.upto, flushed, gone: self.gone, _turn: self.turn })
     }
 
-    /// Not synced: if the files come back, the log start shows that they are garbage.
+    /// The removal is not synced: if the files reappear after a crash, the log start offset identifies them as garbage.
     fn remove(&self, base: u64) -> Result<(), LogError> {
         let (storage, dir) = (self.shared.storage(), self.shared.dir());
         remove_file(storage, &index_path(dir, base))?;
@@ -80,9 +81,9 @@ impl HeadJob {
 }
 
 impl Log {
-    /// Raises the log start to `upto`, durably, and removes the segments below it. Does nothing if the start is not
-    /// lower. The caller keeps `upto` at or below the high watermark. Errors: `upto` is above the log end; `DiskFull`;
-    /// those of the disk.
+    /// Durably raises the log start offset to `upto`, and removes the segments below it. Does nothing if the log
+    /// already starts at or after `upto`. The caller must keep `upto` at or below the high watermark. Errors: `upto` is
+    /// above the log end; `DiskFull`; I/O errors.
     pub fn drop_head(&mut self, upto: u64) -> Result<Dropped, LogError> {
         match self.head_job(upto)? {
             Some(job) => {
@@ -93,9 +94,9 @@ impl Log {
         }
     }
 
-    /// A job that does the same while the log is used; `None` if the start is not lower. Run it on any thread, then
-    /// pass the outcome to [`Log::head_dropped`]. Do not truncate or reset the log in between. Errors: `upto` is above
-    /// the log end.
+    /// Returns a job that does the work of `drop_head` while the log stays in use, or `None` if the log already starts
+    /// at or after `upto`. Run the job on any thread, then pass the outcome to [`Log::head_dropped`]. Do not truncate
+    /// or reset the log in between. Errors: `upto` is above the log end.
     pub fn head_job(&self, upto: u64) -> Result<Option<HeadJob>, LogError> {
         self.shared.check()?;
         if upto > self.end {

@@ -1,8 +1,8 @@
-//! [`Log`]: a directory of segments with one writer. It contains what a log is; its operations are in the files of this
-//! directory.
+//! [`Log`]: a directory of segments with a single writer. This file defines the log's state; the operations are in the
+//! other files of this directory.
 //!
-//! Always `start <= durable_end <= end`, and segments continue each other in offset and epoch, and in the chain hash
-//! unless compaction wrote one of them.
+//! Invariants: `start <= durable_end <= end`, and each segment continues the previous one in offset and leader epoch.
+//! The chain hash continues too, unless compaction wrote one of the two segments.
 
 mod append;
 mod close;
@@ -52,36 +52,37 @@ pub struct Log {
     start: u64,
     end: u64,
     durable_end: u64,
-    /// Offset of the newest end mark that is durable itself; 0 if the file has changed since.
+    /// Offset of the newest end mark that has itself been synced; 0 if the file has changed since.
     marked: u64,
     generation: u64,
     reset_count: u64,
     forgotten: u64,
     dir_exists: bool,
-    /// The directory still has the segments that this log had before it became a copy.
+    /// The directory still holds the segments that `set_aside_for_copy` moved aside.
     has_former: bool,
     parent_unsynced: bool,
-    /// Number of changes of names in the directory, and how many of them are durable.
+    /// Counts changes to the directory's entries. `names_synced` is how many of these changes are durable.
     names: u64,
     names_synced: u64,
     /// The directory has a producer snapshot.
     has_producer_snapshot: bool,
-    /// Base of the active segment, and the position in it up to which a flush of this generation reached.
+    /// Base offset of the active segment, and the position in that segment that flushes of this generation have
+    /// reached.
     flushed_to: Option<(u64, u64)>,
     /// Next reservation step in bytes.
     step: u64,
-    /// Takes the files of dropped segments, and gives files for new ones.
+    /// The pool of spare files, which receives the files of deleted segments and supplies files for new ones.
     spares: Option<Arc<Spares>>,
-    /// Segments whose dates are not in an end mark yet. Before the first [`Log::date_segments`], those that the last
-    /// process had not sealed.
+    /// Segments whose dates are not yet stored in an end mark. Until the first [`Log::date_segments`], the undated
+    /// segments that the previous process had not sealed.
     undated: BTreeSet<u64>,
-    /// Shared with a running compaction.
+    /// A running compaction holds a clone, so the reference count shows whether there is one.
     compactions: Arc<()>,
-    /// What [`Log::compaction_plan`] has found out.
+    /// A result cached by [`Log::compaction_plan`].
     clean_part: Option<CleanPart>,
     /// Shared with each [`head::HeadJob`] whose outcome is not applied yet.
     head_jobs: Arc<()>,
-    /// What [`Log::check_times`] is doing and has found.
+    /// The progress and results of [`Log::check_times`].
     times_checks: TimesChecks,
     /// Indexes of frozen segments, most recently used last.
     loaded: Mutex<Vec<(u64, Arc<SegmentIndex>)>>,
@@ -93,7 +94,7 @@ impl Log {
         self.config = config.checked();
     }
 
-    /// From now on other logs may reuse the files of dropped segments, and this one theirs.
+    /// Lets this log exchange the files of deleted segments with the other logs that share `spares`.
     pub(crate) fn share_spares(&mut self, spares: Arc<Spares>) {
         self.spares = Some(spares);
     }
@@ -113,8 +114,9 @@ impl Log {
         self.durable_end
     }
 
-    /// Leader epoch of the last batch; `None` if there never was one, or not since the last reset. After the head was
-    /// dropped, the active segment still knows the epoch of the batch before it.
+    /// Leader epoch of the last batch, or `None` if no batch was appended since the log was created or last reset. The
+    /// epoch is still known after all records have been deleted, because the active segment stores the epoch of the
+    /// batch that preceded it.
     pub fn last_epoch(&self) -> Option<u32> {
         let before = self.active.as_ref().and_then(|active| active.index.epoch());
         self.epochs.last().map(|e| e.epoch).max(before)
@@ -129,14 +131,14 @@ impl Log {
         &self.dir
     }
 
-    /// Grows with every truncation and reset. A flush that began in an older generation does not count.
+    /// Incremented by every truncation and reset. The outcome of a flush from an older generation is ignored.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
     /// Compaction may have removed tombstones and transaction markers below this offset, so this log cannot tell
-    /// whether older records were deleted or aborted. 0: it has removed none. A copy inherits the value from its
-    /// source. It decreases only when the log is reset.
+    /// whether older records were deleted or aborted. 0 if compaction has removed none. A copy inherits the value from
+    /// its source. The value decreases only when the log is reset.
     pub fn forgotten(&self) -> u64 {
         self.forgotten
     }

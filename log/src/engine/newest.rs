@@ -1,7 +1,7 @@
 //! Finding the record with the largest timestamp.
 //!
-//! The index of a segment has the largest timestamp between any two of its entries. Batches are read only where the log
-//! begins or ends between two of them, and to find the record itself.
+//! A segment's index stores the largest timestamp of each interval between two entries. Batches are read only where the
+//! log starts or ends inside an interval, and to locate the record itself.
 
 use bytes::Bytes;
 use protocol::batch::{self, Header, Limits};
@@ -12,15 +12,15 @@ use crate::error::{Damage, LogError};
 use crate::limits::SEARCH_DECOMPRESSED_BYTES_MAX;
 
 impl Log {
-    /// Offset and timestamp of the record with the largest timestamp below `upto`, where a batch ends; the first of
-    /// several. `None` if there is no record. Errors: damage that a second read finds, too.
+    /// Offset and timestamp of the record with the largest timestamp below `upto`, which must be a batch boundary. On a
+    /// tie, the first such record. `None` if there is no record. Errors: damage that persists when the read is retried.
     pub fn newest_record(&self, upto: u64) -> Result<Option<(u64, i64)>, LogError> {
         self.shared.check()?;
         let upto = upto.min(self.end);
         if upto <= self.start {
             return Ok(None);
         }
-        // Compaction may have left no record there.
+        // Compaction may have removed the record that had this timestamp, so the search can land at or after `upto`.
         let below = |found: &(u64, i64)| found.0 < upto;
         retry_read(|| Ok(self.search_segments(self.newest_time(upto)?)?.filter(below)))
     }
@@ -41,7 +41,7 @@ impl Log {
         Ok(newest)
     }
 
-    /// The same for one segment that has such records.
+    /// Like `newest_time`, within one segment that overlaps `start..upto`.
     fn newest_time_in(&self, segment: &Opened, upto: u64) -> Result<i64, Damage> {
         let index = &segment.index;
         if self.has_times_in_records(index.base) {
@@ -65,7 +65,7 @@ impl Log {
         Ok(newest)
     }
 
-    /// The same for a segment whose headers cannot be believed.
+    /// Like `newest_time_in`, for a segment whose batch headers have untrustworthy timestamps.
     fn newest_time_by_records(&self, segment: &Opened, upto: u64) -> Result<i64, Damage> {
         let (mut index_intervals, mut newest) = (self.index_intervals(segment), i64::MIN);
         index_intervals.retain(|stretch| stretch.entry.offset < upto);
@@ -84,13 +84,13 @@ impl Log {
         Ok(newest)
     }
 
-    /// The same for one batch. Records are read only if some of them were dropped.
+    /// The largest timestamp in one batch. Decodes the records only if some of them are below the log start.
     fn newest_time_of(&self, header: &Header, batch: &[u8]) -> i64 {
         let is_whole = header.record_count > 0 && header.base_offset >= self.start;
         if is_whole { header.max_timestamp } else { self.newest_time_of_records(header, batch) }
     }
 
-    /// The same by the records from the log start on.
+    /// The largest timestamp among a batch's records at or after the log start, found by decoding them.
     fn newest_time_of_records(&self, header: &Header, batch: &[u8]) -> i64 {
         if header.record_count == 0 {
             return i64::MIN;

@@ -1,9 +1,9 @@
-//! Opening a log: making durable what recovery keeps, and removing the rest, before anyone sees the log.
+//! Opening a log. Before anyone can see the log, whatever recovery keeps is made durable and the rest is removed.
 //!
-//! Bytes above the end mark are written again before they are synced. The last process may have been told that their
-//! sync failed: Linux then marks their pages as clean, keeps showing them, and lets the next sync succeed without
-//! writing anything (Rebello et al., ATC'20). Bytes below an end mark were synced before it was written. Names need no
-//! second write, because a sync of the directory covers them whoever made them.
+//! Bytes above the end mark are rewritten before they are synced, because their sync may have failed in the previous
+//! process. Linux then marks their pages as clean, keeps serving them from the cache, and lets the next sync succeed
+//! without writing anything (Rebello et al., ATC'20). Bytes below an end mark were synced before the mark was written.
+//! Directory entries need no rewrite, because a sync of the directory covers them no matter which process created them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,8 +33,9 @@ impl Log {
         Self::open_announcing(storage, dir, config, &|_| Ok(()))
     }
 
-    /// [`Log::open`], which tells `announce` what it has found before it cuts anything off. A later recovery cannot
-    /// tell what was cut, so this is the caller's chance to record it. If `announce` fails, nothing is cut.
+    /// Like [`Log::open`], but passes the recovery report to `announce` before truncating anything. A later recovery
+    /// cannot tell what was truncated, so this is the caller's only chance to record it. If `announce` fails, nothing
+    /// is truncated.
     pub fn open_announcing(
         storage: Arc<dyn Storage>,
         dir: &Path,
@@ -66,8 +67,8 @@ impl Log {
             dir_exists,
             has_former,
             parent_unsynced: dir_exists && names_unsynced,
-            // The last process may have stored the log's state, and died before it synced its name. The first flush
-            // does it.
+            // The previous process may have stored the log's state file and crashed before syncing the directory. The
+            // first flush syncs the directory.
             names: u64::from(dir_exists && !recovery.clean),
             names_synced: 0,
             has_producer_snapshot: false,
@@ -85,8 +86,8 @@ impl Log {
         Ok((log, recovery))
     }
 
-    /// Makes durable what recovery keeps, and cuts off the rest. `names_unsynced`: names of segments may not be
-    /// durable.
+    /// Makes durable what recovery keeps, and truncates the rest. `names_unsynced` means that the directory entries of
+    /// segments may not be durable.
     fn sync_recovered(&mut self, recovery: &Recovery, names_unsynced: bool) -> Result<(), LogError> {
         let old_bytes_cut = self.cut_tail(recovery)?;
         if recovery.clean && !old_bytes_cut {
@@ -99,28 +100,28 @@ impl Log {
         }
         if let Some(Active { file, index, allocated, .. }) = &self.active {
             rewrite(file, index, *allocated)?;
-            // The length after a truncation may not be durable, and what was cut off could come back.
+            // The file length after a truncation may not be durable, in which case the truncated bytes could reappear.
             if file.maybe_truncated || old_bytes_cut {
                 file.sync()?;
             }
         }
         if names_unsynced || recovery.kept_bytes > 0 || recovery.cut.is_some() {
             self.sync()?;
-            // The end mark, too, so that the next start need not do this again.
+            // Sync the end mark as well, so that the next start does not have to repeat this work.
             self.idle_mark()?;
         }
         Ok(())
     }
 
-    /// `of_former`: segments that are moved into the former log first.
+    /// Deletes the files in `garbage`, after moving the segments in `of_former` into the former log's directory.
     fn remove_garbage(&self, names_unsynced: bool, garbage: &[PathBuf], of_former: &[u64]) -> Result<(), LogError> {
-        // If there is no file descriptor for it, the log can be opened later: nobody has seen it yet.
+        // Failing for lack of a file descriptor is safe here: nobody has seen the log yet, so opening can be retried.
         let sync = || self.storage.try_sync_dir(&self.dir).map_err(LogError::opening("sync of directory", &self.dir));
         let has_segments = garbage.iter().any(|path| path.extension().is_some_and(|e| e == "log"));
         let was_reset = self.active.is_none() && names_unsynced;
         let is_compacted = self.frozen.values().any(|frozen| frozen.identity.compacted.is_some());
-        // What makes segments garbage may not be durable: the stored state, which the log's start comes from, and the
-        // name of a segment that compaction wrote.
+        // Sync the directory first, because the evidence that these segments are garbage may not be durable yet: the
+        // state file with the log start offset, or the rename of a compacted segment.
         if has_segments || was_reset || is_compacted || self.start > 0 {
             sync()?;
         }
@@ -133,9 +134,9 @@ impl Log {
         if has_segments { sync() } else { Ok(()) }
     }
 
-    /// Cuts off what follows the last batch. Returns whether that may be old bytes of a reused file, or batches that a
-    /// power cut has left there: they have the same salt as new batches, so they must be gone durably before one is
-    /// written.
+    /// Truncates whatever follows the last batch. Returns whether the file is a reused one that had bytes there. Such
+    /// bytes may be stale data, or batches stranded by a power cut. Stranded batches have the same salt as new ones, so
+    /// their removal must be durable before anything is appended.
     fn cut_tail(&mut self, recovery: &Recovery) -> Result<bool, LogError> {
         let Some(Active { file, index, allocated, .. }) = &mut self.active else { return Ok(false) };
         let len = file.len()?;
@@ -150,8 +151,8 @@ impl Log {
     }
 }
 
-/// Writes the first page, every batch above the end mark and the length again, unsynced. Checks them once more, because
-/// the page cache may have dropped a page since recovery read it, and read an older one from the disk.
+/// Rewrites the header page, every batch above the end mark and the file length, without syncing. Verifies the bytes
+/// again, because the page cache may have evicted a page since recovery read it and loaded an older version from disk.
 fn rewrite(file: &SegmentFile, index: &SegmentIndex, len: u64) -> Result<(), LogError> {
     let unreadable = |at: u64, e: std::io::Error| Damage::new(&file.path, at, format!("cannot be read: {e}"));
     let changed = |at: u64| Damage::new(&file.path, at, "these bytes are not the same as a moment ago");

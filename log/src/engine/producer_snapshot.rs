@@ -2,9 +2,9 @@
 //! and stores beside the segments so that a restart need not read them all. The log treats it as opaque bytes. Parts
 //! that are large and rarely change go into named pages, each in a file of its own.
 //!
-//! After a power cut the snapshot and its pages may be stale or torn, so the broker has to validate them. But each file
-//! is sure to exist if any record that was appended after it was first stored is durable. A log without a snapshot
-//! therefore never had one.
+//! After a power cut the snapshot and its pages may be stale or torn, so the broker has to validate them. Their
+//! existence is guaranteed, though: once a record appended after a file was first stored is durable, so is the file's
+//! directory entry. A log without a snapshot therefore never had one.
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ impl Log {
     pub fn store_producer_snapshot(&mut self, snapshot: &[u8]) -> Result<(), LogError> {
         self.store(&self.dir.join(SNAPSHOT_FILE), snapshot)?;
         if !self.has_producer_snapshot {
-            // The next flush makes the name durable before it counts any record.
+            // The next flush syncs the new directory entry before it reports any record as durable.
             self.names += 1;
             self.has_producer_snapshot = true;
         }
@@ -51,8 +51,8 @@ impl Log {
         self.load(&self.page(name))
     }
 
-    /// Adds or replaces a page of the snapshot, with the same errors as [`Log::store_producer_snapshot`]. The next flush makes its name
-    /// durable before it counts any record.
+    /// Adds or replaces a page of the snapshot, with the same errors as [`Log::store_producer_snapshot`]. The next
+    /// flush syncs the page's directory entry before it reports any record as durable.
     pub fn store_snapshot_page(&mut self, name: &str, page: &[u8]) -> Result<(), LogError> {
         let path = self.page(name);
         let former = if_exists(self.storage.open(&path)).map_err(LogError::room("open", &path, 0))?;

@@ -1,8 +1,9 @@
 //! Reading whole batches by offset, and finding offsets by time.
 //!
-//! Every returned batch has a good checksum, continues the one before it (in a compacted segment, offsets between them
-//! may be missing), has the leader epoch that the log has at its offset, and lies between two points with the right
-//! chain hash. The last check finds a good batch of another log that the disk wrote into the wrong place.
+//! Every returned batch has a valid checksum, continues the previous batch (a compacted segment may have offset gaps),
+//! has the leader epoch that the log expects at its offset, and lies between two points where the chain hash was
+//! verified. The last check catches a misdirected write: a valid batch of another log that the disk put in the wrong
+//! place.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -54,7 +55,8 @@ impl Opened {
         Ok(bytes)
     }
 
-    /// A whole batch. `held` are its first bytes, or more.
+    /// Returns a whole, verified batch. `held` is what has already been read from `position` on, which may be less or
+    /// more than the batch.
     fn checked_batch<'a>(&self, position: u64, len: usize, held: &'a [u8]) -> Result<Cow<'a, [u8]>, Damage> {
         let bytes = match held.get(..len) {
             Some(whole) => Cow::Borrowed(whole),
@@ -80,13 +82,13 @@ pub(super) struct Cursor {
     position: u64,
     next: u64,
     chain: u64,
-    /// Where the chain hash is compared next.
+    /// The next point at which the chain hash is verified.
     goal: ChainPoint,
-    /// Position at which it was last compared. All bytes before it are right.
+    /// Position at which the chain hash was last verified. All bytes walked before this position are correct.
     confirmed: u64,
     /// Position of the first batch to be returned, once it is found.
     first: Option<u64>,
-    /// Size of that batch, if it is too large.
+    /// Size of the first batch, if it is too large to be returned.
     withheld: usize,
 }
 
@@ -127,28 +129,29 @@ struct Bounds {
     from: u64,
     upto: u64,
     max_bytes: usize,
-    /// The first batch may be so large, whatever `max_bytes` is.
+    /// Size limit for the first batch, which applies even if the batch exceeds `max_bytes`.
     first_max: usize,
 }
 
-/// A part of the bytes that were read. A small part is copied: readers keep it until it is sent, and are charged for
-/// its size only.
+/// Returns a range of the read buffer. A small range is copied, because readers keep the result until it is sent and
+/// are charged only for its size, not for the whole buffer.
 fn part(bytes: Vec<u8>, range: Range<usize>) -> Bytes {
     if range.len() < bytes.len() / 2 { Bytes::copy_from_slice(&bytes[range]) } else { Bytes::from(bytes).slice(range) }
 }
 
 impl Log {
-    /// Whole batches from the one that contains `from` on, as they were appended. If compaction removed that one, they
-    /// begin with the next. At most `max_bytes`, but at least one batch if `min_one`; none with records from `upto` on.
-    /// They come from one segment, so there may be more behind them. Empty if `from` is the log end, or not below
-    /// `upto`. Errors: `from` is outside of the log; damage that a second read finds, too.
+    /// Reads whole batches, exactly as they were appended, starting with the batch that contains `from`, or with the
+    /// next batch if compaction removed that one. Returns at most `max_bytes`, but at least one batch if `min_one` is
+    /// set, and no batch with records at or after `upto`. A read never spans segments, so more batches may follow. The
+    /// result is empty if `from` is the log end or is not below `upto`. Errors: `from` is out of range; damage that
+    /// persists when the read is retried.
     pub fn read(&self, from: u64, max_bytes: usize, upto: u64, min_one: bool) -> Result<Bytes, LogError> {
         let first_max = if min_one { usize::MAX } else { 0 };
         self.read_limited(from, max_bytes, upto, first_max).map(|read| read.batches)
     }
 
-    /// As [`Log::read`], but the first batch exceeds `max_bytes` only if it has at most `first_max` bytes. Of a larger one
-    /// only the size is found out, so that the caller can wait until it has the memory for it.
+    /// Like [`Log::read`], but the first batch may exceed `max_bytes` only up to a size of `first_max`. For a larger
+    /// batch only the size is returned, so that the caller can wait until it has enough memory.
     pub fn read_limited(
         &self,
         from: u64,
@@ -197,7 +200,7 @@ impl Log {
                 }
                 Ok(Pass::More(more)) => want = more.max(Header::LEN),
                 Err(damage) => match cursor.first.filter(|first| *first < cursor.confirmed) {
-                    // The next read meets the damage.
+                    // Return the batches verified so far. The next read reports the damage.
                     Some(first) => {
                         let batches = part(bytes, (first - at) as usize..(cursor.confirmed - at) as usize);
                         return Ok(LimitedRead { batches, withheld: 0 });
@@ -227,7 +230,7 @@ impl Log {
                 return Ok(if first.is_some() { found(first) } else { Pass::More(bounds.max_bytes) });
             }
             let header = match self.header_at(segment, cursor, rest) {
-                // The batches before it are good. The next read meets the damage.
+                // The earlier batches are intact. The next read reports the damage.
                 Err(_) if first.is_some() => return Ok(found(first)),
                 other => other?,
             };
@@ -243,7 +246,8 @@ impl Log {
                     return Ok(found(first));
                 }
                 if rest.len() < len && !fits {
-                    // If it is damaged, whoever wants one batch anyway finds that out.
+                    // This batch is not verified here. If it is damaged, a read that asks for at least one batch
+                    // reports that.
                     return Ok(found(None));
                 }
                 if rest.len() < len {
@@ -254,10 +258,10 @@ impl Log {
                     Err(_) if first.is_some() => return Ok(found(first)),
                     other => other.map_err(|e| segment.damage(cursor.position, e.to_string()))?,
                 };
-                // Only after the check: for a damaged header an empty result would be repeated for ever.
+                // Skip the batch only after verifying it: a damaged header would otherwise cause empty results forever.
                 if !wanted {
                     if segment.identity.compacted.is_some() {
-                        // There only the chain hash shows that its offset is right.
+                        // With offset gaps, only the chain hash can confirm that the batch's offset is correct.
                         cursor.step(segment, &header)?;
                         self.confirm(segment, cursor, &rest[len..])?;
                     }
@@ -273,7 +277,8 @@ impl Log {
         }
     }
 
-    /// Walks on to the next point with a known chain hash. `bytes` are those that were read behind the cursor.
+    /// Advances the cursor to the next point with a known chain hash, and verifies the hash there. `bytes` is what has
+    /// already been read from the cursor on.
     pub(super) fn confirm(&self, segment: &Opened, cursor: &mut Cursor, bytes: &[u8]) -> Result<(), Damage> {
         let (mut held, mut held_at) = (Cow::Borrowed(bytes), cursor.position);
         while cursor.confirmed != cursor.position {
@@ -290,7 +295,8 @@ impl Log {
         Ok(())
     }
 
-    /// The header of the batch at the cursor, if it can stand there.
+    /// Parses the header of the batch at the cursor, and checks that its offset, epoch and length fit this place in the
+    /// log.
     fn header_at(&self, segment: &Opened, cursor: &Cursor, bytes: &[u8]) -> Result<Header, Damage> {
         let damaged = |what: String| segment.damage(cursor.position, what);
         let header = Header::parse(bytes).map_err(|e| damaged(e.to_string()))?;
@@ -316,7 +322,7 @@ impl Log {
 
     pub(super) fn segment_at(&self, offset: u64) -> Result<Opened, LogError> {
         if let Some(active) = self.active.as_ref().filter(|a| a.index.base <= offset) {
-            // Otherwise the read would fail for lack of a file descriptor, as if the file were damaged.
+            // Reopen first. Otherwise running out of file descriptors during the read would look like a damaged file.
             active.file.reopen().map_err(LogError::read(&active.file.path))?;
             return Ok(Opened::new(&active.file, active.index.clone()));
         }
@@ -354,14 +360,15 @@ impl Log {
         Ok(index)
     }
 
-    /// Calls `visit` with the header of every batch from the one that contains `from` on. Of large batches it reads
-    /// little more. Errors: damage.
+    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. For large batches,
+    /// little more than the header is read. Errors: damage.
     pub fn headers(&self, from: u64, mut visit: impl FnMut(&Header)) -> Result<(), LogError> {
         self.headers_and_controls(from..self.end, |header, _| visit(header))
     }
 
-    /// The same up to the last batch that begins in `range`. `visit` also gets all bytes of each control batch, since
-    /// only its record says what it means, and none of others.
+    /// Like `headers`, but stops after the last batch that starts in `range`. For a control batch `visit` also receives
+    /// the batch's bytes, since only the control record tells what the batch means. For other batches the slice is
+    /// empty.
     pub fn headers_and_controls(
         &self,
         range: Range<u64>,
@@ -411,7 +418,8 @@ impl Log {
         Ok(cursor.next)
     }
 
-    /// An offset from which on the log has about `bytes`, and no fewer unless it is smaller. Errors: damage.
+    /// Returns an offset that is roughly `bytes` before the log end, and at least that far unless the whole log is
+    /// smaller. Errors: damage.
     pub fn offset_before_end(&self, bytes: u64) -> Result<u64, LogError> {
         let mut left = bytes;
         for segment in self.segments().into_iter().rev() {
@@ -475,14 +483,14 @@ impl Log {
             if found.is_some() {
                 return Ok(found);
             }
-            // Only deleted records were so new.
+            // The only matching records in this interval were below the log start.
             from = end.offset;
         }
         Ok(None)
     }
 
-    /// Shows `look` the batches of a segment from an indexed one to `end`, until it returns something. `None`: it never
-    /// does.
+    /// Calls `look` on each batch of a segment, from the index entry `from` up to `end`, and returns the first `Some`
+    /// that it yields.
     pub(super) fn walk<T>(
         &self,
         segment: &Opened,
@@ -510,8 +518,8 @@ impl Log {
     }
 }
 
-/// Repeats a read that found damage. One failed read, or one flipped bit, does not mean that the disk has lost
-/// anything.
+/// Retries a read once if it found damage. A single failed read or flipped bit does not mean that the disk has lost
+/// data.
 pub(super) fn retry_read<T>(read: impl Fn() -> Result<T, LogError>) -> Result<T, LogError> {
     match read() {
         Err(LogError::Damaged(first)) => {

@@ -1,17 +1,19 @@
-//! Reading the directory of a log that may have been left by a crash. Bad or missing bytes below an end mark are
-//! damage. Above it, the first bad batch or zero header ends the log, and what follows is reported and cut off.
+//! Scans the directory of a log that a crash may have left behind. Corrupt or missing bytes below an end mark are
+//! damage. Above the mark, the first corrupt batch or all-zero header ends the log, and whatever follows is reported
+//! and truncated.
 //!
-//! A segment that compaction wrote replaces all that begin within it. Their files may still be there, or come back. Its
-//! chain hash is its own, so only offsets and epochs connect it with its neighbours.
+//! A compacted segment supersedes every segment whose base offset lies within its range. The files of those segments
+//! may still exist, or reappear after a crash. A compacted segment has its own chain hash, so only offsets and epochs
+//! link it to its neighbours.
 //!
-//! What each durable fact proves, in the order in which a flush makes them durable: an end mark behind the beginning of
-//! a segment proves that the segment before it is sealed, and that the log's state says "not empty"; a sealed segment
-//! proves that there is a next one. So nothing in a segment with a torn header was ever acknowledged, if the one before
-//! it is not sealed.
+//! Recovery relies on the order in which a flush makes things durable. An end mark past the start of a segment proves
+//! that the previous segment is sealed, and that the log's state file says "not empty". A sealed segment proves that a
+//! next segment exists. So if a segment has a torn header and the previous segment is not sealed, none of its records
+//! was ever acknowledged.
 //!
 //! The leader epoch of a batch above the end mark is covered neither by the batch's checksum nor by a stored chain
-//! hash. If a bit of it flips before the log is recovered, the wrong epoch is believed unless it is lower than the one
-//! before.
+//! hash. If a bit of the epoch flips before the log is recovered, the wrong epoch is accepted unless it is lower than
+//! the previous batch's.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,34 +37,35 @@ use crate::storage::{Storage, if_exists};
 /// What opening a log found and did.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Recovery {
-    /// The last process closed the log, or there is none. Nothing was written.
+    /// The previous process closed the log cleanly, or the log does not exist. Recovery wrote nothing.
     pub clean: bool,
     /// Bytes of good batches above the end mark, which were kept and synced.
     pub kept_bytes: u64,
     /// What was cut off above the end mark.
     pub cut: Option<Cut>,
-    /// The last process was truncating the log, and that was finished.
+    /// The previous process was in the middle of a truncation, which recovery has completed.
     pub finished_truncation: bool,
-    /// The log ended in a reused file, in front of bytes that may be old. Lost records cannot be noticed there, so a
-    /// restart proves nothing about records that were not synced.
+    /// The log ended in a reused file, followed by bytes that may be stale. Lost records cannot be detected there, so a
+    /// restart proves nothing about unsynced records.
     pub old_bytes: bool,
 }
 
-/// The end of a log that was not kept.
+/// The tail of a log that recovery truncated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cut {
     /// The file that was cut.
     pub file: PathBuf,
     /// Its new length in bytes.
     pub position: u64,
-    /// Bytes that were cut off, without trailing zeros, but with those of later segments. In a reused file, the length
-    /// of the unfinished batch.
+    /// Number of bytes truncated, including later segments but not trailing zeros. In a reused file, the length of the
+    /// unfinished batch.
     pub bytes: u64,
     /// Complete batches among them.
     pub whole_batches: u64,
     /// Why the first of them was not kept.
     pub reason: String,
-    /// It was only the front of one batch. That is what the death of a process leaves; a power cut can leave more.
+    /// Only a single, partially written batch was truncated. A process crash can leave no more than that; a power cut
+    /// can.
     pub one_unfinished: bool,
 }
 
@@ -74,7 +77,7 @@ impl Recovery {
     }
 }
 
-/// A segment and its base offset. The inner error: its header is incomplete.
+/// A segment's base offset and its file, or an error if the segment's header is incomplete.
 type Found = (u64, Result<SegmentFile, Damage>);
 
 /// What the directory contains, for [`super::Log::open`].
@@ -85,9 +88,9 @@ pub(super) struct Scan<'a> {
     pub(super) dir_exists: bool,
     /// The former log has segments, see [`super::Log::former`].
     pub(super) has_former: bool,
-    /// How often that was reset.
+    /// The reset count of the former log.
     former_resets: Option<u64>,
-    /// Segments of the former log that a crash has left here.
+    /// Segments that belong to the former log, but that a crash has left in the main directory.
     pub(super) of_former: Vec<u64>,
     pub(super) state: DirState,
     pub(super) recovery: Recovery,
@@ -96,7 +99,7 @@ pub(super) struct Scan<'a> {
     pub(super) active: Option<Active>,
     pub(super) epochs: EpochTable,
     pub(super) durable_end: u64,
-    /// Names in the directory may not be durable.
+    /// The directory's entries may not be durable.
     pub(super) names_unsynced: bool,
     pub(super) garbage: Vec<PathBuf>,
 }
@@ -151,7 +154,7 @@ fn look_at_former(storage: &Arc<dyn Storage>, dir: &Path) -> Result<(bool, Optio
     let former = dir.join(FORMER);
     let entries = storage.list(&former).map_err(LogError::read(&former))?;
     let state = match load_state(storage, &former) {
-        // Then nobody can open it.
+        // A former log with a damaged state file cannot be opened anyway.
         Err(LogError::Damaged(_)) => None,
         other => other?,
     };
@@ -159,7 +162,7 @@ fn look_at_former(storage: &Arc<dyn Storage>, dir: &Path) -> Result<(bool, Optio
 }
 
 impl Scan<'_> {
-    /// Base offsets of the segments, in order. Files that no segment needs become garbage.
+    /// Returns the base offsets of the segments, in order. Marks temporary files and orphaned indexes as garbage.
     fn sort_names(&mut self, names: &[String]) -> Result<Vec<u64>, LogError> {
         let mut bases: Vec<u64> = names.iter().filter_map(|n| segment_base(n, "log")).collect();
         bases.sort_unstable();
@@ -185,7 +188,7 @@ impl Scan<'_> {
             other => other??,
         };
         check_len(&file, end.end)?;
-        // The stored state may not be durable yet, and must not be lost after the truncation.
+        // The state file that records the truncation may not be durable yet. Sync it before any file is changed.
         self.storage.try_sync_dir(self.dir).map_err(LogError::opening("sync of directory", self.dir))?;
         truncate_files(&**self.storage, self.dir, &file, end.mark(), later)?;
         self.state.truncating = None;
@@ -199,8 +202,9 @@ impl Scan<'_> {
         self.garbage.push(index_path(self.dir, base));
     }
 
-    /// Reads the header of every segment of the log since it was last reset. Only the last file stays open, since a log
-    /// may have more segments than the process has descriptors. The others open again one at a time, in [`check_len`].
+    /// Reads the header of every segment written since the log was last reset. Only the last file stays open, since a
+    /// log may have more segments than the process has file descriptors. The others are reopened one at a time, in
+    /// [`check_len`].
     fn load(&mut self, bases: &[u64]) -> Result<Vec<Found>, LogError> {
         let mut segments = Vec::new();
         let mut replaced_upto = 0;
@@ -235,8 +239,8 @@ impl Scan<'_> {
             }
             segments.push((base, segment));
         }
-        // Segments below the log start whose removal was not durable. Only sealed ones are dropped, so each has a next
-        // one.
+        // Discard segments below the log start whose removal was not durable. Only sealed segments are ever removed, so
+        // each of them has a successor.
         while segments.len() > 1 && segments[1].0 <= self.state.start {
             if segments[0].1.as_ref().is_ok_and(|s| !s.mark().sealed) {
                 break;
@@ -291,7 +295,8 @@ impl Scan<'_> {
         self.check_last(last)
     }
 
-    /// Why a segment does not continue the one that ends at `last`, or begin the log; `None` if it does.
+    /// Explains why a segment does not continue the one that ends at `last` or, without `last`, cannot be the log's
+    /// first segment. `None` if the segment fits.
     fn does_not_continue(&self, last: Option<EndMark>, segment: &SegmentFile) -> Option<String> {
         let (identity, start) = (segment.identity, self.state.start);
         match last {
@@ -305,7 +310,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Takes over the last epoch from before the first segment.
+    /// Restores from the state file the leader epoch that was current just before the first segment.
     fn begin_epochs(&mut self, first: &SegmentFile) -> Result<(), LogError> {
         let dropped = |e: &&EpochStart| e.start < first.identity.base;
         let Some(last) = self.state.epochs.iter().rfind(dropped) else {
@@ -343,7 +348,7 @@ impl Scan<'_> {
         read_index(&**self.storage, self.dir, base).ok().flatten()
     }
 
-    /// Walks from the end of `index` to the end mark. Everything there must be as the mark says.
+    /// Extends `index` up to the end mark, and checks that the batches on the way are intact and match the mark.
     fn walk_to_mark(
         &self,
         file: &SegmentFile,
@@ -362,7 +367,8 @@ impl Scan<'_> {
         Err(Damage::new(&file.path, index.end, what).into())
     }
 
-    /// Takes a segment that is not sealed, with the good batches above its end mark. Returns the end of the last one.
+    /// Adopts an unsealed segment, including the valid batches above its end mark. Returns the end of the last valid
+    /// batch.
     fn take_tail(&mut self, file: SegmentFile, mark: EndMark) -> Result<EndMark, LogError> {
         let len = check_len(&file, mark.end)?;
         let stored = match self.config.verify {
@@ -397,7 +403,7 @@ impl Scan<'_> {
                 });
             }
         }
-        // When batches above the mark arrived is unknown.
+        // The arrival times of batches above the mark are unknown.
         index.dates = mark.dates.filter(|_| index.end == mark.end);
         self.take_epochs(&index);
         let end = index.mark(false);
@@ -406,7 +412,7 @@ impl Scan<'_> {
         Ok(end)
     }
 
-    /// Drops segments of which nothing was acknowledged, and reports what is lost with them.
+    /// Discards segments in which no record was ever acknowledged, and adds their contents to the recovery report.
     fn drop_from(&mut self, bases: &[u64], why: &str) -> Result<(), LogError> {
         for &base in bases {
             let path = segment_path(self.dir, base);
@@ -482,7 +488,8 @@ fn walk(file: &SegmentFile, limit: u64, index: &mut SegmentIndex, config: &LogCo
 
 /// Length of the file. If it ends before its end mark, it has lost durable bytes.
 fn check_len(file: &SegmentFile, end: u64) -> Result<u64, LogError> {
-    // Here a lack of descriptors is reported as such. In a later read it would be taken for damage.
+    // Reopen here, where running out of file descriptors is reported as such. In a later read it would look like
+    // damage.
     file.reopen().map_err(LogError::read(&file.path))?;
     let len = file.len()?;
     if len < end {

@@ -24,7 +24,7 @@ pub(super) struct Active {
     /// Length of the file, with reserved space.
     pub(super) allocated: u64,
     pub(super) old_bytes: OldBytes,
-    /// Position up to which the index file reaches.
+    /// Position in the segment up to which the index file covers the batches.
     pub(super) index_file_end: u64,
 }
 
@@ -33,7 +33,7 @@ impl Active {
         self.index.end == SEGMENT_HEADER_BYTES
     }
 
-    /// The same segment, complete. The next flush seals it.
+    /// Turns this segment into a frozen one. The next flush seals it.
     pub(super) fn freeze(self) -> Frozen {
         let (identity, mark) = (self.file.identity, self.index.mark(true));
         Frozen { identity, mark, pending: Some((self.file, self.index)) }
@@ -43,20 +43,20 @@ impl Active {
 /// Where a reused file may still have bytes of an earlier segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct OldBytes {
-    /// Up to this position.
+    /// Stale bytes may extend up to this position.
     pub(super) end: u64,
-    /// But not between the last batch and this position: there are zeros.
+    /// The range from the last batch up to this position has been zeroed, and has no stale bytes.
     pub(super) cleared: u64,
 }
 
 impl OldBytes {
-    /// In a file of `len` bytes of which the first two pages were written.
+    /// The state of a reused file of `len` bytes whose first two pages have just been overwritten.
     pub(super) fn in_file(len: u64) -> OldBytes {
         OldBytes { end: len, cleared: SEGMENT_HEADER_BYTES + PAGE_BYTES }
     }
 
-    /// How many zeros must be written behind a batch that ends at `end`, so that recovery sees the end of the log
-    /// there. They fill whole pages: otherwise the rest of the page would have to be read from the disk first.
+    /// How many zeros to write after a batch that ends at `end`, so that recovery sees the end of the log there. The
+    /// zeros extend to a page boundary, because otherwise the rest of the page would first have to be read from disk.
     pub(super) fn zeros_behind(&self, end: u64) -> usize {
         let header = end + Header::LEN as u64;
         if end >= self.end || header <= self.cleared {

@@ -25,13 +25,13 @@ pub(crate) struct DirState {
     /// How often the log was reset. Segments with a lower count are garbage.
     pub(crate) reset_count: u64,
     pub(crate) start: u64,
-    /// Nothing was ever durable since the last reset, so segments may be missing.
+    /// Nothing has been made durable since the last reset, so missing segments are not damage.
     pub(crate) empty: bool,
-    /// The log is being truncated to this end. Recovery finishes it.
+    /// A truncation to this end is in progress. Recovery completes it after a crash.
     pub(crate) truncating: Option<SegmentEnd>,
-    /// Epoch of the record before the log start, as of when that was last raised.
+    /// Leader epoch of the record just before the log start, saved when the log start was last raised.
     pub(crate) epochs: Vec<EpochStart>,
-    /// See [`crate::Log::forgotten`]. Stored behind the others, where older versions ignore it.
+    /// See [`crate::Log::forgotten`]. Stored after the other fields, where older versions ignore it.
     #[serde(skip)]
     pub(crate) forgotten: u64,
 }
@@ -72,7 +72,7 @@ pub(crate) fn store_state(storage: &Arc<dyn Storage>, dir: &Path, state: &DirSta
     StateFile::new(storage.clone(), state_path(dir)).store(&state.encode())
 }
 
-/// What one lock protects.
+/// The state that `SharedLogState::locked` protects.
 #[derive(Debug)]
 pub(crate) struct Locked {
     pub(crate) generation: u64,
@@ -86,12 +86,13 @@ pub(crate) struct SharedLogState {
     /// The first failed write or sync.
     poison: OnceLock<String>,
     locked: Mutex<Locked>,
-    /// Set from a switch to a compacted segment until that is durable: the other segments that it replaced, whose files
-    /// are still there. Locked while these are removed. Whoever holds it must not wait for `locked`.
+    /// `Some` from a switch to a compacted segment until the switch is durable. Lists the other segments that were
+    /// replaced, whose files still exist. The mutex is held while those files are removed, and its holder must not wait
+    /// for `locked`.
     replaced: Mutex<Option<Vec<u64>>>,
-    /// The same generation, for the journal, which must not wait for the lock.
+    /// A copy of `Locked::generation` for the journal, which must not wait for the lock.
     generation: AtomicU64,
-    /// Set once the journal has something of this log.
+    /// Set once the journal has taken any bytes of this log.
     journal: OnceLock<Arc<Journal>>,
 }
 
@@ -116,7 +117,8 @@ impl SharedLogState {
         &*self.storage
     }
 
-    /// Makes the names in a directory durable. `DiskFull`: there was no file descriptor for it; call it again.
+    /// Syncs a directory's entries. `DiskFull` means that no file descriptor was available, and the call can be
+    /// retried.
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), LogError> {
         self.storage.sync_dir(dir).map_err(LogError::opening("sync of directory", dir))
     }
@@ -160,17 +162,18 @@ impl SharedLogState {
         Ok(Some(locked).filter(|locked| locked.generation == generation))
     }
 
-    /// The log has switched to a compacted segment, which has also replaced those at these offsets.
+    /// Records that the log has switched to a compacted segment, which also replaces the segments at these base
+    /// offsets.
     pub(crate) fn switched(&self, replaced: &[u64]) {
         self.replaced.lock().get_or_insert_default().extend(replaced);
     }
 
-    /// Makes the last switch to a compacted segment durable, and then removes what that has replaced. Must come before
-    /// the next switch, and before the log is truncated or reset: otherwise a crash could bring back a part of the old
-    /// segments. Also writes the new segment's `index`.
+    /// Makes the last switch to a compacted segment durable, and then removes the segments that were replaced. Must be
+    /// called before the next switch, and before the log is truncated or reset: otherwise a crash could bring back some
+    /// of the old segments. Also writes the new segment's `index`.
     ///
-    /// That may take long. So a compaction does not lock the log meanwhile, and flushes go on. The end of a generation
-    /// waits for it.
+    /// This can be slow, so a compaction calls it without holding the log's lock, and flushes continue meanwhile.
+    /// Ending a generation waits for this call to finish.
     pub(crate) fn finish_switch(&self, index: Option<&SegmentIndex>) -> Result<(), LogError> {
         let mut replaced = self.replaced.lock();
         self.check()?;
@@ -179,14 +182,15 @@ impl SharedLogState {
             bases.iter().try_for_each(|base| remove_segment(&*self.storage, &self.dir, *base))?;
             index.map_or(Ok(()), |index| self.write_index(index))
         });
-        // Before anybody else can try it again.
+        // On a fatal error, poison the log while `replaced` is still locked, so that no other thread can retry the
+        // sync.
         self.guard(removed)?;
         *replaced = None;
         Ok(())
     }
 
-    /// Begins a new generation, so that jobs of older ones write no end marks and nothing into the journal, and takes
-    /// the log out of the journal. Call it before bytes are cut, or before the directory belongs to anyone else.
+    /// Starts a new generation, so that older jobs write neither end marks nor journal frames, and releases the log
+    /// from the journal. Call this before truncating any bytes, and before the directory can pass to another log.
     pub(crate) fn begin_generation(&self, locked: &mut Locked) -> Result<(), LogError> {
         self.end_generation(locked);
         if let Some(journal) = self.journal.get() {
@@ -195,9 +199,9 @@ impl SharedLogState {
         Ok(())
     }
 
-    /// As [`Self::begin_generation`], but the journal may still put back what it has.
+    /// Like [`Self::begin_generation`], but does not release the log, so the journal may still replay its frames.
     pub(crate) fn end_generation(&self, locked: &mut Locked) {
-        // If the log is closed, the next start removes these.
+        // If the log is being closed, the next start removes the replaced segments.
         *self.replaced.lock() = None;
         locked.generation += 1;
         self.generation.store(locked.generation, Ordering::Release);
@@ -206,13 +210,13 @@ impl SharedLogState {
         fence(Ordering::SeqCst);
     }
 
-    /// False: the bytes of a job of this generation may have been cut.
+    /// Whether `generation` is still current. If it is not, the bytes of its jobs may have been truncated.
     pub(crate) fn is_current(&self, generation: u64) -> bool {
         self.generation.load(Ordering::Acquire) == generation
     }
 
-    /// The journal is about to take something of this log. From now on it must release the log before that is cut or
-    /// closed.
+    /// Records that the journal is about to take bytes of this log. From now on the log must be released from the
+    /// journal before it is truncated or closed.
     pub(crate) fn is_journaled(&self, journal: &Arc<Journal>) {
         self.journal.get_or_init(|| journal.clone());
         fence(Ordering::SeqCst);
@@ -249,7 +253,7 @@ impl SharedLogState {
         Ok(true)
     }
 
-    /// Writes a segment's index file. The caller holds the segment's slots.
+    /// Writes a segment's index file. The caller must hold the segment's `slots` lock.
     pub(crate) fn write_index(&self, index: &SegmentIndex) -> Result<(), LogError> {
         write_index(&*self.storage, &self.dir, index)
     }

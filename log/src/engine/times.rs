@@ -1,10 +1,10 @@
-//! Comparing the records of a segment with the headers of their batches, where those may have a wrong largest timestamp
+//! Checks a segment's records against their batch headers, in segments where the headers may have a wrong max timestamp
 //! (see `segment/times.rs`).
 //!
-//! Each such segment is read once, in steps of limited size. The result goes into its end mark. If headers are wrong,
-//! searches go by the real timestamps between the index entries. These are kept for a few segments, and are read again,
-//! also in steps, when a search needs another one. Batches and index files are never changed,
-//! so replicas keep the same bytes, and older releases can still open the log.
+//! Each such segment is read once, in steps of limited size, and the result is stored in its end mark. If some headers
+//! are wrong, searches use the real largest timestamp of each index interval instead. Those timestamps are cached for a
+//! few segments, and are read again, also in steps, when a search needs another segment. Batches and index files are
+//! never modified, so replicas stay byte-identical and older releases can still open the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,9 +25,10 @@ use crate::segment::{ChainPoint, Dates, EndMark, Entry, Identity, Times};
 pub enum TimesChecked {
     /// Searches by time are exact.
     All,
-    /// Some segments are left, in which a search believes the headers. There is no sign that one of them is wrong.
+    /// Some segments are still unchecked, and searches trust their headers. Nothing suggests that any header is wrong.
     Partly,
-    /// Some segments are left, and the log has headers that are wrong or look so. A search may skip records.
+    /// Some segments are still unchecked, and the log has headers that are wrong or look wrong. A search may skip
+    /// records.
     WrongOnesLeft,
 }
 
@@ -37,7 +38,7 @@ pub(super) struct TimesChecks {
     /// Whether any records were compared since the log was opened.
     has_begun: bool,
     running: Option<TimesCheck>,
-    /// The last ones that have found wrong headers, the oldest first.
+    /// The most recent checks that found wrong headers, oldest first.
     finished: VecDeque<TimesCheck>,
 }
 
@@ -73,8 +74,8 @@ pub(super) struct IndexInterval<'a> {
     pub(super) end: ChainPoint,
 }
 
-/// The largest timestamp of a batch's records, and how many bytes were read for it. The header is believed if the
-/// records cannot be decoded.
+/// Returns the largest timestamp of a batch's records, and how many bytes were processed to find it. Falls back to the
+/// header's value if the records cannot be decoded.
 pub(super) fn newest_time(header: &Header, batch: &[u8]) -> (i64, usize) {
     let limits = Limits { max_decompressed_bytes: SEARCH_DECOMPRESSED_BYTES_MAX, ..Limits::default() };
     let (newest, decoded) = batch::newest_time(&Bytes::copy_from_slice(batch), &limits);
@@ -82,9 +83,9 @@ pub(super) fn newest_time(header: &Header, batch: &[u8]) -> (i64, usize) {
 }
 
 impl Log {
-    /// Does about `bytes` of the reading that has to come before a search for `timestamp`, or for the newest record if
-    /// that is `None`. Once it returns [`TimesChecked::All`], the search is exact and reads little. Otherwise as
-    /// [`Log::check_times`].
+    /// Performs about `bytes` of the reading that must precede a search for `timestamp`, or for the newest record if
+    /// `timestamp` is `None`. Once this returns [`TimesChecked::All`], the search is exact and cheap. In other respects
+    /// it behaves like [`Log::check_times`].
     pub fn prepare_search(
         &mut self,
         timestamp: Option<i64>,
@@ -100,14 +101,15 @@ impl Log {
         }
     }
 
-    /// Compares about `bytes` of records with their headers, in segments where that was never done, the newest first.
-    /// It reads nothing in a log whose batches were checked when they came. `now_ms` is the wall time. Errors: damage
-    /// that a second read finds, too; those of the disk.
+    /// Compares about `bytes` of records with their batch headers, in segments that have never been checked, newest
+    /// first. Reads nothing if the log's batches were checked on arrival. `now_ms` is the wall time. Errors: damage
+    /// that persists when the read is retried; I/O errors.
     pub fn check_times(&mut self, bytes: u64, now_ms: i64) -> Result<TimesChecked, LogError> {
         self.check_segments(&[], bytes, now_ms)
     }
 
-    /// The same, and also for the segments at `searched` if their real timestamps are not in memory.
+    /// Like `check_times`, but also reads the segments with the base offsets in `searched` if their real timestamps are
+    /// not cached.
     fn check_segments(&mut self, searched: &[u64], bytes: u64, now_ms: i64) -> Result<TimesChecked, LogError> {
         self.shared.check()?;
         let mut left = bytes;
@@ -116,7 +118,7 @@ impl Log {
                 match (self.shows_wrong_times(), self.times_checks.has_begun) {
                     (true, _) => return Ok(TimesChecked::WrongOnesLeft),
                     (false, true) => return Ok(TimesChecked::Partly),
-                    // No headers are believed before some of them have been compared.
+                    // Compare at least a sample of headers before trusting any.
                     (false, false) => left = TIMES_CHECK_FIRST_BYTES,
                 }
             }
@@ -146,7 +148,8 @@ impl Log {
         Ok(TimesChecked::All)
     }
 
-    /// A check that has begun comes first, so that searches for different times cannot undo each other's work.
+    /// A check that is in progress is finished first, so that searches for different times cannot undo each other's
+    /// work.
     fn next_to_check(&self, searched: &[u64]) -> Option<u64> {
         let running = self.times_checks.running.as_ref().map(|check| check.identity.base);
         let running = running.filter(|running| self.readable_marks().any(|(base, _)| base == *running));
@@ -154,16 +157,17 @@ impl Log {
         running.or_else(|| self.unchecked_segment()).or_else(|| searched.iter().copied().find(is_missing))
     }
 
-    /// The segments that a search is likely to read. In any other one with wrong headers, it reads all records.
+    /// The segments that a search is likely to read. If the search reaches another segment with wrong headers, it has
+    /// to read all of that segment's records.
     fn segments_searched(&self, timestamp: Option<i64>) -> Vec<u64> {
         let newest = |(base, mark): (u64, EndMark)| (base, mark.times.newest(mark.max_timestamp));
         let mut all: Vec<(u64, i64)> = self.readable_marks().map(newest).collect();
         all.reverse();
         let wanted = timestamp.or(all.iter().map(|(_, newest)| *newest).max()).unwrap_or(i64::MAX);
-        // Two, since the records that make the first one so new may be below the log start.
+        // Take two, because the matching records of the first segment may all be below the log start.
         let mut searched: Vec<_> = all.iter().filter(|(_, newest)| *newest >= wanted).take(2).collect();
         if timestamp.is_none() {
-            // Only a part of these may count.
+            // The segments at either end of the log may lie only partly within the searched range.
             searched.extend(all.first().into_iter().chain(all.iter().rev().take(2)));
         }
         searched.into_iter().map(|(base, _)| *base).collect()
@@ -180,7 +184,7 @@ impl Log {
         }
     }
 
-    /// What the check of the segment at `base` has found, if that is in memory and still true.
+    /// The cached result of checking the segment at `base`, if there is one and it is still valid.
     fn found_in(&self, base: u64) -> Option<&Found> {
         let active = || self.active.as_ref().map(|active| active.file.identity);
         let identity = self.frozen.get(&base).map(|frozen| frozen.identity).or_else(active)?;
@@ -199,7 +203,7 @@ impl Log {
         self.readable_marks().find(|(_, mark)| mark.times.needs_check()).map(|(base, _)| base)
     }
 
-    /// Whether anything that is known without reading suggests a producer that writes wrong headers.
+    /// Whether anything already in memory suggests that a producer wrote wrong headers.
     fn shows_wrong_times(&self) -> bool {
         let shows = |mark: EndMark| match mark.times {
             Times::Unchecked => mark.max_timestamp == -1,
@@ -212,7 +216,8 @@ impl Log {
             || self.readable_marks().any(|(_, mark)| shows(mark))
     }
 
-    /// Compares about `bytes`, from the index entry at the offset `from` on. Also returns how many it has read.
+    /// Compares about `bytes` of records with their headers, starting at the index entry for offset `from`. Returns the
+    /// findings and the number of bytes read.
     fn compare_times(&self, segment: &Opened, from: u64, bytes: u64) -> Result<(Found, u64), Damage> {
         let (index, mut found, mut read) = (&segment.index, Found::nothing(from), 0);
         while found.next < index.next && read < bytes {
@@ -233,7 +238,7 @@ impl Log {
         Ok((found, read))
     }
 
-    /// Takes over what a finished check has found.
+    /// Stores the result of a finished check with its segment.
     fn apply_times_check(&mut self, check: &TimesCheck, now_ms: i64) -> Result<(), LogError> {
         let (base, found_wrong) = (check.identity.base, check.found.has_wrong);
         let newest = check.found.newest.iter().map(|(_, newest)| *newest).max().unwrap_or(i64::MIN);
@@ -244,7 +249,7 @@ impl Log {
         let Some(frozen) = self.frozen.get_mut(&base) else {
             let active = self.active.as_mut().expect("a segment that is not frozen is the active one");
             let index = Arc::make_mut(&mut active.index);
-            // Its next end mark stores them.
+            // The active segment's next end mark persists these values.
             (index.times, index.dates) = (times, index.dates.map(corrected));
             return Ok(());
         };
@@ -253,8 +258,8 @@ impl Log {
         }
         let dates = frozen.mark.dates.map(corrected);
         (frozen.mark.times, frozen.mark.dates) = (times, dates);
-        // Whatever is not stored here is found again after the next start. The file is left alone while another thread
-        // may be sealing it, or handing it to another log.
+        // A result that is not persisted here is recomputed after the next start. Leave the file alone while another
+        // thread may be sealing it or handing it to another log.
         if frozen.pending.is_some() || Arc::strong_count(&self.head_jobs) > 1 {
             return Ok(());
         }
@@ -276,7 +281,7 @@ impl Log {
         matches!(times, Some(Times::InRecords { .. }))
     }
 
-    /// The stretches of a segment with wrong headers, from the log start on.
+    /// The index intervals of a segment with wrong headers, from the log start on.
     pub(super) fn index_intervals<'a>(&self, segment: &'a Opened) -> Vec<IndexInterval<'a>> {
         let (found, mut index_intervals) = (self.found_in(segment.index.base), Vec::new());
         for (at, entry) in segment.index.entries.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Truncating and resetting a log. Both sync on the calling thread, and a power cut at any step leaves the log as it
-//! was before or after.
+//! Truncating and resetting a log. Both operations sync on the calling thread, and both are atomic: a power cut at any
+//! step leaves the log in either its old or its new state.
 //!
 //! A truncation lowers the end mark durably, cuts the file, and syncs that before it returns. It begins a new
 //! generation first, so that no running flush writes an end mark for bytes that are being cut off.
@@ -17,13 +17,13 @@ use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::segment::{EndMark, SegmentEnd, SegmentFile, SegmentIndex, index_path, segment_path};
 use crate::storage::{Storage, remove_if_exists, remove_tree};
 
-/// Name of the directory within a log's with the log that it was before.
+/// Name of the subdirectory that holds the log's previous contents, see `Log::set_aside_for_copy`.
 pub(super) const FORMER: &str = "former";
 
 impl Log {
-    /// Removes everything from `to` on, durably, and returns the new log end. That is lower than `to` if a batch has
-    /// records on both sides, or compaction has removed those before `to`. Errors: `to` is outside of the log;
-    /// `DiskFull`; those of the disk.
+    /// Durably removes everything at or after `to`, and returns the new log end. The new end is lower than `to` if a
+    /// batch straddles `to`, or if compaction has removed the records just before `to`. Errors: `to` is out of range;
+    /// `DiskFull`; I/O errors.
     pub fn truncate(&mut self, to: u64) -> Result<u64, LogError> {
         self.shared.check()?;
         if to > self.end {
@@ -47,9 +47,9 @@ impl Log {
         Ok(self.end)
     }
 
-    /// The index of the segment that contains `to`, up to the last batch boundary at or below `to`. Compares the chain
-    /// hash with the next known one, which may be about to be cut off: afterwards nothing else could show that a batch
-    /// before it is damaged.
+    /// Returns the index of the segment that contains `to`, cut back to the last batch boundary at or below `to`. Also
+    /// verifies the chain hash at the next known point. The truncation may remove that point, and afterwards nothing
+    /// could reveal that an earlier batch is damaged.
     fn index_up_to(&self, to: u64) -> Result<SegmentIndex, LogError> {
         let segment = self.segment_at(to)?;
         let full = &segment.index;
@@ -85,7 +85,7 @@ impl Log {
         shared.guard_steps(result)
     }
 
-    /// If this fails, the next start finishes it.
+    /// If this fails partway, the next start completes the truncation.
     fn truncate_segments(
         &mut self,
         locked: &mut Locked,
@@ -138,13 +138,14 @@ impl Log {
         self.begin_anew(start, 0, false)
     }
 
-    /// As [`Log::reset`], for a copy of a log that has forgotten tombstones below `forgotten`, see [`Log::forgotten`].
+    /// Like [`Log::reset`], before copying a log whose compaction may have removed tombstones below `forgotten`, see
+    /// [`Log::forgotten`].
     pub fn reset_for_copy(&mut self, start: u64, forgotten: u64) -> Result<(), LogError> {
         self.begin_anew(start, forgotten, false)
     }
 
-    /// As [`Log::reset_for_copy`], but moves the segments into a log of their own, the [`Log::former`] one. If there is
-    /// one already, this log is an unfinished copy, and nothing of it is kept.
+    /// Like [`Log::reset_for_copy`], but keeps the segments by moving them into a separate log, the [`Log::former`]
+    /// one. If a former log already exists, the current log is an unfinished copy and is discarded.
     pub fn set_aside_for_copy(&mut self, start: u64, forgotten: u64) -> Result<(), LogError> {
         self.begin_anew(start, forgotten, true)
     }
@@ -171,10 +172,11 @@ impl Log {
         shared.guard_steps(result)
     }
 
-    /// Makes a directory for the segments, with the log's state. Without room, nothing is left of it.
+    /// Creates the former log's directory and stores `state` in it. If disk space or file descriptors run out, the
+    /// directory is removed again.
     fn begin_former(&self, state: &DirState) -> Result<(), LogError> {
         let (storage, former) = (&self.storage, &self.dir.join(FORMER));
-        // An earlier attempt may have left one without segments.
+        // An earlier attempt may have left a directory without segments.
         self.shared.guard(remove_tree(&**storage, former).map_err(LogError::opening("remove", former)))?;
         let made = storage.create_dir(former).map_err(LogError::room("create directory", former, 0));
         let made = made.and_then(|()| store_state(storage, former, state));
@@ -184,7 +186,7 @@ impl Log {
         self.shared.guard(made)
     }
 
-    /// The directory with the log that this one was before it became a copy, see [`Log::set_aside_for_copy`].
+    /// The directory that holds this log's previous contents, if any, see [`Log::set_aside_for_copy`].
     pub fn former(&self) -> Option<PathBuf> {
         self.has_former.then(|| self.dir.join(FORMER))
     }
@@ -194,7 +196,7 @@ impl Log {
         self.has_former = false;
     }
 
-    /// Makes the name of a new directory durable.
+    /// Syncs the parent directory if the log's own directory is new.
     fn sync_name(&mut self) -> Result<(), LogError> {
         if self.parent_unsynced
             && let Some(parent) = self.dir.parent()
@@ -205,7 +207,8 @@ impl Log {
         Ok(())
     }
 
-    /// `keep`: the segments become those of the former log. If this is interrupted, the next start finishes it.
+    /// Removes all segments or, with `keep`, moves them into the former log. If this is interrupted, the next start
+    /// completes it.
     fn remove_all(&mut self, start: u64, keep: bool) -> Result<(), LogError> {
         let bases: Vec<u64> = self.segment_bases().collect();
         if keep {
@@ -259,7 +262,8 @@ pub(super) fn move_to_former(storage: &dyn Storage, dir: &Path, bases: &[u64]) -
     storage.sync_dir(&former).map_err(LogError::io("sync of directory", &former))
 }
 
-/// Removes a segment and its index. Not synced: if they come back, the log's state shows that they are garbage.
+/// Removes a segment and its index without syncing. If the files reappear after a crash, the log's state identifies
+/// them as garbage.
 pub(super) fn remove_segment(storage: &dyn Storage, dir: &Path, base: u64) -> Result<(), LogError> {
     remove_file(storage, &index_path(dir, base))?;
     remove_file(storage, &segment_path(dir, base))

@@ -1,8 +1,8 @@
 //! The format of the flush journal: groups of frames.
 //!
-//! A group counts only as a whole, in the file with its number, and behind the group whose chain hash it contains. It
-//! is split into sectors in such a way that only its first one begins like a head, whatever clients write into their
-//! records.
+//! A group is valid only if it is complete, is in the file whose number it carries, and follows the group whose chain
+//! hash it contains. Every sector of a group but the first starts with a continuation byte, so no record data from a
+//! client can be mistaken for a group head.
 //!
 //! ```text
 //! head: magic, version, file number, sequence, chain hash before, length and crc32c of the body, crc32c of the head
@@ -35,9 +35,9 @@ pub(super) fn space(len: u64) -> u64 {
 /// What a frame says about a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Content {
-    /// Bytes of a segment from position `at` to the end mark that they deserve. They follow the record.
+    /// A segment's bytes from position `at` up to `end`, the end mark that covers them. The bytes follow the record.
     Range { reset_count: u64, at: u64, end: SegmentEnd },
-    /// The log is released: earlier frames do not count.
+    /// The log is released, so replay ignores its earlier frames.
     Released,
 }
 
@@ -81,8 +81,8 @@ impl Group {
         self.0.is_empty()
     }
 
-    /// Adds the bytes of a segment from `at` to `end`, read from its file. Adds nothing and returns false if two reads
-    /// are not the same.
+    /// Adds a segment's bytes from `at` to `end`, which are read twice from its file. Adds nothing and returns false if
+    /// a read fails or the two reads differ.
     pub(super) fn add_range(&mut self, log: &str, file: &SegmentFile, at: u64, end: SegmentEnd) -> bool {
         let before = self.0.len();
         self.0.extend_from_slice(&record(log, Content::Range { reset_count: file.identity.reset_count, at, end }));
@@ -188,8 +188,8 @@ pub(super) fn read(bytes: &[u8], file_number: u64) -> Option<Found> {
     Some(Found { before, position: ChainPosition { seq, chain: chain(&words) }, space, body })
 }
 
-/// Whether there is a head in any sector behind `at`. Then the group at `at` was durable, because the next one is
-/// written only after it was synced.
+/// Whether any sector after `at` starts with a group head. If so, the group at `at` was once durable, because a group
+/// is written only after its predecessor has been synced.
 pub(super) fn has_group_behind(bytes: &[u8], at: usize, file_number: u64) -> bool {
     bytes.chunks(JOURNAL_GROUP_ALIGN).skip(at / JOURNAL_GROUP_ALIGN + 1).any(|rest| head(rest, file_number).is_some())
 }

@@ -46,9 +46,9 @@ use crate::storage::{Storage, StorageFile};
 pub struct JournalConfig {
     /// Size in bytes of each of its two files.
     pub file_bytes: u64,
-    /// Fewer small ranges than this are synced by the logs' own files.
+    /// With fewer eligible jobs than this, the journal is bypassed and each log syncs its own files.
     pub least_jobs: usize,
-    /// Larger ranges, in bytes, are synced by the log's own file.
+    /// A job with more bytes than this bypasses the journal and syncs the log's own file.
     pub range_bytes: u64,
 }
 
@@ -87,7 +87,8 @@ struct JournalFile {
     file: Arc<dyn StorageFile>,
     /// Position of the next group.
     at: u64,
-    /// The logs in it, by name. `None`: everything is in the log's own files.
+    /// The logs that have frames in this file, by name. `None` if all of a log's bytes are already durable in its own
+    /// files.
     logs: BTreeMap<String, Option<WriteBack>>,
     /// Once the file is full: what is left to be written back.
     not_written_back: Vec<WriteBack>,
@@ -101,7 +102,7 @@ impl JournalFile {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The journal of the last process was put back, so this one may be written.
+    /// The previous process's journal has been replayed, so new groups may be written.
     ready: bool,
     failed: Option<String>,
     /// Another journal file should be created.
@@ -111,13 +112,13 @@ struct State {
     last_number: u64,
     position: ChainPosition,
     open: Option<JournalFile>,
-    /// Being written back.
+    /// The file that has filled up and is being written back.
     full: Option<JournalFile>,
-    /// Empty.
+    /// An empty file, ready to be opened next.
     spare: Option<JournalFile>,
 }
 
-/// Nothing is on disk before [`Journal::upkeep`] finds that a journal would be of use.
+/// The journal creates no files until [`Journal::upkeep`] finds that they would be useful.
 #[derive(Debug)]
 pub struct Journal {
     storage: Arc<dyn Storage>,
@@ -151,7 +152,7 @@ impl State {
         self.open.as_mut().filter(|open| fits(open))
     }
 
-    /// Makes the open file the full one, which must not exist, and opens the spare one.
+    /// Retires the open file as the full one, and opens the spare. There must not already be a full file.
     fn switch_files(&mut self) {
         self.full = self.open.take().map(|file| {
             let not_written_back = file.logs.values().flatten().cloned().collect();
@@ -211,7 +212,8 @@ impl Journal {
         let synced = written.and_then(|()| open.file.sync().map_err(LogError::io("sync", &open.path)));
         open.at += bytes.len() as u64;
         state.position = position;
-        // An empty group, durable with the next sync and then overwritten, shows that this one was synced.
+        // Append an empty group as proof that this group was synced. It becomes durable with the next sync, and the
+        // next real group overwrites it.
         let (proof, _) = Group::default().seal(open.number, position);
         let proved =
             synced.and_then(|()| open.file.write_at(open.at, &proof).map_err(LogError::io("write", &open.path)));
@@ -219,8 +221,8 @@ impl Journal {
     }
 }
 
-/// Longest name of a log. That of a partition has about 60 bytes.
+/// Maximum length of a log's name. A partition's name has about 60 bytes.
 const LONGEST_NAME: usize = 128;
 
-/// Most bytes of a frame besides the records: numbers, and the name of the log.
+/// Upper bound on a frame's size without the records: its numeric fields and the log's name.
 const FRAME_BYTES: u64 = 256;

@@ -1,5 +1,5 @@
-//! Releasing logs from the journal, so that no start puts back what was cut off. A released log may be truncated or
-//! closed, and another one may begin in its place.
+//! Releasing logs from the journal, so that replay never restores bytes that were truncated. A released log may be
+//! truncated or closed, and a new log may be created in its place.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,12 +10,14 @@ use crate::error::LogError;
 use crate::segment::SegmentFile;
 
 impl Journal {
-    /// Releases the log in `dir`: syncs its files, then writes a frame that says so, durably. Call it before the log is
-    /// truncated, moved or closed, after its generation has ended. Does nothing if the journal has nothing of the log.
+    /// Releases the log in `dir`: syncs the log's files, then durably writes a `Released` frame. Call this after the
+    /// log's generation has ended, and before the log is truncated, moved or closed. Does nothing if the journal has no
+    /// frames of the log.
     pub(crate) fn release(&self, dir: &Path) -> Result<(), LogError> {
         let found = {
             let mut state = self.state.lock();
-            // A group whose write or sync failed may be on disk all the same, with logs that are not in the state.
+            // A group whose write or sync failed may still have reached the disk, with frames of logs that `state` does
+            // not list.
             self.check(&state)?;
             self.name(dir).and_then(|name| Some((name, state.files().find_map(|file| file.logs.get(name).cloned())?)))
         };
@@ -36,7 +38,7 @@ impl Journal {
         }
         self.check(&state)?;
         self.append(&mut state, &group)?;
-        // If this group looked torn, a start would ignore it. So the empty group behind it must be durable, too.
+        // Replay would ignore this group if it looked torn, so the empty group that vouches for it must be durable too.
         let open = state.open.as_ref().expect("the journal file that was just appended to is open");
         let synced = open.file.sync().map_err(LogError::io("sync", &open.path));
         self.guard(&mut state, synced)?;
@@ -46,8 +48,8 @@ impl Journal {
         Ok(())
     }
 
-    /// The directory of a closed or discarded log was moved away. Costs no sync, but [`Self::release_removed`] must
-    /// come before another log begins there.
+    /// Records that the directory of a closed or discarded log has been moved away. Costs no sync, but
+    /// [`Self::release_removed`] must run before a new log is created at that path.
     pub(crate) fn release_later(&self, dir: &Path) {
         self.removed.lock().extend(self.name(dir).map(str::to_owned));
     }
@@ -57,9 +59,9 @@ impl Journal {
         self.name(dir).is_some_and(|name| self.removed.lock().contains(name))
     }
 
-    /// Makes removals durable with `sync_names`, and then releases the removed logs together. Their files need no sync:
-    /// until the removal is durable they are complete, and afterwards there are none that frames could be put back
-    /// into.
+    /// Makes the removals durable with `sync_names`, and then releases all removed logs together. Their files need no
+    /// sync: until the removal is durable, replay can still restore their bytes, and afterwards there are no files to
+    /// replay into.
     pub(crate) fn release_removed(&self, sync_names: impl FnOnce() -> Result<(), LogError>) -> Result<(), LogError> {
         let _turn = self.releasing.lock();
         let removed = self.removed.lock().clone();
@@ -79,8 +81,8 @@ impl Journal {
         Ok(())
     }
 
-    /// A segment of the log in `dir` is sealed, so nothing must be written back to it. Closes its file: a deleted file
-    /// needs disk space while it is open.
+    /// Records that a segment of the log in `dir` is sealed and needs no write-back. Drops the journal's handle to the
+    /// file, because a deleted file occupies disk space as long as it is open.
     pub(crate) fn segment_sealed(&self, dir: &Path, file: &Arc<SegmentFile>) {
         let Some(name) = self.name(dir) else { return };
         for write_back in self.state.lock().files().filter_map(|journal_file| journal_file.logs.get_mut(name)) {

@@ -1,9 +1,9 @@
-//! What a start does with the journal of the last process: it puts the bytes that still count back into their segments,
+//! Replays the previous process's journal at startup: writes the frames that are still valid back into their segments,
 //! and removes the journal.
 //!
-//! A start may be interrupted anywhere and begin again. The newest group of a dead process may not be durable, so it is
-//! synced before any end mark relies on it. The journal's files are removed only when everything in them is synced in
-//! the logs' own files, or when it is durably recorded what could not be put back.
+//! Replay may be interrupted at any point and run again. The newest group of a crashed process may not be durable, so
+//! it is synced before any end mark relies on it. The journal's files are removed only after their contents are synced
+//! in the logs' own files, or after whatever could not be replayed has been durably recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,11 +20,12 @@ use crate::segment::{SegmentEnd, SegmentFile, segment_path};
 use crate::state_file::StateFile;
 use crate::storage::{if_exists, read_up_to, remove_if_exists};
 
-/// Records that were acknowledged as durable, but could not be put back.
+/// Describes records that were acknowledged as durable but could not be replayed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use = "records may be missing"]
 pub struct JournalLoss {
-    /// The journal is damaged: every log may lack what was written since it was last closed.
+    /// Set if the journal itself is damaged. Any log may then be missing what was written since that log was last
+    /// closed.
     all: Option<String>,
     /// Logs whose own files are damaged, by path below the data directory.
     logs: BTreeSet<String>,
@@ -64,15 +65,15 @@ struct File {
 /// The complete groups of a file.
 #[derive(Default)]
 struct Groups {
-    /// In order, without the empty ones, which only show that the one before was synced.
+    /// The groups in order, except for empty ones, which only prove that their predecessor was synced.
     found: Vec<Found>,
-    /// Position at which they end.
+    /// Position after the last complete group.
     end: usize,
-    /// Position of the last one in `found`, and the bytes from there to the end.
+    /// Position of the last group in `found`, and the bytes from there up to `end`.
     newest: (u64, Vec<u8>),
-    /// Behind them are bytes that are no group.
+    /// The bytes at `end` are not a valid group.
     torn: bool,
-    /// Behind these is another group, so they were durable once.
+    /// Another group follows the invalid bytes at `end`, which proves that those bytes were once durable.
     damaged: bool,
 }
 
@@ -119,13 +120,14 @@ fn find_gap(contents: &[(&File, Groups)]) -> Option<Damage> {
 }
 
 impl Journal {
-    /// Puts everything back, and removes the journal's files. Call it before any log in the data directory is opened.
-    /// Returns what could not be put back, again at each start until [`Journal::loss_recorded`].
+    /// Replays the whole journal and removes its files. Call this before any log in the data directory is opened.
+    /// Returns what could not be replayed. Every start reports the same loss until [`Journal::loss_recorded`] is
+    /// called.
     pub fn replay(&self) -> Result<JournalLoss, LogError> {
         let files = self.files()?;
         if !files.is_empty() {
-            // The last process may not have synced the names of its files. They must not change after anything was put
-            // back.
+            // The previous process may not have synced the journal's directory. The set of files must not change once
+            // anything has been replayed.
             self.sync_names()?;
         }
         let file = self.loss_file();
@@ -133,8 +135,8 @@ impl Journal {
             Err(LogError::Damaged(damage)) => JournalLoss::all(&damage),
             other => other?.map_or_else(JournalLoss::default, |bytes| decode_loss(&bytes)),
         };
-        // An interrupted start may have removed older files, so what it could not put back cannot be put back from the
-        // others.
+        // An interrupted start may already have removed older files, so a log that it failed to replay must not be
+        // replayed from the remaining ones.
         if loss.all.is_none() {
             let found = self.replay_files(&files, &|log| !loss.logs.contains(log))?;
             if !found.is_none() {
@@ -143,7 +145,7 @@ impl Journal {
                 file.store_value(&loss)?;
             }
         }
-        // The oldest first: a newer one may release a log.
+        // Remove the oldest file first, because a newer file may hold the frame that releases a log.
         for file in &files {
             remove_if_exists(&*self.storage, &file.path).map_err(LogError::io("remove", &file.path))?;
             self.sync_names()?;
@@ -154,14 +156,14 @@ impl Journal {
         Ok(loss)
     }
 
-    /// Puts back only the log in `dir`, and keeps the journal's files. For tools, on a storage that changes nothing on
-    /// the disk. Returns what could not be put back.
+    /// Replays only the log in `dir`, and keeps the journal's files. Meant for tools, with a storage that does not
+    /// modify the disk. Returns what could not be replayed.
     pub fn replay_one(&self, dir: &Path) -> Result<JournalLoss, LogError> {
         let name = self.name(dir);
         self.replay_files(&self.files()?, &|log| Some(log) == name)
     }
 
-    /// The caller has recorded durably in which logs records may be missing.
+    /// Clears the stored loss. Call this after durably recording which logs may be missing records.
     pub fn loss_recorded(&self) -> Result<(), LogError> {
         self.loss_file().delete()
     }
@@ -170,7 +172,7 @@ impl Journal {
         StateFile::new(self.storage.clone(), self.dir.join("doubt"))
     }
 
-    /// Puts nothing back from a damaged journal: the damaged part may have released a log.
+    /// Replays nothing from a damaged journal, because the damaged part may have released a log.
     fn replay_files(&self, files: &[File], wanted: &dyn Fn(&str) -> bool) -> Result<JournalLoss, LogError> {
         let damaged = |damage: Damage| {
             tracing::error!(%damage, "the flush journal is damaged: the newest records may be missing");
@@ -202,8 +204,9 @@ impl Journal {
         Ok(loss)
     }
 
-    /// Makes the newest group durable; the others were when it was written. It is written again because its sync may
-    /// have failed: then Linux has marked its pages as clean, and another sync would not write them.
+    /// Makes the newest group durable; all earlier groups were durable before it was written. The group is rewritten
+    /// because its sync may have failed, in which case Linux has marked its pages as clean and another sync would not
+    /// write them.
     fn write_again(&self, file: &File, (at, bytes): &(u64, Vec<u8>)) -> Result<(), LogError> {
         let opened = self.storage.open(&file.path).map_err(LogError::read(&file.path))?;
         opened.write_at(*at, bytes).map_err(LogError::io("write", &file.path))?;
@@ -240,7 +243,7 @@ impl Journal {
         };
         let second = read();
         if let Some(version) = other {
-            // The journal stays as it is, so the build that wrote it can still be started.
+            // Fail without touching the journal, so that the build that wrote it can still be started.
             let what = format!("the flush journal has version {version}, this build reads {JOURNAL_VERSION}");
             return Err(LogError::read(path)(io::Error::new(io::ErrorKind::Unsupported, what)));
         }
@@ -252,8 +255,8 @@ impl Journal {
         })
     }
 
-    /// Puts bytes back into the segments of one log, with their end marks. The inner error: a segment cannot be read. A
-    /// missing one was dropped, or opening the log will find that it is missing.
+    /// Writes the ranges and their end marks into the segments of one log. The inner error means that a segment is
+    /// damaged. A missing segment is skipped: either it was deleted, or opening the log will report it as missing.
     fn replay_log(&self, log: &str, ranges: &[Range<'_>]) -> Result<Result<(), Damage>, LogError> {
         if !Path::new(log).components().all(|part| matches!(part, Component::Normal(_))) {
             return Ok(Err(Damage::new(&self.dir, 0, format!("the journal names {log:?}, which is no log"))));
@@ -275,7 +278,7 @@ impl Journal {
                 continue;
             }
             if file.identity.is_as_compacted(&file.mark()) {
-                // It has replaced the segment that these bytes were for.
+                // Compaction has replaced the segment that these bytes belonged to.
                 continue;
             }
             for range in now {
@@ -299,7 +302,7 @@ fn decode_loss(bytes: &[u8]) -> JournalLoss {
     postcard::from_bytes(bytes).unwrap_or_else(unknown)
 }
 
-/// Adds what a frame has of a log, or removes what a released log has.
+/// Adds a frame's range to its log's list or, for a `Released` frame, discards that list.
 fn collect<'a>(logs: &mut BTreeMap<&'a str, Vec<Range<'a>>>, Frame { log, content, bytes }: Frame<'a>) {
     match content {
         Content::Range { reset_count, at, end } => {

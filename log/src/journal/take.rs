@@ -13,14 +13,14 @@ use crate::segment::SegmentEnd;
 #[derive(Debug)]
 #[must_use = "a job that is left is not durable"]
 pub enum Taken {
-    /// It is durable, or the disk failed.
+    /// The job is finished: its records are durable, or the disk failed.
     Done(Result<Flushed, LogError>),
     /// The log's own files must be synced: [`FlushJob::run`].
     Left(FlushJob),
 }
 
-/// Makes the logs of a set of jobs durable: the journal takes those that suit it, the others sync their own files one
-/// after the other. The results are in the order of the jobs.
+/// Runs a set of flush jobs. The journal takes the eligible ones, and the others sync their own files one after
+/// another. The results are in the order of the jobs.
 pub fn make_durable(journal: Option<&Arc<Journal>>, jobs: Vec<FlushJob>) -> Vec<Result<Flushed, LogError>> {
     let taken = match journal {
         Some(journal) => journal.take(jobs),
@@ -37,19 +37,19 @@ pub fn make_durable(journal: Option<&Arc<Journal>>, jobs: Vec<FlushJob>) -> Vec<
 type Outcome = Option<Result<Flushed, LogError>>;
 
 impl Journal {
-    /// Fewest suitable jobs that it takes at once.
+    /// The minimum number of eligible jobs for which the journal is used.
     pub fn least_jobs(&self) -> usize {
         self.config.least_jobs
     }
 
-    /// Whether the journal can take this job: a small range of bytes in a segment that a flush has already made
-    /// durable.
+    /// Whether the journal can take this job, which must be a small range of bytes in a segment that has been flushed
+    /// before.
     pub fn suits(&self, job: &FlushJob) -> bool {
         let fits = |bytes| bytes <= self.config.range_bytes && self.is_one_group(bytes + FRAME_BYTES);
         job.journal_bytes().is_some_and(fits) && self.name(job.shared.dir()).is_some()
     }
 
-    /// Makes the suitable jobs durable together, if they are enough and there is room for them.
+    /// Makes the eligible jobs durable together, provided that there are enough of them and the journal has room.
     pub fn take(self: &Arc<Self>, jobs: Vec<FlushJob>) -> Vec<Taken> {
         let mut outcomes: Vec<Outcome> = jobs.iter().map(|_| None).collect();
         self.write(&jobs, &mut outcomes);
@@ -105,15 +105,16 @@ impl Journal {
         let mut state = self.state.lock();
         self.check(&state)?;
         state.wanted = true;
-        // Releasing a log needs some room, too, and must not wait until others are written back.
+        // Keep some room for `Released` frames, so that releasing a log does not have to wait for other logs'
+        // write-back.
         let kept = self.config.file_bytes / JOURNAL_RELEASE_SHARE;
         if state.room(frame::space(body) + kept, self.config.file_bytes).is_none() {
             return Ok(None);
         }
         let (mut group, mut copied, mut outcomes) = (Group::with_room(body), Vec::new(), Vec::new());
         for job in jobs {
-            // Before the job's generation is checked: so a truncation that begins now is noticed there, or notices
-            // this.
+            // Register before checking the job's generation. A concurrent truncation is then either detected by that
+            // check, or sees the registration and releases the log.
             job.shared.is_journaled(self);
             outcomes.push(self.copy(job, &mut group, &mut copied));
         }
@@ -132,8 +133,8 @@ impl Journal {
         Ok(Some(outcomes))
     }
 
-    /// Copies the bytes of a job into the group, and adds what must be written back to `copied`, by the log's name. The
-    /// caller has locked the state, so a truncation that begins now waits before the log is released.
+    /// Copies a job's bytes into the group, and adds the pending write-back to `copied` under the log's name. The
+    /// caller holds the journal's state lock, so a concurrent truncation blocks when it tries to release the log.
     fn copy<'a>(&self, job: &'a FlushJob, group: &mut Group, copied: &mut Vec<(&'a str, WriteBack)>) -> Outcome {
         if let Err(error) = job.shared.check() {
             return Some(Err(error));

@@ -1,6 +1,6 @@
-//! The journal's background work: creating its files, writing the contents of a full one back to the logs' own files,
-//! and using it again. Whoever flushes logs calls it afterwards. The journal's state is not locked while a log's file
-//! is synced.
+//! The journal's background work: creating its files, writing a full file's contents back to the logs' own files, and
+//! recycling that file. Threads that flush logs call it afterwards. The journal's state is not locked while a log's
+//! file is synced.
 
 use std::path::{Path, PathBuf};
 
@@ -76,8 +76,8 @@ impl Journal {
         Ok(false)
     }
 
-    /// Creates a file, and writes and syncs all of it, so that a group changes nothing but bytes. `None`: there is not
-    /// enough space.
+    /// Creates a journal file, fills it with zeros and syncs it, so that later writes change only data and no file
+    /// system metadata. Returns `None` if there is not enough space.
     fn create_file(&self, number: u64) -> Result<Option<JournalFile>, LogError> {
         let len = self.config.file_bytes;
         let free = self.storage.free_space(&self.root).map_err(LogError::read(&self.root))?;

@@ -1,4 +1,4 @@
-//! The chain hash over the batches of a log. It finds faults, not forgeries.
+//! The chain hash: a running hash over the batches of a log. It detects accidental corruption, not tampering.
 
 use protocol::batch::Header;
 
@@ -7,8 +7,8 @@ pub(crate) fn chain_seed(start: u64) -> u64 {
     mix(0x5ea3_a11c_4a1b_0001, start)
 }
 
-/// Chain hash after a batch. It covers the batch's checksum and what that leaves out (offset, length and epoch), so it
-/// shows a good batch that is in the wrong place.
+/// The chain hash after a batch. The hash covers the batch's checksum and the fields that the checksum omits (offset,
+/// length and epoch), so it detects a valid batch in the wrong place.
 pub(crate) fn chain_next(chain: u64, header: &Header) -> u64 {
     let epoch = header.leader_epoch.map_or(u64::MAX, u64::from);
     let words = [header.base_offset, (u64::from(header.batch_length) << 32) | u64::from(header.crc), epoch];

@@ -1,7 +1,7 @@
 //! An open segment file: creating, opening, writing batches and end marks, syncing.
 //!
-//! Only a truncation writes an end mark that is lower than the last one. After a failed sync no sync of the file
-//! succeeds.
+//! Only a truncation writes an end mark that is lower than the previous one. Once a sync has failed, every later sync
+//! of the file fails too.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,8 @@ use crate::error::{Damage, LogError};
 use crate::limits::{PAGE_BYTES, SEGMENT_HEADER_BYTES, SLOT_A_AT};
 use crate::storage::{Shortage, Storage, StorageFile, read_up_to};
 
-/// Written behind a batch in a reused file: up to the end of its page, or of the next one if that leaves no room for a
-/// batch header.
+/// Padding written after a batch in a reused file. It extends to the end of the page, or to the end of the next page if
+/// the remainder is shorter than a batch header.
 static ZEROS: [u8; 2 * PAGE_BYTES as usize] = [0; 2 * PAGE_BYTES as usize];
 
 /// The end marks of an open file.
@@ -37,10 +37,11 @@ pub(crate) struct SegmentFile {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn StorageFile>,
     slots: Mutex<Slots>,
-    /// The end marks found when the file was opened allow that the last process was truncating it, and had not synced
-    /// its new length.
+    /// The end marks found on opening suggest that the previous process may have been truncating the file, and may not
+    /// have synced the new length.
     pub(crate) maybe_truncated: bool,
-    /// The first failed sync. Locked while syncing: of two syncs at once, Linux reports lost bytes to only one.
+    /// The error of the first failed sync. The mutex is held while syncing, because Linux reports a write-back error to
+    /// only one of two concurrent syncs.
     failed: Mutex<Option<String>>,
 }
 
@@ -59,8 +60,8 @@ pub(crate) fn segment_base(name: &str, extension: &str) -> Option<u64> {
 }
 
 impl SegmentFile {
-    /// Creates the file, reserves `reserve` bytes (0: none), and writes an empty segment, unsynced. `DiskFull`: there
-    /// is no file.
+    /// Creates the file, preallocates `reserve` bytes (0 for none), and writes the header of an empty segment, without
+    /// syncing. After `DiskFull` no file is left behind.
     pub(crate) fn create(
         storage: &dyn Storage,
         dir: &Path,
@@ -84,8 +85,8 @@ impl SegmentFile {
         }
     }
 
-    /// Begins a segment in the spare file at `spare`, cut to `len` bytes, unsynced. `None`: the file is missing, or
-    /// something has run out, and the file was removed.
+    /// Starts a segment in the spare file at `spare`, truncated to `len` bytes, without syncing. Returns `None` if the
+    /// file is missing, or if disk space or file descriptors ran out, in which case the spare is deleted.
     pub(crate) fn reuse(
         storage: &dyn Storage,
         dir: &Path,
@@ -132,7 +133,7 @@ impl SegmentFile {
         self.file.write_parts_at(at, &[&front, head, rest, &ZEROS[..zeros]])
     }
 
-    /// Opens a file and reads its first page. The inner error says why that is no segment header.
+    /// Opens a file and reads its first page. The inner error explains why the page is not a valid segment header.
     pub(crate) fn open(storage: &dyn Storage, path: &Path) -> Result<Result<SegmentFile, Damage>, LogError> {
         let file = storage.open(path).map_err(LogError::read(path))?;
         let page = match read_up_to(&*file, 0, SEGMENT_HEADER_BYTES as usize) {
@@ -163,7 +164,7 @@ impl SegmentFile {
         !self.identity.salt.is_none()
     }
 
-    /// Segments that begin below this offset, and behind this one, were replaced by it.
+    /// This segment supersedes all segments whose base offset is above its own and below the returned offset.
     pub(crate) fn replaces_upto(&self) -> u64 {
         let mark = self.mark();
         if self.identity.is_as_compacted(&mark) { mark.next } else { self.identity.base }
@@ -192,8 +193,8 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Makes bytes durable that only the flush journal has durably, with the end mark that they deserve. Does nothing
-    /// if the file was truncated since `truncations` was read.
+    /// Syncs bytes that so far are durable only in the flush journal, together with the end mark that covers them. Does
+    /// nothing if the file has been truncated since `truncations` was read.
     pub(crate) fn write_back(&self, mark: EndMark, truncations: u64) -> Result<(), LogError> {
         let mut slots = self.slots();
         if slots.truncations != truncations {

@@ -19,7 +19,7 @@ const DATES_MAGIC: u64 = u64::from_le_bytes(*b"SEAWDATE");
 /// The digit is the version of what follows.
 const TIMES_MAGIC: u64 = u64::from_le_bytes(*b"SEAWTIM1");
 const SLOT_BYTES: usize = 8 * 9 + 4;
-/// Where a mark's [`Times`] are, from the beginning of its slot: behind its dates.
+/// Position of a mark's [`Times`] relative to the start of its slot. They follow the mark's dates.
 const TIMES_AT: usize = SLOT_BYTES + 8 * 5 + 4;
 const FLAG_SEALED: u64 = 1;
 const FLAG_CLOSED: u64 = 2;
@@ -37,18 +37,19 @@ pub(crate) struct Identity {
     pub(crate) chain: u64,
     /// Leader epoch of the batch before the first one.
     pub(crate) epoch: Option<u32>,
-    /// Combined with its batches if the file is a reused one.
+    /// XORed into the segment's batch headers if the file is a reused one.
     pub(crate) salt: Salt,
-    /// If compaction wrote it: offsets may be missing between its batches, and its chain hash is its own.
+    /// Set if compaction wrote the segment, which may then have offset gaps and has its own chain hash.
     pub(crate) compacted: Option<Compacted>,
 }
 
-/// What compaction has noted in a segment that it wrote.
+/// What compaction records in the header of a segment that it writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Compacted {
-    /// Records below this offset were compared with those in the segment.
+    /// The segment's records have been deduplicated against all records below this offset.
     pub(crate) upto: u64,
-    /// Chain hash after the last batch. An end mark with another one shows that the log was truncated since.
+    /// Chain hash after the last batch. An end mark with a different hash shows that the segment has since been
+    /// truncated.
     pub(crate) chain: u64,
 }
 
@@ -57,13 +58,13 @@ pub(crate) struct Compacted {
 pub(crate) struct EndMark {
     /// File position after the last durable batch.
     pub(crate) end: u64,
-    /// Offset after it.
+    /// Offset after the last durable batch.
     pub(crate) next: u64,
-    /// Chain hash after it.
+    /// Chain hash after the last durable batch.
     pub(crate) chain: u64,
-    /// Its leader epoch.
+    /// Leader epoch of the last durable batch.
     pub(crate) epoch: Option<u32>,
-    /// Largest timestamp up to it, `i64::MIN` if there is no batch.
+    /// Largest timestamp of the durable batches, or `i64::MIN` if there are none.
     pub(crate) max_timestamp: i64,
     /// The segment is complete, and the next one exists durably.
     pub(crate) sealed: bool,
@@ -71,36 +72,37 @@ pub(crate) struct EndMark {
     pub(crate) closed: bool,
     /// `None` if unknown.
     pub(crate) dates: Option<Dates>,
-    /// Whether `max_timestamp` can be believed. Stored behind the dates; c2f7606 and 54e2009 do not write it.
+    /// Whether `max_timestamp` can be trusted. Stored after the dates; builds c2f7606 and 54e2009 do not write it.
     pub(crate) times: Times,
 }
 
 impl EndMark {
-    /// The dates by which retention and compaction go.
+    /// The dates that retention and compaction use.
     pub(crate) fn trusted_dates(&self) -> Option<Dates> {
         self.dates.map(|dates| dates.believed(self.times))
     }
 }
 
-/// What the age of a segment counts from, as wall times in ms. Stored behind the slot of an end mark; c2f7606 does not
-/// write it.
+/// The wall times, in ms, from which a segment's age is measured. Stored right after an end mark's slot; build c2f7606
+/// does not write them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Dates {
     /// When its first record arrived.
     pub(crate) began: i64,
-    /// The latest time from which one of its records counts, see [`crate::retention::counts_from`].
+    /// The latest time from which the age of any of its records is measured, see [`crate::retention::counts_from`].
     pub(crate) newest: i64,
 }
 
 impl Dates {
-    /// `newest` comes from the headers of batches. If these may be wrong, they do not make a segment older than the
-    /// arrival of its first record.
+    /// `newest` is derived from batch headers. If the headers may be wrong, `newest` is raised to at least the arrival
+    /// of the first record, so that they cannot make the segment look older than that.
     pub(crate) fn believed(self, times: Times) -> Dates {
         if times == Times::InHeaders { self } else { Dates { newest: self.newest.max(self.began), ..self } }
     }
 }
 
-/// An end mark together with its segment. Stored in a log's state while it is truncated, and in the flush journal.
+/// An end mark together with its segment's base offset. Stored in the log's state file during a truncation, and in the
+/// flush journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SegmentEnd {
     pub(crate) base: u64,
@@ -128,7 +130,7 @@ fn epoch_word(epoch: Option<u32>) -> u64 {
     epoch.map_or(u64::MAX, u64::from)
 }
 
-/// `None` for an epoch that no batch can have: in a batch it is a signed number.
+/// Returns `None` for an epoch that no batch can have, since batches store the epoch as an `i32`.
 fn word_epoch(word: u64) -> Option<Option<u32>> {
     if word == u64::MAX { Some(None) } else { i32::try_from(word).ok().map(|epoch| Some(epoch.cast_unsigned())) }
 }
@@ -172,8 +174,8 @@ impl Identity {
         self.page(&self.initial_mark(), 1)
     }
 
-    /// The first page of a segment that was written as a whole. Both slots have its end mark, so that damage to one
-    /// changes nothing.
+    /// The first page of a segment that was written in one go. Both slots hold the end mark, so damage to either slot
+    /// is harmless.
     pub(crate) fn complete_page(&self, mark: &EndMark) -> Vec<u8> {
         self.page(mark, 2)
     }
@@ -191,7 +193,8 @@ impl Identity {
         mark.sealed && self.compacted.is_some_and(|compacted| compacted.chain == mark.chain)
     }
 
-    /// Records below this offset were compared with those in the segment; its own offset if it was never compacted.
+    /// The offset below which all records have been deduplicated against this segment, or the base offset if the
+    /// segment is not as compaction left it.
     pub(crate) fn compacted_upto(&self, mark: &EndMark) -> u64 {
         self.compacted.filter(|_| self.is_as_compacted(mark)).map_or(self.base, |compacted| compacted.upto)
     }
@@ -218,7 +221,8 @@ impl Identity {
 
 /// The identity in a segment's first page, or what is wrong with it.
 pub(crate) fn identity_of(page: &[u8]) -> Result<Identity, String> {
-    // A longer form has another field where a shorter one has its checksum, so the version decides.
+    // A longer format has an extra field where a shorter format has its checksum, so the version decides which one
+    // applies.
     let [reused, compacted] = [REUSED_SEGMENT_VERSION, COMPACTED_SEGMENT_VERSION].map(u64::from);
     let shortest = decode::<6>(page).filter(|words| ![reused, compacted].contains(&words[1]));
     let (words, expected, salt, compacted) = if let Some(words) = shortest {
@@ -282,7 +286,8 @@ pub(super) fn encode_slot(identity: &Identity, seq: u64, mark: &EndMark) -> Vec<
     slot
 }
 
-/// The times behind a slot. Those that were left there when the slot was overwritten have another sequence number.
+/// Decodes the times stored after a slot. Leftovers from an earlier mark in the same slot have a different sequence
+/// number, and are ignored.
 fn times_behind(slot: &[u8], seq: u64, identity: &Identity) -> Times {
     match slot.get(TIMES_AT..).and_then(decode::<5>) {
         Some([TIMES_MAGIC, of, segment, kind, newest]) if (of, segment) == (seq, identity.word()) => {
@@ -292,7 +297,8 @@ fn times_behind(slot: &[u8], seq: u64, identity: &Identity) -> Times {
     }
 }
 
-/// The dates behind a slot. Those that c2f7606 left there when it overwrote the slot have another sequence number.
+/// Decodes the dates stored after a slot. Leftovers from before build c2f7606 overwrote the slot have a different
+/// sequence number, and are ignored.
 fn dates_behind(slot: &[u8], seq: u64, identity: &Identity) -> Option<Dates> {
     let [magic, of, segment, began, newest] = decode::<5>(slot.get(SLOT_BYTES..)?)?;
     let ours = (magic, of, segment) == (DATES_MAGIC, seq, identity.word());

@@ -22,7 +22,8 @@ use crate::storage::{Shortage, Storage, if_exists, read_up_to, remove_if_exists}
 const MAGIC: [u8; 8] = *b"SEAWINDX";
 const PREFIX_BYTES: usize = 8 + 4;
 
-/// An indexed batch, with the running values before it. Offsets that are missing before a batch count as its own.
+/// An indexed batch, with the running values just before it. An offset gap before a batch is treated as part of that
+/// batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) offset: u64,
@@ -30,7 +31,8 @@ pub(crate) struct Entry {
     pub(crate) chain: u64,
     /// Largest timestamp of the batches before, `i64::MIN` if none.
     pub(crate) max_timestamp: i64,
-    /// Largest timestamp of the batches from this one to the next entry, or [`UNKNOWN`]. Stored behind the index.
+    /// Largest timestamp of the batches from this entry to the next, or [`UNKNOWN`]. Stored after the rest of the
+    /// index.
     #[serde(skip, default = "unknown")]
     newest: i64,
 }
@@ -42,7 +44,7 @@ impl Entry {
     }
 }
 
-/// In index files that were written before there was such a timestamp.
+/// The value of `Entry::newest` in index files written before that field existed.
 const UNKNOWN: i64 = i64::MAX;
 
 fn unknown() -> i64 {
@@ -104,8 +106,8 @@ impl SegmentIndex {
         }
     }
 
-    /// The segment's dates. If they are unknown, its records count as if they arrived now: they may be old records that
-    /// were copied here a moment before the last process died.
+    /// The segment's dates. If they are unknown, the records are treated as if they had just arrived: they may be
+    /// records with old timestamps that were copied here just before the previous process crashed.
     pub(crate) fn dates(&self, now: Arrival, retention_ms: Option<u64>) -> Dates {
         let known = |timestamp| counts_from(timestamp, now, retention_ms);
         self.dates.unwrap_or_else(|| Dates {
@@ -120,8 +122,8 @@ impl SegmentIndex {
             return;
         }
         let newest = counts_from(header.max_timestamp, now, retention_ms);
-        // The earliest time: it is better to finish the segment too early than to keep its first records until its last
-        // one is old.
+        // Use the earliest possible arrival time. Rolling the segment too early is better than keeping its first
+        // records until its last record expires.
         let first = Dates { began: now.earliest, newest };
         let before = if self.first_timestamp.is_none() { first } else { self.dates(now, retention_ms) };
         self.dates = Some(Dates { newest: before.newest.max(newest), ..before });
@@ -162,7 +164,7 @@ impl SegmentIndex {
         }
     }
 
-    /// Whether the headers between two entries all lack their largest timestamp.
+    /// Whether some index interval has only batch headers without a max timestamp (-1).
     pub(crate) fn has_interval_without_times(&self) -> bool {
         self.entries.iter().any(|entry| entry.newest == -1)
     }
@@ -184,7 +186,8 @@ impl SegmentIndex {
         })
     }
 
-    /// The largest timestamp from an entry to the next one. If that is not certain, no timestamp there is larger.
+    /// The largest timestamp from entry `at` to the next entry, and whether the value is exact. An inexact value is an
+    /// upper bound.
     fn newest_behind(&self, at: usize) -> (i64, bool) {
         let Entry { max_timestamp: before, newest, .. } = self.entries[at];
         let so_far = self.entries.get(at + 1).map_or(self.max_timestamp, |next| next.max_timestamp);
@@ -200,8 +203,8 @@ impl SegmentIndex {
         all.filter(|(_, is_certain)| *is_certain).map(|(newest, _)| newest).max().unwrap_or(i64::MIN)
     }
 
-    /// The next entry, from the one for the offset `from` on, behind which there may be a timestamp of at least
-    /// `timestamp`. Also the point where the following one stands.
+    /// Finds the first index interval, starting with the one that contains offset `from`, that may have a timestamp of
+    /// at least `timestamp`. Returns the interval's entry and its end.
     pub(crate) fn next_by_time(&self, from: u64, timestamp: i64) -> Option<(&Entry, ChainPoint)> {
         let begin = self.entries.partition_point(|e| e.offset <= from).saturating_sub(1);
         let may_have = |at: &usize| from < self.next && self.newest_behind(*at).0 >= timestamp;
@@ -225,7 +228,8 @@ impl SegmentIndex {
         out.next = at.offset;
         out.chain = at.chain;
         out.max_timestamp = at.max_timestamp;
-        // They may be those of batches that go, which only makes the others stay a little longer.
+        // The dates may stem from batches that are being truncated, which only keeps the remaining ones a little
+        // longer.
         out.dates = self.dates;
         out.times = self.times.truncated();
         out
@@ -263,7 +267,7 @@ impl SegmentIndex {
     }
 
     fn encode(&self) -> Vec<u8> {
-        // Older versions ignore what is behind the index.
+        // Older versions ignore any bytes after the index.
         let newest: Vec<i64> = self.entries.iter().map(|e| e.newest).collect();
         with_prefix(&postcard::to_stdvec(&(self, newest)).expect("plain numbers always serialise"))
     }
@@ -284,7 +288,8 @@ impl SegmentIndex {
         Some(index).filter(|index| index.version == FORMAT_VERSION && index.is_possible())
     }
 
-    /// Whether a segment can have this index: its entries rise from the first batch to the end. Readers rely on that.
+    /// Whether the index is well-formed: its entries must increase from the first batch to the segment's end. Readers
+    /// rely on this.
     fn is_possible(&self) -> bool {
         let first = self.entries.first().map(|e| (e.offset, e.position));
         let last = self.entries.last().map(|e| (e.offset, e.position));
@@ -316,8 +321,8 @@ pub(crate) fn read_index(storage: &dyn Storage, dir: &Path, base: u64) -> Result
     Ok(bytes.ok().and_then(|bytes| SegmentIndex::decode(&bytes)))
 }
 
-/// Writes a segment's index file, unsynced: its checksum shows if a power cut destroys it. On a full disk it is left
-/// out. The caller holds the segment's slots, or nobody else uses the directory.
+/// Writes a segment's index file without syncing, since its checksum reveals damage from a power cut. On a full disk
+/// the file is skipped. The caller must hold the segment's `slots` lock, or be the only user of the directory.
 pub(crate) fn write_index(storage: &dyn Storage, dir: &Path, index: &SegmentIndex) -> Result<(), LogError> {
     let path = index_path(dir, index.base);
     let temporary = path.with_extension("index.tmp");

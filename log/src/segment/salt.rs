@@ -1,14 +1,16 @@
-//! The salt of a reused segment file, which tells its batches from those that an earlier segment left there.
+//! The salt of a reused segment file, which distinguishes the segment's batches from stale ones left by an earlier
+//! segment.
 //!
-//! The first bytes of each batch, up to and including its checksum, are XORed with numbers made from the salt. So an
-//! old batch has a wrong offset and a wrong checksum, even behind the front of a new one, and a torn write never turns
-//! it into a record. In files that were created for their segment, batches are stored as they are on the wire.
+//! The first bytes of each batch, up to and including the checksum, are XORed with a stream derived from the salt. A
+//! stale batch therefore decodes with a wrong offset and a wrong checksum, even if the start of a new batch was written
+//! over it, so a torn write can never turn stale data into a record. In newly created files, batches are stored exactly
+//! as they are on the wire.
 
 use protocol::batch::Header;
 
 use super::chain::mix;
 
-/// Zero in a file that was created for its segment.
+/// Zero in a newly created file, nonzero in a reused one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Salt(pub(crate) u64);
 
@@ -19,8 +21,8 @@ impl Salt {
         self == Salt::NONE
     }
 
-    /// Salt of the next segment in the same file, after one that ended with this chain hash, in the data directory with
-    /// this id.
+    /// Derives the salt for the next segment in the same file from this salt, the data directory's id, and the final
+    /// chain hash of the outgoing segment.
     pub(crate) fn next(self, directory: u128, chain: u64) -> Salt {
         let words = [directory as u64, (directory >> 64) as u64, chain];
         Salt(words.into_iter().fold(self.0, mix).max(1))
@@ -35,7 +37,7 @@ impl Salt {
         batch.iter_mut().take(Header::CRC_FROM).zip(stream).for_each(|(byte, salt)| *byte ^= salt);
     }
 
-    /// Restores batches that lie back to back from the first byte on, as far as their headers are complete.
+    /// Removes the salt from consecutive batches that start at the first byte, up to the first incomplete header.
     pub(crate) fn restore(self, bytes: &mut [u8]) {
         if self.is_none() {
             return;

@@ -1,8 +1,8 @@
-//! What is left in a segment file behind the last batch that a start keeps. It goes into the recovery report and is
-//! then cut off.
+//! Examines what remains in a segment file after the last batch that recovery keeps. These bytes are described in the
+//! recovery report and then truncated.
 //!
-//! In a file that was created for its segment, zeros up to its end show that nothing is missing. In a reused file a
-//! lost page looks like old bytes, so nothing is proved there ([`crate::Recovery::old_bytes`]).
+//! In a newly created file, zeros up to the end of the file show that nothing is missing. In a reused file a lost page
+//! looks like stale data, so nothing can be proved ([`crate::Recovery::old_bytes`]).
 
 use std::io;
 
@@ -22,7 +22,7 @@ pub(crate) struct DiscardedTail {
     pub(crate) bytes: u64,
     /// How many complete batches are among them.
     pub(crate) whole_batches: u64,
-    /// They are nothing but the front of one batch, or nothing at all: that is what the death of a process leaves.
+    /// The bytes are at most one partially written batch, which is all that a process crash can leave.
     pub(crate) one_unfinished: bool,
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn behind(file: &dyn StorageFile, salt: Salt, index: &SegmentIndex) -
     if salt.is_none() { up_to_zeros(file, index.end) } else { unfinished_batch(file, salt, index) }
 }
 
-/// What a segment contains that is not kept at all, and whether its file is a reused one.
+/// Examines a segment that is discarded entirely. Also returns whether its file is a reused one.
 pub(crate) fn in_dropped(file: &dyn StorageFile) -> io::Result<(DiscardedTail, bool)> {
     let page = read_up_to(file, 0, SEGMENT_HEADER_BYTES as usize)?;
     match identity_of(&page) {

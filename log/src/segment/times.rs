@@ -1,8 +1,8 @@
-//! Whether the headers of a segment's batches have the largest timestamps of their records.
+//! Tracks whether the max timestamps in a segment's batch headers match the records.
 //!
-//! Indexes and end marks take their timestamps from these headers. A leader corrects a producer's header, but c2f7606
-//! and 54e2009 stored it as it came, and a stored batch is never changed. So each segment knows whether its headers
-//! can be believed.
+//! Indexes and end marks take their timestamps from the headers. A leader corrects a producer's header, but builds
+//! c2f7606 and 54e2009 stored headers as received, and a stored batch is never modified. So each segment records
+//! whether its headers can be trusted.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use protocol::batch::Header;
@@ -10,10 +10,10 @@ use protocol::batch::Header;
 /// Where the timestamps of a segment are to be found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Times {
-    /// Nobody has compared the headers with the records, or that was forgotten in a crash.
+    /// The headers have not been compared with the records, or the result was lost in a crash.
     #[default]
     Unchecked,
-    /// The same, and a header looks wrong.
+    /// Unchecked, and at least one header looks wrong.
     Doubtful,
     /// All headers are right, and so is the index.
     InHeaders,
@@ -30,7 +30,7 @@ impl Times {
         matches!(self, Self::Unchecked | Self::Doubtful)
     }
 
-    /// The same after a batch was added.
+    /// The state after a batch has been appended.
     pub(crate) fn with_batch(self, header: &Header) -> Self {
         match self {
             _ if header.has_doubtful_max_timestamp() => Self::Doubtful,
@@ -41,17 +41,17 @@ impl Times {
         }
     }
 
-    /// The same after batches were cut off, among which the newest record may be.
+    /// The state after a truncation, which may have removed the newest record.
     pub(crate) fn truncated(self) -> Self {
         if matches!(self, Self::InRecords { .. }) { Self::Doubtful } else { self }
     }
 
-    /// The largest timestamp of a segment whose headers say `in_headers`.
+    /// The segment's real largest timestamp, given that the largest one in its headers is `in_headers`.
     pub(crate) fn newest(self, in_headers: i64) -> i64 {
         if let Self::InRecords { newest } = self { newest } else { in_headers }
     }
 
-    /// As it is stored behind an end mark. `None`: nothing is stored.
+    /// The encoding that is stored after an end mark, or `None` if nothing is stored.
     pub(super) fn to_words(self) -> Option<[u64; 2]> {
         match self {
             Self::Unchecked => None,

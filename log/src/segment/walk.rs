@@ -1,6 +1,6 @@
-//! Walking over the batches of a segment. The walker returns a batch only if it is complete, its checksum is right, and
-//! it continues the log in offset and epoch. Only in a segment that compaction wrote, offsets may be missing. What a
-//! stop means is for the caller to say: below the end mark it is damage, above it the end of the log.
+//! Iterates over the batches of a segment. The walker returns a batch only if the batch is complete, has a valid
+//! checksum, and continues the log in offset and epoch. Offset gaps are allowed only in compacted segments. The caller
+//! decides what a stop means: below the end mark it is damage, above the mark it is the end of the log.
 
 use std::io;
 
@@ -13,11 +13,11 @@ use crate::storage::{StorageFile, read_up_to};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// It reached its limit.
+    /// The walker reached its limit.
     Limit,
-    /// It met a header of zeros, or the end of the file.
+    /// The walker found an all-zero header, or the end of the file.
     Zero,
-    /// It met something else that is no valid batch; the text says why.
+    /// The walker found other bytes that are not a valid batch; the text says why.
     Bad(String),
 }
 
@@ -44,12 +44,12 @@ impl<'a> Walker<'a> {
         Walker { file, limit, salt: Salt::NONE, has_gaps: false, buffer: Vec::new(), buffer_at: 0 }
     }
 
-    /// The same walker with what another one over this segment has read ahead.
+    /// Takes over the read-ahead buffer of an earlier walker over the same segment.
     pub(crate) fn with_read(self, (buffer_at, buffer): (u64, Vec<u8>)) -> Walker<'a> {
         Walker { buffer, buffer_at, ..self }
     }
 
-    /// What it has read ahead, and the position of that.
+    /// Returns the file position and contents of the read-ahead buffer.
     pub(crate) fn into_read(self) -> (u64, Vec<u8>) {
         (self.buffer_at, self.buffer)
     }
@@ -91,7 +91,7 @@ impl<'a> Walker<'a> {
             return Ok(Err(Stop::Bad(format!("batch announces {len} bytes, more than any batch may have"))));
         }
         let bytes = self.bytes(position, len)?;
-        // The largest batch that was allowed when this one was written is unknown.
+        // The batch size limit that applied when this batch was written is unknown, so use the ceiling.
         let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
         match batch::check(bytes, &limits, Origin::Cluster) {
             Ok(_) => Ok(Ok((header, bytes))),

@@ -25,8 +25,8 @@ pub struct FileStorage {
     kept: Arc<ReserveDescriptor>,
 }
 
-/// An open file. While it is idle its descriptor can be closed, but only if everything is synced, or the error of a
-/// sync could be lost.
+/// An open file. Its descriptor can be closed while the file is idle, but only if everything is synced, because
+/// otherwise a write-back error could be lost.
 #[derive(Debug)]
 struct RealFile {
     storage: FileStorage,
@@ -117,8 +117,8 @@ impl ReserveDescriptor {
         }
     }
 
-    /// Makes a call that opens something for a moment. If there is no descriptor left it uses the one in reserve, which
-    /// another thread may take first. `call` must have closed everything on return, so that a descriptor can be
+    /// Runs a call that briefly needs a file descriptor. If none is left, frees the reserved one and retries, although
+    /// another thread may take it first. `call` must close everything before it returns, so that a descriptor can be
     /// reserved again.
     fn with_reserve<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let result = call();
@@ -140,7 +140,7 @@ impl ReserveDescriptor {
             if !lacks_descriptor(&result) {
                 break;
             }
-            // The lock is free meanwhile.
+            // The reserve's lock is not held while sleeping.
             std::thread::sleep(Duration::from_millis(DESCRIPTOR_PAUSE_MS));
             result = self.with_reserve(&call);
         }
@@ -281,7 +281,7 @@ impl StorageFile for RealFile {
         }
         let slices: Vec<io::IoSlice<'_>> = parts.iter().map(|part| io::IoSlice::new(part)).collect();
         let mut done = self.change(|fd| retry(|| Ok(rustix::io::pwritev(fd, &slices, position)?)))?;
-        // Rarely something is left, mostly because of an error, which this write returns.
+        // Finish a short write. This is rare and usually caused by an error, which the writes below then return.
         let mut at = position;
         for part in parts {
             let written = done.min(part.len());

@@ -100,8 +100,9 @@ impl MemStorage {
         }
     }
 
-    /// The same disk for the process that begins now. After [`Self::crash`] or [`Self::kill_process`] its calls fail, as its file
-    /// handles do, so that threads which have not ended yet change nothing.
+    /// A handle to the same disk for a process that starts now. After [`Self::crash`] or [`Self::kill_process`], calls
+    /// through this handle fail, as do its file handles, so that threads which are still running cannot change
+    /// anything.
     pub fn for_process(&self) -> MemStorage {
         MemStorage { inner: Arc::clone(&self.inner), process: Some(self.inner.process()) }
     }

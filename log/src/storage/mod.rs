@@ -1,8 +1,8 @@
 //! The disk as traits: every call that can fail is a method of [`Storage`] or [`StorageFile`].
 //!
-//! Bytes of a file survive a crash only if [`StorageFile::sync`] returned after they were written, and a name only if
-//! [`Storage::sync_dir`] of its directory returned after it was made. The engine relies on nothing more, whatever a
-//! particular file system guarantees.
+//! A file's bytes survive a crash only if [`StorageFile::sync`] returned after they were written. A name (a directory
+//! entry) survives only if [`Storage::sync_dir`] of its directory returned after the name was created. The engine
+//! relies on nothing more, whatever a particular file system guarantees.
 
 pub mod file;
 pub mod memory;
@@ -51,8 +51,8 @@ pub trait Storage: Send + Sync + Debug {
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
     /// Lists a directory, sorted by name.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
-    /// Makes the names in a directory durable. Real files wait some seconds for a file descriptor if there is none,
-    /// because a change of names cannot be taken back.
+    /// Makes a directory's entries durable. If no file descriptor is available, the real file system implementation
+    /// waits several seconds for one, because the caller cannot undo the changes that it has already made.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Takes an exclusive lock on a file, which is created if missing. `WouldBlock`: another process has it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn StorageLock>>;
@@ -117,7 +117,7 @@ pub trait StorageFile: Send + Sync + Debug {
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Closes the file descriptor until the next call that needs one. `path` is the file's current name. Does nothing
-    /// if a change is not synced: nobody would see the error of its sync.
+    /// if there are unsynced changes, because a write-back error could then go unnoticed.
     fn close_idle(&self, _path: &Path) {}
     /// Opens the file again after [`StorageFile::close_idle`], so that no later call fails for lack of a descriptor.
     fn reopen(&self) -> io::Result<()> {

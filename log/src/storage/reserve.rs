@@ -1,9 +1,9 @@
 //! Disk space in reserve: a preallocated file that is deleted when a small write finds no space.
 //!
-//! So state files and directory entries can still be written when the disk is full. Records don't get this space: their
-//! segments ask for it with [`StorageFile::preallocate`], which never uses the reserve. Once it is used up, the owner
-//! must take no more records until [`Reserve::hold`] has it back. It is a file because other programs on the disk would
-//! not respect a limit of ours.
+//! This lets state files and directory entries be written even when the disk is full. Records do not get this space:
+//! segments allocate theirs with [`StorageFile::preallocate`], which never uses the reserve. Once the reserve is used
+//! up, its owner must accept no more records until [`Reserve::hold`] has restored it. The reserve is a real file
+//! because other programs on the disk would not respect a limit of ours.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,8 +41,8 @@ impl Reserve {
         self.held.load(Ordering::SeqCst)
     }
 
-    /// Takes over the file of an earlier process, which needs no space. Returns whether the reserve is held. It is not
-    /// after an error.
+    /// Adopts the reserve file left by an earlier process, which needs no extra space. Returns whether the reserve is
+    /// now held. After an error it is not held.
     pub fn adopt(&self) -> io::Result<bool> {
         let _guard = self.uses.lock();
         if self.is_held() {
@@ -68,8 +68,8 @@ impl Reserve {
         reserved
     }
 
-    /// Deletes the file for a call that found no space and began when the reserve had been used `seen` times. Returns
-    /// whether there is space now.
+    /// Deletes the reserve file on behalf of a call that ran out of space. `seen` is the value of `uses` when that call
+    /// began. Returns whether space has been freed since then.
     fn use_up(&self, seen: u64) -> bool {
         let mut uses = self.uses.lock();
         if *uses != seen {

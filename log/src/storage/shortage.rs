@@ -5,7 +5,8 @@ use std::io;
 
 use rustix::io::Errno;
 
-/// What has run out. Nobody stops because of it: it may be available again at any time.
+/// The resource that has run out. A shortage never stops the process, because the resource may become available again
+/// at any time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shortage {
     /// The file system is full.
