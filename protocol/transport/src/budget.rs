@@ -1,7 +1,8 @@
-//! A budget of bytes that connections share, for what the process holds in memory on behalf of its peers.
+//! A memory budget, in bytes, that connections share for the data that the process holds on behalf of its peers.
 //!
-//! Requests that find it spent wait: only a few, and for a limited time, since each keeps what it has sent so far in memory. Whoever can
-//! leave the rest with the sender waits as long as it takes ([`Held::grow`], [`Budget::reserve`]).
+//! Requests wait when the budget is exhausted. Only a few may wait, and only for a limited time, since each keeps what
+//! it has sent so far in memory. Callers that can leave the rest of the data with the sender (backpressure) wait
+//! indefinitely instead ([`Held::grow`], [`Budget::reserve`]).
 
 use protocol::error::{ApiError, ErrorCode};
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl Budget {
         self.0.free.available_permits()
     }
 
-    /// Whether requests wait. Then parts that make no progress should be given back.
+    /// Whether any requests are waiting. If so, holders that make no progress should give their shares back.
     pub fn has_waiters(&self) -> bool {
         self.0.queue.available_permits() < self.0.waiters
             || self.0.excess.available_permits() == 0
@@ -83,7 +84,8 @@ impl Budget {
         Err(self.refusal(bytes))
     }
 
-    /// Takes a part of the budget, at most all of it, and waits for its turn as long as it takes. The caller must hold no other part.
+    /// Takes a share of the budget, capped at the whole budget, and waits for its turn indefinitely. The caller must
+    /// not hold another share.
     pub async fn reserve(&self, bytes: usize) -> Held {
         if let Some(held) = self.try_take(bytes) {
             return held;
@@ -111,7 +113,7 @@ fn permits(bytes: usize) -> u32 {
 pub struct Held {
     permit: OwnedSemaphorePermit,
     budget: Budget,
-    /// It may grow beyond what is free.
+    /// The permit that lets this share grow beyond the budget.
     excess: Option<OwnedSemaphorePermit>,
 }
 
@@ -131,8 +133,9 @@ impl Held {
         self.excess = self.excess.take().or(other.excess);
     }
 
-    /// Grows by `bytes`, and waits for them as long as it takes. While the budget is spent, one part after the other may exceed it until it
-    /// is given back: parts of messages that are all incomplete would otherwise wait for each other for ever.
+    /// Grows by `bytes`, waiting indefinitely if necessary. When the budget is exhausted, one holder at a time may
+    /// exceed it until that holder's share is released. Otherwise holders whose messages are all incomplete would
+    /// deadlock.
     pub async fn grow(&mut self, bytes: usize) {
         if let Some(more) = self.budget.try_take(bytes) {
             return self.merge(more);
@@ -152,7 +155,7 @@ impl Held {
     /// Grows or shrinks to `bytes`. False if the budget has not enough left to grow.
     pub fn resize(&mut self, bytes: usize) -> bool {
         let has = self.bytes();
-        // Most messages are small and hold nothing: the counter is shared by all threads.
+        // Most messages are small and hold nothing. Return early, to avoid touching the counter that all threads share.
         if bytes == has {
             return true;
         }

@@ -1,7 +1,7 @@
 //! Dialling: all HTTP/2 and TCP settings of the calling side, and the size limits of messages.
 //!
-//! The gRPC library's defaults (windows of 64 KiB, frames of 16 KiB, no pings) would halve the throughput and leave streams hanging on a
-//! broken network. This never retries and never chooses a node.
+//! The gRPC library's defaults (64 KiB windows, 16 KiB frames, no pings) would halve the throughput and leave streams
+//! hanging on a broken network. This module never retries and never chooses a node.
 
 pub use super::liveness::slow_link_time;
 use super::liveness::{WatchedStream, ping_timeout};
@@ -52,12 +52,12 @@ impl Dialer {
         Self::default()
     }
 
-    /// With TLS and these certificates, unless the other nodes may not speak TLS yet.
+    /// Dials with TLS and these certificates, except in mode `Allow`, where other nodes may not speak TLS yet.
     pub fn tls(credentials: Arc<Credentials>) -> Self {
         Self { tls: Some(credentials).filter(|credentials| credentials.mode() != Mode::Allow), login: None }
     }
 
-    /// The same, and every call says who makes it. Needs TLS, or others could read it.
+    /// Sends this login with every call. Requires TLS, because otherwise the credentials could be read in transit.
     pub fn log_in(self, login: Option<Login>) -> Self {
         Self { login, ..self }
     }
@@ -132,7 +132,8 @@ impl Route {
         channel.map(|channel| sanitized(channel, self.login.clone()))
     }
 
-    /// The settings. Over plain TCP the time is limited in [`tcp`], for all addresses of a host together.
+    /// The endpoint's settings. For plain TCP the connect timeout is applied in [`tcp`] instead, across all addresses
+    /// of a host.
     fn endpoint(&self) -> Endpoint {
         let is_plain = self.tls.is_none() && machine::simulated().is_none();
         if is_plain { self.endpoint.clone() } else { self.endpoint.clone().connect_timeout(self.within) }
@@ -145,7 +146,8 @@ impl Route {
         })
     }
 
-    /// Opens a connection: over a simulated network, over TCP, or under TLS, after which the other end is known to be the one that is meant.
+    /// Opens a connection over a simulated network, plain TCP or TLS. With TLS, the peer has been verified as the
+    /// expected one on return.
     async fn connect(self, uri: Uri) -> Result<Box<dyn Wire>, BoxError> {
         let host = uri.host().unwrap_or_default();
         if let Some(machine) = machine::simulated() {

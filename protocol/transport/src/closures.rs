@@ -1,8 +1,8 @@
-//! Says in the log why this side closes a connection. Its client sees nothing but the end of the connection, so the log is the only place
-//! where an operator can find the limit that was reached.
+//! Logs why this side closes a connection. The client only sees the connection end, so the log is the only place where
+//! an operator can find out which limit was reached.
 //!
-//! A flood of connections does not become a flood of lines: each reason gets one line in [`CLOSURES_REPORTED_EVERY_MS`], and the next line
-//! says how many were left out.
+//! Logging is rate-limited: each reason gets at most one line per [`CLOSURES_REPORTED_EVERY_MS`], and the next line
+//! says how many were suppressed.
 
 use crate::limits::CLOSURES_REPORTED_EVERY_MS;
 use crate::machine;
@@ -20,9 +20,9 @@ pub enum Reason {
     Silence,
     /// A request or a handshake has not arrived in time.
     SlowRequest,
-    /// The peer takes nothing of a response.
+    /// The peer has stopped reading a response.
     UnreadResponse,
-    /// It sends frames without data, or a request for a page without end.
+    /// The peer floods the connection with frames that carry no data, or sends an oversized request for a page.
     Flood,
     /// The listener, the process or the peer's address has too many connections or handshakes.
     TooManyConnections,
@@ -39,7 +39,7 @@ pub enum Reason {
 struct Reported(BTreeMap<Reason, (Instant, u64)>);
 
 impl Reported {
-    /// Counts a closed connection. Returns how many were left out before it if a line is due.
+    /// Counts a closed connection. If a log line is due, returns how many were suppressed since the last one.
     fn count(&mut self, reason: Reason, now: Instant) -> Option<u64> {
         let interval = Duration::from_millis(CLOSURES_REPORTED_EVERY_MS);
         match self.0.get_mut(&reason) {

@@ -16,7 +16,7 @@ use protocol::rpc::convert::status;
 use std::future::Future;
 use tonic::{Request, Response, Status};
 
-/// Bytes that a message of a stream has beside the command or the response in it, at most.
+/// Upper bound on the bytes that a stream message adds around its command or response.
 const ENVELOPE_BYTES_MAX: usize = 64;
 
 /// What carries out admin commands: a controller decides them, a broker passes them on.

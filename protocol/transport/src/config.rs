@@ -18,7 +18,8 @@ pub enum ConfigError {
     Missing { key: &'static str, what: &'static str },
     #[error("config {key} is {value:?}, allowed: {limit}")]
     Invalid { key: &'static str, value: String, limit: String },
-    /// Of a further listener, whose keys are those of the first one with another beginning.
+    /// An error in the settings of an additional listener, which has the same keys as the first listener under a
+    /// different prefix.
     #[error("{}", error.to_string().replacen("client.", &format!("listener.{name}."), 1))]
     Listener { name: String, error: Box<ConfigError> },
 }

@@ -1,7 +1,7 @@
 //! An accepted connection. It fails when its peer is silent for too long, sends a request too slowly, or floods.
 //!
-//! Looks at the sizes and types of frames, never into messages. The failure is an error of the next read or write, so it takes effect
-//! whatever the HTTP library is waiting for.
+//! This layer looks only at the sizes and types of frames, never inside messages. A failure surfaces as an error from
+//! the next read or write, so it takes effect no matter what the HTTP library is waiting for.
 
 use super::budget::Budget;
 use super::closures::{Reason, report};
@@ -31,13 +31,14 @@ pub(super) enum Protocol {
     Pages,
 }
 
-/// What a connection counts for, given back when it is dropped.
+/// The connection's share of the connection limits, released on drop.
 pub(super) type Permit = Box<dyn std::fmt::Debug + Send + Sync>;
 
 /// What the peer has sent and received so far, by protocol.
 #[derive(Debug)]
 enum State {
-    /// `preface_missing`: bytes until the peer has sent the HTTP/2 preface. From then on its liveness is watched.
+    /// `preface_missing` is the number of bytes of the HTTP/2 preface that have yet to arrive. Liveness is watched once
+    /// the preface is complete.
     Grpc {
         preface_missing: usize,
         frames: Box<Frames>,
@@ -62,7 +63,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// `first`: time for the preface, or for the first request for a page.
+    /// `first` is the time allowed for the HTTP/2 preface, or for the first request for a page.
     pub(super) fn new(
         stream: Box<dyn Wire>,
         peer: Peer,
@@ -88,8 +89,9 @@ impl Connection {
         &self.peer
     }
 
-    /// Names the budget that responses to a Kafka client hold until they are sent. While others wait for it, a client that takes nothing is
-    /// cut off sooner. Responses over gRPC have [`crate::response_body::ResponseBudget`].
+    /// Sets the budget that responses to a Kafka client hold until they are sent. While others are waiting for this
+    /// budget, a client that stops reading is disconnected sooner. gRPC responses use
+    /// [`crate::response_body::ResponseBudget`] instead.
     pub fn responses_hold(&mut self, budget: &Budget) {
         if let State::Kafka(client) = &mut self.state {
             client.responses_hold(budget);
@@ -170,7 +172,7 @@ impl Connection {
         error
     }
 
-    /// Fails once whoever sends a response has given up on the peer.
+    /// Fails once the sender of a response has given up on the peer and asked to close the connection.
     fn check_close_signal(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let checked = self.close_signal.check(cx);
         checked.map_err(|error| self.reported(Reason::UnreadResponse, error))
@@ -194,7 +196,7 @@ impl Connection {
         Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, "the peer was silent for too long"))
     }
 
-    /// Pends until the peer has taken nothing for too long.
+    /// Stays pending until the peer has read nothing for too long.
     fn poll_stalled_reader(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         match &mut self.state {
             State::Kafka(client) => {
@@ -267,7 +269,7 @@ impl AsyncWrite for Connection {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.stream).poll_flush(cx) {
-            // Under TLS, written bytes may still be here.
+            // With TLS, written bytes may still be buffered, so a flush can also block on a stalled reader.
             Poll::Pending => self.poll_stalled_reader(cx).map(Err),
             flushed => flushed,
         }

@@ -1,6 +1,7 @@
 //! Lets code that answers requests end the connection that they came on, and records how the connection went.
 //!
-//! Under HTTP/2 a peer that reads nothing of a response still answers pings, so only the sender of the response notices.
+//! Under HTTP/2 a peer that has stopped reading a response still answers pings, so only the sender of the response can
+//! notice.
 
 use crate::limits::FLOOD_COUNTS_AS;
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use std::task::{Context, Poll};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
-/// A connection that can be closed from elsewhere. Clones stand for the same one.
+/// A handle for closing a connection from elsewhere. Clones refer to the same connection.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ConnectionHandle {
     close: Arc<Notify>,
@@ -40,7 +41,7 @@ pub(super) enum Progress {
 }
 
 impl Progress {
-    /// How much a connection that ends like this counts against the address that it came from.
+    /// The number of faults charged to the peer's address if the connection ends in this state.
     pub(super) fn faults(self) -> u64 {
         match self {
             Self::Answered | Self::NotServed => 0,
@@ -72,7 +73,7 @@ impl ConnectionHandle {
         self.state.lock().login = Some(hash);
     }
 
-    /// For the connection itself: learns of [`Self::close`].
+    /// Returns the signal through which the connection itself learns of [`Self::close`].
     pub(super) fn close_signal(&self) -> CloseSignal {
         CloseSignal(Box::pin(Arc::clone(&self.close).notified_owned()))
     }
@@ -82,7 +83,7 @@ impl ConnectionHandle {
 pub(super) struct CloseSignal(Pin<Box<OwnedNotified>>);
 
 impl CloseSignal {
-    /// Fails once the connection is to be closed; until then, that wakes the task.
+    /// Fails once a close has been requested. Until then, registers the task to be woken by that request.
     pub(super) fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match self.0.as_mut().poll(cx) {
             Poll::Pending => Ok(()),

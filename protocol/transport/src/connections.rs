@@ -1,7 +1,9 @@
-//! Accepts connections, as many as the listener, the process and the peer's address may have open. Further ones are closed at once.
+//! Accepts connections up to the limits of the listener, the process and the peer's address. Excess connections are
+//! closed at once.
 //!
-//! A peer whose connection is closed tries another node; one left in the backlog would believe itself connected. The process has
-//! a limit of its own because without a free file descriptor it could write no segment and no vote.
+//! Closing is better than leaving a connection in the backlog: a rejected peer tries another node, whereas one in the
+//! backlog believes that it is connected. The process has its own limit because without a free file descriptor it could
+//! write neither segments nor votes.
 
 use super::closures::{Reason, report};
 pub use super::connection::Connection;
@@ -88,7 +90,7 @@ impl Drop for Counted {
     }
 }
 
-/// How many of so many connections one address may have.
+/// How many connections a single address may have, out of `limit` in total.
 fn share(limit: usize) -> usize {
     (limit / SOURCE_SHARE).max(1)
 }
@@ -138,7 +140,7 @@ pub struct ConnectionLimits {
     open: Arc<Mutex<Open>>,
     process: Arc<ProcessLimit>,
     reputations: Arc<Mutex<Reputations>>,
-    /// When a connection that came too soon was last logged, in whole seconds of the clock.
+    /// When a connection was last logged for exceeding the creation rate quota, in whole seconds since boot.
     pace_logged: Arc<AtomicU64>,
     pace: Option<Pace>,
 }
@@ -211,7 +213,8 @@ impl ConnectionLimits {
         self.try_acquire(address.ip()).inspect_err(refused).ok()
     }
 
-    /// The error says whose limit it is.
+    /// Counts a new connection against the limits. The error says whether the process's or the listener's limit was
+    /// reached.
     fn try_acquire(&self, address: IpAddr) -> Result<ConnectionPermit, (&'static str, LimitReached)> {
         let from = source(address);
         let share = if self.audience == Audience::Everybody { share(self.limit) } else { self.limit };
@@ -223,7 +226,7 @@ impl ConnectionLimits {
         Ok(ConnectionPermit { outcome: ConnectionOutcome::new(&self.reputations, from), _counted: counted })
     }
 
-    /// For how long the quota of its address delays a new connection. None: it is to be closed.
+    /// How long the address's quota delays a new connection. `None` means that the connection must be closed.
     fn pace(&self, address: IpAddr) -> Option<Duration> {
         let delay = self.pace.as_ref().map_or(Some(Duration::ZERO), |pace| pace.0(address));
         if delay.is_none() {
@@ -256,11 +259,11 @@ impl ConnectionLimits {
     }
 }
 
-/// What an open connection counts for. Given back when dropped.
+/// An open connection's share of the connection limits, released on drop.
 #[derive(Debug)]
 struct ConnectionPermit {
     outcome: ConnectionOutcome,
-    /// In the process and on the listener.
+    /// One count against the process's limit, and one against the listener's.
     _counted: [Counted; 2],
 }
 
@@ -268,12 +271,12 @@ struct ConnectionPermit {
 pub struct Incoming {
     listener: Listener,
     limits: ConnectionLimits,
-    /// Accepting failed: the next try is after this.
+    /// Set after a failed accept. The next attempt waits for this timer.
     pause: Option<Pin<Box<Sleep>>>,
     handshakes: Option<Handshakes>,
-    /// The first bytes of each connection tell its protocol.
+    /// Whether each connection's protocol is detected from its first bytes.
     pub(super) recognises: bool,
-    /// Connections that are delayed, make their handshake or have sent nothing yet.
+    /// Connections that are being delayed, are in their TLS handshake, or have sent nothing yet.
     preparing: JoinSet<Option<Prepared>>,
 }
 
@@ -307,7 +310,7 @@ impl Incoming {
         Self { listener, limits, pause: None, handshakes: None, recognises: false, preparing: JoinSet::new() }
     }
 
-    /// The same under TLS, if there is an acceptor. Connections of a simulated network stay plain.
+    /// Enables TLS if there is an acceptor. Connections on a simulated network stay plaintext.
     pub fn secured(mut self, acceptor: Option<Acceptor>) -> Self {
         self.handshakes = acceptor.map(|acceptor| Handshakes::new(acceptor, self.limits.listener));
         self
@@ -331,7 +334,7 @@ impl Incoming {
                         return Poll::Ready(connection);
                     }
                 }
-                // Without a free descriptor, for example, the next try would fail at once.
+                // Back off: without a free file descriptor, for example, the next attempt would fail at once.
                 Err(error) => {
                     tracing::warn!(%error, listener = self.limits.listener, "a connection could not be accepted");
                     self.pause = Some(Box::pin(sleep(Duration::from_millis(ACCEPT_PAUSE_MS))));
@@ -340,7 +343,7 @@ impl Incoming {
         }
     }
 
-    /// Begins with an accepted connection. None: it is closed, or will be ready later.
+    /// Sets up an accepted connection. Returns `None` if the connection was closed, or will become ready later.
     fn begin(&mut self, stream: Stream, address: SocketAddr, mut permit: ConnectionPermit) -> Option<Connection> {
         let mut peer = Peer { address: Some(address), handle: permit.outcome.handle.clone(), ..Peer::default() };
         let (protocol, listener) = (self.limits.protocol, self.limits.listener);

@@ -1,6 +1,7 @@
 //! Detects peers that flood a connection with HTTP/2 frames that carry nothing: resets, pings, settings, window updates, priorities.
 //!
-//! The HTTP/2 library bounds what such frames make it remember, but not how fast they come. Only the heads of frames are read.
+//! The HTTP/2 library limits the state that such frames can create, but not their rate. This module reads only frame
+//! headers.
 
 use crate::limits as l;
 use std::time::Duration;
@@ -20,7 +21,7 @@ const CONTINUATION: u8 = 9;
 const GOAWAY_BYTES: usize = 8;
 const GOAWAY_ERROR: usize = 4;
 
-/// Bytes before a gRPC message. A shorter data frame brings no message.
+/// Length of a gRPC message's prefix. A shorter DATA frame cannot carry a whole message.
 const MESSAGE_HEAD: usize = 5;
 
 /// Allows a number of frames at once, and further ones at a steady rate.
@@ -30,7 +31,7 @@ struct TokenBucket {
     interval: Duration,
     /// Time in which it fills from empty.
     capacity: Duration,
-    /// When it will be full. None: it is.
+    /// When the bucket will be full again. `None` if it is already full.
     full_at: Option<Instant>,
 }
 
@@ -91,9 +92,9 @@ impl FrameScanner {
 
 /// The frames of one connection.
 ///
-/// Resets have tokens of their own, since each may have begun a call. The other frames get additional tokens for each message that came
-/// and for each piece of a response that was sent: window updates, and the pings by which clients measure a connection, come in
-/// proportion to data.
+/// Resets have their own token bucket, since each reset may have started a call. The bucket for other frames gains
+/// extra tokens for each message received and each piece of a response sent, because window updates, and the pings that
+/// clients use to measure a connection, arrive in proportion to the data.
 #[derive(Debug)]
 pub(super) struct Frames {
     incoming: FrameScanner,
@@ -114,8 +115,8 @@ impl Frames {
         Self { incoming, outgoing: FrameScanner::default(), sent: 0, goaway: None, resets, idle }
     }
 
-    /// Follows bytes that were sent. True if they end the connection because the peer broke the protocol: the library then sends a
-    /// GOAWAY frame with an error code.
+    /// Scans outgoing bytes. Returns true if they contain a GOAWAY frame with an error code, which the library sends
+    /// when it ends the connection because the peer broke the protocol.
     pub(super) fn sent(&mut self, mut bytes: &[u8]) -> bool {
         self.sent += bytes.len();
         if self.sent >= l::IDLE_FRAME_EARNED_BYTES {
@@ -140,7 +141,7 @@ impl Frames {
         (from..to).zip(bytes).any(|(at, byte)| at >= GOAWAY_ERROR && *byte != 0)
     }
 
-    /// Follows bytes that came. Fails when they are part of a flood.
+    /// Scans incoming bytes, and fails if they are part of a flood.
     pub(super) fn received(&mut self, mut bytes: &[u8], clock: impl Fn() -> Instant) -> Result<(), Flood> {
         while let Some(kind) = self.incoming.next(&mut bytes) {
             match kind {

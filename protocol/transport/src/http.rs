@@ -19,7 +19,7 @@ pub fn serve(listener: Listener, pages: Router, stop: BoxFuture<'static, ()>) ->
     Box::pin(async move {
         let incoming = Incoming::new(listener, ConnectionLimits::pages("metrics", HTTP_CONNECTIONS_MAX));
         let pages = pages.route("/healthz", get(|| async { "ok\n" }));
-        // It handles every error itself.
+        // axum handles all errors itself.
         axum::serve(incoming, pages).with_graceful_shutdown(stop).await.ok();
     })
 }

@@ -112,7 +112,7 @@ fn is_tls(address: &Uri) -> bool {
     address.scheme_str() == Some("https")
 }
 
-/// Whether nobody on the way can change what comes from an address.
+/// Whether responses from this address are safe from tampering in transit: it uses TLS, or is a loopback address.
 fn is_safe(address: &Uri) -> bool {
     address.host().is_some_and(|host| is_tls(address) || (address.scheme_str() == Some("http") && is_loopback(host)))
 }

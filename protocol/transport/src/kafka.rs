@@ -1,7 +1,7 @@
-//! Time limits for a Kafka client: for the rest of a request, for taking responses, and for doing nothing at all.
+//! Timeouts for a Kafka client: for finishing a request, for reading responses, and for being idle.
 //!
-//! Kafka has no pings, and a client may wait minutes for an answer, so its silence says nothing: the kernel finds hosts that vanish
-//! ([`crate::socket`]).
+//! Kafka's protocol has no pings, and a client may wait minutes for a response, so silence does not mean that the
+//! client is gone. The kernel detects hosts that vanish ([`crate::socket`]).
 
 use super::budget::Budget;
 use super::message_progress::{MessageProgress, Pace};
@@ -18,8 +18,8 @@ use tokio::time::{Sleep, sleep};
 /// Bytes before each request: its length.
 const HEAD: usize = 4;
 
-/// How long a client keeps this process waiting, counted in steps. While nobody waits, because the process is busy itself, at most one step
-/// passes.
+/// Measures, in fixed steps, how long a client keeps this process waiting. While the process is busy and not polling,
+/// at most one step elapses, so that time is not held against the client.
 #[derive(Debug)]
 struct Wait {
     step_ms: u64,
@@ -63,11 +63,11 @@ pub(super) struct KafkaClient {
     stalled: Wait,
     /// Waits for any activity of the client.
     idle: Wait,
-    /// What large requests hold while they arrive.
+    /// The budget that large requests are charged to while they arrive.
     received: Budget,
-    /// What huge ones hold instead.
+    /// The budget that huge requests are charged to instead.
     huge: Budget,
-    /// What responses hold until they are sent.
+    /// The budget that responses hold until they are sent.
     responses: Option<Budget>,
 }
 
@@ -110,7 +110,8 @@ impl KafkaClient {
         self.stalled.restart();
     }
 
-    /// Pends until the client has kept a reader waiting for too long: for the rest of a request, or if none has begun, for anything at all.
+    /// Stays pending until the client has been silent for too long, either in the middle of a request or while idle
+    /// between requests.
     pub(super) fn poll_silent(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         if self.request.is_between() {
             while self.idle.waited_ms() < l::KAFKA_IDLE_MS {
@@ -126,8 +127,8 @@ impl KafkaClient {
         }
     }
 
-    /// The error that ends the connection if its request takes too long: always after its time to arrive, and earlier if it is slow
-    /// while other requests wait for the budget.
+    /// Returns the error that ends the connection if the current request is taking too long. That is always the case
+    /// after its arrival deadline, and earlier if the request is slow while others are waiting for the budget.
     fn overdue(&mut self) -> Option<io::Error> {
         let (waited_ms, bytes_received, length) =
             (self.arriving.waited_ms(), self.request.bytes_received(), self.request.length);
@@ -147,8 +148,8 @@ impl KafkaClient {
         })
     }
 
-    /// Pends until the client has taken nothing of a response for too long: [`l::STALLED_READER_MS`], or less if others wait for what
-    /// responses hold.
+    /// Stays pending until the client has read nothing of a response for too long: [`l::STALLED_READER_MS`], or less if
+    /// others are waiting for the response budget.
     pub(super) fn poll_stalled_reader(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         loop {
             ready!(self.stalled.poll_step(cx));

@@ -9,9 +9,10 @@
 //! 4. [`recognition`], on a listener that also serves Kafka clients: the peer's first bytes tell what it speaks. They come within 10 minutes.
 //! 5. `connection`: the peer begins to speak HTTP within 10 s.
 //!
-//! Later it ends if either side closes it, if the peer is silent (`liveness`), floods (`frames`) or takes nothing of a response
-//! ([`response_body`]). Kafka clients have time limits of their own (`kafka`). [`server`] limits calls and streams, [`request_body`] the
-//! memory for messages on their way. Whenever a limit ends a connection, [`closures`] says so in the log.
+//! An established connection ends when either side closes it, or when the peer goes silent (`liveness`), floods
+//! (`frames`) or stops reading a response ([`response_body`]). Kafka clients have their own timeouts (`kafka`).
+//! [`server`] limits calls and streams, and [`request_body`] limits the memory of incoming messages. Whenever a limit
+//! ends a connection, [`closures`] logs it.
 //!
 //! Controllers and brokers also share how they read their configuration ([`config`]) and the time ([`clock`]), and their HTTP listener ([`http`]).
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]

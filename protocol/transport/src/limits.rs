@@ -12,8 +12,8 @@ pub const CONTROL_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// Largest HTTP/2 frame, bytes. The largest batch that a topic takes by default fits one frame, and is then handed on without a copy.
 pub const FRAME_BYTES_MAX: u32 = 1028 * 1024;
 
-/// Received payloads of at least this size, bytes, are not copied. A smaller one is, or it could keep a read buffer of up to 2 MiB alive
-/// for which nobody is charged.
+/// Received payloads of at least this many bytes are not copied. Smaller ones are copied, because each could otherwise
+/// pin a read buffer of up to 2 MiB that no budget accounts for.
 pub const BULK_SHARED_BYTES_MIN: usize = 256 * 1024;
 
 /// Initial size of a buffer for outgoing messages, bytes: many small ones leave together.
@@ -25,7 +25,8 @@ pub const CONNECT_TIMEOUT_MS: u64 = 1_000;
 /// Silence after which callers and controllers ping a peer, ms, so that a broken network is noticed without requests.
 pub const KEEPALIVE_INTERVAL_MS: u64 = 1_000;
 
-/// Silence after which a broker pings whoever has connected to it, ms. It only has to find peers that vanished, and each ping wakes both.
+/// Silence after which a broker pings a peer that has connected to it, ms. This only has to detect vanished peers, and
+/// each ping wakes both sides.
 pub const SERVER_KEEPALIVE_INTERVAL_MS: u64 = 5_000;
 
 /// Time for the answer to a ping, ms, in addition to the time for the data sent before it (60 s per MiB, 60 s at most). Then the
@@ -36,8 +37,8 @@ pub const KEEPALIVE_TIMEOUT_MS: u64 = 2_000;
 /// take.
 pub const TCP_UNTAKEN_MS: u64 = 5_000;
 
-/// Idle time before TCP's own probes, and between them, ms. They find Kafka clients that vanished without a reset, and other peers should
-/// HTTP/2 pings fail to.
+/// Idle time before TCP keepalive probes, and between them, ms. They detect Kafka clients that vanished without a
+/// reset, and back up HTTP/2 pings for other peers.
 pub const TCP_KEEPALIVE_MS: u64 = 10_000;
 
 /// Longest time for a unary call, or for a stream up to its response headers, ms: a change of voters waits for a learner to catch up.
@@ -52,11 +53,13 @@ pub const NODE_CONNECTIONS_MAX: usize = 16_384;
 /// Connections to a metrics page that a node has open at once: scrapers, probes and a few people.
 pub const HTTP_CONNECTIONS_MAX: usize = 256;
 
-/// One address may have one in this many of a process's connections, and of those of a listener for applications. A proxy may
-/// stand for many clients, and a flood from one machine leaves half.
+/// A single address may use 1/N of a process's connections, and of the connections of a listener for applications. The
+/// share is large because a proxy may stand for many clients, yet a flood from one machine leaves half for everyone
+/// else.
 pub const SOURCE_SHARE: usize = 2;
 
-/// One in this many connections of a process is reserved for nodes: followers and voters must be able to reconnect during a flood.
+/// 1/N of a process's connections are reserved for nodes: followers and voters must be able to reconnect during a
+/// flood.
 pub const NODE_DESCRIPTORS_SHARE: usize = 4;
 
 /// Pause after a connection could not be accepted, ms. Without a free descriptor, the next try would fail at once.
@@ -65,8 +68,9 @@ pub const ACCEPT_PAUSE_MS: u64 = 100;
 /// Length of the HTTP/2 connection preface (RFC 9113, 3.4), bytes.
 pub const PREFACE_BYTES: usize = 24;
 
-/// Time for the HTTP/2 preface, or for a whole request for a page, ms: a silent connection uses up a place. On a listener that also serves
-/// Kafka clients, it begins with the first byte, which may take [`KAFKA_IDLE_MS`].
+/// Time allowed for the HTTP/2 preface, or for a whole request for a page, ms, because a silent connection occupies a
+/// slot. On a listener that also serves Kafka clients, the time starts with the first byte, which may itself take
+/// [`KAFKA_IDLE_MS`].
 pub const PREFACE_MS: u64 = 10_000;
 
 /// Longest TLS handshake of an accepted connection, ms: ten times as long as a dialler waits for a connection.
@@ -82,44 +86,48 @@ pub const TLS_RELOAD_MS: u64 = 2_000;
 /// How long before a certificate or a CA expires nodes begin to warn of it, ms: two weeks, as in the shipped alert rule.
 pub const TLS_EXPIRY_WARNING_MS: i64 = 14 * 24 * 60 * 60 * 1_000;
 
-/// Expired certificates of one file that are reported, and as many that expire soon: every heartbeat repeats them.
+/// Most expired certificates that are reported per file, and likewise most that expire soon. The number is small
+/// because every heartbeat repeats them.
 pub const TLS_EXPIRIES_REPORTED_MAX: usize = 4;
 
 /// Largest file of certificates or keys that is read, bytes: some five hundred certificates.
 pub const TLS_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Connections without an answer that one address may have before its new ones are delayed: load balancers check ports this way.
+/// Useless connections (those on which no request was answered) that one address may have before its new connections
+/// are delayed. Load balancers make such connections to check ports.
 pub const USELESS_ALLOWED: u64 = 100;
 
-/// Time after which one such connection is forgotten, ms: with ten a second an address is never delayed.
+/// One useless connection is forgotten per this many ms, so an address that makes ten a second is never delayed.
 pub const USELESS_FORGOTTEN_MS: u64 = 100;
 
-/// Most such connections remembered for one address: 20 s after a flood it is not delayed any more.
+/// Most useless connections remembered for one address, so that the delays end 20 s after a flood.
 pub const USELESS_REMEMBERED_MAX: u64 = 300;
 
 /// The log names an address whose new connections are delayed no more often than this, ms.
 pub const DELAYS_REPORTED_EVERY_MS: u64 = 60_000;
 
-/// A connection that was closed because it flooded counts as this many without an answer.
+/// A connection that was closed for flooding counts as this many useless ones.
 pub const FLOOD_COUNTS_AS: u64 = 25;
 
-/// Delay of an address's new connections for each one beyond [`USELESS_ALLOWED`], ms.
+/// Delay added to an address's new connections for each useless one beyond [`USELESS_ALLOWED`], ms.
 pub const DELAY_STEP_MS: u64 = 5;
 
 /// Longest such delay, ms: clients give up connecting after 1 s, and may need three round trips over an ocean.
 pub const DELAY_MS_MAX: u64 = 200;
 
-/// The same on listeners of nodes, ms: a tenth of the shortest session timeout, so that no broker loses its lease by it.
+/// Longest such delay on listeners for nodes, ms: a tenth of the shortest session timeout, so that the delay cannot
+/// cost a broker its lease.
 pub const NODE_DELAY_MS_MAX: u64 = 50;
 
-/// Connections of one address that are delayed at once. The next one is closed, or on listeners of nodes served at once.
+/// Most connections from one address that are delayed at the same time. The next one is closed or, on listeners for
+/// nodes, served at once.
 pub const DELAYED_MAX: usize = 64;
 
-/// Addresses (networks of 64 bits under IPv6) whose connections without an answer a listener remembers.
+/// Most addresses (/64 networks for IPv6) for which a listener remembers useless connections.
 pub const SOURCES_REMEMBERED_MAX: usize = 1_024;
 
-/// Streams that a peer may reset at once, per connection: as many as an application may have open. Each may have begun a call, all of
-/// them on the thread of one shard.
+/// Burst limit on stream resets per connection, equal to the number of streams that an application may have open. Each
+/// reset may have started a call, and all of these calls run on one shard's thread.
 pub const RESETS_MAX: u32 = 256;
 
 /// Streams that a peer may reset per connection and second in the long run.
@@ -128,10 +136,11 @@ pub const RESETS_PER_SECOND: u32 = 100;
 /// Frames without data that a peer may send at once, per connection: pings, settings, window updates, priorities, unknown ones.
 pub const IDLE_FRAMES_MAX: u32 = 1_000;
 
-/// The same per second in the long run. A window update or ping for each message, and for each piece of a response, is allowed in addition.
+/// Sustained rate of frames without data, per connection and second. In addition, one window update or ping is allowed
+/// for each message and for each piece of a response.
 pub const IDLE_FRAMES_PER_SECOND: u32 = 1_000;
 
-/// Bytes of responses after which one more frame without data may come: a sixteenth of the smallest common frame.
+/// A peer earns one more frame without data for this many bytes of responses: a sixteenth of the smallest common frame.
 pub const IDLE_FRAME_EARNED_BYTES: usize = 1_024;
 
 /// Largest request for a page, bytes: the headers of a scraper take some hundred, those of a browser a few thousand.
@@ -152,7 +161,8 @@ pub const NODE_STREAMS_MAX: u32 = 1_024;
 /// Streams that a peer may reset before they were accepted, per connection: against rapid resets (CVE-2023-44487).
 pub const PENDING_RESETS_MAX: usize = 32;
 
-/// Streams that may have to be reset for a peer's errors, per connection, before it is cut off.
+/// Streams per connection that this side may have to reset because of the peer's errors before the peer is
+/// disconnected.
 pub const LOCAL_RESETS_MAX: usize = 256;
 
 /// Headers or trailers of one request or response, bytes: an error in the trailers fits.
@@ -161,8 +171,8 @@ pub const HEADER_LIST_BYTES_MAX: u32 = 16 * 1024;
 /// Calls that a listener works on at once, and as many commands on streams. The next one is refused as overloaded and not queued.
 pub const CALLS_IN_FLIGHT_MAX: usize = 4_096;
 
-/// Messages above this size, bytes, are huge. They take their whole length from a budget of their own before they are read, so that they
-/// cannot hold up ordinary producers, nor each other with parts that are half received.
+/// Messages above this many bytes count as huge. A huge message reserves its whole length from a separate budget before
+/// it is read, so that it cannot block ordinary producers, and half-received huge messages cannot block each other.
 pub const HUGE_MESSAGE_BYTES: usize = 17 * 1024 * 1024;
 
 /// Bytes of huge messages that a process receives at once: two of the largest, or a dozen of the smallest.
@@ -171,11 +181,12 @@ pub const HUGE_RECEIVE_BUDGET_BYTES: usize = 208 * 1024 * 1024;
 /// Time between two log lines about connections that are closed for the same reason, ms: a client may connect again at once.
 pub const CLOSURES_REPORTED_EVERY_MS: u64 = 10_000;
 
-/// Bytes of incomplete large messages from applications that a process holds at once: fifteen of the largest that are not huge. Kafka
-/// clients may make it one more.
+/// Bytes of incomplete large messages from applications that a process holds at once: fifteen of the largest messages
+/// that are not huge. Kafka clients may exceed the budget by one more message.
 pub const RECEIVE_BUDGET_BYTES: usize = 256 * 1024 * 1024;
 
-/// The same for messages from nodes: sixteen of the largest Raft messages. Apart, so that applications cannot hold up votes.
+/// The same budget for messages from nodes: sixteen of the largest Raft messages. It is separate so that applications
+/// cannot delay votes.
 pub const NODE_RECEIVE_BUDGET_BYTES: usize = 64 * 1024 * 1024;
 
 /// Messages up to this size, bytes, are not charged to a budget: most requests are smaller, and one frame can hold many of them.
@@ -184,22 +195,23 @@ pub const MESSAGE_FREE_BYTES: usize = 64 * 1024;
 /// Requests that wait for a part of a budget; the next one is refused. Each may have the window of a stream in memory meanwhile.
 pub const BUDGET_WAITERS_MAX: usize = 8;
 
-/// Longest wait for a part of a budget, ms. By then, those that make no progress have lost theirs.
+/// Longest wait for a share of a budget, ms. By then, holders that make no progress have lost their shares.
 pub const BUDGET_PATIENCE_MS: u64 = 5_000;
 
-/// Longest time from a message's first byte to its last, ms, for each [`HUGE_MESSAGE_BYTES`] of its length or part of that: 300 KB/s, or
-/// 1 MiB at 18 KB/s.
+/// Longest time from a message's first byte to its last, ms, per started [`HUGE_MESSAGE_BYTES`] of its length. That
+/// requires 300 KB/s at most, and 18 KB/s for a message of 1 MiB.
 pub const MESSAGE_ARRIVAL_MS: u64 = 60_000;
 
-/// Time in which a peer takes nothing of a response, after which its connection is closed, ms.
+/// A connection is closed if its peer reads nothing of a response for this long, ms.
 pub const STALLED_READER_MS: u64 = 30_000;
 
-/// The same as [`TCP_UNTAKEN_MS`] for Kafka clients, ms. Their hosts also take nothing while an application leaves a response unread, so this
-/// is longer than [`STALLED_READER_MS`], which is logged and counted.
+/// The equivalent of [`TCP_UNTAKEN_MS`] for Kafka clients, ms. Their hosts also stop accepting data while an
+/// application leaves a response unread. So this is longer than [`STALLED_READER_MS`], to let that timeout fire first,
+/// because it is logged and counted.
 pub const KAFKA_UNTAKEN_MS: u64 = STALLED_READER_MS + TCP_UNTAKEN_MS;
 
-/// Time after which the connection of a Kafka client ends if nothing was sent or received, ms: as with Kafka's own brokers. Their clients
-/// end it themselves a minute earlier.
+/// A Kafka client's connection is closed after this long without traffic, ms, as on Kafka's own brokers. Kafka clients
+/// close idle connections themselves a minute earlier.
 pub const KAFKA_IDLE_MS: u64 = 600_000;
 
 /// Time between two checks for idle Kafka clients, ms. Each wakes a task for each connection.
@@ -225,7 +237,8 @@ pub const RESPONSE_PIECE_BYTES: usize = 256 * 1024;
 /// Administrative commands worked on at once on one stream. Further ones are not read yet.
 pub const COMMANDS_PER_STREAM_MAX: usize = 256;
 
-/// Answers to commands on streams that wait to be taken, bytes in all. The largest has 400 KB, most have a few bytes.
+/// Total bytes of responses on command streams that clients have not read yet. The largest response has 400 KB; most
+/// have a few bytes.
 pub const COMMAND_ANSWERS_BYTES: usize = 64 * 1024 * 1024;
 
 /// Answers to commands up to this size, bytes, are not charged: they take no more memory than their commands did.
@@ -240,8 +253,8 @@ pub const FEED_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Largest message between broker and controller, bytes. A restart proof or ISR change of many partitions takes several.
 pub const LIFECYCLE_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Largest request between brokers apart from replication, bytes: it names partitions of one request, or as many as have markers
-/// written together, or has one batch of the audit log.
+/// Largest request between brokers other than replication, bytes. Such a request lists the partitions of one client
+/// request, or the partitions whose markers are written together, or carries one batch of the audit log.
 pub const BROKER_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Largest produce request or push between replicas, bytes: the largest batch and its head.

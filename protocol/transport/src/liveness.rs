@@ -21,8 +21,9 @@ pub fn slow_link_time(bytes: usize) -> Duration {
     Duration::from_micros((bytes as u64).saturating_mul(l::MESSAGE_ARRIVAL_MS * 1_000) / SLOW_LINK_BYTES)
 }
 
-/// How long the HTTP/2 library waits for the answer to a ping. On a real network it cannot know what the ping waits behind, so this is
-/// long and [`Liveness`] is the one that decides. A simulated network has no buffers, and no [`Liveness`].
+/// How long the HTTP/2 library waits for the answer to a ping. On a real network the library cannot know how much data
+/// is queued ahead of the ping, so this timeout is long and [`Liveness`] makes the decision. A simulated network has no
+/// buffers, and no [`Liveness`].
 pub(super) fn ping_timeout() -> Duration {
     let simulated = machine::simulated().is_some();
     Duration::from_millis(if simulated { l::KEEPALIVE_TIMEOUT_MS } else { l::MESSAGE_ARRIVAL_MS })
@@ -30,12 +31,13 @@ pub(super) fn ping_timeout() -> Duration {
 
 /// Watches a peer that is pinged whenever it has been silent for a while.
 ///
-/// It is never given up on a link that carries 1 MiB within [`l::MESSAGE_ARRIVAL_MS`] if it answers pings at once.
+/// A peer that answers pings promptly is never dropped, as long as the link carries 1 MiB within
+/// [`l::MESSAGE_ARRIVAL_MS`].
 #[derive(Debug)]
 pub(super) struct Liveness {
     ping_interval: Duration,
     last_received: Instant,
-    /// When everything that was sent has crossed even a slow link.
+    /// The time by which everything sent so far will have crossed even a slow link.
     crossed_at: Instant,
     next_check: Pin<Box<Sleep>>,
 }

@@ -10,7 +10,7 @@ use tonic::codegen::http::HeaderValue;
 /// How long a token is used before its file is read again.
 const TOKEN_KEPT: Duration = Duration::from_secs(10);
 
-/// A password, or a token that others renew in its file. Cheap to clone, and never shown.
+/// A password, or a token in a file that another program renews. Cheap to clone, and never printed.
 #[derive(Clone)]
 pub struct Login(Arc<Kind>);
 
@@ -47,7 +47,7 @@ impl Login {
         Self(Arc::new(Kind::Token { file, last: Mutex::default() }))
     }
 
-    /// None: there is no token, and the server says what it needs.
+    /// The header value to send. `None` if there is no token, in which case the server's error says what it needs.
     pub(crate) fn value(&self) -> Option<HeaderValue> {
         let (file, last) = match &*self.0 {
             Kind::Fixed(value) => return Some(value.clone()),
@@ -58,7 +58,7 @@ impl Login {
             return Some(value.clone());
         }
         match std::fs::read_to_string(file) {
-            // The last one stays while a new one is being written.
+            // The file is empty while a new token is being written, so keep the previous token.
             Ok(text) if text.trim().is_empty() => {}
             Ok(text) => match secret(&format!("Bearer {}", text.trim())) {
                 Ok(value) => *last = Some((Instant::now(), value)),

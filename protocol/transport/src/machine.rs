@@ -102,7 +102,7 @@ pub fn uuid_v4() -> Uuid {
     }
 }
 
-/// Random bytes that nobody can guess. Six bits in sixteen bytes are always the same.
+/// Unguessable random bytes. They come from version 4 UUIDs, so six bits in every sixteen bytes are fixed.
 pub fn secret_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     bytes.chunks_mut(16).for_each(|part| part.copy_from_slice(&uuid_v4().into_bytes()[..part.len()]));
@@ -129,7 +129,8 @@ pub fn random() -> u64 {
         let (high, low) = uuid_v4().as_u64_pair();
         return high ^ low;
     }
-    // Every call of a client needs some bits, and a system call would be too slow: this makes one for each thread.
+    // Every client call needs random bits, and a system call each time would be too slow. `RandomState` makes one per
+    // thread.
     RandomState::new().build_hasher().finish()
 }
 
@@ -213,7 +214,8 @@ impl Worker {
         let (begun, beginning) = std::sync::mpsc::sync_channel::<Result<(), E>>(1);
         let thread_name = name.to_owned();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            // Made by the caller, the runtime would be dropped within another one if the system refused the thread, which panics.
+            // Build the runtime on the new thread. If the caller built it and spawning failed, it would be dropped
+            // inside the caller's runtime, which panics.
             let runtime = match runtime() {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(begun.send(Err(no_thread(&thread_name, error)))),

@@ -1,4 +1,5 @@
-//! Finds messages in a stream of bytes by the lengths before them, and knows how much of the current one has come. Never looks into them.
+//! Tracks length-prefixed messages in a byte stream, and how much of the current message has arrived. Never looks
+//! inside a message.
 
 use crate::limits::{
     CONTENDED_BYTES_PER_MS_MIN, CONTENDED_STALL_MS, HUGE_MESSAGE_BYTES, MESSAGE_ARRIVAL_MS, MESSAGE_FREE_BYTES,
@@ -21,12 +22,12 @@ impl<const HEAD: usize> MessageProgress<HEAD> {
         self.head_received == 0
     }
 
-    /// Whether the message is charged by what has come of it.
+    /// Whether the message is charged to the budget as its bytes arrive.
     pub(super) fn is_large(&self) -> bool {
         self.length > MESSAGE_FREE_BYTES && !self.is_huge()
     }
 
-    /// Whether its whole length is reserved instead, in the budget for huge messages.
+    /// Whether the message instead reserves its whole length up front, in the budget for huge messages.
     pub(super) fn is_huge(&self) -> bool {
         self.length > HUGE_MESSAGE_BYTES
     }
@@ -82,22 +83,22 @@ impl<const HEAD: usize> MessageProgress<HEAD> {
     }
 }
 
-/// Whether a message comes quickly enough to keep its part of a budget that others wait for. Each stretch of [`CONTENDED_STALL_MS`] is
-/// judged by itself: a message may begin quickly and then stop.
+/// Decides whether a message arrives fast enough to keep its share of a budget that others are waiting for. Each
+/// interval of [`CONTENDED_STALL_MS`] is judged separately, because a message may start fast and then stall.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// The age of the message at the end of the last stretch, and how much had come.
+    /// The message's age, and the bytes received, at the end of the previous interval.
     age_ms: u64,
     bytes_received: usize,
 }
 
 impl Pace {
-    /// Begins a stretch.
+    /// Starts a new interval.
     pub(super) fn begin(&mut self, age_ms: u64, bytes_received: usize) {
         *self = Self { age_ms, bytes_received };
     }
 
-    /// Whether a stretch ends now in which too little has come.
+    /// Whether an interval has just ended in which too few bytes arrived.
     pub(super) fn is_slow(&mut self, age_ms: u64, bytes_received: usize) -> bool {
         let passed_ms = age_ms.saturating_sub(self.age_ms);
         if passed_ms < CONTENDED_STALL_MS {

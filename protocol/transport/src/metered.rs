@@ -1,6 +1,7 @@
 //! Wraps a service: its requests and responses keep to the memory budgets, and its errors have the form that the caller reads.
 //!
-//! Each service is wrapped and not the whole listener, because every listener names the type of the library's own layers.
+//! Each service is wrapped individually, rather than the whole listener, because every listener spells out the type of
+//! the library's own layers.
 
 use super::budget::Budget;
 use super::connection_handle::Progress;
@@ -65,7 +66,8 @@ where
     }
 }
 
-/// Whether the service itself has answered. Its refusals have details; those of the library, for what it cannot read, have none.
+/// Whether the response comes from the service itself. The service's errors carry details, whereas the library's errors
+/// for unreadable requests do not.
 fn is_answer(response: &Response<Body>) -> bool {
     let headers = response.headers();
     !headers.contains_key(Status::GRPC_STATUS) || headers.contains_key(Status::GRPC_STATUS_DETAILS)

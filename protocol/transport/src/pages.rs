@@ -1,7 +1,7 @@
 //! Time and size limits for a peer that reads pages over HTTP/1.
 //!
-//! Each request and each pause has one deadline that no further byte extends: the HTTP library waits for a slow request, or a slow
-//! reader, as long as anything moves.
+//! Each request and each idle period has a fixed deadline that further bytes do not extend. Left to itself, the HTTP
+//! library would wait for a slow request or a slow reader as long as any bytes move.
 
 use crate::limits as l;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub(super) enum Exchange {
 }
 
 impl Exchange {
-    /// Takes so many bytes of a request. If they begin it: the time in which it must have been answered.
+    /// Records `bytes` of a request. If they start a new request, returns the time within which it must be answered.
     pub(super) fn received(&mut self, bytes: usize) -> Result<Option<Duration>, TooLarge> {
         let (length, begins) = match *self {
             Self::Request(before) => (before + bytes, false),
@@ -31,7 +31,8 @@ impl Exchange {
         Ok(begins.then_some(Duration::from_millis(l::PREFACE_MS)))
     }
 
-    /// Notes that a part of a response was sent. If it begins the response: the time in which the next request must come.
+    /// Records that part of a response was sent. If this starts the response, returns the time within which the next
+    /// request must arrive.
     pub(super) fn sent(&mut self) -> Option<Duration> {
         let before = std::mem::replace(self, Self::Response);
         (before != Self::Response).then_some(Duration::from_millis(l::HTTP_IDLE_MS))

@@ -28,7 +28,7 @@ pub struct Peer {
     pub node: Option<NodeIdentity>,
     /// The subject of its certificate, in DER, if it has shown one.
     pub subject: Option<Arc<[u8]>>,
-    /// Nobody else can read what it sends.
+    /// Whether the connection is encrypted with TLS.
     pub is_private: bool,
     pub(super) handle: ConnectionHandle,
 }
@@ -71,7 +71,7 @@ impl Guard {
         Self { cluster: Some(cluster) }
     }
 
-    /// What goes with the certificates of a node. While some nodes do not speak TLS yet, everybody is believed.
+    /// The guard that matches a node's TLS mode. While some nodes do not speak TLS yet, every caller is trusted.
     pub fn with(credentials: Option<&Credentials>, cluster: Uuid) -> Self {
         match credentials.map(Credentials::mode) {
             Some(Mode::Require) => Self::nodes_of(cluster),
@@ -114,7 +114,8 @@ impl Caller {
 }
 
 fn refusal(field: &'static str, found: Option<NodeIdentity>, wanted: String) -> ApiError {
-    /// What was logged last: a wrong node tries several times a second.
+    /// The last refusal that was logged. Repeats are suppressed, because a misconfigured node retries several times a
+    /// second.
     static LOGGED: Mutex<Option<(Option<NodeIdentity>, String)>> = Mutex::new(None);
     let certificate = found.map_or_else(|| "nobody".to_owned(), |node| node.to_string());
     metrics::counter!(IDENTITIES_REFUSED).increment(1);

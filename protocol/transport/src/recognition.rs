@@ -1,7 +1,8 @@
 //! Lets Kafka clients use the same listener as gRPC clients: the first bytes of a connection tell them apart.
 //!
-//! The bytes stay unread, so a recognised connection costs nothing more. Clients of HTTP/1 and of TLS are left to the HTTP library, which
-//! refuses them. Any other bytes count as the impossible length of a Kafka request, so the connection is closed without a word, as in Kafka.
+//! The bytes are only peeked at, so detection adds no cost afterwards. HTTP/1 and TLS clients are left to the HTTP
+//! library, which refuses them. Any other bytes are treated as an impossible Kafka request length, so the connection is
+//! closed without a response, as in Kafka.
 
 use super::closures::{Reason, report};
 use super::connection::{Connection, Protocol};
@@ -83,15 +84,15 @@ impl UnreadStream {
                 let length = stream.peek(&mut first).await?;
                 Ok(DetectedProtocol::in_bytes(&first[..length]))
             }
-            // Only HTTP/2 can be agreed on in a handshake. Such a client may wait for the listener to speak first.
+            // HTTP/2 is the only protocol offered through ALPN. Such a client may wait for the server to speak first.
             Self::Tls(stream) if stream.get_ref().1.alpn_protocol().is_some() => Ok(Some(DetectedProtocol::Grpc)),
             Self::Tls(stream) => Ok(DetectedProtocol::in_bytes(stream.fill_buf().await?)),
         }
     }
 }
 
-/// Waits for a client that has sent nothing yet. Some Kafka clients connect long before their first request, so it has as much time as an
-/// idle one. None: that has passed, or the connection has failed.
+/// Waits for a client's first bytes. Some Kafka clients connect long before their first request, so the idle timeout
+/// applies. Returns `None` on timeout, or if the connection fails.
 async fn with_idle_timeout<T>(client: SocketAddr, first_bytes: impl Future<Output = io::Result<T>>) -> Option<T> {
     let came = timeout(Duration::from_millis(l::KAFKA_IDLE_MS), first_bytes).await;
     if came.is_err() {
@@ -138,7 +139,7 @@ enum DetectedProtocol {
 impl DetectedProtocol {
     /// Judges by the first bytes, of which one is enough. None: there are none.
     fn in_bytes(first: &[u8]) -> Option<Self> {
-        /// A Kafka request begins with its length. This is the first byte of the largest.
+        /// A Kafka request starts with its length. This is the first byte of the largest allowed length.
         const LENGTH: u8 = (l::PRODUCE_MESSAGE_BYTES_MAX >> 24) as u8;
         /// The type of TLS records that belong to a handshake.
         const HANDSHAKE: u8 = 22;

@@ -18,7 +18,8 @@ use tonic::{Response, Status};
 pub struct Consent(Mutex<Option<(String, Instant)>>);
 
 impl Consent {
-    /// Consents to `recovery`, unless it is empty or another one has the consent. Returns the recovery that has it now; empty for none.
+    /// Consents to `recovery`, unless that id is empty or another recovery already holds the consent. Returns the id of
+    /// the current holder, or an empty string if there is none.
     pub fn ask(&self, recovery: &str) -> String {
         let mut held = self.0.lock();
         if held.as_ref().is_some_and(|(_, since)| since.elapsed() >= Duration::from_millis(RECOVERY_CONSENT_MS)) {

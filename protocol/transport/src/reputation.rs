@@ -1,5 +1,5 @@
-//! Delays new connections from addresses whose earlier ones got no request answered, broke the protocol or flooded. Open connections are
-//! not affected.
+//! Delays new connections from addresses whose earlier connections were useless: they got no request answered, broke
+//! the protocol or flooded. Open connections are not affected.
 //!
 //! A delay and not a ban, since many clients, or nodes, may share one address (NAT, a proxy): a client that connects once waits once,
 //! while a flood waits for each of its connections.
@@ -55,8 +55,8 @@ impl Reputation {
     }
 }
 
-/// The address that a connection counts for: under IPv6 a whole /64 network, which is what one machine gets on the internet. In private
-/// networks each machine has a single address.
+/// The address to which a connection is attributed. For public IPv6 this is the whole /64 network, which is what one
+/// machine gets on the internet. In private networks each machine has a single address.
 pub fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(six) if six.is_unique_local() => IpAddr::V6(six),
@@ -87,8 +87,9 @@ impl Reputations {
         Self { listener, audience, known: BTreeMap::new(), reported: None }
     }
 
-    /// Counts so many useless connections. True if this is now the only address whose connections are delayed, and that
-    /// should be reported: an address with a little too many of them is delayed again and again.
+    /// Adds `faults` useless connections to an address. Returns true if a warning should be logged: the address has
+    /// just become the only one that is delayed, and there was no recent warning. Warnings are rate-limited because an
+    /// address close to the limit crosses it again and again.
     fn record(&mut self, from: IpAddr, faults: u64, now: Instant) -> bool {
         if !self.known.contains_key(&from) && self.known.len() >= l::SOURCES_REMEMBERED_MAX {
             self.known.retain(|_, reputation| reputation.delayed > 0 || reputation.clear_at > now);

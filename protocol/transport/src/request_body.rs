@@ -1,8 +1,9 @@
-//! The body of a request on its way in. What has come of a large message is charged to a budget before the gRPC library collects it.
+//! The body of an incoming request. The bytes of a large message are charged to a budget as they arrive, before the
+//! gRPC library buffers them.
 //!
-//! A message is charged by what has come and not by the length that it announces: otherwise a few false announcements could use up the
-//! budget. Only a huge one reserves its whole length, in a budget that nothing else needs. A message that does not arrive in time ends its
-//! stream.
+//! A message is charged for the bytes received, not for its announced length, because otherwise a few false
+//! announcements could exhaust the budget. Only a huge message reserves its whole length, in a separate budget. A
+//! message that does not arrive in time ends its stream.
 
 use super::budget::{Budget, Held};
 use super::message_progress::{MessageProgress, Pace};
@@ -63,7 +64,7 @@ enum Reservation {
 pub(super) struct RequestBody {
     body: Body,
     message: MessageProgress<HEAD>,
-    /// What has come of large messages that the reader has not taken yet.
+    /// The budget held for the received bytes of large messages that the reader has not consumed yet.
     held: Held,
     /// A frame that waits for its part of the budget.
     waiting: Option<(Frame<Bytes>, PendingReservation)>,
@@ -84,7 +85,7 @@ impl RequestBody {
         Self { body, message, held, waiting: None, huge, reservation, begun, pace, next_check: None }
     }
 
-    /// Gives back what complete messages held: whoever asks for the next frame has taken them.
+    /// Releases the budget held by complete messages. A reader that polls for the next frame has consumed them.
     fn release_complete(&mut self) {
         let _it_shrinks = self.held.resize(self.message.charged());
         if matches!(self.reservation, Reservation::Complete { .. }) {
@@ -92,7 +93,8 @@ impl RequestBody {
         }
     }
 
-    /// Reserves the length of a huge message. Whoever asks for more of it has seen its length, and has not refused it.
+    /// Reserves the full length of a huge message. This happens only when the reader polls for more of the message,
+    /// which shows that it has seen the length and accepted it.
     fn poll_reservation(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ApiError>> {
         if self.message.is_huge() && matches!(self.reservation, Reservation::None) {
             let (budget, length) = (self.huge.clone(), self.message.length);
@@ -100,7 +102,7 @@ impl RequestBody {
         }
         if let Reservation::Awaited(taking) = &mut self.reservation {
             self.reservation = Reservation::Held(ready!(taking.as_mut().poll(cx))?);
-            // The time that it had to wait does not count against it.
+            // Time spent waiting for the budget does not count against the message's pace.
             let (age_ms, bytes_received) = (self.age_ms(), self.message.bytes_received());
             self.pace.begin(age_ms, bytes_received);
         }
@@ -125,8 +127,8 @@ impl RequestBody {
         u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// The error that ends the stream, if its message takes too long: always after its time to arrive, and earlier if it is slow
-    /// while other requests wait for the budget.
+    /// Returns the error that ends the stream if the current message is taking too long. That is always the case after
+    /// its arrival deadline, and earlier if the message is slow while other requests are waiting for the budget.
     fn overdue(&mut self) -> Option<ApiError> {
         let (age_ms, bytes_received) = (self.age_ms(), self.message.bytes_received());
         if age_ms >= self.message.arrival_ms() {
@@ -173,7 +175,7 @@ impl http_body::Body for RequestBody {
                 }
                 Poll::Ready(Ok(part)) => {
                     self.held.merge(part);
-                    // The time that it had to wait does not count against it.
+                    // Time spent waiting for the budget does not count against the message's pace.
                     let (age_ms, bytes_received) = (self.age_ms(), self.message.bytes_received());
                     self.pace.begin(age_ms, bytes_received);
                     Poll::Ready(Some(Ok(frame)))

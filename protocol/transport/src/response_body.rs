@@ -1,7 +1,7 @@
 //! The body of a response that holds a part of a memory budget until its last byte has been sent or its connection has ended.
 //!
-//! Ends the connection of a peer that takes nothing. The whole connection and not only the stream: HTTP/2 keeps what it was handed until
-//! the peer reads that stream, and a stalled stream can stall the others.
+//! If the peer stops reading, the whole connection is closed rather than just the stream: HTTP/2 buffers what it was
+//! handed until the peer reads that stream, and a stalled stream can stall the others.
 
 use super::budget::Held;
 use super::connection_handle::ConnectionHandle;
@@ -69,7 +69,7 @@ async fn close_if_stalled(response: Weak<ResponseState>, connection: ConnectionH
     }
 }
 
-/// Hands frames on in pieces, so that a slow peer can be told from one that takes nothing.
+/// Passes frames on in small pieces, so that a slow peer can be distinguished from one that has stopped reading.
 struct ResponseBody {
     body: Body,
     /// The rest of the current frame.

@@ -18,7 +18,8 @@ const DETAILS: &str = "grpc-status-details-bin";
 
 type Sanitized = MapResponse<transport::Channel, fn(Response<Body>) -> Response<Body>>;
 
-/// A channel whose responses cannot make the library panic, and whose calls say who makes them. Cheap to clone.
+/// A channel that sanitizes responses so that they cannot make the library panic, and that attaches the login to each
+/// call. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Channel {
     channel: Sanitized,

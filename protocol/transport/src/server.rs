@@ -1,6 +1,7 @@
 //! Listening: all limits of the serving side, and the size limits of messages.
 //!
-//! The gRPC library limits neither calls nor time, and streams and resets too little, unless it is told to. So every listener starts here.
+//! By default the gRPC library limits neither the number nor the duration of calls, and its limits on streams and
+//! resets are too lax. So every listener is built here.
 
 use super::bulk::{Method, NoOtherMethods, WithBulkMethod, no_other_methods};
 use super::connections::{Connection, ConnectionLimits, Incoming};

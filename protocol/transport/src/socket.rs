@@ -104,7 +104,8 @@ pub(super) fn set_options(stream: &TcpStream, protocol: Protocol) {
     set("TCP_NODELAY", stream.set_nodelay(true));
     set("SO_KEEPALIVE", socket.set_tcp_keepalive(&keepalive));
     match protocol {
-        // The kernel ends the connection when the other host acknowledges nothing, or has no room for more, for so long.
+        // The kernel ends the connection if the other host acknowledges nothing, or keeps its receive window closed,
+        // for this long.
         #[cfg(target_os = "linux")]
         Protocol::Grpc | Protocol::Kafka => set("TCP_USER_TIMEOUT", socket.set_tcp_user_timeout(max_wait)),
         #[cfg(not(target_os = "linux"))]

@@ -18,7 +18,7 @@ pub struct Messages<M> {
     received: Rope,
     /// Length of the current message, once its head has come.
     length: Option<usize>,
-    /// A request whose caller goes away ends without an error.
+    /// In a request body, cancellation by the caller ends the stream without an error.
     is_request: bool,
     ended: bool,
     _of: PhantomData<fn() -> M>,

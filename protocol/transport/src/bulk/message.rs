@@ -1,4 +1,4 @@
-//! How messages with record batches are written and read. The bytes are those of the gRPC library.
+//! Encoding and decoding of messages that carry record batches. The wire format is the same as the gRPC library's.
 
 use super::rope::Rope;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -25,7 +25,7 @@ const FETCHED_PARTITION: u32 = 1;
 /// The field of a leader's message that holds a push.
 const PUSH: u32 = 5;
 
-/// Bytes that are sent from where they are, in order.
+/// Buffers that are sent in order, without being copied.
 pub type Payloads = VecDeque<Bytes>;
 
 /// A message that can be sent without copying large payloads.
@@ -116,8 +116,8 @@ impl Readable for SplitLeaderMessage {
     }
 }
 
-/// Reads a leader's message that ends within the batches of a push: `front` has its beginning, `missing` bytes follow. None: it is
-/// another message.
+/// Decodes a push whose batches are split across two buffers: `front` holds the start of the message, and `missing`
+/// more bytes follow. Returns `None` for any other message.
 fn decode_split_push(front: &Bytes, missing: usize) -> Option<Push> {
     let mut at = front.clone();
     let is_to_the_end = |at: &mut Bytes| {

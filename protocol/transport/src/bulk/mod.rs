@@ -1,8 +1,9 @@
-//! gRPC messages whose record batches are not copied. The bytes on the wire are those of the gRPC library, which would gather each message
-//! in one buffer on either side.
+//! Zero-copy gRPC messages for record batches. The wire format is that of the gRPC library, which would copy each
+//! message into a single buffer on both sides.
 //!
-//! Frames are slices of a connection's read buffer, which may be twice as large as the largest frame. So that a received message keeps
-//! little more memory alive than it is charged for, only payloads of `limits::BULK_SHARED_BYTES_MIN` or more stay in that buffer.
+//! Frames are slices of a connection's read buffer, which may be twice as large as the largest frame. Only payloads of
+//! at least `limits::BULK_SHARED_BYTES_MIN` stay in that buffer, so that a received message pins little more memory
+//! than it is charged for.
 
 mod call;
 mod incoming;

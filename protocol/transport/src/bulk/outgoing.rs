@@ -11,14 +11,14 @@ use tonic::codegen::http::HeaderMap;
 use tonic::codegen::tokio_stream::Stream;
 use tonic::{Code, Status};
 
-/// Messages as a body. Small ones that are ready leave together.
+/// An HTTP body made from a stream of messages. Small messages that are ready at the same time are sent together.
 pub(super) struct Outgoing<S> {
     source: Pin<Box<S>>,
     limit: usize,
     buffer: BytesMut,
-    /// Follows the buffer.
+    /// Large payloads to send after the contents of `buffer`.
     payloads: Payloads,
-    /// How the source ended, until that was sent.
+    /// The status with which the source ended, kept until it has been sent.
     ended: Option<Status>,
     /// A response ends with its status, a request just ends.
     is_response: bool,

@@ -5,12 +5,12 @@ use bytes::{Buf, Bytes, BytesMut};
 use protocol::limits::BULK_BYTES_MIN;
 use std::collections::VecDeque;
 
-/// Received bytes in several pieces. Small ones are gathered in one buffer as they come, so that a peer which sends a few bytes at a time
-/// costs no more memory than these bytes.
+/// Received bytes, held as a sequence of buffers. Small buffers are coalesced as they arrive, so a peer that sends a
+/// few bytes at a time costs no more memory than those bytes.
 #[derive(Debug, Default)]
 pub struct Rope {
     pieces: VecDeque<Bytes>,
-    /// Follows the last piece.
+    /// The coalesced small buffers, which come after the last of `pieces`.
     gathered: BytesMut,
     length: usize,
 }
@@ -40,8 +40,8 @@ impl Rope {
         self.gathered.capacity()
     }
 
-    /// Turns the gathered bytes into a piece, with their whole buffer: the rest of it would keep the largest message of an idle stream
-    /// alive.
+    /// Turns the coalesced bytes into a piece, and hands over their whole allocation. Keeping the spare capacity would
+    /// pin the largest message's memory for as long as the stream is idle.
     fn close_gathered(&mut self) {
         if !self.gathered.is_empty() {
             self.pieces.push_back(std::mem::take(&mut self.gathered).freeze());

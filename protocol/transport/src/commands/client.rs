@@ -1,4 +1,4 @@
-//! The client side: sends commands and hands each caller the response to its own.
+//! The client side: sends commands, and routes each response to the caller that is waiting for it.
 
 use super::{ENVELOPE_BYTES_MAX, response, unexpected};
 use crate::channel::{Channel, admin_client};
@@ -18,7 +18,8 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
-/// Calls to one node. Commands share a stream, which the first of them opens, and the next one after it has ended.
+/// Calls to one node. Commands share a stream, which is opened by the first command and reopened by the next command
+/// after it ends.
 #[derive(Debug)]
 pub struct Calls {
     channel: Channel,
@@ -29,7 +30,7 @@ pub struct Calls {
 #[derive(Debug)]
 pub(super) struct CommandStream {
     state: Mutex<State>,
-    /// Commands that may be sent before another one is answered. Those beyond wait here, where they can still be taken back.
+    /// Permits for commands in flight. Further commands wait on the client, where they can still be withdrawn.
     unanswered: Semaphore,
 }
 
@@ -64,7 +65,7 @@ impl Drop for Slot {
 }
 
 impl CommandStream {
-    /// None: the stream takes no new commands.
+    /// Registers a caller. Returns `None` if the stream accepts no new commands.
     fn enter(self: &Arc<Self>, deadline: Instant) -> Option<Slot> {
         let mut state = self.state.lock();
         let requests = state.requests.clone()?;
@@ -96,7 +97,7 @@ impl CommandStream {
         let _caller_may_be_gone = caller.outcome.send(outcome(response));
     }
 
-    /// Takes no new commands. The node sees the end of the requests once those that wait have been sent.
+    /// Stops accepting commands. The node sees the request stream end once the queued commands have been sent.
     fn close(&self) {
         self.state.lock().requests = None;
     }
@@ -141,7 +142,8 @@ fn ended() -> Status {
     Status::unavailable("the stream of commands ended")
 }
 
-/// For commands that were on the stream. Even a refusal that ended it says nothing about each of them.
+/// The error for commands that were already sent when the stream broke. Even if a refusal ended the stream, the outcome
+/// of each command is unknown.
 fn broke(why: &Status) -> Status {
     Status::unavailable(format!("the stream of commands broke: {}", why.message()))
 }
@@ -166,8 +168,8 @@ impl Calls {
         self.channel.clone()
     }
 
-    /// An entry in the open stream, or in a new one. A new stream is entered before it can end again, so that a caller learns why
-    /// the node cannot be reached.
+    /// Registers a caller with the open stream, or with a new one. The caller is registered before a new stream's task
+    /// starts, so it learns why the node is unreachable even if the stream fails at once.
     fn enter(&self, deadline: Instant) -> Slot {
         let mut stream = self.stream.lock();
         if let Some(slot) = stream.as_ref().and_then(|stream| stream.enter(deadline)) {
@@ -191,8 +193,8 @@ impl Calls {
         response::<R>(self.execute(request.into(), within).await?)
     }
 
-    /// Sends a command and waits for its outcome. If the caller stops waiting, the command is taken back if it was not sent yet.
-    /// The node works on it no longer than `within`, counted from when it has arrived.
+    /// Sends a command and waits for its outcome. If the caller stops waiting before the command is sent, the command
+    /// is withdrawn. The node works on the command for at most `within`, counted from its arrival.
     pub async fn execute(&self, command: AdminCommand, within: Duration) -> Result<AdminOutcome, Status> {
         if command.encoded_len() + ENVELOPE_BYTES_MAX > MESSAGE_FREE_BYTES {
             return self.execute_alone(command, within).await;
@@ -205,8 +207,9 @@ impl Calls {
         (&mut slot.outcome).await.unwrap_or_else(|_| Err(ended()))
     }
 
-    /// On a stream of its own: a large command may have to wait for the node's memory budget, and would hold up the others. One that
-    /// is too large is refused before it is sent, since an error while sending would leave its effect unknown.
+    /// Sends a command on a stream of its own, because a large command may have to wait for the node's memory budget
+    /// and would block the others. An oversized command is refused before it is sent, since an error during sending
+    /// would leave its outcome unknown.
     async fn execute_alone(&self, command: AdminCommand, within: Duration) -> Result<AdminOutcome, Status> {
         let request = CommandRequest { id: 1, within_ms: millis(within), command: Some(command) };
         let bytes = request.encoded_len();

@@ -1,5 +1,5 @@
-//! The server side: carries out the commands of a stream, each in a task of its own, so that a client that takes no responses holds up
-//! nothing that was begun.
+//! The server side: runs each command of a stream in its own task, so that a client that reads no responses cannot
+//! stall commands that have already started.
 
 use super::{ENVELOPE_BYTES_MAX, Executor};
 use crate::budget::{Budget, Held};
@@ -24,7 +24,7 @@ use tonic::{Status, Streaming};
 /// Responses to a stream of commands.
 pub type Answers = BoxStream<'static, Result<CommandResponse, Status>>;
 
-/// Memory for responses that their clients have not taken yet. No response waits for it.
+/// Memory budget for responses that clients have not read yet. A response never waits for this budget.
 static NOT_TAKEN: LazyLock<Budget> =
     LazyLock::new(|| Budget::new("command_answers_bytes", COMMAND_ANSWERS_BYTES, 0, Duration::ZERO));
 
@@ -66,7 +66,8 @@ impl CommandRunner {
         self.0.available_permits()
     }
 
-    /// Has every command carried out until the requests end. When `stop` completes, the client is asked to send no more.
+    /// Executes every command until the request stream ends. When `stop` completes, the client is asked to send no
+    /// more.
     pub fn answers<E: Executor>(
         &self,
         executor: &E,
@@ -108,13 +109,13 @@ impl CommandRunner {
 struct Stream<E> {
     executor: E,
     runner: CommandRunner,
-    /// None: they have ended.
+    /// `None` once the request stream has ended.
     requests: Option<Streaming<CommandRequest>>,
-    /// When the client has to be asked to send no more.
+    /// Completes when the client should be asked to send no more commands.
     stop: Fuse<BoxFuture<'static, ()>>,
     /// Commands that are being carried out, and aborted with the stream.
     begun: JoinSet<(CommandResponse, Option<Held>)>,
-    /// Why the requests ended early. Sent after the responses to the commands before.
+    /// The error that ended the request stream early. It is sent after the responses to all earlier commands.
     broken: Option<Status>,
 }
 
@@ -128,7 +129,8 @@ impl<E: Executor> Stream<E> {
             tokio::select! {
                 biased;
                 Some(done) = self.begun.join_next() => {
-                    // It fails only while the runtime is shut down. The budget is given back here: the client takes the response now.
+                    // Joining fails only during runtime shutdown. The budget is released here, as the client is taking
+                    // the response.
                     if let Ok((response, _held)) = done {
                         return Some(Ok(response));
                     }
@@ -149,7 +151,7 @@ impl<E: Executor> Stream<E> {
         let id = request.id;
         let outcome = self.runner.clone().outcome(self.executor.clone(), request);
         self.begun.spawn(async move {
-            // Whoever sent a command that fails so badly must not wait for its deadline.
+            // Catch panics, so that the sender of the command does not have to wait for its deadline.
             let outcome = AssertUnwindSafe(outcome).catch_unwind().await.unwrap_or_else(|_| {
                 AdminOutcome::Refused(
                     ApiError::new(ErrorCode::Internal, "the command failed; its effect is unknown").into(),

@@ -24,7 +24,7 @@ const SOCKS_PORT: u16 = 1080;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Http,
-    /// With `socks5h`, the proxy looks the server's name up.
+    /// With `socks5h`, the proxy resolves the server's name.
     Socks {
         looks_up: bool,
     },

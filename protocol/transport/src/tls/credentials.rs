@@ -1,5 +1,5 @@
-//! The certificates that a process uses, read from files, and again while it runs. Whatever is used has passed all checks: a bad new set
-//! never replaces a good old one.
+//! The certificates that a process uses, loaded from files and reloaded while it runs. A set is used only after it has
+//! passed all checks, so a bad new set never replaces a good old one.
 
 use super::algorithms::{USABLE_KEYS, provider, signing_key};
 use super::expiry::Expiry;
@@ -74,7 +74,7 @@ impl fmt::Debug for Credentials {
 struct Loaded {
     bytes: Bytes,
     info: Option<CertificateInfo>,
-    /// Those of its own chain, then those of its CAs; of each, the first to expire first.
+    /// Expiry dates of this side's own chain, followed by those of the trusted CAs, each sorted by earliest expiry.
     expiries: Vec<Expiry>,
     trust: Option<Arc<Trust>>,
     /// The certificate that this side presents.
@@ -178,7 +178,7 @@ impl Credentials {
         self.expiring().iter().map(|expiry| expiry.report(&self.set)).collect()
     }
 
-    /// Applications often trust a collection of many CAs, of which some have always expired, so only nodes warn.
+    /// Only nodes warn. Applications often trust a large CA bundle, in which some CAs are always expired.
     fn warn_of_expiry(&self) {
         if self.purpose != Use::Application {
             self.expiring().iter().for_each(|expiry| tracing::warn!(set = self.set.as_str(), "{expiry}"));
@@ -341,7 +341,7 @@ impl Loaded {
 
 fn own(files: &Files, bytes: &Bytes) -> Result<Option<(Arc<CertifiedKey>, CertificateInfo)>, TlsError> {
     let (Some(pair), Some((cert, key))) = (&files.pair, &bytes.pair) else { return Ok(None) };
-    // The key comes first: if one file has both and the key is encrypted, that is the error which helps.
+    // Read the key first: if one file holds both and the key is encrypted, the key's error is the helpful one.
     let key = signing_key(&files::private_key(&pair.key, key)?).ok_or_else(|| {
         TlsError::content(&pair.key, "usable private key")(format!("it is damaged, or not one of these: {USABLE_KEYS}"))
     })?;

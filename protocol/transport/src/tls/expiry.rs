@@ -21,7 +21,7 @@ pub struct Expiry {
     pub subject: String,
     /// The first second at which it is valid, since 1970.
     pub not_before: i64,
-    /// The last one.
+    /// The last second at which it is valid.
     pub not_after: i64,
 }
 
@@ -51,8 +51,9 @@ impl Expiry {
         found
     }
 
-    /// Those of one file that deserve a warning: the last to have expired, and the next to expire soon. Each kind has a limit of its own,
-    /// so that CAs which expired long ago cannot hide one that is in use. `now`: seconds since 1970.
+    /// Selects the certificates of one file that deserve a warning: those that expired most recently, and those that
+    /// will expire soon. Each kind has its own limit, so that long-expired CAs cannot hide one that is in use. `now` is
+    /// in seconds since 1970.
     pub(super) fn near(sorted: &[Self], now: i64) -> impl Iterator<Item = &Self> {
         let (expired, valid) = sorted.split_at(sorted.partition_point(|it| it.not_after < now));
         let soon =

@@ -25,12 +25,13 @@ pub enum MinVersion {
     Tls12,
 }
 
-/// How far nodes have got on their way to TLS. A running cluster takes one step after the other, so that it never has to stop.
+/// The stage of a cluster's migration to TLS. A running cluster goes through the stages in order, so it needs no
+/// downtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Mode {
-    /// Takes connections with and without TLS, and makes them without.
+    /// Accepts connections with or without TLS, and dials without TLS.
     Allow,
-    /// Takes connections with and without TLS, and makes them with it.
+    /// Accepts connections with or without TLS, and dials with TLS.
     Prefer,
     /// TLS only.
     #[default]
@@ -101,7 +102,7 @@ pub struct CertificateInfo {
     pub issuer: String,
     /// The first second at which it is valid, since 1970.
     pub not_before: i64,
-    /// The last one.
+    /// The last second at which it is valid.
     pub not_after: i64,
     /// Whether it may sign others.
     pub is_ca: bool,

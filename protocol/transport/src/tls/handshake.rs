@@ -1,5 +1,5 @@
-//! Handshakes. Those that are accepted are bounded in number and time. A dialler sends nothing before the other end has proved to be the
-//! one that is meant.
+//! TLS handshakes. Incoming handshakes are limited in number and duration. The dialling side sends nothing until the
+//! other end has proved to be the expected peer.
 
 use super::credentials::Credentials;
 use super::files::{Mode, subject};
@@ -88,7 +88,8 @@ impl Acceptor {
             Err(_) => return Err(HandshakeError::TimedOut(self.deadline)),
         };
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        // Applications may have names that are no node's. On a listener of nodes the handshake has refused those.
+        // An application's certificate need not name a node. On a listener for nodes, the handshake has already refused
+        // such certificates.
         let node = certificate.and_then(|cert| identity(cert).ok().flatten());
         let subject = certificate.and_then(|cert| subject(cert));
         Ok((UnreadStream::Tls(Box::new(stream)), PeerCertificate { node, subject }))
@@ -142,7 +143,7 @@ pub(super) fn tls_reason(error: &Error) -> &'static str {
         Error::InvalidCertificate(C::Expired | C::ExpiredContext { .. }) => "certificate_expired",
         Error::InvalidCertificate(C::NotValidYet | C::NotValidYetContext { .. }) => "certificate_not_yet_valid",
         Error::InvalidCertificate(C::UnknownIssuer) => "unknown_ca",
-        // These two are about the signature of the handshake. Those in the chain end in a `Refusal`.
+        // These two errors concern the handshake's signature. Bad signatures in the chain are reported as a `Refusal`.
         Error::InvalidCertificate(C::BadSignature) => "certificate",
         Error::InvalidCertificate(C::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }) => "certificate_algorithm",
         Error::InvalidCertificate(_) => "certificate_invalid",

@@ -21,7 +21,8 @@ pub(super) const BASIC_CONSTRAINTS: &[u8] = &[6, 3, 0x55, 0x1D, 0x13];
 pub(super) struct Leaf<'a> {
     /// The certificate itself, or its stand-in.
     pub(super) der: CertificateDer<'a>,
-    /// With a stand-in: the part of it that webpki takes to be signed, and the part of the certificate that is.
+    /// Set for a stand-in: the stand-in's bytes that webpki believes to be signed, and the original's bytes that really
+    /// are.
     signed: Option<(Vec<u8>, &'a [u8])>,
 }
 

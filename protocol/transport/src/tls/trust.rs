@@ -60,9 +60,11 @@ impl From<Refusal> for Error {
 #[derive(Debug, Default)]
 pub(super) struct Trust {
     issuers: Vec<TrustAnchor<'static>>,
-    /// The self-signed ones that are not CAs. Each is trusted for itself only, or its owner could make a certificate for any other name.
+    /// Self-signed certificates that are not CAs. Each is trusted only for itself, because otherwise its owner could
+    /// issue a certificate for any other name.
     peers: Vec<(CertificateDer<'static>, TrustAnchor<'static>)>,
-    /// Those that a CA has issued. A peer may show one of them even if that CA is not trusted.
+    /// Certificates in the file that another CA has issued. A peer may present one of them even if that CA is not
+    /// trusted.
     issued: Vec<CertificateDer<'static>>,
     /// The subjects of those whose RSA keys are too short, with their bits.
     short_keys: Vec<(Vec<u8>, usize)>,
@@ -147,7 +149,8 @@ impl Trust {
         }
     }
 
-    /// ring calls every signature of a short RSA key wrong, which would look like a forgery.
+    /// Reports a short RSA key as such. ring rejects every signature made with one, which would otherwise look like a
+    /// forgery.
     fn blame_short_key(&self, error: Error, cert: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Error {
         if Refusal::of(&error) != Some(&Refusal::Signature) {
             return error;
@@ -180,7 +183,8 @@ fn may_issue(cert: &X509Certificate<'_>) -> bool {
     is_ca && cert.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
 }
 
-/// The checks of a certificate that is in the CA file byte for byte. That vouches for it in place of its issuer's signature.
+/// Checks a certificate that appears byte for byte in the CA file. Being listed there vouches for the certificate in
+/// place of its issuer's signature.
 fn check_dates_and_purpose(der: &[u8], side: &'static str, now: UnixTime) -> Result<(), Error> {
     let info = read_certificate(der).map_err(Refusal::Invalid)?;
     match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
@@ -216,13 +220,15 @@ fn has_common_name(der: &[u8], name: &ServerName<'_>) -> bool {
     }
 }
 
-/// Whether a CA of a path may only sign for some names. webpki does not apply that to common names, so they count for nothing then.
+/// Whether any CA in the path has name constraints. webpki does not apply these to common names, so the common name
+/// must then be ignored.
 fn constrains_names<'p>(path: &'p VerifiedPath<'p>) -> bool {
     let is_free = |der: &[u8]| parse(der).is_some_and(|cert| matches!(cert.name_constraints(), Ok(None)));
     path.anchor().name_constraints.is_some() || !path.intermediate_certificates().all(|cert| is_free(&cert.der()))
 }
 
-/// The error of rustls where it has one, since that chooses the alert which the peer gets.
+/// Converts a webpki error. Uses rustls's own error where there is one, because that determines the alert which the
+/// peer receives.
 fn refusal(error: webpki::Error, side: &'static str) -> Error {
     use webpki::Error as E;
     match error {
