@@ -13,7 +13,7 @@ use kafka::wire::WireError;
 /// The version of the values.
 const VERSION: i16 = 1;
 
-/// Why a record could not be read. It is kept as it is.
+/// Why a record could not be read. The record is preserved unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     #[error("a record of type {kind} is damaged: {error}")]
@@ -36,7 +36,8 @@ pub(crate) fn id(key: &Bytes) -> Result<Option<String>, ReplayError> {
     key.map(|key| Some(key.transactional_id)).map_err(|error| ReplayError::Damaged { kind, error })
 }
 
-/// The transactional id and what is known of it from here on, or None if the type of the record is not known here.
+/// Decodes a record into its transactional id and that id's new state (`None` for a tombstone). Returns `None` for an
+/// unknown record type.
 pub(crate) fn read(record: &Record) -> Result<Option<(String, Option<TransactionMetadata>)>, ReplayError> {
     let Some(id) = id(&record.key)? else { return Ok(None) };
     let Some(value) = &record.value else { return Ok(Some((id, None))) };

@@ -15,7 +15,8 @@ use std::ops::{Bound, Range};
 
 /// The transactional ids that belong to one partition of `__transaction_state`.
 ///
-/// It changes at once, as if every `Append` had succeeded. If one fails, or may have failed, drop the coordinator and read the log again.
+/// The coordinator updates its state immediately, as if every `Append` had succeeded. If an append fails, or may have
+/// failed, drop the coordinator and replay the log.
 #[derive(Debug)]
 pub struct Coordinator {
     settings: Settings,
@@ -54,7 +55,8 @@ impl Coordinator {
         }
     }
 
-    /// Replays one record of the log. One that cannot be read is kept as it is, and changes nothing; the error is for the operator.
+    /// Replays one record of the log. An unreadable record is preserved unchanged and has no effect on the state; the
+    /// returned error is for the operator.
     pub fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
         self.unknown_records.remove(&record.key);
         match change::read(record) {
@@ -76,7 +78,8 @@ impl Coordinator {
         self.settings = settings;
     }
 
-    /// The whole log was replayed: transactions go on to their timeouts, and markers are sent again.
+    /// Call this once the whole log has been replayed. Resumes the timeouts of ongoing transactions, and resends the
+    /// markers of prepared ones.
     pub fn begin(&mut self, now: Now) -> Vec<Effect> {
         self.next_expiry_at = now.mono.saturating_add(self.settings.expiry_check_interval_ms);
         self.bytes = self.transactions.iter().map(|(id, transaction)| transaction.bytes(id)).sum();
@@ -114,7 +117,7 @@ impl Coordinator {
         self.ids.add(ids);
     }
 
-    /// Markers of a transaction are committed in these partitions, or the partitions exist no longer.
+    /// Reports that a transaction's markers are committed in these partitions, or that the partitions no longer exist.
     pub fn markers_written(&mut self, id: &MarkerId, partitions: &[Partition], now: Now) -> Vec<Effect> {
         if !self.transactions.contains_key(&id.transactional_id) {
             return Vec::new();

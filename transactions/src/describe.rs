@@ -7,7 +7,7 @@ use kafka::error::KafkaError;
 use kafka::messages::*;
 use kafka::pattern::{Alphabet, Options, Pattern};
 
-/// States that Kafka's tools know, and that no transaction is ever seen in here.
+/// States that Kafka's tools know, but that this coordinator never reports.
 const UNUSED_KAFKA_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Transactional ids can be any text.
@@ -17,7 +17,8 @@ const ID_PATTERNS: Options = Options {
     program_bytes_max: PATTERN_PROGRAM_BYTES_MAX,
 };
 
-/// The state of one transactional id. While its transaction ends, it has the partitions without a marker.
+/// Describes one transactional id. While its transaction is being completed, only the partitions that still lack a
+/// marker are listed.
 pub(crate) fn one(id: &str, transaction: &Transaction) -> DescribeTransactionsResponseTransactionState {
     let Some(metadata) = &transaction.metadata else { return unknown(id, KafkaError::TransactionalIdNotFound) };
     let partitions =

@@ -1,8 +1,9 @@
 //! The coordinator of transactions: which producer may write under a transactional id, which partitions its open transaction has, and
 //! how the transaction ends.
 //!
-//! It is a pure state machine. [`Coordinator::handle`] takes a request and says what to append to `__transaction_state`, what to answer,
-//! and where to write markers. All that must not get lost is in the records: replayed, they give the same coordinator on another broker.
+//! It is a pure state machine. [`Coordinator::handle`] takes a request and returns what to append to
+//! `__transaction_state`, what to answer, and where to write markers. All durable state is in the records, so replaying
+//! them rebuilds the same coordinator on another broker.
 //!
 //! Requests, responses and records are Kafka's (crate `kafka`). Nothing here opens a connection, reads a clock or writes a file.
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]

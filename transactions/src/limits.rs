@@ -16,24 +16,25 @@ pub const IDLE_BYTES_MIN: usize = STATE_BYTES_MAX / 2;
 /// 20,000 topics fit.
 pub const PARTITIONS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// What a transactional id takes besides its text, in bytes of memory, roughly.
+/// Approximate memory overhead of a transactional id, excluding the id string, in bytes.
 pub const ID_BYTES: usize = 400;
 
-/// What a topic of a transaction takes besides its name, in bytes of memory, roughly.
+/// Approximate memory overhead of a topic in a transaction, excluding its name, in bytes.
 pub const TOPIC_BYTES: usize = 100;
 
-/// What a partition of a transaction takes, in bytes of memory, roughly.
+/// Approximate memory per partition in a transaction, in bytes.
 pub const PARTITION_BYTES: usize = 8;
 
 /// Bytes of a transactional id. It is part of every record.
 pub const ID_BYTES_MAX: usize = 4_096;
 
-/// How long a request may wait while the last transaction ends, ms. Usually that takes some milliseconds, less than a client's pause
-/// before it asks again. While it waits, nothing else on its connection is answered.
+/// How long a request may wait for the previous transaction to complete, ms. Completion usually takes a few
+/// milliseconds, less than a client's retry backoff. While the request waits, nothing else on its connection is
+/// answered.
 pub const ENDING_WAIT_MS_MAX: u64 = 1_000;
 
-/// Requests for one transactional id that wait at a time. A producer has one or two; for a transaction with many partitions, each of their
-/// leaders asks.
+/// Most requests that may wait for one transactional id at a time. A producer sends one or two, but in a transaction
+/// with many partitions, each partition's leader sends its own.
 pub const WAITING_MAX: usize = 1_000;
 
 /// More producer ids are requested when fewer than this are left. A transactional id needs one when it is new, and another after every

@@ -7,13 +7,14 @@ pub use kafka::records::Record;
 /// The time of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// Milliseconds of a clock that never goes back. Timeouts go by it.
+    /// Milliseconds on a monotonic clock, used for timeouts.
     pub mono: u64,
-    /// Milliseconds since 1970. With it the next coordinator knows how old a transaction is, and which ids are unused.
+    /// Milliseconds since 1970. This time is stored, so that the next coordinator can tell how old a transaction is and
+    /// which ids are unused.
     pub wall: i64,
 }
 
-/// Tells requests apart whose answers are pending.
+/// Identifies a request whose response is pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
@@ -31,11 +32,13 @@ pub struct Partition {
 pub enum Request {
     /// Only for producers with a transactional id: others need no coordinator.
     InitProducerId(InitProducerIdRequest),
-    /// A partition belongs to the transaction from here on, or `verify_only` asks whether it does. Up to version 3 the client asks; it
-    /// follows `transaction.version` 1, and its epoch stays the same from transaction to transaction. From version 4 on the partition's
-    /// leader asks, and unless it only verifies, the client follows `transaction.version` 2.
+    /// Adds partitions to the transaction or, with `verify_only`, checks that they belong to it. Up to version 3 the
+    /// client sends this request; it follows `transaction.version` 1, and keeps its epoch from one transaction to the
+    /// next. From version 4 on the partition's leader sends it, and unless the request only verifies, the client
+    /// follows `transaction.version` 2.
     AddPartitions(AddPartitionsToTxnTransaction),
-    /// The same for offsets of a consumer group, with the partition of `__consumer_offsets` that has them.
+    /// Adds a consumer group's offsets to the transaction. Carries the partition of `__consumer_offsets` that stores
+    /// the group.
     AddOffsets(AddOffsetsToTxnRequest, Partition),
     /// From version 5 on the client follows `transaction.version` 2: its epoch rises.
     End(EndTxnRequest),
@@ -58,7 +61,7 @@ pub enum Response {
     Abort(KafkaError),
 }
 
-/// Tells transactions apart whose markers are being written, within one coordinator.
+/// Identifies, within one coordinator, a transaction whose markers are being written.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MarkerId {
     /// Whose transaction it is.
@@ -74,21 +77,22 @@ pub enum Effect {
     Append(Vec<Record>),
     /// Send once every `Append` so far (of this and earlier steps) is committed.
     Reply(RequestId, Response),
-    /// Send at once: it says nothing that could be lost.
+    /// Send immediately, because the response does not depend on uncommitted state.
     ReplyNow(RequestId, Response),
-    /// Write markers once every `Append` so far is committed, and try until each partition has its one, or exists no longer. Then call
-    /// [`crate::Coordinator::markers_written`].
+    /// Write the markers once every `Append` so far is committed, and retry until each partition has its marker or no
+    /// longer exists. Then call [`crate::Coordinator::markers_written`].
     WriteMarkers {
         /// Identifies the transaction in that call.
         id: MarkerId,
         /// The producer whose transaction ends.
         producer: i64,
-        /// Batches of lower epochs are refused behind the marker.
+        /// After the marker, the partition rejects batches with a lower producer epoch.
         epoch: i16,
         /// True for a commit marker, false for an abort marker.
         commit: bool,
-        /// 2: `epoch` is above that of the transaction's records, so that a marker that comes twice ends no other transaction. With 0 it
-        /// may be the same. Then a marker must never be on its way any more when `markers_written` is called for its partition.
+        /// With 2, `epoch` is higher than that of the transaction's records, so a duplicate marker cannot end a later
+        /// transaction. With 0 the epochs may be equal, so no copy of the marker may still be in flight when
+        /// `markers_written` is called for its partition.
         transaction_version: i8,
         partitions: Vec<Partition>,
     },

@@ -143,7 +143,7 @@ impl Transaction {
     pub(crate) fn resume(&mut self, step: &mut Step<'_>) {
         match &self.metadata {
             Some(metadata) if metadata.state == TransactionState::Ongoing => {
-                // Clocks differ between brokers.
+                // Clocks differ between brokers, so clamp the remaining time to the transaction's timeout.
                 let left = metadata.started.saturating_add(metadata.timeout_ms.into()).saturating_sub(step.now.wall);
                 let left = left.clamp(0, metadata.timeout_ms.max(0).into());
                 self.timeout_at = Some(step.now.mono.saturating_add(left.cast_unsigned()));
@@ -187,7 +187,8 @@ impl Transaction {
         self.metadata = None;
     }
 
-    /// About how many bytes of memory it takes with its transactional id, which is also in a list by time.
+    /// Approximate memory use in bytes. The transactional id counts twice, because it is also stored in a time-ordered
+    /// index.
     pub(crate) fn bytes(&self, id: &str) -> usize {
         let left = self.pending_markers.as_ref().map_or(0, |pending_markers| pending_markers.left.bytes());
         self.metadata.as_ref().map_or(0, |metadata| ID_BYTES + 2 * id.len() + metadata.partitions.bytes() + left)
