@@ -13,8 +13,8 @@ use kafka::error::KafkaError;
 use kafka::messages::*;
 use std::collections::BTreeSet;
 
-/// Versions of OffsetCommit that know members of both protocols, as a commit in a transaction does: the first names topics, the second has
-/// their ids.
+/// The OffsetCommit versions as which a transactional commit is handled. Both support members of either protocol; the
+/// first identifies topics by name, the second by id.
 const COMMIT_BY_NAME: i16 = 9;
 const COMMIT_BY_ID: i16 = 10;
 
@@ -123,7 +123,7 @@ pub(crate) fn answer(group: &mut Group, step: &mut Step<'_>, id: RequestId, clie
             let response = offsets::commit(group, step, &client, pending::as_commit(request), Some(producer));
             Response::CommitInTransaction(Ok(pending::as_answer(response)))
         }
-        // It concerns no group by name: see `Coordinator::handle`.
+        // A marker is not addressed to a single group, so `Coordinator::handle` deals with it before this point.
         Request::EndTransaction(_) => Response::EndTransaction(KafkaError::InvalidRequest),
         Request::FetchOffsets(request, require_stable) => {
             Response::FetchOffsets(offsets::fetch(group, step.topics, client, request, require_stable))
@@ -162,7 +162,7 @@ fn heartbeat(group: &mut Group, step: &mut Step<'_>, request: &HeartbeatRequest)
     }
 }
 
-/// Removes members, or says why not for each.
+/// Removes the members, and returns a result for each.
 fn leave(group: &mut Group, step: &mut Step<'_>, client: &Client, request: LeaveGroupRequest) -> LeaveGroupResponse {
     let is_alone = client.version < BATCHED_LEAVE_SINCE;
     let alone = MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() };
@@ -184,7 +184,7 @@ fn leave_consumers(group: &mut Group, step: &mut Step<'_>, leaving: Vec<MemberId
         let found = group.consumer.as_ref().ok_or(KafkaError::UnknownMemberId).and_then(|consumer| {
             let instance = member.group_instance_id.as_deref();
             match instance.filter(|_| member.member_id.is_empty()) {
-                // Operators name it by its instance id alone.
+                // Operators identify a static member by its instance id alone.
                 Some(instance) => consumer.id_of_instance(instance).cloned().ok_or(KafkaError::UnknownMemberId),
                 None => consumer.check_member(&member.member_id, instance).map(|_| member.member_id.clone()),
             }
@@ -216,7 +216,7 @@ fn consumer_heartbeat(
     })
 }
 
-/// Deletes a group without members, and its offsets, also those that could come back.
+/// Deletes an empty group and all its offsets, including pending ones and those of restorable topics.
 fn delete(group: &mut Group, step: &mut Step<'_>) -> KafkaError {
     if !group.is_empty() {
         return KafkaError::NonEmptyGroup;

@@ -82,7 +82,7 @@ impl<'a> Loads<'a> {
                 self.set(owner, self.loads[owner] + 1);
             }
         }
-        // Each move brings two loads closer to each other, so this ends.
+        // Each move narrows the gap between two members' loads, so the loop terminates.
         while pools.iter_mut().map(|pool| self.even_out(pool)).fold(false, |any, moved| any | moved) {}
     }
 
@@ -114,7 +114,8 @@ impl<'a> Loads<'a> {
     }
 }
 
-/// The topics that somebody reads, by their subscribers. Those with the fewest come first, since there is the least choice.
+/// Groups the subscribed topics by their set of subscribers. Groups with the fewest subscribers come first, since they
+/// leave the least choice.
 fn by_subscribers(members: &[Subscriber]) -> Vec<(Vec<usize>, Vec<Uuid>)> {
     let mut topics = BTreeMap::<Uuid, Vec<usize>>::new();
     for (at, member) in members.iter().enumerate() {
@@ -167,8 +168,8 @@ pub(crate) fn uniform(
     assignment
 }
 
-/// Divides each topic by itself. Topics with the same subscribers and equally many partitions are divided in the same way, so that
-/// records with the same key meet at one member.
+/// Assigns each topic separately. Topics with the same subscribers and the same partition count are assigned
+/// identically, so that records with the same key reach the same member (co-partitioning).
 pub(crate) fn range(
     members: &[Subscriber],
     partitions: &BTreeMap<Uuid, i32>,

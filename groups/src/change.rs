@@ -10,7 +10,7 @@ use kafka::records::{self, RecordKey};
 use kafka::wire::WireError;
 use uuid::Uuid;
 
-/// Why a record could not be read. It is kept as it is.
+/// Why a record could not be read. The record is preserved unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a record of type {kind} is damaged: {error}")]
 pub struct ReplayError {
@@ -32,7 +32,8 @@ pub(crate) enum Change {
     Offset(String, i32, Option<OffsetCommitValue>),
     /// An offset of a deleted topic that can be restored. It is stored under a name that no topic can have.
     DeletedTopicOffset(Uuid, i32, Option<OffsetCommitValue>),
-    /// An offset that a transaction commits and that does not count yet. It, too, is stored under a name that no topic can have.
+    /// An offset that an open transaction has committed, and that is not visible yet. It is also stored under a name
+    /// that no topic can have.
     Pending(Pending, i32, Option<OffsetCommitValue>),
 }
 
@@ -41,7 +42,7 @@ const DELETED_TOPIC_PREFIX: &str = "deleted:";
 /// Prefix of the pseudo topic name of [`Change::Pending`]. The producer, its epoch and the topic follow.
 const PENDING_PREFIX: &str = "pending:";
 
-/// Where a change stands among those of its group: by its type, then by what it is about.
+/// The sort key of a change within its group: the rank of its type, then its name and partition.
 pub(crate) type Position = (u8, String, i32);
 
 fn read<K: RecordKey>(record: &Record) -> Result<(K, Option<K::Value>), WireError> {
@@ -104,7 +105,7 @@ impl Change {
         }))
     }
 
-    /// An offset that is stored under this name.
+    /// Decodes an offset record by its topic name, which may be a real name or one of the pseudo names.
     fn under(topic: String, partition: i32, value: Option<OffsetCommitValue>) -> Self {
         if let Some(id) = topic.strip_prefix(DELETED_TOPIC_PREFIX).and_then(|id| id.parse().ok()) {
             return Self::DeletedTopicOffset(id, partition, value);

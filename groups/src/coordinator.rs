@@ -20,7 +20,8 @@ use std::ops::Bound;
 
 /// The groups whose ids belong to one partition of `__consumer_offsets`.
 ///
-/// It changes at once, as if every `Append` had succeeded. If one fails, or may have failed, drop the coordinator and read the log again.
+/// The coordinator updates its state immediately, as if every `Append` had succeeded. If an append fails, or may have
+/// failed, drop the coordinator and replay the log.
 #[derive(Debug)]
 pub struct Coordinator {
     settings: Settings,
@@ -37,7 +38,8 @@ pub struct Coordinator {
     /// When the next scan for expired offsets is due. `expiry_cursor` is the last group that the running scan has visited.
     next_expiry_at: u64,
     expiry_cursor: Option<String>,
-    /// Sessions were begun with the usual timeout, although groups may have their own.
+    /// Set after loading: sessions were started with the default timeout, and the next tick has to apply per-group
+    /// timeouts.
     needs_group_timeouts: bool,
 }
 
@@ -65,7 +67,8 @@ impl Coordinator {
         self.settings = settings;
     }
 
-    /// Replays one record of the log. One that cannot be read is kept as it is, and changes nothing; the error is for the operator.
+    /// Replays one record of the log. An unreadable record is preserved unchanged and has no effect on the state; the
+    /// returned error is for the operator.
     pub fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
         self.unknown_records.remove(&record.key);
         let change = Change::read(record);

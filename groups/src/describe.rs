@@ -26,7 +26,7 @@ pub(crate) fn classic(group: Option<&Group>, id: String, client: &Client) -> Des
     };
     let simple = ClassicGroup::default();
     let group = found.classic.as_ref().unwrap_or(&simple);
-    // What members said means something only once they agree on the protocol.
+    // Members' metadata is meaningful only once the group has settled on a protocol.
     let protocol = group.protocol.as_deref().filter(|_| group.phase == ClassicGroupState::Stable);
     let member = |(member_id, member): (&String, &crate::classic::Member)| DescribedGroupMember {
         member_id: member_id.clone(),

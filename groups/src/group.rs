@@ -1,7 +1,7 @@
 //! A group: its committed offsets, and its members under either protocol.
 //!
-//! What outlives the coordinator changes only through [`Group::apply`], both when it is decided and when the log is replayed. So a
-//! replayed group is the group that was running.
+//! Durable state changes only through [`Group::apply`], both when a change is decided and when the log is replayed. A
+//! replayed group is therefore identical to the one that was running.
 
 use crate::change::{Change, DELETED_TOPIC_RANK, OFFSETS_RANK, PENDING_RANK, Position};
 use crate::classic::{ClassicGroup, ClassicGroupState};
@@ -27,11 +27,11 @@ pub(crate) struct Group {
     pub(crate) pending: Offsets<Pending>,
     /// Its state under the classic protocol.
     pub(crate) classic: Option<ClassicGroup>,
-    /// Its state under the consumer protocol. Never there together with the other one.
+    /// The group's state under the consumer protocol. Never set at the same time as `classic`.
     pub(crate) consumer: Option<ConsumerGroup>,
     /// The time of its entry in the coordinator's timers: its next deadline, or earlier.
     pub(crate) wake: Option<u64>,
-    /// What it has to know of topics, as the coordinator has it.
+    /// The topics that this group depends on, as currently registered with the coordinator.
     interests: BTreeSet<Interest>,
     /// Whether the set of topics with offsets may have changed since `interests` was computed.
     pub(crate) has_other_topics: bool,
@@ -43,8 +43,8 @@ fn offset_bytes(value: &OffsetCommitValue) -> usize {
     OFFSET_BYTES + value.metadata.len()
 }
 
-/// Sets or deletes an offset. Returns the bytes that it took and those that it takes, and whether the group may have offsets of
-/// other topics by that.
+/// Sets or deletes an offset. Returns the entry's memory size before and after, and whether the set of topics with
+/// offsets may have changed.
 fn set<K: Ord>(
     offsets: &mut Offsets<K>,
     topic: K,
@@ -115,17 +115,18 @@ impl Group {
         self.apply(change);
     }
 
-    /// Whether nothing is left of it that anybody can see.
+    /// Whether the group no longer exists from a client's point of view.
     pub(crate) fn is_gone(&self) -> bool {
         self.offsets.is_empty() && self.pending.is_empty() && self.classic.is_none() && self.consumer.is_none()
     }
 
-    /// Whether nothing is left of it.
+    /// Whether the group has no state at all, not even offsets of deleted topics.
     pub(crate) fn is_forgotten(&self) -> bool {
         self.is_gone() && self.deleted_topic_offsets.is_empty()
     }
 
-    /// Ends a turn: forgets members that were only expected.
+    /// Called at the end of a step. Drops classic state that is empty and was never written to the log, as when a
+    /// client got a member id but never joined.
     pub(crate) fn tidy(&mut self) {
         self.classic.take_if(|classic| classic.is_gone());
     }
@@ -147,7 +148,7 @@ impl Group {
         self.member_bytes = classic + self.consumer.as_ref().map_or(0, ConsumerGroup::bytes);
     }
 
-    /// Finds out what it has to know of topics. Returns what that was before, and what it is.
+    /// Recomputes which topics the group depends on. Returns the previous and the new interests.
     pub(crate) fn renew_interests(&mut self) -> (BTreeSet<Interest>, &BTreeSet<Interest>) {
         let consumer = self.consumer.iter();
         let subscribed = consumer.clone().flat_map(ConsumerGroup::subscribed_topics).map(str::to_owned);

@@ -1,17 +1,17 @@
-//! Which groups use which topics, so that a change of topics costs nothing for all others.
+//! Tracks which groups use which topics, so that a topic change costs nothing for unaffected groups.
 
 use crate::topics::Topics;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// What a group has to know of topics.
+/// An aspect of the topic metadata that a group depends on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Interest {
-    /// Their names, and who may see them: it reads all that match a pattern.
+    /// All topic names and their visibility, because the group subscribes by regular expression.
     Names,
-    /// The topic with this name: it reads it, or has committed offsets.
+    /// The topic with this name, which the group subscribes to or has committed offsets for.
     Topic(String),
-    /// This deleted topic: the group's offsets come back with it.
+    /// A deleted topic, whose offsets the group gets back if the topic is restored.
     Deleted(Uuid),
 }
 
@@ -37,7 +37,7 @@ impl Interest {
 
 #[derive(Debug, Default)]
 struct Watched {
-    /// None: its groups have yet to look.
+    /// The state last seen, or `None` if the interested groups have not checked it yet.
     seen: Option<State>,
     groups: BTreeSet<String>,
 }
@@ -45,14 +45,15 @@ struct Watched {
 #[derive(Debug, Default)]
 pub(crate) struct Interests {
     watched: BTreeMap<Interest, Watched>,
-    /// Groups that have decided something by other topics than those that were seen last.
+    /// Groups that have acted on a different version of the topic metadata than the one last seen here.
     unsettled: BTreeSet<String>,
     /// The version of the topics that were seen last.
     version: Option<u64>,
 }
 
 impl Interests {
-    /// Replaces the interests of a group. `topics`: those by which it has changed them; None: it has yet to look at any.
+    /// Replaces a group's interests. `topics` is the metadata that the group used to compute them, or `None` if it has
+    /// not consulted any yet.
     pub(crate) fn update(
         &mut self,
         group: &str,

@@ -1,7 +1,8 @@
 //! The coordinator of consumer groups: who is a member, who reads which partitions, and how far they got.
 //!
-//! It is a pure state machine. [`Coordinator::handle`] takes a request and says what to append to `__consumer_offsets` and what to
-//! answer. All that must not get lost is in these records: replayed, they give the same coordinator on another broker.
+//! It is a pure state machine. [`Coordinator::handle`] takes a request and returns what to append to
+//! `__consumer_offsets` and what to answer. All durable state is in these records, so replaying them rebuilds the same
+//! coordinator on another broker.
 //!
 //! Requests, responses and records are Kafka's (crate `kafka`). Nothing here opens a connection, reads a clock or writes a file.
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]

@@ -15,10 +15,10 @@ pub const GROUP_BYTES_MAX: usize = 12 * 1024 * 1024;
 /// that are there can still be changed.
 pub const STATE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What a committed offset takes besides its text, in bytes of memory, roughly.
+/// Approximate memory overhead of a committed offset, excluding its metadata string, in bytes.
 pub const OFFSET_BYTES: usize = 160;
 
-/// What a member takes besides its texts, in bytes of memory, roughly.
+/// Approximate memory overhead of a member, excluding its strings, in bytes.
 pub const MEMBER_BYTES: usize = 512;
 
 /// Producers whose last markers a coordinator remembers. The transaction of any other producer has to be verified again, which
@@ -40,7 +40,8 @@ pub const EXPRESSION_PROGRAM_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Different regular expressions of a group. Each is matched against every topic name when topics come and go.
 pub const EXPRESSIONS_MAX: usize = 100;
 
-/// Topics that an expression can stand for; further ones are left out, the last in alphabetical order. Their names fit one record.
+/// Most topics that a regular expression can resolve to, so that their names fit in one record. Any excess is dropped
+/// from the end in alphabetical order.
 pub const EXPRESSION_TOPICS_MAX: usize = 20_000;
 
 /// Size at which a batch of records that need not stay together ends, bytes: like a usual produce request.
@@ -50,10 +51,12 @@ pub const BATCH_BYTES: usize = 512 * 1024;
 /// together, most find their partitions in one assignment instead of causing a thousand.
 pub const ASSIGNMENT_PAUSE_MS_MAX: u64 = 1_000;
 
-/// Members and partitions of a group for each millisecond of that pause. Small groups hardly wait.
+/// The pause between assignments is one millisecond for every this many members and partitions, so small groups hardly
+/// wait.
 pub const ASSIGNED_PER_PAUSE_MS: usize = 10;
 
-/// How long after the removal of a silent member the others send their next heartbeats, ms: timers are a little late.
+/// How long after a silent member's removal is due the other members are told to send their next heartbeat, ms. The
+/// margin allows for timers that fire late.
 pub const REMOVED_MS: u64 = 50;
 
 /// How long the request of a member that joins may wait for the others, ms, before the member counts as gone. Kafka has the same:

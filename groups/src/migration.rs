@@ -1,5 +1,5 @@
-//! Groups change their protocol while their members run: up when the first consumer of the consumer protocol joins, and back when the
-//! last one has left.
+//! Online migration between the group protocols: a group is upgraded when the first member of the consumer protocol
+//! joins, and downgraded when the last one leaves.
 
 use crate::change::Change;
 use crate::classic::{CONSUMER, ClassicGroup, Member};
@@ -85,7 +85,8 @@ fn subscription(group: &ClassicGroup, member: &Member) -> Option<(String, Consum
     Some((name, read_subscription(&metadata).ok()?))
 }
 
-/// What each member has of the last assignment, and what it may still read because it has not heard of that.
+/// For each member, the partitions from the last assignment, and the partitions that it may still be consuming because
+/// it has not received that assignment yet.
 fn held(
     assigned: Vec<Vec<Partition>>,
     subscriptions: &[(String, ConsumerProtocolSubscription)],
@@ -96,7 +97,7 @@ fn held(
         partitions.into_iter().filter(|partition| taken.insert(*partition)).collect::<BTreeSet<_>>()
     };
     let mut held = assigned.into_iter().map(|part| (take(part), BTreeSet::new())).collect::<Vec<_>>();
-    // If two say that they read a partition, the one that has heard of the later generation is right.
+    // If two members claim a partition, the one with the later generation wins.
     let mut order = (0..held.len()).collect::<Vec<_>>();
     order.sort_by_key(|at| Reverse(subscriptions[*at].1.generation_id));
     for at in order {
@@ -135,7 +136,8 @@ fn metadata(
     }
 }
 
-/// The partitions of an assignment. None if it has data of the assignor, which would get lost.
+/// Decodes the partitions of a classic assignment. Returns `None` if it is unreadable, or has assignor user data, which
+/// the conversion would lose.
 fn partitions(assignment: &Bytes, topics: &dyn Topics) -> Option<Vec<Partition>> {
     if assignment.is_empty() {
         return Some(Vec::new());
@@ -151,8 +153,8 @@ fn partitions(assignment: &Bytes, topics: &dyn Topics) -> Option<Vec<Partition>>
     )
 }
 
-/// Makes a group whose members all use the classic protocol a classic group again. They join anew, since one of them has to assign from
-/// here on.
+/// Converts a group whose members all use the classic protocol back into a classic group. The members have to rejoin,
+/// since from now on one of them computes the assignment.
 pub(crate) fn downgrade(group: &mut Group, step: &mut Step<'_>) {
     let Some(consumer) = &group.consumer else { return };
     let value = restored(consumer, step);

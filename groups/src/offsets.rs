@@ -17,13 +17,14 @@ use uuid::Uuid;
 
 /// The first version that names topics by id.
 const IDS_SINCE: i16 = 10;
-/// The first version whose clients know the consumer protocol, and that a group may not exist.
+/// The first version whose clients support the consumer protocol and understand `GROUP_ID_NOT_FOUND`.
 const MEMBER_EPOCHS_SINCE: i16 = 9;
 
 /// A producer whose transaction commits offsets: its id and epoch.
 type Producer = (i64, i16);
 
-/// Commits offsets, each by itself, unless the member may not. Those of a transaction count once that is committed.
+/// Commits offsets, with a separate result for each partition, provided that the member may commit. Transactional
+/// offsets take effect only when the transaction commits.
 pub(crate) fn commit(
     group: &mut Group,
     step: &mut Step<'_>,
@@ -97,7 +98,7 @@ fn value(
     if retention_ms < 0 {
         return Ok(value);
     }
-    // A record with a time of its own has no room for the others.
+    // The record version with an expiry time has no fields for the leader epoch and the topic id.
     Ok(OffsetCommitValue {
         expire_timestamp: now.saturating_add(retention_ms),
         leader_epoch: -1,
@@ -106,7 +107,7 @@ fn value(
     })
 }
 
-/// Refuses commits of those who are no members, or are behind.
+/// Rejects commits from clients that are not members, or whose generation or epoch is stale.
 fn may_commit(
     group: &Group,
     client: &Client,
@@ -143,7 +144,7 @@ fn may_commit(
     classic.check_member(id, instance)?;
     match classic.phase {
         _ if generation != classic.generation => Err(KafkaError::IllegalGeneration),
-        // The partitions are being assigned anew, and the member may not have got these again.
+        // A rebalance is completing, and the member may no longer be assigned these partitions.
         ClassicGroupState::CompletingRebalance => Err(KafkaError::RebalanceInProgress),
         _ => Ok(()),
     }
@@ -162,7 +163,7 @@ fn may_commit_in_transaction(
         return Ok(());
     }
     match may_commit(group, client, request, partitions) {
-        // The records before these offsets are part of the transaction, too.
+        // Allowed during a rebalance, because the records that led to these offsets are part of the same transaction.
         Err(KafkaError::RebalanceInProgress) => Ok(()),
         Err(KafkaError::StaleMemberEpoch | KafkaError::GroupIdNotFound) => Err(KafkaError::IllegalGeneration),
         result => result,
@@ -181,8 +182,8 @@ fn is_for(value: &OffsetCommitValue, topic: Topic<'_>) -> bool {
     value.topic_id.is_nil() || value.topic_id == topic.id
 }
 
-/// Reads committed offsets. What was never committed is -1, and no error. With `require_stable` there is one where a transaction may
-/// change the offset.
+/// Fetches committed offsets. A partition without a committed offset gets -1 and no error. With `require_stable`, a
+/// partition whose offset an open transaction may still change gets `UNSTABLE_OFFSET_COMMIT`.
 pub(crate) fn fetch(
     group: &Group,
     topics: &dyn Topics,
@@ -236,7 +237,8 @@ pub(crate) fn fetch(
     response
 }
 
-/// Members of the consumer protocol say who they are, so that they do not go on from offsets of others.
+/// Validates the id and epoch that members of the consumer protocol send, so that a stale member cannot resume from
+/// another member's offsets.
 fn may_fetch(group: &Group, request: &OffsetFetchRequestGroup) -> Result<(), KafkaError> {
     let Some(consumer) = &group.consumer else { return Ok(()) };
     if request.member_id.is_none() && request.member_epoch < 0 {
@@ -265,7 +267,8 @@ pub(crate) fn delete(
     if group.classic.as_ref().is_some_and(is_other) {
         return refuse(KafkaError::NonEmptyGroup);
     }
-    // Otherwise offsets of a topic that was restored a moment ago would come back later.
+    // Apply topic changes first. Otherwise the offsets of a topic that was just restored would reappear after the
+    // deletion.
     group.follow_topics(step);
     let read = group.topics_in_use();
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -295,7 +298,8 @@ pub(crate) fn delete(
 }
 
 impl Group {
-    /// The topics that its members read. None if that is not known, so that it may be any.
+    /// The topics that the group's members subscribe to. `None` if that is unknown, in which case any topic may be in
+    /// use.
     fn topics_in_use(&self) -> Option<BTreeSet<String>> {
         if let Some(consumer) = &self.consumer {
             return Some(consumer.subscribed_topics().into_iter().map(str::to_owned).collect());
@@ -344,7 +348,8 @@ impl Group {
             (Some(classic), _) => classic.saved.as_ref().map(|_| classic.since),
             _ => None,
         };
-        // An empty group stays to be seen for a while, and as long as it may get offsets back: they age with it.
+        // An empty group stays visible for a while. It also stays as long as it may get offsets back, because their
+        // retention is measured from when the group became empty.
         if self.is_empty()
             && self.offsets.is_empty()
             && self.deleted_topic_offsets.is_empty()
@@ -412,7 +417,8 @@ impl Group {
         Ok(())
     }
 
-    /// Stores an offset under the name of its topic. If that was deleted meanwhile, the offset goes where the others of the topic are.
+    /// Stores an offset under its topic's name. If the topic has been deleted meanwhile, the offset is stored with the
+    /// deleted topic's other offsets.
     pub(crate) fn place(&mut self, step: &mut Step<'_>, name: &str, partition: i32, value: OffsetCommitValue) {
         let (topics, id) = (step.topics, value.topic_id);
         if let Some(topic) = topics.by_name(name).filter(|topic| is_for(&value, *topic)) {
@@ -423,7 +429,8 @@ impl Group {
         }
     }
 
-    /// Takes an offset away from the name of its topic. Keeps it if the topic exists under another name, or can be restored.
+    /// Removes an offset from under its topic's name. The offset is kept by topic id if the topic exists under another
+    /// name, or can be restored.
     fn set_aside(&mut self, step: &mut Step<'_>, name: &str, partition: i32) {
         let topics = step.topics;
         let Some(value) = self.offsets.get(name).and_then(|offsets| offsets.get(&partition)).cloned() else { return };
@@ -434,7 +441,8 @@ impl Group {
         self.write(step, Change::Offset(name.to_owned(), partition, None));
     }
 
-    /// Something is about to be committed for this partition: what is there of a former topic with the same name must not get lost.
+    /// Call this before committing an offset for the partition. Sets aside any existing offset that belongs to an
+    /// earlier topic with the same name, so that it is not overwritten.
     fn preserve_deleted_topic_offset(&mut self, step: &mut Step<'_>, topic: Topic<'_>, partition: i32) {
         let known = self.offsets.get(topic.name).and_then(|offsets| offsets.get(&partition));
         if known.is_some_and(|value| !is_for(value, topic)) {
@@ -465,7 +473,7 @@ impl Group {
         for (id, offsets) in decided {
             let name = topics.by_id(id).map(|topic| topic.name);
             for (partition, value) in offsets {
-                // What was committed since the topic is back is newer.
+                // An offset that was committed after the topic was restored is newer, and wins.
                 let is_free =
                     |name: &&str| !self.offsets.get(*name).is_some_and(|offsets| offsets.contains_key(&partition));
                 if let Some(name) = name.filter(is_free) {

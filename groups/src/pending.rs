@@ -1,8 +1,9 @@
 //! Transactional offset commits. They are pending until the transaction's marker arrives, which commits or discards them.
 //!
-//! A marker comes only if the transaction's coordinator knows that the transaction has written here. So the first offsets of a
-//! transaction need its confirmation, and one that no marker has overtaken. What is known of markers ends with this coordinator; the next
-//! one asks for a new confirmation.
+//! A marker arrives only if the transaction coordinator knows that the transaction has written here. So a transaction's
+//! first offsets require a confirmation from that coordinator, and no marker for the producer may have arrived since
+//! the confirmation was requested. Markers are tracked only in memory, so after a failover the new group coordinator
+//! asks for a new confirmation.
 
 use crate::change::Change;
 use crate::group::Group;
@@ -27,12 +28,13 @@ pub struct Marker {
     pub epoch_rises: bool,
 }
 
-/// Lets the first offsets of a transaction be committed, provided that its coordinator was asked after this was handed out.
+/// A token that permits a transaction's first offset commit. The caller may use it only if it verified the transaction
+/// with the transaction coordinator after the token was issued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Confirmation {
-    /// Who has handed it out.
+    /// Identifies the group coordinator that issued the token.
     coordinator: u64,
-    /// A later marker may have ended the transaction.
+    /// The number of markers received when the token was issued. A later marker may have ended the transaction.
     markers: u64,
 }
 
@@ -69,12 +71,12 @@ impl Pending {
 
 #[derive(Debug)]
 struct LastMarker {
-    /// It was the marker with this number here.
+    /// The marker's position among all markers that this coordinator has received.
     number: u64,
     coordinator_epoch: i32,
 }
 
-/// What the groups of one coordinator have to do with transactions.
+/// The transactional state of one coordinator's groups: pending offsets and recent markers.
 #[derive(Debug)]
 pub(crate) struct Transactions {
     coordinator: u64,
@@ -93,7 +95,8 @@ impl Transactions {
         Self { coordinator, open: BTreeMap::new(), markers: 0, last: BTreeMap::new(), forgotten: 0 }
     }
 
-    /// None: with this confirmation a transaction may begin to commit offsets. Otherwise the one that is needed.
+    /// Returns `None` if `confirmation` allows the producer's transaction to start committing offsets. Otherwise
+    /// returns a new token to confirm.
     pub(crate) fn needs(&self, producer: i64, confirmation: Option<Confirmation>) -> Option<Confirmation> {
         let last = self.last.get(&producer).map_or(self.forgotten, |last| last.number);
         let holds = |given: Confirmation| given.coordinator == self.coordinator && given.markers >= last;
@@ -106,7 +109,8 @@ impl Transactions {
         self.open.entry(producer).or_default().insert(group.to_owned());
     }
 
-    /// A marker has come. Returns the groups that may have pending offsets of its producer. Error: it comes too late.
+    /// Records a marker, and returns the groups that may have pending offsets of its producer. Fails if the marker is
+    /// from a fenced transaction coordinator.
     pub(crate) fn marked(&mut self, marker: &Marker) -> Result<BTreeSet<String>, KafkaError> {
         let Marker { producer, coordinator_epoch, .. } = *marker;
         if self.last.get(&producer).is_some_and(|last| coordinator_epoch < last.coordinator_epoch) {
@@ -129,7 +133,7 @@ impl Transactions {
     }
 }
 
-/// The request as a commit by itself, which has the same fields.
+/// Converts a transactional commit into a plain OffsetCommit request, which has the same fields.
 pub(crate) fn as_commit(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
     let partition = |partition: TxnOffsetCommitRequestPartition| OffsetCommitRequestPartition {
         partition_index: partition.partition_index,
@@ -152,7 +156,7 @@ pub(crate) fn as_commit(request: TxnOffsetCommitRequest) -> OffsetCommitRequest 
     }
 }
 
-/// The answer to [`as_commit`] as the one to the request itself.
+/// Converts the response to [`as_commit`] back into a TxnOffsetCommit response.
 pub(crate) fn as_answer(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
     let partition = |partition: OffsetCommitResponsePartition| TxnOffsetCommitResponsePartition {
         partition_index: partition.partition_index,
@@ -189,7 +193,8 @@ impl Group {
         of_topic.any(|(_, offsets)| offsets.get(&partition).is_some_and(|value| value.topic_id == topic.id))
     }
 
-    /// An offset is committed for this partition by itself. Pending ones are older, and must not replace it.
+    /// Discards the partition's pending offsets when its offset is committed or deleted outside a transaction. The
+    /// pending offsets are older, and must not override that later.
     pub(crate) fn supersede(&mut self, step: &mut Step<'_>, topic: &str, partition: i32) {
         let older = self.pending.iter().filter(|(of, offsets)| of.topic == topic && offsets.contains_key(&partition));
         for of in older.map(|(of, _)| of.clone()).collect::<Vec<_>>() {

@@ -9,13 +9,14 @@ pub use kafka::records::Record;
 /// The time of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// Milliseconds of a clock that never goes back. Timeouts go by it.
+    /// Milliseconds on a monotonic clock, used for timeouts.
     pub mono: u64,
-    /// Milliseconds since 1970. Committed offsets age by it, since it survives a change of coordinators.
+    /// Milliseconds since 1970. The age of committed offsets is measured by this time, because it stays meaningful
+    /// after a coordinator failover.
     pub wall: i64,
 }
 
-/// Tells requests apart whose answers are pending.
+/// Identifies a request whose response is pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
@@ -38,12 +39,13 @@ pub enum Request {
     Heartbeat(HeartbeatRequest),
     Leave(LeaveGroupRequest),
     Commit(OffsetCommitRequest),
-    /// As a part of a transaction: the offsets count once that is committed. With what the coordinator has asked for when it was asked
-    /// before. Topics are named, not given by id.
+    /// A transactional commit: the offsets take effect when the transaction commits. Carries the `Confirmation` that
+    /// the coordinator returned for an earlier attempt, if any. Topics are identified by id if all of them have one,
+    /// and otherwise by name.
     CommitInTransaction(TxnOffsetCommitRequest, Option<Confirmation>),
     /// Ends a transaction in all groups of this coordinator.
     EndTransaction(Marker),
-    /// With whether the client waits for offsets of open transactions.
+    /// The flag is `require_stable`: whether the client wants to wait for the offsets of open transactions.
     FetchOffsets(OffsetFetchRequestGroup, bool),
     DeleteOffsets(OffsetDeleteRequest),
     ConsumerHeartbeat(ConsumerGroupHeartbeatRequest),
@@ -61,8 +63,8 @@ pub enum Response {
     Heartbeat(HeartbeatResponse),
     Leave(LeaveGroupResponse),
     Commit(OffsetCommitResponse),
-    /// Error: the transaction's coordinator has to confirm that the transaction has this partition of `__consumer_offsets`. Then the
-    /// request is to be sent again with this.
+    /// On `Err`, the caller must verify with the transaction coordinator that the transaction includes this partition
+    /// of `__consumer_offsets`, and then resend the request with the returned `Confirmation`.
     CommitInTransaction(Result<TxnOffsetCommitResponse, Confirmation>),
     EndTransaction(KafkaError),
     FetchOffsets(OffsetFetchResponseGroup),
@@ -81,6 +83,6 @@ pub enum Effect {
     Append(Vec<Record>),
     /// Send once every `Append` so far (of this and earlier steps) is committed.
     Reply(RequestId, Response),
-    /// Send at once: it says nothing that could be lost.
+    /// Send immediately, because the response does not depend on uncommitted state.
     ReplyNow(RequestId, Response),
 }

@@ -22,7 +22,7 @@ pub struct Settings {
     pub offset_metadata_bytes_max: usize,
 }
 
-/// What a single group can have of its own, for members of the consumer protocol.
+/// Settings that a single group can override, for members of the consumer protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// `consumer.session.timeout.ms`.

@@ -60,7 +60,7 @@ impl<'a> Step<'a> {
         self.batches.last_mut().expect("one was pushed if there was none").push(record);
     }
 
-    /// Says that what follows need not be in one batch with what came before.
+    /// Marks a point at which the records may be split into separate batches.
     pub(crate) fn may_split(&mut self) {
         if self.batch_bytes >= BATCH_BYTES {
             self.batches.push(Vec::new());
@@ -78,7 +78,7 @@ impl<'a> Step<'a> {
         self.replies.push(Effect::ReplyNow(id, response));
     }
 
-    /// The time this long from now. The group gets a step then.
+    /// Returns the time `ms` from now, and schedules a step for the group at that time.
     pub(crate) fn after(&mut self, ms: u64) -> u64 {
         let time = self.now.mono.saturating_add(ms);
         self.wake_at(time);

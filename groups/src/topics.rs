@@ -20,7 +20,7 @@ pub trait Topics {
     fn is_visible(&self, name: &str, viewer: &Viewer) -> bool;
     /// Whether an answer of [`Self::is_visible`] can depend on this address.
     fn is_address_relevant(&self, address: IpAddr) -> bool;
-    /// Changes whenever the answers of these two may.
+    /// Changes whenever the results of `is_visible` or `is_address_relevant` may change.
     fn visibility_version(&self) -> u64;
     /// Changes whenever a topic is created, deleted or gets partitions, and with [`Self::visibility_version`]. It may change more often,
     /// but each change costs a look at every topic that groups use.

@@ -114,7 +114,8 @@ fn admit(group: &mut Group, step: &mut Step<'_>, joining: JoinAttempt<'_>) {
 }
 
 impl ClassicGroup {
-    /// An empty classic group in place of this one. The retention time of its offsets keeps running.
+    /// The record of an empty classic group that replaces this consumer group. The retention time of its offsets keeps
+    /// running.
     fn emptied(group: &ConsumerGroup) -> GroupMetadataValue {
         GroupMetadataValue {
             protocol_type: CONSUMER.to_owned(),
@@ -229,13 +230,13 @@ impl ClassicGroup {
         self.members.insert(member_id.clone(), member);
         match self.phase {
             ClassicGroupState::Stable if reads_the_same && self.select_protocol() == self.protocol => {
-                // Everybody keeps its partitions, so the others need not notice.
+                // Every member keeps its partitions, so no rebalance is needed.
                 self.save(step);
                 let knows_better = joining.client.version >= SKIPS_ASSIGNMENT_SINCE;
                 let mut response = self.joined(&member_id, leads && knows_better);
                 response.skip_assignment = leads && knows_better;
                 if leads && !knows_better {
-                    // If it were told that it is the leader, it would compute a new assignment.
+                    // An older client that is told it is the leader would compute a new assignment.
                     response.leader = replaced.to_owned();
                 }
                 if let Some(member) = self.members.get_mut(&member_id) {

@@ -43,7 +43,7 @@ pub(crate) fn leave(
 }
 
 impl ClassicGroup {
-    /// The id of the member that is to leave. Operators name it by its instance id alone.
+    /// Resolves the id of the leaving member. Operators identify a static member by its instance id alone.
     fn leaving(&self, member: &MemberIdentity) -> Result<String, KafkaError> {
         let instance = member.group_instance_id.as_deref();
         if member.member_id.is_empty() {

@@ -1,7 +1,8 @@
 //! A group under the classic protocol: members join, one of them assigns partitions for all, and everybody gets its part.
 //!
-//! The coordinator never looks into what members tell each other, except to learn which topics consumers read. Only a finished
-//! assignment is in the log; who is joining is forgotten with the coordinator, and members then join again.
+//! The coordinator treats members' metadata and assignments as opaque, except to learn which topics consumers subscribe
+//! to. Only a completed assignment is written to the log. A rebalance in progress is lost when the coordinator fails
+//! over, and members then rejoin.
 
 mod join;
 mod members;
@@ -65,7 +66,7 @@ pub(crate) struct Member {
     pub(crate) joining: Option<RequestId>,
     /// Its pending SyncGroup request.
     pub(crate) syncing: Option<RequestId>,
-    /// Whether it was never told that it is a member.
+    /// Whether the member has not yet received its first JoinGroup response.
     pub(crate) is_new: bool,
     /// Whether it has yet to send SyncGroup in this generation.
     pub(crate) is_sync_pending: bool,
@@ -113,7 +114,7 @@ pub(crate) struct ClassicGroup {
     has_grown: bool,
     /// When members that have not asked for their assignment are removed.
     sync_deadline: Option<u64>,
-    /// The topics that consumers of this generation read, if they say so in a way that is understood.
+    /// The topics that this generation's consumers subscribe to, or `None` if a subscription cannot be parsed.
     pub(crate) topics: Option<BTreeSet<String>>,
     /// What the log has of the group.
     pub(crate) saved: Option<GroupMetadataValue>,
@@ -227,7 +228,7 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// The topics that a consumer reads. None if it does not say so in a way that is understood.
+    /// The topics that a consumer subscribes to, or `None` if its subscription cannot be parsed.
     fn topics_of(&self, member: &Member) -> Option<BTreeSet<String>> {
         let protocol = self.protocol.as_deref().filter(|_| self.has_consumers())?;
         Some(read_subscription(&member.metadata(protocol)).ok()?.topics.into_iter().collect())
@@ -242,7 +243,7 @@ impl ClassicGroup {
         self.members.iter().find(|(_, member)| member.instance.as_deref() == Some(instance)).map(|(id, _)| id)
     }
 
-    /// Refuses a member that does not exist, or whose instance id has gone to another one.
+    /// Rejects a member that does not exist, or whose instance id now belongs to another member.
     pub(crate) fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), KafkaError> {
         let member = self.members.get(id);
         match instance {

@@ -128,7 +128,8 @@ impl ClassicGroup {
         best.map(|(name, _)| name.clone())
     }
 
-    /// Takes members out of the group. An open request to join is answered, so that a client that is still there joins anew.
+    /// Removes a member from the group. Its pending requests fail with `UNKNOWN_MEMBER_ID`, so that a client that is
+    /// still alive rejoins.
     pub(super) fn remove(&mut self, step: &mut Step<'_>, member_id: &str) {
         self.pending.remove(member_id);
         let Some(member) = self.members.remove(member_id) else { return };
@@ -144,7 +145,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Does what is due: ends joining, and removes members that are gone or do not ask for their assignment.
+    /// Handles expired deadlines: ends the join phase, and removes members whose session has expired or that have not
+    /// sent SyncGroup in time.
     pub(crate) fn expire(&mut self, step: &mut Step<'_>) {
         let now = step.now.mono;
         let is_due = |deadline: Option<u64>| deadline.is_some_and(|deadline| deadline <= now);

@@ -42,7 +42,7 @@ pub(crate) fn join(group: &mut Group, step: &mut Step<'_>, joining: JoinAttempt<
     }
     let owned = owned(&subscription, step.topics);
     if !consumer.members.contains_key(&id) && !owned.is_empty() {
-        // It was removed, and others may read its partitions.
+        // The member was removed from the group, so its partitions may already belong to others.
         return joining.refuse(step, &id, KafkaError::UnknownMemberId);
     }
     let has_changed_topics = consumer.subscribe_classic(step, &id, &joining, subscription);
@@ -80,7 +80,7 @@ pub(crate) fn sync(group: &mut ConsumerGroup, step: &mut Step<'_>, id: RequestId
     step.reply(id, Response::Sync(response));
 }
 
-/// What the member still reads, as it says.
+/// The partitions that the member reports as owned in its subscription.
 pub(crate) fn owned(subscription: &ConsumerProtocolSubscription, topics: &dyn Topics) -> BTreeSet<Partition> {
     let parts = subscription.owned_partitions.iter();
     let known = parts.filter_map(|part| Some((topics.by_name(&part.topic)?.id, &part.partitions)));
@@ -233,7 +233,7 @@ impl Member {
     }
 }
 
-/// An assignment as consumers of the classic protocol read it, in the version of what the member has sent.
+/// Encodes an assignment for a classic consumer, in the same version as that member's subscription.
 pub(crate) fn assignment<'a>(
     partitions: impl IntoIterator<Item = &'a Partition>,
     metadata: &Bytes,

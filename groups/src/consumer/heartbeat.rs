@@ -1,4 +1,5 @@
-//! Heartbeats of the consumer protocol: a member joins, says what it wants and what it has, and learns what it shall have.
+//! Heartbeats of the consumer protocol: a member joins, reports its subscription and owned partitions, and receives its
+//! assignment.
 
 use super::{
     ConsumerGroup, CurrentAssignment, Member, MemberState, STATIC_MEMBER_LEFT_EPOCH, by_topic, target, target_change,
@@ -107,7 +108,7 @@ fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<Option
     expression.map_err(|why| (KafkaError::InvalidRegularExpression, why.to_string()))
 }
 
-/// Makes it a group of this protocol, if it is none yet, and checks that it has room for one more member.
+/// Converts the group to the consumer protocol if necessary, and checks that it has room for one more member.
 fn make_room(group: &mut Group, step: &mut Step<'_>, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
     let consumers = group.consumer.as_ref().map_or(0, |group| group.members.len());
     let classic = group.classic.as_ref().map_or(0, |group| group.members.len());
@@ -198,8 +199,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// How long a member may wait with its next heartbeat. It comes right after another one is removed, if that is sooner
-    /// than usual: then it gets its part of the other's partitions.
+    /// The heartbeat interval to return to a member. If another member will time out before the usual interval ends,
+    /// the heartbeat is scheduled just after that, so that this member promptly gets its share of the freed partitions.
     fn heartbeat_interval_ms(&self, step: &Step<'_>, id: &str) -> i32 {
         let usual = step.settings.consumer_heartbeat_interval_ms;
         let others = self.members.iter().filter(|(other, _)| other.as_str() != id);
@@ -299,7 +300,7 @@ impl Member {
     /// Fences a member whose epoch is too old, or newer than the coordinator's.
     fn check_epoch(&self, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
         let (received, current) = (request.member_epoch, &self.current);
-        // The answer with the present epoch may have been lost.
+        // Accept the previous epoch too, because the response with the current epoch may have been lost.
         let owns_nothing_else = || {
             partitions(request)
                 .is_some_and(|owned| owned.iter().all(|partition| current.assigned.contains_key(partition)))

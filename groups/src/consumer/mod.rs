@@ -1,7 +1,8 @@
 //! A group under the consumer protocol (KIP-848): the coordinator assigns partitions, and each member moves to its part at its own pace.
 //!
-//! Every change of subscriptions or topics begins a new group epoch. The assignment of an epoch is a target. A member first gives up
-//! what it no longer has, and gets what it shall have once nobody else holds it.
+//! Every change of subscriptions or topics starts a new group epoch, for which a target assignment is computed. A
+//! member first revokes the partitions that are not in its target, and receives new ones once no other member holds
+//! them.
 
 mod classic_members;
 mod heartbeat;
@@ -36,7 +37,8 @@ pub(crate) struct Member {
     /// Its part of the target assignment.
     pub(crate) target: BTreeSet<Partition>,
     pub(crate) timers: Timers,
-    /// Who has sent its last heartbeat with an expression. The log does not say, so a new coordinator knows only after the next one.
+    /// The principal and address behind the last heartbeat of a member that subscribes by regular expression. This is
+    /// not stored in the log, so a new coordinator learns it only from the next heartbeat.
     pub(crate) viewer: Option<Viewer>,
 }
 
@@ -92,14 +94,15 @@ pub(crate) struct ConsumerGroup {
     pub(crate) topics_hash: i64,
     /// The epoch that the target assignment is for.
     pub(crate) target_epoch: i32,
-    /// When it was made, in milliseconds since 1970. Without members: when the last one left.
+    /// When the target assignment was computed, in milliseconds since 1970. In an empty group, when the last member
+    /// left.
     pub(crate) assigned_at: i64,
     pub(crate) members: BTreeMap<String, Member>,
-    /// The topics that members name, with how many do.
+    /// The topics subscribed to by name, with the number of subscribers of each.
     named: BTreeMap<String, usize>,
-    /// What the regular expressions of members stand for.
+    /// The resolved topics of each regular expression that members subscribe to.
     pub(crate) expressions: BTreeMap<String, ConsumerGroupRegularExpressionValue>,
-    /// Who holds each partition, also while it gives it up.
+    /// The member that holds each partition, including partitions that are being revoked.
     owners: BTreeMap<Partition, String>,
     /// When the next assignment may be made.
     assign_from: u64,
@@ -108,7 +111,7 @@ pub(crate) struct ConsumerGroup {
 impl Default for ConsumerGroup {
     fn default() -> Self {
         Self {
-            // A member in epoch 0 is one that joins, so that the first assignment is for a later one.
+            // Epoch 0 is reserved for joining members, so the first assignment must have a later epoch.
             epoch: 1,
             topics_hash: 0,
             target_epoch: 1,
@@ -218,7 +221,7 @@ impl ConsumerGroup {
         self.members.iter().find(|(_, member)| has(member)).map(|(id, _)| id)
     }
 
-    /// Refuses a member that does not exist, or whose instance id has gone to another one.
+    /// Rejects a member that does not exist, or whose instance id now belongs to another member.
     pub(crate) fn check_member(&self, id: &str, instance: Option<&str>) -> Result<&Member, KafkaError> {
         let member = self.members.get(id);
         match instance {
@@ -292,7 +295,7 @@ pub(crate) fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a Partition>) 
     topics
 }
 
-/// What a member shall hold, as a change.
+/// The change that sets a member's target assignment.
 pub(crate) fn target_change(id: &str, target: &BTreeSet<Partition>) -> Change {
     let parts = by_topic(target).into_iter();
     let topic_partitions =

@@ -24,7 +24,7 @@ pub(crate) struct CurrentAssignment {
     /// The previous member epoch. The member may not have learned the current one yet.
     pub(crate) previous_epoch: i32,
     pub(crate) state: MemberState,
-    /// What it may read, each with the epoch in which it got it.
+    /// The partitions that the member may consume, each with the epoch in which it was assigned.
     pub(crate) assigned: BTreeMap<Partition, i32>,
     /// What it has to give up.
     pub(crate) revoking: BTreeMap<Partition, i32>,
@@ -38,7 +38,7 @@ pub(crate) struct ReconciliationTarget<'a> {
     pub(crate) topics: &'a BTreeSet<Uuid>,
     /// Whether it has just changed them.
     pub(crate) has_changed_topics: bool,
-    /// What the member says that it still reads, if it says so.
+    /// The partitions that the member reports as owned, if the request lists them.
     pub(crate) owned: Option<&'a BTreeSet<Partition>>,
 }
 
@@ -144,7 +144,8 @@ impl CurrentAssignment {
         self.at(goal.epoch, state, assigned, BTreeMap::new())
     }
 
-    /// Takes away the topics that the member no longer wants, before there is a target without them.
+    /// Revokes the partitions of topics that the member has unsubscribed from, without waiting for a new target
+    /// assignment.
     fn without_unsubscribed(&self, goal: &ReconciliationTarget<'_>) -> Self {
         let wanted = |partition: &Partition| goal.topics.contains(&partition.0);
         let (assigned, unwanted): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -172,7 +173,8 @@ impl CurrentAssignment {
 }
 
 impl ReconciliationTarget<'_> {
-    /// Whether the member may still read one of these. If it does not say what it reads, it may.
+    /// Whether the member may still own any of these partitions. If it did not report its owned partitions, assume that
+    /// it does.
     fn owns_any<'a>(&self, mut partitions: impl Iterator<Item = &'a Partition>) -> bool {
         match self.owned {
             Some(owned) => partitions.any(|partition| owned.contains(partition)),

@@ -1,7 +1,7 @@
 //! Which topics a group and its members read.
 //!
-//! A regular expression stands for the topics that match it and that at least one of its members may see. Each member reads only those
-//! that it may see itself.
+//! A regular expression resolves to the matching topics that at least one of its subscribers is authorised to see. Each
+//! member is assigned only the topics that it may see itself.
 
 use super::{ConsumerGroup, Member};
 use crate::change::Change;
@@ -30,7 +30,7 @@ fn simplified(viewer: &Viewer, topics: &dyn Topics) -> Viewer {
     Viewer { address: viewer.address.filter(|address| topics.is_address_relevant(*address)), ..viewer.clone() }
 }
 
-/// The half of a fingerprint that does not depend on who may see what.
+/// The half of a fingerprint that covers the topics themselves, and not the members' permissions.
 const TOPICS_HASH_MASK: i64 = 0xffff_ffff;
 
 fn mix(hash: &mut u64, bytes: &[u8]) {
@@ -49,7 +49,8 @@ impl ConsumerGroup {
         names.filter_map(|name| topics.by_name(name)).map(|topic| topic.id).collect()
     }
 
-    /// Who the members with this expression are. None: some have not called since a failover.
+    /// The identities of the members that subscribe to this expression. The set contains `None` if some member has sent
+    /// no heartbeat since a failover.
     fn viewers(&self, text: &str, topics: &dyn Topics) -> BTreeSet<Option<Viewer>> {
         let members = self.members.values().filter(|member| expression_of(member).is_some_and(|own| own == text));
         let mut viewers = BTreeSet::new();
@@ -94,7 +95,8 @@ impl ConsumerGroup {
         of_topics.cast_signed() ^ (of_hidden.cast_signed() & !TOPICS_HASH_MASK)
     }
 
-    /// Whether the last epoch began with other topics or permissions. Those can be compared only once all members are known.
+    /// Whether topics or permissions have changed since the current epoch began. Permissions are compared only once the
+    /// identities of all members are known.
     fn is_outdated(&self, topics: &dyn Topics) -> bool {
         let compared = if self.has_unknown_viewers() { TOPICS_HASH_MASK } else { !0 };
         (self.fingerprint(topics) ^ self.topics_hash) & compared != 0
@@ -104,7 +106,7 @@ impl ConsumerGroup {
         self.members.values().any(|member| member.viewer.is_none() && expression_of(member).is_some())
     }
 
-    /// Whether a member shall hold partitions of a topic that it does not read.
+    /// Whether a member's target assignment has partitions of a topic that the member no longer reads.
     fn has_wrong_target(&self, member: &Member, topics: &dyn Topics) -> bool {
         let reads = self.topic_ids_of(member, topics);
         member.target.iter().any(|(topic, _)| !reads.contains(topic))
@@ -138,7 +140,8 @@ impl ConsumerGroup {
         true
     }
 
-    /// A member has sent an expression: notes who it is, and finds the topics. Returns whether they have changed.
+    /// Handles a member's new regular expression: records the member's identity and resolves the topics. Returns
+    /// whether the resolved topics have changed.
     pub(super) fn subscribe_to(
         &mut self,
         step: &mut Step<'_>,
@@ -150,8 +153,8 @@ impl ConsumerGroup {
         self.resolve(step, text, expression)
     }
 
-    /// Notes who a member with an expression is. That is news after a failover, or if it has logged in as somebody else. Returns
-    /// whether the group needs another assignment because of it.
+    /// Records the identity of a member that subscribes by regular expression. The identity is new after a failover, or
+    /// if the member has logged in as a different user. Returns whether the group needs a new assignment as a result.
     pub(super) fn identify(&mut self, step: &mut Step<'_>, id: &str, viewer: &Viewer) -> bool {
         let Some(member) = self.members.get(id) else { return false };
         if member.viewer.as_ref() == Some(viewer) {
@@ -190,7 +193,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Topics have changed, or who may see them: assigns anew if that concerns the group.
+    /// Call this when topics or permissions have changed. Starts a new epoch if the change affects this group.
     pub(crate) fn refresh(&mut self, step: &mut Step<'_>) {
         if self.members.is_empty() {
             return;

@@ -23,7 +23,8 @@ impl ConsumerGroup {
         self.assign(step);
     }
 
-    /// Makes the target assignment for the group's epoch, unless it is there or it is too early for another one.
+    /// Computes the target assignment for the group's epoch, unless it already exists or the pause after the previous
+    /// assignment has not ended.
     pub(crate) fn assign(&mut self, step: &mut Step<'_>) {
         if self.epoch <= self.target_epoch {
             return;
