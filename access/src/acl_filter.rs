@@ -1,4 +1,4 @@
-//! Which ACLs a request to list or to delete them means.
+//! Filters that select ACLs for describe and delete requests.
 
 use crate::acl::{Acl, Effect, Host, Operation, PatternType, ResourceType, WILDCARD};
 use crate::principal::Principal;
@@ -6,12 +6,12 @@ use crate::principal::Principal;
 /// How a filter compares names with patterns.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum NameMatch {
-    /// It means patterns of this very name, of either kind.
+    /// Matches patterns with exactly this name, whether literal or prefixed.
     #[default]
     SamePattern,
-    /// The same, of one kind.
+    /// Matches patterns with exactly this name and of the given type.
     SamePatternOf(PatternType),
-    /// It means every pattern that stands for a resource of this name.
+    /// Matches every pattern that applies to a resource with this name.
     Resource,
 }
 
@@ -26,7 +26,7 @@ impl NameMatch {
     }
 }
 
-/// Selects ACLs. None: whatever it is.
+/// Selects ACLs. A field that is `None` matches anything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AclFilter {
     /// The type of the resource.
@@ -50,7 +50,7 @@ fn field_matches<T: PartialEq>(wanted: Option<&T>, found: &T) -> bool {
 }
 
 impl AclFilter {
-    /// Whether it means this ACL.
+    /// Whether the filter selects this ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
         field_matches(self.resource.as_ref(), &acl.pattern.resource)
             && self.matches_name(acl)

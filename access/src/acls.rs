@@ -108,7 +108,8 @@ impl Acls {
         self.clone().remove(acl)
     }
 
-    /// Whether one is for this address alone. If not, clients from there are treated like those from anywhere.
+    /// Whether any ACL names this address as its host. If none does, clients from this address are treated like clients
+    /// from anywhere else.
     pub fn names_host(&self, address: IpAddr) -> bool {
         self.hosts.contains_key(&Host::Address(address.to_canonical()))
     }
@@ -158,7 +159,8 @@ impl Acls {
         self.resources.get(&resource).is_some_and(|patterns| patterns.literal.contains_key(WILDCARD))
     }
 
-    /// Whether there can be a resource of this type with which somebody may do this. Looks at every pattern of the type.
+    /// Whether the requester may perform the operation on at least one possible resource of this type. Scans every
+    /// pattern of the type.
     pub fn allows_some(&self, who: Requester<'_>, operation: Operation, resource: ResourceType) -> bool {
         let Some(patterns) = self.resources.get(&resource) else { return false };
         match patterns.literal.get(WILDCARD).map(|rules| rules.decide(who, operation)) {
@@ -204,8 +206,9 @@ impl Patterns {
 
     /// The rules of every prefixed pattern that the name begins with, the longest first.
     ///
-    /// All of them sort before the name. Others may sort between them, but such a one tells how much of the name is still to be looked
-    /// for: only what it has in common with the name. So there are few steps, however many patterns there are.
+    /// Every prefix of the name sorts at or before the name, so the search walks backwards. When it meets a pattern
+    /// that is not a prefix, it jumps to the part that this pattern has in common with the name. It therefore takes few
+    /// steps, however many patterns there are.
     fn prefixes_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Rules> {
         let mut rest = Some(name);
         std::iter::from_fn(move || {

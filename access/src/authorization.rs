@@ -1,4 +1,5 @@
-//! How gRPC clients say who they are: the `authorization` metadata of every call, as in HTTP. Only for connections that nobody can read.
+//! How gRPC clients authenticate: through the `authorization` metadata of every call, as in HTTP. Only for encrypted
+//! connections.
 
 use crate::credentials::Credentials;
 use crate::guesses::Guess;
@@ -44,7 +45,8 @@ impl Authorization {
         format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
     }
 
-    /// Whether a listener with these mechanisms takes it. A password can be checked by each of theirs.
+    /// Whether a listener with these mechanisms accepts this kind of credential. A token needs OAUTHBEARER; a password
+    /// is accepted with any of the other mechanisms.
     pub fn is_accepted_by(text: &str, mechanisms: &[Mechanism]) -> bool {
         let is_token = text.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer"));
         mechanisms.iter().any(|mechanism| (*mechanism == Mechanism::OAuthBearer) == is_token)
@@ -69,7 +71,8 @@ impl Authorization {
         }
     }
 
-    /// The attempt at a password that this is. Ask [`crate::guesses`] before [`Self::check`] is called.
+    /// The password attempt that this represents, or `None` for a token. Consult [`crate::guesses`] before calling
+    /// [`Self::check`].
     pub fn guess(&self, from: Option<IpAddr>, credentials: &Credentials) -> Option<Guess> {
         match self {
             Self::Password { user, password } => Some(Guess::new(user, Some(password), from, credentials)),
@@ -77,7 +80,8 @@ impl Authorization {
         }
     }
 
-    /// Checks it. A password takes some milliseconds, so remember the session as long as the connection sends the same.
+    /// Verifies the password or token. Checking a password takes a few milliseconds, so cache the session for as long
+    /// as the connection sends the same credentials.
     pub fn check(&self, with: Verifiers<'_>, now_ms: i64) -> Result<Session, LoginError> {
         match self {
             Self::Password { user, password } => plain::check(with.credentials, user, password),

@@ -48,7 +48,7 @@ impl Authorizer {
         self.acls.decide(who, operation, resource, name)
     }
 
-    /// Whether there can be a resource of this type with which somebody may do this.
+    /// Whether the requester may perform the operation on at least one possible resource of this type.
     pub fn allows_some(&self, who: Requester<'_>, operation: Operation, resource: ResourceType) -> bool {
         let is_some_uncovered = self.allows_without_acl && !self.acls.covers_all(resource);
         self.is_unrestricted(who) || is_some_uncovered || self.acls.allows_some(who, operation, resource)
@@ -59,9 +59,9 @@ impl Authorizer {
         self.is_open || self.super_users.contains(who.principal)
     }
 
-    /// The check of a method: whether somebody may do what it does with the resource of this name. Ask for every resource that the request
-    /// names. A type of resource that the method has no permission for is always refused. A permission for all resources of a type counts
-    /// even if an ACL forbids one of them, as in Kafka.
+    /// Checks whether the requester has a method's permission on the named resource. Call this for every resource that
+    /// the request names. A resource type for which the method lists no permission is always refused. As in Kafka, a
+    /// permission that covers all resources of a type applies even if an ACL denies one of them.
     pub fn permits(&self, who: Requester<'_>, permission: Permission, resource: ResourceType, name: &str) -> Decision {
         let needs = match permission {
             Permission::Open | Permission::LoggedIn => return Decision::Allowed,

@@ -60,7 +60,7 @@ pub enum Change {
     SecretChosen(Secret),
 }
 
-/// Quotas have passed [`Entity::check`], so each is equal to itself.
+/// Quota values have passed [`Entity::check`], so they are never NaN.
 impl Eq for Change {}
 
 fn text(error: impl ToString) -> String {

@@ -1,7 +1,8 @@
 //! The credentials of all users, and decoys for users that do not exist.
 //!
-//! Whoever begins a login is told the salt and the number of iterations of its user. For an unknown name both are derived from a secret
-//! of the cluster, so that they are the same each time and on every broker, and look like those of a user that exists.
+//! Any client that starts a login is told the user's salt and iteration count. For an unknown user name both are
+//! derived from a cluster secret, so that they are the same every time and on every broker, and look like those of a
+//! real user.
 
 use crate::limits::{DECOY_SALT_BYTES, ITERATIONS_MIN};
 use crate::scram::{Credential, CredentialVersion, ScramMechanism};
@@ -36,14 +37,15 @@ pub struct Credentials {
 /// The credential that decides a login.
 pub(crate) struct Found {
     pub(crate) credential: Credential,
-    /// Otherwise it is a decoy.
+    /// False if `credential` is a decoy.
     pub(crate) is_known: bool,
 }
 
-/// What somebody can find out about a credential without its password.
+/// The properties of a credential that a client can observe without knowing the password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct CredentialProfile {
-    /// What the client asks for. None: PLAIN, where it sees how long the answer takes.
+    /// The mechanism that the client asks for. `None` for PLAIN, where the client can only observe how long the check
+    /// takes.
     asked: Option<ScramMechanism>,
     mechanism: ScramMechanism,
     iterations: NonZeroU32,
@@ -53,7 +55,7 @@ struct CredentialProfile {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SaltFormat {
     Bytes(usize),
-    /// Kafka's tools for Java take a random number of 130 bits, written with digits and small letters.
+    /// Kafka's Java tools use a random 130-bit number, written in base 36.
     Number,
 }
 
@@ -68,7 +70,8 @@ impl SaltFormat {
 }
 
 impl CredentialProfile {
-    /// The same in all versions of this program: brokers of different versions have to make the same decoys.
+    /// This text must not change between releases, because brokers of different versions have to derive the same
+    /// decoys.
     fn text(&self) -> String {
         let Self { asked, mechanism, iterations, salt } = self;
         let salt = match salt {
@@ -199,7 +202,7 @@ impl Credentials {
         was_there
     }
 
-    /// The decoy is made in any case, so that both take the same time.
+    /// The decoy is always computed, so that known and unknown users take the same time.
     fn known_or_decoy(&self, user: &str, asked: Option<ScramMechanism>) -> Found {
         let decoy = self.decoy(user, asked);
         let known = self.of(user).iter().find(|credential| asked.is_none_or(|asked| asked == credential.mechanism()));

@@ -57,11 +57,12 @@ pub const SHOWN_CHARS_MAX: usize = 200;
 /// What a wrong password costs, ms: the time between two guesses once the allowance is used up.
 pub const GUESS_PAUSE_MS: u64 = 2_000;
 
-/// The same for SCRAM from an address from which the user has logged in, ms. Retries of one wrong password cannot be told from guesses
-/// there. With [`SCRAM_REFUSAL_MS_MAX`] it leaves room for 50 clients that retry.
+/// The cost of a wrong SCRAM proof from an address from which the user has logged in, ms. It is lower because SCRAM
+/// retries of one wrong password cannot be told apart from guesses. Together with [`SCRAM_REFUSAL_MS_MAX`] it leaves
+/// room for 50 retrying clients.
 pub const SCRAM_PAUSE_KNOWN_MS: u64 = 500;
 
-/// The same after the user's password was changed, ms. It leaves room for 250 clients that retry.
+/// The cost of such a proof after the user's password was changed, ms. It leaves room for 250 retrying clients.
 pub const SCRAM_PAUSE_AFTER_CHANGE_MS: u64 = 100;
 
 /// For how long after a change of a password clients are expected to retry the old one, ms: a week.
@@ -89,8 +90,8 @@ pub const GUESS_WAIT_MS_MAX: u64 = 5_000;
 /// Longest time until a wrong SCRAM proof is answered, ms. Most clients wait for 30 s.
 pub const SCRAM_REFUSAL_MS_MAX: u64 = 25_000;
 
-/// Debts for wrong passwords, addresses that have failed, and wrong passwords that are remembered: so many of each kind. Each takes some
-/// hundred bytes.
+/// Most entries in each of the throttle's tables: debts, addresses with failed logins, and wrong passwords. Each entry
+/// takes a few hundred bytes.
 pub const GUESSED_MAX: usize = 30_000;
 
 /// Pairs of a user and an address from which it has logged in that are remembered. Each takes some hundred bytes.
@@ -102,15 +103,16 @@ pub const QUOTA_WINDOW_MS: u64 = 1_000;
 /// Windows over which a rate is measured: Kafka's `quota.window.num`.
 pub const QUOTA_WINDOWS: u64 = 11;
 
-/// For how long a client that has been quiet can go beyond its quota of produced bytes, connections or partitions, as the time that the
-/// burst is worth, ms. As in Kafka.
+/// The burst that a previously idle client may use beyond its quota of produced bytes, connections or partitions,
+/// expressed as ms worth of the quota. As in Kafka.
 pub const QUOTA_BURST_MS: u64 = 10_000;
 
-/// The same for fetched bytes, and what one fetch may be worth, ms. Records can wait in the log, so consumers get an even flow.
+/// The burst for fetched bytes, and the most that one fetch may use, in ms worth of the quota. It is small because
+/// records can wait in the log, so consumers get an even flow.
 pub const QUOTA_FETCH_BURST_MS: u64 = 1_000;
 
 /// Longest delay that a client can run up, ms. What it uses beyond that is forgotten, so that it recovers soon once it slows down.
 pub const QUOTA_DEBT_MS_MAX: u64 = 300_000;
 
-/// Clients whose rates are measured by themselves. Each takes about 500 bytes.
+/// Most clients whose usage is metered individually. Each meter takes about 500 bytes.
 pub const SHARES_MAX: usize = 20_000;

@@ -1,4 +1,5 @@
-//! One login with SASL: what the client sends goes in, what to answer comes out, until the client is known or refused.
+//! The state machine of one SASL login: it takes the client's messages and returns the answers, until the client is
+//! authenticated or refused.
 
 use crate::credentials::Credentials;
 use crate::guesses::Guess;
@@ -12,7 +13,7 @@ use std::net::IpAddr;
 /// How a client logs in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
-    /// It sends its password. Only for connections that nobody can read.
+    /// The client sends its password. Only for encrypted connections.
     Plain,
     /// It proves that it knows its password.
     Scram(ScramMechanism),
@@ -99,7 +100,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Of a client that needs no login, or that its certificate names.
+    /// The session of a client that needs no login, or that is identified by its certificate.
     pub fn without_login(principal: Principal) -> Self {
         Self { principal, stamp: None, expires_ms: None }
     }
@@ -117,13 +118,14 @@ impl Session {
         self.expires_ms.is_some_and(|expires| now_ms >= expires)
     }
 
-    /// In what time the client has to log in again, ms. `longest_ms`: what the operator permits. None: never.
+    /// The time within which the client must re-authenticate, in ms, or `None` if it never has to. `longest_ms` is the
+    /// operator's limit.
     pub fn lifetime_ms(&self, now_ms: i64, longest_ms: Option<i64>) -> Option<i64> {
         let left = self.expires_ms.map(|expires| expires.saturating_sub(now_ms).max(1));
         left.into_iter().chain(longest_ms).min()
     }
 
-    /// Whether a connection may go on with this session after the earlier one. It cannot change its user.
+    /// Whether a connection may re-authenticate from the earlier session to this one. The user must stay the same.
     pub fn continues(&self, earlier: &Self) -> bool {
         self.principal == earlier.principal
     }
@@ -158,8 +160,8 @@ impl Login {
         Self(State::AwaitingFirstMessage(mechanism))
     }
 
-    /// The attempt at a password that this message makes. Ask [`crate::guesses`] before [`Self::step`] is called. None: the message
-    /// decides nothing about a password.
+    /// The password attempt that this message makes, or `None` if the message does not test a password. Consult
+    /// [`crate::guesses`] before calling [`Self::step`].
     pub fn guess(&self, message: &[u8], from: Option<IpAddr>, credentials: &Credentials) -> Option<Guess> {
         match &self.0 {
             State::AwaitingFirstMessage(Mechanism::Plain) => {
@@ -183,8 +185,8 @@ impl Login {
         matches!(self.0, State::AwaitingFirstMessage(Mechanism::OAuthBearer))
     }
 
-    /// Takes a message of the client. One with a plain password takes some milliseconds: not on a thread that others wait for. `nonce`:
-    /// random bytes, new ones for each step.
+    /// Processes a client message. Checking a plain password takes a few milliseconds, so do not call this on a
+    /// latency-sensitive thread. `nonce` must be fresh random bytes for each step.
     pub fn step(
         &mut self,
         message: &[u8],

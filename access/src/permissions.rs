@@ -28,11 +28,12 @@ pub struct Need {
     pub operation: Operation,
     /// With resources of which type.
     pub resource: ResourceType,
-    /// What suffices instead, for all of them: this with the cluster, or with any resource of another type.
+    /// An alternative permission that covers all resources of this type: the given operation on the cluster, or on any
+    /// resource of the given type.
     pub or: Option<(Operation, ResourceType)>,
 }
 
-/// Methods that do the same with a resource. Those of gRPC have their service before the name, all others are Kafka's.
+/// Methods that need the same permission. gRPC methods are prefixed with their service; all others are Kafka APIs.
 struct Row {
     methods: &'static [&'static str],
     permission: Permission,

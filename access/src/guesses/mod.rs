@@ -78,7 +78,7 @@ impl Guess {
 /// What to do with an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Admission {
-    /// Check it when it is its turn, and then call [`LoginThrottle::checked`].
+    /// Check the password after the turn's wait, and then call [`LoginThrottle::checked`].
     Check(Turn),
     /// This address has sent the same wrong password before. Refuse it without checking it again.
     Wrong,
@@ -99,13 +99,14 @@ pub struct Turn {
     is_paid: bool,
 }
 
-/// Who owes time for wrong passwords.
+/// An account that is charged delay for wrong passwords.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Account {
     /// A user at an address from which it has logged in.
     Known(User, Source),
-    /// A user at all those of them that have not logged in with its current password. They pay here as well, so that whoever has used
-    /// a leaked password from many addresses gains nothing by their number.
+    /// A user, across all its known addresses that have not yet logged in with the current password. These addresses
+    /// are charged here as well, so that an attacker who used a leaked password from many addresses gains nothing from
+    /// their number.
     Outdated(User, Attempt),
     /// A user at all other addresses.
     User(User, Attempt),
@@ -141,7 +142,7 @@ pub struct LoginThrottle {
     wrong: BoundedMap<(Fingerprint, Source), ()>,
     /// The same passwords, from whatever address.
     wrong_anywhere: BoundedMap<Fingerprint, ()>,
-    /// Whether [`Self::known_to_store`] has news.
+    /// Whether `known` has changed since the last call of [`Self::known_to_store`].
     is_changed: bool,
 }
 
@@ -161,8 +162,9 @@ impl Default for LoginThrottle {
 impl LoginThrottle {
     /// Says whether and when a password may be checked.
     ///
-    /// Checks that need not wait are charged only once they have failed, so that any number of right passwords pass at once. So begin
-    /// such a check without delay, and run only a few at a time: each that is under way is one guess beyond the allowance.
+    /// A check that does not have to wait is charged only once it has failed, so that any number of correct passwords
+    /// pass without delay. The caller must therefore start such a check at once, and run only a few at a time: each
+    /// check in flight is one guess beyond the allowance.
     pub fn admit(&mut self, guess: Guess, now: u64) -> Admission {
         let (accounts, cost_ms) = self.accounts(&guess, now);
         let wait_ms = (self.debt_ms(&accounts, now) + cost_ms).saturating_sub(GUESS_ALLOWANCE_MS);
@@ -192,7 +194,8 @@ impl LoginThrottle {
             _ => {}
         }
         if is_new_guess && guess.password.is_some_and(|password| self.wrong_anywhere.get(&password).is_some()) {
-            // Many instances with the same old password make one guess at the user, although each has an address of its own.
+            // Many clients that retry the same old password count as one guess against the user, even though each has
+            // its own address.
             let is_shared = |account: &Account| matches!(account, Account::Outdated(..) | Account::User(..));
             self.refund(&Turn { accounts: turn.accounts.iter().copied().filter(is_shared).collect(), ..turn.clone() });
         }
@@ -207,8 +210,9 @@ impl LoginThrottle {
             self.wrong_anywhere.set(password, now, ());
             return 0;
         }
-        // The delay grows with the second half of the allowance. Clients that retry thus settle at the rate at which the debt passes,
-        // before the allowance is used up, and the rest of it lets right passwords in at once.
+        // The delay grows over the second half of the allowance. Retrying clients therefore settle at the rate at which
+        // the debt drains, before the allowance is used up, and the remainder lets correct passwords through without
+        // waiting.
         let half = GUESS_ALLOWANCE_MS / 2;
         let beyond_half = self.debt_ms(&turn.accounts, now).saturating_sub(half).min(half);
         (SCRAM_REFUSAL_MS_MAX * beyond_half / half).saturating_sub(turn.wait_ms)

@@ -182,7 +182,8 @@ fn parts(replacement: &str, groups: usize) -> Result<Vec<Part>, MappingError> {
     Ok(parts)
 }
 
-/// Replaces every match. Unlike those of the regex library, Java's matches may be empty where the one before has ended.
+/// Replaces every match as Java does. Unlike the regex crate, Java allows an empty match directly after the previous
+/// match.
 fn replace_all(pattern: &Regex, subject: &str, replace: impl Fn(&Captures<'_>, &mut String)) -> String {
     let (mut written, mut copied, mut from) = (String::new(), 0, 0);
     while let Some(captures) = pattern.captures_at(subject, from) {

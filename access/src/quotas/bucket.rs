@@ -1,7 +1,7 @@
-//! A token bucket: what a client has used beyond its rate, which passes at that rate.
+//! A token bucket, kept as the usage that has not drained yet at the quota's rate.
 //!
-//! Unlike a sum over the last seconds, it forgets nothing early. So a client keeps to its rate even if one batch is worth a minute of it,
-//! and is slowed down evenly instead of in bursts.
+//! Unlike a sliding window, the bucket never forgets usage early. A client therefore keeps to its rate even if one
+//! batch is worth a minute of quota, and is throttled evenly instead of in bursts.
 
 use crate::limits::QUOTA_DEBT_MS_MAX;
 
@@ -19,7 +19,8 @@ impl Bucket {
         (self.level - self.bound * now.saturating_sub(self.at) as f64 / 1_000.0).max(0.0)
     }
 
-    /// Adds an amount, or takes it back if it is negative. Returns how long it takes until no more is left than `burst_ms` are worth.
+    /// Adds an amount, or refunds it if it is negative. Returns the time in ms until the level has drained to
+    /// `burst_ms` worth of quota.
     pub(crate) fn add(&mut self, amount: f64, bound: f64, burst_ms: u64, now: u64) -> u64 {
         let most = bound * (burst_ms + QUOTA_DEBT_MS_MAX) as f64 / 1_000.0;
         let level = (self.level_at(now) + amount).min(most).max(0.0);

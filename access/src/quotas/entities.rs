@@ -126,7 +126,7 @@ impl Entity {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Quotas(BTreeMap<QuotaKind, RedBlackTreeMapSync<Entity, f64>>);
 
-/// Every value has passed [`Entity::check`], so it is equal to itself.
+/// Every value has passed [`Entity::check`], so none is NaN.
 impl Eq for Quotas {}
 
 /// Identifies the clients that share one quota.
@@ -188,7 +188,8 @@ impl Quotas {
         self.0.is_empty()
     }
 
-    /// The quota that counts for a client: the closest one that is set. Look it up once for a connection, and again when quotas change.
+    /// The quota that applies to a client: the most specific one that is set. Look it up once per connection, and again
+    /// when quotas change.
     pub fn of_client(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<Quota> {
         let quotas = self.0.get(&kind)?;
         let (only_user, only_client) = (Name::Only(user.to_owned()), Name::Only(client_id.to_owned()));
@@ -237,13 +238,13 @@ pub enum NameFilter {
     Any,
 }
 
-/// Selects for whom quotas are set. None: the filter says nothing about it.
+/// Selects quota entities. A component that is `None` is not filtered on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EntityFilter {
     pub user: Option<NameFilter>,
     pub client_id: Option<NameFilter>,
     pub address: Option<NameFilter>,
-    /// Whether what the filter says nothing about must be missing.
+    /// Whether an entity must lack the components that the filter leaves unspecified.
     pub strict: bool,
 }
 

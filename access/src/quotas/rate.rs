@@ -1,7 +1,8 @@
 //! The rate at which something is used, over the last seconds.
 //!
-//! It is a sum over windows of a second. A window begins with the first use after the one before, and counts until nothing was added to it
-//! for the whole period. This is how Kafka measures, down to the ms.
+//! The rate is a sum over one-second windows. A window starts with the first use after the previous window has ended,
+//! and expires once nothing has been added to it for the whole period. This matches Kafka's measurement to the
+//! millisecond.
 
 use crate::limits::{QUOTA_WINDOW_MS, QUOTA_WINDOWS};
 
@@ -43,7 +44,7 @@ impl Rate {
         current.last = now;
     }
 
-    /// How long everything has to wait so that the rate is not above this many a second, ms.
+    /// How long to throttle so that the rate falls to `bound` per second, in ms.
     pub fn excess_ms(&mut self, bound: f64, now: u64) -> u64 {
         for window in &mut self.windows {
             if now.saturating_sub(window.last) >= PERIOD_MS {

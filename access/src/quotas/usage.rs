@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default)]
 pub struct Usage {
     meters: BTreeMap<(QuotaKind, QuotaKey), Meter>,
-    /// When those that were not used lately were last forgotten.
+    /// When idle meters were last removed.
     cleaned_at: u64,
 }
 

@@ -30,7 +30,8 @@ pub enum ClientError {
     /// The server's nonce does not begin with the client's: somebody replays an old login.
     #[error("the server's nonce does not begin with the client's")]
     NonceMismatch,
-    /// With too few, somebody who listens could guess the password. With too many, the client would be busy for long.
+    /// Too few iterations would let an eavesdropper guess the password. Too many would keep the client busy for a long
+    /// time.
     #[error("the server asks for {iterations} iterations, allowed are {ITERATIONS_MIN} to {CLIENT_ITERATIONS_MAX}")]
     Iterations { iterations: i64 },
     /// The server has refused the login.

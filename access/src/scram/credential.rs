@@ -61,7 +61,7 @@ impl CredentialVersion {
 /// Why a credential is not taken.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    /// Too few are guessed quickly, too many cost the cluster too much.
+    /// Too few iterations make the password easy to guess, and too many cost the cluster too much.
     #[error("{iterations} iterations, allowed are {ITERATIONS_MIN} to {ITERATIONS_MAX}")]
     Iterations { iterations: i64 },
     /// The salt is missing or too long.
@@ -98,7 +98,7 @@ fn check(iterations: i64, salt: &[u8]) -> Result<NonZeroU32, CredentialError> {
 }
 
 impl Credential {
-    /// One that was stored.
+    /// Rebuilds and validates a credential from its stored parts.
     pub fn stored(
         mechanism: ScramMechanism,
         iterations: i64,
@@ -148,7 +148,7 @@ impl Credential {
         Self::of_salted(mechanism, iterations, salt, &salted)
     }
 
-    /// One that no password fits, since nobody knows what `stored_key` is the hash of.
+    /// A decoy credential. No password matches it, since nobody knows a preimage of `stored_key`.
     pub(crate) fn decoy(mechanism: ScramMechanism, iterations: NonZeroU32, salt: Vec<u8>, stored_key: Vec<u8>) -> Self {
         Self { mechanism, iterations, salt, server_key: stored_key.clone(), stored_key }
     }
@@ -173,7 +173,7 @@ impl Credential {
         [&self.stored_key, &self.server_key]
     }
 
-    /// The client's proof for a login, if it knows the password: see RFC 5802, section 3. Takes the same time whatever the proof is.
+    /// Verifies the client's proof that it knows the password, see RFC 5802, section 3. Runs in constant time.
     pub(crate) fn accepts_proof(&self, proof: &[u8], messages: &[u8]) -> bool {
         let signature = self.mechanism.sign(&self.stored_key, messages);
         let client_key = super::xor(&signature, proof);

@@ -16,7 +16,7 @@ fn value<'a>(part: Option<&'a str>, letter: &str) -> Option<&'a str> {
     part?.strip_prefix(letter)?.strip_prefix('=')
 }
 
-/// A name as messages have it: they need its commas and equals signs for themselves.
+/// Escapes a name for a SCRAM message, in which commas and equals signs are delimiters.
 pub(super) fn escaped(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }

@@ -25,7 +25,7 @@ fn text(message: &[u8]) -> Result<&str, LoginError> {
 }
 
 impl Server {
-    /// Reads the client's first message. Returns the question for its proof, which looks alike for users that do not exist.
+    /// Reads the client-first message. Returns the server-first message, which does not reveal whether the user exists.
     pub(crate) fn begin(
         mechanism: ScramMechanism,
         message: &[u8],
@@ -65,7 +65,8 @@ impl Server {
     /// Checks the client's proof. Returns the user with its credential, and the proof that the cluster knows the password, too.
     pub(crate) fn finish(self, message: &[u8]) -> Result<(String, Credential, Vec<u8>), LoginError> {
         let last = ClientFinal::read(text(message)?).ok_or(LoginError::Malformed)?;
-        // librdkafka before 2.6.1 writes its own nonce once more in front of both.
+        // Only the suffix is compared, because librdkafka before 2.6.1 repeats its own nonce in front of the combined
+        // nonce.
         if last.header != self.header.as_bytes() || !last.nonce.ends_with(&self.nonce) {
             return Err(LoginError::Malformed);
         }

@@ -1,6 +1,7 @@
 //! The public keys of whoever signs tokens: a JSON Web Key Set (RFC 7517).
 //!
-//! Only algorithms with a public key are known. So nobody can sign a token with a key that everybody has.
+//! Only public-key algorithms are supported, so an attacker cannot forge a token by using a public key as an HMAC
+//! secret.
 
 use crate::limits::{KEY_SET_BYTES_MAX, KEYS_MAX, RSA_BYTES_MIN};
 use base64::Engine;

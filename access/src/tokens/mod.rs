@@ -32,7 +32,7 @@ pub struct TokenRules {
 pub enum TokenError {
     #[error("it is not a signed JSON Web Token")]
     Form,
-    /// It has header fields that have to be understood and are not.
+    /// The token has critical header fields (`crit`), none of which are supported.
     #[error("it needs extensions that are not supported")]
     Extensions,
     /// The issuer may have new keys.
