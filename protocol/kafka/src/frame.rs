@@ -23,7 +23,7 @@ pub struct RequestHeader {
     pub key: i16,
     /// The version of the message.
     pub version: i16,
-    /// By which the client knows the response.
+    /// The id by which the client matches the response to the request.
     pub correlation_id: i32,
     /// What the client calls itself.
     pub client_id: Option<String>,
@@ -73,7 +73,8 @@ pub fn response<R: Request>(version: i16, correlation_id: i32, response: &R::Res
     let mut writer = Writer::new(version, flexible);
     0_i32.write(&mut writer);
     correlation_id.write(&mut writer);
-    // Whoever asks for versions cannot know yet which header the server would send.
+    // An ApiVersions response never has a flexible header, because the client cannot know yet which versions the server
+    // supports.
     if R::KEY != ApiVersionsRequest::KEY {
         writer.tagged(&[]);
     }

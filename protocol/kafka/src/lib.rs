@@ -1,7 +1,7 @@
 //! Kafka's protocol as data: requests, responses, and the records of internal topics. Nothing here opens a connection or decides
 //! anything.
 //!
-//! Foreign bytes never cause a panic, and never more memory than [`wire::ELEMENTS_MAX`] elements take.
+//! Untrusted input never causes a panic, and never allocates more memory than [`wire::ELEMENTS_MAX`] elements take.
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

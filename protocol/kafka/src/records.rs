@@ -88,7 +88,8 @@ pub fn write_value<V: RecordValue>(value: &V, version: i16) -> Bytes {
     versioned(value, version, V::FLEXIBLE_SINCE)
 }
 
-/// Reads a value. Its version may be one that this build does not know, if its beginning has the same fields.
+/// Reads a value. A newer version than this build knows is read as the highest known one, which works as long as it
+/// starts with the same fields.
 pub fn read_value<V: RecordValue>(value: &Bytes) -> Result<V, WireError> {
     let version = i16::read(&mut Reader::new(value.clone(), 0, false))?;
     read_versioned(value, version.min(V::HIGHEST), V::FLEXIBLE_SINCE)
@@ -135,9 +136,9 @@ const CONSUMER_PROTOCOL_HIGHEST: i16 = 3;
 /// The record of a control batch that ends a producer's transaction in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndTransactionMarker {
-    /// Whether its records count.
+    /// True for a commit marker, false for an abort marker.
     pub commit: bool,
-    /// The epoch of the coordinator that decided it. Markers of earlier coordinators come too late.
+    /// The epoch of the transaction coordinator that decided the outcome. Markers from earlier coordinators are stale.
     pub coordinator_epoch: i32,
 }
 

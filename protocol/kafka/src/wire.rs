@@ -9,11 +9,11 @@ use std::fmt;
 use std::ops::{RangeFrom, RangeInclusive};
 use uuid::Uuid;
 
-/// Elements of all arrays of one message together. A message that names each partition of the largest cluster, each in a topic of its own,
-/// has fewer, and an element takes some hundred bytes of memory at most.
+/// Most array elements in one message, over all its arrays. Even a message that names every partition of the largest
+/// cluster, each in its own topic, has fewer. An element takes at most a few hundred bytes of memory.
 pub const ELEMENTS_MAX: usize = 500_000;
 
-/// Longest string, bytes, as in Kafka: also in flexible versions, whose lengths could say more.
+/// Longest string in bytes, as in Kafka. The limit also applies to flexible versions, whose lengths could be larger.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Blobs from this size on are not copied into the message that carries them.
@@ -26,7 +26,7 @@ pub enum WireError {
     #[error("{field} needs {need} bytes, and {have} are left")]
     Truncated {
         field: &'static str,
-        /// Bytes that it takes by its length.
+        /// Bytes that the field needs, according to its length.
         need: usize,
         /// Bytes that the message still has.
         have: usize,
@@ -35,7 +35,7 @@ pub enum WireError {
     #[error("{field} has {count} elements, and the message may have {limit} more")]
     TooMany {
         field: &'static str,
-        /// How many it has by its length.
+        /// The number of elements that the array announces.
         count: usize,
         /// How many it may have.
         limit: usize,
@@ -79,7 +79,7 @@ impl Reader {
         self.bytes.len()
     }
 
-    /// The same bytes as the body of a message, behind a header that is never flexible.
+    /// Switches from the header, whose lengths are never varints, to the encoding of the message body.
     pub(crate) fn into_body(self, flexible: bool) -> Self {
         Self { flexible, ..self }
     }
@@ -112,7 +112,8 @@ impl Reader {
         Err(WireError::Length { field: self.field })
     }
 
-    /// A length. None stands for null. `short`: it has 16 bits where it is no varint.
+    /// Reads a length, or `None` for null. In non-flexible versions the length has 16 bits if `short` is set, and 32
+    /// otherwise.
     fn length(&mut self, short: bool) -> Result<Option<usize>, WireError> {
         if self.flexible {
             return Ok(self.varint()?.checked_sub(1).map(|length| length as usize));
@@ -125,7 +126,7 @@ impl Reader {
         }
     }
 
-    /// Takes `count` elements out of what the message may have.
+    /// Deducts `count` from the number of elements that the message may still have.
     fn count(&mut self, count: usize) -> Result<(), WireError> {
         // Every element has a byte at least.
         self.need(count)?;
@@ -183,7 +184,7 @@ impl Writer {
         self.version
     }
 
-    /// Goes on with the body of a message, behind a header that is never flexible.
+    /// Switches from the header, whose lengths are never varints, to the encoding of the message body.
     pub(crate) fn into_body(self, flexible: bool) -> Self {
         Self { flexible, ..self }
     }
@@ -256,7 +257,7 @@ impl Writer {
         pieces
     }
 
-    /// The same behind a length of 32 bits, as it is sent.
+    /// Like `finish`, but first fills in the frame's 32-bit length at position `length_at`.
     pub(crate) fn finish_frame(mut self, length_at: usize) -> Vec<Bytes> {
         let spliced: usize = self.spliced.iter().map(|(_, blob)| blob.len()).sum();
         let length = self.head.len() - length_at - 4 + spliced;
@@ -389,7 +390,7 @@ impl Field for String {
     }
 
     fn write(&self, writer: &mut Writer) {
-        // Only messages for people can be that long.
+        // Truncate overlong strings. Only human-readable messages can be this long.
         let text = &self[..self.floor_char_boundary(STRING_BYTES_MAX)];
         writer.length(Some(text.len()), true);
         writer.head.put_slice(text.as_bytes());
@@ -448,7 +449,7 @@ impl Nullable for Bytes {
 
 /// A message that can tell a client for how long it is delayed.
 pub trait Throttled {
-    /// Says so many ms, if the message has a field for it.
+    /// Sets `throttle_time_ms`, if the message has that field.
     fn throttle(&mut self, throttle_ms: i32);
 }
 
@@ -568,7 +569,7 @@ macro_rules! default_value {
     };
 }
 
-/// Whether a field may be null in a version. It may in all that have it, unless the definition says otherwise.
+/// Whether a field may be null in a version. By default it may be null in every version that has the field.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! may_be_null {

@@ -85,7 +85,7 @@ impl<'a> Translator<'a> {
         Ok(Some(format!("{{{counts}}}")))
     }
 
-    /// Reads the rest of `{2}`, `{2,}` or `{2,3}`. Before anything else, a brace is a normal character.
+    /// Reads the rest of `{2}`, `{2,}` or `{2,3}`. A brace followed by anything else is a literal character.
     fn counts(&mut self) -> Read<Option<&'a str>> {
         let length = self.rest.bytes().take_while(|c| c.is_ascii_digit() || *c == b',').count();
         let (counts, after) = self.rest.split_at(length);
