@@ -1,4 +1,4 @@
-//! What several admin requests and responses have in common.
+//! Parsing and conversions that several admin requests and responses share.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
@@ -38,7 +38,7 @@ pub(crate) fn config_target(kind: i32, name: &str) -> Result<ConfigTarget<'_>, A
     }
 }
 
-/// The error and the text of one item in a response.
+/// Splits the outcome of one item of a request into the error and the text that the response carries for it.
 pub(super) fn error_and_text(outcome: Result<String, ApiError>) -> (Option<Error>, String) {
     match outcome {
         Ok(text) => (None, text),

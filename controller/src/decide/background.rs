@@ -1,7 +1,7 @@
-//! What the active controller does unasked, in this order.
+//! The background work of the active controller: everything that it does without a command, in order of priority.
 //!
-//! All of it follows from the image and the sessions, so another controller can continue it at any time. Each batch
-//! does a limited part (docs/design.md, "Decisions").
+//! All of this work is derived from the image and the sessions, so another controller can continue it at any time. Each
+//! batch does a limited part (docs/design.md, "Decisions").
 
 use super::changes::{Budget, Work};
 use super::command::Now;

@@ -1,7 +1,7 @@
-//! One batch: first the commands, in order, then part of the background work.
+//! Decides one metadata batch: first the queued commands, in order, then part of the background work.
 //!
-//! The caller writes the facts as one entry based on `committed.batch_no`. Once that was applied or refused, it
-//! answers, and calls [`Sessions::batch_finished`].
+//! The caller writes the facts as one Raft entry that is based on `committed.batch_no`. Once the entry has been applied
+//! or refused, the caller sends the replies and calls [`Sessions::batch_finished`].
 
 use super::background::find_work;
 use super::changes::{Budget, Work};
@@ -19,14 +19,15 @@ use protocol::metadata::record::{Fact, LeaderChange, PartitionChange, Partitions
 pub struct Plan {
     /// Facts to write as one entry. If there are none, the replies are valid at once.
     pub facts: Vec<Fact>,
-    /// Replies to the first commands, in order. The others go first into the next batch.
+    /// Replies to the commands that fitted into this batch, in order. The remaining commands go first into the next
+    /// batch.
     pub replies: Vec<Result<Reply, ApiError>>,
-    /// Something is left: run another batch as soon as this one has finished.
+    /// Commands or background work are left: run another batch as soon as this one has finished.
     pub more: bool,
 }
 
-/// Decides as many commands as fit, then adds background work. The order matters if the quorum was slow: a broker whose request was waiting
-/// for the quorum has it handled before it could be fenced.
+/// Decides as many commands as fit, then adds background work. The order matters if the quorum was slow: a broker's
+/// queued request is handled before the background work can fence that broker.
 pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, commands: &[Command]) -> Plan {
     let mut draft = Draft::new(committed.clone());
     let mut replies = Vec::new();

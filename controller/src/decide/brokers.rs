@@ -1,7 +1,8 @@
 //! How a broker process becomes an active member of the cluster (docs/design.md, "Restarts").
 //!
-//! It registers, is fenced at first, and proves which of its data is complete. It is unfenced once it has applied its
-//! registration, its proof was processed, and it has left every ISR from before.
+//! A process registers, starts out fenced, and proves which of its replicas lost no data. It is unfenced once it has
+//! applied its own registration, its proof has been processed, and it has been removed from every ISR that it was in
+//! before.
 
 use super::command::{Heartbeat, HeartbeatAnswer, ProveRestart, Register, Registered, Reply};
 use super::limits::{BROKERS_MAX, DIRECTORIES_MAX, LISTENERS_MAX};
@@ -23,10 +24,10 @@ use std::collections::BTreeSet;
 ///   directory's lock.
 /// * A process with another directory is refused while the former one may be alive.
 ///
-/// The request names what its sender has seen of the broker in its image, which decides whether it may prove its data.
-/// If that has changed, the request is refused as stale. Only a live process tries again, so late requests of dead
-/// processes replace nobody. Two live processes cannot keep each other out: each refusal means that another
-/// registration or unfencing has succeeded.
+/// The request carries what the broker's own image shows about the broker, because that view decides whether the
+/// process may prove its data. If the view is out of date, the request is refused as stale. Only a live process
+/// retries, so a delayed request from a dead process cannot replace its successor. Two live processes cannot lock each
+/// other out: each refusal means that another registration or unfencing has succeeded.
 pub(super) fn register(
     draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,
@@ -38,7 +39,7 @@ pub(super) fn register(
     let view = draft.state().brokers.view(command.broker);
     if let Some(old) = &known {
         let same_process = old.process_id == command.incarnation && old.directories == command.directories;
-        // If the broker was unfenced in between, this request claims an outdated epoch.
+        // A retry gets the same answer, unless the broker was unfenced in between: then it claims an outdated epoch.
         if same_process && command.seen.last_unfenced == view.last_unfenced {
             let (epoch, proof_admissible) = (old.epoch, old.proof_admissible);
             return Ok(Reply::Registered(Registered { epoch, batch_no: position(draft), proof_admissible }));
@@ -77,9 +78,10 @@ pub(super) fn register(
     Ok(Reply::Registered(Registered { epoch, batch_no: position(draft), proof_admissible }))
 }
 
-/// Whether the process may send a restart proof. It needs the same disk as before, and that disk must hold the epoch under which the broker
-/// was last unfenced. This excludes an old copy of the disk. It also excludes a process that crashed before it was unfenced, because that
-/// may have repaired the very damage that the proof has to report.
+/// Whether the process may send a restart proof. It needs the same disk as before, and that disk must hold the epoch
+/// under which the broker was last unfenced. This excludes an old copy of the disk. It also excludes the successor of a
+/// process that crashed before it was unfenced, because that process may have repaired the very damage that the proof
+/// has to report.
 fn admits_proof(old: &Broker, command: &Register) -> bool {
     same_directory(old, command)
         && old.last_unfenced_epoch.is_some()
@@ -122,7 +124,7 @@ fn check_register(image: &MetadataImage, command: &Register) -> Result<(), ApiEr
     Err(ApiError::bad(ErrorCode::UnsupportedVersion, "metadata.version", format!("{least} to {most}"), limit))
 }
 
-/// Records part of a restart proof. Once it is complete, `demotion` acts on it.
+/// Records one part of a restart proof. Once the proof is complete, `demotion` acts on it.
 pub(super) fn prove(
     draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,
@@ -138,7 +140,7 @@ pub(super) fn prove(
         let proved = command.proved.iter().copied().filter(holds);
         sessions.progress.rescan_broker(command.broker);
         let proof = sessions.proofs.entry(command.broker).or_default();
-        // A part that follows a complete proof begins another one.
+        // A part that arrives after a complete proof starts a new proof.
         if proof.epoch != command.epoch || proof.complete {
             *proof = RestartProof { epoch: command.epoch, ..RestartProof::default() };
         }
@@ -148,8 +150,8 @@ pub(super) fn prove(
     Ok(Reply::ProofNoted { batch_no: position(draft) })
 }
 
-/// Grants what a heartbeat asks for: to be unfenced, or to shut down. If it is too early for that, the broker asks
-/// again with its next heartbeat.
+/// Grants what a heartbeat asks for: to be unfenced, or to shut down. If that is not possible yet, nothing changes, and
+/// the broker asks again with its next heartbeat.
 pub(super) fn heartbeat(
     draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,

@@ -1,4 +1,4 @@
-//! The background work of one batch: how much it may change, and how changes of partitions become facts.
+//! The budget for the background work of one batch, and helpers that scan partitions and turn their changes into facts.
 
 use super::command::Now;
 use super::limits::{WORK_PARTITIONS_MAX, WORK_SCAN_MAX};
@@ -10,7 +10,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Fact, PartitionChange, PartitionsChanged};
 use std::collections::BTreeMap;
 
-/// Upper estimate of the encoded size of a small fact, and of what a fact adds to the partition changes in it.
+/// Upper estimate of the encoded size of a small fact, and of the overhead of a fact that wraps partition changes.
 const FACT_BYTES: usize = 512;
 /// Upper estimate of the encoded size of a partition change without its lists.
 const CHANGE_BYTES: usize = 64;
@@ -72,10 +72,11 @@ impl Work<'_> {
     }
 }
 
-/// Changes of partitions, each named once.
+/// Partition changes, at most one for each partition.
 pub(super) type Changes = Vec<(TopicPartition, PartitionChange)>;
 
-/// Examines the partitions that follow `after` until the budget is spent. `partitions` lists, in order, those that follow a given one.
+/// Calls `change` for each partition that follows `after`, until the budget is spent. Returns the changes and how far
+/// the scan got. `partitions` lists, in order, the partitions that follow a given one.
 pub(super) fn scan<I: Iterator<Item = TopicPartition>>(
     budget: &mut Budget,
     after: Option<TopicPartition>,
@@ -98,7 +99,7 @@ pub(super) fn scan<I: Iterator<Item = TopicPartition>>(
     (changes, ScanPosition { last, done })
 }
 
-/// Pushes one fact for each topic.
+/// Groups the changes by topic, and pushes one fact for each topic.
 pub(super) fn push_changes(draft: &mut Draft<MetadataImage>, changes: Changes) {
     let mut by_topic: BTreeMap<TopicId, Vec<PartitionChange>> = BTreeMap::new();
     for (at, change) in changes {

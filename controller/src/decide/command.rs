@@ -23,7 +23,7 @@ pub struct Now {
 /// A request to the decider.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
-    /// Only looks for work, as every batch does at its end.
+    /// No request. It only triggers the background work that every batch ends with.
     Tick,
     /// A broker process registers.
     Register(Box<Register>),
@@ -33,7 +33,7 @@ pub enum Command {
     Heartbeat(Heartbeat),
     /// A leader proposes new ISRs.
     AlterPartitions(AlterPartitions),
-    /// A replica of leaderless partitions reports what it holds.
+    /// A broker reports the log ends of its replicas of leaderless partitions.
     ReportLogEnds(ReportLogEnds),
     /// An admin command as it came over gRPC.
     Execute(Box<Execute>),
@@ -56,22 +56,22 @@ pub struct Execute {
     pub id: Uuid,
     /// Seed for placing replicas.
     pub seed: u64,
-    /// Wall clock when the command came, ms since 1970.
+    /// Wall clock when the command arrived, ms since 1970.
     pub at_ms: Millis,
-    /// What the controllers support. Empty unless the command is an upgrade.
+    /// The `metadata.version` that each controller supports. Empty unless the command is an upgrade.
     pub controllers: Vec<NodeSupport>,
-    /// Random bytes that nobody can guess.
+    /// Random bytes that become the cluster's secret if this command stores the first password.
     pub secret: Secret,
 }
 
 /// The registration of a broker process. The service has checked cluster id and incarnation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Register {
-    /// Its configured id, 1 or more.
+    /// The broker's configured id, 1 or more.
     pub broker: BrokerId,
-    /// Id of the process.
+    /// Id of the broker's process. It is unrelated to the incarnation of the metadata.
     pub incarnation: Uuid,
-    /// Listener for nodes.
+    /// Listener for other nodes.
     pub internal: Endpoint,
     /// Listener for applications.
     pub client: Endpoint,
@@ -98,7 +98,7 @@ pub struct ProveRestart {
     pub epoch: BrokerEpoch,
     /// Partitions that lost nothing.
     pub proved: Vec<TopicPartition>,
-    /// The last part: this broker leaves ISR and ELR of every partition that was not named.
+    /// Marks the last part. The broker then leaves the ISR and ELR of every partition that no part has named.
     pub last: bool,
 }
 
@@ -107,13 +107,13 @@ pub struct ProveRestart {
 pub struct Heartbeat {
     pub broker: BrokerId,
     pub epoch: BrokerEpoch,
-    /// Number of the stream on which it came. Later streams have higher numbers.
+    /// Number of the stream on which the heartbeat arrived. Later streams have higher numbers.
     pub stream: u64,
     /// Batch number of the broker's image.
     pub applied: BatchNo,
-    /// It is ready to be unfenced.
+    /// The broker is ready to be unfenced.
     pub wants_unfence: bool,
-    /// It wants to stop.
+    /// The broker wants to shut down.
     pub wants_shutdown: bool,
 }
 
@@ -144,15 +144,16 @@ pub struct AlterPartition {
 pub struct ReportLogEnds {
     pub broker: BrokerId,
     pub epoch: BrokerEpoch,
-    /// What its replicas hold.
+    /// The state of the log of each such replica.
     pub ends: Vec<ReportedEnd>,
 }
 
-/// What one replica of a leaderless partition holds.
+/// The state of one replica's log in a leaderless partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReportedEnd {
     pub at: TopicPartition,
-    /// Leader epoch at which the partition had no leader. A report for another epoch is out of date.
+    /// The leader epoch in which the broker saw the partition without a leader. A report for any epoch but the current
+    /// one is out of date.
     pub leader_epoch: LeaderEpoch,
     /// Leader epoch of the last batch, None for an empty log.
     pub last_epoch: Option<u32>,
@@ -167,16 +168,16 @@ pub struct ReportedEnd {
 /// The result of a command. It is sent only after the command's batch has been applied.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// Nothing to say (`Tick`, `ReportLogEnds`).
+    /// The command has no result (`Tick`, `ReportLogEnds`).
     Done,
     /// The broker is registered.
     Registered(Registered),
     /// A part of a restart proof was accepted. Once the proof is complete and processed, the image shows the registration as `proved`.
     ProofNoted {
-        /// Number of an image that includes everything decided so far.
+        /// Batch number of an image that includes everything decided so far.
         batch_no: BatchNo,
     },
-    /// A second answer for the heartbeat stream, after the one that was sent at once.
+    /// A second answer to a heartbeat whose request needed a batch. The first answer was sent at once.
     Heartbeat { at: BrokerRef, answer: HeartbeatAnswer },
     /// One result for each proposal, in order.
     Altered(Vec<AlterResult>),
@@ -188,7 +189,7 @@ pub enum Reply {
 impl Eq for Reply {}
 
 impl Reply {
-    /// The error for a reply that belongs to another kind of command, which would be a bug of [`super::decide`].
+    /// The error for a reply that belongs to another kind of command, which would be a bug in [`super::decide`].
     pub fn unexpected(&self) -> ApiError {
         ApiError::new(ErrorCode::Internal, format!("the decider answered another kind of command: {self:?}"))
     }
@@ -198,7 +199,7 @@ impl Reply {
 pub struct Registered {
     /// The broker's epoch.
     pub epoch: BrokerEpoch,
-    /// Number of an image that includes the registration.
+    /// Batch number of an image that includes the registration.
     pub batch_no: BatchNo,
     /// The broker may send a restart proof.
     pub proof_admissible: bool,
@@ -207,10 +208,11 @@ pub struct Registered {
 /// What the active controller answers to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeartbeatAnswer {
-    /// Number of the image that this controller has applied.
+    /// Number of the last batch that this controller has applied.
     pub committed: BatchNo,
-    /// The lease is renewed once the broker has applied this batch. Usually that is `committed`. If the batch being written takes a
-    /// partition away from the broker, it is that batch, because other nodes may apply it before this controller does.
+    /// The lease is renewed once the broker has applied this batch. Usually it equals `committed`. But if the batch
+    /// that is being written takes a leadership away from the broker, this is the number of that batch, because other
+    /// nodes may apply it before this controller does.
     pub renews_at: BatchNo,
     /// The broker is fenced in the committed image.
     pub fenced: bool,

@@ -43,7 +43,7 @@ pub(super) fn asked(set: &[wire::ConfigEntry], unset: &[String]) -> Result<Chang
     Ok(set.chain(unset.iter().map(|key| (key.clone(), None))).collect())
 }
 
-/// Writes those of the checked changes that make a difference.
+/// Pushes a fact for each validated change that differs from the current value.
 pub(super) fn push(draft: &mut Draft<MetadataImage>, resource: ConfigResource, changes: Changes) {
     for (key, value) in changes {
         if draft.state().configs.get(resource, &key) != value.as_deref() {
@@ -111,8 +111,8 @@ pub(super) fn check_internal(topic: &str, set: &[wire::ConfigEntry], unset: &[St
     Ok(())
 }
 
-/// Refuses a number of replicas below the topic's own `min.insync.replicas`, and what [`check_data_centres`] refuses. The
-/// cluster's default for in-sync replicas may be larger: it counts as all replicas.
+/// Refuses a replication factor below the topic's own `min.insync.replicas`, and whatever [`check_data_centres`]
+/// refuses. The cluster-wide default of `min.insync.replicas` may exceed the factor: it then means all replicas.
 pub(super) fn check_rule(image: &MetadataImage, topic: &Topic) -> Result<(), ApiError> {
     let own = image.configs.get(ConfigResource::Topic(topic.id), "min.insync.replicas");
     let asked = own.and_then(|v| v.parse::<u16>().ok());
@@ -123,7 +123,7 @@ pub(super) fn check_rule(image: &MetadataImage, topic: &Topic) -> Result<(), Api
     check_data_centres(image, topic)
 }
 
-/// Refuses a topic whose durability rule asks for more data centres than the replicas of some partition are in.
+/// Refuses a topic if its durability rule requires more data centres than the replicas of one of its partitions span.
 pub(super) fn check_data_centres(image: &MetadataImage, topic: &Topic) -> Result<(), ApiError> {
     let min_dcs = image.rule_of(topic).min_dcs;
     if min_dcs <= 1 {

@@ -1,7 +1,9 @@
-//! Deleted topics: restored on request, given up when a disk needs their space, and purged after `delete.grace.ms`.
+//! Deleted topics: they are restored on request, discarded early when a disk needs their space, and purged after
+//! `delete.grace.ms`.
 //!
-//! As long as a deleted topic can be restored, the ISR and ELR of its partitions name only replicas that hold every
-//! committed record. Nothing is committed meanwhile, so fenced members stay, until a restart cannot prove their data.
+//! As long as a deleted topic can be restored, the ISR and ELR of its partitions contain only replicas that hold every
+//! committed record. Nothing is committed to a deleted topic, so a fenced broker can stay a member. It is removed only
+//! if it restarts and cannot prove its data.
 
 use super::changes::{Work, push_changes, scan};
 use super::limits::{CLUSTER_PARTITIONS_MAX, IDS_NAMED_MAX, PURGE_CHECK_MS, PURGES_MAX, ROOM_CHECK_MS};
@@ -47,7 +49,7 @@ impl Decide for wire::RestoreTopicRequest {
         let id = topic.id;
         on.draft.push(Fact::TopicUndeleted(TopicUndeleted { topic: id, name: name.clone() }));
         on.sessions.progress.rescan_all();
-        // Replicas are missing if their brokers were removed meanwhile.
+        // The topic may lack replicas, because brokers may have been removed while it was deleted.
         on.sessions.progress.check_replication(id);
         let partitions = on.draft.state().topics.get(id).into_iter().flat_map(|t| t.partitions.iter());
         let unproved = (0u32..).zip(partitions).filter(|(_, p)| p.isr.is_empty() && p.elr.is_empty()).map(|(n, _)| n);
@@ -60,7 +62,7 @@ impl Decide for wire::RestoreTopicRequest {
     }
 }
 
-/// The deleted topic with this name or else this id.
+/// Finds the restorable deleted topic with this name, or with this id if no deleted topic has the name.
 fn find<'i>(image: &'i MetadataImage, wanted: &str) -> Result<&'i Topic, ApiError> {
     let mut named: Vec<&Topic> = image.topics.deleted().filter(|t| t.name == wanted).collect();
     if named.is_empty()
@@ -150,7 +152,8 @@ pub(super) fn discard_for_disk_space(work: &mut Work<'_>) -> bool {
     true
 }
 
-/// Purges topics that were deleted `delete.grace.ms` ago, even if the clock of some node is wrong. Returns false if there are more.
+/// Purges topics that were deleted at least `delete.grace.ms` ago, by a time that tolerates one node with a wrong
+/// clock. Returns false if more topics are due than fit into this batch.
 pub(super) fn purge(work: &mut Work<'_>) -> bool {
     if work.now.mono < work.sessions.progress.purge_check_at || !work.sessions.has_all_changes(work.now.mono) {
         return true;

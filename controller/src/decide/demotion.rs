@@ -1,4 +1,4 @@
-//! Takes brokers out of leaderships, ISRs and ELRs where they must not be.
+//! Removes fenced, stopping, restarted and lagging brokers from the leaderships, ISRs and ELRs that they may not keep.
 
 use super::changes::{Work, push_changes, scan};
 use super::deleted;
@@ -35,7 +35,8 @@ pub(super) fn demote(work: &mut Work<'_>) -> bool {
     })
 }
 
-/// Acts on a complete restart proof. Returns true when it has finished, or if there is none.
+/// Removes a restarted broker from the ISR and ELR of the partitions that its proof does not name, and then marks the
+/// broker as proved. Returns true when that is finished, or if there is no complete proof to act on.
 fn finish_restart(work: &mut Work<'_>, broker: &Broker, lagging: &BTreeSet<BrokerId>) -> bool {
     let at = BrokerRef { broker: broker.id, epoch: broker.epoch };
     let complete = work.sessions.complete_proof(at).is_some();
@@ -50,7 +51,7 @@ fn finish_restart(work: &mut Work<'_>, broker: &Broker, lagging: &BTreeSet<Broke
     done
 }
 
-/// Takes a broker out of every ISR, and so of its leaderships. Returns true when it has finished.
+/// Removes a broker from every ISR, which also ends its leaderships. Returns true when it is in no ISR any more.
 fn leave_isrs(work: &mut Work<'_>, broker: BrokerId, lagging: &BTreeSet<BrokerId>) -> bool {
     let image = work.draft.state();
     let in_sync = |after| image.topics.in_sync_replicas_on_after(broker, after);
@@ -62,7 +63,8 @@ fn leave_isrs(work: &mut Work<'_>, broker: BrokerId, lagging: &BTreeSet<BrokerId
     work.draft.state().topics.in_sync_replicas_on(broker).next().is_none()
 }
 
-/// Continues the scan over a broker's replicas. Returns true when it has finished, once for each registration and reason.
+/// Continues the scan over a broker's replicas, and returns true when the scan is complete. There is only one scan for
+/// each registration and reason.
 fn scan_replicas(work: &mut Work<'_>, at: BrokerRef, reason: ScanReason, lagging: &BTreeSet<BrokerId>) -> bool {
     let position = work.sessions.progress.scan_of(at, reason);
     if position.done {

@@ -1,7 +1,7 @@
 //! Drains: moves all replicas off brokers whose config `placement` is `drain`, a limited number at a time.
 //!
-//! A replica stays if the partition has no leader to copy from, or would be in fewer data centres without it.
-//! [`describe`] says so.
+//! A replica stays where it is if its partition has no leader to copy from, or if no other broker would keep the
+//! partition in as many data centres. [`describe`] reports such replicas with the reason.
 
 use super::admin::to_u32;
 use super::changes::Work;
@@ -27,7 +27,7 @@ fn draining(image: &MetadataImage) -> Vec<BrokerId> {
     image.brokers.iter().map(|b| b.id).filter(drains).collect()
 }
 
-/// Begins moves off brokers that are being drained, as many as may be under way.
+/// Starts moves away from draining brokers, up to the limit on concurrent moves.
 pub(super) fn drain(work: &mut Work<'_>) {
     let now = work.now.mono;
     let brokers = draining(work.draft.state());
@@ -57,7 +57,7 @@ pub(super) fn drain(work: &mut Work<'_>) {
             }
         }
     }
-    // The pass is complete. If nothing could move, another one soon would find nothing either.
+    // The pass is complete. If it could not move anything, wait longer before the next one.
     let progress = &mut work.sessions.progress.drain;
     if !std::mem::take(&mut progress.has_moved) {
         progress.check_at = now + DRAIN_BLOCKED_MS;
@@ -75,7 +75,8 @@ fn next_move(
 ) -> Option<PartitionChange> {
     let (topic, old) = live(image, at)?;
     if old.is_moving() {
-        // A move that somebody else began is left to finish. The drain's own move is redirected if its target broker stays away.
+        // A move that the drain did not start is left to finish. The drain's own move is redirected if its target
+        // broker has been down for too long.
         let keeps_count = old.before_move().len() == old.target().len();
         let is_own = keeps_count && old.adding.len() == 1 && old.removing.contains(&broker);
         if !is_own || !old.adding.iter().all(|b| is_gone(image, sessions, now, *b)) {
@@ -86,7 +87,7 @@ fn next_move(
     begin(at.partition, old, &to)
 }
 
-/// Brokers that take replicas, by data centre.
+/// The brokers that accept new replicas, by data centre.
 struct Targets<'i> {
     by_dc: BTreeMap<(&'i str, &'i str), Vec<&'i Broker>>,
 }
@@ -100,7 +101,8 @@ impl<'i> Targets<'i> {
         Self { by_dc }
     }
 
-    /// The partition's replicas with another broker in the place of this one, or why it stays.
+    /// The partition's replica list with `broker` replaced by another broker, or the reason why the replica cannot
+    /// move.
     fn without(
         &self,
         image: &MetadataImage,
@@ -117,7 +119,7 @@ impl<'i> Targets<'i> {
         let others = localities(image, &others);
         let covered = coverage(image, &before);
         let kept: BTreeSet<_> = others.iter().map(|locality| locality.data_centre()).collect();
-        // This excludes most replicas that cannot move, without a check of each broker.
+        // Filtering by data centre rules out most replicas that cannot move, without checking each broker.
         let fits = |dc: &(&str, &str)| kept.len() >= covered || !kept.contains(dc);
         let free = |b: &&&Broker| !old.replicas.contains(&b.id);
         let candidates = self.by_dc.iter().filter(|(dc, _)| fits(dc)).flat_map(|(_, brokers)| brokers).filter(free);

@@ -14,13 +14,14 @@ static NOBODY: BTreeSet<BrokerId> = BTreeSet::new();
 #[derive(Clone, Copy)]
 pub(super) struct Electorate<'a> {
     image: &'a MetadataImage,
-    /// What the configs ask for, and the factor of partitions that have none of their own.
+    /// The durability rule from the topic's configs. `topic_factor` applies to partitions without a replication factor
+    /// of their own.
     configured: DurabilityRule,
     topic_factor: u16,
     avoided: &'a BTreeSet<BrokerId>,
 }
 
-/// What a partition is to have.
+/// The leader, ISR and ELR that a partition should have after a decision.
 struct NewState {
     isr: Vec<BrokerId>,
     elr: Vec<BrokerId>,
@@ -46,7 +47,7 @@ impl<'a> Electorate<'a> {
         self.configured.for_factor(factor_after_move(partition).unwrap_or(self.topic_factor))
     }
 
-    /// These brokers become or stay leader only if nobody else can.
+    /// Makes these brokers become or stay leader only if no other replica can lead.
     pub(super) fn avoiding(self, avoided: &'a BTreeSet<BrokerId>) -> Self {
         Self { avoided, ..self }
     }
@@ -77,7 +78,7 @@ impl<'a> Electorate<'a> {
         self.elect(number, old, None).map_or_else(|| old.clone(), |change| changed(old, &change))
     }
 
-    /// Moves leadership to this broker. None: it leads already, or is not an active member of the ISR.
+    /// Moves leadership to this broker. Returns None if it already leads, or is not an active member of the ISR.
     pub(super) fn prefer(&self, number: u32, old: &Partition, leader: BrokerId) -> Option<PartitionChange> {
         let is_candidate = old.isr.contains(&leader) && self.image.brokers.is_active(leader);
         if !is_candidate || old.leader == Some(leader) {
@@ -87,17 +88,18 @@ impl<'a> Electorate<'a> {
         self.change(number, old, new)
     }
 
-    /// Takes over an ISR that the leader has proposed and that was validated. The present ISR is a change, too: it
-    /// raises the partition epoch, so that earlier proposals fail. Leaders use this to end a proposal whose outcome
-    /// they do not know.
+    /// Adopts an ISR that the leader has proposed and that has been validated. Proposing the current ISR also counts as
+    /// a change: it raises the partition epoch, so that earlier proposals fail. Leaders use this to resolve a proposal
+    /// whose outcome they do not know.
     pub(super) fn adopt(&self, number: u32, old: &Partition, isr: Vec<BrokerId>) -> PartitionChange {
         let elr = self.elr(old, &isr, |b| self.cannot_prove(b));
         let same = PartitionChange { partition: number, isr: Some(isr.clone()), ..PartitionChange::default() };
         self.change(number, old, NewState { isr, elr, leader: old.leader }).unwrap_or(same)
     }
 
-    /// Ends a move once all new replicas are in the ISR, and the ISR satisfies the durability rule without those that
-    /// leave. The leader epoch rises even if the leader stays. None: not yet.
+    /// Completes a move once all new replicas are in the ISR, and the ISR satisfies the durability rule without the
+    /// replicas that leave. The leader epoch rises even if the leader stays. Returns None if the move cannot complete
+    /// yet.
     pub(super) fn finish_move(&self, number: u32, old: &Partition) -> Option<PartitionChange> {
         if !old.is_moving() || old.leader.is_none() {
             return None;
@@ -129,7 +131,8 @@ impl<'a> Electorate<'a> {
         old.isr.iter().chain(&old.elr).any(|b| self.image.brokers.is_active(*b) && !self.cannot_prove(*b))
     }
 
-    /// The present leader or else the first of the ISR, where brokers to be avoided come last.
+    /// The current leader if it is in `isr`, otherwise the first member of `isr` in preference order. Avoided brokers
+    /// are chosen only if there is no other member.
     fn isr_candidate(&self, old: &Partition, isr: &[BrokerId]) -> Option<BrokerId> {
         let present = old.leader.filter(|l| isr.contains(l));
         let wanted = present.filter(|l| !self.avoided.contains(l));
@@ -175,9 +178,9 @@ impl<'a> Electorate<'a> {
         (change != nothing).then_some(change)
     }
 
-    /// Elects this broker whatever it holds. Records may be lost, so the other replicas leave ISR and ELR. The
-    /// partition is marked as recovering even if the leader alone satisfies the rule: the mark tells replicas that they
-    /// may have to truncate below their high watermark.
+    /// Elects this broker even though it may lack committed records. Records may be lost, so the other replicas leave
+    /// the ISR and ELR. The partition is marked as recovering even if the leader alone satisfies the durability rule:
+    /// the mark tells replicas that they may have to truncate below their high watermark.
     pub(super) fn unclean(number: u32, leader: BrokerId) -> PartitionChange {
         PartitionChange {
             partition: number,

@@ -35,7 +35,8 @@ impl Decide for wire::ElectLeadersRequest {
         let mut results = Vec::new();
         for at in scope.by_ref().take(ELECTIONS_MAX) {
             let (survivors, outcome) = if self.unclean {
-                // Before the election: it begins a leader epoch in which nobody has reported yet.
+                // Collect the reports before the election, which starts a leader epoch in which no replica has reported
+                // yet.
                 let survivors = unclean::survivors(on.draft.state(), on.sessions, at);
                 (survivors, unclean::elect(on.draft, on.sessions, on.now, at, self, on.request.at_ms))
             } else {
@@ -106,8 +107,8 @@ fn result(
     }
 }
 
-/// Elects leaders for leaderless partitions, if other brokers are active than at the last scan. Nothing else gives such a partition a
-/// candidate. Returns false if the budget is spent.
+/// Elects leaders for leaderless partitions. The scan runs again only when the set of active brokers has changed,
+/// because nothing else can give such a partition a candidate. Returns false if the budget is spent.
 pub(super) fn elect_leaderless(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
     let active: Vec<_> = image.brokers.iter().filter(|b| b.is_active()).map(|b| (b.id, b.epoch)).collect();

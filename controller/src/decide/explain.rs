@@ -103,7 +103,7 @@ fn state_of(image: &MetadataImage, broker: BrokerId) -> &'static str {
     }
 }
 
-/// A verdict for each replica, and for each data centre with replicas.
+/// What would happen if the broker of each replica stopped, and if each data centre with replicas stopped.
 fn losses(image: &MetadataImage, topic: &Topic, number: u32, state: &Partition) -> Vec<wire::LossVerdict> {
     let mut by_dc: BTreeMap<(&str, &str), Vec<BrokerId>> = BTreeMap::new();
     for broker in state.replicas.iter().filter_map(|b| image.brokers.get(*b)) {

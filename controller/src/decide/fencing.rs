@@ -1,4 +1,4 @@
-//! When a broker is fenced. It then leads nothing and is in no ISR.
+//! Decides when a broker is fenced. A fenced broker loses its leaderships and leaves every ISR.
 //!
 //! A session lasts longer than any lease that its last heartbeat may have renewed, so a leader stops serving before it
 //! is replaced (docs/design.md, "Leases and fencing").
@@ -9,7 +9,7 @@ use protocol::ids::Millis;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::record::{BrokerRef, Fact};
 
-/// Fences brokers whose session has expired, or that reported an older batch than before.
+/// Fences brokers whose session has expired, or whose applied batch number has gone backwards.
 pub(super) fn fence_expired(work: &mut Work<'_>) {
     let now = work.now.mono;
     work.sessions.check_own_pause(now);
@@ -30,8 +30,8 @@ pub(super) fn fence_expired(work: &mut Work<'_>) {
     }
 }
 
-/// Whether a process with this registration may still be running. A new active controller assumes it of every broker:
-/// it received few heartbeats as a standby, and its predecessor may just have renewed a lease.
+/// Whether the process with this registration may still be running. A newly active controller assumes that every broker
+/// is running, because it received few heartbeats as a standby, and its predecessor may just have renewed a lease.
 pub(super) fn is_alive(sessions: &Sessions, broker: &Broker, now: Millis) -> bool {
     let timers = sessions.timers();
     let end = match sessions.contact(broker.id, broker.epoch) {

@@ -1,7 +1,7 @@
 //! How long a former leader may serve without a lease after `lease.grace.ms` was lowered.
 //!
-//! Brokers may still apply the old value. So the image keeps it next to the new one, and controllers wait for the
-//! larger of them, until no broker can apply it any more.
+//! Brokers that have not seen the change yet still use the old value. So the image keeps the old value next to the new
+//! one, and controllers wait for the larger of the two until no broker can still be using the old one.
 
 use super::changes::Work;
 use super::progress::GraceProgress;
@@ -17,13 +17,13 @@ fn number(image: &MetadataImage, key: &str) -> Millis {
     image.config_number(ConfigResource::Cluster, key).unwrap_or(Millis::MAX)
 }
 
-/// The longest grace time that some broker may still apply.
+/// The longest grace time that any broker may still be using.
 pub(super) fn longest(image: &MetadataImage) -> Millis {
     number(image, LEASE_GRACE).max(number(image, LEASE_GRACE_LOWERED_FROM))
 }
 
-/// How long a broker may serve under a lease and this grace time. Its clock may be slower by a tenth (docs/protocol.md,
-/// "The fault model"), which fencing allows for, too.
+/// How long a broker may keep serving with this lease and grace time. It adds a tenth, because the broker's clock may
+/// run that much slower (docs/protocol.md, "The fault model"). Fencing makes the same allowance.
 pub(super) fn lasts(lease: Millis, grace: Millis) -> Millis {
     let own = lease.saturating_add(grace);
     own.saturating_add(own.div_ceil(10))
@@ -48,7 +48,8 @@ pub(super) fn keep_larger(draft: &mut Draft<MetadataImage>, before: Millis) {
     }));
 }
 
-/// Restarts the wait, because the grace time was changed on this image.
+/// Restarts the wait before the old value is removed. `image` is the batch number of the image on which the new change
+/// of the grace time was decided.
 pub(super) fn restart_wait(sessions: &mut Sessions, image: BatchNo) {
     sessions.progress.grace = GraceProgress { decided_on: Some(image), since: None };
 }
@@ -62,8 +63,8 @@ pub(super) fn check_key(key: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Removes the old value when no broker can apply it any more: one lease and this grace time after the active controller first saw the
-/// change committed. Returns false if the budget is spent.
+/// Removes the old value once no broker can still be using it: one lease plus the old grace time after the active
+/// controller first saw the change committed. Returns false if the budget is spent.
 pub(super) fn end(work: &mut Work<'_>) -> bool {
     let now = work.now.mono;
     let image = work.draft.state();

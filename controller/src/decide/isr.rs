@@ -1,7 +1,7 @@
 //! ISR changes, which leaders propose (KIP-497, KIP-903). The controller only checks them.
 //!
-//! A proposal must name the present leader epoch and partition epoch. So one that is late or repeated never brings back
-//! a former member.
+//! A proposal must name the current leader epoch and partition epoch. So a delayed or repeated proposal never brings a
+//! former member back into the ISR.
 
 use super::changes::push_changes;
 use super::command::{AlterPartition, AlterPartitions, AlterResult, Reply};
@@ -60,7 +60,7 @@ fn check(image: &MetadataImage, asker: BrokerId, proposal: &AlterPartition) -> R
     Ok(Electorate::new(image, topic).adopt(proposal.at.partition, old, isr))
 }
 
-/// Whether the members are different replicas, none of them an observer, and include the leader.
+/// Whether the proposed members are distinct replicas of the partition, include the leader, and include no observer.
 fn is_well_formed(old: &Partition, leader: BrokerId, isr: &[(BrokerId, BrokerEpoch)]) -> bool {
     let members: BTreeSet<_> = isr.iter().map(|(broker, _)| *broker).collect();
     members.len() == isr.len()

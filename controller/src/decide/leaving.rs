@@ -1,7 +1,8 @@
-//! Stops and removes brokers on an operator's request. If that would make data unavailable, it has to be forced.
+//! Shuts down and removes brokers at an operator's request. A request that would make data unavailable has to be
+//! forced.
 //!
-//! A broker that is stopped on its own machine says so in its heartbeats and is never refused: its process would be
-//! killed anyway.
+//! A shutdown that starts on the broker's own machine arrives in its heartbeats instead. It is never refused, because
+//! the process would be killed anyway.
 
 use super::election::Electorate;
 use super::limits::PARTITIONS_NAMED_MAX;
@@ -20,7 +21,8 @@ use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::BTreeSet;
 
-/// Asks a broker to stop. It sees that in its image, and stops once others lead its partitions.
+/// Asks a broker to shut down. The broker learns of the request from its image, and stops once other brokers lead its
+/// partitions.
 impl Decide for wire::ShutdownBrokerRequest {
     fn check_fields(&self) -> Result<(), ApiError> {
         convert::broker_id("broker_id", self.broker_id).map(drop)

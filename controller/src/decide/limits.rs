@@ -5,92 +5,95 @@ use protocol::metadata::batch::BATCH_BYTES_MAX;
 
 /// Bytes of facts in one batch: the limit of an entry, less 64 KiB for its framing and for low estimates.
 pub const BATCH_FACT_BYTES_MAX: usize = BATCH_BYTES_MAX - (64 << 10);
-/// Partitions that the background work of one batch changes: about 20 ms of applying, during which heartbeats wait.
+/// Partitions that the background work of one batch may change. Applying them takes about 20 ms, during which
+/// heartbeats wait.
 pub const WORK_PARTITIONS_MAX: usize = 5_000;
 /// Partitions that the background work of one batch examines, changed or not.
 pub const WORK_SCAN_MAX: usize = 20_000;
-/// Registered brokers: every batch checks each of them.
+/// Registered brokers. Limited because every batch checks each of them.
 pub const BROKERS_MAX: usize = 1_000;
-/// Data directories of one broker. It uses one; more are reserved.
+/// Data directories of one broker. A broker uses only one; the others are reserved for future use.
 pub const DIRECTORIES_MAX: usize = 16;
 /// Listeners of one broker for applications, besides the first: one for each network or method of authentication.
 pub const LISTENERS_MAX: usize = 16;
-/// Partitions of one topic: with three replicas each, their creation fits one batch.
+/// Partitions of one topic. With three replicas each, they can be created in one batch.
 pub const TOPIC_PARTITIONS_MAX: u32 = 10_000;
-/// Partitions of all live topics: decisions were measured up to this number.
+/// Partitions of all live topics. The controller's decisions have been measured up to this number.
 pub const CLUSTER_PARTITIONS_MAX: usize = 200_000;
 /// Replicas of one partition, as for the config `default.replication.factor`.
 pub const REPLICATION_MAX: u32 = 32;
 /// Partitions that one election request decides on.
 pub const ELECTIONS_MAX: usize = 5_000;
-/// How long a broker must have been active before leadership returns to it: one that restarts again and again would
-/// interrupt its partitions each time.
+/// How long a broker must have been active before leadership returns to it. Without this wait, a broker in a restart
+/// loop would interrupt its partitions each time.
 pub const PREFERRED_HOLD_MS: Millis = 30_000;
-/// Time between two checks for partitions that their preferred replica does not lead.
+/// Time between two checks for partitions whose leader is not the preferred replica.
 pub const PREFERRED_CHECK_MS: Millis = 5_000;
-/// Leaderships that one such check returns: each move interrupts its partition for a moment.
+/// Leaderships that one check moves back to preferred replicas. Each move briefly interrupts its partition.
 pub const PREFERRED_MOVES_MAX: usize = 100;
-/// Partitions that one such check examines. The next one continues there.
+/// Partitions that one check for preferred leaders examines. The next check continues where it stopped.
 pub const PREFERRED_SCAN_MAX: usize = 5_000;
 /// Time between two checks for deleted topics to purge.
 pub const PURGE_CHECK_MS: Millis = 1_000;
-/// Time between two steps that give up deleted topics because a disk is short of space. Meanwhile brokers remove the
-/// data of the last step and report their free space.
+/// Time between two rounds of discarding deleted topics because a disk is short of space. In between, brokers remove
+/// the data of the last round and report their free space.
 pub const ROOM_CHECK_MS: Millis = 3_000;
 /// Topic ids in one error message.
 pub const IDS_NAMED_MAX: usize = 10;
-/// Topics purged or given up in one batch: every broker then removes their directories.
+/// Topics purged or discarded in one batch. Limited because every broker then removes their directories.
 pub const PURGES_MAX: usize = 100;
-/// Brokers and data centres in one explanation.
+/// Losses of a broker or a data centre that the explanation of one partition covers.
 pub const VERDICTS_MAX: usize = 64;
 /// Partitions named when a broker cannot be stopped or removed.
 pub const PARTITIONS_NAMED_MAX: usize = 5;
 /// ISR proposals in one request. A leader with more of them sends several.
 pub const ALTERATIONS_MAX: usize = 10_000;
-/// Commands in one batch: heartbeats wait while it is decided.
+/// Commands in one batch. Limited because heartbeats wait while a batch is being decided.
 pub const COMMANDS_MAX: usize = 1_000;
 /// Commands in one batch that may scan many partitions without writing anything, such as dry runs. The limit on a batch's bytes does not
 /// bound them, and heartbeats wait meanwhile.
 pub const READ_ONLY_SCANS_MAX: usize = 8;
 /// Partitions that one request may move.
 pub const MOVES_MAX: usize = 5_000;
-/// The controller starts no moves of its own while this many are under way. Even with tiny partitions, 50 are enough to hide the round
-/// trips.
+/// The controller starts no moves for drains or for changes of a replication factor while this many moves are in
+/// progress. Even with tiny partitions, 50 concurrent moves are enough to hide the latency of the round trips.
 pub const DRAIN_MOVES_MAX: usize = 50;
-/// Time between two checks for replicas on draining brokers: short, because a drain of many small partitions waits for
-/// it.
+/// Time between two checks for replicas on draining brokers. It is short because it limits the speed of a drain of many
+/// small partitions.
 pub const DRAIN_CHECK_MS: Millis = 100;
 /// Time until the next check if no replica on a draining broker could move.
 pub const DRAIN_BLOCKED_MS: Millis = 5_000;
 /// How long the target broker of a move may be silent before the move is redirected to another one: longer than a restart takes.
 pub const MOVE_REDIRECT_MS: Millis = 60_000;
-/// Time between two checks of topics whose replication factor is being changed: each examines all of their partitions.
+/// Time between two checks of topics whose replication factor is being changed. Each check examines all their
+/// partitions.
 pub const REPLICATION_CHECK_MS: Millis = 500;
 /// Partitions named in the reply to a change of the replication factor.
 pub const REPLICATION_LISTED_MAX: usize = 1_000;
-/// Replicas examined to describe all drains: some tens of ms.
+/// Replicas examined to describe all drains, which takes some tens of milliseconds.
 pub const DRAIN_COUNTED_MAX: usize = 200_000;
-/// Replicas that one check of draining brokers examines: each may be compared with every broker.
+/// Replicas that one check of draining brokers examines. Limited because each may have to be compared with every
+/// broker.
 pub const DRAIN_SCAN_MAX: usize = 1_000;
 /// Moves, and replicas that cannot move, named in one reply.
 pub const MOVES_LISTED_MAX: usize = 5_000;
 /// Time between two checks for partitions to recover under `unclean.recovery.policy=longest`.
 pub const UNCLEAN_CHECK_MS: Millis = 500;
-/// Partitions that one such check decides on.
+/// Partitions that one check for unclean recovery decides on.
 pub const UNCLEAN_MAX: usize = 1_000;
-/// Silence after which a controller counts as down, unless its maximum election timeout is longer. It answers several
-/// heartbeats a second.
+/// Silence after which a controller is reported as down. The maximum election timeout applies instead if it is longer.
+/// A running controller answers several Raft heartbeats a second.
 pub const CONTROLLER_SILENT_MS: Millis = 3_000;
-/// Silence after which it is unknown whether a controller runs, unless its maximum election timeout is longer. A busy machine delays a few
-/// heartbeats.
+/// Silence after which a controller's state is reported as unknown. The maximum election timeout applies instead if it
+/// is longer. A busy machine can delay a few heartbeats.
 pub const CONTROLLER_SUSPECT_MS: Millis = 500;
-/// Entries by which a controller may be behind: about a second of steady changes.
+/// Raft entries by which a controller may lag before that is reported: about a second of steady changes.
 pub const CONTROLLER_LAG_MAX: u64 = 1_000;
 /// Partitions named in one finding about the cluster's health.
 pub const HEALTH_NAMED_MAX: usize = 5;
 /// Largest tolerated difference between wall clocks: far more than the error of NTP plus the delay of a report.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 10_000;
-/// Free bytes below which a disk counts as almost full, if they are also less than [`DISK_LOW_PERCENT`].
+/// A disk counts as almost full if it has fewer free bytes than this, and also less than [`DISK_LOW_PERCENT`] free.
 pub const DISK_LOW_BYTES: u64 = 1 << 30;
 /// Free space in percent, so that a small empty disk does not count as almost full.
 pub const DISK_LOW_PERCENT: u64 = 10;

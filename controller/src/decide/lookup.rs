@@ -44,7 +44,7 @@ pub(super) fn registration(image: &MetadataImage, id: BrokerId, epoch: BrokerEpo
     if known.epoch == epoch { Ok(known) } else { Err(stale_epoch(known, epoch)) }
 }
 
-/// Refuses a broker process that has to register again.
+/// The error that tells a broker process to register again.
 pub(super) fn stale_epoch(known: &Broker, epoch: BrokerEpoch) -> ApiError {
     let limit = format!("{}, the registered epoch of broker {}", known.epoch, known.id);
     ApiError::bad(ErrorCode::StaleBrokerEpoch, "broker_epoch", epoch, limit)

@@ -66,8 +66,8 @@ pub fn decide(
     }
 }
 
-/// The decision of one kind of admin command. An `impl` for its request, in the file where it belongs, is all that a new kind needs in
-/// this crate.
+/// Decides one kind of admin command. In this crate, a new kind of command needs only an `impl` of this trait for its
+/// request type, in the file that deals with its subject.
 trait Decide: AdminRequest {
     /// Refuses fields that are invalid regardless of the image. Called before [`Decide::decide`].
     fn check_fields(&self) -> Result<(), ApiError> {
@@ -78,7 +78,7 @@ trait Decide: AdminRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<Self::Response, ApiError>;
 }
 
-/// What an admin command is decided on.
+/// The context in which an admin command is decided.
 struct Deciding<'a> {
     draft: &'a mut Draft<MetadataImage>,
     sessions: &'a mut Sessions,
@@ -109,8 +109,8 @@ macro_rules! dispatch {
 
 protocol::admin_commands!(dispatch);
 
-/// Runs a decision on the draft, or on a copy of it if the request `only` validates. In both cases the response should carry the draft's
-/// [`position`].
+/// Runs a decision on the draft. If `only` is set, the request only validates, and the decision runs on a copy that is
+/// thrown away. In both cases the response should carry the draft's [`position`].
 fn decide_or_validate<T>(
     draft: &mut Draft<MetadataImage>,
     only: bool,
@@ -119,7 +119,7 @@ fn decide_or_validate<T>(
     if only { decision(&mut draft.clone()) } else { decision(draft) }
 }
 
-/// Number of the image that will include everything decided so far.
+/// Batch number of the image that will include everything decided so far.
 fn position(draft: &Draft<MetadataImage>) -> BatchNo {
     let base = draft.state().batch_no;
     if draft.facts().is_empty() { base } else { base.next() }

@@ -18,8 +18,8 @@ use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 
-/// Begins a move to these brokers, or redirects the one that is under way. The ISR stays the same: new replicas join it
-/// like any follower. None: the partition is there or moving there already.
+/// Starts a move to these brokers, or redirects the move in progress. The ISR stays the same: new replicas join it like
+/// any follower. Returns None if the partition is already on these brokers, or already moving to them.
 pub(super) fn begin(number: u32, old: &Partition, to: &[BrokerId]) -> Option<PartitionChange> {
     let before = old.before_move();
     let adding: Vec<BrokerId> = to.iter().copied().filter(|b| !before.contains(b)).collect();
@@ -31,7 +31,8 @@ pub(super) fn begin(number: u32, old: &Partition, to: &[BrokerId]) -> Option<Par
     removing.extend(old.replicas.iter().filter(extra));
     let mut replicas = to.to_vec();
     replicas.extend(&removing);
-    // If one of these is added again with an empty log, positions that it reported before must not count.
+    // Dropping a replica starts a new leader epoch. If the replica is added again with an empty log, the positions that
+    // it reported before must not count.
     let leaves = old.replicas.iter().any(|b| !replicas.contains(b));
     let same = replicas == old.replicas && adding == old.adding && removing == old.removing;
     (!same).then_some(PartitionChange {
@@ -74,7 +75,7 @@ pub(super) fn finish(work: &mut Work<'_>) -> bool {
     position.done
 }
 
-/// How many moves are making progress, up to the number at which no more are begun.
+/// How many moves are making progress. Counting stops at `DRAIN_MOVES_MAX`, where the controller starts no more.
 pub(super) fn under_way(image: &MetadataImage) -> usize {
     let progresses = |at: &TopicPartition| {
         live(image, *at)
@@ -83,13 +84,13 @@ pub(super) fn under_way(image: &MetadataImage) -> usize {
     image.topics.moving().filter(progresses).take(DRAIN_MOVES_MAX).count()
 }
 
-/// Whether a broker has been away for so long that another one should get the replica that is being copied to it.
+/// Whether a broker has been down for so long that a replica which is being copied to it should go to another broker.
 pub(super) fn is_gone(image: &MetadataImage, sessions: &Sessions, now: Millis, broker: BrokerId) -> bool {
     let heard = sessions.last_heard(broker).is_some_and(|at| now.saturating_sub(at) < MOVE_REDIRECT_MS);
     !image.brokers.is_active(broker) && !heard
 }
 
-/// The first [`MOVES_LISTED_MAX`] partitions whose replicas move.
+/// The first [`MOVES_LISTED_MAX`] partitions with a move in progress.
 pub(super) fn moving(image: &MetadataImage) -> impl Iterator<Item = (&Topic, u32, &Partition)> {
     let first = image.topics.moving().take(MOVES_LISTED_MAX);
     first.filter_map(move |at| live(image, at).map(|(topic, state)| (topic, at.partition, state)))
@@ -106,7 +107,7 @@ pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Moving> {
     described.collect()
 }
 
-/// Whether a move is stuck: there is no leader to copy from, or a broker that should copy is away.
+/// Whether a move is stuck: there is no leader to copy from, or a target broker that has not caught up is not active.
 pub(super) fn is_stuck(image: &MetadataImage, state: &Partition) -> bool {
     let away = |b: &BrokerId| !state.isr.contains(b) && !image.brokers.is_active(*b);
     state.leader.is_none() || state.adding.iter().any(away)

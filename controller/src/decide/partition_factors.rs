@@ -1,8 +1,9 @@
 //! Replication factors of single partitions, for moves that change the number of replicas of a few partitions at a time.
 //!
-//! Such a move first gives the partition a factor of its own: the number of replicas before the move. That number counts
-//! in the durability rule until the move ends, and the new one from the same batch on. Once all partitions of a topic
-//! have the same factor, it becomes the topic's. The controller never changes the other partitions by itself.
+//! Such a move first gives the partition a factor of its own, equal to its number of replicas before the move. The
+//! durability rule uses that number while the move is in progress, and the new number from the batch that completes the
+//! move. Once all partitions of a topic have the same factor, it becomes the topic's factor. The controller never
+//! changes the other partitions by itself.
 
 use super::admin::to_u32;
 use super::changes::{Changes, Work, push_changes};
@@ -18,7 +19,7 @@ use protocol::metadata::record::{Fact, PartitionChange, PartitionReplicationChan
 use protocol::metadata::topics::{Partition, Topic, changed};
 use protocol::rpc::pb::admin::v1 as wire;
 
-/// The fact that gives a partition this factor of its own, or none.
+/// The fact that sets a partition's own replication factor, or clears it if the factor is None.
 pub(super) fn own_factor(at: TopicPartition, replication_factor: Option<u16>) -> Fact {
     Fact::PartitionReplicationChanged(PartitionReplicationChanged { at, replication_factor })
 }
@@ -61,8 +62,8 @@ pub(super) fn obstacle(image: &MetadataImage, topic: &Topic, old: &Partition, wa
     }
 }
 
-/// Writes the change that begins a move to these brokers. If they are not as many as before, the partition gets its own
-/// factor first.
+/// Pushes the change that starts a move to these brokers. If the move changes the number of replicas, the partition
+/// first gets a factor of its own.
 pub(super) fn push_move(
     draft: &mut Draft<MetadataImage>,
     at: TopicPartition,
@@ -89,8 +90,9 @@ pub(super) fn move_ended(work: &mut Work<'_>, at: TopicPartition) {
     }
 }
 
-/// For a topic in which nothing moves: if all its partitions have the same factor, makes that the topic's. Partitions then drop factors
-/// that equal the topic's. No partition's durability rule changes. Returns false if the budget is spent.
+/// For a topic without moves in progress: if all its partitions have the same factor, makes that the topic's factor.
+/// Then clears each partition's own factor that equals the topic's. No partition's durability rule changes. Returns
+/// false if the budget is spent.
 pub(super) fn settle(work: &mut Work<'_>, topic: &Topic) -> bool {
     let mut factors = topic.partitions.iter().map(|partition| topic.factor_of(partition));
     let common = factors.next().filter(|first| factors.all(|factor| factor == *first));
@@ -108,8 +110,9 @@ pub(super) fn settle(work: &mut Work<'_>, topic: &Topic) -> bool {
     true
 }
 
-/// Changes the factor of a whole topic in which some partitions have their own: every partition that differs gets its
-/// move at once. `chosen`: the moves to the brokers that the command names, if it names any.
+/// Changes the factor of a whole topic in which some partitions have their own. The moves of all partitions with a
+/// different number of replicas start at once. `chosen` holds the moves for the command's explicit assignments, if it
+/// has any.
 pub(super) fn alter_each(
     draft: &mut Draft<MetadataImage>,
     id: TopicId,
@@ -138,7 +141,8 @@ pub(super) fn alter_each(
         begin(draft, TopicPartition { topic: id, partition }, change);
     }
     chosen.into_iter().for_each(|(at, change)| begin(draft, at, change));
-    // These have the wanted number only because an earlier change of the topic's factor has not reached them yet.
+    // Some partitions have the wanted number of replicas only because an earlier change of the topic's factor has not
+    // reached them yet. A factor of their own keeps that change away from them.
     let has_wanted = |old: &Partition| old.own_factor.is_none() && !old.is_moving() && count(old) == wanted;
     for (partition, old) in (0_u32..).zip(topic.partitions.iter()) {
         if has_wanted(old) && wanted != usize::from(topic.replication_factor) {

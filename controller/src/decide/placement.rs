@@ -1,4 +1,4 @@
-//! On which brokers replicas are placed.
+//! Chooses the brokers on which new replicas are placed.
 
 use protocol::ids::BrokerId;
 use protocol::locality::Locality;
@@ -12,13 +12,14 @@ pub(super) struct Candidate {
     pub(super) id: BrokerId,
     pub(super) active: bool,
     pub(super) locality: Locality,
-    /// Replicas of this topic that it has.
+    /// Number of this topic's replicas on the broker.
     pub(super) in_topic: usize,
-    /// Partitions of this topic of which it has the first replica.
+    /// Number of this topic's partitions whose first replica, the preferred leader, is on the broker.
     pub(super) first_in_topic: usize,
-    /// Replicas of all topics that it has.
+    /// Number of replicas of all topics on the broker.
     pub(super) in_cluster: usize,
-    /// Partitions of all topics of which it has the first replica. It need not lead them now: leadership returns to it.
+    /// Number of partitions of all topics whose first replica is on the broker. They count even if the broker does not
+    /// lead them now, because leadership returns to it.
     pub(super) first_in_cluster: usize,
 }
 
@@ -56,7 +57,8 @@ struct Area {
 }
 
 impl Area {
-    /// Replicas of this partition, then thousandths of replicas per broker.
+    /// The sort key for choosing an area, lowest first: its replicas of the current partition, then its replicas per
+    /// broker of the topic and of the cluster, in thousandths.
     fn cost(&self) -> (usize, usize, usize) {
         let per_broker = |load: usize| load * 1_000 / self.brokers.max(1);
         (self.in_partition, per_broker(self.in_topic), per_broker(self.in_cluster))
@@ -126,8 +128,8 @@ impl Topology {
         chosen
     }
 
-    /// Puts the broker first that has the fewest first replicas. The order of the others is random, so that when a
-    /// broker fails, different brokers take over its leaderships.
+    /// Moves the broker with the fewest preferred leaderships to the front. The order of the others is random, so that
+    /// the leaderships of a failed broker are spread over several brokers.
     fn choose_first(&mut self, chosen: &mut [usize], number: u32, seed: u64) {
         let candidates = &mut self.candidates;
         chosen.sort_by_key(|i| tie_break(seed ^ u64::MAX, number, 0, candidates[*i].id));
@@ -139,8 +141,8 @@ impl Topology {
         }
     }
 
-    /// Swaps first replicas while that makes their numbers more even. Each swap lowers the sum of their squares, so it
-    /// ends.
+    /// Changes which replica comes first in partitions, as long as that evens out the brokers' numbers of preferred
+    /// leaderships. Each swap lowers the sum of the squares of these numbers, so the loop terminates.
     fn balance_firsts(&mut self, placed: &mut [Vec<usize>]) {
         let mut swapped = true;
         while std::mem::take(&mut swapped) {
@@ -158,9 +160,9 @@ impl Topology {
     }
 }
 
-/// The broker for one more replica of a partition whose other replicas are at `others`: where its data centre, then its
-/// rack, has the fewest of them, then the one with the fewest replicas. `candidates`: brokers with the number of their
-/// replicas.
+/// Chooses the broker for one more replica of a partition whose other replicas are at `others`. It prefers the data
+/// centre with the fewest of those replicas, then the rack with the fewest, then the broker with the fewest replicas
+/// overall. `candidates` pairs each broker with its number of replicas.
 pub(super) fn replacement<'b>(
     candidates: impl Iterator<Item = (&'b Broker, usize)>,
     others: &[&Locality],
@@ -182,7 +184,7 @@ fn tie_break(seed: u64, number: u32, slot: usize, broker: BrokerId) -> u64 {
     x ^ (x >> 31)
 }
 
-/// Where these brokers are.
+/// The locality of each of these brokers that is registered.
 pub(super) fn localities<'i>(image: &'i MetadataImage, brokers: &[BrokerId]) -> Vec<&'i Locality> {
     brokers.iter().filter_map(|b| image.brokers.get(*b)).map(|b| &b.locality).collect()
 }

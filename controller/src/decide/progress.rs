@@ -1,6 +1,7 @@
 //! How far the active controller's background work has got.
 //!
-//! Begins anew after a takeover and after a batch that was not applied. That costs another scan, never a decision.
+//! The progress is reset after a takeover, and after a batch that was not applied. A reset only repeats some scans; it
+//! never changes a decision.
 
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::record::BrokerRef;
@@ -9,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Why the partitions of a broker are scanned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ScanReason {
-    /// Its restart proof lacks some partitions.
+    /// The broker has restarted, and must leave the partitions that its proof does not name.
     Unproved,
-    /// The same, for partitions of deleted topics.
+    /// Like `Unproved`, for the partitions of deleted topics.
     UnprovedDeleted,
-    /// It has not applied recent metadata.
+    /// The broker has not applied recent metadata, and should give up its leaderships.
     Lagging,
 }
 
@@ -26,12 +27,13 @@ pub(super) struct ScanPosition {
     pub(super) done: bool,
 }
 
-/// Times are monotonic, in ms.
+/// The positions of all background scans, and when each periodic check is next due. Times are monotonic, in ms.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ScanProgress {
     /// Scans of one broker's partitions, by broker and epoch.
     brokers: BTreeMap<(BrokerId, BrokerEpoch, ScanReason), ScanPosition>,
-    /// The scan for leaderless partitions, and the brokers that were active: others may allow more elections.
+    /// The scan for leaderless partitions, with the brokers that were active during it. The scan starts again when that
+    /// set changes.
     pub(super) leaderless: Option<(Vec<(BrokerId, BrokerEpoch)>, ScanPosition)>,
     /// The last partition whose move was checked.
     pub(super) moving: Option<TopicPartition>,
@@ -62,14 +64,14 @@ pub(super) struct DrainProgress {
 #[derive(Debug, Clone, Default)]
 pub(super) struct ReplicationProgress {
     pub(super) check_at: Millis,
-    /// None: not known yet.
+    /// None until the first check has searched the image for such topics.
     pub(super) topics: Option<BTreeSet<TopicId>>,
 }
 
 /// The wait after `lease.grace.ms` was lowered.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct GraceProgress {
-    /// Image on which the change was decided. It is committed with a later one.
+    /// Batch number of the image on which the change was decided. Any later image includes the change.
     pub(super) decided_on: Option<BatchNo>,
     /// When this controller first saw the change committed.
     pub(super) since: Option<Millis>,
@@ -90,18 +92,19 @@ impl ScanProgress {
         self.brokers.retain(|(id, _, reason), _| *reason != ScanReason::Lagging || lagging.contains(id));
     }
 
-    /// Scans this broker's partitions anew: it sends another proof, or is removed.
+    /// Restarts the scans of this broker's partitions, because it has sent another proof or is being removed.
     pub(super) fn rescan_broker(&mut self, broker: BrokerId) {
         self.brokers.retain(|(id, ..), _| *id != broker);
     }
 
-    /// Scans all partitions anew, since a restored topic has some that no scan has seen.
+    /// Restarts the scans of all brokers and of leaderless partitions, because a restored topic has partitions that no
+    /// scan has seen.
     pub(super) fn rescan_all(&mut self) {
         self.brokers.clear();
         self.leaderless = None;
     }
 
-    /// Partitions of this topic may lack replicas, or have too many.
+    /// Schedules a check of this topic, whose partitions may have too few or too many replicas.
     pub(super) fn check_replication(&mut self, topic: TopicId) {
         if let Some(topics) = &mut self.replication.topics {
             topics.insert(topic);

@@ -76,7 +76,7 @@ fn decide_move(
         let state = if old.is_moving() { "moving there" } else { "there" };
         return Ok(format!("its replicas are {state} already"));
     };
-    // A drain would begin the move again.
+    // If the move is cancelled, a drain would start it again, so the response says so.
     let draining = old.removing.iter().copied().find(|b| image.placement(*b) == Placement::Drain);
     partition_factors::push_move(draft, at, &to, change);
     let (topic, new) = lookup::live_partition(draft.state(), at)?;
@@ -128,7 +128,8 @@ fn check_count(
     limit.map_or(Ok(()), |limit| Err(ApiError::bad(ErrorCode::InvalidReplication, "to", broker_list(to), limit)))
 }
 
-/// Refuses a target that breaks the topic's durability rule, or that the brokers cannot take.
+/// Refuses a target that breaks the topic's durability rule, or that names brokers which do not accept new replicas.
+/// Unless `fewer_dcs` is set, it also refuses a target in fewer data centres than before.
 pub(super) fn check_target(
     image: &MetadataImage,
     topic: &Topic,

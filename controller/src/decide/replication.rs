@@ -1,7 +1,8 @@
 //! Changes of a topic's replication factor. A command begins them, and the active controller carries them out.
 //!
-//! Partition 0 changes first, and the others get as many replicas as it has. So the image alone says what is left to
-//! do. Partitions with a factor of their own take no part in this (`partition_factors`).
+//! The command changes partition 0, and background work then gives the other partitions as many replicas as partition 0
+//! has. So the image alone shows what is left to do. Partitions with a factor of their own are not affected
+//! (`partition_factors`).
 
 use super::admin::to_u32;
 use super::changes::{Work, push_changes};
@@ -42,7 +43,7 @@ pub(super) fn goal(image: &MetadataImage, topic: &Topic) -> usize {
     first.map_or(0, count).max(usize::from(topic.replication_factor)).max(least(image, topic))
 }
 
-/// How many replicas this partition is to have, where the topic has this [`goal`].
+/// How many replicas this partition should have, given the topic's [`goal`].
 fn goal_of(image: &MetadataImage, topic: &Topic, partition: &Partition, goal: usize) -> usize {
     match partition.own_factor {
         None => goal,
@@ -51,8 +52,9 @@ fn goal_of(image: &MetadataImage, topic: &Topic, partition: &Partition, goal: us
     }
 }
 
-/// The fewest replicas that the topic may have. Internal topics are created when an application needs them, possibly
-/// before all brokers of a new cluster have registered.
+/// The fewest replicas that the topic may have. For an internal topic this grows with the number of brokers, because
+/// the topic is created when an application first needs it, possibly before all brokers of a new cluster have
+/// registered.
 pub(super) fn least(image: &MetadataImage, topic: &Topic) -> usize {
     if !topic.is_internal() {
         return 1;
@@ -60,7 +62,7 @@ pub(super) fn least(image: &MetadataImage, topic: &Topic) -> usize {
     image.brokers.iter().filter(|b| is_open(image, b)).take(INTERNAL_REPLICAS_MAX as usize).count()
 }
 
-/// How many replicas this partition should have, or None if it has that many.
+/// How many replicas this partition should have, or None if it already has that many.
 pub(super) fn missing_goal(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<usize> {
     Some(goal_of(image, topic, partition, goal(image, topic))).filter(|goal| *goal != count(partition))
 }
@@ -72,8 +74,8 @@ impl Decide for wire::AlterReplicationRequest {
     }
 }
 
-/// Begins to give every partition this many replicas. The response says which will be added and removed; it lacks the
-/// number of the batch.
+/// Starts changing every partition to the requested number of replicas. The response lists the replicas that will be
+/// added and removed. The caller fills in its batch number.
 fn alter(
     draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,
@@ -100,8 +102,8 @@ fn alter(
         let first = chosen.iter().take(REPLICATION_LISTED_MAX);
         (chosen.len(), first.map(|(at, change)| listed(topic, at.partition, Some(change))).collect())
     };
-    // The factor limits `min.insync.replicas`. It falls before the first replica leaves, and rises after the last one
-    // has arrived, so that `acks=all` is accepted throughout.
+    // The factor caps `min.insync.replicas`. So it is lowered before the first replica leaves, and raised only after
+    // the last new one is in sync. That way `acks=all` is accepted throughout.
     if wanted < before {
         draft.push(changed);
     }
@@ -144,7 +146,8 @@ fn assigned(
     Ok(changes)
 }
 
-/// Why a change of the factor has to wait. A move that only removes replicas cannot be cancelled.
+/// The error message for a change of the factor that has to wait for a move. It offers cancelling only for moves that
+/// add replicas, because a move that only removes replicas cannot be cancelled.
 pub(super) fn waits_for_moves(topic: &str, number: u32, state: &Partition) -> String {
     let wait = format!("replicas of {topic}/{number} are moving: wait until that is done (`seawall partition status`)");
     match state.adding.is_empty() {
@@ -169,7 +172,7 @@ fn check_rule(image: &MetadataImage, id: TopicId, wanted: u16) -> Result<(), Api
     configs::check_rule(image, topic)
 }
 
-/// How many partitions will change, and the moves of the first ones.
+/// Returns how many partitions will change, and the planned moves of the first `REPLICATION_LISTED_MAX` of them.
 fn plan(draft: &mut Draft<MetadataImage>, id: TopicId, wanted: usize) -> (usize, Vec<wire::MoveResult>) {
     let Some(topic) = draft.state().topics.get(id).cloned() else { return (0, Vec::new()) };
     let changing = |(_, old): &(u32, &Partition)| count(old) != wanted;
@@ -201,7 +204,7 @@ pub(super) fn listed(topic: &Topic, partition: u32, change: Option<&PartitionCha
     }
 }
 
-/// Continues every change that is under way, as far as more moves may begin.
+/// Continues every change of a replication factor that is in progress, up to the limit on concurrent moves.
 pub(super) fn continue_changes(work: &mut Work<'_>) {
     let (progress, now) = (&mut work.sessions.progress.replication, work.now.mono);
     if now < progress.check_at || !work.draft.state().cluster.allows(Feature::ReplicationFactorChange) {
@@ -217,7 +220,7 @@ pub(super) fn continue_changes(work: &mut Work<'_>) {
     work.sessions.progress.replication.topics = Some(topics);
 }
 
-/// The internal topics that were created when there were fewer brokers.
+/// The internal topics that need more replicas, because they were created when the cluster had fewer brokers.
 fn growing(image: &MetadataImage) -> impl Iterator<Item = TopicId> {
     let internal = INTERNAL_TOPICS.into_iter().filter_map(move |name| image.topics.by_name(name));
     internal.filter(move |topic| usize::from(topic.replication_factor) < least(image, topic)).map(|topic| topic.id)
@@ -280,13 +283,14 @@ fn change_topic(work: &mut Work<'_>, id: TopicId, moves_left: &mut usize) -> boo
     !partition_factors::has_any(&topic)
 }
 
-/// Whether a replica is to be copied to a broker that has been away for long, and another broker could take it.
+/// Whether a new replica is waiting for a broker that has been down for too long, and another broker could take it.
 fn waits_for_gone_broker(image: &MetadataImage, sessions: &Sessions, now: Millis, old: &Partition) -> bool {
     old.adding.iter().any(|b| is_gone(image, sessions, now, *b))
         && image.brokers.iter().any(|b| takes_replicas(image, b) && !old.replicas.contains(&b.id))
 }
 
-/// The move that gives a partition this many replicas. None: another one has to end first, or no broker is left.
+/// The move that gives a partition this many replicas. Returns None if another move has to complete first, or if there
+/// is no suitable broker.
 pub(super) fn next(
     image: &MetadataImage,
     topic: &Topic,
@@ -310,8 +314,8 @@ pub(super) fn next(
     begin(number, old, &to)
 }
 
-/// The broker to get one more replica: an active one if possible, where the fewest others are, with the fewest
-/// replicas.
+/// Chooses the broker for one more replica. It prefers active brokers, then the location with the fewest of the
+/// partition's other replicas, then the broker with the fewest replicas overall.
 fn next_to_join(image: &MetadataImage, number: u32, others: &[BrokerId]) -> Option<BrokerId> {
     let free = |b: &&Broker| is_open(image, b) && !others.contains(&b.id);
     let any_active = image.brokers.iter().filter(free).any(Broker::is_active);

@@ -1,4 +1,5 @@
-//! What a controller remembers about the brokers. In memory only: losing it costs time, never safety.
+//! What a controller remembers about the brokers. This state is only in memory: losing it delays decisions, but never
+//! makes them unsafe.
 //!
 //! Every controller records the heartbeats that it receives. Only the active one acts on them. Its answers renew the
 //! brokers' leases (docs/design.md, "Leases and fencing").
@@ -27,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum HeartbeatDecision {
     /// Send nothing: another controller may be active, or the broker is about to be fenced.
     Silent,
-    /// Send this.
+    /// Send this answer.
     Answer {
         answer: HeartbeatAnswer,
         /// Also queue [`super::command::Command::Heartbeat`]: the broker asks for something that needs a batch.
@@ -56,23 +57,25 @@ pub struct Sessions {
     registering: BTreeMap<BrokerId, (BrokerEpoch, Option<Contact>)>,
     /// Registrations that the batch being written fences. Their heartbeats get no answer.
     fencing: BTreeSet<(BrokerId, BrokerEpoch)>,
-    /// Leaders that lose a partition in the batch being written, with the number of that batch. They can renew their lease only by applying
-    /// it. An entry stays until this controller has applied the batch, since other nodes may learn earlier that it is committed.
+    /// Leaders that lose a partition in the batch being written, with the number of that batch. They can renew their
+    /// lease only by applying that batch. An entry stays until this controller has applied the batch, because other
+    /// nodes may learn sooner that it is committed.
     deposing: BTreeMap<BrokerId, BatchNo>,
-    /// The image with which this controller took over.
+    /// Batch number of the image at the time when this controller took over.
     base: BatchNo,
     /// A broker has confirmed that its history matches this controller's up to `base`.
     is_confirmed: bool,
     /// The time of the takeover, and the highest broker epoch given out before it. Only brokers up to that epoch can confirm the history.
     independent_before: Option<(Millis, BrokerEpoch)>,
-    /// The batch in which each broker was last registered or fenced, if this controller has decided it.
+    /// The batch in which each broker was last registered or fenced, if that happened since this controller took over.
     fenced_in: BTreeMap<BrokerId, BatchNo>,
-    /// Brokers whose last heartbeat said that their disk is short of room.
+    /// Brokers whose last heartbeat reported low disk space.
     pub(super) short_of_room: BTreeSet<BrokerId>,
     pub(super) clocks: Clocks,
     /// Restart proofs. A broker whose image shows that its proof is still needed sends it again to a new controller.
     pub(super) proofs: BTreeMap<BrokerId, RestartProof>,
-    /// What the replicas of leaderless partitions hold. They repeat these reports, too.
+    /// The log ends that replicas of leaderless partitions have reported. Brokers repeat these reports, so a new
+    /// controller gets them too.
     pub(super) log_ends: BTreeMap<TopicPartition, BTreeMap<BrokerId, ReportedEnd>>,
     pub(super) progress: ScanProgress,
 }
@@ -88,7 +91,7 @@ impl Sessions {
         self.timers
     }
 
-    /// This controller becomes active and decides on this image.
+    /// Records that this controller has become active, starting from this image.
     pub fn takeover(&mut self, image: &MetadataImage, now: Millis) {
         self.forget_commands();
         (self.base, self.is_confirmed) = (image.batch_no, false);
@@ -107,7 +110,7 @@ impl Sessions {
         }
     }
 
-    /// This controller is no longer active. It goes on recording heartbeats.
+    /// Records that this controller is no longer active. It keeps recording heartbeats.
     pub fn step_down(&mut self) {
         self.forget_commands();
         self.active_since = None;
@@ -141,8 +144,8 @@ impl Sessions {
         }
     }
 
-    /// The last batch of [`super::batch::run_batch`] was applied, or certainly never will be. Not to be called while
-    /// that is unknown.
+    /// Records that the last batch of [`super::batch::run_batch`] was applied, or certainly never will be. Must not be
+    /// called while the batch's outcome is unknown.
     pub fn batch_finished(&mut self, applied: bool) {
         self.forget_batch();
         if applied {
@@ -168,11 +171,12 @@ impl Sessions {
         self.contacts.get(&broker).filter(|c| c.epoch == epoch)
     }
 
-    /// Records a heartbeat. Returns false if it does not count, because a later registration or stream has replaced its own.
+    /// Records a heartbeat. Returns false if the heartbeat is ignored, because it belongs to a registration or stream
+    /// that has been replaced, or because the table of contacts is full.
     pub fn on_heartbeat(&mut self, image: &MetadataImage, heartbeat: &Heartbeat, now: Millis) -> bool {
         self.check_own_pause(now);
         if self.contacts.len() >= BROKERS_MAX {
-            // Standby controllers keep contacts of removed brokers until they need the room.
+            // Standby controllers keep the contacts of removed brokers until the table is full.
             self.contacts.retain(|id, _| image.brokers.get(*id).is_some());
         }
         let full = self.contacts.len() >= BROKERS_MAX && !self.contacts.contains_key(&heartbeat.broker);
@@ -190,8 +194,8 @@ impl Sessions {
     /// Records a heartbeat and says how to answer it. `quorum_fresh`: a quorum has confirmed within the minimum
     /// election timeout that this controller leads.
     ///
-    /// A leader that was replaced must stop serving within one lease after that was committed. So the answer depends on
-    /// the batch that is being written.
+    /// A replaced leader must stop serving within one lease after its replacement was committed. So the answer also
+    /// depends on the batch that is still being written.
     pub fn answer_heartbeat(
         &mut self,
         image: &MetadataImage,
@@ -201,7 +205,7 @@ impl Sessions {
     ) -> HeartbeatDecision {
         let known = image.brokers.get(heartbeat.broker).map(|b| b.epoch);
         let counts = known == Some(heartbeat.epoch) && self.on_heartbeat(image, heartbeat, now);
-        // If the epoch is higher, this controller has yet to apply the registration.
+        // If the heartbeat's epoch is higher than the image's, this controller has not applied the registration yet.
         if !quorum_fresh || !self.is_active() || known.is_some_and(|epoch| epoch < heartbeat.epoch) {
             return HeartbeatDecision::Silent;
         }
@@ -231,8 +235,8 @@ impl Sessions {
         HeartbeatDecision::Answer { answer, submit }
     }
 
-    /// Whether a broker that was asked to shut down may stop. It must lead nothing and be in no ISR, and every other
-    /// broker must have applied that, so that none sends clients to it any more.
+    /// Whether a broker that is shutting down may stop. It must lead nothing and be in no ISR, and every other unfenced
+    /// broker must have applied those changes, so that no broker still sends clients to it.
     fn may_stop(&mut self, image: &MetadataImage, broker: &Broker) -> bool {
         if broker.is_fenced() {
             return true;
@@ -260,7 +264,7 @@ impl Sessions {
         }
     }
 
-    /// A heartbeat says whether the broker's disk is short of room.
+    /// Records whether a broker's heartbeat reported low disk space.
     pub fn on_disk_room(&mut self, broker: BrokerId, is_short: bool) {
         if !is_short {
             self.short_of_room.remove(&broker);
@@ -274,21 +278,23 @@ impl Sessions {
         self.clocks.set(owner, wall, now);
     }
 
-    /// A broker with this epoch has applied this batch, and its history is the same as this controller's. Brokers that
-    /// registered after the takeover do not count: they may have learned their history from this controller.
+    /// Records that a broker with this epoch has applied this batch, and that its history matches this controller's.
+    /// Brokers that registered after the takeover do not count, because they may have learned their history from this
+    /// controller.
     pub fn on_history_confirmed(&mut self, epoch: BrokerEpoch, applied: BatchNo) {
         let is_independent = self.independent_before.is_some_and(|(_, newest)| epoch <= newest);
         self.is_confirmed |= is_independent && applied >= self.base;
     }
 
-    /// Whether this controller certainly has every confirmed change, and may decide what cannot be undone. If its disk
-    /// was replaced by an old copy, it lacks some, and brokers that know more contradict it within a session timeout.
+    /// Whether this controller can assume that it has every committed change, and may therefore make irreversible
+    /// decisions. If its disk had been replaced by an old copy, it would lack some changes, and brokers that have them
+    /// would contradict it within a session timeout.
     pub(super) fn has_all_changes(&self, now: Millis) -> bool {
         let waited = |since: Millis| now.saturating_sub(since) >= self.timers.session_timeout_ms;
         self.is_confirmed || self.active_since.is_some_and(waited)
     }
 
-    /// The request of this broker's last heartbeat was decided.
+    /// Records that the request in this broker's last heartbeat has been decided, so that the next one can be queued.
     pub(super) fn request_decided(&mut self, broker: BrokerId) {
         if let Some(contact) = self.contacts.get_mut(&broker) {
             contact.queued_at = None;
@@ -303,7 +309,8 @@ impl Sessions {
         self.forget_reports(broker);
     }
 
-    /// A batch that is being written removes the broker. If it fails, the next heartbeat makes a new contact.
+    /// A batch that is being written removes the broker. If the batch fails, the broker's next heartbeat creates a new
+    /// contact.
     pub(super) fn removed(&mut self, broker: BrokerId) {
         self.contacts.remove(&broker);
         self.clocks.forget(ClockOwner::Broker(broker));
@@ -337,7 +344,7 @@ impl Sessions {
         self.fenced_in.insert(at.broker, batch);
     }
 
-    /// A batch that is being written takes a partition from this leader.
+    /// A batch that is being written takes a leadership away from this broker.
     pub(super) fn deposed(&mut self, leader: BrokerId, batch: BatchNo) {
         self.deposing.insert(leader, batch);
     }
@@ -348,7 +355,7 @@ impl Sessions {
         self.fenced_in.get(&broker).copied().unwrap_or(self.base)
     }
 
-    /// The last time at which an active controller may have answered this broker.
+    /// The latest time at which this controller or its predecessor may have answered a heartbeat of this broker.
     pub fn last_heard(&self, broker: BrokerId) -> Option<Millis> {
         self.contacts.get(&broker).map(|c| c.last).max(self.active_since)
     }

@@ -107,12 +107,12 @@ fn grow(draft: &mut Draft<MetadataImage>, request: &wire::CreatePartitionsReques
     add(draft, id, request.total, named, seed)
 }
 
-/// How many replicas new partitions of a topic get: as many as its first one, as in Kafka.
+/// How many replicas new partitions of a topic get: as many as partition 0, as in Kafka.
 fn new_partitions_factor(topic: &Topic) -> u16 {
     topic.partition(0).map_or(topic.replication_factor, |first| topic.factor_of(first))
 }
 
-/// How many partitions and replicas a new topic gets. 0 replicas stand for the default.
+/// How many partitions and replicas a new topic gets. A replica count of 0 means the default.
 fn counts(request: &wire::CreateTopicRequest, named: Option<&[Vec<BrokerId>]>) -> Result<(u32, u32), ApiError> {
     let given = (request.partitions, request.replicas);
     let Some(named) = named else { return Ok(given) };
@@ -123,8 +123,8 @@ fn counts(request: &wire::CreateTopicRequest, named: Option<&[Vec<BrokerId>]>) -
     Ok((to_u32(named.len()), to_u32(named.first().map_or(0, Vec::len))))
 }
 
-/// The replicas that a request names for each new partition, `count` of them or as many as the first one has. None: the
-/// controller chooses.
+/// Validates the explicit replica assignments of a request. Each must name `count` brokers, or as many as the first
+/// assignment if `count` is None. Returns None if there are no assignments, so the controller places the replicas.
 fn named_replicas(
     image: &MetadataImage,
     assignments: &[wire::Assignment],
@@ -166,7 +166,8 @@ fn check_count(image: &MetadataImage, total: u32, has: u32) -> Result<(), ApiErr
     Ok(())
 }
 
-/// The requested replication factor or else the default. There must be as many brokers, running or not.
+/// The requested replication factor, or else the default. The cluster must have at least that many brokers that accept
+/// replicas, whether they are running or not.
 pub(super) fn replication(image: &MetadataImage, asked: Option<u32>) -> Result<u16, ApiError> {
     let default = || image.config_number::<u32>(ConfigResource::Cluster, "default.replication.factor");
     let replicas = asked.or_else(default).unwrap_or(REPLICATION_MAX);
@@ -181,8 +182,8 @@ pub(super) fn replication(image: &MetadataImage, asked: Option<u32>) -> Result<u
     Err(ApiError::bad(ErrorCode::InvalidReplication, "replicas", replicas, limit))
 }
 
-/// Adds partitions up to `total`, on the brokers that are named for each or else on chosen ones. Refuses that if they
-/// could not satisfy the durability rule, now or with all replicas in sync.
+/// Adds partitions up to `total`, on the brokers in `named`, or on brokers chosen by `place`. Refuses the request if a
+/// partition could not satisfy the durability rule, either now or with all its replicas in sync.
 fn add(
     draft: &mut Draft<MetadataImage>,
     id: TopicId,
@@ -236,7 +237,7 @@ pub(super) fn takes_replicas(image: &MetadataImage, broker: &Broker) -> bool {
     broker.is_active() && is_open(image, broker)
 }
 
-/// Whether the broker gets new replicas while it is active: it is neither closed nor being drained.
+/// Whether the broker's `placement` config allows new replicas: the broker is neither closed nor being drained.
 pub(super) fn is_open(image: &MetadataImage, broker: &Broker) -> bool {
     image.placement(broker.id) == Placement::Open
 }

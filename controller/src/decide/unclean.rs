@@ -1,7 +1,7 @@
-//! Unclean elections: a leader for a partition of which no available replica is known to hold every committed record.
+//! Unclean elections: they choose a leader when no available replica is known to hold every committed record.
 //!
-//! Records may be lost, so an operator or the topic's `unclean.recovery.policy` has to ask for it, and a fact records
-//! what was kept.
+//! Records may be lost, so such an election happens only at the request of an operator or of the topic's
+//! `unclean.recovery.policy`. A fact records the log end of the elected replica.
 
 use super::changes::{Work, push_changes};
 use super::command::{Now, Reply, ReportLogEnds, ReportedEnd};
@@ -79,7 +79,8 @@ pub(super) fn elect(
             forced_now,
             at_ms,
         }));
-        // Ends the recovery if the leader alone satisfies the durability rule. No later change of the ISR would.
+        // If the leader alone satisfies the durability rule, this clears the partition's "recovering" mark. There may
+        // be no later ISR change that would clear it.
         elect_clean(draft, at);
     }
     let end = end.log_end;
@@ -92,8 +93,8 @@ fn elect_clean(draft: &mut Draft<MetadataImage>, at: TopicPartition) {
     push_changes(draft, change.map(|change| (at, change)).into_iter().collect());
 }
 
-/// The broker to elect, what it holds, and whether the wait for others was skipped. The longest undamaged log wins, by
-/// (last epoch, log end), unless the request names a broker.
+/// Returns the broker to elect, its reported log end, and whether the wait for other replicas was skipped. The longest
+/// undamaged log wins, by (last epoch, log end), unless the request names a broker.
 fn choose(
     image: &MetadataImage,
     sessions: &Sessions,
@@ -142,8 +143,10 @@ fn choose(
     Ok((leader, end, !waiting.is_empty()))
 }
 
-/// Replicas that may still serve `acks=all` as a former leader, or reads as a member of its ISR, with the ms for which
-/// their lease and grace time may last. A replica that has reported in this leader epoch knows that nobody leads.
+/// The replicas that an unclean election has to wait for, each with the ms until its lease and grace time must have
+/// expired. Until then, a former leader may still accept `acks=all`, and a former ISR member may still serve reads.
+/// There is no need to wait for a replica that has reported in this leader epoch, because it knows that the partition
+/// has no leader.
 fn waits(
     image: &MetadataImage,
     sessions: &Sessions,

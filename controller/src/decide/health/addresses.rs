@@ -48,8 +48,9 @@ fn reach(host: &str) -> Reachability {
     }
 }
 
-/// Loopback addresses are correct if every node has one, because the cluster runs on one machine. Each listener is
-/// judged by itself: the addresses of one may all be forwarded ports, while those of another are public.
+/// Reports addresses that other machines cannot reach. Loopback addresses are fine if every node has one, because the
+/// cluster then runs on one machine. Each listener is judged separately: one may use forwarded ports on every broker,
+/// while another has public addresses.
 fn unreachable(image: &MetadataImage, reports: &Reports, found: &mut Vec<Finding>) {
     // For each setting: the node, its host, and how to correct that.
     let mut listeners: BTreeMap<String, Vec<(String, &str, String)>> = BTreeMap::new();
@@ -80,7 +81,7 @@ fn unreachable(image: &MetadataImage, reports: &Reports, found: &mut Vec<Finding
     }
 }
 
-/// One spelling for all ways to write an address.
+/// The canonical form of an address, so that different spellings compare equal.
 fn normalized(Endpoint { host, port }: &Endpoint) -> String {
     match ip_address(host) {
         Some(IpAddr::V6(address)) => format!("[{address}]:{port}"),
@@ -89,7 +90,8 @@ fn normalized(Endpoint { host, port }: &Endpoint) -> String {
     }
 }
 
-/// Fenced brokers do not count: a broker that replaces another may take over its address.
+/// Reports addresses that more than one listener advertises. Fenced brokers do not count, because a broker that
+/// replaces another may take over its address.
 fn shared(image: &MetadataImage, found: &mut Vec<Finding>) {
     let mut users: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
     for broker in image.brokers.iter().filter(|broker| !broker.is_fenced()) {

@@ -1,4 +1,5 @@
-//! Findings about certificates and CAs that have expired or soon will. Nodes report only those, each by its own clock.
+//! Findings about certificates and CAs that have expired or soon will. Nodes report only such certificates, each
+//! judging by its own clock.
 
 use super::finding::{Finding, Kind};
 use super::reports::{Certificate, Condition};
@@ -6,8 +7,8 @@ use crate::decide::limits::HEALTH_NAMED_MAX;
 use crate::decide::text::some_of;
 use std::collections::BTreeMap;
 
-/// A certificate is overdue in the last of this many parts of its lifetime. Tools that renew short-lived certificates do
-/// so after half or two thirds of it, and that must not make a cluster unhealthy.
+/// A certificate makes the cluster unhealthy only when less than 1/`LIFETIME_PARTS` of its lifetime is left. Tools
+/// renew short-lived certificates after half or two thirds of their lifetime, and waiting for that renewal is normal.
 const LIFETIME_PARTS: i64 = 4;
 
 fn kind(certificate: &Certificate) -> Kind {

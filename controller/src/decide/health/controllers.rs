@@ -10,7 +10,7 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
     let voters = &reports.controllers;
     let patience = reports.timers.election_max_ms.max(CONTROLLER_SILENT_MS);
     let doubted = reports.timers.election_max_ms.max(CONTROLLER_SUSPECT_MS);
-    // A controller that has never answered is given the same time after the takeover.
+    // For a controller that has never answered, the silence counts from the takeover.
     let silence = |c: &ControllerReport| now.saturating_sub(c.heard.unwrap_or(reports.active_since));
     let others = || voters.iter().filter(|c| !c.active);
     let down: Vec<_> = others().filter(|c| silence(c) >= patience).collect();
@@ -31,7 +31,7 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
                 ..Finding::of(Kind::ControllerDown, &name, "does not answer")
             });
         } else if controller.heard.is_none() || silence >= doubted {
-            // It may have stopped, or have started again without its data.
+            // The controller may have stopped, or may have restarted without its data.
             let since = controller.heard.map_or("the active controller took over", |_| "its last answer came");
             found.push(Finding {
                 why: format!("{since} {silence} ms ago"),
@@ -67,7 +67,8 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
     }));
 }
 
-/// A quorum of one or two voters survives no failure. That may be intended, unless there were more voters before a recovery.
+/// A quorum of one or two voters survives no failure. That may be intended, so it is only a note, unless there were
+/// more voters before a recovery.
 fn no_fault_tolerance(image: &MetadataImage, voters: usize) -> Option<Finding> {
     let former = usize::from(image.cluster.former_voters);
     let few = if voters == 1 { "there is only one" } else { "there are two, and every change needs both" };

@@ -1,6 +1,7 @@
-//! Findings about the cluster's health. To add one: a [`Kind`] here, and the check in the file of its subject.
+//! Findings about the cluster's health. To add one, add a [`Kind`] here, and put its check into the file for its
+//! subject.
 
-/// How bad it is, worst first.
+/// The severity of a finding, worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Severity {
     /// Something cannot be written, read or changed now.
@@ -87,7 +88,7 @@ kinds! {
 /// One thing that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// Its kind, which says how bad it is.
+    /// The kind of finding, which determines its severity.
     pub(crate) kind: Kind,
     /// What is wrong, in a few words.
     pub(crate) what: String,
@@ -109,7 +110,7 @@ impl Finding {
         Self { nodes: vec![node.to_owned()], ..Self::new(kind, format!("{node} {what}")) }
     }
 
-    /// With the other fields empty.
+    /// A finding whose other fields are empty.
     pub(super) fn new(kind: Kind, what: impl Into<String>) -> Self {
         let (what, none) = (what.into(), String::new);
         Self { kind, what, why: none(), cost: none(), next_loss: none(), next: none(), nodes: Vec::new() }

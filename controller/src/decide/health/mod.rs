@@ -1,7 +1,8 @@
-//! What is wrong with the cluster. `cluster health`, `cluster status`, `explain`, `/readyz`, metrics and alerts only
-//! show this verdict.
+//! Decides what is wrong with the cluster. `cluster health`, `cluster status`, `explain`, `/readyz`, metrics and alerts
+//! all show this verdict, and make no judgement of their own.
 //!
-//! What is not known yet is a finding, too. So if there are none, or only notes, nothing is wrong.
+//! Anything that the controller does not know yet is a finding too. So if there are no findings, or only notes, the
+//! cluster is healthy.
 
 mod addresses;
 mod brokers;

@@ -89,8 +89,8 @@ fn token_keys(name: &str, condition: &Condition) -> Option<Finding> {
     })
 }
 
-/// The median of all clocks counts as right, since the active controller's own clock may be wrong. If the clocks form
-/// two halves, it is unknown which one is right.
+/// Reports wrong clocks. The median of all clocks is taken as the right time, because the active controller's own clock
+/// may be wrong. If the clocks split into two equal groups, it is unknown which group is right.
 fn clocks<'a>(nodes: impl Iterator<Item = (&'a String, &'a Condition)>, found: &mut Vec<Finding>) {
     let mut clocks: Vec<_> = nodes.filter_map(|(name, c)| Some((c.clock_ahead_ms?, name))).collect();
     clocks.sort_unstable();

@@ -32,15 +32,16 @@ pub(crate) struct PartitionProblems {
     offline: PartitionSample,
     under_min_isr: PartitionSample,
     under_replicated: PartitionSample,
-    /// How many of these would refuse `acks=all` if another replica was lost.
+    /// How many of the under-replicated partitions would refuse `acks=all` if they lost another replica.
     at_the_limit: usize,
     stuck_moves: PartitionSample,
-    /// What the first of them waits for.
+    /// What the first stuck move is waiting for.
     stuck_on: String,
     draining: Vec<wire::Draining>,
 }
 
-/// Whether a partition lacks an in-sync replica. More replicas than registered brokers are not expected.
+/// Whether a partition lacks an in-sync replica. A partition is not expected to have more replicas than there are
+/// registered brokers.
 pub(crate) fn is_under_replicated(topic: &Topic, partition: &Partition, brokers: usize) -> bool {
     // Replicas that a reassignment is adding do not count as missing (KIP-352).
     let missing = |b: &BrokerId| !partition.isr.contains(b) && !partition.adding.contains(b);

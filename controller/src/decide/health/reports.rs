@@ -1,5 +1,5 @@
-//! What the active controller knows about the nodes, as input for the verdict. Another active controller collects it
-//! anew.
+//! What the active controller knows about the nodes, as input for the health verdict. After a failover, the new active
+//! controller collects it again.
 
 use super::partitions::PartitionProblems;
 use protocol::ids::{BrokerId, Millis};
@@ -40,14 +40,15 @@ pub(crate) struct ControllerReport {
 /// A broker as its heartbeats show it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct BrokerReport {
-    /// If it is fenced, why.
+    /// If the broker is fenced, the reasons why it cannot be unfenced yet.
     pub(crate) why: Vec<String>,
-    /// It has not applied recent metadata.
+    /// The broker has not applied recent metadata.
     pub(crate) lags: bool,
     pub(crate) condition: Condition,
 }
 
-/// What a node reports about its own condition. A field is None if the node does not report it, as older releases do not.
+/// What a node reports about its own condition. A field is None if the node does not report it, for example because it
+/// runs an older release.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
     /// Its wall clock minus that of the active controller, in ms, when its report arrived.
@@ -74,7 +75,7 @@ pub(crate) struct Certificate {
     pub(crate) subject: String,
     /// The date at which it expires, as messages show it.
     pub(crate) expiry: String,
-    /// By the node's clock; negative once it has expired.
+    /// Time until the certificate expires, by the node's clock. Negative once it has expired.
     pub(crate) seconds_left: i64,
     pub(crate) lifetime_seconds: i64,
 }
@@ -85,7 +86,7 @@ pub(crate) struct Disk {
     pub(crate) free: u64,
     /// Total space. 0: unknown.
     pub(crate) total: u64,
-    /// The node writes nothing more.
+    /// The disk is so full that the node refuses writes.
     pub(crate) full: bool,
 }
 

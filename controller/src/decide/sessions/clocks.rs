@@ -1,4 +1,4 @@
-//! What time it is, judged by the wall clocks of all nodes, since any of them may be wrong.
+//! Estimates the current time from the wall clocks of all nodes, because any one of them may be wrong.
 
 use crate::decide::command::Now;
 use crate::decide::limits::{BROKERS_MAX, CLOCK_AHEAD_MS_MAX};
@@ -6,7 +6,7 @@ use protocol::ids::{BrokerId, ControllerId, Millis, TopicId};
 use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeMap;
 
-/// Another node, as the owner of a wall clock.
+/// The node that a reported wall clock belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClockOwner {
     Controller(ControllerId),
@@ -18,8 +18,8 @@ pub enum ClockOwner {
 pub(in crate::decide) struct Clocks {
     /// Each clock minus this controller's monotonic clock.
     offsets: BTreeMap<ClockOwner, i64>,
-    /// Deleted topics whose date is in the future: the date, and when this controller first saw it on its monotonic
-    /// clock.
+    /// Deleted topics whose deletion time seems to be in the future: that time, and when this controller first saw the
+    /// deletion, on its monotonic clock.
     future_deletions: BTreeMap<TopicId, (Millis, Millis)>,
 }
 
@@ -48,7 +48,7 @@ impl Clocks {
         (at((clocks.len() - 1) / 2), at(clocks.len() / 2))
     }
 
-    /// A time that has passed even if one clock is wrong. None: no other clock is known yet.
+    /// A time that has certainly been reached, even if one clock is wrong. None if no other node's clock is known yet.
     fn time_passed(&self, now: Now) -> Option<Millis> {
         (!self.offsets.is_empty()).then(|| self.medians(now).0)
     }

@@ -1,4 +1,4 @@
-//! What the heartbeats of a broker have said. Standby controllers record them, too.
+//! What a controller knows from a broker's heartbeats. Standby controllers record this too.
 
 use crate::decide::command::Heartbeat;
 use protocol::ids::{BatchNo, BrokerEpoch, Millis};
@@ -8,30 +8,32 @@ use protocol::ids::{BatchNo, BrokerEpoch, Millis};
 pub struct Contact {
     /// Epoch of the registration.
     pub epoch: BrokerEpoch,
-    /// When its last heartbeat arrived.
+    /// When the last heartbeat arrived.
     pub last: Millis,
-    /// The connection has broken since.
+    /// The heartbeat stream has broken since the last heartbeat.
     pub reset: bool,
-    /// The last batch that it had applied.
+    /// The highest batch number that the broker has reported as applied.
     pub applied: BatchNo,
-    /// It is ready to be unfenced.
+    /// The broker is ready to be unfenced.
     pub wants_unfence: bool,
-    /// It once reported an earlier batch than before: a copy of the process or of its disk is running.
+    /// A heartbeat reported a lower batch number than an earlier one, which means that a copy of the process or of its
+    /// disk is running.
     pub regressed: bool,
-    /// The number of its latest heartbeat stream, or 0 if that stream broke.
+    /// The number of the broker's latest heartbeat stream, or 0 if that stream broke.
     pub(super) stream: u64,
-    /// When its last request was queued.
+    /// When the broker's last request to be unfenced or to shut down was queued for the decider.
     pub(super) queued_at: Option<Millis>,
-    /// The batch that it has yet to apply, and since when.
+    /// A committed batch that the broker has not applied yet, and since when it has been missing that batch.
     pub(super) behind: Option<(BatchNo, Millis)>,
-    /// Since when it has been unfenced, as far as this controller knows.
+    /// Since when the broker has been unfenced, as far as this controller knows.
     pub(super) active_since: Option<Millis>,
-    /// The first image in which it was shutting down, led nothing and was in no ISR.
+    /// Batch number of the first image in which the broker was shutting down, led nothing and was in no ISR.
     pub(super) free_since: Option<BatchNo>,
 }
 
 impl Contact {
-    /// Returns false if the heartbeat does not count, since a later stream has replaced its own.
+    /// Records a heartbeat. Returns false and ignores the heartbeat if a later stream has replaced the one that it came
+    /// on.
     pub(super) fn on_heartbeat(&mut self, committed: BatchNo, heartbeat: &Heartbeat, now: Millis) -> bool {
         if heartbeat.stream < self.stream {
             return false;
@@ -55,7 +57,8 @@ impl Contact {
         self.behind.is_some_and(|(_, since)| now.saturating_sub(since) >= ms)
     }
 
-    /// Whether to queue its request. Another one is queued only after `ms`: the first may have been lost.
+    /// Whether to queue the broker's request for the decider. While one is queued, another is allowed only after `ms`,
+    /// in case the first was lost.
     pub(super) fn may_queue(&mut self, ms: Millis, now: Millis) -> bool {
         let waits = self.queued_at.is_some_and(|at| now.saturating_sub(at) < ms);
         if !waits {
