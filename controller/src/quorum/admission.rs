@@ -26,15 +26,16 @@ pub struct Inadmissible {
 
 type Admitted = Result<(), Inadmissible>;
 
-/// What this node knows when a message arrives. It may be slightly out of date, but stays true.
+/// The local state that incoming messages are checked against. It may be slightly out of date, but its values only
+/// grow, so they are safe lower bounds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LocalState {
     pub(super) me: VoterId,
-    /// Term of its vote.
+    /// Term of this node's vote.
     pub(super) term: u64,
-    /// Last entry that it knows to be committed.
+    /// Last entry that this node knows to be committed.
     pub(super) committed: Option<LogId>,
-    /// Number of the last batch in its image.
+    /// Number of the last batch in this node's image.
     pub(super) batch_no: BatchNo,
 }
 
@@ -146,8 +147,9 @@ pub(super) fn voted(answer: &VoteResponse<TypeConfig>, me: VoterId, term: u64) -
     id_within("answer.last_log_id", answer.last_log_id.as_ref(), RAFT_TERM_MAX)
 }
 
-/// Checks the vote in a peer's answer to a request of `term`. A vote for this node, `me`, must not be of a later term. (That can happen
-/// with an old request, but then nobody is waiting for the answer.)
+/// Checks the vote in a peer's answer to a request of `term`. A vote for this node, `me`, must not be from a later
+/// term. (An honest peer can send such a vote in answer to an old request, but nobody is waiting for that answer any
+/// more.)
 pub(super) fn another_vote(field: &'static str, vote: &Vote, me: VoterId, term: u64) -> Admitted {
     if term_of(field, vote)? > term && vote.leader_id.voted_for == me {
         return refuse(field, vote, format!("a vote for another, or in a term up to {term}"));
@@ -170,7 +172,7 @@ fn not_me(field: &'static str, vote: &Vote, me: VoterId) -> Admitted {
     Ok(())
 }
 
-/// Checks the vote of another leader, and returns its term.
+/// Checks that a message's vote is that of an elected leader other than this node, and returns its term.
 fn leader(field: &'static str, vote: &Vote, me: VoterId) -> Result<u64, Inadmissible> {
     let term = term_of(field, vote)?;
     if !vote.committed {
@@ -180,7 +182,7 @@ fn leader(field: &'static str, vote: &Vote, me: VoterId) -> Result<u64, Inadmiss
     Ok(term)
 }
 
-/// Checks that an entry is not of a later term than its sender.
+/// Checks that an entry's term is not later than `term`, the sender's, and that its index is within the limit.
 fn id_within(field: &'static str, id: Option<&LogId>, term: u64) -> Admitted {
     let Some(id) = id else { return Ok(()) };
     if id.leader_id.term > term {
@@ -224,7 +226,7 @@ fn facts(batch: &BatchBytes) -> Admitted {
 /// Checks a membership: one or two sets of voters, none empty, and a node for each voter.
 fn members(field: &'static str, membership: &Membership<VoterId, VoterNode>) -> Admitted {
     let configs: Vec<BTreeSet<VoterId>> = membership.get_joint_config().clone();
-    // openraft checks each set, and so accepts a membership without any.
+    // openraft only checks each set of voters by itself, so it would accept a membership that has no set at all.
     if !(1..=2).contains(&configs.len()) {
         return refuse(field, format!("{} sets of voters", configs.len()), "one set, or the old and the new");
     }

@@ -1,5 +1,6 @@
-//! The quorum's storage without Raft, for tests that cut the power and damage files. It does what a running controller does, on the
-//! caller's thread and with plain types. A call that returns no error is what Raft would take for an acknowledgement.
+//! The quorum's storage without Raft, for tests that cut the power and damage files. It makes the same storage calls as
+//! a running controller, but on the caller's thread and with plain types. When a call returns without an error, Raft
+//! would consider its effect durable.
 
 use super::disk::Disk;
 use super::halt::Halt;
@@ -35,9 +36,9 @@ pub struct At {
 pub enum What {
     /// A new leader's empty entry.
     Blank,
-    /// Any bytes in place of a batch.
+    /// Arbitrary bytes that stand in for a metadata batch.
     Batch(Bytes),
-    /// The voters from here on.
+    /// A membership entry with these voters.
     Voters(BTreeSet<u32>),
 }
 
@@ -125,7 +126,7 @@ impl BareStorage {
         self.flusher.sync()
     }
 
-    /// Applies a blank or a membership that was appended.
+    /// Applies a blank entry or a membership entry that was appended.
     pub fn apply(&mut self, at: At, what: &What) -> io::Result<()> {
         self.machine.apply_entry(entry(at, what)).map(drop)
     }
@@ -135,7 +136,7 @@ impl BareStorage {
         self.flusher.with(|disk| disk.truncate_after(last.map(id)))
     }
 
-    /// Removes all entries up to `upto`. A snapshot has to hold them.
+    /// Removes all entries up to `upto`. A snapshot must already cover them.
     pub fn purge(&self, upto: At) -> io::Result<()> {
         let upto = id(upto);
         if self.flusher.with(|disk| Ok(disk.hide(upto)))? {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use transport::machine;
 use transport::tls::Credentials;
 
-/// One member and its answer.
+/// One member, and its answer when it was asked to describe itself.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Member {
     pub voter: VoterId,
@@ -28,12 +28,12 @@ pub struct Member {
     pub description: MemberDescription,
 }
 
-/// The highest version in a description. Releases that name none support version 1 only.
+/// The highest `metadata.version` in a description. Releases that do not send this field support only version 1.
 fn highest(description: &MemberDescription) -> Option<u16> {
     u16::try_from(description.max_metadata_version).ok().map(|version| version.max(1))
 }
 
-/// A member's stage. Releases that name none vote from their start on.
+/// A member's stage. Releases that do not send a stage vote as soon as they start.
 pub(super) fn stage(description: &MemberDescription) -> Stage {
     match description.stage() {
         MemberStage::Blank => Stage::Blank,
@@ -51,7 +51,7 @@ fn wire(stage: Stage) -> MemberStage {
 }
 
 impl Quorum {
-    /// Includes in this member's description which of these certificates expire soon.
+    /// Registers the certificates whose upcoming expiry this member reports in its description.
     pub(crate) fn report_expiry_of(&self, certificates: &Arc<Credentials>) {
         self.certificates.get_or_init(|| Arc::clone(certificates));
     }
@@ -73,7 +73,7 @@ impl Quorum {
             certificates: self.certificates.get().map(|set| set.expiry_report()).unwrap_or_default(),
             ..NodeReport::default()
         };
-        // A member with entries belongs to a cluster that has begun.
+        // A member with log entries belongs to a cluster that has already formed.
         let begun = self.raft.metrics().borrow_watched().last_log_index.is_some();
         let stage = if begun { Stage::Voting } else { self.state.stage() };
         let directory = convert::uuid_bytes(self.me.directory);
@@ -86,7 +86,7 @@ impl Quorum {
         }
     }
 
-    /// Asks all voters and learners at once.
+    /// Asks all voters and learners for their descriptions, in parallel.
     pub async fn members(&self, deadline: Duration) -> Vec<Member> {
         let status = self.status();
         let members = status.voters.into_iter().chain(status.learners);

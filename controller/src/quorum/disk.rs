@@ -1,7 +1,7 @@
-//! The entries of the Raft log on disk. Each is a record batch with one record: base offset = index, leader epoch = term, value = payload.
-//! The key repeats the term, since the batch's checksum does not cover the header's epoch. Damage is never repaired: a log that lost
-//! entries, or a vote older than the log, is an error. Heartbeats wait while somebody uses a [`Disk`], so flushes and purges are jobs that
-//! run without it.
+//! The entries of the Raft log on disk. Each is a record batch with one record: base offset = index, leader epoch =
+//! term, value = payload. The key repeats the term, because the batch's checksum does not cover the epoch in its
+//! header. Damage is never repaired: a log that has lost entries, or a vote older than the log, is an error. Heartbeats
+//! wait while a [`Disk`] is locked, so flushes and purges are handed out as jobs that run without the lock.
 
 use super::cache::EntryCache;
 use super::records::{Marker, Records};
@@ -19,9 +19,10 @@ pub(super) struct Disk {
     dir: PathBuf,
     log: Log,
     cache: EntryCache,
-    /// Vote and marker.
+    /// The vote and the purge marker.
     pub(super) records: Arc<Records>,
-    /// The last purged entry. The marker on disk may still name an earlier one, and a restart then finds more entries.
+    /// The last purged entry. The marker on disk may still name an earlier one, in which case a restart finds entries
+    /// that were already purged in memory.
     pub(super) purged: Option<LogId>,
     segment_bytes: u64,
 }
@@ -124,7 +125,7 @@ impl Disk {
             self.log.reset(index)?;
         }
         match self.log.append(index, &frame) {
-            // Without preallocation a small write can use the disk's reserve.
+            // Retry without preallocation: a small write can still use the disk's reserve.
             Err(full @ LogError::DiskFull { .. }) => {
                 tracing::warn!(error = %full, index, "the disk has no room to preallocate a raft log segment");
                 self.log.reconfigure(LogConfig { preallocate: false, ..config(self.segment_bytes) });
@@ -153,7 +154,7 @@ impl Disk {
         self.log.flush_job()
     }
 
-    /// Notes the result of a flush. Returns whether the log holds durable entries.
+    /// Records the result of a flush. Returns whether the log holds durable entries.
     pub(super) fn flushed(&mut self, done: Flushed) -> Result<bool, LogError> {
         self.log.flushed(done)?;
         Ok(self.log.durable_end() > self.log.start_offset())
@@ -185,7 +186,8 @@ impl Disk {
         true
     }
 
-    /// The work of removing all entries up to `upto`, if there is any. The marker has to be durable before.
+    /// The job that removes all entries up to `upto`, if there are any. The purge marker must be durable before the job
+    /// runs.
     pub(super) fn head_job(&self, upto: LogId) -> Result<Option<HeadJob>, LogError> {
         self.log.head_job(upto.index + 1)
     }
@@ -247,7 +249,7 @@ impl Disk {
         Ok(entries.last().map(|(entry, _)| entry.index() + 1))
     }
 
-    /// The work of making the end mark durable when nothing was written for a while.
+    /// The job that makes the end mark durable, for use when nothing has been written for a while.
     pub(super) fn idle_job(&self) -> Option<FlushJob> {
         self.log.idle_job()
     }
@@ -262,7 +264,8 @@ fn decode(frame: &Bytes) -> Result<Entry, String> {
     let header = *records.header();
     let record = records.next().ok_or("frame without an entry")?.map_err(|e| e.to_string())?;
     if header.next_offset() != record.offset + 1 {
-        // Readers continue after the last entry they got, and would read this frame again forever.
+        // A frame must hold exactly one entry. Readers continue after the last entry that they got, so they would read
+        // this frame again forever.
         return Err(format!("frame of {} entries", header.next_offset() - header.base_offset));
     }
     let value = record.record.value.ok_or("entry without a payload")?;

@@ -1,5 +1,5 @@
-//! Forms a new cluster. Each first voter asks the others for their stages until it may vote itself, by the rules in `stage`. Then one of
-//! them starts Raft.
+//! Forms a new cluster. The first voters are those that the cluster was formatted with. Each asks the others for their
+//! stages until the rules in `stage` allow it to vote. Then one of them initialises Raft.
 
 use super::describe;
 use super::halt::Halt;
@@ -17,8 +17,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 impl Quorum {
-    /// Resolves when the cluster turns out to have begun without this disk. This controller then has to start again with another
-    /// directory id; under the present one it never votes.
+    /// Resolves if this controller finds that the cluster is already running although its own disk is blank, which
+    /// means that the disk was wiped. The controller then has to start again with a new directory id; it never votes
+    /// under the current one.
     pub async fn wiped(&self) {
         self.state.wiped.cancelled().await;
     }
@@ -41,7 +42,8 @@ impl Quorum {
     }
 }
 
-/// Logs which first voters a new cluster waits for: after a while, when that changes, and again from time to time.
+/// Logs which first voters a new cluster is still waiting for. It logs after an initial delay, whenever the set of
+/// missing voters changes, and periodically.
 struct ProgressLog {
     begun: Instant,
     /// Ids of the missing voters in the last message, and its time.
@@ -66,7 +68,7 @@ impl ProgressLog {
     }
 }
 
-/// Asks the other first voters until this one may vote. Returns false if it never may.
+/// Polls the other first voters until this one may vote. Returns false if it will never be allowed to.
 async fn form(quorum: &Weak<Quorum>, others: &[VoterSpec], halt: &Halt) -> bool {
     let mut progress = ProgressLog { begun: Instant::now(), last: None };
     let mut confirms = false;
@@ -113,7 +115,8 @@ pub(super) async fn begin(quorum: Weak<Quorum>, first: Vec<VoterSpec>, halt: Hal
     let members: BTreeMap<VoterId, VoterNode> = first.into_iter().map(|spec| (spec.voter, spec.node)).collect();
     let rank = members.keys().position(|voter| *voter == me).unwrap_or_default();
     let turn = timers.election_max_ms.saturating_mul(4).saturating_mul(rank as u64);
-    // Nobody votes within one election timeout of its start, and voters that are still forming have to see that this one votes.
+    // No voter votes within one election timeout of its start. Voters that are still forming also need time to see that
+    // this one has reached the voting stage.
     let ready = (started + Duration::from_millis(timers.election_max_ms))
         .max(Instant::now() + Duration::from_millis(2 * timers.raft_heartbeat_ms));
     tokio::time::sleep_until(ready + Duration::from_millis(turn)).await;

@@ -1,6 +1,7 @@
-//! Tracks how long ago a majority acknowledged this leader. Until the minimum election timeout has passed since then, no other node can
-//! lead. This guarantee ends at once with a new term, with a hand-over (which tells the voters to forget the leader's lease), and when the
-//! machine is suspended. Raft uses CLOCK_MONOTONIC, which stands still during a suspend; comparing it with CLOCK_BOOTTIME reveals the gap.
+//! Tracks how long ago a majority acknowledged this leader. Until the minimum election timeout has passed since then,
+//! no other node can lead. This guarantee ends at once with a new term, with a hand-over (which tells the voters to
+//! forget the leader's lease), and when the machine is suspended. Raft uses CLOCK_MONOTONIC, which stands still during
+//! a suspend, so a suspend is detected by comparing that clock with CLOCK_BOOTTIME.
 
 use super::types::{TypeConfig, VoterId};
 use crate::limits::SUSPEND_TOLERANCE;
@@ -15,7 +16,7 @@ use transport::clock;
 /// Tracks the events that end a leader's lease early: a hand-over, or a suspend of the machine.
 pub(super) struct Freshness {
     awake: Mutex<SuspendDetector>,
-    /// Term in which this node hands its leadership over; 0 = none.
+    /// The last term in which this node began to hand its leadership over, or 0 if it never has.
     leaving: AtomicU64,
 }
 
@@ -24,7 +25,7 @@ impl Freshness {
         Self { awake: Mutex::new(SuspendDetector::new(Clocks::read())), leaving: AtomicU64::new(0) }
     }
 
-    /// No acknowledgement up to this term counts from now on.
+    /// Records that a hand-over has begun. From now on, acknowledgements from this term and earlier ones do not count.
     pub(super) fn leave(&self, term: u64) {
         self.leaving.fetch_max(term, Ordering::SeqCst);
     }
@@ -33,7 +34,8 @@ impl Freshness {
         self.leaving.load(Ordering::SeqCst) >= term
     }
 
-    /// See [`super::Quorum::quorum_ack_age`].
+    /// The time since a majority last acknowledged this leader, or None if its lease has ended early.
+    /// [`super::Quorum::quorum_ack_age`] has the details.
     pub(super) fn ack_age(
         &self,
         me: VoterId,
@@ -43,7 +45,7 @@ impl Freshness {
         let age = age_in(me, &metrics.borrow_watched(), term)?;
         let (awake, hidden) = self.awake.lock().check(Clocks::read());
         let sent_awake = age.is_zero() || age < awake;
-        // Checked last: a hand-over that began meanwhile may have reached the voters.
+        // Check for a hand-over last, because one that began during this call may already have reached the voters.
         (sent_awake && !self.is_leaving(term)).then(|| age + hidden)
     }
 }
@@ -93,7 +95,8 @@ impl SuspendDetector {
         Self { ahead: clocks.boot.saturating_sub(clocks.mono_after), since: clocks.mono_after }
     }
 
-    /// Returns for how long the machine has been awake, and how much suspended time may hide in that, at most [`SUSPEND_TOLERANCE`].
+    /// Returns how long the machine has been awake, and an upper bound of the suspended time that may have gone
+    /// undetected in that period, which is at most [`SUSPEND_TOLERANCE`].
     fn check(&mut self, clocks: Clocks) -> (Duration, Duration) {
         let hidden = clocks.boot.saturating_sub(clocks.mono_before).saturating_sub(self.ahead);
         if hidden > SUSPEND_TOLERANCE {

@@ -1,5 +1,6 @@
-//! Where voters may be. If they are in several data centres, none may have a majority: losing it could lose committed metadata. And a
-//! change must not reduce the losses that the cluster survives. Also tells what the loss of each data centre would do.
+//! Rules for the placement of voters. If the voters are in several data centres, no data centre may have a majority of
+//! them, because losing it could lose committed metadata. A change of voters must also not reduce the losses that the
+//! quorum survives. This file also describes what the loss of each data centre would do.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeMap;
@@ -12,7 +13,8 @@ pub struct DcVerdict {
     pub voters: usize,
     /// Whether the other voters are a majority.
     pub continues: bool,
-    /// Whether every committed entry certainly has a copy elsewhere: the voters in it are no majority.
+    /// Whether every committed entry certainly has a copy elsewhere, because the voters in this data centre are not a
+    /// majority.
     pub provably_lossless: bool,
     pub text: String,
 }
@@ -87,7 +89,7 @@ fn tolerance(localities: impl IntoIterator<Item = impl AsRef<str>>) -> Tolerance
     held.sort_unstable_by(|a, b| b.cmp(a));
     let total: usize = held.iter().sum();
     let majority = majority(total);
-    // How many data centres have at most so many voters together.
+    // How many data centres, largest first, can be lost without losing more than this many voters.
     let centres = |voters: usize| {
         let mut lost = 0;
         let fits = |held: &&usize| {

@@ -1,5 +1,6 @@
-//! Who leads, whether this member stands for election, and handing leadership over. A member does not stand right after its start,
-//! nor with a nearly full disk. A leader that stops or whose disk fills up hands over, if another voter agrees to lead.
+//! Tracks who leads, decides whether this member stands for election, and hands leadership over. A member does not
+//! stand right after its start, or with a nearly full disk. A leader that is stopping or whose disk fills up hands over
+//! if another voter agrees to lead.
 
 use super::halt::Halt;
 use super::member::Quorum;
@@ -67,8 +68,9 @@ fn lead_of(me: VoterId, metrics: &RaftMetrics<TypeConfig>) -> Lead {
 }
 
 impl Quorum {
-    /// The voter that holds most of the log, of those that agree to lead. They are asked first because a hand-over that nobody accepts
-    /// costs an election timeout: this node stops writing in its term as soon as it begins one.
+    /// Among the voters that agree to lead, the one with the longest replicated log. Voters are asked first because a
+    /// hand-over that nobody accepts costs an election timeout: this node stops writing in its term as soon as it
+    /// begins a hand-over.
     async fn successor(&self) -> Option<VoterId> {
         let deadline = Duration::from_millis(self.timers.election_min_ms);
         let others = self.status().voters.into_iter().filter(|v| v.voter != self.me && v.matched.is_some());
@@ -93,7 +95,7 @@ impl Quorum {
         if *lead.borrow() != (Lead::Me { term }) {
             return;
         }
-        // With the first message of the hand-over the voters may forget this leader's lease.
+        // Give up the lease first: the voters may forget it as soon as they get the first message of the hand-over.
         self.freshness.leave(term);
         if self.raft.trigger().transfer_leader(successor).await.is_err() {
             return;

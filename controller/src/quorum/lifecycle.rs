@@ -1,5 +1,6 @@
-//! Starts and stops a member: opens and verifies its directory, starts Raft and the background tasks. Two of them are here: they read the
-//! files back, and take snapshots of a log that is large but has few entries.
+//! Starts and stops a member: opens and verifies its directory, and starts Raft and the background tasks. Two of these
+//! tasks are in this file: one scrubs the files by reading them back, and one takes a snapshot when the log has grown
+//! large with few entries.
 
 use super::disk::Disk;
 use super::fresh::Freshness;
@@ -42,12 +43,13 @@ pub struct QuorumConfig {
     /// Entries between snapshots.
     pub snapshot_every: u64,
     pub segment_bytes: u64,
-    /// Time between two checks of everything on the disk.
+    /// Time between two scrubs, which read everything on the disk back and verify it.
     pub scrub_every: Duration,
     /// Addresses of voters that have moved. They override those in the membership.
     pub addresses: BTreeMap<VoterId, VoterNode>,
-    /// The voters that the cluster was formatted with. If they include this one, it forms the cluster with them. If they name its
-    /// controller id with another directory, it replaces that disk. Otherwise it waits to be added.
+    /// The voters that the cluster was formatted with. If this voter is among them, it forms the cluster with the
+    /// others. If they have its controller id with another directory id, it asks to replace that entry. Otherwise it
+    /// waits until an operator adds it.
     pub first_voters: Vec<VoterSpec>,
 }
 
@@ -91,7 +93,8 @@ impl Quorum {
         let applied_bytes = Arc::clone(&machine.applied_bytes);
         let settings = settings::raft_config(&config.timers, config.snapshot_every);
         let mut settings = settings.validate().map_err(raft_error)?;
-        // `leadership` enables this after one maximum election timeout: a restarted voter may have forgotten a lease that it gave.
+        // `leadership` enables elections after one maximum election timeout, because a restarted voter may have
+        // forgotten a lease that it granted.
         settings.enable_elect = false;
         let peers = Factory { me: config.me, transport, addresses: config.addresses.clone() };
         let raft = Raft::new(config.me, Arc::new(settings), peers.clone(), store.clone(), machine)
@@ -213,7 +216,8 @@ async fn scrub(store: LogStore, snapshots: Arc<SnapshotStore>, every: Duration, 
     }
 }
 
-/// Takes a snapshot after [`SNAPSHOT_LOG_BYTES`] of batches. Raft itself counts entries only, and one may hold 1 MiB.
+/// Takes a snapshot after every [`SNAPSHOT_LOG_BYTES`] of applied batches. openraft's own snapshot policy only counts
+/// entries, and a single entry may hold 1 MiB.
 async fn snapshot_by_bytes(raft: Raft<TypeConfig, StateMachine>, applied: Arc<AtomicU64>) {
     let mut checks = tokio::time::interval(SNAPSHOT_CHECK);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);

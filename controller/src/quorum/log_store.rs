@@ -48,8 +48,8 @@ impl LogStore {
         Ok((Self { flusher, jobs }, thread))
     }
 
-    /// Reads everything back from disk and checks it; damage halts. Others can use the disk after every
-    /// [`crate::limits::SCRUB_STEP_BYTES`]. Not for async threads.
+    /// Reads everything back from disk and verifies it. Damage halts the controller. The disk's lock is released after
+    /// every [`crate::limits::SCRUB_STEP_BYTES`]. This call blocks, so it must not run on an async thread.
     pub(crate) fn scrub(&self) -> io::Result<()> {
         self.flusher.records.scrub().map_err(|e| self.flusher.halt.now(&e))?;
         let mut next = Some(0);
@@ -59,7 +59,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// The last entry's id, and every entry from `from` on. Not for async threads.
+    /// The last entry's id, and every entry from `from` on. This call blocks, so it must not run on an async thread.
     pub(super) fn tail(&self, from: u64) -> io::Result<(Option<LogId>, Vec<Entry>)> {
         self.flusher.with(|disk| Ok((disk.last_log_id()?, disk.read_all(from, u64::MAX)?)))
     }
@@ -109,7 +109,7 @@ impl Flusher {
     }
 
     async fn run(self: Arc<Self>, mut queue: mpsc::Receiver<Job>) {
-        // Whether the end mark is durable since the last job.
+        // Whether the end mark has been made durable since the last job.
         let mut marked = false;
         loop {
             let job = if marked { Ok(queue.recv().await) } else { timeout(IDLE_MARK_AFTER, queue.recv()).await };
@@ -128,7 +128,8 @@ impl Flusher {
         }
     }
 
-    /// Does one sync for all waiting appends, and the job after them. Returns false if the thread ends.
+    /// Serves all queued appends with one sync, and then runs the first other job in the queue. Returns false if the
+    /// thread has to end.
     fn turn(&self, job: Job, queue: &mut mpsc::Receiver<Job>) -> bool {
         let mut appended = Vec::new();
         let mut next = Some(job);
@@ -160,7 +161,7 @@ impl Flusher {
         outcome
     }
 
-    /// Syncs what was appended. Others can use the disk meanwhile.
+    /// Syncs what was appended. The disk's lock is not held during the sync.
     pub(super) fn sync(&self) -> io::Result<()> {
         while let Some(job) = self.with(|disk| Ok(disk.flush_job()))? {
             if self.run_job(job)? {
@@ -179,13 +180,13 @@ impl Flusher {
         }
     }
 
-    /// Removes all entries up to `upto` from the disk, which others can use meanwhile.
+    /// Removes all entries up to `upto` from the disk. The disk's lock is not held while files are removed.
     pub(super) fn purge(&self, upto: LogId) -> io::Result<()> {
         self.sync()?;
         self.retry_shortage(|| self.records.purge(upto))?;
         let Some(job) = self.with(|disk| disk.head_job(upto))? else { return Ok(()) };
         match job.run() {
-            // The next purge or start removes them.
+            // The next purge or restart removes these entries.
             Err(error) if self.waits && error.shortage().is_some() => {
                 tracing::warn!(%error, "purged entries stay on the disk until the next purge");
                 Ok(())
@@ -202,7 +203,8 @@ impl Flusher {
         self.retry_shortage(|| self.records.save_vote(vote))
     }
 
-    /// Repeats a call while disk space or another resource is missing. Such a call must not change anything.
+    /// Retries a call for as long as it fails for lack of disk space or another resource. A call that fails in this way
+    /// must have changed nothing.
     fn retry_shortage<T>(&self, mut call: impl FnMut() -> Result<T, LogError>) -> io::Result<T> {
         loop {
             match call() {
@@ -234,7 +236,7 @@ impl Flusher {
         Ok(true)
     }
 
-    /// Uses the disk; an error halts.
+    /// Runs `work` with the disk locked. An error halts the controller.
     pub(super) fn with<T>(&self, work: impl FnOnce(&mut Disk) -> Result<T, LogError>) -> io::Result<T> {
         let mut held = self.disk.lock();
         let disk = held.as_mut().ok_or_else(|| io::Error::other("the raft log is closed"))?;
@@ -308,7 +310,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        // Raft does nothing else until this returns, not even heartbeats.
+        // Raft does nothing else until this call returns, not even send heartbeats. So hide the entries at once, and
+        // remove them in the background.
         if self.flusher.with(|disk| Ok(disk.hide(upto)))? {
             return self.send(Job::Run(Box::new(move |flusher: &Flusher| flusher.purge(upto)), None)).await;
         }

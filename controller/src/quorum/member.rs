@@ -1,4 +1,5 @@
-//! One member of the metadata quorum: its parts, which the other files of this folder work with, its timers, and its view of the quorum.
+//! One member of the metadata quorum: the state that the other files of this folder share, its timers, and its view of
+//! the quorum.
 
 use super::fresh::Freshness;
 use super::guard::{DcVerdict, verdicts};
@@ -25,12 +26,12 @@ use tokio_util::sync::CancellationToken;
 use transport::machine::Worker;
 use transport::tls::Credentials;
 
-/// A member as seen from here.
+/// Another member, or this one, as this member sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterStatus {
     pub voter: VoterId,
     pub node: VoterNode,
-    /// Last index known to be durable there; only the leader knows.
+    /// Last index that is known to be durable on that member. For other members, only the leader knows it.
     pub matched: Option<u64>,
     /// Time since the leader sent the last message that this member acknowledged; only the leader knows.
     pub silent: Option<Duration>,
@@ -50,7 +51,7 @@ pub struct QuorumStatus {
     pub snapshot: Option<u64>,
     /// Index up to which entries were purged.
     pub purged: Option<u64>,
-    /// See [`Quorum::quorum_ack_age`].
+    /// Time since a majority last acknowledged this node as leader, from [`Quorum::quorum_ack_age`].
     pub quorum_ack_age: Option<Duration>,
     /// Voters; during a change, those of the new set.
     pub voters: Vec<VoterStatus>,
@@ -71,10 +72,10 @@ pub struct Quorum {
     pub(super) state: Arc<VoterState>,
     pub(super) flusher: Mutex<Option<Worker>>,
     pub(super) timers: Timers,
-    /// See [`Quorum::use_least_rtt`].
+    /// The smallest `max.inter.dc.rtt.ms` of any member, set by [`Quorum::use_least_rtt`].
     pub(super) least_rtt_ms: AtomicU64,
     pub(super) started: Instant,
-    /// When the last message arrived that Raft accepted from a leader.
+    /// Arrival time of the last message that Raft accepted from a leader.
     pub(super) heard_leader: Mutex<Option<Instant>>,
     pub(super) lead: watch::Receiver<Lead>,
     /// Held while the voters are changed.
@@ -84,7 +85,7 @@ pub struct Quorum {
     pub(super) stopping: CancellationToken,
     pub(super) disk_full: AtomicBool,
     pub(super) resource_usage: ResourceUsage,
-    /// See [`Quorum::report_expiry_of`].
+    /// The certificates whose expiry this member reports, set by [`Quorum::report_expiry_of`].
     pub(super) certificates: OnceLock<Arc<Credentials>>,
     pub(super) freshness: Freshness,
     pub(super) peers: Factory,
@@ -117,7 +118,7 @@ impl Quorum {
         self.disk_full.load(Ordering::SeqCst)
     }
 
-    /// Whether the first maximum election timeout since the start has not passed yet.
+    /// Whether this member started less than one maximum election timeout ago.
     pub(super) fn just_started(&self) -> bool {
         self.started.elapsed() < Duration::from_millis(self.timers.election_max_ms)
     }
@@ -128,20 +129,22 @@ impl Quorum {
         *heard = (*heard).max(Some(arrived));
     }
 
-    /// Uses the timers for `rtt_ms`, the smallest `max.inter.dc.rtt.ms` of any member, while leading, if that is below this node's own
-    /// value. The member with the smallest value has the shortest election timeout, so the leader has to send heartbeats often enough for
-    /// it, and must not rely on its lease for longer.
+    /// Sets the smallest `max.inter.dc.rtt.ms` of any member. If it is below this node's own value, the node derives
+    /// its timers from it while it leads. The member with the smallest value has the shortest election timeout, so the
+    /// leader has to send heartbeats often enough for that member, and must not rely on its lease for longer than that
+    /// timeout.
     pub fn use_least_rtt(&self, rtt_ms: Millis) {
         self.least_rtt_ms.store(rtt_ms.min(self.timers.rtt_ms), Ordering::SeqCst);
     }
 
-    /// The timers that this node leads with.
+    /// The timers that this node uses while it leads.
     pub fn timers_to_lead(&self) -> Timers {
         Timers::from_rtt(self.least_rtt_ms.load(Ordering::SeqCst))
     }
 
-    /// Time since this node sent the last message that a majority of the voters acknowledged. None if it does not lead in `term`, is
-    /// no voter any more, is handing leadership over, or was suspended since. A single voter needs no acknowledgement: zero.
+    /// Time since this node sent the last message that a majority of the voters acknowledged. None if the node does not
+    /// lead in `term`, is no longer a voter, is handing leadership over, or has been suspended since then. Zero if it
+    /// is the only voter, which needs no acknowledgement.
     pub fn quorum_ack_age(&self, term: u64) -> Option<Duration> {
         self.freshness.ack_age(self.me, &self.raft.metrics(), term)
     }

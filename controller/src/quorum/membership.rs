@@ -1,7 +1,8 @@
-//! Changes of the voters. New voters first join as learners and catch up. Then one joint change replaces the old set: between its two
-//! entries both sets vote. If it stops there, it is completed after the failure, before the next change, or by the next leader. A change
-//! runs as its own task, so that it goes on without its caller. Each step is refused if the membership or the term is not the one that the
-//! step before saw.
+//! Changes the set of voters. New voters first join as learners and catch up. Then a joint consensus change replaces
+//! the old set: it takes two entries, and between them both sets vote. A change that stops after the first entry is
+//! completed right after the failure, before the next change, or by the next leader. A change runs as its own task, so
+//! it continues if its caller goes away. Each step is refused if the membership or the term has changed since the
+//! previous step.
 
 use super::guard::{DcVerdict, LayoutRefused, ToleranceLost, check_change, check_layout, verdicts};
 use super::member::Quorum;
@@ -56,7 +57,7 @@ pub enum ChangeError {
     /// The request names something impossible.
     #[error("{field} is {value}, allowed: {limit}")]
     Invalid { field: &'static str, value: String, limit: String },
-    /// One data centre would decide alone.
+    /// One data centre would hold a majority of the voters.
     #[error(transparent)]
     Layout(#[from] LayoutRefused),
     /// The cluster would survive fewer losses than before.
@@ -77,7 +78,7 @@ type Members = BTreeMap<VoterId, VoterNode>;
 pub(super) struct ExpectedMembership {
     /// Term of this node's leadership.
     pub(super) term: u64,
-    /// Entry of the membership that was checked, or that the step before wrote.
+    /// Log id of the membership entry that was validated, or that the previous step wrote.
     pub(super) membership: Option<LogId>,
 }
 
@@ -91,7 +92,7 @@ impl Quorum {
         let one_at_a_time = Arc::clone(&self.changing).try_lock_owned().map_err(|_| ChangeError::InProgress)?;
         let (answer, outcome) = oneshot::channel();
         let quorum = Arc::clone(self);
-        // Forgets tasks that have ended.
+        // Reap the tasks that have ended.
         while self.tasks.lock().try_join_next().is_some() {}
         self.tasks.lock().spawn(async move {
             let outcome = quorum.change_within(change, limit).await;
@@ -129,8 +130,9 @@ impl Quorum {
         Ok(result)
     }
 
-    /// The present term and membership. Read before the voters are checked, so that a change in between makes the first step fail.
-    /// A leader that was removed from the voters still leads for a moment, but must not change them any more.
+    /// The current term and membership. They are read before the voters are validated, so that a change in between
+    /// makes the first step fail. A leader that was removed from the voters still leads for a moment, but must not
+    /// change them any more.
     pub(super) fn basis(&self) -> Result<ExpectedMembership, ChangeError> {
         let Lead::Me { term } = *self.lead.borrow() else { return Err(ChangeError::NotLeader) };
         let metrics = self.raft.metrics();
@@ -186,8 +188,9 @@ impl Quorum {
         }
     }
 
-    /// Replaces the voters in one joint change. It writes two entries, and any leader completes it after the first. So after an error it is
-    /// done if the target is committed, and has certainly failed only if the membership is still the one that it began with.
+    /// Replaces the voters in one joint change. The change takes two entries, and once the first is written, any leader
+    /// can complete it. So an error does not mean that the change failed: it has succeeded if the target membership is
+    /// committed, and has certainly failed only if the membership is still the original one.
     pub(super) async fn switch(
         &self,
         target: BTreeSet<VoterId>,
@@ -197,7 +200,8 @@ impl Quorum {
         let from = basis.membership;
         let change = ChangeMembers::ReplaceAllVoters(target.clone());
         let Err(error) = self.change(change, false, basis, deadline).await else { return Ok(()) };
-        // The entry that ended a joint change. It is committed, even if the metrics do not show it yet.
+        // The entry that completed the joint change, if this call wrote it. It is committed, even if the metrics do not
+        // show that yet.
         let mut finished = None;
         if self.status().joint {
             match self.finish_joint(Instant::now() + MEMBERSHIP_REPAIR_DEADLINE).await {
@@ -218,14 +222,14 @@ impl Quorum {
         Err(ChangeError::Unknown(format!("{error}; the change is under way, and the next leader completes it")))
     }
 
-    /// Completes a joint change. Returns the entry that did.
+    /// Completes a joint change. Returns the log id of the entry that completed it.
     async fn finish_joint(&self, deadline: Instant) -> Result<Option<LogId>, ChangeError> {
         let mut basis = self.basis()?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), false, &mut basis, deadline).await?;
         Ok(basis.membership)
     }
 
-    /// Writes one change of the membership if `basis` still holds, and updates it.
+    /// Writes one membership change if the term and the membership still match `basis`, and then updates `basis`.
     pub(super) async fn change(
         &self,
         members: ChangeMembers<VoterId, VoterNode>,
@@ -276,7 +280,7 @@ fn invalid(field: &'static str, value: impl ToString, limit: impl ToString) -> C
     ChangeError::Invalid { field, value: value.to_string(), limit: limit.to_string() }
 }
 
-/// The voters after a change. It removes before it adds, so that one change can replace a voter's disk.
+/// The voters after a change. Removals are applied before additions, so that one change can replace a voter's disk.
 fn target_set(voters: &Members, change: &VoterChange) -> Result<Members, ChangeError> {
     let mut target = voters.clone();
     for voter in &change.remove {
@@ -307,7 +311,8 @@ fn localities(members: &Members) -> impl Iterator<Item = &str> {
     members.values().map(|node| node.locality.as_str())
 }
 
-/// Checks the voters of a new cluster: each needs its own id and directory and a valid locality, and no data centre may decide alone.
+/// Checks the voters of a new cluster: each needs its own id and directory and a valid locality, and if there are
+/// several data centres, none may hold a majority.
 pub(crate) fn check_first_voters(voters: &[VoterSpec]) -> Result<(), ChangeError> {
     let members = target_set(&Members::new(), &VoterChange { add: voters.to_vec(), ..VoterChange::default() })?;
     for (at, spec) in voters.iter().enumerate() {

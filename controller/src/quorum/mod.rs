@@ -1,6 +1,7 @@
-//! The metadata quorum: Raft behind [`Quorum`]. Only this folder names openraft, and it knows neither gRPC nor facts beyond the bytes of a
-//! batch. Vote, log and snapshots are durable before they are acknowledged, and damage halts the process. `lifecycle` starts a member.
-//! `log_store` and `state_machine` are its storage, `network` sends and `serve` answers.
+//! The metadata quorum: Raft, wrapped in [`Quorum`]. Only this folder uses openraft. It does not know gRPC, and its
+//! callers give it batches of facts as encoded bytes. Votes, log entries and snapshots are durable before they are
+//! acknowledged, and damage halts the process. `lifecycle` starts a member, `log_store` and `state_machine` are its
+//! storage, `network` sends messages, and `serve` answers them.
 
 mod admission;
 #[cfg(feature = "bare-storage")]

@@ -1,6 +1,6 @@
-//! openraft's network over a [`Transport`]. Every request has a deadline, and a failure is never taken for a granted vote.
-//! Heartbeats to a member share one stream. Entries have another, on which a request without entries (it only says what is committed)
-//! waits a moment for one with entries.
+//! openraft's network over a [`Transport`]. Every request has a deadline, and a failure is never mistaken for a granted
+//! vote. Heartbeats to a member share one stream, and entries use another. On the stream of entries, a request that
+//! only announces the commit index is held back briefly, in case a request with entries follows and replaces it.
 
 use super::admission::{self, Inadmissible, SentAppend};
 use super::snapshot::{ImageBytes, Snapshot};
@@ -54,7 +54,8 @@ impl Factory {
         Client { me: self.me, peer, transport, heartbeats: Mutex::default() }
     }
 
-    /// Addresses whichever node has the controller id of `known`, even if its disk was replaced.
+    /// The address of `known` with a nil directory id. This reaches whichever node has that controller id, even if its
+    /// disk was replaced.
     pub(super) fn anyone(&self, known: &VoterSpec) -> VoterSpec {
         let node = self.addresses.get(&known.voter).unwrap_or(&known.node).clone();
         VoterSpec { voter: VoterId { directory: uuid::Uuid::nil(), ..known.voter }, node }
@@ -94,12 +95,13 @@ pub(super) struct Client {
     me: VoterId,
     peer: Peer,
     transport: Arc<dyn Transport>,
-    /// The stream of the last heartbeat. A mutex only because openraft wants clients to be `Sync`.
+    /// The stream that carried the last heartbeat, kept for the next. It is in a mutex only because openraft requires
+    /// clients to be `Sync`.
     heartbeats: Mutex<Option<Heartbeats>>,
 }
 
-/// Heartbeats to one follower on one stream, which costs half as much as a call for each. Answers come in order. Whoever waits for an
-/// answer skips late ones to earlier heartbeats, so the stream survives a follower that is slow for a moment.
+/// A stream of heartbeats to one follower, which costs half as much as a separate call for each. Answers arrive in
+/// order. `send` skips late answers to earlier heartbeats, so the stream survives a follower that is briefly slow.
 struct Heartbeats {
     requests: mpsc::Sender<Bytes>,
     answers: Replies,
@@ -107,7 +109,7 @@ struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// The first heartbeat is sent along with the request for the stream.
+    /// Opens the stream without waiting, so that the first heartbeat is sent together with the request to open it.
     fn open(transport: &dyn Transport, peer: Peer, setup: Duration) -> Self {
         let (requests, receiver) = mpsc::channel(HEARTBEATS_UNANSWERED_MAX);
         let answers = transport.appends(peer, ReceiverStream::new(receiver).boxed(), setup);
@@ -291,17 +293,19 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 }
 
-/// The stream of entries to one follower. Answers come in order. The input is polled only through them, so that dropping the stream of
-/// answers drops the input, too: openraft holds a lock while it waits for the next request.
+/// The stream of entries to one follower. Answers arrive in order. The input is polled only by the stream of answers,
+/// so dropping that stream also drops the input. This matters because openraft holds a lock while the input waits for
+/// the next request.
 struct Pipeline<S> {
     me: VoterId,
     target: VoterId,
     input: Option<S>,
     requests: mpsc::Sender<Bytes>,
     answers: Replies,
-    /// For each unanswered request its deadline, the time that it was given, and what it covers.
+    /// For each unanswered request: its deadline, the timeout from which the deadline was computed, and its entries.
     deadlines: VecDeque<(Instant, Duration, SentAppend)>,
-    /// A commit notice, which is a request without entries, and when it is sent. A request with entries replaces it.
+    /// A commit notice (a request without entries) that is being held back, and when to send it. A request with entries
+    /// replaces it.
     held: Option<(Instant, AppendEntriesRequest<TypeConfig>)>,
     /// Number of answers to hide from openraft: those to requests that were sent before it gave us the last commit notice.
     hidden: usize,
@@ -321,8 +325,9 @@ impl LazyTimer {
     }
 }
 
-/// Connects when there is a first request, and returns the stream of answers. Connecting earlier would dial a dead peer without a pause:
-/// after a failure openraft waits before it sends the next request.
+/// Connects once there is a first request, and returns the stream of answers. After a failure, openraft backs off
+/// before it sends the next request. Connecting any earlier would bypass that pause, and dial a dead peer in a tight
+/// loop.
 async fn open_pipeline<'s, S>(
     me: VoterId,
     peer: Peer,
@@ -425,7 +430,8 @@ where
         let bytes = encode(request);
         let time = deadline_for(APPEND_DEADLINE_BASE, bytes.len());
         self.deadlines.push_back((Instant::now() + time, time, SentAppend::of(self.me, request)));
-        // The channel has room for every request under way. If it is closed, the answers end too.
+        // The channel has room for every request in flight, so this fails only if it is closed. In that case the stream
+        // of answers ends too.
         if self.requests.try_send(bytes).is_err() {
             tracing::debug!(target = %self.target, "append stream closed while sending");
         }

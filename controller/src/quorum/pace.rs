@@ -1,6 +1,7 @@
-//! When Raft checks its timers. By itself openraft does so five times per heartbeat, which is most of what an idle quorum costs. Here a
-//! leader is told when to send heartbeats, and a follower checks its election timer only after three heartbeats without a message from its
-//! leader. That is before any election timeout (four heartbeats at least), so elections begin no later.
+//! Controls when Raft checks its timers. By default openraft checks them five times per heartbeat interval, which
+//! accounts for most of the CPU time of an idle quorum. Here, a leader is told when to send heartbeats, and a follower
+//! checks its election timer only after three heartbeat intervals without a message from its leader. The election
+//! timeout is at least four intervals, so this does not delay elections.
 
 use super::member::Quorum;
 use super::types::Lead;
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 /// Missing heartbeats after which a follower checks its election timer again.
 const SILENT_HEARTBEATS: u32 = 3;
 
-/// What to do now.
+/// What the pacing task should do now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Pace {
     heartbeat: bool,

@@ -1,6 +1,6 @@
-//! The small files beside the entries of the Raft log: the vote, the purge marker, and a file that says that there were entries.
-//! Each is replaced whole, and durable when a call returns. They have a lock of their own, since a write waits for the disk and
-//! heartbeats must not wait with it.
+//! The small files next to the Raft log: the vote, the purge marker, and a file that records that the log once had
+//! entries. Each is replaced as a whole, and is durable when a call returns. They have their own lock, because a write
+//! waits for the disk, and heartbeats must not wait for that write.
 
 use super::types::alias::{LogId, Vote};
 use log::storage::Storage;
@@ -15,9 +15,10 @@ use std::sync::Arc;
 pub(super) struct Marker {
     /// Entries up to this one may be gone.
     pub(super) purged: Option<LogId>,
-    /// The log may end before `purged`: it was cut back to there, or a snapshot beyond its end was installed.
+    /// The log may end before `purged`, because it was truncated to that point, or a snapshot beyond its end was
+    /// installed.
     pub(super) reset: bool,
-    /// Entries were durable once, so an empty log has lost them.
+    /// The log has had durable entries, so if it is found empty, they were lost.
     pub(super) has_entries: bool,
 }
 
@@ -87,7 +88,7 @@ impl Records {
         })
     }
 
-    /// Notes that entries are durable: a log without any is damaged from then on.
+    /// Records that the log has durable entries. From now on, an empty log counts as damage.
     pub(super) fn entries_are_durable(&self) -> Result<(), LogError> {
         if self.held.lock().marker.has_entries {
             return Ok(());

@@ -22,11 +22,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What a member could bring into a recovery.
+/// The state that a surviving member can contribute to a recovery.
 #[derive(Debug, Clone)]
 pub struct Survivor {
-    /// The committed image with all later entries of the log applied. They count although they may not be committed: with most voters
-    /// lost nobody can tell, and keeping an unconfirmed change is harmless, while losing a confirmed one is not.
+    /// The committed image with all later entries of the log applied. These entries are included although they may not
+    /// be committed: with most voters lost, that cannot be determined. Keeping an uncommitted change is harmless, while
+    /// losing a committed one is not.
     pub image: Arc<MetadataImage>,
     /// Chain hashes of the latest batches, up to the image's.
     pub hashes: Vec<u64>,
@@ -61,8 +62,8 @@ impl Quorum {
     }
 }
 
-/// Applies batches to a copy of the committed image. One that was applied or dropped before was decided on another image, and changes
-/// nothing.
+/// Applies batches to a copy of the committed image. A batch that was already applied or dropped is based on another
+/// image, so it changes nothing.
 fn fold(feed: &Feed, batches: impl Iterator<Item = Bytes>) -> io::Result<(Arc<MetadataImage>, Vec<u64>)> {
     let (image, hashes) = feed.history(SURVEY_HASHES_MAX);
     let copy = Feed::default();
@@ -76,8 +77,8 @@ fn fold(feed: &Feed, batches: impl Iterator<Item = Bytes>) -> io::Result<(Arc<Me
 /// Term and index of the entry that the first snapshot of an incarnation stands for.
 const FIRST: u64 = 1;
 
-/// Writes a Raft directory that begins with a snapshot of `image` and has one voter. It looks like one after a snapshot was installed, so
-/// the controller starts as usual. Durable on return.
+/// Writes a Raft directory that begins with a snapshot of `image` and has one voter. The directory looks as if a
+/// snapshot had just been installed, so the controller starts as usual. Durable on return.
 pub(crate) fn write_first_state(
     storage: &Arc<dyn Storage>,
     dir: &Path,
@@ -97,8 +98,8 @@ pub(crate) fn write_first_state(
     disk.close()
 }
 
-/// Whether no controller has led with this directory since [`write_first_state`]: every start takes a new term. Reads only the vote, since
-/// the controller may be running.
+/// Whether no controller has led with this directory since [`write_first_state`]. A controller takes a new term
+/// whenever it starts, so the term of the vote shows this. Reads only the vote, because the controller may be running.
 pub(crate) fn is_untouched(storage: &Arc<dyn Storage>, dir: &Path) -> Result<bool, LogError> {
     Ok(Records::open(storage, dir)?.vote().is_some_and(|vote| vote.leader_id.term == FIRST))
 }

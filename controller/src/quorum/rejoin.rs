@@ -1,6 +1,7 @@
-//! Lets a controller with a new disk vote again. It asks the leader, which replaces the old disk among the voters unless that still
-//! answers. This is a change of voters like any other: the new disk catches up before it votes, and a majority of voters that lost
-//! nothing has to agree. A controller whose id no voter has is refused: somebody removed it, and has to add it again.
+//! Lets a controller with a new disk vote again. The controller asks the leader, which replaces the old voter entry
+//! with the new one, unless the node with the old disk still answers. This is an ordinary change of voters: the new
+//! disk catches up before it votes, and a majority of intact voters has to agree. A controller whose id is not among
+//! the voters is refused, because an operator has removed it and has to add it again.
 
 use super::describe;
 use super::halt::Halt;
@@ -77,14 +78,15 @@ impl Quorum {
         }
     }
 
-    /// Whether a voter still runs with the disk that the membership names. A blank one has lost it, and is about to ask to join.
+    /// Whether a voter is still running with the disk that the membership names. A voter in the blank stage has lost
+    /// that disk's contents, and is about to ask to join.
     async fn still_answers(&self, voter: &VoterStatus) -> bool {
         let answer = self.peers.ask(voter.voter, &voter.node, Call::Describe, Bytes::new(), MEMBER_ANSWER_DEADLINE);
         answer.await.is_ok_and(|description| describe::stage(&description) == Stage::Voting)
     }
 }
 
-/// Asks every known controller, and whichever they say leads, until one of them decides.
+/// Asks each known controller, and any leader that they name, until one of them answers as the leader.
 async fn ask(quorum: &Quorum, node: &VoterNode, known: &[VoterSpec]) -> JoinAnswer {
     let endpoint = Some(Endpoint { host: node.host.clone(), port: node.port.into() });
     let request = Bytes::from(JoinRequest { endpoint, locality: node.locality.clone() }.encode_to_vec());
@@ -116,12 +118,13 @@ async fn ask(quorum: &Quorum, node: &VoterNode, known: &[VoterSpec]) -> JoinAnsw
     answer(JoinOutcome::Later, why.join("; "))
 }
 
-/// If the first voters name this controller with another disk, asks until this disk votes in its place.
+/// If the first voters list this controller id with another directory, keeps asking the leader to replace that entry,
+/// until the leader does so or refuses.
 pub(super) async fn rejoin(quorum: Weak<Quorum>, first: Vec<VoterSpec>, halt: Halt) {
     let Some((me, stage)) = quorum.upgrade().map(|quorum| (quorum.me, quorum.state.stage())) else { return };
     let (mine, others): (Vec<_>, Vec<_>) = first.into_iter().partition(|spec| spec.voter.id == me.id);
     let Some(old) = mine.first().filter(|old| old.voter != me) else { return };
-    // This disk was let in before. If it does not vote now, somebody removed it.
+    // This disk has already been admitted once. If it is not a voter now, an operator has removed it.
     if stage == Stage::Voting {
         return;
     }

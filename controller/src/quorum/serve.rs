@@ -1,5 +1,6 @@
-//! Answers the Raft messages of other members. `admission` checks their contents; who may send them was checked before. A voter that
-//! has just started neither votes nor takes over leadership, since it may have forgotten a lease that it gave.
+//! Answers the Raft messages of other members. `admission` checks their contents, and the caller has already checked
+//! that the sender may send them. A voter that has just started neither votes nor takes over leadership, because it may
+//! have forgotten a lease that it granted.
 
 use super::admission::{self, Inadmissible, LocalState};
 use super::member::Quorum;
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 /// Why a message was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServeError {
-    /// It does not decode.
+    /// The message cannot be decoded.
     #[error("raft message does not decode: {0}")]
     Malformed(String),
     /// No controller sends such a message. Raft does not see it.
@@ -30,7 +31,8 @@ pub enum ServeError {
     /// A voter grants no votes for one maximum election timeout after its start.
     #[error("this voter has just started and grants no votes yet")]
     JustStarted,
-    /// The cluster is still forming or has begun without this disk, which may lack what this voter acknowledged.
+    /// The cluster is still forming, or it is running and this disk is blank. A blank disk may lack entries that this
+    /// voter has acknowledged.
     #[error("this voter does not take part yet: its cluster is forming, or its disk is new")]
     NotVoting,
     /// The disk is too full to lead.
@@ -70,9 +72,10 @@ impl Quorum {
         if self.state.takes_part() { Ok(()) } else { Err(ServeError::NotVoting) }
     }
 
-    /// What messages are checked against.
+    /// The local state that `admission` checks messages against.
     fn local(&self) -> LocalState {
-        // The metrics may lag behind the image for a moment. A snapshot from between the two is refused, and not needed.
+        // Raft's metrics may briefly lag behind the image. A snapshot that falls between the two is refused, which is
+        // harmless because this node does not need it.
         let batch_no = self.feed.image().batch_no;
         let metrics = self.raft.metrics();
         let seen = metrics.borrow_watched();
@@ -137,7 +140,8 @@ impl Quorum {
                 Ok(request) => Some((request, Some((quorum, requests, refused)))),
                 Err(error) => {
                     match &error {
-                        // A leader repeats this until the disk has joined with its new identity.
+                        // Logged at debug level, because the leader keeps retrying until this disk has joined with its
+                        // new identity.
                         ServeError::NotVoting => tracing::debug!(%error, "append stream ends"),
                         _ => tracing::error!(%error, "append stream ends"),
                     }
@@ -146,7 +150,7 @@ impl Quorum {
                 }
             }
         });
-        // Entries are answered after their sync, but the leader was heard when they arrived.
+        // Entries are answered only after their sync, but the leader counts as heard from the moment they arrived.
         let arrived = Arc::new(Mutex::new(Instant::now()));
         let latest = Arc::clone(&arrived);
         let admitted = admitted.inspect(move |_| *latest.lock() = Instant::now());

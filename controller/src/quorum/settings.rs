@@ -15,16 +15,17 @@ pub(super) fn raft_config(timers: &Timers, snapshot_every: u64) -> Config {
         enable_pre_vote: Some(true),
         // A leader that can send but not receive stops being writable (openraft issue 2080).
         quorum_loss_probe_interval: Some(timers.quorum_probe_ms),
-        // A restarted leader must start a new term.
+        // A leader that restarts must win a new election instead of resuming its old term.
         enable_leader_restore: Some(false),
-        // A voter whose log became shorter has lost acknowledged entries.
+        // A voter whose log has become shorter has lost acknowledged entries, which must not be accepted silently.
         allow_log_reversion: Some(false),
         max_payload_entries: APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
         max_in_snapshot_log_to_keep: LOG_KEEP_BELOW_SNAPSHOT.min(snapshot_every),
         purge_batch_size: PURGE_BATCH.min(snapshot_every),
         install_snapshot_timeout: u64::try_from(SNAPSHOT_DEADLINE_BASE.as_millis()).unwrap_or(u64::MAX),
-        // Above the snapshot interval, or followers would get a snapshot although they could still get entries.
+        // Must exceed the snapshot interval, or followers would be sent a snapshot while they could still catch up from
+        // the log.
         replication_lag_threshold: snapshot_every.saturating_mul(2),
         ..Config::default()
     }

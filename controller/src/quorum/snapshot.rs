@@ -1,6 +1,7 @@
-//! Snapshots on disk: Raft's metadata and the image, in one checksummed file that is named after the last entry in it. It is written
-//! under a temporary name, synced, renamed, and the directory synced; only then are older ones removed. If the newest snapshot is
-//! damaged the controller does not start, even with an older one: the entries between the two may be purged.
+//! Snapshots on disk: Raft's metadata and the image, in one checksummed file that is named after the last entry in it.
+//! The file is written under a temporary name, synced and renamed, and then the directory is synced. Only after that
+//! are older snapshots removed. If the newest snapshot is damaged, the controller does not start, even if an older one
+//! exists, because the entries between the two may have been purged.
 
 use super::types::TypeConfig;
 use super::types::alias::LogId;
@@ -59,7 +60,8 @@ impl SnapshotStore {
         let newest = store.names()?.pop();
         if let Some(name) = newest {
             *store.current.lock() = Some(store.read(&dir.join(&name))?);
-            // The process that renamed it may have died before it synced the directory. Entries are purged once this snapshot counts.
+            // The process that renamed the file may have died before it synced the directory. The name must be durable
+            // before entries are purged on the strength of this snapshot.
             store.storage.sync_dir(dir).map_err(io_error(dir, "sync directory"))?;
             store.remove_others(&name)?;
         }
@@ -89,13 +91,14 @@ impl SnapshotStore {
         self.remove_others(&name)
     }
 
-    /// Stores the chain hashes of the batches up to a snapshot that is about to be stored, so that the history of brokers that are behind
-    /// can still be compared after a restart.
+    /// Stores the chain hashes of the batches up to a snapshot that is about to be stored. After a restart, the
+    /// controller needs them to compare its history with that of brokers that are behind.
     pub(crate) fn store_hashes(&self, hashes: &[u64]) -> Result<(), LogError> {
         self.hashes_file().store(&hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect::<Vec<u8>>())
     }
 
-    /// The hashes stored last. None if they cannot be read: then less history can be compared, and nothing else is lost.
+    /// The hashes that were stored last. Empty if they cannot be read, which only means that less history can be
+    /// compared.
     pub(crate) fn hashes(&self) -> Vec<u64> {
         let bytes = self.hashes_file().load().unwrap_or_else(|error| {
             tracing::warn!(%error, "the history before the snapshot cannot be read");
@@ -195,7 +198,7 @@ pub(super) fn split_body(body: &Bytes) -> Option<Snapshot> {
     Some(Snapshot { meta, snapshot: ImageBytes(body.slice(4 + len..)) })
 }
 
-/// File names sort by index. The term is for people.
+/// File names sort by index. The term in the name is only for human readers.
 pub(super) fn name_of(last: Option<LogId>) -> String {
     match last {
         Some(id) => format!("{:020}-{}{SUFFIX}", id.index, id.leader_id.term),
@@ -203,7 +206,8 @@ pub(super) fn name_of(last: Option<LogId>) -> String {
     }
 }
 
-/// If disk space or file descriptors ran out, the call may be repeated, since the previous snapshot is still valid.
+/// Converts an I/O error. If disk space or file descriptors ran out, the call may be retried, because the previous
+/// snapshot is still valid.
 fn io_error(path: &Path, call: &'static str) -> impl FnOnce(io::Error) -> LogError {
     LogError::room(call, path, 0)
 }

@@ -1,19 +1,21 @@
-//! When a first voter may vote. A disk that lost its data looks like an empty one of a new cluster. So in a new cluster nobody votes before
-//! all first voters have seen each other, and a blank voter that meets a voting one must have lost its disk. It never votes under its
-//! old identity again.
+//! Decides when a first voter (one that the cluster was formatted with) may vote. A disk that has lost its data looks
+//! just like the empty disk of a new cluster. To tell them apart, no voter of a new cluster votes before all first
+//! voters have seen each other. A blank voter that meets a voting one must therefore have lost its disk, and never
+//! votes under its old identity again.
 //!
-//! A blank voter becomes forming when all others have answered twice and none of them votes. A forming one becomes voting when all others
-//! are forming or voting, or when any other votes. So all were forming before the first one votes, and since stages are durable and
-//! never go back, a crash blocks nobody. Two rounds of answers are needed because those of one round are not simultaneous: a voter may
-//! begin to vote after it has answered, and the last one that knows of it may lose its disk before it answers.
+//! A voter moves from `Blank` to `Forming` when all others have answered twice and none of them is `Voting`. It moves
+//! from `Forming` to `Voting` when all others are `Forming` or `Voting`, or when any other is `Voting`. So all voters
+//! have reached `Forming` before the first one votes. Stages are durable and never go back, so a crash blocks no voter.
+//! Two rounds of answers are needed because the answers of one round are not simultaneous: a voter may begin to vote
+//! after it has answered, and the only other voter that knows this may lose its disk before it answers.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 /// The stage of a first voter. It is durable before others learn of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Stage {
-    /// As formatted.
+    /// Freshly formatted.
     Blank,
-    /// Has seen all other first voters, and none that votes.
+    /// Has seen all other first voters, and none of them was voting.
     Forming,
     /// Takes part in Raft.
     Voting,
@@ -32,8 +34,8 @@ pub(super) enum Step {
     JoinAsNewVoter,
 }
 
-/// The next step of a voter in stage `me`. `others` has the stages of the other first voters, None for those that did not answer.
-/// `confirms`: they were asked because the last step was [`Step::Confirm`].
+/// The next step of a voter in stage `me`. `others` has the stages of the other first voters, with None for those that
+/// did not answer. `confirms` is true if these are the answers of the second round, after [`Step::Confirm`].
 pub(super) fn next(me: Stage, confirms: bool, others: &[Option<Stage>]) -> Step {
     let votes = others.contains(&Some(Stage::Voting));
     let all = |least: Stage| others.iter().all(|other| other.is_some_and(|stage| stage >= least));

@@ -1,5 +1,6 @@
-//! Applies committed entries and publishes the new image. The result depends only on image and batch, so it is the same on every
-//! controller. A batch that cannot be decoded or applied halts the controller: without it, the images would differ.
+//! Applies committed entries and publishes the new image. The result depends only on the image and the batch, so it is
+//! the same on every controller. A batch that cannot be decoded or applied halts the controller, because skipping it
+//! would make the images differ.
 
 use super::halt::Halt;
 use super::snapshot::{ImageBytes, Snapshot, SnapshotStore};
@@ -158,7 +159,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let (snapshots, hashes) = (Arc::clone(&self.snapshots), std::mem::take(&mut self.hashes));
         let stored = transport::machine::blocking(move || snapshots.store_hashes(&hashes)).await;
         match stored.map_err(|e| self.halt.now(&format!("snapshot writer: {e}")))? {
-            // The hashes only help to notice lost changes. The snapshot itself waits for space.
+            // The hashes only help to detect lost changes, so they are skipped on a full disk. The snapshot itself
+            // waits for space.
             Err(error @ LogError::DiskFull { .. }) => {
                 tracing::warn!(%error, "no disk space for the history before a snapshot")
             }

@@ -1,4 +1,5 @@
-//! Voters as the Raft log, snapshots, the `bootstrap` file and messages between controllers encode them.
+//! The stored form of voters, as encoded in the Raft log, snapshots, the `bootstrap` file and messages between
+//! controllers.
 //!
 //! Postcard encodes fields by position, and these places have no room for a version, so the stored types are frozen. The conversions name
 //! every field: a field that is added in memory does not compile until it is stored somewhere else, for example in a fact.

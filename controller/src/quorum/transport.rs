@@ -28,10 +28,10 @@ pub struct Peer {
 /// The unary calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// One append. Controllers send these on a stream instead.
+    /// A single AppendEntries request. Controllers use a stream for these instead.
     Append,
     Vote,
-    /// A question whether a vote would be granted.
+    /// Asks whether the peer would grant a vote.
     PreVote,
     TransferLeader,
     /// Asks whether the peer would take over leadership. Request and answer are empty; a refusal means no.

@@ -102,11 +102,11 @@ impl<'de> Deserialize<'de> for BatchBytes {
 /// The result of applying an entry. It is the same on every controller, and every reply about a write comes from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// The entry held no batch but a membership, or a new leader's empty entry.
+    /// The entry was not a batch: it held a membership, or was a new leader's empty entry.
     NoBatch,
     /// The batch was applied.
     Applied { batch_no: BatchNo },
-    /// The batch was decided on another image than the committed one, and dropped.
+    /// The batch was dropped, because it was decided on a different image than the committed one.
     Dropped {
         /// Number of the last batch in the image that it was decided on.
         base: BatchNo,
@@ -120,9 +120,9 @@ pub enum Verdict {
 pub enum Lead {
     /// This node.
     Me { term: u64 },
-    /// Another one.
+    /// Another member.
     Other { term: u64, voter: VoterId, node: VoterNode },
-    /// Nobody known.
+    /// No leader is known.
     Nobody,
 }
 

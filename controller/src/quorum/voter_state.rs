@@ -1,4 +1,5 @@
-//! Whether this disk may vote. A first voter keeps its stage (see `stage`) in a file, and tells nobody of a stage before it is durable.
+//! Whether this disk may vote. A first voter keeps its stage (see `stage`) in a file, and reports a stage to others
+//! only once it is durable.
 
 use super::halt::Halt;
 use super::stage::Stage;
@@ -17,16 +18,17 @@ const FILE: &str = "stage";
 pub(super) struct VoterState {
     file: StateFile,
     stage: Mutex<Stage>,
-    /// Whether this is one of the voters that form the cluster. A controller that joins later may take part at once: the others count
-    /// it only once they have added it.
+    /// Whether this is one of the voters that form the cluster. A controller that joins later may take part at once,
+    /// because its vote counts only after the others have added it.
     is_first: bool,
-    /// Cancelled when the cluster turns out to have begun without this disk.
+    /// Cancelled if this voter is blank and finds that the cluster is already running, so its disk must have been
+    /// wiped.
     pub(super) wiped: CancellationToken,
 }
 
 impl VoterState {
-    /// Reads the stage. `has_state`: vote, log or snapshot hold something, so this disk has voted, maybe under a release that
-    /// stored no stage.
+    /// Reads the stage. `has_state` is true if the directory has a vote, log entries or a snapshot. The disk has then
+    /// already taken part in Raft, possibly under a release that stored no stage.
     pub(super) fn open(
         storage: &Arc<dyn Storage>,
         dir: &Path,
@@ -55,7 +57,8 @@ impl VoterState {
         !self.is_first || self.stage() == Stage::Voting
     }
 
-    /// Moves on to `stage`, durable on return. Returns false if the disk failed, and the controller halts.
+    /// Moves on to `stage`, which is durable on return. Returns false if the stage could not be saved. A disk error
+    /// also halts the controller.
     pub(super) async fn reach(self: &Arc<Self>, stage: Stage, halt: &Halt) -> bool {
         let state = Arc::clone(self);
         let saved = transport::machine::blocking(move || state.save(stage)).await;

@@ -1,5 +1,6 @@
-//! Writing a batch, and the two barriers that come before a decision. A write names the term it was decided in, and another
-//! leadership refuses it before it is appended. Unless a write was certainly refused, it may still commit.
+//! Writes a batch, and provides the two barriers that precede a decision. A write names the term in which it was
+//! decided, and is refused before it is appended unless this node still leads in that term. A write that was not
+//! definitely refused may still commit.
 
 use super::member::Quorum;
 use super::types::alias::CommittedLeaderId;
@@ -15,10 +16,10 @@ use tokio::time::Instant;
 /// Why a batch has no verdict.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// It was not appended: this node does not lead in that term.
+    /// The batch was not appended, because this node does not lead in that term.
     #[error("this controller does not lead in term {term}")]
     NotLeader { term: u64 },
-    /// It was not appended: this controller's disk is nearly full.
+    /// The batch was not appended, because this controller's disk is nearly full.
     #[error("the controller's disk has less than {DISK_FLOOR_BYTES} bytes of room: free some, nothing was written")]
     DiskFull,
     /// The batch may have been committed, or may still be committed later.
@@ -26,7 +27,8 @@ pub enum WriteError {
     Unknown(String),
 }
 
-/// Pause before a write is repeated that a new leader refused.
+/// Pause before retrying a write that was refused because the leader had no valid lease, as happens right after an
+/// election.
 const LEASE_RETRY: Duration = Duration::from_millis(10);
 
 impl Quorum {
@@ -77,8 +79,8 @@ impl Quorum {
         }
     }
 
-    /// The read barrier: waits until a majority has confirmed that this node leads in `term`, and until everything committed before
-    /// and an entry of this term are applied here.
+    /// The read barrier. It waits until a majority has confirmed that this node leads in `term`, and until this node
+    /// has applied an entry of this term and everything that was committed before the call.
     pub async fn barrier(&self, term: u64) -> Result<(), WriteError> {
         let confirmed = tokio::time::timeout(BARRIER_DEADLINE, self.raft.ensure_linearizable(ReadPolicy::ReadIndex));
         match confirmed.await {
