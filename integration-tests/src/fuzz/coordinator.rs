@@ -1,4 +1,4 @@
-//! The coordinator of consumer groups: requests of clients that lie, and a damaged log.
+//! Fuzz targets for the group coordinator: requests from misbehaving clients, and a damaged log.
 
 use super::kafka::{vary_request, written};
 use super::values::list;
@@ -11,7 +11,7 @@ use kafka::messages::*;
 use kafka::records::{write_assignment, write_subscription};
 use uuid::Uuid;
 
-/// Bytes of a part of a snapshot: so few that most parts are one record.
+/// Size of one part of a snapshot, in bytes. It is so small that most parts hold one record.
 const PART_BYTES: usize = 100;
 /// Longer than offsets are kept, in milliseconds.
 const OUTLIVED_MS: u64 = 8 * 24 * 3_600_000;
@@ -62,7 +62,7 @@ impl Topics for OneTopic {
     }
 }
 
-/// A request as the coordinator gets it.
+/// Decodes a frame into a request for the coordinator. None if it is no group request, or is malformed.
 fn asked(frame: &Bytes) -> Option<(RequestHeader, Request)> {
     fn read<R: frame::Request>(frame: &Bytes) -> Option<(RequestHeader, R)> {
         let (header, mut body) = RequestHeader::read::<R>(frame.clone()).ok()?;
@@ -99,7 +99,7 @@ fn asked(frame: &Bytes) -> Option<(RequestHeader, Request)> {
     }
 }
 
-/// A coordinator with its clock and what it wrote.
+/// A coordinator with its clock, and the records and responses that it has produced.
 struct Attacked {
     coordinator: Coordinator,
     now: Now,
@@ -108,7 +108,7 @@ struct Attacked {
 }
 
 impl Attacked {
-    /// One that has not begun.
+    /// A coordinator on which `begin` has not been called yet.
     fn new() -> Self {
         let now = Now { mono: 1_000, wall: 1_700_000_000_000 };
         // The first member of a group need not wait for others.
@@ -122,14 +122,14 @@ impl Attacked {
         attacked
     }
 
-    /// Another one that has read these records, and how many of them it understood.
+    /// A new coordinator that has replayed these records, and how many of them it could decode.
     fn replayed(records: &[Record]) -> (Self, usize) {
         let mut attacked = Self::new();
         let read = records.iter().filter(|record| attacked.coordinator.replay(record).is_ok()).count();
         (attacked, read)
     }
 
-    /// The correlation id of a request says how many milliseconds have passed since the one before.
+    /// Handles a request. Its correlation id doubles as the number of milliseconds since the previous request.
     fn hear(&mut self, header: &RequestHeader, request: Request) {
         self.pass(u64::from(header.correlation_id.unsigned_abs() % 100_000));
         let client = Client {
@@ -158,13 +158,14 @@ impl Attacked {
         }
     }
 
-    /// Everything that is alive.
+    /// The coordinator's whole live state, as records.
     fn snapshot(&self) -> Vec<Record> {
         self.coordinator.snapshot(None, usize::MAX)
     }
 }
 
-/// Requests to a coordinator, each behind its length. Whatever they say, another coordinator that reads its log has the same state.
+/// The input is a series of length-prefixed requests. Whatever they contain, a second coordinator that replays the
+/// resulting log must arrive at the same state.
 pub(super) fn requests_body(bytes: &[u8]) -> Depth {
     let (mut attacked, mut depth) = (Attacked::begun(), Depth::Refused);
     for frame in frames(bytes) {
@@ -178,7 +179,8 @@ pub(super) fn requests_body(bytes: &[u8]) -> Depth {
     depth
 }
 
-/// Records of a log, each behind its length. Whatever of them can be read, a snapshot in parts has all of it, and its time runs out.
+/// The input is a series of length-prefixed log records. Whatever state they produce, a snapshot in parts must contain
+/// all of it, and letting all its timers expire must not panic.
 pub(super) fn log_body(bytes: &[u8]) -> Depth {
     let records: Vec<_> = frames(bytes).into_iter().filter_map(record).collect();
     let (mut attacked, read) = Attacked::replayed(&records);
@@ -209,7 +211,7 @@ fn frames(bytes: &[u8]) -> Vec<Bytes> {
     found
 }
 
-/// As many of the first bytes as the length before them says, or all that there are.
+/// Takes one length-prefixed item, or all remaining bytes if the length is too large.
 fn take(rest: &mut Bytes) -> Option<Bytes> {
     let length = rest.try_get_u16().ok()?;
     Some(rest.split_to(usize::from(length).min(rest.len())))
@@ -269,7 +271,7 @@ fn commit(member_id: &str, generation: i32) -> Vec<u8> {
     written(9, &request)
 }
 
-/// The life of a member under the classic protocol.
+/// The requests of one member under the classic protocol, from joining to deleting the group.
 fn classic(version: i16, instance: Option<&str>) -> Vec<Vec<u8>> {
     let joins = join(version, instance);
     let (group_id, member_id) = ("g".to_owned(), first_member(&joins));
@@ -302,7 +304,7 @@ fn classic(version: i16, instance: Option<&str>) -> Vec<Vec<u8>> {
     ]
 }
 
-/// The life of two members whose partitions the coordinator assigns.
+/// The requests of two members under the consumer protocol, where the coordinator assigns the partitions.
 fn assigned() -> Vec<Vec<u8>> {
     let heartbeat = |member: &str, member_epoch, topics: Option<&str>, expression: Option<&str>| {
         let request = ConsumerGroupHeartbeatRequest {
@@ -330,7 +332,7 @@ fn assigned() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Stories of groups of both protocols.
+/// Valid sequences of requests for groups of both protocols.
 fn stories() -> Vec<Vec<Vec<u8>>> {
     let (first, static_member) = (classic(3, None), classic(5, Some("i")));
     let both = [first.clone(), assigned()].concat();
@@ -341,7 +343,7 @@ pub(super) fn requests() -> Vec<Vec<u8>> {
     stories().iter().map(|story| joined(story)).collect()
 }
 
-/// The logs of the same stories, also up to the middle, while there are members.
+/// The logs that these sequences produce. Each is also cut off in the middle, where its group still has members.
 pub(super) fn logs() -> Vec<Vec<u8>> {
     let stories = stories().into_iter().flat_map(|story| [story[..story.len() / 2].to_vec(), story]);
     let log = |story: Vec<Vec<u8>>| {
@@ -355,12 +357,12 @@ pub(super) fn logs() -> Vec<Vec<u8>> {
     stories.map(log).collect()
 }
 
-/// Changes one request, or which there are.
+/// Mutates one request, or the list of requests.
 pub(super) fn vary_requests(rng: &mut Random, bytes: &[u8]) -> Vec<u8> {
     vary_one(rng, bytes, vary_request)
 }
 
-/// Changes one record, or which there are.
+/// Mutates one record, or the list of records.
 pub(super) fn vary_log(rng: &mut Random, bytes: &[u8]) -> Vec<u8> {
     vary_one(rng, bytes, mutate::bytes)
 }

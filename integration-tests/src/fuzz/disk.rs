@@ -1,4 +1,5 @@
-//! Files as somebody else left them: segments, indexes, registries, identities, Raft directories, and tables of epochs.
+//! Fuzz targets for files with arbitrary contents: segments, indexes, registries, identities, Raft directories, and
+//! tables of leader epochs.
 
 use super::mutate::change;
 use super::records::batch_of;
@@ -56,7 +57,8 @@ fn contents(log: &Log) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// A segment of somebody's making. What opens can be appended to, and opens again with what was appended.
+/// The input is a segment file. If the log opens and accepts an append, it must open again and contain both the old
+/// batches and the new one.
 pub(super) fn segment_body(bytes: &[u8]) -> Depth {
     let disk = MemStorage::new();
     let storage = shared(&disk);
@@ -87,7 +89,7 @@ pub(super) fn segments() -> Vec<Vec<u8>> {
     corpus
 }
 
-/// A log of several segments with its indexes, and where they are.
+/// A log of several segments: its disk, the paths of its files other than segments, and its contents.
 fn indexed() -> &'static (MemStorage, Vec<PathBuf>, Vec<u8>) {
     static LOG: OnceLock<(MemStorage, Vec<PathBuf>, Vec<u8>)> = OnceLock::new();
     LOG.get_or_init(|| {
@@ -101,8 +103,9 @@ fn indexed() -> &'static (MemStorage, Vec<PathBuf>, Vec<u8>) {
     })
 }
 
-/// Whatever an index holds, the log reads the same or says that it is damaged; whatever else stands beside the segments, it reads nothing that was not
-/// written. The first byte chooses the file.
+/// The input replaces a file next to the segments, which its first byte chooses. Whatever an index contains, the log
+/// must read the same or report damage. Whatever another file contains, the log must return nothing that was not
+/// written.
 pub(super) fn index_body(bytes: &[u8]) -> Depth {
     let Some((kind, bytes)) = bytes.split_first() else { return Depth::Refused };
     let (disk, files, truth) = indexed();
@@ -110,16 +113,16 @@ pub(super) fn index_body(bytes: &[u8]) -> Depth {
     let file = &files[usize::from(*kind) % files.len()];
     disk.damage(file, bytes.to_vec()).expect("the file exists");
     let rebuilt = file.extension().is_some_and(|e| e == "index");
-    // Not every file beside a segment can be rebuilt: one that cannot is damage, and says so.
+    // An index can be rebuilt. Other files cannot, so the log may refuse to open and report damage.
     let Ok((log, _)) = Log::open(shared(&disk), Path::new(ROOT), config()) else {
         assert!(!rebuilt, "an index kept a log from opening");
         return Depth::Refused;
     };
     match contents(&log) {
         Some(read) if rebuilt => assert_eq!(&read, truth, "an index changed what a log holds"),
-        // A state that is well formed may say that the head was dropped.
+        // A well-formed state file may say that the head of the log was dropped.
         Some(read) => assert!(truth.ends_with(&read), "a state brought up what was not written"),
-        // A sealed chain hash that is a lie: what lies before it is confirmed by nothing.
+        // A sealed segment's chain hash may be false. The records before it then cannot be verified.
         None => return Depth::Decoded,
     }
     log.offset_for_time(1_000).ok();
@@ -165,7 +168,7 @@ fn open(disk: &MemStorage) -> Result<DataDir, log::data_dir::DataDirError> {
     DataDir::open(shared(disk), Path::new(ROOT), &Expected { cluster_id: None, node_id: 1, role: Role::Broker })
 }
 
-/// A file of a data directory of somebody's making. The first byte chooses which.
+/// The input replaces one file of a broker's data directory, which its first byte chooses.
 pub(super) fn directory_body(bytes: &[u8]) -> Depth {
     let Some((kind, bytes)) = bytes.split_first() else { return Depth::Refused };
     let (disk, files) = directory();
@@ -202,7 +205,8 @@ fn registry_files() -> Vec<PathBuf> {
     files.iter().filter(|f| f.to_string_lossy().contains("registry")).cloned().collect()
 }
 
-/// A file of the registry of somebody's making. What one start reads, the next reads too.
+/// The input replaces one file of the registry. If one start can read the registry, the next must read the same
+/// entries.
 pub(super) fn registry_body(bytes: &[u8]) -> Depth {
     let Some((kind, bytes)) = bytes.split_first() else { return Depth::Refused };
     let disk = directory().0.fork();
@@ -228,14 +232,15 @@ pub(super) fn registries() -> Vec<Vec<u8>> {
     with_kind(&registry_files(), &directory().0)
 }
 
-/// Files of a controller's Raft directory and what stands in them, each as the product writes it.
+/// The corpus for a controller's Raft directory: its files and their contents, as the product writes them.
 pub(super) fn raft_directories() -> Vec<Vec<u8>> {
     let mut corpus = controller::fuzzing::raft_directories();
     corpus.retain(|input| input.len() <= super::mutate::INPUT_BYTES_MAX);
     corpus
 }
 
-/// Where the product makes the file itself, an entry, a vote or a marker changes; else the bytes.
+/// For inputs from which the product writes the file itself, mutates the entry, vote or marker. For the others, mutates
+/// the file's bytes.
 pub(super) fn vary_raft_directory(rng: &mut Random, bytes: &[u8]) -> Vec<u8> {
     match bytes.split_first() {
         Some((3, rest)) if !rest.is_empty() => {
@@ -259,8 +264,8 @@ pub(super) fn seal_raft_directory(rng: &mut Random, bytes: &mut Vec<u8>) {
     }
 }
 
-/// Two histories of epochs, one byte a record: how much its epoch grows over the one before. Everything that replication
-/// asks of the tables is compared with walking the records.
+/// The input encodes the leader epochs of two logs, with one byte per record that says how much the epoch grows. The
+/// results of the divergence handshake on their epoch tables are compared with a walk over the records.
 pub(super) fn epochs_body(bytes: &[u8]) -> Depth {
     let Some((split, bytes)) = bytes.split_first() else { return Depth::Refused };
     let (one, two) = bytes.split_at(usize::from(*split).min(bytes.len()));

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 /// Processor time for an input in an optimised build. The largest image or batch takes milliseconds.
 pub const INPUT_CPU_MAX: Duration = Duration::from_secs(5);
-/// An unoptimised build may take so many times as long.
+/// Factor by which an unoptimised build may exceed `INPUT_CPU_MAX`.
 pub const DEV_SLOWNESS: u32 = 12;
-/// Bytes of an input that a failure prints. A file has all of it.
+/// Bytes of a failed input that are printed. The whole input is saved to a file.
 pub const SHOWN_BYTES_MAX: usize = 256;
 /// With fewer inputs the percentages are not checked.
 const JUDGED_INPUTS_MIN: u64 = 1_000;
@@ -27,7 +27,7 @@ pub struct Tally {
     pub refused: u64,
     /// Decoded, and refused for their contents.
     pub decoded: u64,
-    /// Taken.
+    /// Accepted by the target.
     pub accepted: u64,
 }
 

@@ -27,8 +27,8 @@ pub use drive::{
 use crate::random::Random;
 use controller::fuzzing as control;
 
-/// The percentage of inputs that must get so far, about half of what was measured. Otherwise a target whose inputs all
-/// fail at a checksum would look fine.
+/// The minimum percentages of inputs that must reach each depth, set to about half of the measured values. Without
+/// them, a target whose inputs all fail at a checksum would look fine.
 #[derive(Debug, Clone, Copy)]
 pub struct Floors {
     /// Past the first check.

@@ -55,7 +55,7 @@ pub(super) fn batch_body(bytes: &[u8]) -> Depth {
     accepted(bytes)
 }
 
-/// As a hostile client sends it: with correct length and checksum.
+/// Checks a batch as a hostile client would send it: with a correct length and checksum.
 pub(super) fn sealed_body(bytes: &[u8]) -> Depth {
     let mut bytes = bytes.to_vec();
     seal::batch(&mut bytes);
@@ -181,7 +181,7 @@ pub(super) fn vary_snapshot_file(rng: &mut Random, _: &[u8]) -> Vec<u8> {
     [&[1], &controller::fuzzing::snapshot_body(&values::stream(rng))[..]].concat()
 }
 
-/// Corrects the image in a body. The product writes the header.
+/// Corrects the checksums of the image in a snapshot's body. The product writes the file's header itself.
 #[expect(clippy::ptr_arg, reason = "every seal is of one type, and some make the input longer")]
 pub(super) fn seal_snapshot_file(_: &mut Random, bytes: &mut Vec<u8>) {
     let image = controller::fuzzing::snapshot_body(&[]).len();

@@ -1,5 +1,5 @@
-//! One partition of one broker under attack: a leader of three replicas, or a follower, over the real log on a simulated
-//! disk. What it wants done outside is done at once (syncs, notes) or dropped.
+//! One replica under attack, as the leader of three replicas or as a follower, with the real log on a simulated disk.
+//! Its syncs and registry writes are carried out at once, and its other effects are dropped.
 
 use broker::fatal::Fatal;
 use broker::partition::io::RegistryEntry;
@@ -27,7 +27,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
-/// Registration of every broker of the attacked cluster.
+/// The broker epoch of every broker in the attacked cluster.
 pub(super) const EPOCH: BrokerEpoch = BrokerEpoch(5);
 /// The leader epoch in force.
 pub(super) const LEADER_EPOCH: LeaderEpoch = LeaderEpoch(3);
@@ -38,7 +38,7 @@ pub(super) fn at() -> TopicPartition {
     TopicPartition { topic: TopicId(Uuid::from_u128(7)), partition: 0 }
 }
 
-/// What the partition asked for.
+/// The partition's I/O, which records the effects that the partition has asked for.
 #[derive(Debug, Default)]
 struct Around {
     flushes: VecDeque<(PartitionInstance, FlushJob)>,
@@ -86,7 +86,7 @@ impl PartitionIo for Around {
     }
 }
 
-/// A partition and the little world around it.
+/// A partition with its simulated I/O and clock.
 #[derive(Debug)]
 pub(super) struct Attacked {
     pub(super) partition: Partition,
@@ -193,7 +193,8 @@ impl Attacked {
         self.settle();
     }
 
-    /// Steps an input and everything that follows from it. What must hold afterwards is asserted here.
+    /// Feeds the partition an input, carries out the resulting effects, and asserts the invariants of log and high
+    /// watermark.
     pub(super) fn step(&mut self, input: Input, payload: VecDeque<Parts>) {
         let now = self.now();
         self.partition.step_with(input, payload, now, &mut self.around);
@@ -204,7 +205,7 @@ impl Attacked {
         self.acked = self.acked.max(replica.high_watermark());
     }
 
-    /// A question as a client asks it.
+    /// Runs a client's query on the partition, and carries out the resulting effects.
     pub(super) fn ask(&mut self, ask: impl FnOnce(&mut Partition, Now, &mut dyn PartitionIo)) {
         let now = self.now();
         ask(&mut self.partition, now, &mut self.around);

@@ -14,10 +14,10 @@ use protocol::rpc::pb::metadata::v1::{FeedItem, feed_item::Item};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Where a record batch has its checksum, and where the checksum begins to count.
+/// Offset of a record batch's checksum, and the offset from which the checksum covers the batch.
 const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
-/// Where the length of a batch begins to count.
+/// The offset from which a batch's length field counts.
 const LENGTH_FROM: usize = 12;
 /// Number of words in a segment's identity and in an end mark. A checksum follows each.
 const IDENTITY_WORDS: usize = 6;
@@ -66,8 +66,8 @@ fn words(bytes: &mut [u8], at: usize, count: usize) {
     }
 }
 
-/// Corrects a segment. Half of the time its end marks say that nothing is known to be on disk, because records below a
-/// mark must also match its hash.
+/// Corrects a segment. Half of the time it resets the end marks to say that nothing is known to be on disk, because
+/// records below a mark would also have to match the mark's hash.
 pub(super) fn segment(rng: &mut Random, bytes: &mut [u8]) {
     let lower = rng.chance(50);
     for at in [SLOT_A_AT, SLOT_B_AT] {
@@ -101,7 +101,7 @@ pub(super) fn file(rng: &mut Random, bytes: &mut Vec<u8>) {
     }
 }
 
-/// Corrects the file after the first `LEAD` bytes, which choose it.
+/// Corrects the file contents that follow the first `LEAD` bytes. Those bytes choose which file the input replaces.
 pub(super) fn behind<const LEAD: usize>(rng: &mut Random, bytes: &mut Vec<u8>) {
     if bytes.len() > LEAD {
         let mut rest = bytes.split_off(LEAD);

@@ -398,7 +398,8 @@ pub(super) fn seal_replication(_: &mut Random, bytes: &mut Vec<u8>) {
     *bytes = [&[*kind], &packed(&items)[..]].concat();
 }
 
-/// Sets the current subscription, by which the shard found the replica.
+/// Replaces the input's subscription with the replica's current one, because a shard delivers only messages with that
+/// subscription.
 fn of(input: Input, number: u64) -> Input {
     let subscription = SubscriptionId(number);
     match input {

@@ -1,4 +1,4 @@
-//! What people write: configuration files and command lines.
+//! Fuzz targets for text that people write: configuration files and command lines.
 
 use super::mutate::EDGES;
 use super::{Depth, values};

@@ -79,7 +79,7 @@ fn write(fields: &[Field]) -> Vec<u8> {
     bytes
 }
 
-/// The message with one change. Other bytes are changed at random.
+/// The message with one field changed. Bytes that are not a protobuf message get a random change instead.
 pub(super) fn vary(rng: &mut Random, bytes: &[u8]) -> Vec<u8> {
     let Some(mut fields) = parse(bytes).filter(|fields| !fields.is_empty()) else {
         let mut bytes = bytes.to_vec();

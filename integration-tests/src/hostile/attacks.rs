@@ -1,6 +1,6 @@
-//! The attacks. Each lasts for a while, comes from addresses of its own, and never waits for an answer.
+//! The attacks. Each runs until a deadline, connects from the attackers' own address, and never waits for an answer.
 //!
-//! All bytes are prepared beforehand, because here the attackers share the processors with the nodes.
+//! All bytes are prepared in advance, because in this test the attackers share the CPUs with the nodes.
 
 use super::before_calls::{handshakes, slow_pages};
 use super::frames::{self as f, connect, greeted, linger, repeat};
@@ -51,11 +51,12 @@ pub enum Attack {
     StalledReaders,
     /// Announces the largest messages and sends nothing of them.
     Announced,
-    /// Sends the largest messages that are charged as they come, without their last bytes.
+    /// Sends messages without their last bytes, of the largest size whose memory a node accounts for as the bytes
+    /// arrive.
     HalfMessages,
-    /// Sends messages that claim to have 4 GiB, and requests with very many parts.
+    /// Sends messages that claim to be 4 GiB long, and fetch requests that name thousands of partitions.
     Oversize,
-    /// Requests metrics pages slowly, without end, or without reading them.
+    /// Sends HTTP requests for metrics slowly, with endless headers, or without reading the responses.
     SlowPages,
     /// Begins TLS handshakes and leaves.
     Handshakes,
@@ -65,7 +66,7 @@ pub enum Attack {
     KafkaHalfRequests,
     /// As a Kafka client, sends fetch and produce requests without end and reads no answer.
     KafkaStalledReaders,
-    /// Sends a Kafka broker what is no request, or one that makes no sense.
+    /// Sends bytes that are not a Kafka request, or requests that make no sense.
     KafkaGarbage,
     /// As a Kafka client, writes small batches that decompress to gigabytes.
     KafkaBombs,
@@ -101,9 +102,9 @@ pub struct Target {
     pub rpc: Vec<SocketAddr>,
     /// Every HTTP port.
     pub pages: Vec<SocketAddr>,
-    /// The address for clients of the broker that leads `topic`.
+    /// The client address of the broker that leads partition 0 of `topic`.
     pub leader: SocketAddr,
-    /// A topic whose partition 0 is larger than an answer.
+    /// The id of a topic whose partition 0 holds more data than fits into one fetch response.
     pub topic: bytes::Bytes,
     /// Number of connections of a flood.
     pub connections: u32,
@@ -126,7 +127,7 @@ impl Attack {
         }
     }
 
-    /// Whether the attackers are Kafka clients, and the victim with them.
+    /// Whether the attack uses Kafka's protocol. If so, the victim uses that protocol too.
     #[must_use]
     pub fn is_over_kafka(self) -> bool {
         matches!(
@@ -186,7 +187,8 @@ async fn silent(ports: &[SocketAddr], target: &Target, greeting: &[u8]) -> Strin
             refused += 1;
             continue;
         };
-        // It may have been closed. The nodes count their open connections themselves.
+        // The node may already have closed the connection. That is fine: the nodes count their open connections
+        // themselves.
         let _ = stream.write_all(greeting).await;
         open.push(stream);
     }
@@ -206,7 +208,7 @@ pub(super) fn noise(seed: u64, length: usize) -> Vec<u8> {
     (0..length).map(|_| next()).collect()
 }
 
-/// Number of different pieces. It is no multiple of the number of ports, so each port gets every kind.
+/// Number of different pieces of garbage. It is not a multiple of the number of ports, so each port gets every kind.
 const PIECES: u64 = 601;
 
 /// Connections that send garbage at the same time.
@@ -380,7 +382,7 @@ async fn stalled(target: &Target) -> String {
     let mut tasks = JoinSet::new();
     let asked = fetch_of(&target.topic, 1);
     for number in 0..target.streams / STREAMS {
-        // Some accept nothing at all, some the first bytes.
+        // Half of the readers accept no data at all, and the others only the first bytes.
         let window = if number % 2 == 0 { 0 } else { DEFAULT_WINDOW };
         let Ok((reading, mut writing)) = greeted(target.leader, target.from, window).await else { continue };
         let mut bytes = Vec::new();
@@ -424,7 +426,7 @@ async fn unfinished(target: &Target, length: usize, sent: usize) -> String {
                 }
                 writing
             };
-            // It ignores flow control: the window of a stream is about as large as a message.
+            // The writer ignores flow control, because the window of a stream is about as large as a message.
             let writing = writer.await;
             linger(reading, writing).await;
         });

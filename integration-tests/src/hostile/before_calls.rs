@@ -1,4 +1,4 @@
-//! Attacks on what does not need a gRPC call: TLS handshakes and metrics pages.
+//! Attacks that need no gRPC call: on TLS handshakes and on the metrics pages.
 
 use super::attacks::{FLOODERS, Target};
 use super::frames::connect;
@@ -13,7 +13,7 @@ fn extension(kind: u16, body: &[u8]) -> Vec<u8> {
     [&kind.to_be_bytes()[..], &length, body].concat()
 }
 
-/// The first message of a TLS 1.3 client (RFC 8446, 4.1.2) with a key that nobody has. The server must sign its answer.
+/// A TLS 1.3 ClientHello (RFC 8446, 4.1.2) with a made-up key share. It makes the server compute a signature.
 pub(super) fn client_hello() -> Vec<u8> {
     let share = [&[0, 0x24, 0, 0x1d, 0, 0x20][..], &[9; 32]].concat();
     let extensions = [
@@ -64,7 +64,7 @@ pub(super) async fn handshakes(target: &Target) -> String {
 /// Repetitions in one write. Single writes would cost the attacker more than the node.
 const PAGES_AT_ONCE: usize = 500;
 
-/// Requests metrics pages slowly, without end, or without reading them.
+/// Sends HTTP requests for metrics slowly, with endless headers, or without reading the responses.
 pub(super) async fn slow_pages(target: &Target) -> String {
     let mut tasks = JoinSet::new();
     for number in 0..target.streams as usize {

@@ -25,7 +25,7 @@ struct Options {
     what: What,
     size: Size,
     names: Vec<String>,
-    /// How many send the largest requests at once.
+    /// How many clients send requests at the same time in `large-requests`.
     clients: u32,
     program: Option<PathBuf>,
 }
@@ -76,7 +76,7 @@ fn read(words: &[String]) -> Result<Options, String> {
         lasts: Duration::from_secs(30),
         connections: 2_000,
         streams: 200,
-        // Two hundred connections are a little less than what one address may have then.
+        // With this many descriptors, one address may have a little more than 200 connections.
         descriptors: 1_200,
         tls: false,
         same_address: false,
@@ -97,7 +97,7 @@ fn read(words: &[String]) -> Result<Options, String> {
             "--program" => options.program = Some(PathBuf::from(text()?)),
             "--tls" => options.size.tls = true,
             "--same-address" => options.size.same_address = true,
-            // The second is its former name.
+            // `--judge-times` is an alias of `--strict`.
             "--strict" | "--judge-times" => options.size.strict = true,
             "all" => all = true,
             "overload" => (options.what, all) = (What::Overload, true),

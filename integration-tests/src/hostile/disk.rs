@@ -109,7 +109,7 @@ impl Run {
     /// Sends a record and returns the error, if there is one.
     fn send_record(&self, broker: NodeName, partition: u32) -> Result<Option<ErrorCode>, String> {
         let mut builder = BatchBuilder::new(Compression::None);
-        // Its number is much higher than those of the victim's records.
+        // The value is a record number far above the victim's, so the two cannot be confused.
         builder.push(1, None, Some(&u64::MAX.to_be_bytes()), &[]).map_err(|error| error.to_string())?;
         let batch = builder.build().map_err(|error| error.to_string())?.into();
         let (address, topic) = (self.cluster.node(broker).address(), self.topic()?.topic_id);

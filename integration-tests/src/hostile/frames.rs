@@ -9,32 +9,32 @@ use tokio::net::{TcpSocket, TcpStream};
 /// The first bytes of a connection.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Types of frames.
+/// Frame type: carries part of the body of a request or response.
 pub const DATA: u8 = 0;
-/// See [`DATA`].
+/// Frame type: opens a stream, and carries its header block or the beginning of it.
 pub const HEADERS: u8 = 1;
-/// See [`DATA`].
+/// Frame type: aborts one stream.
 pub const RST_STREAM: u8 = 3;
-/// See [`DATA`].
+/// Frame type: sets parameters of the connection. The peer has to acknowledge it.
 pub const SETTINGS: u8 = 4;
-/// See [`DATA`].
+/// Frame type: asks the peer to echo eight bytes.
 pub const PING: u8 = 6;
-/// See [`DATA`].
+/// Frame type: announces that the connection is being closed.
 pub const GOAWAY: u8 = 7;
-/// See [`DATA`].
+/// Frame type: enlarges the flow-control window of a stream or of the connection.
 pub const WINDOW_UPDATE: u8 = 8;
-/// See [`DATA`].
+/// Frame type: continues a header block that the previous frame did not finish.
 pub const CONTINUATION: u8 = 9;
 
 /// Flag: the headers end with this frame.
 pub const END_HEADERS: u8 = 4;
-/// Flag: the stream ends with this frame. On settings and pings: this is an answer.
+/// Flag: the stream ends with this frame. In SETTINGS and PING frames, the same bit marks an acknowledgement.
 pub const END_STREAM: u8 = 1;
 
 /// Length of a frame's header.
 const HEAD: usize = 9;
 
-/// A frame.
+/// Encodes a frame. Nothing is validated, so that attacks can build invalid frames.
 #[must_use]
 pub fn frame(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes();
@@ -44,7 +44,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The first settings, with a window of `window` bytes for each stream.
+/// A SETTINGS frame that sets the initial flow-control window of each stream to `window` bytes.
 #[must_use]
 pub fn settings(window: u32) -> Vec<u8> {
     let mut body = vec![0, 4];
@@ -57,7 +57,8 @@ fn string(text: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(text);
 }
 
-/// An integer (RFC 7541, 5.1), with `first` in the bits above its prefix.
+/// Appends an HPACK integer (RFC 7541, 5.1). `prefix` is the mask of the bits that the integer may use in its first
+/// byte, and `first` supplies the bits above them.
 pub fn integer(value: usize, prefix: u8, first: u8, out: &mut Vec<u8>) {
     let most = usize::from(prefix);
     if value < most {
@@ -73,7 +74,8 @@ pub fn integer(value: usize, prefix: u8, first: u8, out: &mut Vec<u8>) {
     out.push(u8::try_from(rest).unwrap_or(0));
 }
 
-/// A header. With `remembered` it gets an index, by which it can be repeated.
+/// Appends a literal header field. With `remembered`, the receiver adds it to its dynamic table, so that it can be
+/// repeated by index.
 pub fn header(name: &str, value: &[u8], remembered: bool, out: &mut Vec<u8>) {
     out.push(if remembered { 0x40 } else { 0 });
     string(name.as_bytes(), out);
@@ -106,7 +108,7 @@ pub fn announce(length: u32) -> Vec<u8> {
     bytes
 }
 
-/// A gRPC message.
+/// A gRPC message: `body` with its length prefix.
 #[must_use]
 pub fn message(body: &[u8]) -> Vec<u8> {
     let mut bytes = announce(u32::try_from(body.len()).unwrap_or(u32::MAX));
@@ -135,8 +137,8 @@ pub async fn greeted(to: SocketAddr, from: IpAddr, window: u32) -> io::Result<(O
     Ok((reading, writing))
 }
 
-/// Reads and answers settings and pings until the connection ends, but never enlarges a window. Returns how many bytes
-/// of data it received.
+/// Keeps a connection alive until the peer ends it: reads all frames and acknowledges SETTINGS and PING, but never
+/// enlarges a window. Returns how many bytes of DATA it received.
 pub async fn linger(mut reading: OwnedReadHalf, mut writing: OwnedWriteHalf) -> usize {
     let mut came = 0;
     let mut head = [0; HEAD];
@@ -162,7 +164,7 @@ pub async fn linger(mut reading: OwnedReadHalf, mut writing: OwnedWriteHalf) -> 
     came
 }
 
-/// Writes `bytes` again and again until the connection ends or the time is over. Returns how often.
+/// Writes `bytes` repeatedly until the connection ends or `until` is reached. Returns the number of writes.
 pub async fn repeat(writing: &mut OwnedWriteHalf, bytes: &[u8], until: tokio::time::Instant) -> u64 {
     let mut times = 0;
     while let Ok(Ok(())) = tokio::time::timeout_at(until, writing.write_all(bytes)).await {

@@ -1,4 +1,5 @@
-//! Attacks over Kafka's protocol. All are on the broker that leads the large partition, and have prepared their bytes.
+//! Attacks over Kafka's protocol. All of them target the broker that leads the large partition, and prepare their bytes
+//! in advance.
 
 use super::attacks::{FLOODERS, Target, hold, noise, send_pieces, sums};
 use super::frames::{connect, repeat};
@@ -28,12 +29,12 @@ const BATCH_BYTES: usize = 1024 * 1024;
 /// Requests in one write of a client that reads no answers.
 const AT_ONCE: usize = 20;
 
-/// A request as it is sent.
+/// Encodes a request with its length and header.
 pub(super) fn message<R: Request>(version: i16, body: &R) -> Vec<u8> {
     request(&RequestHeader { key: R::KEY, version, correlation_id: 7, client_id: None }, body).concat()
 }
 
-/// Writes these records to the large partition.
+/// A produce request that writes these records to the large partition.
 fn produce(target: &Target, records: Vec<u8>) -> Vec<u8> {
     let partition = PartitionProduceData { index: 0, records: Records(records.into()) };
     let topic_id = Uuid::from_slice(&target.topic).unwrap_or_default();
@@ -41,7 +42,7 @@ fn produce(target: &Target, records: Vec<u8>) -> Vec<u8> {
     message(BY_ID, &ProduceRequest { acks: -1, timeout_ms: 1_000, topic_data: vec![topic], ..Default::default() })
 }
 
-/// Asks for as much as possible of the large partition.
+/// A fetch request for as much of the large partition as possible.
 fn fetch(target: &Target) -> Vec<u8> {
     let partition = FetchPartition { partition_max_bytes: i32::MAX, ..Default::default() };
     let topic_id = Uuid::from_slice(&target.topic).unwrap_or_default();
@@ -49,7 +50,8 @@ fn fetch(target: &Target) -> Vec<u8> {
     message(BY_ID, &FetchRequest { min_bytes: 1, topics, ..Default::default() })
 }
 
-/// Writes to so many partitions of a topic that does not exist. The answer is much larger: it has a text for each.
+/// A produce request for this many partitions of a topic that does not exist. The response is much larger than the
+/// request, because it has an error message for each partition.
 fn refused(partitions: i32) -> Vec<u8> {
     let partition = |index| PartitionProduceData { index, ..Default::default() };
     let partition_data = (0..partitions).map(partition).collect();
@@ -64,7 +66,7 @@ pub(super) async fn half_open(target: &Target) -> String {
     unfinished(target, &halves.map(Bytes::copy_from_slice)).await
 }
 
-/// Sends the largest requests of each budget without their last byte.
+/// Sends requests without their last byte, each of the largest size that one of the broker's memory budgets allows.
 pub(super) async fn half_requests(target: &Target) -> String {
     let beginning = |size: usize| {
         let length = u32::try_from(size).unwrap_or(u32::MAX).to_be_bytes();
@@ -76,7 +78,7 @@ pub(super) async fn half_requests(target: &Target) -> String {
     unfinished(target, &[HUGE_MESSAGE_BYTES, KAFKA_REQUEST_BYTES_MAX].map(beginning)).await
 }
 
-/// Opens connections that send one of these each, and then wait.
+/// Opens connections that each send one of `beginnings`, and then wait.
 async fn unfinished(target: &Target, beginnings: &[Bytes]) -> String {
     let mut tasks = JoinSet::new();
     for (beginning, _) in beginnings.iter().cycle().zip(0..target.streams) {
@@ -84,7 +86,7 @@ async fn unfinished(target: &Target, beginnings: &[Bytes]) -> String {
         tasks.spawn(async move {
             let Ok(mut stream) = connect(to, from).await else { return };
             if stream.write_all(&beginning).await.is_ok() {
-                // There is no answer: this ends with the connection.
+                // No answer will come, so this read returns only when the broker closes the connection.
                 stream.read_u8().await.ok();
             }
         });
@@ -95,7 +97,7 @@ async fn unfinished(target: &Target, beginnings: &[Bytes]) -> String {
 
 /// Sends requests whose answers are large, and reads none.
 pub(super) async fn stalled_readers(target: &Target) -> String {
-    // A few partitions have small answers, of which many can wait.
+    // Requests for only a few partitions have small responses, so many of those can queue up in the broker.
     let kinds = [fetch(target), refused(5), refused(300)].map(|request| request.repeat(AT_ONCE));
     pipelined(target, target.streams, kinds.into()).await
 }
@@ -126,7 +128,7 @@ async fn pipelined(target: &Target, connections: u32, kinds: Vec<Vec<u8>>) -> St
     format!("{written} writes by {connections} clients over {opened} connections")
 }
 
-/// Sends what is no request, or one that makes no sense.
+/// Sends bytes that are not a request, or requests that make no sense.
 pub(super) async fn garbage(target: &Target) -> String {
     send_pieces((0..1_000).map(piece).collect(), &[target.leader], target).await
 }
@@ -139,9 +141,9 @@ fn framed(length: i32, key: i16, version: i16, body: &[u8]) -> Vec<u8> {
 }
 
 fn piece(number: u64) -> Vec<u8> {
-    /// Bytes of a header without a name of the client.
+    /// Size of a request header without a client id, in bytes.
     const HEAD: i32 = 10;
-    /// More than the numbers of all APIs.
+    /// An upper bound of Kafka's API keys.
     const APIS: u64 = 100;
     let noise = noise(number, 300);
     let valid = |key, version| framed(HEAD + 300, key, version, &noise);
@@ -152,16 +154,17 @@ fn piece(number: u64) -> Vec<u8> {
         2 => framed(i32::MIN, any_key, any_version, &noise),
         3 => valid(i16::MAX, 0),
         4 => valid(any_key, i16::MAX),
-        // It claims to have two thousand million topics.
+        // A metadata request that claims to name two billion topics.
         5 => framed(HEAD + 4, MetadataRequest::KEY, 1, &i32::MAX.to_be_bytes()),
         _ => valid(any_key, any_version),
     };
-    // Who was answered once is not taken for a useless client.
+    // Some connections send a valid request first, because the broker is more lenient with a client that it has already
+    // answered.
     let greeting = message(0, &ApiVersionsRequest::default());
     if number.is_multiple_of(3) { [greeting, piece].concat() } else { piece }
 }
 
-/// A number as records have it: seven bits in a byte, and its sign in the last bit.
+/// A non-negative number as a zigzag varint, the encoding that records use.
 fn varint(number: u64) -> Vec<u8> {
     let (mut rest, mut bytes) = (number << 1, Vec::new());
     while rest >= 0x80 {
@@ -172,8 +175,8 @@ fn varint(number: u64) -> Vec<u8> {
     bytes
 }
 
-/// A batch of fifty thousand bytes with one record of 1.5 GiB. Its zstd frame (RFC 8878) needs the largest window and says "so many
-/// zeros" again and again.
+/// A batch of about 50,000 bytes with one record of 1.5 GiB. Its zstd frame (RFC 8878) needs the largest window, and
+/// consists of run-length blocks of zeros.
 fn bomb() -> Vec<u8> {
     const VALUE_BYTES: u64 = 3 << 29;
     const BLOCK_BYTES: u32 = 128 * 1024;

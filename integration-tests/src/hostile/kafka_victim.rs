@@ -16,13 +16,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 
-/// Time between two records. A cluster that does nothing else needs less for one.
+/// Time between two records. An otherwise idle cluster handles one record in less than this.
 const INTERVAL: Duration = Duration::from_millis(25);
 
-/// Pause after a failure, as the usual clients have it.
+/// Pause after a failure, like the retry backoff of the usual Kafka clients.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Versions of its requests. These name topics by name.
+/// The versions of the victim's requests. These versions identify topics by name.
 const METADATA: i16 = 9;
 const PRODUCE: i16 = 9;
 const FETCH: i16 = 12;
@@ -32,7 +32,7 @@ const BYTES_MAX: i32 = 1 << 20;
 #[derive(Debug)]
 struct KafkaClient {
     bootstrap: Vec<String>,
-    /// Address of the leader by partition. Empty: it has to ask.
+    /// Address of each partition's leader. Empty if the client has to request metadata first.
     leaders: BTreeMap<i32, String>,
     connections: BTreeMap<String, TcpStream>,
 }
@@ -57,7 +57,7 @@ impl KafkaClient {
         let length = stream.read_u32().await.map_err(text)?;
         let mut answer = vec![0; length as usize];
         stream.read_exact(&mut answer).await.map_err(text)?;
-        // After an error, it would not be known what comes next.
+        // Keep the connection only after a complete response. After an error, its position in the stream is unknown.
         self.connections.insert(to.to_owned(), stream);
         Ok(read_response::<R>(version, answer.into()).map_err(text)?.1)
     }
@@ -121,7 +121,8 @@ impl KafkaClient {
         }
     }
 
-    /// Tries until the record is there, like the usual clients. Returns whether it was in time.
+    /// Retries until the record has been written and read back, like the usual clients. Returns whether that succeeded
+    /// in time.
     async fn carry_surely(&mut self, number: u64) -> bool {
         let mut pauses = interval(RETRY);
         let tries = async {
@@ -139,8 +140,9 @@ fn first_value(records: &Bytes) -> Option<Bytes> {
     batch::records(&first, &Limits::default()).ok()?.next()?.ok()?.record.value
 }
 
-/// Writes and reads one record after the other until the time is over. They are numbered from `first`. Times count from when a record was
-/// due, so that none hides the delay of the next.
+/// Writes and reads one record after another until `until`. The records are numbered from `first`. Latencies count from
+/// when a record was due, so that a slow record does not hide the delay that it causes for the next (coordinated
+/// omission).
 pub(super) async fn work(bootstrap: &str, first: u64, until: Instant) -> Work {
     let bootstrap = bootstrap.split(',').map(str::to_owned).collect();
     let mut client = KafkaClient { bootstrap, leaders: BTreeMap::new(), connections: BTreeMap::new() };

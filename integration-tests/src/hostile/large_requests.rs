@@ -1,5 +1,6 @@
-//! Many Kafka clients that send the largest requests at once, and then read the largest batch at once. They do nothing wrong, so all
-//! must be served without losing a connection, while the nodes stay within their memory and the victim goes on.
+//! Many Kafka clients send the largest allowed requests at the same time, and then all read the largest batch. These
+//! clients do nothing wrong, so all must be served without losing a connection, while the nodes stay within their
+//! memory limits and the victim keeps working.
 
 use super::kafka_attacks::{BY_NAME, message};
 use super::run::{Run, budget_kib};
@@ -21,16 +22,16 @@ use tokio::time::timeout;
 
 const TOPIC: &str = "large";
 
-/// Its settings. Retention keeps the disk from filling: a hundred requests on three replicas are 30 GB.
+/// The topic's configs. Retention keeps the disk from filling: a hundred requests on three replicas would take 30 GB.
 const CONFIGS: [&str; 3] = ["max.message.bytes=2147483647", "retention.bytes=268435456", "flush.policy=os"];
 
-/// Room in a request for what is not the value of a record.
+/// Bytes of a request that are left for everything but the values of its records.
 const OVERHEAD_BYTES: usize = 16 * 1024;
 
-/// Longest time for all clients, for each of them.
+/// The time limit for the whole test is this much for each client.
 const PATIENCE_PER_CLIENT: Duration = Duration::from_secs(20);
 
-/// Time within which an impossible length has to end its connection.
+/// Time within which the broker has to close a connection that announces an impossible request size.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
 fn text(error: impl std::fmt::Display) -> String {
@@ -66,7 +67,8 @@ async fn write(to: String, request: Bytes) -> Result<i64, String> {
     last
 }
 
-/// Fetches until an answer brings the largest batch, which is at this offset. A broker without the memory for it answers with nothing.
+/// Fetches until a response contains the largest batch, which is at this offset. While the broker lacks the memory for
+/// it, responses are empty.
 async fn read(from: String, fetch_offset: i64) -> Result<(), String> {
     let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
     let topics = vec![FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..Default::default() }];
@@ -85,7 +87,7 @@ async fn read(from: String, fetch_offset: i64) -> Result<(), String> {
     }
 }
 
-/// Checks that a length without any request behind it ends its connection, without a byte in reply.
+/// Sends only a request size, and checks that the broker closes the connection without sending a byte.
 async fn expect_closed(to: &str, length: i32) -> Result<(), String> {
     let mut stream = TcpStream::connect(to).await.map_err(text)?;
     stream.write_i32(length).await.map_err(text)?;

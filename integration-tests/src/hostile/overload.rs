@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Unacknowledged records of a writer.
+/// Unacknowledged records that each writer keeps in flight.
 const IN_FLIGHT: usize = 64;
 
 /// Factor of the overload.
 const TIMES: usize = 10;
 
-/// So many writers use the cluster fully.
+/// Number of writers that saturates the cluster.
 const WRITERS: usize = 4;
 
-/// The recovery should not take longer. It is only printed.
+/// Target for the time that the cluster needs to recover from the overload. It is only printed, not enforced.
 const RECOVERY: Duration = Duration::from_secs(10);
 
 /// Results of a load.
@@ -40,7 +40,7 @@ async fn write(client: &ClientConfig, writers: usize, lasts: Duration) -> Result
             let (acknowledged, failed) = (Arc::clone(&acknowledged), Arc::clone(&failed));
             tasks.spawn(async move {
                 while Instant::now() < until {
-                    // Its number is much higher than those of the victim's records.
+                    // The value begins with a record number far above the victim's, so the two cannot be confused.
                     let mut value = vec![b'o'; 4_096];
                     value[..8].copy_from_slice(&u64::MAX.to_be_bytes());
                     let sent = producer.send(ProducerRecord::new(Arc::clone(&topic), value)).await;

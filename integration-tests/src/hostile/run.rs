@@ -1,7 +1,8 @@
 //! A run: a cluster whose nodes have few file descriptors, a victim, and one attack after the other.
 //!
-//! The attackers' threads have the lowest priority, because elsewhere they would be other machines. Even so, threads
-//! that only spin double the victim's p99. So its times under attack are compared with its times while such threads run.
+//! The attackers' threads have the lowest priority, because real attackers would run on other machines. Even so,
+//! threads that only spin double the victim's p99 latency. So its latency under attack is compared with its latency
+//! while such threads run.
 
 use super::attacks::{ATTACKS, Attack, Target};
 use super::kafka_victim;
@@ -29,7 +30,7 @@ use transport::channel::{Dialer, Traffic, data_client};
 use transport::limits::{HUGE_RECEIVE_BUDGET_BYTES, NODE_RECEIVE_BUDGET_BYTES, RECEIVE_BUDGET_BYTES};
 use transport::tls::{Credentials, ExpectedPeer, Use};
 
-/// A topic whose partition 0 is larger than an answer.
+/// A topic whose partition 0 holds more data than fits into one fetch response.
 const BULK: &str = "bulk";
 
 /// Its size, MiB.
@@ -202,7 +203,8 @@ impl Run {
         self.work_until(until)
     }
 
-    /// Makes one attack, several times if asked for. Medians are compared, because single measurements vary much.
+    /// Runs one attack, for as many turns as were asked for. Medians are compared, because single measurements vary
+    /// widely.
     ///
     /// # Errors
     /// What was wrong.
@@ -300,7 +302,7 @@ impl Run {
     }
 }
 
-/// The allowed memory of a node: what it had before, the budgets of docs/limits.md, and ten per cent.
+/// The memory that a node may use, in KiB: what it used before, plus the budgets in docs/limits.md, plus 10 %.
 pub(super) fn budget_kib(role: Role, before_kib: u64) -> u64 {
     let received = RECEIVE_BUDGET_BYTES + NODE_RECEIVE_BUDGET_BYTES;
     let bytes = match role {
@@ -310,7 +312,7 @@ pub(super) fn budget_kib(role: Role, before_kib: u64) -> u64 {
     (before_kib + bytes as u64 / 1_024) * 11 / 10
 }
 
-/// Threads with the lowest priority.
+/// The attackers' runtime, whose threads have the lowest priority.
 fn attackers() -> Result<Runtime, String> {
     let lower_priority = || {
         if let Err(why) = lower_priority_of_this_thread() {
@@ -322,8 +324,8 @@ fn attackers() -> Result<Runtime, String> {
     built.map_err(|error| error.to_string())
 }
 
-/// Sets this thread's scheduling policy to `SCHED_IDLE`. The lowest priority is not enough: such a thread finishes its
-/// time slice before another one can run.
+/// Sets this thread's scheduling policy to `SCHED_IDLE`. The highest nice value is not enough, because such a thread
+/// still finishes its time slice before another one can run.
 fn lower_priority_of_this_thread() -> Result<(), String> {
     let me = std::fs::read_link("/proc/thread-self").map_err(|error| error.to_string())?;
     let me = me.file_name().ok_or("a thread without a number")?.to_os_string();

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-/// Under attack the victim's p99 must stay below so many times that on a busy machine.
+/// Under attack, the victim's p99 latency must stay below this multiple of its p99 on a busy machine.
 const SLOWER: u32 = 2;
 
 /// The result of one attack.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// Its name.
+    /// The attack's name.
     pub name: &'static str,
     /// Records that the victim wrote during the attack.
     pub acknowledged: usize,
@@ -44,7 +44,7 @@ impl Row {
         })
     }
 
-    /// The victim's times.
+    /// The victim's three p99 latencies, as text.
     #[must_use]
     pub fn times(&self) -> String {
         let Self { calm, busy, attacked, .. } = self;

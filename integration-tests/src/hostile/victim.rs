@@ -17,19 +17,19 @@ const RECORD: usize = 1_024;
 /// A record that is not acknowledged within this time has failed.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The results of its work.
+/// The results of one period of the victim's work.
 #[derive(Debug, Default)]
 pub struct Work {
     /// Numbers of the records that were acknowledged.
     pub acknowledged: BTreeSet<u64>,
-    /// Number of records that were not.
+    /// Number of records that were not acknowledged.
     pub failed: u64,
-    /// Time of each acknowledgement.
+    /// Latency of each acknowledged record.
     pub times: Vec<Duration>,
 }
 
 impl Work {
-    /// The 99th percentile of the times.
+    /// The 99th percentile of the latencies.
     #[must_use]
     pub fn p99(&self) -> Duration {
         let mut times = self.times.clone();

@@ -44,7 +44,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Begins.
+    /// Starts a thread that samples the memory of these processes.
     #[must_use]
     pub fn start(pids: BTreeMap<NodeName, i32>) -> Self {
         let (stop, stopped) = mpsc::channel();
@@ -61,7 +61,7 @@ impl Watch {
         Self { stop, thread }
     }
 
-    /// The highest resident memory of each node, KiB.
+    /// Stops sampling, and returns the highest resident memory of each node, in KiB.
     #[must_use]
     pub fn end(self) -> BTreeMap<NodeName, u64> {
         drop(self.stop);

@@ -19,20 +19,20 @@ use std::time::Duration;
 /// More connections than the HTTP port of a node accepts.
 const SOCKETS: usize = transport::limits::HTTP_CONNECTIONS_MAX + 20;
 
-/// Size of the small disk, and how much of it is filled: the rest is less than a broker needs.
+/// Size of the small disk, and how much of it is filled. The remainder is less than a broker needs to accept records.
 const DISK: &str = "size=400m";
 const FILLED: &str = "300M";
 
 /// How long a broker is frozen at a time: long enough for the alert, too short for the session timeout.
 const STALL: Duration = Duration::from_millis(1_600);
 
-/// How long it runs in between: enough for a heartbeat.
+/// How long the broker runs between two freezes: long enough to send a heartbeat.
 const PAUSE: Duration = Duration::from_millis(150);
 
-/// The group that stops.
+/// The name of the group that stops consuming.
 const STOPPED: &str = "stopped";
 
-/// Validity of certificates in days: soon over, and the default.
+/// Validity of certificates in days: one that is about to expire, and the default.
 const ENDS_SOON: u32 = 2;
 const VALID_LONG: u32 = deploy::limits::CERT_DAYS_DEFAULT;
 
@@ -55,7 +55,7 @@ pub enum Cause {
     DiskFills,
     /// All connections to the HTTP port of a broker are taken.
     ConnectionFlood,
-    /// The certificate of a broker ends soon.
+    /// The certificate of a broker is about to expire.
     CertificateEnds,
 }
 
@@ -93,7 +93,7 @@ pub enum Repair {
     Later,
 }
 
-/// What is broken.
+/// The faults that are currently in effect, so that they can be repaired.
 #[derive(Debug, Default)]
 pub struct Damage {
     killed: Vec<NodeName>,
@@ -133,7 +133,7 @@ impl SmallDisk {
     }
 }
 
-/// Why this machine cannot mount a small file system, if so.
+/// Why this machine cannot mount a small file system, or None if it can.
 pub fn refusal() -> Option<String> {
     let folder = match tempfile::tempdir() {
         Ok(folder) => folder,
@@ -269,7 +269,7 @@ impl Damage {
         while self.sockets.len() < SOCKETS {
             self.sockets.push(TcpStream::connect(&address).map_err(|error| format!("{address}: {error}"))?);
         }
-        // If any connection is refused, then the last one.
+        // If the node refuses any of the connections, it refuses the last one.
         let last = self.sockets.last().ok_or("no socket was made")?;
         within_patience("a connection is refused", || {
             let mut byte = [0_u8; 1];

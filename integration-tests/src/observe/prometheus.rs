@@ -21,7 +21,7 @@ pub struct Prometheus {
     address: String,
 }
 
-/// Why Prometheus cannot be used, if so.
+/// Why Prometheus cannot be run on this machine, or None if it can.
 pub fn refusal() -> Option<String> {
     match Command::new("prometheus").arg("--version").output() {
         Ok(output) if output.status.success() => None,
@@ -30,7 +30,7 @@ pub fn refusal() -> Option<String> {
     }
 }
 
-/// The rules with short times.
+/// The alert rules without their `for:` delays, and with shortened ranges.
 pub fn shortened(rules: &str) -> String {
     let lines = rules.lines().filter(|line| !line.trim_start().starts_with("for:"));
     lines.fold(String::new(), |text, line| text + &line.replace("[5m]", &format!("[{RANGE}]")) + "\n")
@@ -51,7 +51,7 @@ pub fn configuration(nodes: &[Node]) -> String {
 }
 
 impl Prometheus {
-    /// Starts the server of this machine in `folder`.
+    /// Starts the installed `prometheus` program, with its files in `folder`.
     ///
     /// # Errors
     /// When it is not installed, refuses its files, or does not become ready.

@@ -19,7 +19,7 @@ const CALM: Duration = Duration::from_secs(5);
 /// Topics with their number of replicas.
 const TOPICS: [(&str, &str); 2] = [("events", "3"), ("single", "1")];
 
-/// Why this machine cannot run the test, if so.
+/// Why this machine cannot run the test, or None if it can.
 pub fn refusal() -> Option<String> {
     prometheus::refusal().or_else(causes::refusal)
 }
@@ -152,7 +152,7 @@ fn wait_until_silent(prometheus: &Prometheus, cluster: &TestCluster) -> Result<(
             return Ok(());
         }
         if firing.iter().any(|alert| alert == "SeawallPreferredLeaderImbalance") {
-            // It is refused until the first replica is in the ISR.
+            // The election is refused until the preferred replica is back in the ISR, so its result is ignored.
             cluster.cli(&["partition", "elect"]);
         }
         Err(format!("{firing:?} fire"))

@@ -29,7 +29,7 @@ pub struct Sent {
 #[derive(Debug, Default)]
 struct Pieces {
     bytes: Vec<u8>,
-    /// The positions from which on bytes were sent later, in order.
+    /// For each system call that contributed bytes: the position of its first byte, and its time. In order.
     moments: Vec<(usize, Moment)>,
 }
 

@@ -20,9 +20,9 @@ pub struct Line<'a> {
 pub enum Part<'a> {
     /// A whole call with its result.
     Whole(&'a str),
-    /// The first part of a call, because a line of another thread follows.
+    /// The first part of a call whose line `strace` interrupted to print another thread's.
     Begun(&'a str),
-    /// The second part.
+    /// The rest of an interrupted call.
     Resumed(&'a str),
     /// A signal or the end of the process.
     Other,
@@ -33,11 +33,11 @@ pub enum Part<'a> {
 pub enum Effect {
     /// Bytes were written to a file.
     Write {
-        /// Position of the first byte.
+        /// The file.
         path: PathBuf,
-        /// Position after the last byte.
+        /// Position of the first byte.
         from: u64,
-        /// Position after the last.
+        /// Position after the last byte.
         to: u64,
     },
     /// A file's contents or a directory's names were synced.

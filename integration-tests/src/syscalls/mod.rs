@@ -3,9 +3,10 @@
 //! [`run`]: a whole run. [`probe`]: the traced cluster. [`mod@line`], [`trace`]: what `strace` wrote. [`http2`]: the
 //! messages that nodes sent. [`proof`]: the judgement.
 //!
-//! The system calls say when something was written, synced and sent, and the files say where a record is. Times are
-//! taken so that an error can only make the test fail: a call ends late, and an answer is sent when the call with its
-//! first byte begins. All times are of one clock, which must not be set back during the test.
+//! The system calls show when data was written, synced and sent, and the files show where each record is. Times are
+//! chosen so that imprecision can only make the test fail, never pass: a call counts as ended at the latest possible
+//! time, and an answer counts as sent when the call with its first byte begins. All times come from one clock, which
+//! must not be set back during the test.
 
 pub mod http2;
 pub mod line;

@@ -23,7 +23,7 @@ use std::process::Command;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// The tracer does not change the process id of a node or its parent.
+/// The `strace` command line. With `-D`, tracing changes neither a node's process id nor its parent.
 const STRACE: [&str; 11] = [
     "strace",
     "-D",
@@ -50,7 +50,7 @@ const WINDOW: usize = 8;
 /// Number of different batch sizes.
 const SIZES: u64 = 7;
 
-/// Why `strace` does not work here, if so.
+/// Why `strace` does not work on this machine, or None if it does.
 pub fn refusal() -> Option<String> {
     let mut command = Command::new(STRACE[0]);
     match command.args(&STRACE[1..]).args(["-o", "/dev/null", "/bin/true"]).output() {

@@ -22,7 +22,7 @@ pub struct FileRange {
 /// A node's message that something is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Its name in messages.
+    /// A description of the claim, for error messages.
     pub what: String,
     /// When it was sent.
     pub sent: Moment,
@@ -81,7 +81,7 @@ impl Disks {
             }
             Effect::Sync(path) => self.syncs.entry(path.clone()).or_default().push((call.begin, call.end)),
             Effect::Create(path) => {
-                // It may be opened with the same flags again.
+                // Only the first time counts, because an existing file may be opened with `O_CREAT` again.
                 self.created.entry(path.clone()).or_insert(call.end);
             }
             Effect::Send { .. } | Effect::Nothing => {}
@@ -93,7 +93,7 @@ impl Disks {
         self.syncs.values().map(Vec::len).sum()
     }
 
-    /// Checks that a range was durable at some time, together with the names of the file and its directories.
+    /// Checks that a range was durable at time `at`, and so were the names of the file and of its directories.
     ///
     /// # Errors
     /// What was missing.

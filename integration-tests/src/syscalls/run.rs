@@ -15,7 +15,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// One run for each bug, because it takes several seconds.
+/// The detector makes only one run for each bug, because a run takes several seconds.
 pub(crate) const DETECTOR: Detector =
     Detector { name: "system calls", bugs: BUGS, attempt, parallel: false, runs_max: 1 };
 
@@ -98,7 +98,7 @@ fn leader(partition: &Value) -> NodeName {
     )
 }
 
-/// With acks=all a record must be durable on every member of the ISR, which are all three brokers.
+/// With acks=all, a record must be durable on every member of the ISR, which here means all three brokers.
 fn record_claims(cluster: &TestCluster, topic: Uuid, acknowledged: &Acknowledged, traces: &Traces) -> Vec<Claim> {
     let mut claims = Vec::new();
     for (partition, (leader, acknowledged)) in acknowledged.iter().enumerate() {

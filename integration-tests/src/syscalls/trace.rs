@@ -1,6 +1,7 @@
 //! Reads the trace of a node and joins calls that are split over two lines.
 //!
-//! A call ends with its second line or with the next line of the trace. What the node did because of the call comes later.
+//! A call counts as ended at the time of its second line if it was split, and otherwise at the time of the next line of
+//! the trace. Anything that the node does as a result of the call happens after that.
 
 use super::Moment;
 use super::line::{Effect, Part, effect_of, head, parse};
@@ -10,9 +11,9 @@ use std::io::BufRead;
 /// A system call with an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// Before it had any effect.
+    /// A time before the call had any effect.
     pub begin: Moment,
-    /// After it had its effect.
+    /// A time after the call had its effect.
     pub end: Moment,
     /// What it did.
     pub effect: Effect,
@@ -24,7 +25,7 @@ pub struct Call {
 /// A line cannot be read.
 pub fn read(input: impl BufRead, ports: &[u16]) -> Result<Vec<Call>, String> {
     let mut calls: Vec<Call> = Vec::new();
-    // A call on one line, which ends with the next line.
+    // Index of the last call that was printed on one line. The next line supplies its end time.
     let mut open: Option<usize> = None;
     let mut halves: BTreeMap<u32, (Moment, String)> = BTreeMap::new();
     for text in input.lines() {

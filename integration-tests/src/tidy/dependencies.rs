@@ -41,15 +41,15 @@ pub const UNNAMED: [(&str, &str); 5] = [
 pub struct Ban {
     /// The folders of these crates.
     pub crates: &'static [&'static str],
-    /// With which of their features it holds.
+    /// The features of these crates under which the ban must hold.
     pub features: Features,
-    /// The packages.
+    /// The banned packages.
     pub packages: &'static [&'static str],
     /// The reason.
     pub why: &'static str,
 }
 
-/// What the diagram of the crates cannot show.
+/// The bans: rules about dependencies that the diagram in ARCHITECTURE.md cannot express.
 pub const BANS: [Ban; 5] = [
     Ban {
         crates: &["access", "broker/replica", "groups", "log", "protocol", "protocol/kafka", "transactions"],
@@ -129,7 +129,7 @@ fn term(tokens: &[String], at: &mut usize) -> bool {
     LICENCES.contains(&token.as_str())
 }
 
-/// Packages of `cargo metadata` with other licences.
+/// The packages in the output of `cargo metadata` whose licence is not allowed.
 pub fn forbidden_licences(metadata: &serde_json::Value) -> Vec<String> {
     let packages = metadata["packages"].as_array().cloned().unwrap_or_default();
     let text = |package: &serde_json::Value, field: &str| package[field].as_str().unwrap_or("none").to_owned();

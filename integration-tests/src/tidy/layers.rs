@@ -44,8 +44,8 @@ fn top_folder(path: &str) -> &str {
     path.split('/').next().unwrap_or_default()
 }
 
-/// The cycles between the top-level modules of the crate in this folder, tests apart. Its `lib.rs` may only declare and
-/// re-export, because a type that is defined there could hide a cycle.
+/// The import cycles between the top-level modules of the crate in this folder, ignoring tests. The crate's `lib.rs`
+/// may only declare modules and re-export, because a type that is defined there could hide a cycle.
 pub fn module_cycles(folder: &str, files: &[RustFile]) -> Vec<String> {
     let sources = format!("{folder}/src/");
     let files = files.iter().filter(|file| !file.is_test_file());
@@ -76,7 +76,7 @@ fn production_code(file: &RustFile) -> String {
     file.source.code_lines(false).flat_map(|(_, line)| [line, "\n"]).collect()
 }
 
-/// The next name in each path that begins with `prefix`. A list in braces has one for each of its entries.
+/// The segment that follows `prefix` in each path that begins with it. A list in braces yields one name for each entry.
 fn names_behind<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
     let mut names = Vec::new();
     for (at, _) in code.match_indices(prefix) {

@@ -38,7 +38,8 @@ fn module_path(path: &str) -> String {
     parts.join("::")
 }
 
-/// Name and expression of each `pub const` at the top level. `text` also has the strings.
+/// Name and expression of each `pub const` at the top level. `code` is the source with strings blanked out, and `text`
+/// is the original.
 fn constants(code: &str, text: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for (at, _) in code.match_indices("pub const ") {

@@ -18,7 +18,7 @@ pub mod workspace;
 
 use std::path::{Path, PathBuf};
 
-/// The members of the workspace, in order of their dependencies.
+/// The top-level folders that hold the workspace's crates, in dependency order.
 pub const CRATES: [&str; 10] = [
     "access",
     "protocol",
@@ -74,7 +74,7 @@ impl RustFile {
         declared.flatten().collect()
     }
 
-    /// The folder of its crate.
+    /// The top-level folder that the file is in.
     pub fn crate_dir(&self) -> &str {
         self.path.split('/').next().unwrap_or_default()
     }

@@ -4,13 +4,14 @@
 use super::RustFile;
 use super::source::word_positions;
 
-/// Most lines of a file, without tests.
+/// Maximum number of lines in a file, not counting tests.
 pub const MAX_PRODUCTION_LINES: usize = 800;
 
-/// Most lines of a function: about a screen.
+/// Maximum number of lines in a function: about a screen.
 pub const MAX_FUNCTION_LINES: usize = 70;
 
-/// Functions of tests that may sleep: between checks of a condition, while a fault lasts, or on a simulated clock.
+/// The only functions in test code that may sleep: between checks of a condition, while a fault lasts, or on a
+/// simulated clock.
 pub const POLLING_HELPERS: [&str; 7] = [
     "eventually",
     "eventually_async",

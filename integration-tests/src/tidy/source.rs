@@ -42,7 +42,7 @@ impl Source {
         self.test_lines.iter().any(|range| range.contains(&line))
     }
 
-    /// Number of lines that do not.
+    /// Number of lines outside `#[cfg(test)]` items.
     pub fn production_lines(&self) -> usize {
         (0..self.text.lines().count()).filter(|line| !self.is_test_line(*line)).count()
     }

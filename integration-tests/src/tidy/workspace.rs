@@ -18,7 +18,7 @@ pub enum Features {
 pub struct Workspace {
     /// The root's table `workspace.dependencies`.
     declared: Value,
-    /// By folder.
+    /// The manifest of each crate, by its folder.
     manifests: BTreeMap<String, Value>,
     lock: Value,
 }
@@ -56,7 +56,7 @@ impl Workspace {
         self.members().filter(has_it).max_by_key(|member| member.len())
     }
 
-    /// The folders of our other crates that a manifest names, for whatever purpose.
+    /// The folders of our other crates that this crate depends on, including dev and build dependencies.
     pub fn members_used_by(&self, member: &str) -> BTreeSet<&str> {
         let manifest = self.manifest(member);
         let targets = entries(manifest, "target").map(|(_, target)| target);

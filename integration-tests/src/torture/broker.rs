@@ -1,8 +1,8 @@
-//! The life of a broker's data directory, scripted: everything a broker does to its disk, in small.
+//! A script that does everything that a broker does to its data directory, on a small scale.
 //!
-//! Owns: the script, what it was promised, and what a start over the same directory finds. Never: looks into a file.
-//! Invariant: each step tells [`Promised`] before it begins and after it is done, so that a power cut at any call in between
-//! finds the promise as it stood at that call.
+//! This file has the steps of the script, what the storage has promised, and what a restart on the same directory
+//! finds. It never inspects the bytes of a file. Each step updates [`Promised`] before it begins and after it is done,
+//! so that a power cut at any disk call is judged against the promises that held at that call.
 
 mod damage;
 mod entries;
@@ -40,14 +40,15 @@ pub(super) const ROOT: &str = "/node";
 /// Partitions of the script.
 const PARTITIONS: u32 = 4;
 
-/// What the broker was promised.
+/// What the storage has promised the broker so far.
 #[derive(Debug, Clone)]
 pub struct Promised {
     formatted: OneOf<bool>,
     epoch: OneOf<Option<u64>>,
     clean: OneOf<Option<u64>>,
     entries: OneOf<BTreeMap<PartitionKey, Entry>>,
-    /// The notes before the last one: the end mark of the last one lies within its own flush.
+    /// The registry's entries before the last change. Damage may lose that change, because its end mark is written by
+    /// the same flush.
     entries_before: BTreeMap<PartitionKey, Entry>,
     logs: BTreeMap<u32, OneOf<LogState>>,
 }
@@ -72,9 +73,9 @@ pub struct Found {
     clean: Option<u64>,
     entries: BTreeMap<PartitionKey, Entry>,
     logs: BTreeMap<u32, FoundLog>,
-    /// Directories that were set aside as damaged by this start.
+    /// Number of directories that this start set aside as damaged.
     aside: usize,
-    /// What lay aside before it.
+    /// The directories that had already been set aside before this start.
     strays: BTreeMap<PathBuf, Stray>,
 }
 
@@ -100,7 +101,7 @@ fn expected() -> Expected {
 
 struct Node<'a> {
     promised: &'a Mutex<Promised>,
-    /// The only partition there is; `None`: all of them.
+    /// If set, the script skips all partitions but this one.
     only: Option<u32>,
     data: DataDir,
     registry: Registry,
@@ -122,7 +123,8 @@ impl Node<'_> {
         let before = entries.clone();
         fold(&mut entries, key(partition), event);
         self.promised.lock().entries.begin(entries);
-        // A refused note may be in the registry's memory already; its writer asks again until there is room.
+        // An event that was refused for lack of space may already be in the registry's memory, so the caller has to
+        // retry it.
         let mut recorded = self.registry.record(&[(key(partition), event)]);
         if let Err(LogError::DiskFull { .. }) = &recorded {
             recorded = self.registry.record(&[(key(partition), event)]);
@@ -134,7 +136,8 @@ impl Node<'_> {
         Ok(())
     }
 
-    /// Runs a change of one log between telling and being told.
+    /// Runs `work` on one log. The expected state `next` is added to the promises before the call, and confirmed or
+    /// withdrawn after it.
     fn change<T>(
         &mut self,
         partition: u32,
@@ -143,7 +146,7 @@ impl Node<'_> {
     ) -> Result<T, Stop> {
         let after = next(self.promised.lock().logs[&partition].newest());
         if let Some(states) = self.promised.lock().logs.get_mut(&partition) {
-            // What is about to go is promised no longer.
+            // Records that the change is about to remove are no longer promised.
             let end = after.end().max(after.start);
             states.all_mut().iter_mut().for_each(|s| {
                 s.durable = s.durable.min(end);
@@ -183,10 +186,11 @@ impl Node<'_> {
             let payload = 10 + self.dice.below(150) as usize;
             self.salt += 1;
             let bytes = Bytes::from(batch(log.end_offset(), epoch, records, payload, self.salt));
-            // Every other one in two parts, as a large batch comes.
+            // Every second batch is appended in two parts, the way that a large batch arrives.
             let (head, rest) = bytes.split_at(if self.salt.is_multiple_of(2) { Header::LEN } else { bytes.len() });
             let appended = log.append_parts(log.end_offset(), [head, rest]);
-            // A batch whose append failed half way may be there, whole: nobody gave a promise about it.
+            // A batch whose append failed halfway may still be found complete after a restart. Nothing was promised
+            // about it.
             let mut promised = self.promised.lock();
             let states = promised.logs.get_mut(&partition).expect("the script opened it");
             match appended {
@@ -204,7 +208,7 @@ impl Node<'_> {
         }
         let log = self.logs.get_mut(&partition).expect("the script opened it");
         let Some(job) = log.flush_job() else { return Ok(()) };
-        // One partition is always synced by its files.
+        // Partition 1 bypasses the flush journal, so that syncs of a log's own files are tested too.
         let journal = Some(self.data.journal()).filter(|_| partition != 1);
         for done in make_durable(journal, vec![job]) {
             if let Some(upto) = log.flushed(done?)? {
@@ -268,7 +272,7 @@ impl Node<'_> {
         let log = self.logs.get_mut(&partition).expect("the script opened it");
         let Some(plan) = plan(&log.segments(), u64::MAX, 0, 0) else { return Ok(()) };
         if let Some(states) = self.promised.lock().logs.get_mut(&partition) {
-            // It may end anywhere.
+            // The compaction may be interrupted at any point, so the promises are relaxed before it starts.
             states.all_mut().iter_mut().for_each(|s| s.compacted = plan.upto);
         }
         let rules = CompactionRules { keys_bytes: 1 << 10, ..CompactionRules::default() };
@@ -311,7 +315,8 @@ impl Node<'_> {
         self.open(partition)
     }
 
-    /// Throws a partition's log away, its tail kept aside, for one that begins at `start`.
+    /// Saves the tail of a partition's log among the strays, and replaces the log with an empty one that begins at
+    /// `start`.
     fn reset(&mut self, partition: u32, start: u64) -> Result<(), Stop> {
         if self.skips(partition) {
             return Ok(());
@@ -345,7 +350,8 @@ fn start<'a>(disk: &MemStorage, promised: &'a Mutex<Promised>, seed: u64, only: 
     let data = DataDir::open(storage, Path::new(ROOT), &expected())?.with_journal(JOURNAL).with_spares(SPARES);
     hold_reserve(data.storage());
     read_restart_state(&data)?;
-    // What is in doubt stays noted until the partitions are looked at.
+    // The result can be ignored: the journal keeps reporting logs that may have lost records until recovery has
+    // examined them.
     drop(data.journal().replay()?);
     let registry = Registry::open(data.storage(), &data.registry_dir())?;
     promised.lock().clean.begin(None);
@@ -390,7 +396,7 @@ impl Subject for Broker {
     type Found = Found;
     const NAME: &'static str = "broker";
 
-    /// The four partitions each in a node of its own, and a node with all of them for the files that they share.
+    /// One part for each of the four partitions alone, and one with all of them to test the files that they share.
     const PARTS: u32 = PARTITIONS + 1;
 
     fn run_script(disk: &MemStorage, promised: &Mutex<Promised>, seed: u64) -> Result<(), Stop> {
@@ -483,7 +489,7 @@ impl Subject for Broker {
             let show = |f: &Found| format!("{:?} {:?} {:?}", f.epoch, f.clean, f.entries);
             return Some(format!("records: {} then {}", show(first), show(again)));
         }
-        // That a log is empty was no promise.
+        // An empty log is exempt: finding it empty once promises nothing about the next restart.
         let shown = first.logs.iter().filter(|(_, log)| log.end > 0);
         let gone = shown.filter(|(partition, log)| again.logs.get(partition) != Some(*log)).map(|(partition, log)| {
             let show =

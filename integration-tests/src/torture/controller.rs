@@ -382,7 +382,8 @@ impl Subject for Controller {
     }
 
     fn named_in_errors(file: &Path) -> &Path {
-        // Vote, start marker and log confirm each other: if another record replaced one of them, the log shows it.
+        // The vote, the start marker and the log are checked against each other. Damage to one may therefore be
+        // reported for another, so any path in the Raft directory is accepted.
         let raft = Path::new(ROOT).join("raft");
         file.ancestors().find(|above| *above == raft).unwrap_or(file)
     }

@@ -62,8 +62,8 @@ impl Corruption {
         bad
     }
 
-    /// All damages of a file of `len` bytes when there are `others` other files. Only every `step`-th bit is flipped,
-    /// and there are lengths and misdirected sectors for every `step / 8`-th.
+    /// All corruptions of a file of `len` bytes, on a node with `others` other files. To save time, only every
+    /// `step`-th bit is flipped, and only every `step / 8`-th truncation and misdirected sector is included.
     pub(super) fn all(len: usize, others: usize, step: usize) -> Vec<Corruption> {
         let number = |n: usize| u32::try_from(n).expect("files of the torture are small");
         let (len, others, coarse) = (number(len), number(others), (step / 8).max(1));

@@ -23,7 +23,7 @@ pub(super) enum Outcome {
     Everything,
     /// Each is kept with this chance in percent, in sectors of this size. So writes are torn and reordered.
     Some(u64, u64),
-    /// The first ones are kept, up to a random one.
+    /// The changes up to a random point are kept, and the later ones are lost.
     Front,
     /// One is lost.
     AllButOne,
@@ -78,7 +78,7 @@ pub struct Crashes {
     pub points: u64,
     /// Restarts that were judged.
     pub states: u64,
-    /// How many of them followed a power cut during a restart.
+    /// How many of these restarts followed a power cut during an earlier restart.
     pub within_recovery: u64,
     /// What was wrong.
     pub wrong: Vec<String>,
@@ -93,7 +93,8 @@ impl Crashes {
     }
 }
 
-/// Restarts after a crash and judges what is found, twice. The error begins with the name of the check and a colon.
+/// Restarts after a crash and checks what is found, then cuts the power and checks a second restart. An error begins
+/// with the name of the failed check and a colon.
 pub(super) fn judge<S: Subject>(disk: &MemStorage, promised: &S::Promised) -> Result<(), String> {
     let found = caught(|| S::restart(disk))?;
     if let Some(why) = S::violation(promised, &found) {

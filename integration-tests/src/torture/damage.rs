@@ -1,8 +1,8 @@
 //! Damages every byte of every file of a stopped node.
 //!
-//! A restart must report the damaged file or its log, or find the same as without damage, also after more was written.
-//! Above an end mark it may also lack the last flush, if it reports that it cut the log; or if the damaged file looks
-//! exactly like that of a log which never had these batches.
+//! A restart must either report the damaged file or its log, or find the same contents as without the damage, even
+//! after more has been written. Above an end mark, the last flush may also be missing in two cases: the restart reports
+//! that it cut the log, or the damaged file looks exactly like that of a log which never had these batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,11 +17,11 @@ use super::corruption::{Corruption, Other};
 use super::{Difference, Refusal, Subject, in_parallel};
 use crate::panics::caught;
 
-/// If a restart opens only the damaged log, every so many-th damage is also tried with a whole restart. This number has
-/// no common divisor with the sizes of bytes and sectors.
+/// Most corruptions are checked by opening only the damaged log. One in this many is also checked with a full restart.
+/// The number is coprime to the number of bits in a byte and of bytes in a sector, so the sample covers all positions.
 const WHOLE_RESTART: usize = 37;
 
-/// If a file did not change since the previous stage, only every so many-th bit is damaged again.
+/// If a file has not changed since an earlier stage, only one in this many of its bits is flipped again.
 const STEP_AGAIN: usize = 67;
 
 /// Results for one kind of file.
@@ -43,9 +43,9 @@ pub struct Damages {
     pub short: u64,
     /// How often only a leader epoch above the end mark was changed. No checksum covers it.
     pub epoch: u64,
-    /// Most batches that one damage removed or changed. All of them were above the end mark.
+    /// The largest number of batches that one corruption removed or changed. All of them were above the end mark.
     pub most: u64,
-    /// Most of these that had been acknowledged.
+    /// The largest number of acknowledged batches that one corruption removed.
     pub acknowledged: u64,
     /// What was wrong.
     pub wrong: Vec<String>,
@@ -101,7 +101,7 @@ fn frames(disk: &MemStorage) -> BTreeMap<PathBuf, Vec<u64>> {
 }
 
 impl<S: Subject> StoppedNode<S> {
-    /// Judges one damage. `whole`: also with a whole restart.
+    /// Checks one corruption. If `whole` is set, it also compares the result with that of a full restart.
     fn judge(&self, file: &Path, bad: &[u8], good: &[u8], whole: bool) -> Result<Verdict, String> {
         let disk = self.damaged(file, bad)?;
         let again = caught(|| S::restart_partly(&disk, &self.found, file))?;
@@ -143,8 +143,8 @@ impl<S: Subject> StoppedNode<S> {
         Ok(disk)
     }
 
-    /// Whether the damaged file looks as it did before its last so many batches were written, so that there is nothing
-    /// to report.
+    /// Whether the damaged file looks exactly as it did before its last `batches` batches were written. A restart then
+    /// has no way to notice the damage.
     fn ends_between(&self, file: &Path, bad: &[u8], good: &[u8], batches: u64) -> bool {
         let Some(ends) = self.frames.get(file) else { return false };
         let Some(kept) = ends.len().checked_sub(batches as usize) else { return false };

@@ -116,18 +116,18 @@ impl From<DataDirError> for Refusal {
 /// How a restart with a damaged file differs from one without the damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Difference {
-    /// What the file belongs to is reported as damaged. Nothing else differs.
+    /// The log or directory that the file belongs to is reported as damaged. Nothing else differs.
     Reported,
     /// The newest batches of the log are missing, all of them above the end mark.
     Missing {
-        /// How many.
+        /// Number of missing batches.
         batches: u64,
         /// How many of them were acknowledged. They belong to the last flush.
         acknowledged: u64,
     },
     /// Batches above the end mark have another leader epoch.
     Epochs {
-        /// How many.
+        /// Number of batches whose epoch differs.
         batches: u64,
     },
 }
@@ -140,10 +140,11 @@ pub trait Subject: Sync + Debug {
     type Found: Clone + PartialEq + Debug + Send + Sync;
     /// Its name in tables.
     const NAME: &'static str;
-    /// The script can stop after each of so many stages.
+    /// Number of stages in the script. It can be stopped after each.
     const STAGES: u32 = 3;
 
-    /// For damage the script runs once for each part, with little data in each, because every bit of it gets damaged.
+    /// Number of parts. To test damage, the script runs once for each part, with only a little data in each, because
+    /// every bit of that data gets damaged.
     const PARTS: u32;
 
     /// Runs the whole script. It updates `promised` before and after each step.
@@ -180,11 +181,11 @@ pub trait Subject: Sync + Debug {
     /// The directory cannot be opened.
     fn restart_partly(disk: &MemStorage, before: &Self::Found, file: &Path) -> Result<Self::Found, Refusal>;
 
-    /// Which promise is broken after a power cut, if one is.
+    /// Describes the promise that a restart after a power cut has broken, or None if all were kept.
     fn violation(promised: &Self::Promised, found: &Result<Self::Found, Refusal>) -> Option<String>;
 
-    /// Like [`Subject::violation`], but what the restart reports as damaged may be missing. With `allow_last_flush`, so
-    /// may the last flush of a log.
+    /// Like [`Subject::violation`], but data that the restart reports as damaged may be missing. With
+    /// `allow_last_flush`, the last flush of a log may be missing too.
     fn unreported_violation(promised: &Self::Promised, found: &Self::Found, allow_last_flush: bool) -> Option<String>;
 
     /// How the second of two restarts differs, if it lacks something that the first one showed.

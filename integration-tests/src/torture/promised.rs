@@ -1,4 +1,4 @@
-//! What the storage promised, recorded without asking it.
+//! A model of what the storage has promised, kept independently of the storage.
 //!
 //! A call that succeeded leaves one possible state. One that failed or never returned leaves two: the old and the new one.
 

@@ -34,7 +34,7 @@ pub fn main(words: &[String]) -> ExitCode {
         jobs: number("--jobs", cores) as usize,
     };
     let what = words.first().map_or("all", String::as_str);
-    // The results have the text of every panic.
+    // Silence the panic hook: the results already contain the text of every panic.
     std::panic::set_hook(Box::new(|_| ()));
     let mut wrong = Vec::new();
     if matches!(what, "crash" | "all") {

@@ -25,7 +25,8 @@ pub(super) struct Stray {
     cut: bool,
 }
 
-/// All partitions that were set aside. Truncated tails of logs are kept for people only, so they are left out.
+/// All partitions that were set aside. The saved tails of truncated logs are left out, because only operators read
+/// them.
 pub(super) fn strays(disk: &MemStorage, data: &DataDir) -> Result<BTreeMap<PathBuf, Stray>, Refusal> {
     let storage: Arc<dyn Storage> = Arc::new(disk.clone());
     let mut found = BTreeMap::new();
@@ -234,7 +235,8 @@ pub(super) fn classify(promised: &Promised, before: &Found, after: &Found, file:
     }
 }
 
-/// After damage to the flush journal all records are still there, but the logs that it was needed for count as damaged.
+/// After damage to the flush journal, all records must still be there, but the logs that depended on the journal may
+/// count as damaged.
 fn classify_journal(before: &Found, after: &Found) -> Result<(), String> {
     for (partition, log) in &after.logs {
         let set_aside = after.entries.get(&key(*partition)).is_some_and(|entry| entry.set_aside);

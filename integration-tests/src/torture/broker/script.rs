@@ -33,7 +33,7 @@ pub(super) fn first_run(node: &mut Node<'_>) -> Result<(), Stop> {
     or_full(node.compact(2))?;
     or_full(node.flush(0))?;
     or_full(node.drop_head(0, 9))?;
-    // They go into files that were just freed.
+    // These records go into the segment files that were just freed.
     or_full(node.append(0, 8, 3))?;
     or_full(node.flush(0))?;
     or_full(node.append(0, 2, 3))?;
@@ -69,7 +69,7 @@ pub(super) fn second_run(node: &mut Node<'_>) -> Result<(), Stop> {
     or_full(node.reset(2, 40))?;
     or_full(node.append(2, 3, 5))?;
     or_full(node.flush(2))?;
-    // Mostly there are records above the last end mark.
+    // The script ends with an unflushed append, so that there are usually records above the last end mark.
     or_full(node.append(1, 2, 5))?;
     or_full(node.flush(1))?;
     or_full(node.append(1, 1, 5))

@@ -24,7 +24,7 @@ pub(super) fn config(partition: u32) -> LogConfig {
     LogConfig { segment_bytes: 4096 + 900, index_interval_bytes: 200, preallocate, ..LogConfig::default() }
 }
 
-/// Reserves disk space as a broker does. It makes no difference if that fails.
+/// Reserves disk space as a broker does. A failure to reserve it is ignored.
 pub(super) fn hold_reserve(storage: &Arc<dyn Storage>) {
     let reserve = Reserve::new(storage.clone(), Path::new(ROOT).join("reserve"), RESERVE_BYTES);
     if !reserve.adopt().unwrap_or(false) {
