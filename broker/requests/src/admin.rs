@@ -1,5 +1,5 @@
-//! Administration: commands for the active controller, and questions that only controllers can answer. What the image
-//! has is read there.
+//! Administration: commands for the active controller, and queries that only controllers can answer. Anything that the
+//! local metadata image contains is read from the image instead.
 //!
 //! Invariant: a command whose outcome is unknown is not sent again.
 
@@ -32,22 +32,22 @@ pub struct Admin {
     pub data_dir: Arc<Path>,
 }
 
-/// Changes something: not repeated unless it was refused.
+/// Call options for a change: it is retried only if the controller refused it.
 pub fn change() -> CallOptions {
     CallOptions::command(Repeat::OnlyIfRefused, Duration::from_millis(ADMIN_DEADLINE_MS))
 }
 
-/// Reads something that only the active controller answers.
+/// Call options for a read that only the active controller can answer.
 pub fn lookup() -> CallOptions {
     CallOptions::command(Repeat::Harmless, Duration::from_millis(ADMIN_DEADLINE_MS))
 }
 
-/// Reads something that every controller answers.
+/// Call options for a read that any controller can answer.
 pub fn question() -> CallOptions {
     CallOptions::question(Duration::from_millis(ADMIN_DEADLINE_MS))
 }
 
-/// Has the active controller carry out a client's command of any kind, if the client may give it.
+/// Checks the client's permissions, then forwards its command to the active controller. Changes are audited.
 pub async fn execute(
     controllers: &Controllers,
     images: &Images,
@@ -81,7 +81,7 @@ async fn forward(controllers: &Controllers, command: AdminCommand) -> Result<Adm
     controllers.call(options, operation).await
 }
 
-/// Does the same with every item, with a few at a time, and returns the results in order.
+/// Runs `work` on every item, a limited number at a time, and returns the results in order.
 pub async fn each<T, R, F>(items: Vec<T>, work: impl Fn(T) -> F) -> Vec<R>
 where
     F: Future<Output = R>,
@@ -96,7 +96,8 @@ where
     }
 }
 
-/// Waits for the creation of a topic that a request needs, but not for long. The topic may be created all the same.
+/// Waits a limited time for the creation of a topic that a request needs. The creation may still succeed after a
+/// timeout.
 pub async fn needed<T>(creation: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
     let patience = Duration::from_millis(NEEDED_TOPIC_MS_MAX);
     let late = |_| Err(ApiError::new(ErrorCode::Timeout, "the topic is not created yet: ask again"));
@@ -122,8 +123,8 @@ impl Admin {
         })
     }
 
-    /// Waits until this broker and every other that takes part have applied a metadata batch. Goes on without those
-    /// that need longer than `within`.
+    /// Waits until this broker and all other participating brokers have applied a metadata batch, or until `within` has
+    /// passed.
     pub async fn applied_everywhere(&self, batch_no: u64, within: Duration) {
         let within = within.min(Duration::from_millis(APPLIED_EVERYWHERE_MS_MAX));
         let within_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
@@ -140,14 +141,14 @@ impl Admin {
         }
     }
 
-    /// Waits until this broker has applied a metadata batch, so that it answers the next question by it.
+    /// Waits until this broker has applied a metadata batch, so that its next responses reflect the change.
     pub(crate) async fn applied_here(&self, batch_no: u64) {
         let mut applied = self.images.subscribe();
         let patience = Duration::from_millis(APPLIED_EVERYWHERE_MS_MAX);
         tokio::time::timeout(patience, applied.wait_for(|applied| applied.0 >= batch_no)).await.ok();
     }
 
-    /// The controllers as one of them sees them, the active one if it is known.
+    /// Describes the controller quorum. Asks the active controller if it is known, and otherwise any controller.
     pub async fn quorum(&self, caller: &Caller) -> Result<DescribeQuorumResponse, ApiError> {
         caller.expect_client()?;
         let operation = |calls: Arc<Calls>| {

@@ -1,7 +1,7 @@
 //! The audit log: administrative changes, refused requests and failed logins, one JSON object in each line.
 //!
-//! A request never waits for it. If its file or its topic is slower than the events come, lines are left out and counted. The
-//! same refusal again is written once a minute, since clients ask again and again.
+//! Requests never wait for the audit log. If its file or topic cannot keep up, lines are dropped and counted. Identical
+//! refusals are logged only once a minute, because clients keep retrying.
 
 mod file;
 mod queue;
@@ -75,7 +75,7 @@ struct Line<'a> {
     details: &'a str,
 }
 
-/// What was written lately, so that it is not written again.
+/// The recently logged events, for suppressing duplicates.
 #[derive(Debug, Default)]
 struct Repeats {
     written: BTreeMap<String, Millis>,
@@ -83,7 +83,7 @@ struct Repeats {
 }
 
 impl Repeats {
-    /// Whether to write something. If there is too much to remember, it is left out and counted.
+    /// Whether to log an event: not if it was logged recently. If the table is full, the event is dropped and counted.
     fn is_new(&mut self, what: String, now: Millis) -> bool {
         let is_recent = |at: &Millis| now.saturating_sub(*at) < limits::AUDIT_REPEAT_MS;
         if self.written.get(&what).is_some_and(is_recent) {
@@ -103,7 +103,7 @@ impl Repeats {
     }
 }
 
-/// What the log keeps of a name that a client has chosen.
+/// Truncates a client-chosen name to the length that the log keeps.
 fn short(name: &str) -> &str {
     &name[..name.floor_char_boundary(limits::AUDIT_NAME_BYTES_MAX)]
 }
@@ -142,13 +142,13 @@ impl Audit {
         self.0.is_some()
     }
 
-    /// Somebody may not do something.
+    /// Logs and counts a denied request.
     pub(crate) fn denied(&self, denial: &Denial<'_>) {
         metrics::counter!(REQUESTS_DENIED).increment(1);
         self.write_denial(denial, "denied");
     }
 
-    /// Somebody may do something only until authorisation is switched on.
+    /// Logs a request that was allowed only because authorization is in dry-run mode.
     pub(crate) fn would_deny(&self, denial: &Denial<'_>) {
         self.write_denial(denial, "would be denied");
     }
@@ -185,14 +185,14 @@ pub struct Change<'a> {
 const OUTCOME_UNKNOWN: &str = "outcome unknown";
 
 impl<'a> Change<'a> {
-    /// Somebody asks for a change. Requests do not show their secrets.
+    /// Starts the entry for a requested change. The `Debug` output of requests does not include secrets.
     pub(crate) fn begin(audit: &'a Audit, actor: Actor<'a>, request: &dyn Debug) -> Self {
         let mut details = if audit.is_on() { format!("{request:?}") } else { String::new() };
         details.truncate(details.floor_char_boundary(limits::AUDIT_DETAILS_BYTES_MAX));
         Self { audit, actor, event: OUTCOME_UNKNOWN, details }
     }
 
-    /// It is done, was refused, or nobody will say.
+    /// Records the outcome: changed, failed or unknown. The line is written on drop.
     pub fn end(mut self, error: Option<&ApiError>) {
         self.event = match error.map(|error| error.code.effect()) {
             None => "changed",

@@ -1,4 +1,4 @@
-//! Appends lines of the audit log to a partition of its topic that this broker leads. Only brokers ask for it.
+//! Appends audit lines to a partition of the audit topic that this broker leads. Only brokers make this request.
 
 use bytes::Bytes;
 use protocol::batch::{BatchBuilder, Compression};
@@ -10,7 +10,8 @@ use crate::Context;
 use crate::limits::AUDIT_APPEND_MS;
 use crate::produce::{Acks, Produce, produce_own, refusal};
 
-/// Configs with which the topic takes every line, and keeps it for its time. Clients cannot change them.
+/// Configs that make the audit topic accept every line and keep it for the full retention time. Clients cannot change
+/// them.
 pub(crate) const FIXED_CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("retention.bytes", "-1"),

@@ -1,7 +1,7 @@
 //! Appends the lines of the audit log to the topic `__audit_log`, one record each, and creates it if it is missing.
 //!
-//! A broker writes to one partition, so its lines keep their order. It tries until they are acknowledged: after a failover some may
-//! be there twice.
+//! Each broker writes to one partition, so its lines stay in order. It retries until they are acknowledged, so a
+//! failover may duplicate some.
 
 use protocol::batch::{BatchBuilder, Header};
 use protocol::error::{ApiError, ErrorCode};
@@ -61,10 +61,10 @@ impl Topic {
         }
     }
 
-    /// Asks for the topic. Returns why it cannot be written to yet. Controllers refuse its configs until the cluster
-    /// is upgraded.
+    /// Tries to create the topic, and returns why it cannot be written to yet. Controllers refuse the topic's configs
+    /// until the cluster is upgraded.
     async fn create(&self) -> ApiError {
-        // Not the cluster's defaults: whoever changes those may not think of this topic.
+        // Set the configs explicitly, so that a change of the cluster's defaults cannot affect this topic by accident.
         let retention = [("retention.ms", AUDIT_RETENTION_MS.to_string())];
         let configs = audit::FIXED_CONFIGS.map(|(key, value)| (key, value.to_owned())).into_iter().chain(retention);
         let configs = configs.map(|(key, value)| ConfigEntry { key: key.to_owned(), value }).collect();

@@ -1,4 +1,4 @@
-//! Who asks, and the one check of what they may do, for gRPC and Kafka's protocol alike.
+//! The identity of a caller, and the single authorization check that gRPC and Kafka's protocol share.
 
 use access::login::Session;
 use access::permissions::{Permission, of};
@@ -19,24 +19,24 @@ use crate::audit::{Actor, Audit, Change, Denial};
 use crate::has_metadata;
 use transport::clock;
 
-/// Who asks, from where, and for what.
+/// Who makes a request, from where, and which method they call.
 #[derive(Debug, Clone)]
 pub struct Caller {
-    /// Whom the certificate of the connection names, if it names a node.
+    /// The node that the connection's certificate identifies, if any.
     pub node: Option<NodeIdentity>,
-    /// Who the client is, and until when.
+    /// The client's principal, and when its login expires.
     pub session: Arc<Session>,
-    /// What it calls.
+    /// The method being called.
     pub method: Method,
-    /// What the client calls itself, if its protocol says so.
+    /// The client id, if the protocol carries one.
     pub client_id: Option<String>,
-    /// The other end of the connection, where the network tells.
+    /// The connection's remote address, if known.
     pub address: Option<SocketAddr>,
     /// The listener that took the connection.
     pub listener: Listener,
-    /// Its name, if the broker has several for applications and this is not the first.
+    /// The listener's name. None for the first client listener.
     pub listener_name: Option<Arc<str>>,
-    /// Where the client is, if its protocol says so.
+    /// The client's locality, if the protocol carries one.
     pub locality: Option<Locality>,
     pub audit: Audit,
 }
@@ -46,9 +46,9 @@ pub struct Caller {
 pub enum Listener {
     /// For applications.
     Client,
-    /// For nodes of the cluster, which may ask how a replica is and where its log ends, and nothing else.
+    /// For nodes of the cluster, which may only ask for a replica's state and the end of its log.
     Internal,
-    /// None: the broker itself asks, for the groups that it coordinates.
+    /// No listener: the broker itself makes the request, for example for the groups that it coordinates.
     Own,
 }
 
@@ -57,21 +57,21 @@ pub enum Listener {
 pub struct Method {
     /// Its name.
     pub name: &'static str,
-    /// What it needs.
+    /// The permission that it requires.
     pub permission: Permission,
 }
 
 impl Method {
-    /// Call it in a constant: a method that is not in the table does not compile.
+    /// Looks up a method. Call this in a const context, so that a method missing from the table fails to compile.
     pub const fn of(name: &'static str) -> Self {
         Self { name, permission: of(name) }
     }
 }
 
-/// For requests that no table names: nobody but nodes may make them.
+/// The method for requests that are not in the permission table. Only nodes may make them.
 const UNLISTED: Method = Method { name: "", permission: Permission::Node };
 
-/// Whoever has not logged in.
+/// The session of clients that have not logged in.
 pub(crate) static ANONYMOUS: LazyLock<Arc<Session>> =
     LazyLock::new(|| Arc::new(Session::without_login(Principal::anonymous())));
 
@@ -98,7 +98,7 @@ impl Caller {
         Self { listener: Listener::Client, method, ..Self::own() }
     }
 
-    /// The same client with another method, which the one that it calls needs as well.
+    /// The same caller with another method, for requests that also need that method's permission.
     pub fn calling(&self, method: Method) -> Self {
         Self { method, ..self.clone() }
     }
@@ -118,7 +118,7 @@ impl Caller {
         Change::begin(&self.audit, self.actor(), request)
     }
 
-    /// Refuses to go on after a login has ended: its token has expired, or the user's password was changed.
+    /// Fails if the login has ended, because its token has expired or the user's password was changed.
     pub fn check_session(&self, image: &MetadataImage) -> Result<(), ApiError> {
         if self.session.is_valid(&image.access.credentials, clock::wall_ms()) {
             return Ok(());
@@ -126,7 +126,7 @@ impl Caller {
         Err(ApiError::new(ErrorCode::NotLoggedIn, "the login has ended: log in again"))
     }
 
-    /// The check: whether the caller may do what its method does, with the resource of this name.
+    /// The authorization check: fails unless the caller may call its method on the named resource.
     pub fn check(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> Result<(), ApiError> {
         if self.listener != Listener::Client {
             return Ok(());
@@ -152,7 +152,7 @@ impl Caller {
         Err(ApiError { message, ..ApiError::bad(ErrorCode::NotAuthorized, resource.name(), name, limit) })
     }
 
-    /// The same for what is left out of an answer if the caller may not see it.
+    /// Like `check`, but for filtering a response: returns whether the caller may see a resource, and logs nothing.
     pub fn may_see(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> bool {
         let is_known = || has_metadata(image).is_ok() && self.is_permitted(&image.access.authorizer, resource, name);
         self.listener != Listener::Client || is_known()
@@ -167,7 +167,7 @@ impl Caller {
         self.check(image, ResourceType::Cluster, CLUSTER)
     }
 
-    /// [`Self::check`] for a topic by its id. One that does not exist passes: whoever looks for it finds nothing.
+    /// [`Self::check`] for a topic id. An unknown id passes, because the lookup that follows finds nothing.
     pub fn check_topic(&self, image: &MetadataImage, topic: TopicId) -> Result<(), ApiError> {
         match image.topics.get(topic) {
             Some(topic) => self.check(image, ResourceType::Topic, &topic.name),
@@ -175,7 +175,8 @@ impl Caller {
         }
     }
 
-    /// What is wrong with a request for a topic. Whoever may not use the topic learns only that.
+    /// Replaces `error` with an authorization error if the caller may not use the topic, so that nothing else is
+    /// revealed.
     pub fn hide(&self, image: &MetadataImage, topic: TopicId, error: ApiError) -> ApiError {
         self.check_topic(image, topic).err().unwrap_or(error)
     }
@@ -185,19 +186,21 @@ impl Caller {
         image.access.authorizer.operations(self.asker(), resource, name)
     }
 
-    /// Where this client reaches a broker: through the listener of the same name. None: the broker has none.
+    /// The address at which this client reaches `broker`: its listener of the same name as the one that the client
+    /// used. None if the broker has no such listener.
     pub fn endpoint<'b>(&self, broker: &'b Broker) -> Option<&'b Endpoint> {
         broker.endpoint(self.listener_name.as_deref())
     }
 
-    /// Takes the hint out of an error for a client of another listener: shards know leaders by the first one only.
+    /// Removes the leader hint from an error unless the client uses the first listener. Shards know only the first
+    /// listener's address of each leader.
     pub(crate) fn keep_hint(&self, error: &mut ApiError) {
         if self.listener_name.is_some() {
             error.hint = None;
         }
     }
 
-    /// Refuses to write to a topic, or to delete its records, if only the broker itself may.
+    /// Refuses writes and record deletions on internal topics, unless the caller is the broker itself.
     pub(crate) fn expect_writable(&self, image: &MetadataImage, topic: TopicId) -> Result<(), ApiError> {
         match image.topics.get(topic).filter(|topic| is_written_by_brokers(&topic.name)) {
             Some(topic) => self.expect_own(&topic.name, "topic", &topic.name, "a topic that is not the cluster's own"),
@@ -205,7 +208,7 @@ impl Caller {
         }
     }
 
-    /// Refuses what only the broker itself may do with one of its topics, whatever ACLs say.
+    /// Refuses an operation on an internal topic unless the caller is the broker itself, regardless of ACLs.
     pub(crate) fn expect_own(&self, topic: &str, field: &str, value: &str, limit: &str) -> Result<(), ApiError> {
         if self.listener == Listener::Own {
             return Ok(());

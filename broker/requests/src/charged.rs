@@ -1,4 +1,4 @@
-//! Bytes that hold a part of a budget for as long as any of them are in use, wherever they are handed on.
+//! Bytes that stay charged to a memory budget until the last reference to them is dropped.
 
 use bytes::Bytes;
 use transport::budget::Held;

@@ -1,4 +1,4 @@
-//! What admin commands need, whichever protocol brings them, and what the audit log says of them.
+//! Authorization of admin commands from either protocol, and which of them go into the audit log.
 
 pub mod escalation;
 
@@ -38,7 +38,7 @@ pub fn config_resource(kind: i32, name: &str) -> (ResourceType, &str) {
     }
 }
 
-/// A deleted topic that would be restored, and the name that it would have.
+/// The former name of the topic to restore, and the name that it would get.
 fn restored<'a>(image: &'a MetadataImage, request: &'a RestoreTopicRequest) -> (&'a str, &'a str) {
     let by_id = request.topic.parse::<Uuid>().ok().and_then(|id| image.topics.get(TopicId(id)));
     let former = by_id.map_or(request.topic.as_str(), |topic| &topic.name);
@@ -53,7 +53,7 @@ pub(crate) fn check(caller: &Caller, image: &MetadataImage, command: &AdminComma
         AdminCommand::DeleteTopic(request) => (ResourceType::Topic, request.name.as_str()),
         AdminCommand::CreatePartitions(request) => (ResourceType::Topic, request.topic.as_str()),
         AdminCommand::RestoreTopic(request) => {
-            // Its records are somebody's, whatever it will be called.
+            // The records belong to the topic's former name, so check that name as well as the new one.
             let (former, name) = restored(image, request);
             caller.check(image, ResourceType::Topic, former)?;
             (ResourceType::Topic, name)
@@ -66,7 +66,8 @@ pub(crate) fn check(caller: &Caller, image: &MetadataImage, command: &AdminComma
     escalation::check(&caller, image, command)
 }
 
-/// Refuses what would silence the audit log's topic, take away the line that says so, or put somebody's records in its place.
+/// Refuses commands that would block writes to the audit topic, erase the record of such a change, or replace the topic
+/// with one that holds other records.
 fn protect_audit_topic(caller: &Caller, image: &MetadataImage, command: &AdminCommand) -> Result<(), ApiError> {
     let other = || "a topic that is not the cluster's own".to_owned();
     let (field, value, limit) = match command {
@@ -89,7 +90,8 @@ fn protect_audit_topic(caller: &Caller, image: &MetadataImage, command: &AdminCo
     caller.expect_own(AUDIT_TOPIC, field, value, &limit)
 }
 
-/// Field, value and limit, if the audit log's topic must not get this value for a config. No value: the cluster's default.
+/// Returns the field, value and limit for the error if the audit topic must not get this config value. A `value` of
+/// None means a reset to the cluster's default.
 fn refused_config<'a>(key: &'a str, value: Option<&'a str>) -> Option<(&'a str, &'a str, String)> {
     let (is_fine, limit) = if key == "retention.ms" {
         let ms = value.and_then(|value| value.trim().parse::<i64>().ok());
@@ -102,7 +104,7 @@ fn refused_config<'a>(key: &'a str, value: Option<&'a str>) -> Option<(&'a str, 
     (!is_fine).then(|| (key, value.unwrap_or("the default"), format!("{limit} for {AUDIT_TOPIC}")))
 }
 
-/// Whether a command only asks something, or what would happen.
+/// Whether a command is read-only or a dry run.
 pub(crate) fn changes_nothing(command: &AdminCommand) -> bool {
     match command {
         AdminCommand::DescribeAccess(_) => true,

@@ -29,23 +29,23 @@ pub struct Context {
     pub shards: Shards,
     /// The lease, for answers that were put together over several turns.
     pub lease: LeaseCell,
-    /// The time by which records are judged.
+    /// The wall clock against which record timestamps are validated.
     pub wall: WallClock,
     /// Budget for batches being written, in units of [`limits::BUDGET_UNIT_BYTES`].
     pub produce_budget: Arc<Semaphore>,
-    /// One permit for each compressed batch that may be checked beside the shards at a time.
+    /// Limits how many compressed batches are checked off the shard threads at a time.
     pub compressed_checks: Arc<Semaphore>,
-    /// Budget for batches whose transaction is not confirmed soon, in the same units.
+    /// Budget for transactional batches that wait long for their coordinator's confirmation, in the same units.
     pub unconfirmed: Arc<Semaphore>,
-    /// Budget for answers that have not left.
+    /// Budget for responses that have not been sent yet.
     pub fetch_budget: Budget,
     pub producer_ids: ProducerIds,
     /// What clients have used of their quotas.
     pub quota_usage: QuotaUsage,
 }
 
-/// Reads the parts of a request that names several partitions. A part that makes no sense is refused in its place of
-/// the answer.
+/// Parses the per-partition parts of a request. An invalid part gets its own error, and does not fail the whole
+/// request.
 pub fn read_parts<T, U, E>(parts: &[T], read: impl Fn(&T) -> Result<U, E>) -> Result<Vec<Result<U, E>>, ApiError> {
     check_count(parts.len())?;
     Ok(parts.iter().map(read).collect())
@@ -60,7 +60,8 @@ pub fn check_count(partitions: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The memory for a request that names very many partitions, to be held until it is answered. None: it names few.
+/// Reserves memory for a request that names very many partitions; hold it until the response is sent. None if the
+/// request is small enough to be free.
 pub(crate) async fn room_for_partitions(partitions: usize) -> Result<Option<Held>, ApiError> {
     static LISTS: LazyLock<Budget> = LazyLock::new(|| {
         let patience = Duration::from_millis(BUDGET_PATIENCE_MS);
@@ -72,7 +73,7 @@ pub(crate) async fn room_for_partitions(partitions: usize) -> Result<Option<Held
     }
 }
 
-/// Until when a request that begins now waits for topics that this broker has not heard of, however many it names.
+/// The deadline for waiting on topics that this broker does not know yet. All topics of a request share it.
 pub(crate) fn unknown_topics_deadline() -> Instant {
     Instant::now() + Duration::from_millis(limits::UNKNOWN_TOPIC_PATIENCE_MS)
 }
@@ -86,14 +87,15 @@ impl Context {
         Ok(image)
     }
 
-    /// The same for a method that is about the cluster as a whole, if the client may call it.
+    /// Like `image`, but also checks that the client may call its method on the cluster.
     pub fn cluster_image(&self, caller: &Caller) -> Result<Arc<MetadataImage>, ApiError> {
         let image = self.image(caller)?;
         caller.check_cluster(&image)?;
         Ok(image)
     }
 
-    /// [`Self::image_with`], for a caller who may use the topic. Nobody else learns whether the partition exists.
+    /// [`Self::image_with`], with an authorization check. Unauthorized callers do not learn whether the partition
+    /// exists.
     pub(crate) async fn image_for(&self, caller: &Caller, at: TopicPartition) -> Result<Arc<MetadataImage>, ApiError> {
         let known = self.image_with(at, unknown_topics_deadline()).await;
         let image = known.map_err(|error| caller.hide(&self.images.load(), at.topic, error))?;
@@ -101,8 +103,8 @@ impl Context {
         Ok(image)
     }
 
-    /// An image that has this partition. Waits until `deadline` for one, since a new topic may be known to the client
-    /// first.
+    /// An image that contains this partition. Waits until `deadline` for one, because a client may learn of a new topic
+    /// before this broker does.
     pub(crate) async fn image_with(
         &self,
         at: TopicPartition,

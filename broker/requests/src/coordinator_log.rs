@@ -78,7 +78,8 @@ impl CoordinatorLog for PartitionLog {
     }
 
     fn is_leased(&self) -> bool {
-        // The lease first: it is renewed only after the image that deposes this leader was published.
+        // Check the lease before the image: the lease is renewed only after an image that deposes this leader has been
+        // published.
         let is_leased = self.context.lease.now().permits(Guard::Lease);
         is_leased && leads(&self.context.images.load(), self.me, self.at) == Some(self.epoch)
     }

@@ -1,5 +1,5 @@
-//! Which broker coordinates a consumer group or a transactional id: the one that leads its partition of an internal topic.
-//! That topic is created when somebody asks for the first time.
+//! Finds the coordinator of a consumer group or a transactional id: the leader of its partition of an internal topic.
+//! That topic is created on the first lookup.
 
 use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::ids::{BrokerId, TopicPartition};
@@ -23,7 +23,7 @@ use engine::metadata::images::Images;
 
 pub use coordinators::topics::partition_of;
 
-/// Where the names of one kind are coordinated, by an image that has their topic.
+/// Maps group ids or transactional ids to coordinators, using an image that contains their internal topic.
 #[derive(Debug)]
 pub struct CoordinatorRouting {
     pub image: Arc<MetadataImage>,
@@ -44,14 +44,14 @@ impl CoordinatorRouting {
     pub(crate) fn coordinator(&self, name: &str) -> Result<&Broker, ApiError> {
         let at = self.partition(name);
         let leader = self.image.topics.partition(at).and_then(|partition| partition.leader);
-        // One that was fenced is probably dead, and a client that cannot connect to it waits before it asks again.
+        // Skip a fenced leader. It is probably dead, and a client that fails to connect backs off before it retries.
         leader.and_then(|id| self.image.brokers.get(id)).filter(|broker| !broker.is_fenced()).ok_or_else(|| {
             let text = format!("partition {} of {} has no leader now", at.partition, self.topic);
             ApiError::new(ErrorCode::LeaderNotAvailable, text)
         })
     }
 
-    /// The same with the address at which a client reaches it.
+    /// The coordinator of a name, and the address at which this client reaches it.
     pub fn endpoint(&self, caller: &Caller, name: &str) -> Result<(BrokerId, &Endpoint), ApiError> {
         let broker = self.coordinator(name)?;
         let endpoint = caller.endpoint(broker).ok_or_else(|| {
@@ -61,14 +61,14 @@ impl CoordinatorRouting {
         Ok((broker.id, endpoint))
     }
 
-    /// The same as a hint for a client that has asked another broker.
+    /// The coordinator of a name, as a hint for a client that asked the wrong broker.
     fn hint(&self, caller: &Caller, name: &str) -> Result<Hint, ApiError> {
         let (id, at) = self.endpoint(caller, name)?;
         Ok(Hint { node_id: id.0, host: at.host.clone(), port: at.port, leader_epoch: None })
     }
 }
 
-/// Adds the broker that coordinates a name to the refusal of this one, or says why nobody does.
+/// Adds a hint that names the right coordinator to `refusal`, or returns why there is no coordinator.
 pub(crate) async fn refer<D: Decider>(
     coordinators: &Coordinators<D>,
     admin: &Admin,
@@ -98,7 +98,7 @@ pub async fn coordinator_routing<D: Decider>(
     }
 }
 
-/// Creates an internal topic. There is one attempt at a time; the others wait for its outcome.
+/// Creates an internal topic. Only one attempt runs at a time; concurrent callers wait for its outcome.
 async fn create(
     last_failure: &CreationFailure,
     topic: &'static str,
@@ -114,7 +114,7 @@ async fn create(
     if let Some((_, error)) = failure.as_ref().filter(|(at, _)| at.elapsed() < pause) {
         return Err(error.clone());
     }
-    // Another broker may be first.
+    // Another broker may have created the topic first.
     if let Err(error) = needed(admin.execute(&Caller::own(), creation(topic, &image))).await
         && error.code != ErrorCode::TopicExists
     {
@@ -164,8 +164,9 @@ fn creation(topic: &str, image: &MetadataImage) -> wire::CreateTopicRequest {
     request
 }
 
-/// Whether the cluster's default would let a single replica decide the outcome of transactions. Kafka's default for
-/// topics is such a one, but not its `transaction.state.log.min.isr`.
+/// Whether the transactions topic needs its own `min.insync.replicas`, because the cluster's default would let a single
+/// replica decide the outcome of transactions. Kafka too defaults to 1 for topics, but has a higher
+/// `transaction.state.log.min.isr`.
 fn needs_own_minimum(topic: &str, replicas: u32, image: &MetadataImage) -> bool {
     topic == TRANSACTIONS_TOPIC
         && replicas == limits::REPLICAS_MAX

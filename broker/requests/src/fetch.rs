@@ -1,5 +1,5 @@
-//! Fetch: read the partitions of each shard, and if there is too little, wait until one of them changes or the time is
-//! up.
+//! Fetch: reads the partitions shard by shard. If there is too little data, waits until one of them changes or the time
+//! is up.
 
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
@@ -25,19 +25,19 @@ use replica::read::FetchQuery;
 pub struct Fetch {
     /// How long to wait for `min_bytes` at most.
     pub max_wait_ms: Millis,
-    /// Bytes in all that are worth an answer.
+    /// Respond as soon as this many bytes are available in total.
     pub min_bytes: usize,
-    /// Bytes in all, except for `exceeding`.
+    /// The limit on the total bytes, except as `exceeding` allows.
     pub max_bytes: usize,
     /// Which batches may be larger than the limits.
     pub exceeding: Exceeding,
-    /// From where; or why the protocol could make nothing of this part. Errors are boxed because thousands of these wait
-    /// in memory.
+    /// The partitions to read, or the error for a part that could not be parsed. Errors are boxed to keep the entries
+    /// small, because thousands of them wait in memory.
     pub partitions: Vec<Result<FetchPartition, Box<ApiError>>>,
 }
 
 impl Fetch {
-    /// Asks how the partitions are, and for no records.
+    /// Turns the fetch into one that returns only the partitions' state, with no records and no waiting.
     pub fn look_only(&mut self) {
         self.max_wait_ms = 0;
         self.partitions.iter_mut().flatten().for_each(|partition| partition.max_bytes = 0);
@@ -47,9 +47,8 @@ impl Fetch {
 /// One partition of a fetch.
 #[derive(Debug)]
 pub struct FetchPartition {
-    /// Which.
     pub at: TopicPartition,
-    /// From where on, and what the client believes.
+    /// The offset to read from, and the leader epochs that the client expects.
     pub query: FetchQuery,
     /// Bytes of this partition at most, unless a batch may exceed them. 0: none.
     pub max_bytes: usize,
@@ -66,7 +65,7 @@ impl FetchPartition {
 pub struct Fetched {
     /// Whole batches for each partition, in the order of the request.
     pub partitions: Vec<PartitionAnswer<Batches>>,
-    /// Part of the budget; to be dropped once the bytes have left.
+    /// The response's share of the fetch budget. Drop it once the bytes have been sent.
     pub held: Held,
 }
 
@@ -75,15 +74,15 @@ pub fn budget() -> Budget {
     Budget::new("fetched_bytes", limits::FETCH_BUDGET_BYTES, limits::FETCH_WAITERS_MAX, patience)
 }
 
-/// A part of the budget for an answer of `wanted` bytes: less than that when little is free, so that every reader goes
-/// on.
+/// Reserves budget for a response of `wanted` bytes. Reserves less when little is free, so that every reader makes
+/// progress.
 async fn share(budget: &Budget, wanted: usize, least: usize) -> Result<Held, ApiError> {
     let part = budget.free() / limits::FETCH_BUDGET_SHARE;
     budget.take(part.min(wanted).max(least)).await
 }
 
-/// The turn of a huge answer to take so much of the budget. Huge ones wait for each other here, where no ordinary fetch
-/// queues behind them. None: the answer is not huge.
+/// Admits a huge response before it takes its share of the fetch budget. Huge responses queue here, so that ordinary
+/// fetches do not queue behind them. None if the response is not huge.
 async fn turn_for(bytes: usize) -> Result<Option<Held>, ApiError> {
     static HUGE: LazyLock<Budget> = LazyLock::new(|| {
         let patience = Duration::from_millis(BUDGET_PATIENCE_MS);
@@ -92,7 +91,7 @@ async fn turn_for(bytes: usize) -> Result<Option<Held>, ApiError> {
     if bytes > HUGE_MESSAGE_BYTES { HUGE.take(bytes).await.map(Some) } else { Ok(None) }
 }
 
-/// Lets the turn of an answer last until its largest batches have left.
+/// Holds a huge response's admission until its largest partition's batches have been sent.
 fn keep_turn(partitions: &mut [PartitionAnswer<Batches>], turn: Held) {
     let read = partitions.iter_mut().filter_map(|answer| answer.outcome.as_mut().ok());
     if let Some(largest) = read.max_by_key(|batches| batches.bytes.len()) {
@@ -100,8 +99,8 @@ fn keep_turn(partitions: &mut [PartitionAnswer<Batches>], turn: Held) {
     }
 }
 
-/// Reads from partitions that this broker leads, or follows if the query allows it. Errors that concern one partition
-/// stand in its answer.
+/// Reads from partitions that this broker leads, or follows if the query allows it. An error that concerns one
+/// partition is returned in that partition's answer.
 pub async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result<Fetched, ApiError> {
     caller.expect_client()?;
     let Fetch { max_wait_ms, min_bytes, max_bytes, exceeding, partitions: wanted } = request;
@@ -110,7 +109,8 @@ pub async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result
     let (min_bytes, max_bytes) = (min_bytes.max(1), max_bytes.clamp(1, limits::FETCH_BYTES_MAX));
     let (unknown_until, changed) = (unknown_topics_deadline(), Arc::new(Notify::new()));
     let (mut least, mut most, mut reads) = (limits::FETCH_BYTES_LEAST, max_bytes, 0);
-    // Before the first is read: an answer must not grow old under its lease while another partition is waited for.
+    // Wait for unknown partitions before reading any, so that the lease of one answer cannot expire while the request
+    // waits for another partition.
     for wanted in wanted.iter().flatten() {
         context.image_with(wanted.at, unknown_until).await.ok();
     }
@@ -124,7 +124,7 @@ pub async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result
         let bytes: usize = partitions.iter().map(PartitionAnswer::needed_bytes).sum();
         let is_withheld = partitions.iter().any(|answer| answer.needed_bytes() > answer.record_bytes());
         if is_withheld || !held.resize(bytes) {
-            // Batches that are larger than the share: take their part of the budget first, then read the same again.
+            // The batches are larger than the reserved share. Reserve their real size, then repeat the read.
             (least, most, reads) = (bytes, room, reads + 1);
             if reads == limits::FETCH_READS_MAX {
                 return Err(context.fetch_budget.refusal(bytes));
@@ -133,7 +133,7 @@ pub async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result
         }
         (most, reads) = (max_bytes, 0);
         let is_refused = partitions.iter().any(|answer| answer.outcome.is_err());
-        // An answer that is as long as it may get has nothing to wait for.
+        // A response that has reached its size limit gains nothing by waiting.
         let is_enough = bytes >= min_bytes.min(room) || left.is_too_small;
         if is_enough || is_refused || wanted.is_empty() || Instant::now() >= deadline {
             let now = context.lease.now();
@@ -150,7 +150,7 @@ pub async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result
     }
 }
 
-/// Partitions of one shard, each with its place in the request.
+/// The partitions of one shard, with their indexes in the request.
 #[derive(Debug)]
 struct Group {
     shard: usize,
@@ -158,9 +158,9 @@ struct Group {
     partitions: Vec<PartitionRead>,
 }
 
-/// Reads from one shard after the other until `room` is used up, and looks at the partitions that are left. Consumers
-/// may have hundreds of partitions, and a question for each of them would take longer than to read what is new. Returns
-/// the room that is left, too.
+/// Reads shard by shard until `room` is used up; the remaining partitions only report their state. Partitions are read
+/// in groups, because a consumer may have hundreds and one message for each would cost more than reading the new
+/// records. Also returns the remaining room.
 async fn read_all(
     context: &Context,
     caller: &Caller,
@@ -186,7 +186,7 @@ async fn read_all(
         let shard = context.shards.index_of(partition.at);
         let one_batch = Room::new(1, Exceeding::First).with_batch_max(room.batch_max);
         let read = read_shard(context, shard, vec![partition], one_batch, (enough_bytes, changed)).await;
-        // Clients expect one batch at most beyond their limits. Two huge ones would be more than some of them take.
+        // Clients expect at most one batch beyond their limits, and some cannot accept two huge ones.
         for answer in answers.iter_mut().filter(|answer| answer.record_bytes() > limits::FETCH_BYTES_MAX) {
             answer.outcome = Ok(Batches::default());
         }
@@ -209,8 +209,8 @@ async fn read_shard(
     answer.await.unwrap_or_default()
 }
 
-/// The first partition with records, if the answer has none of these: another shard was asked before, and its
-/// partitions left no room. It gets one batch, as it would otherwise get nothing for as long as the others have some.
+/// The first requested partition that has records, if it got none because a shard that was read earlier used up the
+/// room. The caller reads one batch from it, or it would starve for as long as the others have records.
 fn passed_over(
     wanted: &[Result<FetchPartition, Box<ApiError>>],
     answers: &[PartitionAnswer<Batches>],
@@ -226,15 +226,15 @@ fn passed_over(
     Some((place, wanted.read()))
 }
 
-/// Divides the partitions that the client may read among groups. The first one begins with the first partition, so that this one always finds
-/// room. Also returns an answer for each partition: what is wrong with it, or nothing yet.
+/// Groups by shard the partitions that the client may read. The first group starts with the first partition, so that
+/// partition always finds room. Also returns an initial answer for each partition: its error, or no batches.
 fn by_shard(
     context: &Context,
     caller: &Caller,
     wanted: &[Result<FetchPartition, Box<ApiError>>],
 ) -> (Vec<Group>, Vec<PartitionAnswer<Batches>>) {
     let (image, mut groups) = (context.images.load(), Vec::<Group>::new());
-    // Partitions of one topic mostly follow each other.
+    // Partitions of a topic are usually adjacent, so remember the last topic that passed the ACL check.
     let mut permitted = None;
     let mut enter = |place, wanted: &FetchPartition| {
         if permitted != Some(wanted.at.topic) {
@@ -263,23 +263,23 @@ fn by_shard(
     (groups, answers)
 }
 
-/// The replica from which a client in `rack` should read instead of the leader (KIP-392): active, in the ISR, nearer.
-/// None: the leader is as near.
+/// The preferred read replica for a client in `rack` (KIP-392): an active ISR member that is nearer than the leader.
+/// None if the leader is just as near.
 ///
-/// Name it only if the leader has read from the client's offset without an error, and serve a client that comes back
-/// with the same offset: a follower sends away whom it cannot serve, since it does not know what is out of range.
+/// Redirect the client only if the leader has read from its offset without an error, and serve a client that returns
+/// with the same offset. A follower cannot tell what is out of range, so it sends back clients that it cannot serve.
 pub fn nearest(image: &MetadataImage, at: TopicPartition, rack: &str) -> Option<BrokerId> {
     let partition = image.topics.partition(at)?;
     let shared = |id: BrokerId| image.brokers.get(id).map_or(0, |broker| shared_parts(&broker.locality, rack));
     let from_leader = shared(partition.leader?);
     let serves = |id: &BrokerId| partition.isr.contains(id) && image.brokers.is_active(*id);
-    // Of equals the first one, which differs between partitions.
+    // Ties go to the first replica in the assignment, which differs between partitions.
     let nearest = partition.replicas.iter().rev().copied().filter(serves).max_by_key(|id| shared(*id))?;
     (shared(nearest) > from_leader).then_some(nearest)
 }
 
-/// How many parts of its place a client shares with a broker, from the left. It names its place as `region/dc/rack`, or
-/// only parts that follow each other, such as `dc1`.
+/// How many levels of locality a client shares with a broker, counted from the left. The client gives its locality as
+/// `region/dc/rack`, or as consecutive parts of that, such as `dc1`.
 fn shared_parts(broker: &Locality, client: &str) -> usize {
     let (place, client) = ([&*broker.region, &*broker.dc, &*broker.rack], client.split('/').collect::<Vec<_>>());
     let shared = |part: &[&str]| part.iter().zip(&client).take_while(|(ours, theirs)| ours == theirs).count();

@@ -1,4 +1,4 @@
-//! What all protocols share when they ask coordinators of consumer groups.
+//! Requests to group coordinators, shared by both protocols.
 
 pub mod group_access;
 
@@ -14,7 +14,7 @@ use crate::coordinators::refer;
 use crate::{Caller, has_metadata};
 use coordinators::Coordinators;
 
-/// What a coordinator is told of a client. `version`: of the request under Kafka's protocol.
+/// Describes a client to a coordinator. `version` is the Kafka API version of the request.
 pub fn client(caller: &Caller, version: i16) -> Client {
     let host = caller.address.map_or_else(String::new, |address| format!("/{}", address.ip()));
     let viewer = Viewer { principal: caller.session.principal.clone(), address: caller.address.map(|from| from.ip()) };
@@ -43,7 +43,7 @@ pub async fn ask(
     }
 }
 
-/// What a client hears after this error. If another broker coordinates the group, the hint names it.
+/// Converts a coordinator's error for the client. If another broker coordinates the group, the hint names it.
 pub async fn refused(
     groups: &Coordinators,
     admin: &Admin,
@@ -55,7 +55,8 @@ pub async fn refused(
     if error == KafkaError::NotCoordinator { refer(groups, admin, caller, group, refusal).await } else { refusal }
 }
 
-/// Lists the groups that this broker coordinates, as far as the client may see them. If that are not all of them, there is an error as well.
+/// Lists the groups that this broker coordinates and that the client may see. Also returns an error if the list is
+/// incomplete.
 pub async fn list(
     groups: &Coordinators,
     caller: &Caller,
@@ -71,7 +72,7 @@ pub async fn list(
                 listed.extend(some.into_iter().filter(is_seen));
             }
             Ok(_) => incomplete = Some(KafkaError::UnknownServerError),
-            // Another broker has begun to coordinate them, and lists them.
+            // Another broker has taken over this partition, and lists its groups.
             Err(KafkaError::NotCoordinator) => {}
             Err(error) => incomplete = Some(error),
         }

@@ -26,8 +26,8 @@ pub(crate) fn exists(image: &MetadataImage, at: TopicPartition) -> Result<(), Ap
     Ok(())
 }
 
-/// A partition by the number that a request gives. If this broker does not know it, it is refused at once: the client
-/// refreshes its metadata and asks again, and everything else on its connection need not wait.
+/// Resolves a partition number from a request. An unknown partition is refused at once: the client refreshes its
+/// metadata and retries, and the other requests on its connection need not wait.
 pub fn known_partition(image: &MetadataImage, topic: TopicId, number: i32) -> Result<TopicPartition, ApiError> {
     let negative = |_| ApiError::bad(ErrorCode::UnknownPartition, "partition", number, "0 or more");
     let at = TopicPartition { topic, partition: u32::try_from(number).map_err(negative)? };

@@ -21,16 +21,15 @@ pub use engine::partition::FoundOffset;
 /// One partition of a request to list offsets.
 #[derive(Debug)]
 pub struct OffsetQuery {
-    /// Which.
     pub at: TopicPartition,
     /// Which offset.
     pub question: OffsetQuestion,
-    /// The client's belief, None = any.
+    /// The leader epoch that the client expects. None accepts any.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// Finds one offset in each partition, for clients and for nodes of the cluster; None = there is no such record. `wanted`
-/// has an error where the protocol could make nothing of a part.
+/// Finds one offset in each partition, for clients and for nodes of the cluster. None means that there is no such
+/// record. `wanted` has an error for each part of the request that could not be parsed.
 pub async fn list_offsets(
     context: &Context,
     caller: &Caller,
@@ -38,7 +37,8 @@ pub async fn list_offsets(
 ) -> Result<Vec<PartitionAnswer<Option<FoundOffset>>>, ApiError> {
     let _room = room_for_partitions(wanted.len()).await?;
     let deadline = unknown_topics_deadline();
-    // Before the first is asked: an answer must not grow old under its lease while another partition is waited for.
+    // Wait for unknown partitions before asking any shard, so that the lease of one answer cannot expire while the
+    // request waits for another partition.
     for wanted in wanted.iter().flatten() {
         context.image_with(wanted.at, deadline).await.ok();
     }
@@ -50,7 +50,7 @@ pub async fn list_offsets(
     let wanted: Vec<_> = wanted.into_iter().map(|wanted| wanted.and_then(known)).collect();
     let mut answers = Vec::new();
     let checks_until = Instant::now() + Duration::from_millis(limits::TIMES_CHECK_MS);
-    // A search reads the log, so others have their turn between two of them.
+    // Searches read the log, so run them one at a time and let other requests in between.
     if wanted.iter().flatten().any(|wanted| wanted.question.is_search()) {
         for wanted in wanted {
             answers.push(find_offset(context, wanted, checks_until).await);
@@ -89,16 +89,16 @@ async fn find_offset(
 #[derive(Debug)]
 pub struct EpochQuery {
     pub at: TopicPartition,
-    /// The client's belief, None = any.
+    /// The leader epoch that the client expects. None accepts any.
     pub current_epoch: Option<LeaderEpoch>,
     /// Epoch of the last record that the client has read.
     pub epoch: LeaderEpoch,
 }
 
-/// For each partition: the largest epoch in the leader's log that is not above the one asked for, and where it ends. If
-/// that is below a client's position, the client has read records that are gone (KIP-320). If the log has none so low,
-/// that is no sign of a loss: the answer is the epoch asked for, which ended where the log begins. None: no leader has
-/// had that epoch yet.
+/// For each partition, finds the largest epoch in the leader's log that is at most the requested one, and its end
+/// offset. An end below the client's position means that the client has read records that were truncated (KIP-320). If
+/// the log has no epoch that low, nothing need have been lost: the answer is the requested epoch, ending at the log
+/// start. The epoch is None if no leader has reached the requested one yet.
 pub async fn epoch_ends(
     context: &Context,
     caller: &Caller,
@@ -152,7 +152,7 @@ pub async fn delete_records(
     outcome
 }
 
-/// Refuses to delete the oldest records of a topic that is to keep the latest one of each key.
+/// Refuses to delete records from a topic whose cleanup policy is only `compact`.
 fn check_policy(config: &TopicConfig) -> Result<(), ApiError> {
     if config.deletes || config.compaction.is_none() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Requests to other brokers: about transactions, in Kafka's messages, and lines of the audit log. Never repeats one.
+//! Requests to other brokers: transaction requests, encoded as Kafka messages, and audit lines. Never retries.
 
 use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
@@ -37,7 +37,7 @@ impl Peers {
         Self { images, dialer, channels: Arc::default() }
     }
 
-    /// Asks a broker, and gives up early if that is fenced or starts again.
+    /// Sends a request to a broker, and gives up early if that broker is fenced or restarts.
     pub async fn ask<R: Request>(
         &self,
         to: BrokerId,
@@ -58,7 +58,7 @@ impl Peers {
     /// Hands lines of the audit log to the leader of their partition.
     pub(crate) async fn append_audit(&self, to: BrokerId, request: AppendRequest) -> Result<(), ApiError> {
         let (channel, epoch) = self.channel(to)?;
-        // The leader gives up first, and says why.
+        // Wait twice as long as the leader does, so that the leader times out first and reports why.
         self.answer((to, epoch), 2 * AUDIT_APPEND_MS, audit_client(channel).append(request)).await.map(drop)
     }
 
@@ -92,7 +92,7 @@ impl Peers {
         Ok((channel, broker.epoch))
     }
 
-    /// Comes once the broker is fenced, or is another process.
+    /// Resolves once the broker is fenced or has registered with another epoch.
     async fn ended(&self, broker: BrokerId, epoch: BrokerEpoch) {
         let mut applied = self.images.subscribe();
         let is_there = || {

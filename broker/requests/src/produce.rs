@@ -1,4 +1,5 @@
-//! Produce: what can be checked and done about a batch without its replica, then to the shard that owns the partition.
+//! Produce: validates and prepares a batch as far as that needs no replica state, then passes it to the shard that owns
+//! the partition.
 
 mod records;
 
@@ -21,19 +22,19 @@ use replica::transactions::TransactionBatch;
 pub use engine::mailbox::message::{ProduceReplies, ProduceReply, Produced};
 pub use replica::input::Acks;
 
-/// What a refusal names if the records do not fit their batch, and nothing has damaged it on its way.
+/// The field that an error names if a batch's checksum is valid but its records are malformed.
 pub const RECORDS: &str = "records";
 
 /// A request to write one batch.
 #[derive(Debug)]
 pub struct Produce {
-    /// Where.
+    /// The partition to write to.
     pub at: TopicPartition,
     /// When to answer.
     pub acks: Acks,
     /// How long to wait for the replicas.
     pub timeout_ms: Millis,
-    /// The client's belief, None = any.
+    /// The leader epoch that the client expects. None accepts any.
     pub leader_epoch: Option<LeaderEpoch>,
     /// The batch. The leader writes offset and epoch into it, without a copy if nobody else holds its memory.
     pub batch: Bytes,
@@ -59,7 +60,7 @@ pub(crate) async fn produce_own(context: &Context, request: Produce) -> Result<P
     answered.await.map_err(|_| ApiError::new(ErrorCode::OutcomeUnknown, "the partition was closed before it answered"))
 }
 
-/// What so many bytes take of a budget for batches.
+/// Converts a size in bytes into units of the produce budget.
 pub(crate) fn budget_units(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(limits::BUDGET_UNIT_BYTES)).unwrap_or(u32::MAX)
 }
@@ -107,7 +108,7 @@ fn batch_bytes_max(batch: &[u8], config: &TopicConfig) -> usize {
     }
 }
 
-/// For a batch whose records are decompressed as a whole, and compressed anew.
+/// The limits for a batch that is fully decompressed and then recompressed.
 pub(crate) fn repacking_limits(batch: &[u8], config: &TopicConfig) -> Limits {
     Limits {
         max_decompressed_bytes: limits::RECOMPRESSED_BYTES_MAX,
@@ -123,7 +124,8 @@ pub fn check_batch(batch: &[u8], config: &TopicConfig) -> Result<BatchInfo, ApiE
     Ok(info)
 }
 
-/// A batch with a producer id has an epoch and a sequence number, and one of a transaction has all of them.
+/// Checks that a batch with a producer id also has an epoch and a sequence number, and that a transactional batch has
+/// all three.
 fn check_producer(header: &Header) -> Result<(), ApiError> {
     if header.attributes.is_transactional() && header.producer_id < 0 {
         let limit = "0 or more, in a batch of a transaction";
@@ -153,14 +155,14 @@ pub(crate) fn refusal(error: &BatchError) -> ApiError {
     if code == ErrorCode::MessageTooLarge { refusal } else { ApiError { message: error.to_string(), ..refusal } }
 }
 
-/// Whether the checksum held, so that the client would send the same again.
+/// Whether the producer built the batch wrongly: the checksum was valid, so a retry would send the same bytes.
 fn is_written_so(error: &BatchError) -> bool {
     use BatchError::{Count, Decompression, Empty, Record};
     matches!(error, Count { .. } | Decompression { .. } | Empty | Record { .. })
 }
 
-/// Compresses the records of a checked batch by another codec. Small ones that were not compressed take less time than
-/// another thread would.
+/// Recompresses a checked batch with another codec. Small uncompressed batches are done inline, which is faster than
+/// handing them to another thread.
 async fn compress_anew(
     elsewhere: &Semaphore,
     batch: &Bytes,

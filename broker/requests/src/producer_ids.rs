@@ -27,7 +27,7 @@ impl ProducerIds {
         self.take(1).map(|ids| ids.start)
     }
 
-    /// So many ids in a row.
+    /// Allocates `count` consecutive ids.
     pub fn take(&self, count: u32) -> Result<Range<i64>, ApiError> {
         let Some(BrokerEpoch(epoch)) = *self.registered.borrow() else {
             let text = "this broker is not registered yet: ask again or ask another";

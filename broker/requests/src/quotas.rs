@@ -20,7 +20,7 @@ use crate::Caller;
 use crate::caller::Listener;
 use crate::limits::QUOTA_HOLD_MS_MAX;
 
-/// Holds something back over gRPC, whose answers cannot tell the client to wait.
+/// Delays a gRPC request, because gRPC responses have no throttle time that tells the client to wait.
 pub async fn hold(delay_ms: Millis) {
     if delay_ms > 0 {
         tokio::time::sleep(Duration::from_millis(delay_ms.min(QUOTA_HOLD_MS_MAX))).await;
@@ -66,7 +66,8 @@ impl QuotaUsage {
         self.charge(image, caller, kind, 0.0)
     }
 
-    /// Refuses the records of a gRPC client that is further beyond its quota than holding it up can make good.
+    /// Refuses the records of a gRPC client that is so far over its quota that the longest delay would not make up for
+    /// it.
     pub fn admit_records(&self, image: &MetadataImage, caller: &Caller) -> Result<(), ApiError> {
         let debt_ms = self.debt(image, caller, QuotaKind::BytesIn);
         if debt_ms > QUOTA_HOLD_MS_MAX { Err(exceeded(QuotaKind::BytesIn, debt_ms)) } else { Ok(()) }
@@ -78,7 +79,7 @@ impl QuotaUsage {
         self.0.lock().connect(&quota, clock::now()).map(Duration::from_millis)
     }
 
-    /// Runs a request, and returns for how long the time that it has taken delays its client, ms.
+    /// Runs a request and charges its processing time to the request quota. Also returns the resulting delay, ms.
     pub async fn timed<T>(
         &self,
         image: &MetadataImage,

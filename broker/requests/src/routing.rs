@@ -1,6 +1,6 @@
 //! Which brokers there are and who leads what, from the image alone.
 //!
-//! Invariant: the image is one that every shard has taken, so no client is sent here for a partition that its shard
+//! Invariant: every shard has already applied this image, so no client is directed here for a partition that its shard
 //! does not know.
 
 use access::ResourceType;

@@ -1,4 +1,4 @@
-//! The coordinators of all transactions, on whatever brokers they are.
+//! Requests to transaction coordinators, on this broker or any other.
 
 use access::ResourceType;
 use groups::Client;
@@ -25,25 +25,26 @@ use coordinators::{Coordinators, is_retriable};
 use engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
 use replica::transactions::Marker;
 
-/// The version in which brokers ask. It has all error codes.
+/// The version of AddPartitionsToTxn that brokers send to each other. It supports every error code.
 const VERSION: i16 = 5;
 
 /// Reaches the coordinator of any transactional id. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Transactions {
     pub me: BrokerId,
-    /// Those on this broker.
+    /// The transaction coordinators on this broker.
     pub coordinators: Coordinators<Coordinator>,
     groups: Coordinators,
     pub peers: Peers,
 }
 
-/// A partition of the groups' topic as a part of a transaction.
+/// Names a partition of `__consumer_offsets` as a participant of a transaction.
 pub fn offsets_partition(number: u32) -> Partition {
     Partition { topic: OFFSETS_TOPIC.to_owned(), index: i32::try_from(number).unwrap_or(i32::MAX) }
 }
 
-/// Asks the coordinator of a transactional id for a client. If that is another broker, the error's hint names it.
+/// Sends a client's request to the coordinator of a transactional id. If that is another broker, returns an error whose
+/// hint names it.
 pub async fn ask(
     transactions: &Transactions,
     admin: &Admin,
@@ -69,7 +70,7 @@ pub async fn ask(
     }
 }
 
-/// The same, if this broker coordinates the transactional id, and the client may do this with it.
+/// Checks the client's permissions and asks the local coordinator. Fails if another broker coordinates the id.
 pub async fn ask_own(
     transactions: &Transactions,
     caller: &Caller,
@@ -100,8 +101,8 @@ pub fn check_id(caller: &Caller, image: &MetadataImage, id: &str) -> Result<(), 
     caller.check(image, ResourceType::TransactionalId, id).map_err(refused)
 }
 
-/// Lists the transactional ids that this broker coordinates, as far as the client may see them. If they are not all there, the answer is an error, after
-/// which clients ask again. If they are too many for one answer, it is `PolicyViolation`.
+/// Lists the transactional ids that this broker coordinates and that the client may see. If the list would be
+/// incomplete, returns an error that clients retry. If it is too large for one response, returns `PolicyViolation`.
 pub async fn list(
     transactions: &Transactions,
     caller: &Caller,
@@ -121,7 +122,7 @@ pub async fn list(
             }
             Ok(Response::List(refusal)) => return refusal,
             Ok(_) => return refused(KafkaError::UnknownServerError),
-            // Another broker has begun to coordinate them, and lists them.
+            // Another broker has taken over this partition, and lists its transactional ids.
             Err(KafkaError::NotCoordinator) => continue,
             Err(error) => return refused(error),
         };
@@ -130,15 +131,15 @@ pub async fn list(
             Err(error) => return refused(error),
         };
         all.transaction_states.extend(listed.transaction_states);
-        // Each coordinator says the same.
+        // Every coordinator reports the same unknown filters.
         all.unknown_state_filters = listed.unknown_state_filters;
     }
     all
 }
 
-/// The bytes that an answer of either protocol has left behind these ids.
+/// The bytes of `room` that remain after adding these ids to a response of either protocol.
 fn room_after(room: usize, listed: &[ListTransactionsResponseTransactionState]) -> Result<usize, KafkaError> {
-    // Besides its texts, an id has a number and some lengths.
+    // Besides its strings, each entry has a producer id and some length fields.
     let bytes =
         |one: &ListTransactionsResponseTransactionState| 24 + one.transactional_id.len() + one.transaction_state.len();
     room.checked_sub(listed.iter().map(bytes).sum()).ok_or(KafkaError::PolicyViolation)
@@ -177,7 +178,7 @@ pub fn refusal(error: KafkaError, id: &str) -> ApiError {
     refusal
 }
 
-/// What a coordinator is told of this broker.
+/// Describes this broker as a coordinator's client.
 fn own(version: i16) -> Client {
     client(&Caller::own(), version)
 }
@@ -211,7 +212,7 @@ impl Transactions {
             KafkaError::CoordinatorNotAvailable
         })?;
         let result = answer.results_by_transaction.pop().ok_or(KafkaError::UnknownServerError)?;
-        // Whatever keeps it from answering, it says about every partition.
+        // A remote coordinator that cannot serve the request reports the same error for every partition.
         let first = result.topic_results.first().and_then(|topic| topic.results_by_partition.first());
         let first = first.and_then(|partition| KafkaError::from_code(partition.partition_error_code));
         first.filter(|error| is_retriable(*error)).map_or(Ok(result), Err)
@@ -219,7 +220,7 @@ impl Transactions {
 }
 
 impl TransactionCoordinators for Transactions {
-    /// Asks until there is a coordinator. The caller limits the time.
+    /// Retries until a coordinator answers. The caller sets the timeout.
     async fn add_partitions(
         &self,
         request: AddPartitionsToTxnTransaction,

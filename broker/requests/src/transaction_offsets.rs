@@ -1,7 +1,8 @@
-//! Offsets of a group that count once a transaction is committed.
+//! Transactional offset commits: a group's offsets that take effect when the transaction commits.
 //!
-//! The group's coordinator takes the first ones of a transaction only if that has the group's partition of
-//! `__consumer_offsets`. The transaction's coordinator confirms or adds it, as for partitions with records.
+//! The group coordinator accepts a transaction's first offsets only if the transaction includes the group's partition
+//! of `__consumer_offsets`. The transaction coordinator verifies or adds that partition, as it does for data
+//! partitions.
 
 use groups::{Client, Request, Response};
 use kafka::error::KafkaError;
@@ -21,11 +22,11 @@ use coordinators::Coordinators;
 
 /// The first version whose clients leave it to the brokers to add the partition, as under `transaction.version` 2.
 const BROKERS_ADD_SINCE: i16 = 5;
-/// The first version that knows of transactions that can only be aborted.
+/// The first version whose clients know the error TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
 
-/// Commits offsets in the transaction that the request names, as far as the client may. Errors are known to clients of its
-/// version.
+/// Commits the offsets that the client is authorized for, in the transaction that the request names. Returns only error
+/// codes that the request's version knows.
 pub async fn commit(
     groups: &Coordinators,
     transactions: &impl TransactionCoordinators,
@@ -61,7 +62,7 @@ async fn commit_permitted(
     client: &Client,
     request: &TxnOffsetCommitRequest,
 ) -> Result<TxnOffsetCommitResponse, KafkaError> {
-    // Its time is that of a confirmation: the rest hardly takes any.
+    // Use the confirmation's timeout for the whole commit, since the other steps take hardly any time.
     let committed = commit_confirmed(groups, transactions, client, request);
     let committed = timeout(Duration::from_millis(CONFIRMATION_MS), committed).await;
     committed.unwrap_or(Err(KafkaError::CoordinatorLoadInProgress))
@@ -81,7 +82,7 @@ async fn commit_confirmed(
         }
         match groups.ask(&request.group_id, client.clone(), question).await? {
             Response::CommitInTransaction(Ok(response)) => return Ok(response),
-            // Also after a confirmation that a marker has overtaken.
+            // This can happen again if a marker arrived between the confirmation and the commit.
             Response::CommitInTransaction(Err(needed)) => confirmation = Some(needed),
             _ => return Err(KafkaError::UnknownServerError),
         }
@@ -90,7 +91,7 @@ async fn commit_confirmed(
     }
 }
 
-/// Asks the transaction's coordinator whether the transaction has the group's partition, or has it added.
+/// Asks the transaction coordinator to verify that the transaction includes the group's partition, or to add it.
 async fn confirm(
     groups: &Coordinators,
     transactions: &impl TransactionCoordinators,
@@ -117,16 +118,16 @@ async fn confirm(
     }
 }
 
-/// What the refusal of a transaction's coordinator means to a client that has asked the group's.
+/// Maps an error of the transaction coordinator to one that a client expects from the group coordinator.
 fn known(error: KafkaError, version: i16) -> KafkaError {
     use KafkaError as K;
     match error {
-        // Not all versions know the other code.
+        // Not every version knows PRODUCER_FENCED.
         K::ProducerFenced => K::InvalidProducerEpoch,
         K::TransactionAbortable | K::PolicyViolation if version < ABORTABLE_SINCE => K::InvalidTxnState,
         K::PolicyViolation => K::TransactionAbortable,
         K::InvalidProducerEpoch | K::InvalidProducerIdMapping | K::InvalidTxnState | K::TransactionAbortable => error,
-        // After this one all clients ask the same broker again.
+        // After this error, all clients retry with the same broker.
         _ => K::CoordinatorLoadInProgress,
     }
 }

@@ -1,5 +1,5 @@
-//! Transactions as their partitions see them: batches that belong to one, and the marker that ends it there. Whether a
-//! partition belongs to a transaction is for its coordinator to say ([`TransactionCoordinators`]).
+//! The partition leader's side of transactions: transactional batches, and the markers that end them. The coordinator
+//! decides whether a partition belongs to a transaction ([`TransactionCoordinators`]).
 
 use access::ResourceType;
 use futures_util::future::join_all;
@@ -24,7 +24,7 @@ use engine::mailbox::message::{Confirm, Request};
 use engine::partition::markers;
 use replica::transactions::{Confirmation, Marker, TransactionBatch};
 
-/// The `metadata.version` from which on every broker knows the transactions in its logs.
+/// The first `metadata.version` at which every broker tracks the transactions in its logs.
 const TRANSACTIONS_SINCE: u16 = Feature::Transactions.since();
 
 /// The coordinators of all transactions, on whatever brokers they are.
@@ -36,8 +36,8 @@ pub trait TransactionCoordinators: Sync {
         request: AddPartitionsToTxnTransaction,
     ) -> impl Future<Output = Result<AddPartitionsToTxnResult, KafkaError>> + Send;
 
-    /// As [`write_marker`], for a partition of the groups' topic. Returns once the offsets that were committed in the
-    /// transaction can be seen: its client may ask for them next.
+    /// Like [`write_marker`], for a partition of `__consumer_offsets`. Returns once the transaction's offsets are
+    /// visible, because its client may fetch them next.
     fn end_offsets(
         &self,
         at: TopicPartition,
@@ -46,8 +46,8 @@ pub trait TransactionCoordinators: Sync {
     ) -> impl Future<Output = Result<(), ApiError>> + Send;
 }
 
-/// Refuses while the cluster may have brokers that do not know the transactions in their logs. As leaders they would
-/// show records of open and aborted ones to everybody.
+/// Fails while the cluster may contain brokers that do not track transactions. As leaders, they would expose the
+/// records of open and aborted transactions to every consumer.
 pub fn expect_transactions(image: &MetadataImage) -> Result<(), ApiError> {
     if image.cluster.metadata_version >= TRANSACTIONS_SINCE {
         return Ok(());
@@ -58,8 +58,8 @@ pub fn expect_transactions(image: &MetadataImage) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
 }
 
-/// Why producers with a transactional id are refused for good, if they are. A broker that has just started has no metadata
-/// yet, and does not know: clients are to ask again.
+/// The fatal error for transactional producers if the cluster is not upgraded yet. None on a broker that has no
+/// metadata yet: it cannot tell, so clients should retry.
 pub fn needs_upgrade(image: &MetadataImage) -> Option<ApiError> {
     has_metadata(image)
         .and_then(|()| expect_transactions(image))
@@ -77,8 +77,8 @@ pub struct Transaction {
     pub epoch_rises: bool,
 }
 
-/// A batch that was checked and waits for its confirmation. It takes nothing of the budget, since the coordinator may
-/// need that for an append of its own.
+/// A validated batch that waits for the coordinator's confirmation. It holds none of the produce budget yet, because
+/// the coordinator may need that budget for an append of its own.
 #[derive(Debug)]
 struct Checked {
     request: Produce,
@@ -136,7 +136,8 @@ pub async fn produce(
     }
 }
 
-/// What a batch has to do with the transaction of this producer, and what its partition needs to take it.
+/// Finds out whether a batch belongs to this producer's transaction, and whether its partition needs a confirmation
+/// first. None for a batch that is not transactional.
 async fn needs(
     context: &Context,
     producer: Option<(i64, i16)>,
@@ -145,7 +146,8 @@ async fn needs(
 ) -> Result<Option<TransactionBatch>, ApiError> {
     let Some((id, epoch)) = batch.producer() else { return Ok(None) };
     if let Err(error) = expect_transactions(&context.images.load()) {
-        // A coordinator has given the producer its id, so the cluster is upgraded, and this broker soon hears of it.
+        // A coordinator gave the producer its id, so the cluster is upgraded and this broker's metadata is merely
+        // behind. Return a retriable error.
         return Err(ApiError { code: ErrorCode::UnconfirmedTransaction, ..error });
     }
     if producer != Some((id, epoch)) {
@@ -156,8 +158,9 @@ async fn needs(
     Ok(Some(TransactionBatch::Records { producer: id, epoch, confirmation }))
 }
 
-/// What the next batch of a producer's transaction needs in a partition that this broker leads. None: the transaction
-/// is open there. Otherwise ask the coordinator afterwards, and hand this over with the batch.
+/// Asks a partition that this broker leads whether a producer's next batch needs a confirmation. None if the
+/// transaction is already open there. Otherwise ask the coordinator next, and pass the returned value along with the
+/// batch.
 async fn confirmation(
     context: &Context,
     at: TopicPartition,
@@ -169,8 +172,8 @@ async fn confirmation(
     needed.await.map_err(|_| stopping())?
 }
 
-/// Asks the coordinator whether partitions belong to the transaction, or adds them. Returns those that do not, and why.
-/// Meanwhile so many bytes of batches wait.
+/// Asks the coordinator to verify or add the transaction's partitions. Returns the refused partitions with their
+/// errors. `waiting_bytes` is the size of the batches that wait for the answer.
 async fn ask(
     context: &Context,
     coordinators: &impl TransactionCoordinators,
@@ -200,8 +203,8 @@ async fn ask(
     partitions.iter().copied().filter_map(refused).collect()
 }
 
-/// The coordinator's answer. If that takes long, only so many batches may wait for theirs. A request that
-/// is larger than that budget takes all of it.
+/// Waits for the coordinator's answer. Waiting longer than `CONFIRMATION_QUICK_MS` needs room in the budget for
+/// unconfirmed batches. A request that is larger than that budget takes all of it.
 async fn in_time<A>(
     context: &Context,
     answer: impl Future<Output = Result<A, KafkaError>>,
@@ -231,7 +234,7 @@ fn error_of(answer: &AddPartitionsToTxnResult, topic: &str, partition: i32) -> K
     error.unwrap_or(KafkaError::UnknownServerError)
 }
 
-/// What a coordinator's error means to who has sent a batch.
+/// Converts a coordinator's error into the error for the batch's producer.
 fn refusal(error: KafkaError, at: TopicPartition) -> ApiError {
     use KafkaError as K;
     let (code, why) = match error {
@@ -246,7 +249,8 @@ fn refusal(error: KafkaError, at: TopicPartition) -> ApiError {
         }
         K::PolicyViolation => (ErrorCode::NotInTransaction, "the transaction can take no more partitions"),
         K::InvalidRequest => (ErrorCode::InvalidRequest, "that is no transactional id"),
-        // It ends the last transaction, reads its log, or cannot be reached. Clients send the batch again.
+        // The coordinator is ending the previous transaction, loading its log, or unreachable. Clients resend the
+        // batch.
         _ => (ErrorCode::UnconfirmedTransaction, "the coordinator of the transaction has not answered"),
     };
     ApiError::new(code, format!("partition {at}: {why}"))
@@ -270,10 +274,11 @@ pub async fn end(
     write_marker(context, at, marker, epoch_rises, engine::limits::MARKER_MS).await
 }
 
-/// Ends a producer's transaction in a partition that this broker leads, and returns once that is committed. A marker
-/// that comes again is not written twice. `epoch_rises`: as the coordinator's effect says by its `transaction_version`.
+/// Ends a producer's transaction in a partition that this broker leads, and returns once the marker is committed. A
+/// repeated marker is not written twice. `epoch_rises` follows from the `transaction_version` in the coordinator's
+/// effect.
 ///
-/// Of the errors, `InvalidProducerEpoch` and `StaleCoordinator` say that it comes too late: nothing is left to end.
+/// `InvalidProducerEpoch` and `StaleCoordinator` mean that the marker came too late: nothing is left to end.
 pub(crate) async fn write_marker(
     context: &Context,
     at: TopicPartition,

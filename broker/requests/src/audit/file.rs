@@ -1,4 +1,4 @@
-//! Appends the lines of the audit log to a file. Whoever moves it away finds the next lines in a new one.
+//! Appends the lines of the audit log to a file. If the file is moved away (rotated), the next write creates a new one.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};

@@ -14,7 +14,7 @@ pub trait Destination: Send + 'static {
     /// For logs and the name of the thread.
     const NAME: &'static str;
 
-    /// Takes lines from the front as it is done with them, until none is left.
+    /// Writes all `lines`, removing each from the front once it has been handled.
     fn write(&mut self, lines: &mut Vec<String>) -> impl Future<Output = ()>;
 }
 
@@ -27,7 +27,7 @@ pub(super) fn count_lost(lines: usize) {
 }
 
 impl Queue {
-    /// Begins to write, until shortly after `stop`.
+    /// Starts the writer thread, which runs until shortly after `stop`.
     pub fn start<D: Destination>(to: D, stop: CancellationToken) -> Result<(Self, Worker), SpawnError> {
         let (lines, queue) = channel(AUDIT_QUEUE_LINES);
         let work = move || Ok::<_, SpawnError>(async { count_lost(write_all(to, queue, stop).await) });
@@ -42,7 +42,7 @@ impl Queue {
     }
 }
 
-/// Returns how many lines were left when it had to stop.
+/// Writes queued lines until shutdown. Returns how many were left unwritten.
 async fn write_all<D: Destination>(mut to: D, mut queue: Receiver<String>, stop: CancellationToken) -> usize {
     let mut some = Vec::new();
     let writing = async {
@@ -50,7 +50,7 @@ async fn write_all<D: Destination>(mut to: D, mut queue: Receiver<String>, stop:
             tokio::select! {
                 biased;
                 count = queue.recv_many(&mut some, AUDIT_QUEUE_LINES) => if count == 0 { return },
-                // What has come by now is still written.
+                // Lines that are already queued are still written.
                 () = stop.cancelled(), if !queue.is_closed() => {
                     queue.close();
                     continue;

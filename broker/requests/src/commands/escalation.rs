@@ -1,4 +1,4 @@
-//! What some commands need besides their row in the table of permissions, so that no permission leads to a higher one.
+//! Checks that some commands need in addition to their row in the permission table, to prevent privilege escalation.
 //! docs/operations/acls.md has the same rules for operators.
 
 use access::permissions::of;
@@ -14,10 +14,11 @@ use crate::Caller;
 use crate::audit::Denial;
 use crate::caller::{Listener, Method};
 
-/// A topic that is restored under another name is read by whoever may read that name, and fills it with records.
+/// Restoring a topic under another name exposes its records to readers of the new name, and amounts to writing them
+/// there. So it needs read permission on the old name and write permission on the new one.
 const READING_RESTORED: Method = Method { name: "admin.RestoreTopic (read)", permission: of("data.Fetch") };
 const WRITING_RESTORED: Method = Method { name: "admin.RestoreTopic (write)", permission: of("data.Produce") };
-/// A broker's placement moves replicas, as a reassignment does.
+/// Changing a broker's placement moves replicas, so it needs the same permission as a reassignment.
 const PLACING: Method = Method { name: "admin.AlterConfigs (placement)", permission: of("admin.Reassign") };
 
 /// Refuses a command that would give the caller, or anybody else, more than the caller's own permissions.
@@ -49,7 +50,8 @@ fn check_settings(caller: &Caller, image: &MetadataImage, request: &AlterConfigs
     if config_resource(request.kind, &request.name).0 != ResourceType::Cluster {
         return Ok(());
     }
-    // Values are not looked at: one that is the same in this broker's image may undo a change that it has not seen yet.
+    // Check keys, not values: a value that looks unchanged in this broker's image may undo a change that the broker has
+    // not seen yet.
     for key in request.set.iter().map(|entry| &entry.key).chain(&request.unset) {
         if AUTHORIZATION_KEYS.contains(&key.as_str()) {
             expect_super_user(caller, image, &format!("change {key}"))?;

@@ -1,5 +1,5 @@
-//! Asks coordinators of groups for clients, as far as ACLs permit it, over either protocol. Parts of a request that name
-//! topics which the client may not use are refused in their places of the answer.
+//! Applies ACLs to group requests from either protocol, and forwards them to the coordinator. Topics that the client
+//! may not use get an error of their own in the response.
 
 use access::ResourceType;
 use groups::{Client, Request, Response};
@@ -17,8 +17,8 @@ use coordinators::Coordinators;
 
 const REFUSED: KafkaError = KafkaError::TopicAuthorizationFailed;
 
-/// Whether the client may do what its method does with a topic, given by name or by id. One that does not exist by its id
-/// is for the coordinator to refuse.
+/// Whether the client may call its method on a topic, given by name or by id. An unknown id passes, and the coordinator
+/// refuses it.
 pub fn permits(caller: &Caller, image: &MetadataImage, name: &str, id: Uuid) -> bool {
     match name {
         "" => caller.check_topic(image, TopicId(id)).is_ok(),
@@ -40,8 +40,8 @@ pub fn check_group(caller: &Caller, image: &MetadataImage, group: &str) -> Resul
         .map_err(|error| denied_as(KafkaError::GroupAuthorizationFailed, &error))
 }
 
-/// The error of a check as coordinators have it. Clients give up at a denial, so it is not for a broker without metadata or a login
-/// that has ended.
+/// Converts a failed check into a Kafka error. Clients treat `denial` as fatal, so missing metadata or an ended login
+/// becomes a retriable error instead.
 pub(crate) fn denied_as(denial: KafkaError, error: &ApiError) -> KafkaError {
     if error.code == ErrorCode::NotAuthorized { denial } else { KafkaError::CoordinatorNotAvailable }
 }
@@ -124,29 +124,30 @@ async fn ask_coordinator(
     patiently: bool,
 ) -> Result<Response, KafkaError> {
     match patiently {
-        // Told that it has asked the wrong broker, a client would look for the coordinator of a group that cannot exist.
+        // Refuse an invalid group id here. NOT_COORDINATOR would make the client look for the coordinator of a group
+        // that cannot exist.
         _ if groups::has_invalid_group_id(&request) => Ok(groups::refuse_group_id(request)),
         true => groups.ask_patiently(group, client, request).await,
         false => groups.ask(group, client, request).await,
     }
 }
 
-/// Refuses to tell an assignment with topics that the client may not see. The member may have named them in an earlier request,
-/// with a permission that this client does not have. After an error, clients ask for their whole assignment again.
+/// Refuses to return an assignment that contains topics the client may not see. The member may have subscribed to them
+/// earlier, with a permission that this client lacks. After an error, clients request their full assignment again.
 fn check_assigned(caller: &Caller, image: &MetadataImage, answer: &Response) -> Result<(), KafkaError> {
     let Response::ConsumerHeartbeat(answer) = answer else { return Ok(()) };
     let mut assigned = answer.assignment.iter().flat_map(|assignment| &assignment.topic_partitions);
     if assigned.all(|part| permits(caller, image, "", part.topic_id)) { Ok(()) } else { Err(REFUSED) }
 }
 
-/// Tells the audit log what has become of a deletion, if there was one.
+/// Records the outcome of a deletion in the audit log, if one was attempted.
 fn end(change: Option<Change<'_>>, group: &str, answer: &Result<Response, KafkaError>) {
     let Some(change) = change else { return };
     let outcome = match answer {
         Ok(Response::Delete(error)) | Err(error) => *error,
         Ok(Response::DeleteOffsets(answer)) => {
             let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-            // If some partitions' offsets are gone, that is a change.
+            // The deletion counts as a change if it succeeded for any partition.
             let code = partitions.map(|partition| partition.error_code).min_by_key(|code| *code != 0);
             KafkaError::from_code(code.unwrap_or(answer.error_code)).unwrap_or(KafkaError::UnknownServerError)
         }
@@ -184,7 +185,8 @@ fn refused_deletion(topic: OffsetDeleteRequestTopic) -> OffsetDeleteResponseTopi
     OffsetDeleteResponseTopic { name: topic.name, partitions: topic.partitions.into_iter().map(partition).collect() }
 }
 
-/// A description without its members, if these read topics that the client must not know of.
+/// Replaces a group's description with an authorization error if its members are assigned topics that the client may
+/// not see.
 fn described(
     caller: &Caller,
     image: &MetadataImage,

@@ -1,5 +1,5 @@
-//! The keys of whoever signs tokens, from a file or from an address that the operator has chosen. Issuers change them, so they are read
-//! again regularly, and when a token arrives that they do not fit.
+//! The token issuer's signing keys, from a file or a URL that the operator configures. Issuers rotate keys, so they are
+//! reloaded periodically, and whenever a token matches none of them.
 //!
 //! One task does all the reading, with a pause after each attempt. So clients cannot make a broker flood the issuer.
 
@@ -16,7 +16,7 @@ use transport::machine;
 
 use crate::limits::{KEYS_PAUSE_MS, KEYS_REFRESH_MS, KEYS_WAIT_MS_MAX, KEYS_WAITERS_MAX};
 
-/// Whose tokens are good, and where their keys are.
+/// Which OAuth tokens are accepted, and where their signing keys come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenConfig {
     /// `oauth.issuer`.
@@ -66,7 +66,7 @@ impl TokenConfig {
         Issuer { rules, waiters: Some(waiters) }
     }
 
-    /// While the keys cannot be read, the last ones count.
+    /// Reloads the keys in a loop. If a reload fails, the previous keys stay in use.
     async fn keep_current(
         self,
         rules: Arc<ArcSwapOption<TokenRules>>,
@@ -90,7 +90,8 @@ impl TokenConfig {
                 waiter.send(error.is_none()).ok();
             }
             sleep(Duration::from_millis(KEYS_PAUSE_MS)).await;
-            // Only those that wait by now are answered by the next attempt: it may be too old for whoever comes later.
+            // The next attempt answers only the logins that wait when it starts. Its keys may be too old for later
+            // ones.
             let rest_ms = if error.is_some() { 0 } else { KEYS_REFRESH_MS - KEYS_PAUSE_MS };
             let asked =
                 timeout(Duration::from_millis(rest_ms), waiting.recv_many(&mut waiters, KEYS_WAITERS_MAX)).await;
@@ -118,7 +119,7 @@ impl Issuer {
         self.rules.load_full()
     }
 
-    /// Has the keys read again, and waits for that. False: it has failed, takes too long, or too many logins are waiting.
+    /// Triggers a reload of the keys and waits for it. False if it failed or timed out, or too many logins are waiting.
     pub(super) async fn reload(&self) -> bool {
         let (waiter, read) = oneshot::channel();
         if self.waiters.as_ref().is_none_or(|waiters| waiters.try_send(waiter).is_err()) {

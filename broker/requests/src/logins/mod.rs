@@ -39,14 +39,14 @@ pub struct Authentication {
     pub anonymous: bool,
     /// The certificate of the connection names the user, by these rules.
     pub certificates: Option<MappingRules>,
-    /// The ways of SASL.
+    /// The enabled SASL mechanisms.
     pub mechanisms: Vec<Mechanism>,
 }
 
 /// A listener for applications, as far as logins depend on it. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct LoginPolicy {
-    /// None: the first one.
+    /// The listener's name. None for the first listener.
     pub name: Option<Arc<str>>,
     pub authentication: Arc<Authentication>,
 }
@@ -90,7 +90,7 @@ impl Logged {
 }
 
 impl Inner {
-    /// The time by which guesses are counted.
+    /// The clock for throttling password attempts, ms. It never goes back.
     fn now(&self) -> Millis {
         self.started.0 + u64::try_from(self.started.1.elapsed().as_millis()).unwrap_or(0)
     }
@@ -127,8 +127,8 @@ impl Inner {
     }
 }
 
-/// Whether a client has to log in again: its token has expired, or the user has another password. Its streams end then, so that the
-/// client opens others with what it has by now.
+/// Whether a client has to log in again, because its token has expired or the user's password has changed. Its streams
+/// are then closed, so that it reopens them with its current credentials.
 pub fn login_has_ended(session: &Session, images: &Images) -> bool {
     let now_ms = clock::wall_ms();
     session.is_expired(now_ms) || !session.is_valid(&images.load().access.credentials, now_ms)
@@ -146,8 +146,8 @@ pub async fn login_ends(session: Arc<Session>, images: Arc<Images>) {
     }
 }
 
-/// What a client hears if it cannot log in, whether or not the user exists. Only how soon guesses are slowed down shows something: whether
-/// the user has logged in from the client's own address.
+/// The message for every failed login, whether or not the user exists. The only leak is how soon attempts are
+/// throttled, which reveals whether the user has logged in from the client's own address before.
 pub const REFUSAL: &str = "authentication failed: the credentials are invalid";
 
 impl Logins {
@@ -177,7 +177,8 @@ impl Logins {
         &self.0.audit
     }
 
-    /// Who a new connection is before it sends anything. None: it has to log in.
+    /// The session that a new connection gets without SASL, from its certificate or as anonymous. None if it must log
+    /// in.
     pub fn at_once(&self, policy: &LoginPolicy, peer: &Peer) -> Option<Arc<Session>> {
         let Authentication { anonymous, certificates, .. } = &*policy.authentication;
         let name = certificates.as_ref().zip(peer.subject.as_deref()).map(|(rules, der)| named(rules, der));
@@ -191,12 +192,13 @@ impl Logins {
         }
     }
 
-    /// Whether this broker knows the users. One that has just started does not, and must not call their passwords wrong.
+    /// Whether this broker has the users' credentials. One that has just started does not, and must not reject
+    /// passwords as wrong.
     fn is_ready(&self) -> bool {
         self.0.images.load().cluster.is_formed()
     }
 
-    /// Takes a message of a client that logs in by SASL. A password may have to wait if others have been wrong.
+    /// Handles one SASL message. A password check may be delayed after earlier failures.
     pub async fn step(
         &self,
         mut login: Login,
@@ -216,7 +218,7 @@ impl Logins {
             None => self.0.step(&mut login, &message).map(|step| (login, step)),
         };
         let refused = match &outcome {
-            // Not every client confirms that its token was refused, so this does not wait for that.
+            // Report a refused token now, because not every client sends the message that acknowledges the refusal.
             Ok((login, _)) => login.token_error().cloned().map(LoginError::Token),
             Err(refused) => Some(refused.clone()),
         };
@@ -243,7 +245,7 @@ impl Logins {
             return Ok(false);
         }
         match self.0.issuer.reload().await {
-            // The token may well be good, and many clients give up for good once they are told otherwise.
+            // The token may be valid, and many clients stop retrying once they are told that it is invalid.
             false if error == Some(&TokenError::NoKey) => Err(LoginError::NoIssuer),
             is_read => Ok(is_read),
         }
@@ -255,7 +257,8 @@ impl Logins {
             return Err(LoginError::Unavailable);
         }
         let key = fingerprint(text);
-        // Only on the connection that has logged in. On any other, a quick answer would let a guesser try passwords without limit.
+        // Use the cache only on a connection that has already logged in with these credentials. Elsewhere, the quick
+        // answer would let an attacker bypass the throttle on password guesses.
         if peer.has_logged_in_with(key)
             && let Some(session) = self.0.remembered(&key)
         {
@@ -280,13 +283,13 @@ impl Logins {
         if self.has_new_keys_for(error).await? { self.0.session(key, &authorization) } else { outcome }
     }
 
-    /// Checks a password when it is its turn, on another thread, and notes whether it was right.
+    /// Waits for the throttle, checks a password on another thread, and records whether it was right.
     async fn guess<T: Send + 'static>(
         &self,
         guess: Guess,
         check: impl FnOnce(&Inner) -> Result<T, LoginError> + Send + 'static,
     ) -> Result<T, LoginError> {
-        // The place comes first. Otherwise any number of guesses could be admitted before the first one has failed.
+        // Take a permit first. Otherwise any number of guesses could be admitted before the first one has failed.
         let mut place = self.place().await?;
         let admission = self.0.memory.guesses.lock().admit(guess, self.0.now());
         let turn = match admission {

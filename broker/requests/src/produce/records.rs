@@ -1,7 +1,7 @@
 //! The records of a producer's batch: whether consumers can read them, and whether they keep the rules of their topic.
 //!
-//! What the header says about them is not believed. As in Kafka, the largest timestamp is taken from the records, and
-//! compressed records with wrong offsets are renumbered. A correct batch is read once and never copied.
+//! The batch header is not trusted. As in Kafka, the largest timestamp is taken from the records, and compressed
+//! records with wrong offsets are renumbered. A correct batch is read once and never copied.
 
 use bytes::{Bytes, BytesMut};
 use protocol::batch::{self, BatchError, BatchInfo, Compression, Findings, Header, Limits, RecordRules, Violation};
@@ -17,8 +17,8 @@ use crate::produce::{RECORDS, refusal, repacking_limits};
 use engine::mailbox::message::Refusal;
 use engine::time::clocks::WallTime;
 
-/// Checks the records of a batch whose header and checksum are checked, and corrects it. What may take long is done on
-/// another thread, as many at a time as `elsewhere` has permits. Nobody else holds `batch` afterwards.
+/// Validates the records of a batch whose header and checksum are already checked, and corrects the batch if needed.
+/// Slow work runs on another thread, limited by the permits of `elsewhere`. No other reference to `batch` remains.
 pub(crate) async fn check(
     elsewhere: &Semaphore,
     (batch, info): (&mut Bytes, &mut BatchInfo),
@@ -39,7 +39,7 @@ pub(crate) async fn check(
         return Err(Refusal { error: violation_error(index, violation, &rules), records: findings.violations });
     }
     let is_right = info.header.max_timestamp == findings.max_timestamp && !info.header.attributes.is_log_append_time();
-    // With LogAppendTime, the leader overwrites both.
+    // With LogAppendTime, the leader overwrites the largest timestamp and the timestamp type anyway.
     if !is_right && !config.log_append_time {
         let mut corrected = BytesMut::from(std::mem::take(batch));
         batch::set_max_timestamp(&mut corrected, findings.max_timestamp);
@@ -83,7 +83,7 @@ fn violation_error(index: u32, violation: Violation, rules: &RecordRules) -> Api
     ApiError { message, ..ApiError::bad(ErrorCode::InvalidRequest, field, timestamp, limit) }
 }
 
-/// Reads the records. A `JoinError`: the broker ends before it knows.
+/// Reads and validates the records. A `JoinError` means that the broker stopped before the check finished.
 async fn examine(
     elsewhere: &Semaphore,
     batch: &Bytes,

@@ -50,7 +50,8 @@ impl QuotaUsage {
         if debt_ms > 0 && understands {
             return Err(exceeded(QuotaKind::Mutations, debt_ms));
         }
-        // No more than is remembered. Otherwise taking back the charge for a huge command that fails would wipe out earlier ones.
+        // Charge no more than the quota can record as debt. Otherwise the refund for a huge command that fails would
+        // also wipe out earlier charges.
         let count = (count as f64).min(quota.per_second() * QUOTA_DEBT_MS_MAX.saturating_sub(debt_ms) as f64 / 1_000.0);
         usage.add(&quota, count, now);
         Ok(Mutations(Some((quota, count))))
