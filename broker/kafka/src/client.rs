@@ -1,5 +1,5 @@
-//! What becomes of one client's requests: most go to their handlers in `table`, those that carry records take a shorter
-//! way, and logins are answered here.
+//! Dispatches one client's requests. Most go to their handlers in `table`, produce and fetch requests take a shorter
+//! path, and logins are handled here.
 
 use access::quotas::QuotaKind;
 use bytes::Bytes;
@@ -36,7 +36,7 @@ pub(crate) struct Client {
     peer: Peer,
     login: LoginState,
     muted: Muted,
-    /// Without what each request says itself, and before a login.
+    /// The template for each request's caller: it has no client id, method or login yet.
     caller: Caller,
     /// A permit for each batch that may be in flight.
     slots: Arc<Semaphore>,
@@ -57,7 +57,7 @@ impl Client {
         Self { service, peer, login, muted: Muted::default(), caller, slots }
     }
 
-    /// Who sends a request, if it may do so by now.
+    /// Builds the caller for a request. Fails if the request needs a login that the client lacks or that has ended.
     fn enter(&self, row: &Row) -> Result<Caller, Closed> {
         let session = self.login.enter(row)?.unwrap_or_else(|| Arc::clone(&self.caller.session));
         let caller = Caller { session, method: row.method, ..self.caller.clone() };
@@ -65,7 +65,7 @@ impl Client {
         Ok(caller)
     }
 
-    /// Answers a fetch, and delays a client that has used too many bytes or too much time.
+    /// Answers a fetch, and throttles a client that has exceeded its byte or request-time quota.
     async fn fetch(
         &self,
         row: &Row,
@@ -116,19 +116,21 @@ impl Requests for Client {
         let caller = Caller { client_id: header.client_id.clone(), ..self.enter(row)? };
         let Service { context, transactions, .. } = &self.service;
         let (image, quotas) = (context.images.load(), &context.quota_usage);
-        // Another connection may have used the quota up. A longer wait would make the client send the records again.
+        // Another connection may have used up the quota. The wait is capped, because a longer one would make the client
+        // resend the records.
         let debt_ms = quotas.debt(&image, &caller, QuotaKind::BytesIn).min(requests::limits::PRODUCE_HOLD_MS_MAX);
         if debt_ms > 0 {
             sleep(Duration::from_millis(debt_ms)).await;
         }
-        // The response is begun before the time of this request is known, so it tells of the time of those before it.
+        // The response is built before this request's processing time is known, so its throttle time covers only
+        // earlier requests.
         let busy_ms = quotas.debt(&image, &caller, QuotaKind::RequestTime);
         let delay_ms = quotas.charge(&image, &caller, QuotaKind::BytesIn, request_bytes as f64).max(busy_ms);
         let received = Received { bytes: request_bytes, delay_ms };
         let beginning = pin!(produce::begin(context, transactions, &caller, &self.slots, &header, request, received));
         let producing = quotas.timed(&image, &caller, beginning).await.0?;
         self.muted.delay(delay_ms);
-        // Some clients ask for nothing else on the connection to a leader.
+        // Count this as an answered request: some clients send only produce requests on their connection to a leader.
         self.peer.answered();
         Ok(producing)
     }
@@ -143,7 +145,7 @@ impl Requests for Client {
         let budget = &self.service.context.fetch_budget;
         let row = table::row(key).filter(|row| row.versions.contains(&version));
         let answer: Answer = match row {
-            // The client has tried its latest version, and learns ours.
+            // The client has tried its newest version of ApiVersions. Tell it which versions this broker supports.
             None if key == ApiVersionsRequest::KEY => versions::unsupported(correlation_id).into(),
             None => return Err(Closed::NotServed { key, version }),
             Some(_) if [SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY].contains(&key) => {

@@ -6,7 +6,7 @@ use protocol::error::ApiError;
 use std::io;
 use transport::closures::Reason;
 
-/// Why this side closes a connection. Kafka's protocol has no other answer to these.
+/// Why the broker closes a connection. Kafka's protocol has no other way to report these errors.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Closed {
     #[error(transparent)]
@@ -30,7 +30,8 @@ pub(crate) enum Closed {
 }
 
 impl Closed {
-    /// Under which reason it is logged. None: no limit was reached, or the connection itself has logged it.
+    /// The reason under which the closure is logged. None if no limit was reached, or if the connection has already
+    /// logged it.
     pub(crate) fn reason(&self) -> Option<Reason> {
         match self {
             Self::Io(_) | Self::Stopping => None,

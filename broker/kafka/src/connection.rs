@@ -1,7 +1,8 @@
-//! One client's connection, as one task: requests come, and their answers leave in the same order.
+//! One client's connection, served by one task. Responses are sent in the order of their requests.
 //!
-//! The batches of a produce request go to their shards as soon as it has come, and its answer is awaited when it is
-//! next. Any other request begins when it is next, since the client may rely on everything before it.
+//! The batches of a produce request go to their shards as soon as the request arrives, and its response is awaited when
+//! its turn comes. Any other request starts only when its turn comes, because the client may rely on the effects of all
+//! earlier ones.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -23,15 +24,15 @@ use crate::limits::{LAST_ANSWER_MS, PRODUCE_ANSWER_BYTES};
 use crate::outgoing::{Answer, Outgoing};
 use crate::produce::Producing;
 
-/// What becomes of requests.
+/// Handles the requests of a connection.
 pub(crate) trait Requests: Sync {
     /// Returns when the next request may be read.
     fn is_open(&self) -> impl Future<Output = ()> + Send;
 
-    /// When the connection ends unless its client has logged in by then.
+    /// The deadline for logging in, after which the connection is closed. None once the client is authenticated.
     fn login_until(&self) -> Option<Instant>;
 
-    /// What comes next. Until a client has logged in, that is little.
+    /// What the next frame may be. Until the client has logged in, only small frames are accepted.
     fn expects(&self) -> Expected;
 
     /// Hands the batches of a produce request to their shards.
@@ -41,17 +42,17 @@ pub(crate) trait Requests: Sync {
     fn answer(&self, frame: Frame, remembered: &mut FetchState) -> impl Future<Output = Result<Answer, Closed>> + Send;
 }
 
-/// A request without its answer.
+/// A request that has not been answered yet.
 enum Pending {
     Producing(Producing),
-    /// It has not begun. The permit lets another one wait behind it.
+    /// A request that has not started. Releasing the permit lets the next such request be queued.
     Waiting(Frame, OwnedSemaphorePermit),
 }
 
-/// Requests without their answers, in order.
+/// The unanswered requests, in order.
 ///
-/// The receiving half of a connection fills it and the answering half empties it. One task polls both, in this order,
-/// so nobody has to be woken.
+/// The receiving half of a connection fills the pipeline and the answering half empties it. One task polls both, in
+/// that order, so no waker is needed.
 #[derive(Default)]
 struct Pipeline(Mutex<PendingRequests>);
 
@@ -71,7 +72,7 @@ impl Pipeline {
         self.0.lock().has_ended = true;
     }
 
-    /// The next request. None: that was the last one.
+    /// The next request, or None after the last one.
     async fn next(&self) -> Option<Pending> {
         poll_fn(|_| {
             let mut pipeline = self.0.lock();
@@ -84,8 +85,8 @@ impl Pipeline {
     }
 }
 
-/// Serves a connection until the client ends it, breaks the protocol, or `stop`. What has come by then is still
-/// answered.
+/// Serves a connection until the client closes it or violates the protocol, or until `stop`. Requests that have already
+/// arrived are still answered.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
     stream: S,
     requests: &impl Requests,
@@ -102,8 +103,8 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
         pipeline.end();
         received
     };
-    // While requests come without a pause, receiving them uses up what the runtime lets a task do in one turn, and no
-    // answer would leave. There are never more answers than requests, so this cannot go on for ever.
+    // Exempt the answering half from tokio's cooperative budget. A steady stream of requests would use up that budget,
+    // and no response would be sent. There are never more responses than requests, so it cannot run for ever.
     let mut answering = pin!(unconstrained(answer(writer, requests, &pipeline)));
     let received = tokio::select! {
         biased;
@@ -124,7 +125,7 @@ async fn receive<S: AsyncRead>(
 ) -> Result<(), Closed> {
     let (mut frames, turn) = (Frames::new(reader), Arc::new(Semaphore::new(1)));
     loop {
-        // Before it is read: a request in memory would take that from other clients.
+        // Wait out a throttle before reading, because a buffered request would take memory from other clients.
         requests.is_open().await;
         let next = frames.next(|| requests.expects());
         let next = match requests.login_until() {
@@ -141,7 +142,7 @@ async fn receive<S: AsyncRead>(
             continue;
         }
         let frame = frame.alone();
-        // More of them would take memory, and be served no sooner.
+        // Queue only one such request at a time. More would take memory, and be served no sooner.
         let turn = Arc::clone(&turn).acquire_owned().await.expect("it is never closed");
         pipeline.push(Pending::Waiting(frame, turn));
     }
@@ -157,7 +158,7 @@ async fn answer<S: AsyncWrite>(
         let mut next = pin!(next_answer(requests, pipeline, &mut remembered));
         let answer = match futures_util::poll!(next.as_mut()) {
             Poll::Ready(answer) => answer,
-            // Answers that are ready leave together, before anything is waited for.
+            // Before waiting, send the responses that are ready, in one write.
             Poll::Pending => {
                 out.send().await?;
                 next.await
@@ -167,7 +168,7 @@ async fn answer<S: AsyncWrite>(
             Ok(Some(answer)) if answer.is_last => {
                 out.push(answer);
                 out.send().await?;
-                // Some clients read nothing more once they see that the connection has ended.
+                // Delay the close, because some clients stop reading as soon as they see that the connection has ended.
                 sleep(Duration::from_millis(LAST_ANSWER_MS)).await;
                 return Ok(out.end().await?);
             }

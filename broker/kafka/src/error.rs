@@ -1,6 +1,6 @@
-//! Errors as Kafka's clients know them. A client goes by the code alone: some codes make it refresh its metadata and
-//! ask again, some make it wait, all others reach the application. So a refusal gets the code after which clients do
-//! the right thing, even where Kafka itself has a closer name.
+//! Maps Seawall's errors to Kafka's error codes. A client acts on the code alone: some codes make it refresh its
+//! metadata and retry, some make it wait, and all others reach the application. So each error gets the code that makes
+//! clients do the right thing, even where Kafka has one with a closer name.
 
 use kafka::error::KafkaError;
 use protocol::error::{ApiError, ErrorCode};
@@ -15,7 +15,7 @@ pub fn code(error: &ApiError) -> KafkaError {
         Ours::WrongCluster | Ours::WrongIncarnation => KafkaError::InconsistentClusterId,
         // Nothing was changed: admin clients look for the controller again until their time is up.
         Ours::NotController | Ours::NotReachable => KafkaError::NotController,
-        // Clients ask again quietly. All know this one, and not all know the code for quotas.
+        // Clients retry silently. All of them know this code, but not all know the one for quotas.
         Ours::OutcomeUnknown | Ours::Timeout | Ours::Overloaded => KafkaError::RequestTimedOut,
         Ours::UnknownTopic | Ours::UnknownPartition => KafkaError::UnknownTopicOrPartition,
         Ours::TopicExists => KafkaError::TopicAlreadyExists,
@@ -26,11 +26,11 @@ pub fn code(error: &ApiError) -> KafkaError {
         Ours::NotLeader | Ours::LeaseExpired | Ours::ShuttingDown => KafkaError::NotLeaderOrFollower,
         Ours::FencedLeaderEpoch => KafkaError::FencedLeaderEpoch,
         Ours::UnknownLeaderEpoch => KafkaError::UnknownLeaderEpoch,
-        // All clients send a batch again after this one. Kafka's own code for unknown producers would end some.
+        // All clients resend a batch after this code. Kafka's UNKNOWN_PRODUCER_ID would be fatal for some.
         Ours::LeaderNotAvailable | Ours::UnknownProducer => KafkaError::LeaderNotAvailable,
         // All clients send a batch again after this one.
         Ours::NotEnoughReplicas | Ours::UnconfirmedTransaction => KafkaError::NotEnoughReplicas,
-        // Both say that the records may be there.
+        // Both errors mean that the records may have been written.
         Ours::NotEnoughReplicasAfterAppend | Ours::LeaseExpiredAfterAppend => KafkaError::NotEnoughReplicasAfterAppend,
         Ours::OffsetOutOfRange => KafkaError::OffsetOutOfRange,
         Ours::OffsetNotAvailable => KafkaError::OffsetNotAvailable,
@@ -79,7 +79,7 @@ pub fn code(error: &ApiError) -> KafkaError {
     }
 }
 
-/// The code for somebody who may not do this.
+/// The code for a failed authentication or authorization.
 fn denied(error: &ApiError) -> KafkaError {
     match error.field.as_str() {
         _ if error.code == ErrorCode::NotLoggedIn => KafkaError::SaslAuthenticationFailed,
@@ -109,7 +109,7 @@ pub(crate) fn leader(error: &ApiError) -> Option<Leader<'_>> {
     Some(Leader { id, epoch, host: &hint.host, port: hint.port.into() })
 }
 
-/// The rack of such a leader, as in metadata: clients replace what they know of the broker with what the refusal says.
+/// The rack of a hinted leader, as Metadata reports it. Clients overwrite what they know of the broker with the hint.
 pub(crate) fn rack(image: &MetadataImage, node_id: i32) -> Option<String> {
     let broker = image.brokers.get(BrokerId(u32::try_from(node_id).ok()?))?;
     Some(broker.locality.to_string())

@@ -30,10 +30,10 @@ use requests::{Context, check_count, read_parts, topic_id};
 /// The first version in which a follower may serve the request, and a leader name a nearer replica.
 const REPLICAS_SINCE: i16 = 11;
 
-/// The isolation level that wants only records of committed transactions, and of none.
+/// The isolation level that returns only non-transactional records and those of committed transactions.
 pub(crate) const READ_COMMITTED: i8 = 1;
 
-/// For the sessions of all connections.
+/// The memory budget for the fetch sessions of all connections.
 static SESSIONS: LazyLock<Budget> =
     LazyLock::new(|| Budget::new("fetch_session_bytes", limits::FETCH_SESSIONS_BYTES, 0, Duration::ZERO));
 
@@ -46,7 +46,8 @@ pub(crate) struct FetchState {
 
 impl FetchState {
     fn begin(&mut self, request: &mut FetchRequest) -> Result<Begun, KafkaError> {
-        // From 1 on. A client that has lost its connection must not find its session on the next one.
+        // A random id of at least 1, so that a client that reconnects does not find its old id in use on the new
+        // connection.
         let new_id = (machine::random() as i32 & i32::MAX).max(1);
         let begun = self.session.begin(request, new_id)?;
         let held = self.held.get_or_insert_with(|| SESSIONS.try_take(0).expect("nothing is always free"));
@@ -59,7 +60,7 @@ impl FetchState {
     }
 }
 
-/// A partition on its way to its answer.
+/// A requested partition, resolved against the metadata.
 struct Located {
     wanted: Wanted,
     at: Result<TopicPartition, ApiError>,
@@ -67,7 +68,7 @@ struct Located {
     nearer: Option<BrokerId>,
 }
 
-/// Answers a request, with the budget that the answer holds until it has left.
+/// Answers a fetch. Also returns the share of the budget that the response holds until it is sent.
 pub(crate) async fn fetch(
     context: &Context,
     me: BrokerId,
@@ -79,10 +80,10 @@ pub(crate) async fn fetch(
         Ok(begun) => begun,
         Err(refusal) => return (FetchResponse { error_code: refusal.code(), ..Default::default() }, None),
     };
-    // The connection may have a session that this request is no part of.
+    // A sessionless request leaves the connection's session, if there is one, out of the response.
     let is_alone = request.session_epoch == WITHOUT_SESSION;
     let session_id = if is_alone { 0 } else { remembered.session.id() };
-    // Its client gets no records before it may use more.
+    // A client that is over its quota gets no records until the throttle time has passed.
     let (quotas, image) = (&context.quota_usage, context.images.load());
     let debt_ms = quotas.debt(&image, &asked.caller, QuotaKind::BytesOut);
     if debt_ms > 0 {
@@ -91,7 +92,7 @@ pub(crate) async fn fetch(
     if let Some(bytes) = fetch_bytes_max(&image, &asked.caller) {
         request.max_bytes = request.max_bytes.min(i32::try_from(bytes).unwrap_or(i32::MAX));
     }
-    // Before they are looked up: what is wrong with each of them would take memory.
+    // Check the count before the lookups, because an error for each partition would take memory.
     if let Err(error) = check_count(wanted.len()) {
         return (FetchResponse { session_id, ..refused(&error) }, None);
     }
@@ -134,8 +135,8 @@ fn locate(context: &Context, me: BrokerId, asked: &Asked, request: &FetchRequest
     wanted.into_iter().map(one).collect()
 }
 
-/// The replica that a client should read from instead of this leader. Only leaders send clients elsewhere, or these
-/// could be sent around.
+/// The replica that a client should read from instead of this leader. Only leaders redirect, so that clients cannot be
+/// sent in circles.
 fn nearer(image: &MetadataImage, me: BrokerId, at: TopicPartition, rack: &str) -> Option<BrokerId> {
     let nearest = fetch::nearest(image, at, rack)?;
     let leads = image.topics.partition(at).is_some_and(|partition| partition.leader == Some(me));
@@ -153,7 +154,7 @@ async fn read(
         Ok(FetchPartition {
             at: located.at.clone().map_err(Box::new)?,
             query: query(asked.version, request.isolation_level, &located.wanted),
-            // Who is sent elsewhere gets no records here.
+            // A client that is redirected to another replica gets no records here.
             max_bytes: if located.nearer.is_some() { 0 } else { bytes_max(partition_max_bytes).max(1) },
         })
     };
@@ -175,7 +176,7 @@ fn bytes_max(bytes: i32) -> usize {
 fn query(version: i16, isolation_level: i8, wanted: &Wanted) -> FetchQuery {
     let partition = &wanted.partition;
     FetchQuery {
-        // A negative offset is out of range, and the replica says what is not.
+        // Turn a negative offset into one that is out of range, so that the replica's error reports the valid range.
         offset: u64::try_from(partition.fetch_offset).unwrap_or(u64::MAX),
         leader_epoch: epoch(partition.current_leader_epoch),
         last_fetched_epoch: epoch(partition.last_fetched_epoch),
@@ -214,7 +215,7 @@ fn partition_response(
     let readable = partition.log_start_offset..=high_watermark;
     let error = match (answer.outcome, nearer) {
         (Err(error), _) => error,
-        // A follower cannot tell that an offset is out of range.
+        // Redirect only for an offset that is in range, because a follower cannot tell that one is out of range.
         (Ok(_), Some(nearer)) if readable.contains(&wanted.partition.fetch_offset) => {
             partition.preferred_read_replica = i32::try_from(nearer.0).unwrap_or(-1);
             return partition;
@@ -247,15 +248,16 @@ fn aborted_transaction(aborted: &replica::aborted::AbortedTransaction) -> Aborte
     AbortedTransaction { producer_id: aborted.producer, first_offset: known_or_minus_one(Some(aborted.first)) }
 }
 
-/// Where the history that the client has read parts from the log. It says so itself in `last_fetched_epoch`, and then
-/// expects this instead of an error.
+/// Where the client's history diverges from the log. A client that sends `last_fetched_epoch` expects this in the
+/// response instead of an error.
 fn divergence(error: &ApiError) -> Option<FetchResponseEpochEndOffset> {
     let is_divergence = error.code == ErrorCode::OffsetOutOfRange && error.field == "last_fetched_epoch";
     let end_offset = error.limit.parse().ok().filter(|_| is_divergence)?;
     Some(FetchResponseEpochEndOffset { epoch: error.value.parse().unwrap_or(-1), end_offset })
 }
 
-/// Java's consumers know few codes here and fail in the application's hands with any other.
+/// The error code for a fetched partition. Java consumers handle only a few codes here, and throw any other to the
+/// application.
 fn code(error: &ApiError, by_id: bool) -> KafkaError {
     use KafkaError as K;
     match error::code(error) {
@@ -270,12 +272,12 @@ fn code(error: &ApiError, by_id: bool) -> KafkaError {
         | K::OffsetNotAvailable
         | K::TopicAuthorizationFailed) => code,
         K::LeaderNotAvailable => K::NotLeaderOrFollower,
-        // They refresh their metadata and ask again.
+        // After this code, clients refresh their metadata and retry.
         _ => K::ReplicaNotAvailable,
     }
 }
 
-/// Adds a partition to its topic, which is the last one if it is there.
+/// Appends a partition to the last topic of the response if that is its topic, and otherwise starts a new topic.
 fn add(topics: &mut Vec<FetchableTopicResponse>, topic: &TopicKey, partition: FetchResponsePartitionData) {
     let (name, topic_id) = match topic {
         TopicKey::Name(name) => (&**name, Default::default()),

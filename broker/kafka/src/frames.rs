@@ -1,9 +1,9 @@
-//! Requests as they come, each behind its length.
+//! Reads length-prefixed requests from a connection.
 //!
-//! Small ones share a buffer. A large one gets memory of its own, where its records can stay, and takes its part of the
-//! budget for received bytes before they are read: while that is spent, the rest stays with the client. A huge one
-//! first waits for its whole length, in a budget of its own. How long a client may take
-//! is watched by its connection ([`transport::connections`]).
+//! Small requests share a buffer. A large one gets its own allocation, in which its records can stay, and reserves the
+//! budget for received bytes before reading them: while that budget is exhausted, the rest of the request stays with
+//! the client. A huge request first reserves its whole length, in a separate budget. The connection limits how long a
+//! client may take ([`transport::connections`]).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka::frame::Request;
@@ -24,9 +24,9 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 /// What a client may send next.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Expected {
-    /// The largest request, if its API permits none that is smaller.
+    /// The largest request size, unless the API has a lower limit.
     pub(crate) bytes_max: usize,
-    /// It is a login's token without a header.
+    /// The frame is a SASL token without a request header.
     pub(crate) is_bare: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Frame {
     pub(crate) bytes: Bytes,
     /// Its part of the budget. None: it is small, and shares its memory with other requests.
     pub(crate) held: Option<Held>,
-    /// It is a login's token and has no header.
+    /// The frame is a SASL token without a request header.
     pub(crate) is_bare: bool,
 }
 
@@ -56,9 +56,9 @@ impl Frame {
         !self.is_bare && self.bytes.starts_with(&ProduceRequest::KEY.to_be_bytes())
     }
 
-    /// Its part of the budget while it is answered. A member that joins a group may wait minutes for the others, and would
-    /// keep from them what their requests need. Its coordinator copies what it says. Until then, the bytes of a
-    /// huge one keep their part, since many of them could wait for the coordinator.
+    /// Takes the share of the budget to hold until the request is answered. A JoinGroup holds none that long: it may
+    /// wait minutes for the other members, and would starve their requests. The coordinator copies what it needs. Until
+    /// then a huge JoinGroup's bytes stay charged, because many could be queued for the coordinator.
     pub(crate) fn held_until_answered(&mut self) -> Option<Held> {
         let waits_for_others = self.bytes.starts_with(&JoinGroupRequest::KEY.to_be_bytes());
         let held = self.held.take()?;
@@ -71,7 +71,7 @@ impl Frame {
         None
     }
 
-    /// The same in memory of its own, since it may have to wait, and parts of it may be kept.
+    /// Copies a small frame out of the shared buffer, because it may have to wait, and parts of it may be kept.
     pub(crate) fn alone(self) -> Self {
         match self.held {
             Some(_) => self,
@@ -80,8 +80,8 @@ impl Frame {
     }
 }
 
-/// Lets the other connections of this thread have their turn. The runtime counts reads, however large they are, so a
-/// client that sends without a pause could keep the thread for longer than others wait.
+/// Makes a connection yield to the others on its thread. The runtime counts reads regardless of their size, so a client
+/// that sends without a pause could otherwise keep the thread until other clients time out.
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     spent: usize,
@@ -93,8 +93,8 @@ impl Turn {
         self.spent += bytes;
     }
 
-    /// Ends the turn if it has lasted long enough. Only before a read: a broker that stops reads no more, but answers every
-    /// request that has come.
+    /// Yields if this turn has lasted long enough. Call it only before a read: a stopping broker cancels reads, but
+    /// must answer every request that has fully arrived.
     async fn rest(&mut self) {
         if self.spent >= limits::KAFKA_TURN_BYTES {
             self.spent = 0;
@@ -124,10 +124,11 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         Self { stream, buffer: BytesMut::new(), budget, huge, turn: Turn::default() }
     }
 
-    /// The next request, which has to be as `expected` says once its first bytes are there. None: the client has ended.
+    /// Reads the next request. `expected` is evaluated once the request's first bytes have arrived. None if the client
+    /// has closed the connection.
     pub(crate) async fn next(&mut self, expected: impl Fn() -> Expected) -> Result<Option<Frame>, Closed> {
         while self.buffer.len() < LENGTH_BYTES {
-            // If no request uses the buffer any more, this begins again at its front.
+            // If no earlier request still references the buffer, this read reuses it from the front.
             let is_new = self.buffer.is_empty();
             if self.read(MESSAGE_FREE_BYTES - self.buffer.len()).await? == 0 {
                 return if is_new { Ok(None) } else { Err(cut_off()) };
@@ -168,7 +169,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
 
     async fn receive_large(&mut self, length: usize) -> Result<Frame, Closed> {
         let came = self.buffer.len().min(length);
-        // Any number of clients may wait here, so what they allocate comes after it.
+        // Reserve the budget before allocating, because any number of clients may be waiting here.
         let (mut held, mut paid) = if length > HUGE_MESSAGE_BYTES {
             (self.huge.reserve(length).await, length)
         } else {

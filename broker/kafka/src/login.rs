@@ -28,7 +28,7 @@ const REQUESTS_SINCE: i16 = 1;
 #[derive(Debug)]
 pub(crate) struct LoginState {
     logins: Logins,
-    /// The ways that the listener offers on this connection.
+    /// The SASL mechanisms that the listener offers on this connection.
     mechanisms: Vec<Mechanism>,
     address: Option<SocketAddr>,
     /// When the client must have logged in.
@@ -41,7 +41,7 @@ struct State {
     /// Who the client is, once that is known.
     session: Option<Arc<Session>>,
     login: Option<Login>,
-    /// It has logged in by itself, and cannot become another user any more.
+    /// The client has logged in by SASL, and can no longer switch to another user.
     is_fixed: bool,
     /// The next frames are tokens without a header.
     is_bare: bool,
@@ -92,7 +92,7 @@ impl LoginState {
         SaslHandshakeResponse { error_code: error.code(), mechanisms }
     }
 
-    /// Answers a token, and says whether the connection goes on.
+    /// Handles SaslAuthenticate. Also returns whether the connection stays open.
     pub(crate) async fn authenticate(
         &self,
         request: SaslAuthenticateRequest,
@@ -110,13 +110,14 @@ impl LoginState {
                 let auth_bytes = Secret(answer.into());
                 Ok((SaslAuthenticateResponse { auth_bytes, session_lifetime_ms, ..Default::default() }, true))
             }
-            // An error would tell the client that its password is wrong.
+            // Close the connection instead of answering, because an error would tell the client that its password is
+            // wrong.
             Err(refusal) if refusal.is_temporary() => Err(Closed::LoginFailed),
             Err(_) => Ok((refused(KafkaError::SaslAuthenticationFailed, REFUSAL), false)),
         }
     }
 
-    /// The same for a token without a header. Its refusal is that the connection ends.
+    /// Handles a SASL token without a request header. The only way to refuse one is to close the connection.
     pub(crate) async fn take_bare(&self, token: Bytes) -> Result<Bytes, Closed> {
         let login = self.state.lock().login.take().ok_or(Closed::LoginFailed)?;
         let (answer, _) = self.step(login, token).await.map_err(|_| Closed::LoginFailed)?;
@@ -126,7 +127,7 @@ impl LoginState {
         Ok(framed.freeze())
     }
 
-    /// What to send, and in what time the client has to log in again, ms.
+    /// Runs one SASL step. Returns the bytes to send, and the session's lifetime in ms.
     async fn step(&self, login: Login, token: Bytes) -> Result<(Vec<u8>, i64), LoginError> {
         let (login, step) = self.logins.step(login, token, self.address).await?;
         match step {

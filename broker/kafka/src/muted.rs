@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) struct Muted(Mutex<Option<Instant>>);
 
 impl Muted {
-    /// From now on for so long, if it is not longer already.
+    /// Mutes the connection for `delay_ms` from now, unless it is already muted for longer.
     pub(crate) fn delay(&self, delay_ms: Millis) {
         if delay_ms == 0 {
             return;
@@ -20,7 +20,7 @@ impl Muted {
         *muted = (*muted).max(Some(until));
     }
 
-    /// Waits until it is over.
+    /// Waits until the connection is no longer muted.
     pub(crate) async fn end(&self) {
         let until = self.0.lock().take();
         if let Some(until) = until {

@@ -30,12 +30,13 @@ impl From<Vec<Bytes>> for Answer {
     }
 }
 
-/// The part of the budget that an answer of this size holds until it has left. None: it is small.
+/// Reserves the budget for a response of this size, to be held until it is sent. None if the response is small.
 async fn part(budget: &Budget, bytes: usize) -> Result<Option<Held>, ApiError> {
     if bytes > MESSAGE_FREE_BYTES { budget.take(bytes).await.map(Some) } else { Ok(None) }
 }
 
-/// The same, and waits for it as long as it takes: a producer whose connection is closed may lose records.
+/// Like `part`, but waits as long as necessary instead of failing, because a producer whose connection is closed may
+/// lose records.
 pub(crate) async fn part_in_the_end(budget: &Budget, bytes: usize) -> Option<Held> {
     let mut held = budget.try_take(0).filter(|_| bytes > MESSAGE_FREE_BYTES)?;
     held.grow(bytes).await;
@@ -43,8 +44,8 @@ pub(crate) async fn part_in_the_end(budget: &Budget, bytes: usize) -> Option<Hel
 }
 
 impl Answer {
-    /// An answer that may be large, such as a description of all topics. Then it takes its part of the budget, as far as
-    /// it does not hold it already: many clients may ask for it and read nothing.
+    /// Builds a response that may be large, such as the metadata of all topics, and reserves whatever budget `held`
+    /// does not cover yet. Many clients could request such a response and never read it.
     pub(crate) async fn within(budget: &Budget, pieces: Vec<Bytes>, held: Option<Held>) -> Result<Self, ApiError> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
         let missing = bytes.saturating_sub(held.as_ref().map_or(0, Held::bytes));
@@ -98,7 +99,7 @@ impl<S: AsyncWrite + Unpin> Outgoing<S> {
             }
             self.written(written);
         }
-        // Under TLS, written bytes may still be here.
+        // TLS may still be buffering written bytes.
         self.stream.flush().await?;
         self.bytes = 0;
         self.held.clear();

@@ -28,19 +28,20 @@ use requests::produce::{Acks, Produce, ProduceReplies, ProduceReply, Produced, R
 use requests::transactions::{self, Transaction, TransactionCoordinators};
 use requests::{Caller, Context, topic_id};
 
-/// The oldest version that is served. Older ones are in the table because old clients do without compression otherwise.
+/// The oldest version that is served. Older ones are still advertised, because old clients would otherwise turn off
+/// compression.
 const VERSION_MIN: i16 = 3;
 
 /// The first version whose clients leave it to the leaders to add partitions to a transaction.
 const LEADERS_ADD_SINCE: i16 = 12;
 
-/// The first version whose clients know that a transaction can only be aborted.
+/// The first version whose clients know the error TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 11;
 
 /// The first version that names topics by their ids.
 const TOPIC_IDS_SINCE: i16 = 13;
 
-/// How many times its own size a batch may keep in memory.
+/// A batch shares its request's buffer only if the request is at most this many times as large.
 const KEPT_TIMES_MAX: usize = 4;
 
 /// What a produce request costs its client.
@@ -61,15 +62,15 @@ pub(crate) struct Producing {
     pub(crate) is_answered: bool,
     /// Comes when all batches are answered.
     pub(crate) response: oneshot::Receiver<ProduceResponse>,
-    /// The places of its batches among those that the connection may have in flight.
+    /// The slots that its batches occupy in the connection's in-flight limit.
     pub(crate) in_flight: OwnedSemaphorePermit,
     /// What its answer holds of the budget for answers, if that is large.
     pub(crate) held: Option<Held>,
 }
 
 impl Producing {
-    /// Waits for the batches. An error where the client expects no answer: it can learn of a refusal only by losing its
-    /// connection.
+    /// Waits for the results of all batches. With acks=0, a refused batch is an error that closes the connection, since
+    /// the client has no other way to learn of it.
     pub(crate) async fn answer(self) -> Result<Answer, Closed> {
         let response = self.response.await.map_err(|_| Closed::Stopping)?;
         drop(self.in_flight);
@@ -85,7 +86,8 @@ impl Producing {
     }
 }
 
-/// About how much memory the answer takes until it has left. The client may send further requests and read nothing.
+/// Estimates the memory that the response takes until it is sent. The client may keep sending requests without reading
+/// any response.
 fn answer_bytes(request: &ProduceRequest) -> usize {
     // One batch at least: a topic without any is in the answer, too.
     let batches = |topic: &TopicProduceData| topic.partition_data.len().max(1) * limits::PRODUCE_ANSWER_BYTES;
@@ -126,7 +128,8 @@ pub(crate) async fn begin(
     let gathering: Arc<dyn ProduceReplies> = Arc::new(gathering);
     let mut of_transaction = Vec::new();
     for (tag, batch) in batches {
-        // The request itself keeps their places until it is answered.
+        // The request holds the in-flight slots of all its batches until it is answered, so each batch gets an empty
+        // permit.
         let nothing = in_flight.split(0).expect("nothing can always be split off");
         let reply = ProduceReply { to: Arc::clone(&gathering), tag, in_flight: nothing };
         match barred.clone().map_or(batch, Err) {
@@ -145,7 +148,7 @@ pub(crate) async fn begin(
 
 type Batches = Vec<(u64, Result<Produce, ApiError>)>;
 
-/// The response as far as it is known, and the batches, each with its place in the response.
+/// Splits a request into a skeleton response and its batches, each tagged with its position in the response.
 fn take_apart(
     context: &Context,
     caller: &Caller,
@@ -187,8 +190,8 @@ fn acks(acks: i16) -> Result<Acks, ApiError> {
     }
 }
 
-/// Kafka's clients send one batch for each partition, in the format of the log. They take the refusal of anything else
-/// as final, while they would send a corrupt batch again.
+/// Checks that a partition's data is exactly one batch in the log's format, as Kafka's clients send it. Anything else
+/// gets an error that clients treat as final; they would resend a batch that was reported as corrupt.
 fn check_format(records: &[u8]) -> Result<(), ApiError> {
     let found = match Header::parse(records) {
         Ok(header) if header.total_len() == records.len() => return Ok(()),
@@ -198,7 +201,7 @@ fn check_format(records: &[u8]) -> Result<(), ApiError> {
     Err(ApiError::bad(ErrorCode::UnsupportedBatch, "records", found, "one record batch of magic 2"))
 }
 
-/// A batch stays in memory after its request. If it is small, it is copied and does not keep the rest of the request.
+/// A batch outlives its request. Copy it if sharing the buffer would keep too much of the request in memory.
 fn kept(batch: Bytes, request_bytes: usize) -> Bytes {
     let is_shared = batch.len() >= BULK_BYTES_MIN && batch.len().saturating_mul(KEPT_TIMES_MAX) >= request_bytes;
     let keeps_little = request_bytes.saturating_sub(batch.len()) <= limits::KAFKA_KEPT_BESIDE_BYTES_MAX;
@@ -220,9 +223,10 @@ struct Gathering(Mutex<Gathered>);
 
 #[derive(Debug)]
 struct Gathered {
-    /// Of the request.
+    /// The request's version.
     version: i16,
-    /// Has the racks of leaders. None: the client cannot use the addresses of leaders that shards know.
+    /// For looking up the racks of hinted leaders. None if the client uses another listener than the one whose
+    /// addresses the shards know.
     leaders: Option<Arc<Images>>,
     response: ProduceResponse,
     /// Batches without an answer.
@@ -312,7 +316,7 @@ fn code(error: &ApiError, version: i16) -> KafkaError {
     match (error.code, error.field.as_str()) {
         (ErrorCode::InvalidRequest, "acks") => KafkaError::InvalidRequiredAcks,
         (ErrorCode::InvalidRequest, "max_timestamp" | "base_timestamp") => KafkaError::InvalidTimestamp,
-        // After the code for damage, clients would send the same batch again until their time is up.
+        // After CORRUPT_MESSAGE, clients would resend the same batch until they time out.
         (ErrorCode::CorruptMessage, RECORDS) => KafkaError::InvalidRecord,
         (ErrorCode::UnknownTopic, _) if version >= TOPIC_IDS_SINCE => KafkaError::UnknownTopicId,
         (ErrorCode::NotInTransaction, _) if version < ABORTABLE_SINCE => KafkaError::InvalidTxnState,

@@ -39,7 +39,7 @@ impl Service {
 
     async fn serve(self, policy: LoginPolicy, mut connection: Connection) {
         connection.responses_hold(&self.context.fetch_budget);
-        // Every poll of a token takes its lock, and this one is shared by all connections.
+        // Use a child token: every poll takes a token's lock, and all connections share the parent.
         let stop = self.stop.child_token();
         let peer = connection.peer().clone();
         let address = peer.address;

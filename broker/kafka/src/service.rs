@@ -27,7 +27,7 @@ pub struct Service {
     pub stop: CancellationToken,
 }
 
-/// A request besides its message.
+/// The context of a request: its caller and API version.
 #[derive(Debug, Clone)]
 pub(crate) struct Asked {
     pub(crate) caller: Caller,
@@ -41,7 +41,8 @@ impl Asked {
     }
 }
 
-/// [`known_partition`] of a topic that may have been named by its id. Whoever may not use it does not learn which partitions it has.
+/// [`known_partition`] for a topic that may have been given by id. Unauthorized callers do not learn which partitions
+/// it has.
 pub(crate) fn partition_of(
     caller: &Caller,
     image: &MetadataImage,

@@ -1,8 +1,8 @@
-//! Fetch sessions (KIP-227): a consumer names its partitions once, and then only what has changed. Its answers have
-//! only partitions with news.
+//! Fetch sessions (KIP-227): a consumer lists its partitions once, and afterwards only the changes. Responses contain
+//! only the partitions that have something new.
 //!
-//! A session lives as long as its connection, which has one at most. A client that names another one, after a broken
-//! connection for example, is told that it is not known and begins anew.
+//! A session lives as long as its connection, which has at most one. A client that names any other session, for example
+//! after reconnecting, gets FETCH_SESSION_ID_NOT_FOUND and starts a new one.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use kafka::error::KafkaError;
@@ -109,7 +109,7 @@ impl FetchSession {
         self.0 = None;
     }
 
-    /// Whether an answer that is not full has to have this partition. Remembers that the client learns of it.
+    /// Whether an incremental response must include this partition. Records what the client is told.
     pub(crate) fn is_news(&mut self, wanted: &Wanted, answer: &FetchResponsePartitionData) -> bool {
         let Some(session) = &mut self.0 else { return true };
         let key = (wanted.topic.clone(), wanted.partition.partition);
@@ -143,7 +143,8 @@ impl Session {
     /// Adds a partition, or changes what is wanted of it.
     fn want(&mut self, wanted: &Wanted) {
         let key = (wanted.topic.clone(), wanted.partition.partition);
-        // Clients take a partition out while they hold records of it: it must not come back before all others.
+        // A new partition joins the back of the queue. Clients remove a partition while they hold buffered records of
+        // it, and it must not jump ahead of the others when it returns.
         let unread = Known { partition: FetchPartition::default(), told: UNKNOWN, served: self.served };
         self.partitions.entry(key).or_insert(unread).partition = wanted.partition.clone();
     }
@@ -157,8 +158,7 @@ impl Session {
         }
     }
 
-    /// All partitions. Those that have waited longest for their records are the first, as an answer has not always room
-    /// for all.
+    /// All partitions, least recently served first, because a response does not always have room for all.
     fn in_turn(&self) -> Vec<Wanted> {
         let mut partitions: Vec<_> = self.partitions.iter().collect();
         partitions.sort_by_key(|(_, known)| known.served);

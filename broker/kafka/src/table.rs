@@ -31,7 +31,7 @@ pub(crate) struct Row {
 /// A request on its way to its answer. Each takes only the memory that its own handler needs.
 pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = Vec<Bytes>> + Send + 'a>>;
 
-/// Without a handler: `client` answers it.
+/// A row without a handler is answered by `client`.
 macro_rules! table {
     ($($request:ident $versions:expr $(, $handler:path)?;)*) => {
         /// Every API that is served.

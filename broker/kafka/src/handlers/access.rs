@@ -27,14 +27,14 @@ use super::topics::{outcome, repeated};
 use crate::service::{Asked, Service};
 use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 
-/// The number that stands for everything in filters.
+/// The code for ANY in ACL filters.
 const ANY: i8 = 1;
 
 fn invalid(field: &str, value: impl std::fmt::Display, limit: impl std::fmt::Display) -> ApiError {
     ApiError::bad(ErrorCode::InvalidRequest, field, value, limit)
 }
 
-/// Reads a number that stands for something.
+/// Decodes an enum value of Kafka's protocol.
 fn coded<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<T, ApiError> {
     from_code(code).ok_or_else(|| invalid(field, code, "a number that Kafka's messages define"))
 }
@@ -47,7 +47,7 @@ fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(field: &str, text: &str)
     text.parse().map_err(|error: T::Err| invalid(field, text, error))
 }
 
-/// A host as Java writes it. On Kafka only that form of an IPv6 address has an effect, so tools set it and expect it back.
+/// Formats a host as Java does. Kafka matches IPv6 addresses only in that form, so tools set it and expect it back.
 fn host_text(host: access::Host) -> String {
     match host {
         access::Host::Address(IpAddr::V6(address)) => address.segments().map(|group| format!("{group:x}")).join(":"),
@@ -64,7 +64,7 @@ fn read_filter(filter: DeleteAclsFilter) -> Result<Option<AclFilter>, ApiError> 
     }
     let (matching, name) =
         match (coded("pattern type", filter.pattern_type_filter, NameMatch::from_code)?, filter.resource_name_filter) {
-            // No ACL has an empty name, and the controller would take one for "any name". Only the wildcard stands for it.
+            // No ACL has an empty name, and the controller would read one as "any name". Only wildcard ACLs match it.
             (NameMatch::Resource, Some(name)) if name.is_empty() => {
                 (NameMatch::SamePatternOf(PatternType::Literal), Some(access::WILDCARD.to_owned()))
             }
@@ -137,7 +137,7 @@ fn read_acl(creation: &AclCreation) -> Result<Acl, ApiError> {
     Ok(acl)
 }
 
-/// Changes ACLs, and waits until every broker goes by them.
+/// Changes ACLs, and waits until every broker enforces the change.
 async fn alter_acls(
     service: &Service,
     asked: &Asked,
@@ -164,7 +164,7 @@ pub(crate) async fn create_acls(service: &Service, asked: &Asked, request: Creat
 }
 
 fn removed_acl(acl: &admin::Acl) -> DeleteAclsMatchingAcl {
-    // The controller sends what it has, so the texts can be read.
+    // The controller returns ACLs that it has stored, so they always parse.
     let Ok(acl) = convert::acl(acl) else { return DeleteAclsMatchingAcl::default() };
     DeleteAclsMatchingAcl {
         resource_type: acl.pattern.resource.code(),
@@ -390,7 +390,7 @@ fn quota_command(
     metadata_version: u16,
 ) -> Result<admin::AlterQuotasRequest, ApiError> {
     let entity = read_entity(&entry.entity)?;
-    // In the command, an empty name would stand for everybody.
+    // In the command, an empty name would mean the default entity.
     if let Some(part) = entry.entity.iter().find(|part| part.entity_name.as_deref() == Some("")) {
         return Err(invalid(&part.entity_type, "empty", "a name, or null for the default"));
     }
@@ -400,7 +400,8 @@ fn quota_command(
     let mut command = admin::AlterQuotasRequest { validate_only, ..Default::default() };
     for op in &entry.ops {
         match (QuotaKind::from_name(&op.key), op.remove) {
-            // Nobody has these, so there is nothing to remove. A controller that is not upgraded yet would refuse the name.
+            // These quotas cannot be set, so there is nothing to remove. A controller that is not upgraded yet would
+            // refuse the name.
             (None, true) => {}
             (Some(QuotaKind::Mutations), true) if !Feature::MutationQuota.is_allowed_at(metadata_version) => {}
             (Some(kind), true) => command.remove.push(convert::quota_wire(&entity, kind, op.value)),

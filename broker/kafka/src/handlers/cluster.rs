@@ -78,7 +78,7 @@ pub(crate) async fn describe_cluster(
     }
 }
 
-/// The partitions of which this broker has a replica, out of those that a client asks for. None: all.
+/// The requested partitions of which this broker has a replica. A `wanted` of None requests all.
 fn held(image: &MetadataImage, me: BrokerId, wanted: Option<&[DescribableLogDirTopic]>) -> BTreeSet<TopicPartition> {
     let Some(wanted) = wanted else { return image.topics.replicas_on(me).collect() };
     let named = wanted.iter().filter_map(|named| Some((image.topics.by_name(&named.topic)?, &named.partitions)));

@@ -1,5 +1,5 @@
-//! Describes and changes configs of topics, brokers and groups, under the names that Kafka's clients know ([`names`]). The
-//! broker without a name stands for the whole cluster.
+//! Describes and changes configs of topics, brokers and groups, under the names that Kafka's clients know ([`names`]).
+//! A broker resource with an empty name stands for the cluster-wide defaults.
 
 mod changes;
 mod groups;
@@ -37,11 +37,11 @@ use requests::admin::each;
 use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 use values::{NEW_TOPIC, Settings, Source};
 
-/// Kinds of resources, as messages number them.
+/// Resource types, as Kafka's protocol numbers them.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
-/// Loggers of brokers and metrics of clients: they have no configs here.
+/// Broker loggers and client metrics: resource types that have no configs in Seawall.
 const OTHERS: [i8; 2] = [8, 16];
 
 /// The topic or broker that a request about configs names.
@@ -82,13 +82,13 @@ impl Target {
         if self.kind == TOPIC { of_topic(name) } else { of_broker(name) }
     }
 
-    /// Whether the config can be set for this resource. Most configs of brokers are the same for all.
+    /// Whether the config can be set on this resource. Most broker configs can only be set cluster-wide.
     fn has(self, entry: &Entry) -> bool {
         entry.key().is_none_or(|key| definition(key).is_some_and(|definition| definition.allowed_on(self.resource)))
     }
 }
 
-/// Something that nobody can set, as a config.
+/// Describes a fixed value as a read-only config.
 fn fact(name: &str, kind: Type, value: impl ToString, source: Source, meaning: &str) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult {
         name: name.to_owned(),
@@ -101,7 +101,7 @@ fn fact(name: &str, kind: Type, value: impl ToString, source: Source, meaning: &
     }
 }
 
-/// What a broker is.
+/// The read-only configs that identify a broker: its address, id and rack.
 fn facts_of_broker(broker: &Broker) -> Vec<DescribeConfigsResourceResult> {
     let fact = |name, kind, value: String, meaning| fact(name, kind, value, Source::Static, meaning);
     let listener = format!("CLIENT://{}:{}", broker.client.host, broker.client.port);
@@ -113,7 +113,7 @@ fn facts_of_broker(broker: &Broker) -> Vec<DescribeConfigsResourceResult> {
     ]
 }
 
-/// Refuses a group that the caller may not use, or that cannot exist.
+/// Refuses a group that the caller may not use, or whose id is invalid.
 fn check_group(caller: &Caller, image: &MetadataImage, group: &str) -> Result<(), ApiError> {
     caller.check(image, ResourceType::Group, group)?;
     check_group_id(group)
@@ -197,7 +197,7 @@ pub(crate) async fn describe_configs(
         let (resource_type, resource_name) = (wanted.resource_type, wanted.resource_name);
         DescribeConfigsResult { error_code, error_message, resource_type, resource_name, configs }
     };
-    // Each once, or a small request could ask for more than fits into memory.
+    // Describe each resource only once. Otherwise a small request could ask for a response that does not fit in memory.
     let resources = distinct(request.resources, |r| (r.resource_type, r.resource_name.clone()));
     DescribeConfigsResponse { results: resources.into_iter().map(one).collect(), ..Default::default() }
 }
@@ -207,23 +207,23 @@ pub(crate) async fn describe_configs(
 struct Alteration {
     kind: i8,
     name: String,
-    /// Names with the number of the operation and the value.
+    /// The name, operation code and value of each config to change.
     configs: Vec<(String, i8, Option<String>)>,
-    /// The request names all that is to be set. What it leaves out goes back to the default.
+    /// True for AlterConfigs, whose request is the complete set of configs: omitted ones are reset to their defaults.
     replaces: bool,
     validate_only: bool,
-    /// The request has another one for the same resource.
+    /// The request names the same resource more than once.
     is_repeated: bool,
 }
 
-/// Operations on a config, as messages number them.
+/// The operations of IncrementalAlterConfigs, as Kafka's protocol numbers them.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 impl Alteration {
-    /// What the request wants of each config.
+    /// Validates the request, and returns the change that it asks for in each config.
     fn wanted(&self) -> Result<Vec<(&str, Change<'_>)>, ApiError> {
         let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidRequest, text));
         if self.is_repeated {
@@ -247,7 +247,7 @@ impl Alteration {
         Ok(wanted)
     }
 
-    /// Whose settings to change, and how.
+    /// Translates the request into the kind of resource and the changes to send to the controller.
     fn translate(&self, caller: &Caller, image: &MetadataImage) -> Result<(admin::ResourceKind, Changes), ApiError> {
         if self.kind == GROUP {
             check_group(caller, image, &self.name)?;
@@ -258,13 +258,13 @@ impl Alteration {
         let mut wanted = Vec::with_capacity(self.configs.len());
         for (name, change) in self.wanted()? {
             let entry = match target.entry(name) {
-                // It is not set. Tools that mirror a newer cluster make sure of that.
+                // Deleting an unknown config is a no-op. Tools that mirror a newer cluster send such deletions.
                 Err(_) if change == Change::Unset => continue,
                 entry => entry?,
             };
             match change {
                 _ if target.has(&entry) => wanted.push((entry, change)),
-                // It is not set, since it cannot be.
+                // This config cannot be set on this resource, so there is nothing to delete.
                 Change::Unset => {}
                 _ => {
                     let limit = "set for all brokers together: leave out the broker's id";
@@ -305,7 +305,7 @@ async fn alter(service: &Service, asked: &Asked, alteration: Alteration) -> Resu
     let request = admin::AlterConfigsRequest { kind: kind.into(), name, set, unset, validate_only };
     let altered = service.admin.execute(&asked.caller, request).await?;
     if !validate_only {
-        // Clients may ask any broker what has become of it.
+        // The client may read the new value from any broker, so wait until all of them have applied it.
         let patience = Duration::from_millis(APPLIED_EVERYWHERE_MS_MAX);
         service.admin.applied_everywhere(altered.batch_no, patience).await;
     }
@@ -362,7 +362,7 @@ pub(crate) async fn alter_configs(
     AlterConfigsResponse { responses: responses.await, ..Default::default() }
 }
 
-/// Names what has configs. Version 0 asks for the metrics of clients only.
+/// Lists the resources that have configs. Version 0 asks only for client metrics resources, and Seawall has none.
 pub(crate) async fn list_config_resources(
     service: &Service,
     asked: &Asked,

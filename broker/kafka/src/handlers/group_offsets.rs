@@ -22,7 +22,7 @@ const SEVERAL_GROUPS_SINCE: i16 = 8;
 /// Stands for "no offset".
 const NO_OFFSET: i64 = -1;
 
-/// The topic that a request means. Whoever may not use a topic does not learn whether it exists.
+/// Resolves a topic by name or id, depending on the version. Unauthorized callers do not learn whether it exists.
 fn find<'a>(
     image: &'a MetadataImage,
     caller: &Caller,
@@ -133,14 +133,14 @@ pub(crate) async fn fetch_committed(
     let group = OffsetFetchRequestGroup { group_id, topics: topics.clone(), ..Default::default() };
     let mut answer = fetch_group(service, asked, group, require_stable).await;
     if let Some(error) = KafkaError::from_code(answer.error_code).filter(|error| *error != KafkaError::None) {
-        // Some clients look for it in the partitions only.
+        // Some clients look for the error only in the partitions.
         answer.topics = without_any_offsets(topics, in_partitions(error, require_stable));
     }
     let topics = answer.topics.into_iter().map(alone).collect();
     OffsetFetchResponse { topics, error_code: answer.error_code, ..Default::default() }
 }
 
-/// A topic in the form of versions with one group.
+/// Converts a topic to the format of the versions that have a single group.
 fn alone(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partition = |partition: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
@@ -152,7 +152,7 @@ fn alone(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     OffsetFetchResponseTopic { name: topic.name, partitions: topic.partitions.into_iter().map(partition).collect() }
 }
 
-/// The answer about a topic whose offsets cannot be told.
+/// The response for a topic whose offsets cannot be returned.
 fn without_offsets(topic: OffsetFetchRequestTopics, error: KafkaError) -> OffsetFetchResponseTopics {
     let partition = |partition_index| OffsetFetchResponsePartitions {
         partition_index,
@@ -172,9 +172,10 @@ fn without_any_offsets(
     topics.into_iter().flatten().map(|topic| without_offsets(topic, error)).collect()
 }
 
-/// What partitions say if their group has this error. librdkafka looks for the coordinator after the group's own error, but
-/// sends the request again only if a partition has an unstable offset. Otherwise it never reads these partitions. Whoever
-/// asks for stable offsets knows that code, and others look for the group's own one here, too.
+/// The error code for the partitions of a group that has this error. librdkafka looks up the coordinator again after a
+/// group-level error, but resends the request only if a partition has an unstable offset; otherwise it never consumes
+/// these partitions. Clients that ask for stable offsets know that code, and the others expect the group's error here
+/// too.
 fn in_partitions(error: KafkaError, require_stable: bool) -> KafkaError {
     if require_stable && is_retriable(error) { KafkaError::UnstableOffsetCommit } else { error }
 }

@@ -20,7 +20,7 @@ use requests::transactions::needs_upgrade;
 const KEYS_SINCE: i16 = 4;
 /// What FindCoordinator calls a group.
 const GROUP_KEY: i8 = 0;
-/// What it calls a transactional id.
+/// What FindCoordinator calls a transactional id.
 const TRANSACTION_KEY: i8 = 1;
 
 /// Asks the coordinator of a group.
@@ -60,7 +60,8 @@ pub(crate) async fn find_coordinator(
             let found = |key| coordinator(routing.as_ref(), caller, ResourceType::Group, key);
             keys.into_iter().map(found).collect()
         }
-        // The refusal ends a producer for good. It may know of the upgrade before this broker does.
+        // This refusal is fatal for a producer, which may have learned of the upgrade before this broker. So wait
+        // briefly for newer metadata.
         TRANSACTION_KEY if has_transactions(&*image_once(service, has_transactions).await) => {
             let routing = coordinator_routing(&service.transactions.coordinators, admin, caller).await;
             let found = |key| coordinator(routing.as_ref(), caller, ResourceType::TransactionalId, key);
@@ -102,8 +103,8 @@ fn no_coordinator(key: String, error: KafkaError, message: String) -> Coordinato
     Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() }
 }
 
-/// librdkafka, which asks in old versions, would repeat the question after any other error than this one. Other clients
-/// show the text of every other error.
+/// The error for a key type that has no coordinators. librdkafka, which uses old versions, keeps retrying after any
+/// error but TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Other clients get INVALID_REQUEST, whose message they show.
 fn no_coordinators(version: i16, key_type: i8, key: String) -> Coordinator {
     let is_old = version < KEYS_SINCE && key_type == TRANSACTION_KEY;
     let error = if is_old { KafkaError::TransactionalIdAuthorizationFailed } else { KafkaError::InvalidRequest };
@@ -126,7 +127,7 @@ pub(crate) async fn sync_group(service: &Service, asked: &Asked, request: SyncGr
     answer.unwrap_or_else(|error| SyncGroupResponse { error_code: sync_error(error).code(), ..Default::default() })
 }
 
-/// Java's clients give up if they are told here that the coordinator is loading. After this error they join again.
+/// Java clients treat COORDINATOR_LOAD_IN_PROGRESS as fatal in SyncGroup. After REBALANCE_IN_PROGRESS they rejoin.
 fn sync_error(error: KafkaError) -> KafkaError {
     match error {
         KafkaError::CoordinatorLoadInProgress => KafkaError::RebalanceInProgress,
@@ -141,7 +142,8 @@ pub(crate) async fn heartbeat(service: &Service, asked: &Asked, request: Heartbe
     answer.unwrap_or_else(|error| HeartbeatResponse { error_code: heartbeat_error(error).code(), ..Default::default() })
 }
 
-/// Here, too, Java's clients give up if the coordinator is loading. When it is done, every member has a new session.
+/// Java clients treat COORDINATOR_LOAD_IN_PROGRESS as fatal in Heartbeat too. Reporting success is safe, because every
+/// member gets a fresh session timeout when the load finishes.
 fn heartbeat_error(error: KafkaError) -> KafkaError {
     match error {
         KafkaError::CoordinatorLoadInProgress => KafkaError::None,

@@ -1,5 +1,5 @@
-//! WriteTxnMarkers: ends transactions in partitions that this broker leads. Coordinators ask for it, and administrators
-//! who end a transaction that no coordinator knows.
+//! WriteTxnMarkers: ends transactions in partitions that this broker leads. It is sent by coordinators, and by
+//! administrators who end a hanging transaction that no coordinator knows.
 
 use futures_util::future::join_all;
 use kafka::error::KafkaError;
@@ -43,7 +43,7 @@ pub async fn write_all(
         match check_count(wanted.len()).and_then(|()| caller.check_cluster(&context.images.load())) {
             Ok(()) => {
                 let change = caller.begin_change(&request);
-                // Each waits for the replicas of its partition.
+                // Write all markers concurrently, because each waits for the replicas of its partition.
                 let outcomes = join_all(wanted.into_iter().map(|wanted| write(context, coordinators, wanted))).await;
                 let is_changed = outcomes.iter().any(Result::is_ok);
                 change.end(outcomes.iter().find_map(|outcome| outcome.as_ref().err()).filter(|_| !is_changed));

@@ -38,7 +38,7 @@ pub(crate) fn cluster_operations(caller: &Caller, image: &MetadataImage, is_want
     if is_wanted { caller.operations(image, ResourceType::Cluster, CLUSTER) } else { i32::MIN }
 }
 
-/// The same for a topic.
+/// What a client may do with a topic, a bit for each operation.
 fn topic_operations(caller: &Caller, image: &MetadataImage, topic: &Topic) -> i32 {
     caller.operations(image, ResourceType::Topic, &topic.name)
 }
@@ -61,13 +61,14 @@ fn serves(image: &MetadataImage, broker: BrokerId) -> bool {
     image.brokers.get(broker).is_some_and(|broker| !broker.is_fenced())
 }
 
-/// The broker to which clients take what is for the controller. Any broker passes it on, so this one will do.
+/// The broker that clients are told is the controller. Any broker forwards admin requests, so this one names itself
+/// unless it is fenced.
 pub(crate) fn controller(image: &MetadataImage, me: BrokerId) -> i32 {
     let other = || serving(image).next().map_or(-1, |broker| node_id(broker.id));
     if serves(image, me) { node_id(me) } else { other() }
 }
 
-/// What clients are told about a partition. Without a leader it is an error, but the replicas are there all the same.
+/// What clients are told about a partition. One without a leader gets an error code, but still lists its replicas.
 struct State {
     error_code: i16,
     leader_id: i32,
@@ -125,8 +126,8 @@ fn wanted<'i>(image: &'i MetadataImage, asked: &Asked, topic: &MetadataRequestTo
     }
 }
 
-/// Whether a missing topic is created because a client asks for it. Names with a single underscore in front, such as
-/// `_schemas`, belong to tools, which create their topics with configs that matter.
+/// Whether a missing topic may be auto-created. Names with a single leading underscore, such as `_schemas`, belong to
+/// tools that must create their topics themselves, with particular configs.
 fn may_create(name: &str) -> bool {
     let is_for_a_tool = name.starts_with('_') && !name.starts_with("__");
     names::is_internal(name) || (!is_for_a_tool && name != names::AUDIT_TOPIC && names::check(name).is_ok())
@@ -152,7 +153,7 @@ async fn create_missing(
     let results = each(missing, |name| async move {
         let topic = CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..CreatableTopic::default() };
         let (admin, caller) = (&service.admin, &asked.caller);
-        // Whoever asks for a coordinator creates internal topics in the same way.
+        // Create internal topics in the same way as FindCoordinator does.
         let created = match topic.name.as_str() {
             names::OFFSETS_TOPIC => coordinator_routing(&service.groups, admin, caller).await.map(|_| None),
             names::TRANSACTIONS_TOPIC => {
@@ -224,7 +225,7 @@ pub(crate) fn cluster_id(id: uuid::Uuid, image: &MetadataImage) -> String {
     if image.cluster.allows(Feature::KafkaClusterId) { kafka_form(id) } else { id.to_string() }
 }
 
-/// Says of the partitions of these leaders that they have none. Clients then ask again within a tenth of a second.
+/// Reports the partitions of these lost leaders as leaderless. Clients then retry within a tenth of a second.
 fn without_leaders(topics: &mut [MetadataResponseTopic], lost: &BTreeSet<BrokerId>) {
     if lost.is_empty() {
         return;
@@ -272,7 +273,7 @@ fn refused(topic: &MetadataRequestTopic, error: &ApiError) -> MetadataResponseTo
 /// The response of a broker that has no metadata yet. Clients ask again, or ask another one.
 fn without_metadata(error: &ApiError, topics: Vec<MetadataRequestTopic>) -> MetadataResponse {
     MetadataResponse {
-        // Which form of the id the other brokers give out is not known yet.
+        // Without metadata, this broker cannot know in which form the other brokers report the id.
         cluster_id: None,
         topics: topics.iter().map(|topic| refused(topic, error)).collect(),
         ..Default::default()

@@ -71,7 +71,7 @@ fn offset_query(
         MAX_TIMESTAMP if is_committed_only => OffsetQuestion::StableMaxTimestamp,
         time if time >= 0 && is_committed_only => OffsetQuestion::StableTime(time),
         LATEST => OffsetQuestion::Latest,
-        // All records are local.
+        // There is no tiered storage, so all records are local.
         EARLIEST | EARLIEST_LOCAL | LATEST_TIERED => OffsetQuestion::Earliest,
         MAX_TIMESTAMP => OffsetQuestion::MaxTimestamp,
         time if time >= 0 => OffsetQuestion::Time(time),
@@ -137,7 +137,7 @@ fn epoch_query(
     Ok(EpochQuery {
         at: locate(caller, image, topic, partition.partition)?,
         current_epoch: epoch(partition.current_leader_epoch),
-        // A client that knows no epoch learns none: no leader has had this one.
+        // If the client sends no epoch, ask for one that no leader has had, so that the answer has no epoch either.
         epoch: epoch(partition.leader_epoch).unwrap_or(LeaderEpoch(u32::MAX)),
     })
 }
@@ -170,7 +170,7 @@ pub(crate) async fn delete_records(
             (locate(&asked.caller, &image, topic, partition.partition_index)?, before(partition.offset)?);
         Ok(DeleteRecords { at, before, timeout_ms })
     };
-    // Each waits for the replicas of its partition.
+    // Run all deletions concurrently, because each waits for the replicas of its partition.
     let (context, caller) = (&service.context, &asked.caller);
     let delete = |deletion: Result<DeleteRecords, ApiError>| async move {
         offsets::delete_records(context, caller, deletion?).await.map(|(log_start, _)| log_start)

@@ -13,7 +13,7 @@ use crate::service::{Asked, Service};
 use replica::describe::ProducerDescription;
 use requests::producers;
 
-/// Gives a producer its id. One with a transactional id gets it from the coordinator of that.
+/// Gives a producer its id. A transactional producer gets it from its transaction coordinator.
 pub(crate) async fn init_producer_id(
     service: &Service,
     asked: &Asked,

@@ -129,7 +129,7 @@ pub(crate) async fn elect_leaders(
     ElectLeadersResponse { replica_election_results: by_topic(results).into_iter().map(result).collect(), ..failed(0) }
 }
 
-/// A move as a client asks for it. None: the one that is under way is to be cancelled.
+/// Parses a requested reassignment. A `to` of None cancels the one in progress.
 fn wanted_move(topic: &str, partition: i32, to: Option<&[i32]>) -> Result<admin::Move, ApiError> {
     let unknown = || ApiError::bad(ErrorCode::UnknownPartition, "partition", partition, "0 or more");
     let number = u32::try_from(partition).map_err(|_| unknown())?;
@@ -144,7 +144,8 @@ fn wanted_move(topic: &str, partition: i32, to: Option<&[i32]>) -> Result<admin:
     })
 }
 
-/// Code and text for a move. Whatever is wrong with the chosen brokers is one error to clients, but for their number.
+/// The error code and message for a move. Every problem with the target brokers is INVALID_REPLICA_ASSIGNMENT, except a
+/// wrong number of them.
 fn move_outcome(result: Result<(), ApiError>) -> (i16, Option<String>) {
     let (code, message) = outcome(&result);
     match result {
@@ -156,8 +157,8 @@ fn move_outcome(result: Result<(), ApiError>) -> (i16, Option<String>) {
     }
 }
 
-/// Moves that together give all partitions of a topic another number of replicas, as a command for each such topic.
-/// Before `metadata.version` 5 that is the only way to change the number.
+/// Finds the topics whose partitions are all moved to the same new replication factor, and returns one command for
+/// each. Before `metadata.version` 5, that is the only way to change the replication factor.
 fn recounted(image: &MetadataImage, moves: &[admin::Move]) -> Vec<admin::AlterReplicationRequest> {
     let mut named: BTreeMap<&str, BTreeMap<u32, &[u32]>> = BTreeMap::new();
     for wanted in moves {
@@ -179,14 +180,16 @@ fn recounted(image: &MetadataImage, moves: &[admin::Move]) -> Vec<admin::AlterRe
     named.into_iter().filter_map(command).collect()
 }
 
-/// Begins or cancels moves. Returns an outcome for each, in order. `recounts`: they may change the number of replicas.
+/// Starts or cancels moves, and returns an outcome for each, in order. With `recounts`, they may change the replication
+/// factor.
 async fn reassign(
     service: &Service,
     asked: &Asked,
     moves: Vec<admin::Move>,
     recounts: bool,
 ) -> Vec<Result<(), ApiError>> {
-    // The commands are checked, too, but which of them is refused would tell how many partitions and replicas a topic has.
+    // Authorize up front. Each command is checked too, but which one is refused would reveal a topic's partition and
+    // replica counts.
     let image = match service.context.cluster_image(&asked.caller) {
         Ok(image) => image,
         Err(error) => return moves.iter().map(|_| Err(error.clone())).collect(),

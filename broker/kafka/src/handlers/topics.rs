@@ -55,7 +55,7 @@ pub(crate) fn repeated<T: Ord + Clone>(items: impl Iterator<Item = T>) -> BTreeS
     items.filter(|item| !seen.insert(item.clone())).collect()
 }
 
-/// One item for each key, and whether the request has more with it.
+/// Keeps the first item for each key, with a flag that says whether the key was repeated.
 pub(crate) fn distinct<T, K: Ord + Clone>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
     let (twice, mut kept) = (repeated(items.iter().map(&key)), BTreeSet::new());
     let mut distinct = Vec::with_capacity(items.len());
@@ -77,7 +77,7 @@ pub(crate) fn find<'i>(image: &'i MetadataImage, name: &str) -> Result<&'i Topic
     })
 }
 
-/// The same for a client. Whoever may not use a topic does not learn whether it exists.
+/// Finds a topic for a client. Unauthorized callers do not learn whether it exists.
 pub(crate) fn find_for<'i>(caller: &Caller, image: &'i MetadataImage, name: &str) -> Result<&'i Topic, ApiError> {
     caller.check(image, ResourceType::Topic, name)?;
     find(image, name)
@@ -180,7 +180,7 @@ pub(crate) async fn create(
     topic: &CreatableTopic,
     validate_only: bool,
 ) -> Result<Created, ApiError> {
-    // A request for metadata may create topics, too, and needs the same for that.
+    // Metadata requests can auto-create topics too, and need the permission of CreateTopics to do so.
     let (caller, image) = (asked.caller.calling(CREATE), service.context.image(&asked.caller)?);
     caller.check(&image, ResourceType::Topic, &topic.name)?;
     let request = admin::CreateTopicRequest { validate_only, ..command(&image, topic)? };
@@ -234,8 +234,8 @@ pub(crate) async fn create_topics(
     CreateTopicsResponse { throttle_time_ms, topics }
 }
 
-/// Deletes a topic that is named by its name or its id. Returns both, as far as they are known, and the number of the
-/// batch in which it went.
+/// Deletes a topic given by name or by id. Returns the name and the id, where known, and the number of the metadata
+/// batch that deleted it.
 async fn delete(
     service: &Service,
     asked: &Asked,
@@ -258,7 +258,7 @@ async fn delete(
     };
     let request = admin::DeleteTopicRequest { name: name.clone() };
     let deleted = mutations::execute(service, asked, &asked.caller, request).await;
-    // Whoever may not use a topic learns nothing but the id that it has sent.
+    // An unauthorized caller who sent an id must not learn the topic's name.
     let is_refused = deleted.as_ref().is_err_and(|error| error.code == ErrorCode::NotAuthorized);
     (if is_refused { wanted.name } else { Some(name) }, id.0, deleted.map(|deleted| deleted.batch_no))
 }

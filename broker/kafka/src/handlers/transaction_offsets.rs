@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: offsets of a group that count once a transaction is committed.
+//! TxnOffsetCommit: a group's offsets that take effect when the transaction commits.
 
 use kafka::error::KafkaError;
 use kafka::messages::*;

@@ -1,5 +1,5 @@
-//! Transactions as Kafka's clients, tools and other brokers ask their coordinators about them. Leaders write the markers:
-//! see `markers`.
+//! Handlers for the requests that Kafka's clients, tools and other brokers send to transaction coordinators. Partition
+//! leaders write the markers: see `markers`.
 
 use kafka::error::KafkaError;
 use kafka::messages::*;
@@ -39,8 +39,8 @@ macro_rules! answer {
     };
 }
 
-/// Lets a producer with a transactional id begin. If the cluster is not upgraded, nobody coordinates it, and the client is
-/// told why when it looks for the coordinator.
+/// InitProducerId for a transactional producer. If the cluster is not upgraded, there is no coordinator, and
+/// FindCoordinator tells the client why.
 pub(crate) async fn begin(service: &Service, asked: &Asked, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let refused = |error: KafkaError| InitProducerIdResponse {
         error_code: error.code(),
@@ -84,8 +84,9 @@ async fn add(service: &Service, asked: &Asked, transaction: AddPartitionsToTxnTr
         return refused(&transaction.topics, &|_, _| error);
     }
     let may_use = |image: &MetadataImage, topic: &str| group_access::permits(&asked.caller, image, topic, Uuid::nil());
-    // The coordinator takes a partition that its image lacks for a deleted one, which needs no marker. Whoever may not use a
-    // topic is refused without this wait, which would tell whether it exists.
+    // Wait for unknown partitions, because the coordinator treats a partition that its image lacks as deleted and
+    // writes no marker there. Unauthorized callers are refused without the wait, which would reveal whether the topic
+    // exists.
     let is_barred = |image: &MetadataImage| transaction.topics.iter().any(|topic| !may_use(image, &topic.name));
     let image = image_once(service, |image| has_all(image, &transaction.topics) || is_barred(image)).await;
     let refusal = |topic: &str, partition| match may_use(&image, topic) {
@@ -115,8 +116,8 @@ fn topic_result(
     AddPartitionsToTxnTopicResult { name: topic.name.clone(), results_by_partition }
 }
 
-/// Why a partition cannot become part of a transaction. Brokers add those that have offsets of groups, and nobody adds
-/// others of internal topics. Kafka has the same error for that.
+/// Why a partition cannot join a transaction, if it cannot. Only brokers may add partitions of `__consumer_offsets`,
+/// and nobody may add those of other internal topics. Kafka returns the same error for that.
 fn refusal(image: &MetadataImage, version: i16, topic: &str, partition: i32) -> Option<KafkaError> {
     let is_of_groups = version >= SEVERAL_TRANSACTIONS_SINCE && topic == OFFSETS_TOPIC;
     if is_written_by_brokers(topic) && !is_of_groups {
@@ -138,8 +139,8 @@ fn has_all(image: &MetadataImage, topics: &[AddPartitionsToTxnTopic]) -> bool {
     topics.iter().all(has_all)
 }
 
-/// An image for which `is_ready` holds, if one comes soon, else the last one: whoever asks may have heard of a change
-/// first.
+/// Waits briefly for an image that satisfies `is_ready`, and otherwise returns the latest one. The client may have
+/// learned of a change before this broker.
 pub(crate) async fn image_once(service: &Service, is_ready: impl Fn(&MetadataImage) -> bool) -> Arc<MetadataImage> {
     let images = &service.context.images;
     let (mut applied, deadline) =

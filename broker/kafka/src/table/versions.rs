@@ -11,11 +11,11 @@ use crate::service::{Asked, Service};
 use crate::table::{ROWS, Row};
 use requests::transactions::expect_transactions;
 
-/// What clients choose their requests by, besides versions.
+/// A feature flag that clients use, besides API versions, to choose their requests.
 #[derive(Debug)]
 struct Feature {
     name: &'static str,
-    /// The highest one is in force.
+    /// The supported levels. The highest one is reported as finalized.
     levels: RangeInclusive<i16>,
 }
 
@@ -53,7 +53,7 @@ fn told(image: &MetadataImage) -> ApiVersionsResponse {
     ApiVersionsResponse {
         api_keys: ROWS.iter().map(offered).collect(),
         supported_features: features.iter().flatten().map(Feature::supported).collect(),
-        // Features of a lower epoch than the last are ignored.
+        // Clients ignore features whose epoch is lower than the last one that they saw.
         finalized_features_epoch: i64::try_from(image.batch_no.0).unwrap_or(i64::MAX),
         finalized_features: features.iter().flatten().map(Feature::finalized).collect(),
         ..Default::default()

@@ -1,4 +1,4 @@
-//! What a request to change configs comes to in the cluster's own settings.
+//! Translates a Kafka request to change configs into changes of Seawall's own settings.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::synonyms::{Changes, FLUSH_MESSAGES, FLUSH_MS, stands_for};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::names::{Entry, Meaning, Type};
 use super::values::Settings;
 
-/// What a request wants of one config.
+/// The change that a request asks for in one config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change<'r> {
     Set(&'r str),
@@ -42,24 +42,25 @@ pub(super) fn translate<'r>(
     Ok(changes)
 }
 
-/// Whether a change would make no difference, and might be refused if it were sent on.
+/// Whether a change is a no-op that must be dropped, because forwarding it might get the request refused.
 fn is_needless(settings: &Settings<'_>, key: &str, value: Option<&str>) -> bool {
     if AUTHORIZATION_KEYS.contains(&key) {
-        // Tools write back all that they have read, and only super users may change these.
+        // Tools write back every config that they have read, but only super users may change these keys.
         return value == settings.own(key);
     }
-    // Tools name defaults, also those of settings that cannot be changed before the cluster is upgraded.
+    // Tools set defaults explicitly, even for settings that cannot be changed until the cluster is upgraded.
     stands_for(key).is_empty() && settings.only_value(key).is_some_and(|only| value.is_none_or(|value| value == only))
 }
 
-/// Translates configs that replace whatever is set. `all`: the configs that the resource can have.
+/// Translates a request that replaces all configs of a resource. `all` lists every config that the resource can have.
 pub(super) fn replace<'r>(
     settings: &Settings<'_>,
     all: impl IntoIterator<Item = Entry>,
     wanted: impl IntoIterator<Item = (Entry, Change<'r>)>,
 ) -> Result<Changes, ApiError> {
     let mut changes = translate(settings, wanted)?;
-    // With one of these, the controller decides what becomes of the policy: Kafka's defaults must not weaken it.
+    // If the request names `flush.messages` or `flush.ms`, the controller decides the resulting `flush.policy`. Do not
+    // reset the policy here: Kafka's defaults must not weaken it.
     let names_flush = changes.contains_key(FLUSH_MESSAGES) || changes.contains_key(FLUSH_MS);
     for key in all.into_iter().filter_map(|entry| entry.key()).filter(|key| is_reset_by_omission(settings, key)) {
         let is_decided = names_flush && [FLUSH_MESSAGES, FLUSH_MS].contains(&key);
@@ -71,9 +72,9 @@ pub(super) fn replace<'r>(
     Ok(changes)
 }
 
-/// Whether a request that replaces all configs resets this one if it does not name it. Kafka's brokers then fall back to
-/// their files, which the cluster's settings stand for here. So what Kafka has only in files stays, with who may do what,
-/// and so does what decides how long records are kept.
+/// Whether a request that replaces all configs resets this config by omitting it. Kafka's brokers would fall back to
+/// their `server.properties`, but in Seawall the cluster's settings play the role of that file. So the cluster keeps
+/// the settings that Kafka has only in the file, the authorization settings, and those that control retention.
 fn is_reset_by_omission(settings: &Settings<'_>, key: &str) -> bool {
     let keeps_records = key.starts_with("retention.") || key == CLEANUP_POLICY;
     let is_default_of_topics = definition(key).is_some_and(|known| known.topic);
@@ -82,7 +83,7 @@ fn is_reset_by_omission(settings: &Settings<'_>, key: &str) -> bool {
         || (is_default_of_topics && !keeps_records)
 }
 
-/// The value that a config is to have. None: the default.
+/// The value of a config after the change. None resets it to the default.
 pub(super) fn new_value(entry: &Entry, present: &str, change: Change<'_>) -> Result<Option<String>, ApiError> {
     let (given, appends) = match change {
         Change::Unset => return Ok(None),

@@ -12,7 +12,7 @@ use super::changes::{Change, new_value};
 use super::names::of_setting;
 use super::values::Source;
 
-/// Every config of a group, which need not exist.
+/// Describes every config of a group. The group need not exist.
 pub(super) fn describe(image: &MetadataImage, group: &str) -> Vec<DescribeConfigsResourceResult> {
     let config = |definition: &Definition| {
         let (key, on_brokers) = (definition.key, cluster_key(definition.key).unwrap_or(definition.key));
@@ -38,7 +38,8 @@ pub(super) fn describe(image: &MetadataImage, group: &str) -> Vec<DescribeConfig
     GROUP_SCHEMA.iter().map(config).collect()
 }
 
-/// What to change in a group's configs. `replaces`: those that are not named go back to the default.
+/// Translates a request into changes of a group's configs. With `replaces`, omitted configs are reset to their
+/// defaults.
 pub(super) fn translate(
     image: &MetadataImage,
     group: &str,
@@ -50,7 +51,7 @@ pub(super) fn translate(
     let mut changes: Changes = reset.map(|definition| (definition.key.to_owned(), None)).collect();
     for (name, change) in wanted {
         let definition = match group_definition(name) {
-            // It is not set, since it cannot be.
+            // An unknown config can never have been set, so deleting it is a no-op.
             Err(_) if change == Change::Unset => continue,
             definition => definition?,
         };

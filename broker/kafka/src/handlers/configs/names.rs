@@ -1,8 +1,8 @@
-//! The table of configs as Kafka's clients know them, and what each of them means here. Every config that Kafka has for
-//! topics is in it, because tools look for those that they need and stop if one is missing.
+//! The table of configs that Kafka's clients know, and how each maps to Seawall's settings. It includes every Kafka
+//! topic config, because tools look up the ones that they need and fail if one is missing.
 //!
-//! Allowed values, defaults and meanings are those of the cluster's settings. A few configs of brokers describe something
-//! that cannot be changed, and refuse other values.
+//! Allowed values, defaults and descriptions come from the cluster's settings. A few broker configs have a fixed value,
+//! and refuse any other.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::synonyms::stands_for;
@@ -12,7 +12,7 @@ use protocol::metadata::features::Feature;
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
 use protocol::metadata::properties::broker_name;
 
-/// The type of a value, as responses number it.
+/// The type of a config's value, as DescribeConfigs numbers it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 pub(super) enum Type {
@@ -25,16 +25,16 @@ pub(super) enum Type {
     List = 7,
 }
 
-/// What a config means here.
+/// How a Kafka config maps to Seawall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Meaning {
     /// The setting with this key. It takes the same values.
     Key(&'static str),
-    /// Nothing that can be changed. The text says why, or what to do instead.
+    /// A fixed value, and a text that says why it is fixed or what to do instead.
     Fixed(&'static str, &'static str),
 }
 
-/// A config.
+/// One row of the table: a Kafka config's name, type and mapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) name: &'static str,
@@ -96,8 +96,8 @@ const TOPIC: &[Entry] = &[
     same("unclean.leader.election.enable", Type::Boolean),
 ];
 
-/// Configs of brokers that tools look for or change, beside the defaults of topics and the settings that
-/// [`Feature::KafkaConfigs`] has added under Kafka's names.
+/// Broker configs that tools look up or change, other than the topic defaults and the settings that
+/// [`Feature::KafkaConfigs`] added under Kafka's names.
 const BROKER: &[Entry] = &[
     same("auto.create.topics.enable", Type::Boolean),
     same("default.replication.factor", Type::Int),
@@ -120,12 +120,12 @@ impl Entry {
         }
     }
 
-    /// What brokers call it, or its default if it is a topic's.
+    /// The config's name at broker level. For a topic config, this is the name of its broker-level default.
     pub(super) fn on_brokers(&self) -> &'static str {
         broker_name(self.name).unwrap_or(self.name)
     }
 
-    /// Its value, if that cannot be changed.
+    /// The config's fixed value, or None if it can be changed.
     pub(super) fn fixed(&self, of_internal_topic: bool) -> Option<&'static str> {
         match self.meaning {
             _ if of_internal_topic && self.name == CLEANUP_POLICY => Some(INTERNAL_CLEANUP_POLICY),
@@ -134,8 +134,8 @@ impl Entry {
         }
     }
 
-    /// Whether it is described only while it is set, as in Kafka. Cruise Control waits until a throttle that it has
-    /// removed is gone from the description.
+    /// Whether DescribeConfigs lists the config only while it is set, as Kafka does. After removing a throttle, Cruise
+    /// Control waits until the throttle disappears from the description.
     pub(super) fn is_listed_only_if_set(&self) -> bool {
         [LEADER_RATE, FOLLOWER_RATE, LOG_DIRS_RATE, INTERNAL_SEGMENT_BYTES].contains(&self.name)
     }
@@ -148,13 +148,13 @@ impl Entry {
         }
     }
 
-    /// Refuses a value.
+    /// The error for an invalid value of this config.
     pub(super) fn refuse(&self, value: &str, limit: impl std::fmt::Display) -> ApiError {
         ApiError::bad(ErrorCode::InvalidConfig, self.name, value, limit)
     }
 }
 
-/// A setting under its own name.
+/// The entry that exposes a Seawall setting under its own name.
 pub(super) fn of_setting(definition: &Definition) -> Entry {
     let kind = match definition.kind {
         Kind::Integer { max, .. } if max == i64::from(i32::MAX) => Type::Int,
@@ -165,20 +165,20 @@ pub(super) fn of_setting(definition: &Definition) -> Entry {
     same(definition.key, kind)
 }
 
-/// Every config of a topic: Kafka's, and the settings that none of them stands for.
+/// Every topic config: Kafka's, and the Seawall settings that no Kafka config covers.
 pub(super) fn of_topics() -> impl Iterator<Item = Entry> {
     let has_name = |key| TOPIC.iter().any(|entry| entry.name == key || stands_for(entry.name).contains(&key));
     TOPIC.iter().copied().chain(SCHEMA.iter().filter(move |d| d.topic && !has_name(d.key)).map(of_setting))
 }
 
-/// Every config of a broker. Among them are the defaults of topics, under their names on brokers.
+/// Every broker config, including the topic defaults under their broker-level names.
 pub(super) fn of_brokers() -> impl Iterator<Item = Entry> {
     let defaults = TOPIC.iter().filter(|entry| definition(entry.name).is_some_and(|d| d.cluster));
     let settings = SCHEMA.iter().filter(|d| !d.topic && d.feature == Feature::KafkaConfigs).map(of_setting);
     defaults.map(|entry| Entry { name: entry.on_brokers(), ..*entry }).chain(BROKER.iter().copied()).chain(settings)
 }
 
-/// A topic's config by its name in Kafka or here.
+/// Looks up a topic config by its Kafka name or its Seawall name.
 pub(super) fn of_topic(name: &str) -> Result<Entry, ApiError> {
     let setting = || definition(name).filter(|definition| definition.topic).map(of_setting);
     TOPIC.iter().copied().find(|entry| entry.name == name).or_else(setting).ok_or_else(|| unknown("topics", name))

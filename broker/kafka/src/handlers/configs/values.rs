@@ -1,5 +1,5 @@
-//! The values of a resource's configs as responses show them: each with where it was set, and what it would be without
-//! that.
+//! The values of a resource's configs as DescribeConfigs shows them: each with its source, and with the values that it
+//! overrides (its synonyms).
 
 use ::kafka::messages::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
 use protocol::ids::TopicId;
@@ -19,13 +19,13 @@ pub(super) enum Source {
     Broker = 2,
     /// Set for the whole cluster.
     Cluster = 3,
-    /// A fact about one broker.
+    /// A read-only property of one broker, such as its id.
     Static = 4,
     Default = 5,
     Group = 8,
 }
 
-/// The settings of one topic or broker, over those of the cluster and the defaults.
+/// The settings of one topic or broker, layered over the cluster's settings and the defaults.
 #[derive(Debug)]
 pub(super) struct Settings<'i> {
     image: &'i MetadataImage,
@@ -37,7 +37,7 @@ pub(super) struct Settings<'i> {
 pub(super) const NEW_TOPIC: ConfigResource = ConfigResource::Topic(TopicId(Uuid::nil()));
 
 impl<'i> Settings<'i> {
-    /// The settings that the image has for this resource. For the cluster: only what was set for all.
+    /// The settings that the image has for this resource. For the cluster, only explicitly set values are described.
     pub(super) fn of(image: &'i MetadataImage, resource: ConfigResource) -> Self {
         let of_internal_topic =
             matches!(resource, ConfigResource::Topic(id) if image.topics.get(id).is_some_and(Topic::is_internal));
@@ -58,7 +58,7 @@ impl<'i> Settings<'i> {
         self.image.own_config(self.resource, key)
     }
 
-    /// The value of a setting that the cluster's `metadata.version` does not let anybody change yet.
+    /// The default of a setting, if the cluster's `metadata.version` is too low to allow any other value.
     pub(super) fn only_value(&self, key: &str) -> Option<&str> {
         let version = self.image.cluster.metadata_version;
         definition(key).filter(|definition| definition.since > version).map(|definition| definition.default)
@@ -70,7 +70,7 @@ impl<'i> Settings<'i> {
         entry.fixed(self.of_internal_topic).or_else(of_setting).unwrap_or_default()
     }
 
-    /// The values that a config has for the resource, for the cluster and by default, as far as they are set.
+    /// The config's values in order of precedence: on the resource, cluster-wide, default. Unset levels are skipped.
     fn synonyms(&self, entry: &Entry) -> Vec<DescribeConfigsSynonym> {
         let on_brokers = entry.on_brokers();
         let set_for = |resource| entry.key().and_then(|key| self.image.own_config(resource, key));
@@ -92,7 +92,7 @@ impl<'i> Settings<'i> {
         layers.into_iter().filter_map(synonym).collect()
     }
 
-    /// A config as it is described. None: it is not set, and is listed only if it is.
+    /// Describes a config. None if it has no value at any level, in which case it is not listed.
     pub(super) fn describe(&self, entry: &Entry) -> Option<DescribeConfigsResourceResult> {
         let synonyms = self.synonyms(entry);
         let in_force = synonyms.first()?;

@@ -35,7 +35,7 @@ pub(super) async fn execute<R: AdminRequest + Clone>(
     service.admin.execute(caller, request).await.inspect_err(|error| quotas.mutations_failed(charged, error))
 }
 
-/// After what time a client may try again if one of these error codes is a refusal for the quota, ms.
+/// The throttle time for a response, ms: when the client may retry if one of `codes` is THROTTLING_QUOTA_EXCEEDED.
 pub(super) fn retry_after_ms(service: &Service, asked: &Asked, mut codes: impl Iterator<Item = i16>) -> i32 {
     if !codes.any(|code| code == KafkaError::ThrottlingQuotaExceeded.code()) {
         return 0;
@@ -43,7 +43,7 @@ pub(super) fn retry_after_ms(service: &Service, asked: &Asked, mut codes: impl I
     i32::try_from(debt_ms(service, asked)).unwrap_or(i32::MAX)
 }
 
-/// For how long a connection pauses after a request that could not be refused.
+/// How long to mute a connection after a request whose version is too old to be refused for the quota.
 pub(crate) fn pause_ms(service: &Service, asked: &Asked) -> Millis {
     if is_too_old(asked) { debt_ms(service, asked) } else { 0 }
 }
