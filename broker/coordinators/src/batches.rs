@@ -22,7 +22,7 @@ pub(crate) fn pack(records: &[Record], wall_ms: i64) -> Result<Bytes, ApiError> 
     builder.build().map(Bytes::from).map_err(|error| refusal(&error))
 }
 
-/// Records of the right form can only be too large.
+/// A well-formed record can fail only by being too large.
 fn refusal(error: &BatchError) -> ApiError {
     let (value, limit) = error.value_and_limit();
     ApiError::bad(ErrorCode::MessageTooLarge, "batch", value, limit)

@@ -26,22 +26,23 @@ use engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
 use load::Load;
 use session::Session;
 
-/// What a client is told. Errors are the coordinator's own; others are in the response.
+/// The answer to a request. `Err` means that the coordinator could not serve it; all other errors are inside the
+/// response.
 pub type Answer<D = Coordinator> = Result<<D as Decider>::Response, KafkaError>;
 
 /// Settings of a coordinator.
 #[derive(Debug, Clone, Default)]
 pub struct Config<S> {
-    /// Of what it coordinates.
+    /// The settings for groups or transactions.
     pub settings: S,
-    /// Of its log.
+    /// The thresholds for compacting the log.
     pub log: LogSizes,
 }
 
 /// Sizes by which a coordinator compacts its log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogSizes {
-    /// Bytes from which on a log is compacted.
+    /// The smallest log that is compacted, bytes.
     pub compacted_min: usize,
     /// Bytes of a snapshot that are written at a time.
     pub snapshot_part: usize,
@@ -62,7 +63,7 @@ pub struct Appended {
     pub log_start: u64,
 }
 
-/// Something to do, in order. `W` is whoever waits for an answer.
+/// An action for the driver to carry out, in order. `W` identifies the requester that waits for an answer.
 #[derive(Debug)]
 pub enum Effect<W, D: Decider = Coordinator> {
     /// Tell the client at once.
@@ -73,19 +74,19 @@ pub enum Effect<W, D: Decider = Coordinator> {
     Read(Box<Load<D>>),
     /// Delete the records before this offset, and call [`Core::deleted`].
     DeleteBefore(u64),
-    /// Begin this job, and call [`Core::done`] whenever something has come of it.
+    /// Start this job, and call [`Core::done`] with each of its results.
     Do(D::Job),
-    /// End all jobs, and forget what has come of them.
+    /// Cancel all jobs, and discard their results.
     EndJobs,
 }
 
 #[derive(Debug)]
 enum Stage<W, D: Decider> {
-    /// The log is to be read from this time on.
+    /// Loading starts at this time.
     Paused(Millis),
-    /// It is being read.
+    /// The log is being loaded.
     Loading,
-    /// It is read, and another broker may still answer.
+    /// The log is loaded, but the previous coordinator may still be answering.
     Loaded(Box<Load<D>>),
     Serving(Box<Session<W, D>>),
 }
@@ -94,7 +95,7 @@ enum Stage<W, D: Decider> {
 #[derive(Debug)]
 struct Deletion {
     before: u64,
-    /// None: it is under way.
+    /// When to retry. None while the deletion is in progress.
     retry_at: Option<Millis>,
 }
 
@@ -103,10 +104,10 @@ struct Deletion {
 pub struct Core<W, D: Decider = Coordinator> {
     config: Config<D::Settings>,
     seed: u64,
-    /// Before that, another broker may still answer.
+    /// Until this time, the previous coordinator may still be answering.
     answers_from: Millis,
     stage: Stage<W, D>,
-    /// Failures to read the log since it was last served from, and the pause after the next one.
+    /// Consecutive failures to load the log, and the backoff after the next one.
     failures: usize,
     pause: Millis,
     deletion: Option<Deletion>,
@@ -114,7 +115,8 @@ pub struct Core<W, D: Decider = Coordinator> {
 }
 
 impl<W, D: Decider> Core<W, D> {
-    /// Begins a leadership. It answers from `answers_from` on. The seed must be random: with it, ids of members are unique.
+    /// Starts a leadership that answers requests from `answers_from` on. The seed must be random, because it makes
+    /// member ids unique.
     pub fn new(config: Config<D::Settings>, seed: u64, answers_from: Millis) -> Self {
         Self {
             config,
@@ -128,7 +130,7 @@ impl<W, D: Decider> Core<W, D> {
         }
     }
 
-    /// Takes new settings, whatever it is doing.
+    /// Applies new settings, in any stage.
     pub fn configure(&mut self, settings: D::Settings, now: Now) {
         if let Stage::Serving(session) = &mut self.stage {
             session.configure(settings.clone(), now);
@@ -145,7 +147,7 @@ impl<W, D: Decider> Core<W, D> {
         self.effects.extend(refused.map(|(waits, error)| Effect::Answer(waits, Err(error))));
     }
 
-    /// What became of [`Effect::Append`]. After an error the batch may be in the log all the same.
+    /// Reports the outcome of [`Effect::Append`]. After an error, the batch may still be in the log.
     pub fn appended(&mut self, outcome: Result<Appended, ApiError>, now: Now) {
         let appended = match outcome {
             Ok(appended) => appended,
@@ -160,7 +162,7 @@ impl<W, D: Decider> Core<W, D> {
         self.effects.push(Effect::Read(Box::new(load)));
     }
 
-    /// What became of [`Effect::Read`].
+    /// Reports the outcome of [`Effect::Read`].
     pub fn read(&mut self, outcome: Result<Box<Load<D>>, ApiError>, now: Now) {
         match outcome {
             Ok(load) if load.is_complete() => self.stage = Stage::Loaded(load),
@@ -169,7 +171,7 @@ impl<W, D: Decider> Core<W, D> {
         }
     }
 
-    /// What became of [`Effect::DeleteBefore`].
+    /// Reports the outcome of [`Effect::DeleteBefore`].
     pub fn deleted(&mut self, outcome: Result<(), ApiError>, now: Now) {
         let Some(deletion) = &mut self.deletion else { return };
         match outcome {
@@ -181,7 +183,7 @@ impl<W, D: Decider> Core<W, D> {
         }
     }
 
-    /// Something has come of [`Effect::Do`].
+    /// Reports a result of [`Effect::Do`].
     pub fn done(&mut self, done: D::Done, now: Now) {
         if let Stage::Serving(session) = &mut self.stage {
             session.done(done, now);
@@ -241,7 +243,7 @@ impl<W, D: Decider> Core<W, D> {
         if let Stage::Loaded(load) = std::mem::replace(&mut self.stage, Stage::Loading) {
             (self.failures, self.pause) = (0, RETRY_PAUSE_MS_MIN);
             let (mut decider, compaction) = load.finish();
-            // They may have changed while the log was read.
+            // The settings may have changed while the log was loaded.
             decider.configure(self.config.settings.clone(), now);
             self.stage = Stage::Serving(Box::new(Session::new((decider, compaction), now)));
         }
@@ -266,7 +268,7 @@ impl<W, D: Decider> Core<W, D> {
         std::mem::take(&mut self.effects)
     }
 
-    /// An append or a read has failed. Whoever waits has to ask again.
+    /// Handles a failed append or read: the log is loaded again, and waiting clients must retry.
     fn failed(&mut self, error: &ApiError, now: Millis) {
         if let Stage::Serving(session) = std::mem::replace(&mut self.stage, Stage::Paused(now)) {
             let answers = session.end(error).into_iter();

@@ -1,5 +1,5 @@
-//! What decides in a coordinator: about consumer groups (crate `groups`) or about transactions (crate `transactions`). The
-//! shell around it is the same.
+//! The interface to a coordinator's decision logic, for consumer groups (crate `groups`) or transactions (crate
+//! `transactions`). The shell around both is the same.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod settings;
@@ -15,14 +15,14 @@ use std::fmt::Debug;
 use std::ops::Range;
 use transactions::{MarkerId, Partition};
 
-/// Something to do for a step, in order.
+/// An action that results from a step. Actions are carried out in order.
 #[derive(Debug)]
 pub enum Decision<D: Decider> {
     /// Append as one batch, all or nothing.
     Append(Vec<Record>),
     /// Answer once every `Append` so far is committed.
     Reply(RequestId, D::Response),
-    /// Answer at once: it says nothing that could be lost.
+    /// Answer at once, because the response depends on nothing that could be lost.
     ReplyNow(RequestId, D::Response),
     /// Do this once every `Append` so far is committed.
     Do(D::Job),
@@ -35,16 +35,16 @@ pub trait Decider: Debug + Send + Sized + 'static {
     const TOPIC: &'static str;
     /// What operators can set.
     type Settings: Debug + Clone + Default + Send + 'static;
-    /// What it is asked.
+    /// A request to the coordinator.
     type Request: Debug + Clone + Send + 'static;
-    /// What it answers.
+    /// The coordinator's response.
     type Response: Debug + Send + 'static;
     /// Something to do outside of the log.
     type Job: Debug + Send + 'static;
-    /// What came of that, perhaps in part.
+    /// A job's result, which may be partial.
     type Done: Debug + Send + 'static;
 
-    /// Knows nothing yet. The seed must be random.
+    /// Creates an empty state. The seed must be random.
     fn new(settings: Self::Settings, seed: u64) -> Self;
 
     /// The settings that the cluster has.
@@ -53,13 +53,13 @@ pub trait Decider: Debug + Send + Sized + 'static {
     /// Takes new settings.
     fn configure(&mut self, settings: Self::Settings, now: Now);
 
-    /// A record that says nothing, and that tools skip. It is appended to learn whether the ISR still follows this leader.
+    /// A no-op record that tools skip. It is appended to learn whether the ISR still follows this leader.
     fn nothing() -> Record;
 
-    /// Replays a record of the log. Error: why it cannot be read. It is kept as it is.
+    /// Replays a record of the log. Returns an error if the record cannot be decoded; such a record is kept unchanged.
     fn replay(&mut self, record: &Record) -> Result<(), String>;
 
-    /// The whole log was replayed.
+    /// Starts serving, after the whole log has been replayed.
     fn begin(&mut self, now: Now) -> Vec<Decision<Self>>;
 
     /// Answers a request, perhaps later.
@@ -72,7 +72,7 @@ pub trait Decider: Debug + Send + Sized + 'static {
         now: Now,
     ) -> Vec<Decision<Self>>;
 
-    /// Hears of a job.
+    /// Handles a result of a job.
     fn done(&mut self, done: Self::Done, now: Now) -> Vec<Decision<Self>>;
 
     /// Does what is due. Call it at `next_deadline`, and whenever `topics` changed.
@@ -81,8 +81,8 @@ pub trait Decider: Debug + Send + Sized + 'static {
     /// When `tick` has something to do.
     fn next_deadline(&self) -> Option<Millis>;
 
-    /// Everything that is alive, as records, in parts. `after` is the last record of the part before; an empty part is the
-    /// end.
+    /// The next part of the live state, as records. `after` is the last record of the previous part; an empty part
+    /// marks the end.
     fn snapshot(&self, after: Option<&Record>, max_bytes: usize) -> Vec<Record>;
 }
 
@@ -106,7 +106,7 @@ impl Decider for groups::Coordinator {
         self.configure(settings, now);
     }
 
-    /// Deletes the offset of a topic that cannot exist.
+    /// A tombstone for the offset of a topic that cannot exist.
     fn nothing() -> Record {
         Record { key: write_key(&OffsetCommitKey::default()), value: None }
     }
@@ -172,16 +172,16 @@ pub struct Marks {
 /// What coordinators of transactions want done outside of their log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransactionJob {
-    /// Get producer ids that nobody has or had.
+    /// Get producer ids that have never been used.
     ProducerIds,
-    /// Write markers until each partition has its one, or exists no longer.
+    /// Write markers until every partition has one or no longer exists.
     Mark(Marks),
 }
 
-/// What came of it.
+/// The result of a transaction job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransactionJobDone {
-    /// Nobody has or had these producer ids.
+    /// Producer ids that have never been used.
     ProducerIds(Range<i64>),
     /// These partitions have their markers, or exist no longer.
     Marked(MarkerId, Vec<Partition>),
@@ -207,7 +207,7 @@ impl Decider for transactions::Coordinator {
         self.configure(settings, time(now));
     }
 
-    /// Deletes a transactional id that nobody can have.
+    /// A tombstone for a transactional id that cannot exist.
     fn nothing() -> Record {
         Record { key: write_key(&TransactionLogKey::default()), value: None }
     }

@@ -56,7 +56,7 @@ impl<D: Decider> Clone for Coordinators<D> {
     }
 }
 
-/// Whether this is an error of [`Coordinators::ask`], after which the same can be asked again.
+/// Whether an error of [`Coordinators::ask`] is one after which the request can be retried.
 pub fn is_retriable(error: KafkaError) -> bool {
     use KafkaError as K;
     matches!(error, K::CoordinatorLoadInProgress | K::CoordinatorNotAvailable | K::NotCoordinator)
@@ -79,7 +79,7 @@ impl<D: Decider> Coordinators<D> {
         }
     }
 
-    /// The same for a client that may not ask again: waits for a while if there is no coordinator here yet.
+    /// Like `ask`, for clients that might not retry: waits briefly if the coordinator is not ready here yet.
     pub async fn ask_patiently(&self, name: &str, client: Client, request: D::Request) -> Answer<D> {
         let deadline = Instant::now() + Duration::from_millis(limits::PATIENCE_MS);
         loop {
@@ -104,8 +104,8 @@ impl<D: Decider> Coordinators<D> {
         let task = self.tasks.load().get(&at).cloned();
         if let Some(task) = task {
             let (answer, answered) = oneshot::channel();
-            // If the leadership ends first, the task ends without an answer, or its next append fails and it reads the
-            // log.
+            // If the leadership ends first, the task either ends without answering, or fails its next append and
+            // reloads the log. The image then decides which error the client gets.
             if task.send(Question { client, request, answer }).await.is_ok()
                 && let Ok(answer) = answered.await
                 && !matches!(answer, Err(KafkaError::CoordinatorLoadInProgress))

@@ -9,10 +9,10 @@ pub(crate) trait Jobs<D: Decider>: Send + 'static {
     /// Begins a job.
     fn begin(&mut self, job: D::Job);
 
-    /// Ends all of them, and forgets what has come of them.
+    /// Cancels all jobs, and discards their results.
     fn end(&mut self);
 
-    /// Waits until something has come of a job. Nothing gets lost if the wait is given up.
+    /// Waits for the next result of a job. Cancel-safe.
     fn done(&mut self) -> impl Future<Output = D::Done> + Send;
 }
 

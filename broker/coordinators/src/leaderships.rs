@@ -26,8 +26,8 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// How long another broker may still answer once this one has learnt that it leads. The clock of the other one may
-    /// be slower, so this is as long as a controller waits before it fences a broker.
+    /// How long the previous leader may still answer after this broker has learned that it leads. The other broker's
+    /// clock may run slower, so this is as long as a controller waits before it fences a broker.
     pub fn quiet_ms(self, timers: &Timers) -> Millis {
         if self.is_contested { timers.fence_after_reset_ms } else { 0 }
     }
@@ -62,7 +62,7 @@ impl Leaderships {
     }
 }
 
-/// What belongs to the leaderships of this broker. It begins with each, and is dropped with it.
+/// One value for each partition that this broker leads, created when the leadership starts and dropped when it ends.
 #[derive(Debug)]
 pub struct Running<T> {
     leaderships: Leaderships,
@@ -92,26 +92,27 @@ impl<T> Running<T> {
         has_changed
     }
 
-    /// What belongs to the leadership of a partition.
+    /// The value for a led partition.
     pub fn get_mut(&mut self, at: TopicPartition) -> Option<&mut T> {
         self.all.get_mut(&at).map(|(_, running)| running)
     }
 
-    /// All of it.
+    /// Every led partition, with its leader epoch and value.
     pub fn iter(&self) -> impl Iterator<Item = (TopicPartition, LeaderEpoch, &T)> {
         self.all.iter().map(|(at, (epoch, running))| (*at, *epoch, running))
     }
 
-    /// All of it.
+    /// Every led partition, with its leader epoch and mutable value.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (TopicPartition, LeaderEpoch, &mut T)> {
         self.all.iter_mut().map(|(at, (epoch, running))| (*at, *epoch, running))
     }
 }
 
-/// Whether the leader before this epoch may have a lease. It has none if it was fenced: controllers wait for that.
+/// Whether the previous leader may still hold a lease. A fenced one does not, because controllers fence a broker only
+/// after its lease has expired.
 fn is_contested(image: &MetadataImage, me: BrokerId, epoch: LeaderEpoch, former: Option<&Seen>) -> bool {
     if epoch == LeaderEpoch::default() {
-        // There was none.
+        // The first epoch has no previous leader.
         return false;
     }
     match former {

@@ -1,9 +1,10 @@
 //! Consumer groups and transactions. Each group and each transactional id belongs to a partition of an internal topic, and
 //! the broker that leads the partition coordinates it.
 //!
-//! The crates `groups` and `transactions` decide about them (`decider`), and `core` when their state is read from the log,
-//! what is appended and when answers leave. A task for each led partition carries that out (`task`). All tasks run on one
-//! thread of their own: load on the shards does not delay them, and they delay neither shards nor heartbeats.
+//! The crates `groups` and `transactions` make the decisions (`decider`). `core` decides when the state is loaded from
+//! the log, what is appended and when answers are released, and one task for each led partition carries that out
+//! (`task`). All tasks share a dedicated thread, so load on the shards does not delay them, and they delay neither
+//! shards nor heartbeats.
 // What is public here is used only by the layers above, and most of it is clear from its name.
 #![allow(missing_docs)]
 

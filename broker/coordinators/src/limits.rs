@@ -10,28 +10,27 @@ pub const PARTITIONS: u32 = 50;
 pub const CREATION_PAUSE_MS: Millis = 1_000;
 /// Replicas of an internal topic, where there are so many brokers. Controllers add them as brokers join.
 pub const REPLICAS_MAX: u32 = protocol::limits::INTERNAL_REPLICAS_MAX;
-/// Size of their segments, bytes: only whole segments give back disk space, and there are many partitions.
+/// Segment size of the internal topics, bytes: only whole segments free disk space, and there are many partitions.
 pub const SEGMENT_BYTES: u64 = 16 << 20;
-/// Largest batch of their records, bytes: a group is one record, and one of 5,000 members takes some MiB. It is also the
-/// most that `max.message.bytes` allows.
+/// Largest batch in the internal topics, bytes: a group is one record, and one of 5,000 members takes several MiB. It
+/// is also the most that `max.message.bytes` allows.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
-/// Bytes of waiting records from which on no others join the same batch: enough for thousands of commits.
+/// Size at which a batch stops taking further queued records, bytes: enough for thousands of commits.
 pub const BATCH_BYTES: usize = 512 << 10;
-/// Longest time of one append, ms. Until its outcome is known, nothing would be gained by reading the log again: that
-/// begins with an append, too.
+/// Timeout of one append, ms. Giving up earlier would gain nothing, because reloading the log also starts with an
+/// append.
 pub const APPEND_TIMEOUT_MS: Millis = engine::limits::PRODUCE_TIMEOUT_MS_MAX;
-/// How long clients wait for an append at most, ms. By then a follower that does not answer has left the ISR
-/// (`replica.lag.max.ms`), and most clients still listen. What they send next on the same connection, such as heartbeats,
-/// waits behind their request.
+/// Longest time that clients wait for an append, ms. By then an unresponsive follower has left the ISR
+/// (`replica.lag.max.ms`), and most clients have not timed out yet. Their later requests on the same connection, such
+/// as heartbeats, are blocked meanwhile.
 pub const ANSWER_PATIENCE_MS: Millis = 10_000;
 /// Bytes of batches that all coordinators of a broker write at once. They don't wait for the budget of producers.
 pub const APPEND_BUDGET_BYTES: usize = 4 * BATCH_BYTES_MAX;
 
 /// Requests that wait until the task of their partition takes them; then their connections wait.
 pub const QUEUE: usize = 1_024;
-/// Requests of one partition that were taken and not answered, most of them members that wait for others to join: as
-/// many as a broker has connections of applications, and room for those that were closed meanwhile. Also the writes that
-/// wait to be appended.
+/// Accepted but unanswered requests of one partition, mostly members that wait for others to join: a broker's limit of
+/// client connections, plus room for those that were closed meanwhile. Also limits the queued writes.
 pub const OPEN_REQUESTS_MAX: usize = 20_000;
 /// How long a question waits for the coordinator if its client would not ask again, ms: the metadata feed is hardly ever
 /// further behind, and most logs are read by then.
@@ -46,9 +45,10 @@ pub const REPLAYED_IN_PLACE_BYTES_MAX: usize = 64 << 10;
 /// Failures to read the log, up to 200 ms apart, after which a warning is logged: a change of leaders causes a few.
 pub const LOAD_FAILURES_QUIET: usize = 10;
 
-/// Size from which on a log is compacted, bytes: a smaller one is read in some 50 ms.
+/// Smallest log that is compacted, bytes: a smaller one loads in about 50 ms.
 pub const COMPACTED_BYTES_MIN: usize = 4 << 20;
-/// A log is compacted when it is so many times as large as what is alive: then compaction writes at most a third more.
+/// A log is compacted when it is this many times as large as the live state, so compaction adds at most a third to the
+/// writes.
 pub const COMPACTED_SHARE: usize = 4;
 /// Bytes of a snapshot that are written at a time: other groups wait a few ms for them.
 pub const SNAPSHOT_PART_BYTES: usize = 256 << 10;
@@ -61,11 +61,11 @@ pub const TOPICS_DELAY_MS: Millis = 500;
 /// Longest sleep of a task, ms: its timer stands still while the machine is suspended, and sessions and timeouts do not.
 pub const SLEEP_MS_MAX: Millis = 60_000;
 
-/// Calls with markers of transactions that one coordinator has under way to a broker. It has hundreds in a second if each
-/// takes some milliseconds, and more transactions by sharing them.
+/// Marker calls that one coordinator may have in flight to one broker. At a few milliseconds each, that allows hundreds
+/// a second, and transactions share calls beyond that.
 pub const MARKER_CALLS_MAX: usize = 32;
-/// Number of such calls up to which each has the markers of a single transaction: one partition without enough replicas
-/// then holds up no other transaction.
+/// Up to this many calls in flight, each carries the markers of a single transaction, so that a partition without
+/// enough replicas delays no other transaction.
 pub const MARKER_CALLS_APART: usize = 24;
 /// Partitions in one such call: some ten KiB, of which each waits for its replicas.
 pub const MARKERS_PER_CALL_MAX: usize = 1_000;
@@ -76,5 +76,5 @@ pub const MARKERS_PATIENCE_MS: Millis = engine::limits::MARKER_MS + 5_000;
 /// Producer ids that a coordinator of transactions takes at a time. Those that are left when it ends are lost: a process
 /// has four billion.
 pub const PRODUCER_IDS_TAKEN: u32 = 1_000;
-/// Pause before producer ids are asked for again, ms: a broker without any registers just then.
+/// Pause before producer ids are requested again, ms. A broker that has none is in the middle of registering.
 pub const PRODUCER_IDS_RETRY_MS: Millis = 100;

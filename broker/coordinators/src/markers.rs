@@ -1,8 +1,9 @@
-//! Markers on their way to the partitions of ended transactions: which broker gets which next, and what has to be sent again.
+//! Routes the markers of ended transactions to partition leaders: which broker gets which markers next, and which must
+//! be resent.
 //!
-//! Under `transaction.version` 1 a late marker would also fit the producer's next transaction. So once markers may still be
-//! on their way although nobody waits for them, later ones have a higher coordinator epoch: where one of these was written,
-//! the late ones are refused.
+//! Under `transaction.version` 1, a delayed marker could also end the producer's next transaction. So whenever markers
+//! may still be in flight after their call was abandoned, later markers get a higher coordinator epoch. A partition
+//! that has written one of the later markers refuses the delayed ones.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use kafka::error::KafkaError;
@@ -44,19 +45,19 @@ pub struct Call {
     missing: Vec<Missing>,
 }
 
-/// The markers that one coordinator has yet to get written.
+/// The markers that one coordinator still has to deliver.
 #[derive(Debug)]
 pub struct Markers {
     /// The epoch of the coordinator.
     leader_epoch: LeaderEpoch,
-    /// Calls whose markers may still be on their way.
+    /// The number of abandoned calls whose markers may still be in flight.
     failures: u32,
     /// Partitions whose leader has to be looked up.
     unsorted: VecDeque<Missing>,
-    /// By the leader that the image with this number has.
+    /// Partitions grouped by their leader, according to the image with the batch number `image`.
     sorted: BTreeMap<BrokerId, VecDeque<Missing>>,
     image: BatchNo,
-    /// What could not be written, in the order of the next attempts.
+    /// Markers that could not be written, in the order of their retry times.
     later: VecDeque<(Millis, Missing)>,
     /// How many calls of each broker are under way.
     calls: BTreeMap<BrokerId, usize>,
@@ -83,7 +84,7 @@ impl Markers {
         self.unsorted.extend(missing);
     }
 
-    /// Nobody waits for any of them now, and calls under way are given up.
+    /// Discards all pending markers. Calls in flight are abandoned, which counts as a failure.
     pub fn end(&mut self) {
         *self = Self { failures: self.failures.saturating_add(1), ..Self::new(self.leader_epoch) };
     }
@@ -132,7 +133,7 @@ impl Markers {
         (calls, done(gone))
     }
 
-    /// What became of a call. Returns the partitions that have their markers.
+    /// Handles the outcome of a call. Returns the partitions that now have their markers.
     pub fn answered(
         &mut self,
         call: Call,
@@ -164,7 +165,7 @@ impl Markers {
     }
 }
 
-/// How many partitions in front belong to the same transaction.
+/// How many entries at the front of the queue belong to the same transaction.
 fn of_first(missing: &VecDeque<Missing>) -> usize {
     let first = missing.front().map(|first| &first.marks);
     missing.iter().take_while(|missing| first.is_some_and(|first| Arc::ptr_eq(first, &missing.marks))).count()
@@ -195,7 +196,7 @@ fn request(missing: &[Missing], coordinator_epoch: i32) -> WriteTxnMarkersReques
 
 /// The partitions in which nothing is left to end, each with its producer.
 fn written(response: &WriteTxnMarkersResponse) -> BTreeSet<(i64, &str, i32)> {
-    // The last two say that a later marker has ended the transaction.
+    // The two errors mean that a later marker has already ended the transaction.
     let has_ended = [
         KafkaError::None.code(),
         KafkaError::InvalidProducerEpoch.code(),

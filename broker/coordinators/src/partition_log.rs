@@ -1,5 +1,5 @@
-//! What a coordinator needs around it: the log of its partition, the metadata, the time. In a broker that is a
-//! partition that it leads, in tests a log in memory.
+//! A coordinator's environment: its partition's log, the metadata and the clock. In a broker the log is a partition
+//! that the broker leads; in tests it is in memory.
 
 use bytes::Bytes;
 use groups::Now;

@@ -35,7 +35,7 @@ pub fn start<C: Cluster, L: CoordinatorLog>(
             ((), ()) = async { tokio::join!(groups.run(), transactions.run()) } => {}
         }
     };
-    // Markers go to other brokers.
+    // The thread needs sockets to send markers to other brokers.
     Worker::start_with_sockets("coordinators", move || Ok::<_, SpawnError>(work))
 }
 
@@ -51,7 +51,7 @@ struct Supervisor<D: Decider, O, F> {
     /// Opens the log of a leadership.
     open_log: O,
     timers: Timers,
-    /// Makes what does the jobs of a leadership.
+    /// Creates the job runner for a leadership.
     jobs: F,
     running: Running<Task<D>>,
 }

@@ -1,5 +1,5 @@
-//! Runs the coordinator of one partition (`core`): hands it requests, the time and the metadata, sends its answers, and
-//! carries out what it wants done.
+//! Drives the coordinator of one partition (`core`): feeds it requests, the time and the metadata, sends its answers,
+//! and carries out its effects.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -27,8 +27,8 @@ struct Work<D> {
     deletion: Option<BoxFuture<'static, Result<(), ApiError>>>,
 }
 
-/// Coordinates in a partition until nobody can ask any more. Answers only after `quiet_ms`, for as long as another broker
-/// may still answer.
+/// Runs a partition's coordinator until its request queue is closed. It answers nothing for the first `quiet_ms`,
+/// during which the previous coordinator may still answer.
 pub(crate) async fn run<D: Decider, L: CoordinatorLog, J: Jobs<D>>(
     log: Arc<L>,
     mut jobs: J,
@@ -90,7 +90,7 @@ impl<D: Decider> Work<D> {
     }
 }
 
-/// The output of a future that may be there. Without one it never comes.
+/// Awaits an optional future and clears it. Stays pending if there is none.
 async fn finished<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
     let Some(running) = future else { return std::future::pending().await };
     let output = running.await;
@@ -98,7 +98,8 @@ async fn finished<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
     output
 }
 
-/// Reads on. If the replay takes long, it is done on another thread, so that other coordinators answer.
+/// Reads and replays the next part of the log. A long replay runs on another thread, so that other coordinators keep
+/// answering.
 async fn read<D: Decider, L: CoordinatorLog>(log: Arc<L>, load: Box<Load<D>>) -> Result<Box<Load<D>>, ApiError> {
     let read: Bytes = log.read(load.position()).await?;
     if !load.takes_long(&read) {

@@ -17,7 +17,7 @@ use uuid::Uuid;
 pub fn partition_of(topic: &topics::Topic, name: &str) -> TopicPartition {
     let hash = name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
     let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
-    // The lowest number has no positive counterpart.
+    // `i32::MIN` has no absolute value, and maps to 0.
     let hash = hash.checked_abs().unwrap_or(0).unsigned_abs();
     TopicPartition { topic: topic.id, partition: hash % count }
 }
@@ -46,8 +46,9 @@ impl Topics for ImageTopics {
         self.0.topics.get(TopicId(id)).is_some_and(topics::Topic::is_restorable)
     }
 
-    /// Those that a pattern can find. That is never the audit log. Kafka's internal topics are among them once every
-    /// coordinator agrees on that, or assignments would change whenever a coordinator moves during an upgrade.
+    /// The topics that a subscription pattern can match. The audit topic never matches. Kafka's internal topics match
+    /// only once the metadata version says that every coordinator agrees; otherwise assignments would change whenever a
+    /// coordinator moves during an upgrade.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
         let finds_internal = self.0.cluster.allows(Feature::InternalTopicPatterns);
         let topics = self.0.topics.iter().filter(|topic| topic.is_live() && topic.name != AUDIT_TOPIC);

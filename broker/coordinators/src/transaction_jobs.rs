@@ -1,5 +1,5 @@
-//! Does what coordinators of transactions want done outside of their log: fetches producer ids, and has markers written by
-//! the leaders of partitions. `markers` decides who gets which, and when.
+//! Runs the jobs of transaction coordinators: allocates producer ids, and sends markers to partition leaders. `markers`
+//! decides which broker gets which markers, and when.
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -26,7 +26,7 @@ pub trait Cluster: Send + Sync + 'static {
     /// Its metadata.
     fn images(&self) -> &Images;
 
-    /// Producer ids that nobody has or had.
+    /// Allocates producer ids that have never been used.
     fn producer_ids(&self) -> Result<Range<i64>, ApiError>;
 
     /// Has a broker write markers, and waits until they are committed.

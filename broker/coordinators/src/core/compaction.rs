@@ -1,8 +1,8 @@
-//! When the log of a coordinator is compacted, and how far that has come.
+//! Decides when a coordinator's log is compacted, and tracks the progress.
 //!
-//! Everything that is alive is appended again, in parts, and then all records before the first part are deleted.
-//! Changes made meanwhile are appended behind the parts that they concern, or are in them. So the log has no gaps, and
-//! followers take it like any other.
+//! The live state is appended again as a snapshot, in parts, and then all records before the first part are deleted. A
+//! concurrent change is either contained in its part or appended after it. So the log has no gaps, and followers
+//! replicate it like any other.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use groups::Record;
@@ -30,7 +30,7 @@ pub(crate) struct Compaction {
     sizes: LogSizes,
     /// Bytes of the log, without those that are to be deleted.
     log_bytes: usize,
-    /// What everything alive took when it was counted last.
+    /// The size of the live state when it was last measured, bytes.
     alive_bytes: usize,
     /// Offset after the last record.
     end: u64,
@@ -79,7 +79,7 @@ impl Compaction {
     }
 }
 
-/// Bytes that everything alive takes as records.
+/// The size of the live state as records, bytes.
 pub(crate) fn alive_bytes(decider: &impl Decider) -> usize {
     let (mut bytes, mut after) = (0, None);
     loop {

@@ -1,7 +1,8 @@
 //! Reads the log of a coordinator into its state.
 //!
-//! First a record is appended. Once that is committed, every record before it is too, whatever earlier appends were
-//! answered. So the state has all of them and none that could vanish.
+//! Loading starts by appending a record. Once that record is committed, so is every record before it, whatever the
+//! outcome of earlier appends was reported to be. The loaded state therefore contains all of them, and none that could
+//! still be truncated.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use bytes::Bytes;
@@ -14,20 +15,20 @@ use crate::core::{Appended, Config, LogSizes};
 use crate::decider::Decider;
 use crate::{batches, limits};
 
-/// What the log says, as far as it was read.
+/// The state replayed from the log so far.
 #[derive(Debug)]
 pub struct Load<D = groups::Coordinator> {
     decider: D,
     sizes: LogSizes,
     /// Bytes of its batches.
     log_bytes: usize,
-    /// Bytes that everything alive takes as records; 0 if the log is so small that nobody needs to know.
+    /// The size of the live state as records, bytes. 0 if the log is too small to be compacted.
     alive_bytes: usize,
     /// Offset after the last record.
     end: u64,
-    /// Offset of the record that was appended first.
+    /// Offset of the record that was appended to start the load, which is the last one to read.
     last: u64,
-    /// How many records make no sense, and what is wrong with the first.
+    /// How many records could not be decoded, and the error of the first.
     unreadable: Option<(usize, String)>,
 }
 
@@ -37,7 +38,7 @@ pub(crate) fn first_batch<D: Decider>(wall_ms: i64) -> Result<Bytes, ApiError> {
 }
 
 impl<D: Decider> Load<D> {
-    /// Begins once that batch is committed.
+    /// Starts a load, once the batch from `first_batch` is committed.
     pub(crate) fn new(config: &Config<D::Settings>, seed: u64, first: Appended) -> Self {
         Self {
             decider: D::new(config.settings.clone(), seed),
@@ -60,10 +61,10 @@ impl<D: Decider> Load<D> {
         read.len() > limits::REPLAYED_IN_PLACE_BYTES_MAX || self.log_bytes + read.len() >= self.sizes.compacted_min
     }
 
-    /// Takes the committed batches from there on.
+    /// Replays committed batches that were read from `position`.
     ///
     /// # Errors
-    /// There are none yet, or they are damaged.
+    /// Fails if `read` is empty or its batches are damaged.
     pub fn replay(mut self: Box<Self>, read: &Bytes) -> Result<Box<Self>, ApiError> {
         if read.is_empty() {
             return Err(ApiError::new(ErrorCode::OffsetNotAvailable, "a committed record cannot be read yet"));
@@ -80,7 +81,7 @@ impl<D: Decider> Load<D> {
         self.end > self.last
     }
 
-    /// What was read, and when the log is to be compacted.
+    /// Returns the loaded state and the compaction tracker.
     pub(crate) fn finish(self) -> (D, Compaction) {
         if let Some((count, error)) = &self.unreadable {
             tracing::error!(topic = D::TOPIC, count, first = %error, "records make no sense and are left out");
@@ -102,7 +103,7 @@ impl<D: Decider> Load<D> {
     }
 
     fn take(&mut self, StoredRecord { offset, record }: StoredRecord) {
-        // Copies: a slice that the coordinator keeps would keep all that was read with it.
+        // Copy the bytes, because a slice that the coordinator keeps would pin the whole read buffer.
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         let record =
             Record { key: record.key.as_ref().map(copy).unwrap_or_default(), value: record.value.as_ref().map(copy) };

@@ -1,5 +1,5 @@
-//! A coordinator that serves, from one reading of the log to the next: hands requests and the time to what decides, and
-//! keeps its records, answers and jobs until they may leave.
+//! A serving coordinator, from one load of the log to the next. Passes requests and the time to the decider, and holds
+//! its records, answers and jobs until they may be released.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use bytes::Bytes;
@@ -40,7 +40,7 @@ pub(crate) struct Session<W, D: Decider> {
     decided: Vec<Decision<D>>,
     writes: Writes<Leaving<D>>,
     batch: Batch,
-    /// Until when answers wait for it. None: no append is under way.
+    /// The deadline for answers that wait for the current append. None if no append is in progress.
     patience_until: Option<Millis>,
     /// The batch was committed in this turn.
     is_committed: bool,
@@ -67,7 +67,7 @@ impl<W, D: Decider> Session<W, D> {
         }
     }
 
-    /// Takes a request, or returns whom it refuses.
+    /// Accepts a request, or returns its requester with an error if the coordinator is overloaded.
     pub(crate) fn ask(
         &mut self,
         waits: W,
@@ -76,7 +76,7 @@ impl<W, D: Decider> Session<W, D> {
         topics: &dyn Topics,
         now: Now,
     ) -> Option<(W, KafkaError)> {
-        // Clients that were told to ask again have left their writes here.
+        // Count the queued writes too: they remain after their clients were told to retry.
         if self.open.len().max(self.writes.waiting()) >= limits::OPEN_REQUESTS_MAX {
             return Some((waits, KafkaError::CoordinatorNotAvailable));
         }
@@ -87,7 +87,7 @@ impl<W, D: Decider> Session<W, D> {
         None
     }
 
-    /// Something came of a job.
+    /// Reports a result of a job.
     pub(crate) fn done(&mut self, done: D::Done, now: Now) {
         self.decided.extend(self.decider.done(done, now));
     }
@@ -125,8 +125,8 @@ impl<W, D: Decider> Session<W, D> {
         }
     }
 
-    /// Returns whoever has waited for long and has to ask again. The append goes on, and with it all that was decided:
-    /// only another leader could undo it.
+    /// Returns the requesters that have waited too long and must retry. The append continues, and everything that was
+    /// decided stands: only another leader could undo it.
     pub(crate) fn give_up(&mut self, now: Millis) -> Vec<W> {
         if self.patience_until.is_none_or(|until| now < until) {
             return Vec::new();
@@ -187,7 +187,8 @@ impl<W, D: Decider> Session<W, D> {
         self.compaction.take_finished()
     }
 
-    /// An append has failed. Whoever waits has to ask again, except for those whose records can never be appended.
+    /// Ends the session after a failed append. Waiting clients are told to retry, except those whose records can never
+    /// be appended.
     pub(crate) fn end(mut self, error: &ApiError) -> Vec<(W, KafkaError)> {
         tracing::info!(topic = D::TOPIC, %error, waiting = self.open.len(), "a coordinator reads its log again");
         let mut refused = Vec::new();

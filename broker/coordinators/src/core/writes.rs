@@ -3,8 +3,9 @@
 //! One append is under way at a time. What comes meanwhile is appended together, in order, as the next batch. So if an
 //! append is refused, nothing that builds on it is in the log either.
 //!
-//! An answer from memory needs the lease, or another broker might coordinate the group by then. Without a lease it
-//! waits for an append that began after it was made: if the ISR still takes that, there was no other leader.
+//! An answer from memory needs the lease, because another broker might coordinate the group by now. Without a lease,
+//! the answer waits for an append that started after the answer was computed: if the ISR still accepts that append,
+//! there was no other leader.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use groups::Record;
@@ -29,7 +30,7 @@ pub(crate) struct Writes<A> {
     is_under_way: bool,
     /// Answers that may leave when the append under way is committed.
     proved: Vec<A>,
-    /// Answers that were made during that append. They wait for it because they may tell of its records.
+    /// Answers computed during that append. They wait for it because they may reflect its records.
     following: Vec<A>,
 }
 
@@ -77,11 +78,11 @@ impl<A> Writes<A> {
         None
     }
 
-    /// The records of the next append, which begins with this call. None: one is under way, or there is nothing to do.
-    /// Without records: any will do, since only answers wait for it.
+    /// Starts the next append and returns its records. None if one is in progress or there is nothing to do. An empty
+    /// list means that only answers are waiting, so any record will do.
     ///
-    /// `snapshot` adds records that tell of the present state. It is called only if everything in that state is either
-    /// committed or in the same batch, and if the batch has room: a large group can fill one with each of its records.
+    /// `snapshot` adds records that describe the current state. It is called only if all of that state is either
+    /// committed or in the same batch, and if the batch has room: a single record of a large group can fill one.
     pub(crate) fn begin(&mut self, snapshot: impl FnOnce() -> Vec<Record>) -> Option<Vec<Record>> {
         if self.is_under_way {
             return None;
@@ -112,7 +113,8 @@ impl<A> Writes<A> {
         ready
     }
 
-    /// Returns all of these answers that wait, so that somebody can be told something else. Their records are still appended.
+    /// Removes and returns the waiting answers that match `these`, so that their clients can get an error instead.
+    /// Their records are still appended.
     pub(crate) fn give_up(&mut self, these: impl Fn(&A) -> bool) -> Vec<A> {
         let of_writes = self.waiting.iter_mut().map(|write| &mut write.answers);
         let mut given_up = Vec::new();
@@ -122,7 +124,7 @@ impl<A> Writes<A> {
         given_up
     }
 
-    /// The append under way has failed. Returns the answers that it was to prove.
+    /// The append in progress has failed. Returns the answers that depended on it.
     pub(crate) fn failed(self) -> Vec<A> {
         self.proved
     }
