@@ -1,9 +1,9 @@
 //! The broker's engine: it stores partitions and replicates them. It knows nothing of clients, and never calls a
 //! controller.
 //!
-//! A [`partition`] carries out on its log what its replica decides. A [`shard`] is a thread that owns some partitions, and
-//! other threads reach it through its [`mailbox`]. [`replication`] has the streams between brokers, and [`disk`] the threads
-//! that do slow work for the shards.
+//! A [`partition`] applies the decisions of its replica to its log. A [`shard`] is a thread that owns some partitions,
+//! and other threads reach it through its [`mailbox`]. [`replication`] has the streams between brokers, and [`disk`]
+//! the threads that do slow work for the shards.
 // What is public here is used only by the layers above, and most of it is clear from its name.
 #![allow(missing_docs)]
 

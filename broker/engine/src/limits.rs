@@ -4,37 +4,39 @@ use protocol::ids::Millis;
 
 /// First pause before a command is tried again, ms: an election takes longer, a hand-over does not.
 pub const RETRY_PAUSE_MS_MIN: u64 = 20;
-/// How long a leader may be taken for dead because a replication stream to it has ended, ms: within this time another one
-/// is elected if it is.
+/// How long a leader is presumed dead after a replication stream to it has ended, ms. If it really is dead, a successor
+/// is elected within this time.
 pub const LOST_LEADER_MS_MAX: u64 = 1_000;
-/// Time after which that can happen to the same leader again, ms.
+/// Shortest time before the same leader can be presumed dead again, ms.
 pub const LOST_LEADER_AGAIN_MS_MIN: u64 = 10_000;
-/// Longest such pause, ms: a new active controller is found within a fifth of a second of its election.
+/// Longest pause before a command is tried again, ms: a new active controller is found within a fifth of a second of
+/// its election.
 pub const RETRY_PAUSE_MS_MAX: u64 = 200;
 /// Largest metadata snapshot taken from a feed, bytes: a million partitions stay far below; a lying source must not
 /// fill memory.
 pub const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
-/// Bytes a follower takes in advance on one stream: a round trip at 2 GB/s over 4 ms; 2, 8 and 32 MiB measured alike.
+/// Bytes that a follower lets its leader send ahead on one stream: a round trip of 4 ms at 2 GB/s. 2, 8 and 32 MiB
+/// performed alike.
 pub const CREDIT_BYTES: u64 = 8 << 20;
-/// Credit that a follower gives back with its next acknowledgement only, bytes: dozens of small batches cost no message
-/// of their own. That of a large batch goes back at once: under `sync` its acknowledgement comes a flush later, and a
-/// leader out of credit reads from its log what it had in memory.
+/// Credit that a follower holds back until its next acknowledgement, bytes, so that dozens of small batches need no
+/// message of their own. The credit of a large batch is returned at once: under `sync` its acknowledgement comes a
+/// flush later, and a leader that runs out of credit must read from its log what it had in memory.
 pub const CREDIT_BYTES_WITHHELD: u64 = 32 * 1024;
-/// Time that high watermarks and log starts wait for a batch that takes them along to a follower, ms: nobody waits for
-/// them but a follower that is to join the ISR and who deletes records. A leader at 1,000 batches a second sends a
-/// third of the messages.
+/// How long a new high watermark or log start waits to piggyback on a batch to a follower, ms. Only a follower that is
+/// about to join the ISR and a request to delete records wait for these updates. At 1,000 batches a second, the delay
+/// cuts a leader's messages to a third.
 pub const ADVANCE_DELAY_MS: u64 = 10;
 /// Most credit that a leader accepts from a follower, bytes: it costs memory of the leader.
 pub const CREDIT_BYTES_MAX: u64 = 64 << 20;
 /// Bytes in one push, one batch excepted: frames of 1 MiB cost a quarter less CPU than frames of 16 KiB.
 pub const PUSH_BYTES: usize = 1 << 20;
-/// Copying that an idle throttle of reassignments allows at once, in ms at its rate: enough to bridge turns of the
+/// The burst that an idle reassignment throttle allows, in ms at its rate: enough to bridge the turns of a shard's
 /// loop.
 pub const COPY_BURST_MS: u64 = 100;
 /// Longest time until a throttled copy asks again, ms, so that a higher rate takes effect soon.
 pub const COPY_RECHECK_MS: u64 = 1_000;
-/// Bytes that a compaction reads at a time, in some ms: in between, others get the core, and the disk rests as the rate
-/// asks.
+/// Bytes that a compaction reads in one step, which takes a few ms. Between steps it yields the core, and pauses as its
+/// rate limit requires.
 pub const COMPACTION_STEP_BYTES: u64 = 256 * 1024;
 /// Subscriptions on one replication stream: a broker's partitions of one leader and shard, with room.
 pub const SUBSCRIPTIONS_PER_STREAM: usize = 100_000;
@@ -52,13 +54,13 @@ pub const SHARD_QUEUE: usize = 1_024;
 pub const SHARD_TURN: usize = 128;
 /// Threads that sync files: three files synced in parallel on one disk take little longer than one.
 pub const FLUSH_THREADS: usize = 4;
-/// Threads for first flushes of logs, several syncs each: three brokers' on one disk made half as many more with 12 as
-/// with 4.
+/// Threads for the first flushes of logs, which take several syncs each. Three brokers on one disk completed 50 % more
+/// with 12 threads than with 4.
 pub const FLUSH_NEW_THREADS: usize = 12;
 /// Flush jobs that need their own files and that one thread takes at a time: few enough to share among the threads.
 pub const FLUSH_JOBS_TOGETHER: usize = 16;
-/// Number of waiting flush jobs from which on no end mark of an idle log is added: a record for that log would wait for
-/// all of them, some 100 ms.
+/// With this many flush jobs waiting, end marks of idle logs are postponed: a new record for such a log would wait for
+/// all of those jobs, about 100 ms.
 pub const FLUSH_JOBS_BUSY: usize = 256;
 /// Small flush jobs that one thread takes at a time, for one sync of the journal: the answers of all of them wait for
 /// it.
@@ -67,36 +69,36 @@ pub const FLUSH_JOURNAL_JOBS: usize = 1_024;
 pub const REGISTRY_ENTRIES_PER_SYNC: usize = 4_096;
 /// Readers that may wait for new records of one partition; others ask again.
 pub const WAITERS_PER_PARTITION: usize = 10_000;
-/// Such readers in one shard, a hundred bytes for each partition they wait for: a thousand consumers of a hundred
-/// partitions.
+/// Waiting readers in one shard, at a hundred bytes for each partition that they wait for: a thousand consumers of a
+/// hundred partitions.
 pub const WAITERS_PER_SHARD: usize = 100_000;
-/// Number of such readers from which on those that have gone are searched for and removed: fewer take hardly any
-/// memory.
+/// Number of waiting readers at which a shard starts to remove those that have gone. Fewer take hardly any memory.
 pub const WAITERS_SCANNED_MIN: usize = 1_024;
 /// Time between rounds of housekeeping in a shard, ms: half of the second in which an idle log's end mark must be
 /// durable.
 pub const HOUSEKEEPING_MS: u64 = 500;
 /// How much longer a shard without partitions waits between two rounds, ms: it has hardly anything to do.
 pub const EMPTY_SHARD_DELAY_MS: u64 = 4_500;
-/// Time between reports of a replica of a partition without a leader, ms: a report may be lost, or forgotten when
-/// controllers change.
+/// Interval at which a replica of a leaderless partition repeats its report, ms: a report may be lost, or forgotten
+/// when the active controller changes.
 pub const REPORT_AGAIN_MS: u64 = 5_000;
 /// Time between checkpoints of high watermarks, ms: what a restart may have to learn again from the ISR.
 pub const CHECKPOINT_MS: u64 = 5_000;
-/// Bytes appended to a partition after which its idempotent producers are saved again: a start reads the headers of as
-/// many, which takes some milliseconds.
+/// Bytes appended to a partition after which its producer snapshot is saved again. A start reads the headers of that
+/// many bytes, which takes a few milliseconds.
 pub const PRODUCERS_SAVED_EVERY_BYTES: u64 = 16 << 20;
-/// Bytes at the end of a log whose headers a start reads at most to find idempotent producers: what can be behind the
-/// saved ones, with three of the largest batches. A client repeats what it sent within the last seconds.
+/// Most bytes at the end of a log whose headers a start reads to find idempotent producers: what can follow the
+/// producer snapshot, including three of the largest batches. Clients retry only what they sent in the last few
+/// seconds.
 pub const PRODUCERS_READ_BYTES: u64 = 320 << 20;
 /// Partition directories opened at a time at start: reading is quick, the syncs of recovery overlap.
 pub const RECOVERY_THREADS: usize = 8;
-/// Recovered logs keep one in so many of the allowed file descriptors. The files of further logs are closed.
+/// Recovered logs keep at most the descriptor limit divided by this number open. The files of further logs are closed.
 pub const RECOVERY_DESCRIPTOR_SHARE: u64 = 4;
 /// How long a transaction is open beyond `transaction.max.timeout.ms` before it is reported, ms: its coordinator may be
 /// away for a while.
 pub const TRANSACTION_OVERDUE_MS: u64 = 15 * 60_000;
-/// Time for the marker of a transaction to be committed, ms: less than who has sent it waits for an answer.
+/// Time for a transaction marker to be committed, ms: less than its sender waits for an answer.
 pub const MARKER_MS: u64 = 20_000;
 /// Longest time a produce or delete-records waits, ms.
 pub const PRODUCE_TIMEOUT_MS_MAX: u64 = 120_000;
@@ -113,7 +115,7 @@ pub const DISK_REPLICATION_FLOOR_BYTES: u64 = 96 << 20;
 pub const DISK_COORDINATION_FLOOR_BYTES: u64 = 16 << 20;
 /// Free bytes that a compaction leaves on a full disk, where it may be the only way to get room: enough for metadata.
 pub const COMPACTION_LEAVES_BYTES: u64 = 32 << 20;
-/// Checks of the free space for each count of open file descriptors: with many descriptors counting takes long.
+/// Open file descriptors are counted once in this many checks of the free space, because counting many of them is slow.
 pub const DESCRIPTORS_COUNTED_EVERY: u64 = 10;
 /// Bytes kept back in a file of the data directory for registry entries, log states and names, which must find room
 /// even if another program has filled the disk: enough for the first states of some 8,000 partitions.
@@ -124,8 +126,8 @@ pub const DISK_CHECK_MS: u64 = 1_000;
 pub const STORE_RETRY_MS: u64 = 1_000;
 /// Pause before a failed deletion of removed partitions is tried again, ms: it only costs disk space.
 pub const REMOVAL_RETRY_MS: u64 = 10_000;
-/// Time by which the wall clock may be ahead of retention's before a warning is logged, ms. Smaller corrections are
-/// caught up with within minutes.
+/// How far the wall clock may be ahead of the retention clock before a warning is logged, ms. The retention clock
+/// catches up with smaller jumps within minutes.
 pub const RETENTION_UNBELIEVED_WARN_MS: i64 = 60_000;
 /// Batches of checkpoints that wait to be written at most: one per shard, and some more. Others are dropped.
 pub const CHECKPOINT_QUEUE: usize = 256;

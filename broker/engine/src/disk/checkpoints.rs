@@ -1,6 +1,6 @@
-//! High watermarks, remembered for a faster start. Without one, committed records are hidden until the ISR has reported
-//! its positions. A checkpoint proves nothing: it is used only if the log has the record that it names. The database
-//! (sled) may lose keys or panic after a flipped bit; at any doubt it is deleted.
+//! Checkpoints of high watermarks, for a faster start. Without one, committed records stay hidden until the ISR has
+//! reported its positions. A checkpoint is only a hint: it is used only if the log contains the record that it names.
+//! The database (sled) may lose keys or panic after a flipped bit, so it is deleted at any sign of damage.
 
 use protocol::ids::{LeaderEpoch, TopicPartition};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -64,7 +64,7 @@ fn encode(key: &[u8], checkpoint: Checkpoint) -> [u8; VALUE_BYTES] {
 }
 
 impl SledCheckpoints {
-    /// Opens the database at `path`, or replaces it by a new one. None: not even that works.
+    /// Opens the database at `path`, or replaces it with a new one. None if that fails too.
     pub fn open(path: &Path) -> Option<Self> {
         if let Some(opened) = Self::guarded(path) {
             return Some(opened);

@@ -1,5 +1,5 @@
-//! Compacts logs beside the data path: one thread reads and writes them, one log at a time, in small steps with pauses
-//! between them. Shards choose the logs, and switch them to what is finished; they never wait for this thread.
+//! Compacts logs off the data path. One thread reads and writes them, one log at a time, in small steps with pauses
+//! between. Shards choose the logs and swap in the finished segments; they never wait for this thread.
 
 use log::{Compaction, LogError, Progress};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Compactor {
         self.rate.store(bytes_per_second, Ordering::Relaxed);
     }
 
-    /// The shard hears of each segment that is ready, and of the end.
+    /// Queues a compaction. The shard is notified of each finished segment, and of the end.
     pub(crate) fn submit(&self, instance: PartitionInstance, compaction: Compaction, shard: ShardSender) {
         self.jobs.send(Job { instance, compaction: Box::new(compaction), shard }).ok();
     }
@@ -81,7 +81,7 @@ async fn run(
                 shard.control(Control::Switch { instance, compaction, back });
                 match returned.await {
                     Ok((same, true)) => compaction = same,
-                    // Its memory is freed here rather than on the shard's thread.
+                    // Free the compaction's memory here rather than on the shard's thread.
                     Ok((_, false)) | Err(_) => return Ok(()),
                 }
             }

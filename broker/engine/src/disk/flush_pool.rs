@@ -28,9 +28,9 @@ struct Lane {
 /// Waiting jobs, numbered in the order in which they came.
 #[derive(Debug)]
 struct State<T> {
-    /// May go through the journal, if there are many.
+    /// Jobs that go through the journal if enough of them are waiting.
     small: VecDeque<(u64, T)>,
-    /// Sync their own files.
+    /// Jobs that sync their own files.
     others: VecDeque<(u64, T)>,
     /// A thread uses the journal.
     journaling: bool,
@@ -51,14 +51,15 @@ impl<T> Default for State<T> {
 }
 
 impl<T> State<T> {
-    /// True: a thread has to be woken.
+    /// Queues a job. Returns true if a thread must be woken.
     fn add(&mut self, job: T, small: bool) -> bool {
         self.count += 1;
         if small { &mut self.small } else { &mut self.others }.push_back((self.count, job));
         !(small && self.journaling)
     }
 
-    /// The next jobs for one of `threads` threads. After a set for the journal `journaling` is set until that is done.
+    /// Takes the next jobs for one of `threads` threads. Returning a set for the journal sets `journaling`, which stays
+    /// set until that set is done.
     fn next(&mut self, least_together: usize, threads: usize) -> Option<Set<T>> {
         if !self.journaling && self.small.len() >= least_together {
             self.journaling = true;
@@ -94,9 +95,9 @@ fn take_first<T>(jobs: &mut VecDeque<(u64, T)>, count: usize) -> Vec<T> {
 /// Both lanes. Their threads end with the last clone of the pool.
 #[derive(Debug)]
 struct Lanes {
-    /// Records for files that exist.
+    /// The lane for appends to existing files.
     bytes: Arc<Lane>,
-    /// New files, and end marks of idle logs.
+    /// The lane for new files, and for the end marks of idle logs.
     names: Arc<Lane>,
 }
 
@@ -148,8 +149,8 @@ impl FlushPool {
         }
     }
 
-    /// Whether many jobs wait. End marks of idle logs should wait then, or new records for these logs would wait behind
-    /// them.
+    /// Whether many jobs are waiting. If so, the end marks of idle logs should be postponed, because new records for
+    /// those logs would wait behind them.
     pub(crate) fn is_busy(&self) -> bool {
         let Lanes { bytes, names } = &*self.lanes;
         [bytes, names].iter().map(|lane| lane.state.lock().len()).sum::<usize>() >= limits::FLUSH_JOBS_BUSY
@@ -160,7 +161,8 @@ fn share(waiting: usize, threads: usize) -> usize {
     waiting.div_ceil(threads).clamp(1, limits::FLUSH_JOBS_TOGETHER)
 }
 
-/// The next jobs for a thread; `None`: it may end. A thread that is busy otherwise does not wait for any.
+/// The next jobs for a thread, or `None` if it should exit. A thread with other work to do (`busy`) gets an empty set
+/// instead of waiting.
 fn take(lane: &Lane, busy: bool) -> Option<Set<Job>> {
     let mut state = lane.state.lock();
     loop {
@@ -191,8 +193,8 @@ fn work(lane: &Lane) {
     }
 }
 
-/// Makes jobs durable through the journal. Those that it does not take wait for any thread. Returns the owner of the
-/// last job.
+/// Makes jobs durable through the journal. Jobs that the journal does not take are requeued for any thread. Returns the
+/// owner of the last job.
 fn sync_together(lane: &Lane, batch: Vec<Job>) -> Option<Owner> {
     let (owners, jobs): (Vec<Owner>, Vec<FlushJob>) = batch.into_iter().unzip();
     let last = owners.last().cloned();
@@ -214,7 +216,7 @@ fn sync_together(lane: &Lane, batch: Vec<Job>) -> Option<Owner> {
     last
 }
 
-/// The same on a simulated machine, which has no threads.
+/// Syncs one job on a simulated machine, which has no threads.
 async fn sync_later(journal: Arc<Journal>, owner: Owner, job: FlushJob) {
     machine::pause().await;
     let outcome = make_durable(Some(&journal), vec![job]).pop().expect("one job has one outcome");

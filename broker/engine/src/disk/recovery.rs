@@ -1,9 +1,11 @@
-//! Opens every partition directory at start, sets damaged ones aside, and keeps what it found for the restart proof. A
-//! directory that is in the registry and not on disk is reported as lost, not as an empty log. One with records that is
-//! missing in the registry, because the process died in between, is entered there before its records count.
+//! Opens every partition directory at startup, sets damaged ones aside, and keeps the findings for the restart proof. A
+//! directory that is in the registry but not on disk is reported as lost, not as an empty log. A directory that has
+//! records but is not in the registry, because the process died between the two writes, is registered before its
+//! records count.
 //!
-//! A start that fails or is killed leaves the next one what it needs for its proof: the boot id stays unless recovery
-//! finds a reason to doubt the page cache, and the clean-shutdown marker stays until a new broker epoch is stored.
+//! A start that fails or is killed leaves intact what the next start needs for its proof. The boot id stays unless
+//! recovery finds a reason to doubt the page cache, and the clean-shutdown marker stays until a new broker epoch is
+//! stored.
 
 use log::data_dir::{BrokerState, DataDir};
 use log::registry::{Entry, Event, Registry};
@@ -59,7 +61,7 @@ struct PageCache<'a> {
 }
 
 impl PageCache<'_> {
-    /// Makes sure that they do not, by removing the stored boot id. Durable on return.
+    /// Stops later starts from relying on the page cache, by removing the stored boot id. Durable on return.
     fn doubt(&self) -> Result<(), LogError> {
         let mut is_doubted = self.is_doubted.lock();
         if !*is_doubted
@@ -73,7 +75,7 @@ impl PageCache<'_> {
         Ok(())
     }
 
-    /// The same if a write or sync has failed, after which Linux may drop pages that never reached the disk.
+    /// Calls `doubt` if a write or sync has failed, because Linux may then drop pages that never reached the disk.
     fn doubt_after(&self, failure: &LogError) {
         if failure.is_fatal()
             && let Err(error) = self.doubt()
@@ -90,7 +92,7 @@ fn recover_all(
     threads: usize,
 ) -> Result<Recovered, LogError> {
     let data = page_cache.data;
-    // First, because the newest records may be in the flush journal only.
+    // Replay the flush journal first, because the newest records may exist only there.
     let doubt = data.journal().replay()?;
     let at = |topic, partition| TopicPartition { topic: TopicId(topic), partition };
     let on_disk: BTreeSet<_> = data.partitions()?.into_iter().map(|(topic, n)| at(topic, n)).collect();
@@ -99,7 +101,7 @@ fn recover_all(
     let all: VecDeque<_> = on_disk.iter().copied().chain(expected).collect::<BTreeSet<_>>().into_iter().collect();
     let queue = Mutex::new(all);
     let results = Mutex::new(Vec::new());
-    // The rest of the start needs descriptors, too. Closing a file takes a sync, so the first ones stay open.
+    // Leave descriptors for the rest of the startup. Closing a file takes a sync, so the first logs stay open.
     let kept_open = usize::try_from(descriptors_allowed() / RECOVERY_DESCRIPTOR_SHARE).unwrap_or(usize::MAX);
     let work = || {
         loop {
@@ -118,7 +120,8 @@ fn recover_all(
             if results.lock().len() >= kept_open {
                 one = one.and_then(|mut one| close_file(&mut one).map(|()| one));
             }
-            // At once, and for each partition: the start reports only the first error, and may be killed before that.
+            // Do this now and for each partition: startup reports only the first error, and may be killed before it
+            // does.
             let one = one.inspect_err(|error| page_cache.doubt_after(error));
             results.lock().push(one);
         }
@@ -154,7 +157,7 @@ fn close_file(one: &mut One) -> Result<(), LogError> {
     Ok(())
 }
 
-/// What the last process left, without what recovery will find. Call it before [`recover`].
+/// Reads the state that the previous process left, without recovery's findings. Call it before [`recover`].
 pub fn read_restart_state(data: &DataDir) -> Result<RestartState, LogError> {
     let clean = data.clean_shutdown()?;
     let Some(state) = data.broker_state()? else { return Ok(RestartState { clean, ..RestartState::default() }) };
@@ -163,8 +166,8 @@ pub fn read_restart_state(data: &DataDir) -> Result<RestartState, LogError> {
     Ok(RestartState { epoch, earlier, clean, same_boot, found: BTreeMap::new() })
 }
 
-/// Stores the epoch of a new registration, with the claimed one beside it, which counts until the new one is unfenced.
-/// Also removes the clean-shutdown marker: from here on, logs get records. May be repeated.
+/// Stores the epoch of a new registration together with the claimed epoch, which stays valid until the new one is
+/// unfenced. Also removes the clean-shutdown marker, because logs may be written from now on. Idempotent.
 pub fn store_epoch(data: &DataDir, epoch: BrokerEpoch, claimed: BrokerEpoch) -> Result<(), LogError> {
     let earlier_epoch = (claimed.0 != 0).then_some(claimed.0);
     data.store_broker_state(&BrokerState { broker_epoch: epoch.0, earlier_epoch, boot_id: data.boot_id()? })?;
@@ -181,7 +184,7 @@ fn open_one(
 ) -> Result<One, LogError> {
     let data = page_cache.data;
     let dir = data.partition_dir(at.topic.0, at.partition);
-    // The next start would not see what this one cuts off. A synced log is proved without the page cache.
+    // The next start cannot see what this one truncates. A log under `sync` is proved without the page cache.
     let may_lack_records = || {
         cut_little.set(false);
         if policy_of(entry) == Some(FlushPolicy::Sync) { Ok(()) } else { page_cache.doubt() }
@@ -195,7 +198,8 @@ fn open_one(
         Ok((log, recovery, producers))
     };
     let expected = entry.dir_created && !entry.set_aside;
-    // One failed read is not enough to give a copy up. But its cause may be a page that the cache has lost.
+    // One failed read is not enough to give up a replica, so retry. But the cause may be a page that the cache has
+    // lost.
     let opened_log = match open() {
         Err(LogError::Damaged(damage)) => {
             tracing::warn!(partition = %at, %damage, "damage was found: opening again");
@@ -213,13 +217,12 @@ fn open_one(
             }
             report(at, &recovery);
             let found = Found { cut_little: cut_little.get(), ..found(&log, &recovery, entry, lost) };
-            // A partition that was set aside stays so in the registry until it has a new log, so that no later start
-            // proves it.
+            // A set-aside partition stays marked in the registry until it has a new log, so no later start proves it.
             let unknown = log.end_offset() > 0 && !entry.dir_created && !entry.set_aside;
             let mut entry = Entry { dir_created: entry.dir_created || unknown, ..entry };
             let mut events = Vec::new();
             if unknown {
-                // The policy is not known either, and must not be taken for `sync` by a later start.
+                // The flush policy is unknown too, and a later start must not assume `sync`.
                 events.extend(entry.policy.is_none().then_some(Event::PolicySaved(FlushPolicy::Os)));
                 entry.policy = entry.policy.or(Some(FlushPolicy::Os));
                 events.push(Event::DirCreated);
@@ -252,8 +255,8 @@ fn report(at: TopicPartition, recovery: &Recovery) {
 
 /// The flush policy under which a partition's records were acknowledged.
 fn policy_of(entry: Entry) -> Option<FlushPolicy> {
-    // Nothing counts before the directory is in the registry, and no unsynced byte before a looser policy is. So if
-    // there is a directory and no policy, everything that counted was synced.
+    // No record is acknowledged before the directory is in the registry, and no unsynced record before a looser policy
+    // is. So a registered directory without a policy means that every acknowledged record was synced.
     entry.policy.or(entry.dir_created.then_some(FlushPolicy::Sync))
 }
 

@@ -1,6 +1,7 @@
-//! A thread that writes the partition registry, in order. One sync makes all entries durable that wait. Without room on
-//! disk they wait, and so does everything that needs them. Invariant: a removal is recorded only once the partition's
-//! directory is durably out of its place, or a crash could bring back data that the registry does not know.
+//! A thread that writes the partition registry, in order. One sync covers all waiting entries. On a full disk the
+//! entries wait, and so does everything that depends on them. Invariant: a removal is recorded only after the
+//! partition's directory has been durably moved away; otherwise a crash could bring back data that the registry does
+//! not know.
 
 use log::LogError;
 use log::data_dir::DataDir;
@@ -83,8 +84,9 @@ impl Writer {
         }
     }
 
-    /// Makes the orders and all that wait behind them durable, as soon as there is room. Recording an event twice does
-    /// no harm. If the broker is stopped meanwhile it ends with the error, and so without a clean-shutdown marker.
+    /// Makes `batch` and the orders queued behind it durable, waiting for disk space if necessary. Recording an event
+    /// twice is harmless. If the broker is stopped meanwhile, this returns the error, so no clean-shutdown marker is
+    /// written.
     async fn record(&mut self, batch: &mut Vec<Order>) -> Result<(), LogError> {
         loop {
             while batch.len() < limits::REGISTRY_ENTRIES_PER_SYNC

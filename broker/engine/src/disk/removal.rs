@@ -21,8 +21,8 @@ pub struct Remover {
 }
 
 impl Remover {
-    /// Starts the thread, which begins with what an earlier process has left. It ends when every clone is dropped,
-    /// finished or not.
+    /// Starts the thread, which first deletes what an earlier process has left. It exits when every clone is dropped,
+    /// even if work remains.
     pub fn start(data: Arc<DataDir>, halt: Halt) -> Result<(Self, Worker), SpawnError> {
         // One wake-up is enough however much there is to delete.
         let (wakes, woken) = channel(1);

@@ -1,6 +1,7 @@
 //! What the last process left, and which partitions provably lost nothing in a restart (docs/design.md, "Restarts").
 //!
-//! Invariant: what one start could not prove, no later start can prove, however often the process dies in between.
+//! Invariant: if one start could not prove a partition complete, no later start can, however often the process dies in
+//! between.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use protocol::ids::{BrokerEpoch, TopicPartition};
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 pub struct Found {
     /// The flush policy under which its records were acknowledged, None = not known.
     pub policy: Option<FlushPolicy>,
-    /// It has no record, and nothing says that it ever had one.
+    /// The log has no records, and there is no sign that it ever had any.
     pub empty: bool,
     /// No damage, nothing missing, nothing set aside.
     pub whole: bool,
@@ -37,8 +38,8 @@ pub struct RestartState {
 }
 
 impl RestartState {
-    /// The epoch to register with as the previous one: the one under which this broker was last unfenced, if this
-    /// directory has stored it, else the last one.
+    /// The previous epoch to claim when registering: the one under which this broker was last unfenced, if the data
+    /// directory has stored it, and otherwise the last stored one.
     pub fn claim(&self, last_unfenced: Option<BrokerEpoch>) -> BrokerEpoch {
         let last = last_unfenced.map(|e| e.0);
         match self.earlier {
@@ -54,7 +55,7 @@ impl RestartState {
 
     /// Whether the partition provably has every record that this broker has acknowledged.
     pub fn proves(&self, at: TopicPartition, claimed: BrokerEpoch) -> bool {
-        // There is no directory and there should be none: it never had a record.
+        // No directory exists and none is expected, so the partition never had a record.
         let Some(found) = self.found.get(&at) else { return true };
         if !found.whole {
             return false;

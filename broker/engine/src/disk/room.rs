@@ -1,9 +1,11 @@
 //! Whether the disk has room for records. Produce, replication and the watcher of free space share this answer.
 //!
-//! Each [`Need`] has a floor, and that of groups and transactions is the lowest, so consumers go on when producers cannot.
+//! Each [`Need`] has a floor of free space. Groups and transactions have the lowest, so consumers keep working when
+//! producers cannot.
 //!
-//! Invariant: between two checks of the free space no more bytes are taken than the last one found above the floor, and
-//! none for ordinary records while the reserve is used up. So registry entries, log states and end marks always find room.
+//! Invariant: between two checks of the free space, no more bytes are taken than the last check found above the floor,
+//! and none are taken for ordinary records while the reserve is used up. So there is always room for registry entries,
+//! log states and end marks.
 
 use log::data_dir::DataDir;
 use log::resource_usage::ResourceUsage;
@@ -42,9 +44,9 @@ pub struct DiskRoom {
 struct SpaceCheck {
     /// Records are refused from now on.
     full: bool,
-    /// It was different before.
+    /// `full` has changed since the previous check.
     changed: bool,
-    /// Free bytes at which it changes again.
+    /// The free bytes at which `full` changes again.
     floor: u64,
 }
 
@@ -73,15 +75,15 @@ impl DiskRoom {
         }
     }
 
-    /// Whether data of deleted topics should go to make room. True before records are refused, and until they are taken
-    /// again.
+    /// Whether the data of deleted topics should be discarded to make room. Becomes true before records are refused,
+    /// and stays true until they are accepted again.
     pub fn is_short(&self) -> bool {
         self.short.load(Ordering::SeqCst)
     }
 
-    /// Free bytes that a compaction must leave. It gives space back at its end, but needs some before. So it never makes
-    /// the disk short of room. Once that is short, it goes on as long as records are still taken, and on a full disk it
-    /// may be the only help.
+    /// The free bytes that a compaction must leave. A compaction frees space at its end, but needs some first. It must
+    /// not make a healthy disk short of room. On a disk that is already short, it may continue as long as records are
+    /// still accepted, and on a full disk it may be the only way to free space.
     pub(crate) fn not_for_compaction(&self) -> u64 {
         match (self.has_room(), self.is_short()) {
             (false, _) => COMPACTION_LEAVES_BYTES,
@@ -115,12 +117,12 @@ impl DiskRoom {
         self.left.fetch_add(bytes as u64, Ordering::SeqCst);
     }
 
-    /// Takes note of the free space, and fills the reserve up again if there is room for it.
+    /// Updates the state from a measurement of the free space, and refills the reserve if there is room for it.
     fn check(&self, free: u64) -> SpaceCheck {
         let mut checked = self.checked.lock();
         let first = !std::mem::replace(&mut *checked, true);
         let was_full = !self.has_room();
-        // Twice the floor is needed to take records again, or a disk at the edge would change its mind all the time.
+        // Hysteresis: accepting records again needs twice the floor, or a disk near the limit would flap.
         let floor = if self.full.load(Ordering::SeqCst) { 2 * DISK_FLOOR_BYTES } else { DISK_FLOOR_BYTES };
         let mut free = free;
         if let Err(error) = self.reserve.adopt() {
@@ -135,7 +137,8 @@ impl DiskRoom {
         let full = free <= floor || !self.reserve.is_held();
         self.short.store(full || free <= 2 * DISK_FLOOR_BYTES, Ordering::SeqCst);
         self.left.store(free, Ordering::SeqCst);
-        // A follower that has refused records waits like producers do, or it would keep joining and leaving ISRs.
+        // Once a follower has refused records, it waits for as much room as producers do. Otherwise it would keep
+        // joining and leaving ISRs.
         let is_behind = self.refuses_replicated.load(Ordering::SeqCst) || free <= DISK_REPLICATION_FLOOR_BYTES;
         self.refuses_replicated.store(full && is_behind, Ordering::SeqCst);
         self.refuses_coordination.store(free <= DISK_COORDINATION_FLOOR_BYTES, Ordering::SeqCst);
@@ -143,8 +146,8 @@ impl DiskRoom {
         SpaceCheck { full, changed: full != (was_full && !first), floor }
     }
 
-    /// Checks the free space now and then until stopped. Without room records are refused; reads, deletes, retention
-    /// and groups go on.
+    /// Checks the free space periodically until stopped. On a full disk records are refused, but reads, deletes,
+    /// retention and groups keep working.
     pub async fn watch(self: Arc<Self>, data: Arc<DataDir>, usage: Arc<ResourceUsage>, stop: CancellationToken) {
         let mut tick = tokio::time::interval(Duration::from_millis(DISK_CHECK_MS));
         let mut checks = 0_u64;

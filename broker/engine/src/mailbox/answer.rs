@@ -1,5 +1,5 @@
-//! What a replica's answers say, and whether they may still be sent. The lease is checked when an answer is sent, not
-//! when it is made: another broker may have become the leader in between.
+//! A replica's answers to clients, and whether they may still be sent. The lease is checked when an answer is sent, not
+//! when it is computed, because another broker may have become the leader in between.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use replica::aborted::AbortedTransaction;
 use replica::effect::ProduceOutcome;
 use replica::lease::{Guard, Lease, Now};
 
-/// What an answer says of the replica that gave it.
+/// The state of the replica that gave an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaState {
     /// The replica's broker.
@@ -28,7 +28,7 @@ pub struct ReplicaState {
 }
 
 impl ReplicaState {
-    /// The first offset that readers may not see yet. `stable_only`: those who read up to the last stable offset.
+    /// The first offset that readers may not see yet. `stable_only` selects the limit for `read_committed` readers.
     pub fn readable_to(&self, stable_only: bool) -> Option<u64> {
         if stable_only { self.last_stable } else { self.high_watermark }
     }
@@ -51,15 +51,16 @@ impl<T> PartitionAnswer<T> {
         Self { outcome, state: None, lease: Lease::NONE }
     }
 
-    /// The same answer with what was asked for in another form.
+    /// Converts the successful outcome, and keeps the rest of the answer.
     pub fn map<U>(self, form: impl FnOnce(T) -> U) -> PartitionAnswer<U> {
         PartitionAnswer { outcome: self.outcome.map(form), state: self.state, lease: self.lease }
     }
 
-    /// Call when the answer is sent. Without a lease it is flagged; after the grace time it becomes a refusal.
+    /// Call this just before the answer is sent. Without a valid lease the answer is flagged as unleased, and after the
+    /// grace time it becomes an error.
     ///
-    /// Both leases must hold, the one of `now` and the one that the answer was made under. One that was revoked since
-    /// permits nothing, and one that was renewed since belongs to a newer image, in which another broker may lead.
+    /// Both the current lease and the one under which the answer was computed must hold. A lease that has since been
+    /// revoked permits nothing, and a renewed one belongs to a newer image, in which another broker may lead.
     pub fn check_lease(&mut self, now: &Now) {
         let Some(state) = &mut self.state else { return };
         let now = Now { at: now.at, lease: now.lease.and(&self.lease) };
@@ -78,10 +79,10 @@ impl<T> PartitionAnswer<T> {
 pub struct Batches {
     /// Whole batches.
     pub bytes: Bytes,
-    /// For readers of stable records only: transactions whose records among these do not count, in the order of their
+    /// For `read_committed` readers only: the aborted transactions that have records in these batches, ordered by their
     /// first offsets.
     pub aborted: Vec<AbortedTransaction>,
-    /// Size of the next batch, if there are no `bytes` because the reader has to get the memory for it first.
+    /// The size of the next batch, if it was not read because the reader must first reserve memory for it.
     pub withheld: usize,
 }
 
@@ -97,13 +98,13 @@ impl PartitionAnswer<Batches> {
         self.outcome.as_ref().map_or(0, |batches| batches.bytes.len())
     }
 
-    /// The same, with a batch that is withheld.
+    /// The size of the records, including a withheld batch.
     pub fn needed_bytes(&self) -> usize {
         self.outcome.as_ref().map_or(0, |batches| batches.bytes.len() + batches.withheld)
     }
 }
 
-/// What a producer is answered now: the offset of its first record.
+/// The answer to a producer, after checking the lease: the offset of its first record.
 pub fn produced(outcome: ProduceOutcome, now: &Now) -> Result<u64, ErrorCode> {
     match outcome {
         ProduceOutcome::Written { base, guard, .. } if now.permits(guard) => Ok(base),
@@ -112,7 +113,7 @@ pub fn produced(outcome: ProduceOutcome, now: &Now) -> Result<u64, ErrorCode> {
     }
 }
 
-/// What a request to delete records is answered now: the new log start.
+/// The answer to a request to delete records, after checking the lease: the new log start.
 pub fn deleted(outcome: Result<u64, ErrorCode>, now: &Now) -> Result<u64, ErrorCode> {
     let leased = now.permits(Guard::Lease);
     outcome.and_then(|start| leased.then_some(start).ok_or(ErrorCode::LeaseExpiredAfterAppend))

@@ -49,7 +49,7 @@ pub enum Control {
         attempt: u64,
         outcome: IsrOutcome,
     },
-    /// A compaction has a segment ready. It comes back, with whether it may go on.
+    /// A compaction has a segment ready. `back` returns the compaction, with whether it may continue.
     Switch {
         instance: PartitionInstance,
         compaction: Box<Compaction>,
@@ -83,27 +83,27 @@ pub enum Request {
 pub struct Append {
     pub at: TopicPartition,
     pub acks: Acks,
-    /// Boot-clock ms at which the answer is "unknown".
+    /// When to give up and report the outcome as unknown, in ms of the boot clock.
     pub deadline: Millis,
     pub leader_epoch: Option<LeaderEpoch>,
     pub info: BatchInfo,
     pub batch: Bytes,
-    /// What it has to do with a transaction.
+    /// The batch's role in a transaction, if any.
     pub transaction: Option<TransactionBatch>,
     /// The batch's share of the broker's budget for bytes being written.
     pub budget: OwnedSemaphorePermit,
     pub reply: ProduceReply,
 }
 
-/// Asks what the next batch of a producer's transaction needs.
+/// Asks whether the next batch of a producer's transaction needs the coordinator's confirmation.
 #[derive(Debug)]
 pub struct Confirm {
     pub at: TopicPartition,
     /// Its id and epoch.
     pub producer: (i64, i16),
-    /// Whether the epoch does with each transaction.
+    /// Whether the producer's epoch rises with each transaction.
     pub epoch_rises: bool,
-    /// None: nothing, since the transaction is open there.
+    /// Gets None if no confirmation is needed, because the transaction is already open in the partition.
     pub reply: oneshot::Sender<Result<Option<Confirmation>, ApiError>>,
 }
 
@@ -112,7 +112,7 @@ pub trait ProduceReplies: fmt::Debug + Send + Sync {
     /// Sends the answer to the request with this [`ProduceReply::tag`]. Drops `in_flight` once the answer has left.
     fn answer(&self, tag: u64, answer: Produced, in_flight: OwnedSemaphorePermit);
 
-    /// Before a refusal: the records for which the batch is refused. Only Kafka's protocol has a field for them.
+    /// Called before a refusal, with the records that caused it. Only Kafka's protocol has a field for them.
     fn name_records(&self, _tag: u64, _records: &[(u32, Violation)]) {}
 }
 
@@ -130,18 +130,18 @@ impl From<ApiError> for Refusal {
     }
 }
 
-/// The way back of one produce request. Dropped without an answer, it leaves the outcome unknown.
+/// The reply handle of one produce request. Dropping it without an answer leaves the outcome unknown.
 #[derive(Debug)]
 pub struct ProduceReply {
     pub to: Arc<dyn ProduceReplies>,
-    /// By which the connection knows the request.
+    /// Identifies the request within its connection.
     pub tag: u64,
-    /// One of the requests that the connection may have in flight.
+    /// The request's slot in the connection's in-flight limit.
     pub in_flight: OwnedSemaphorePermit,
 }
 
 impl ProduceReply {
-    /// A way back for a single request, and where its answer arrives.
+    /// A reply handle for a single request, and the receiver of its answer.
     pub fn single() -> (Self, oneshot::Receiver<Produced>) {
         let (answer, answered) = oneshot::channel();
         let in_flight = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("nobody else has it");
@@ -162,7 +162,7 @@ impl ProduceReply {
     }
 }
 
-/// The way back of a request that belongs to no connection.
+/// The reply target of a request that belongs to no connection.
 #[derive(Debug)]
 struct Single(Mutex<Option<oneshot::Sender<Produced>>>);
 
@@ -189,7 +189,7 @@ pub struct Produced {
 pub struct Read {
     pub partitions: Vec<PartitionRead>,
     pub room: Room,
-    /// The reader does not wait once it has so many bytes of one partition alone.
+    /// The reader does not wait if any single partition returns this many bytes.
     pub enough_bytes: usize,
     /// Woken when there may be more; kept only if there was not enough.
     pub waiter: Weak<Notify>,
@@ -201,13 +201,13 @@ pub struct Read {
 pub struct PartitionRead {
     pub at: TopicPartition,
     pub query: FetchQuery,
-    /// At most so many, unless a batch may exceed them. 0: the replica is only looked at.
+    /// The byte limit for this partition, unless a batch may exceed it. With 0, only the replica's state is returned.
     pub max_bytes: usize,
 }
 
 impl Read {
-    /// The answers of all partitions. `read` gets the room that is left. If there is none, it only looks at the
-    /// replica: clients want to know how far each log reaches.
+    /// Reads all partitions in order, passing the remaining room to `read`. With no room left, `read` still returns the
+    /// replica's state, because clients want to know how far each log reaches.
     pub fn answers(
         &self,
         mut read: impl FnMut(&PartitionRead, &Room) -> PartitionAnswer<Batches>,
@@ -222,7 +222,8 @@ impl Read {
     }
 }
 
-/// The field of the refusal of a search by time while stored timestamps are checked. Each repetition checks some more.
+/// The `field` of the error that a search by time gets while stored timestamps are still being checked. Each retry
+/// checks some more.
 pub const UNCHECKED_TIMES: &str = "stored timestamps";
 
 #[derive(Debug)]
@@ -241,7 +242,7 @@ pub struct DeleteRecords {
     pub at: TopicPartition,
     /// First offset to keep, None = high watermark.
     pub before: Option<u64>,
-    /// Boot-clock ms at which the answer is "unknown".
+    /// When to give up and report the outcome as unknown, in ms of the boot clock.
     pub deadline: Millis,
     pub reply: oneshot::Sender<Result<(u64, ReplicaState), ApiError>>,
 }
@@ -252,7 +253,8 @@ pub struct DescribedReplica {
     pub log_bytes: u64,
 }
 
-/// What comes on a follower's stream, for the shard that owns the partition. `Credit` comes after there was none.
+/// Events from a follower's stream, for the shard that owns the partition. `Credit` is sent when exhausted credit is
+/// refilled.
 #[derive(Debug)]
 pub enum FollowerEvent {
     Subscribe { at: TopicPartition, subscribe: FollowerLog },
@@ -262,12 +264,12 @@ pub enum FollowerEvent {
     Closed,
 }
 
-/// What comes on the stream to a leader, for the shard that opened it.
+/// Events from the stream to a leader, for the shard that opened it.
 #[derive(Debug)]
 pub enum LeaderEvent {
     Up(Arc<LeaderStream>),
     /// The leader says something about a subscription.
     Said(SubscriptionId, Said),
-    /// The next stream is opened while there are subscriptions.
+    /// The stream has ended. A new one is opened as long as there are subscriptions.
     Down(Arc<LeaderStream>),
 }

@@ -4,19 +4,19 @@
 use super::answer::{Batches, PartitionAnswer, ReplicaState};
 use replica::read::FetchQuery;
 
-/// Which batches may be larger than what is left. Without any, a reader could not get past a large one.
+/// Which batches may exceed the remaining room. If none could, a reader would be stuck at a large batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exceeding {
-    /// The first one of the answer. Readers have to name another partition first each time.
+    /// Only the first batch of the response. Readers must rotate their partitions to be fair to all of them.
     First,
     /// The first one of each partition.
     FirstOfEach,
 }
 
-/// What is left, and how the answer got there.
+/// The remaining room in a fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Room {
-    /// Bytes. Once there are none, partitions are only looked at.
+    /// Remaining bytes. At 0, partitions only report their state.
     pub bytes: usize,
     /// Largest batch that is read although it exceeds them. A larger one is withheld.
     pub batch_max: usize,
@@ -54,7 +54,7 @@ impl Room {
         if was_limited && bytes == 0 && answer.outcome.is_ok() && answer.state.is_some_and(has_more) {
             self.is_too_small = true;
             if self.bytes <= max_bytes {
-                // To look for a smaller batch elsewhere would mean to read many in vain each time.
+                // Stop here: searching other partitions for a smaller batch would waste many reads on every fetch.
                 self.bytes = 0;
             }
         }

@@ -14,7 +14,7 @@ use super::lost::LostLeaders;
 pub struct Images {
     current: ArcSwap<MetadataImage>,
     applied: watch::Sender<BatchNo>,
-    /// What the image does not know yet.
+    /// Leaders that appear to be dead, which the image does not show yet.
     pub lost_leaders: LostLeaders,
 }
 

@@ -1,5 +1,5 @@
-//! Leaders to which this broker has just lost its replication stream. Until their successors are elected, clients that
-//! were sent to them again would notice it only a second later.
+//! Leaders to which this broker has just lost its replication stream. Until a successor is elected, clients should not
+//! be sent to them again, because they would notice the failure only a second later.
 
 use parking_lot::Mutex;
 use protocol::ids::BrokerId;
@@ -19,7 +19,8 @@ struct Loss {
 pub struct LostLeaders(Mutex<BTreeMap<BrokerId, Loss>>);
 
 impl LostLeaders {
-    /// A stream to this leader has ended. Streams that keep ending say nothing about a leader's life.
+    /// Records that a stream to this leader has ended. Repeated losses do not restart the timer, because a flapping
+    /// stream is no evidence that the leader is dead.
     pub(crate) fn lost(&self, leader: BrokerId, now: Instant) {
         let mut losses = self.0.lock();
         let loss = losses.entry(leader).or_insert(Loss { since: now, is_back: false });
@@ -29,15 +30,15 @@ impl LostLeaders {
         loss.is_back = false;
     }
 
-    /// A stream to this leader stands.
+    /// Records that a stream to this leader is up again.
     pub(crate) fn found(&self, leader: BrokerId) {
         if let Some(loss) = self.0.lock().get_mut(&leader) {
             loss.is_back = true;
         }
     }
 
-    /// Those that may be dead although the image has them as leaders. If nobody is elected for so long, others can still
-    /// reach them.
+    /// The leaders that may be dead although the image still lists them. The suspicion expires after
+    /// `LOST_LEADER_MS_MAX`: if no successor was elected by then, other nodes can still reach the leader.
     pub fn just_now(&self, now: Instant) -> BTreeSet<BrokerId> {
         let patience = Duration::from_millis(LOST_LEADER_MS_MAX);
         let is_lost = |loss: &Loss| !loss.is_back && now.saturating_duration_since(loss.since) < patience;

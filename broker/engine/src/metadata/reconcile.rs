@@ -1,5 +1,4 @@
-//! What the applied image asks of this broker's partitions: `plan(local, image, me, ...) -> ops`. A plan can be
-//! repeated.
+//! Plans the operations that make this broker's partitions match the applied image. A plan can safely be repeated.
 //!
 //! Data is removed only because of a committed fact about the same topic id: the topic was purged or discarded, or a
 //! reassignment moved the replica away and the ISR of the others satisfies the durability rule. A partition that is
@@ -67,9 +66,9 @@ pub struct Me {
     pub epoch: BrokerEpoch,
 }
 
-/// The ops that bring the partitions that are `mine`, those of one shard, to what the image asks. `purged` has the
-/// topics that `TopicPurged` facts have named since the last plan. None if the image does not show this process's
-/// registration yet; then the next plan must cover `Everything`.
+/// Returns the operations that make one shard's partitions (`mine`) match the image. `purged` has the topics that
+/// `TopicPurged` facts have named since the last plan. Returns None if the image does not show this process's
+/// registration yet; the next plan must then cover `Everything`.
 #[must_use]
 pub fn plan(
     local: &BTreeMap<TopicPartition, Local>,

@@ -1,8 +1,8 @@
-//! Aborted transactions that are not in memory but in pages of the log's producer snapshot, and which of all of them a
-//! reader has to know.
+//! The index of aborted transactions: those that have moved from memory into pages of the log's producer snapshot, and
+//! the lookup of those that a reader needs.
 //!
-//! Invariant: a page is believed only if it is whole and belongs to this history of the log. Otherwise it is derived
-//! from the log again.
+//! Invariant: a page is trusted only if it is intact and belongs to this history of the log. Otherwise it is rebuilt
+//! from the log.
 
 use bytes::Bytes;
 use log::{Log, LogError};
@@ -18,7 +18,7 @@ use replica::limits::ABORTED_PER_PAGE;
 use replica::read::ReadRefusal;
 use replica::transactions::{TransactionStep, Transactions};
 
-/// Version of the pages. Those of others are derived again.
+/// The format version of pages. Pages of any other version are rebuilt.
 const VERSION: u32 = 1;
 
 /// What is in a page: its version, offset and leader epoch of the last marker, and the transactions.
@@ -28,8 +28,8 @@ fn name_of(page: &AbortedPage) -> String {
     format!("aborted-{}", page.number)
 }
 
-/// Moves aborted transactions from memory into pages, as far as they fill them, and removes pages that nobody needs any
-/// more. Errors: `DiskFull`, after which the rest is still in memory, and those of the disk.
+/// Moves aborted transactions from memory into pages, full pages only, and removes pages that are no longer needed.
+/// Fails on disk errors, and with `DiskFull`, after which the rest is still in memory.
 pub(super) fn store_pages(log: &mut Log, at: TopicPartition, transactions: &mut Transactions) -> Result<(), LogError> {
     for page in transactions.trim(log.start_offset()) {
         log.remove_snapshot_page(&name_of(&page))?;
@@ -41,8 +41,8 @@ pub(super) fn store_pages(log: &mut Log, at: TopicPartition, transactions: &mut 
     Ok(())
 }
 
-/// Forgets the transactions with these markers, which compaction has removed. They are in order. Errors: damage to the
-/// log, and those of the disk.
+/// Forgets the transactions whose markers compaction has removed. `markers` must be sorted. Fails on log damage and
+/// disk errors.
 pub(super) fn forget(
     log: &mut Log,
     at: TopicPartition,
@@ -51,7 +51,8 @@ pub(super) fn forget(
 ) -> Result<(), LogError> {
     for page in transactions.compacted(markers) {
         let mut left = Vec::new();
-        // Some may be other markers, so a page is read unless there are enough for all of its transactions.
+        // Not every marker need belong to this page's transactions, so read the page unless there are enough to cover
+        // all of them.
         if page.count_of(markers) < ABORTED_PER_PAGE {
             left = load(log, at, &page)?;
             left.retain(|aborted| markers.binary_search(&aborted.marker).is_err());
@@ -61,7 +62,8 @@ pub(super) fn forget(
             transactions.page_removed(page.number);
         } else {
             match store(log, at, &page, left) {
-                // Readers are told of no transaction without records, so the old page will do.
+                // On a full disk the old page can stay, because readers are never told of a transaction that has no
+                // records.
                 Ok(()) | Err(LogError::DiskFull { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -70,7 +72,7 @@ pub(super) fn forget(
     Ok(())
 }
 
-/// The log begins anew, without all these.
+/// Removes all pages, because the log is being reset.
 pub(super) fn remove_pages(log: &Log, transactions: &Transactions) -> Result<(), LogError> {
     transactions.aborted().pages().try_for_each(|page| log.remove_snapshot_page(&name_of(page)))
 }
@@ -137,8 +139,9 @@ impl Partition {
         for page in &pages {
             found.extend(load(&mut self.log, self.at, page)?);
         }
-        // Compaction may have removed the others with their markers. A reader that was told of them would wait for
-        // these and leave out what the producer wrote later.
+        // Keep only transactions that have records in these batches. Compaction may have removed the others along with
+        // their markers, and a reader that was told of one would wait for its marker and skip the producer's later
+        // records.
         found.retain(|aborted| {
             let next = written.partition_point(|batch| *batch < (aborted.producer, aborted.first));
             let is_before = |(producer, base): &(i64, u64)| *producer == aborted.producer && *base < aborted.marker;

@@ -1,8 +1,8 @@
 //! Compaction of a partition's log: whether it needs one, where it begins, and the switch to what it has written.
 //! [`crate::disk::compactor`] does the work in between on another thread.
 //!
-//! Invariant: a compaction removes no tombstone that a follower may still have to copy. If one subscribes that is
-//! further behind than those that were there at the beginning, the compaction ends.
+//! Invariant: a compaction removes no tombstone that a follower may still have to copy. It is cancelled if a follower
+//! subscribes that is further behind than those present at its start.
 
 use log::{Compaction, CompactionPlan, CompactionRules, LogError};
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
@@ -16,10 +16,10 @@ use replica::lease::Now;
 /// What a partition knows of its compactions.
 #[derive(Debug, Default)]
 pub(super) struct CompactionState {
-    /// None: there is no compaction, or it has to end.
+    /// None if no compaction is running, or if the running one must stop.
     running: Option<Running>,
-    /// What the last one had to do. If that is still the same it brought nothing, since a transaction that it met ends
-    /// behind it.
+    /// The task of the last compaction. If the next task would be the same, the last one made no progress, because a
+    /// transaction in its range ends beyond it.
     tried: Option<Task>,
     /// Offset of the unreadable batch that was last reported.
     unreadable: Option<u64>,
@@ -33,7 +33,7 @@ struct Running {
     task: Task,
 }
 
-/// Which part of which log.
+/// The range of a log that a compaction covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Task {
     generation: u64,
@@ -42,12 +42,13 @@ struct Task {
 }
 
 impl CompactionState {
-    /// A follower is sent the log from this offset on.
+    /// A follower starts to replicate from this offset. Cancels a compaction that might remove tombstones which it
+    /// needs.
     pub(super) fn feeds_from(&mut self, offset: u64) {
         self.running = self.running.filter(|running| offset >= running.removes_upto);
     }
 
-    /// The topic has these settings from now on. A compaction ends that removes what they keep.
+    /// Applies new topic settings. Cancels a running compaction that might remove records which the new settings keep.
     pub(super) fn configure(&mut self, config: Option<CompactionConfig>) {
         let (lag, retention) = config.map_or((u64::MAX, u64::MAX), |new| (new.lag_ms, new.delete_retention_ms));
         let keeps = |before: CompactionConfig| lag > before.lag_ms || retention > before.delete_retention_ms;
@@ -83,7 +84,7 @@ impl Partition {
     ) -> Option<Compaction> {
         let config = config.compaction?;
         let plan = self.plan_compaction(&config, wall_ms)?;
-        // The first compaction that meets a tombstone only notes until when it has to stay.
+        // The first compaction that reaches a tombstone only records how long it must stay.
         let replicated = self.replica.replicated_to().min(plan.from);
         let rules = CompactionRules {
             now_ms: wall_ms,
@@ -122,7 +123,8 @@ impl Partition {
                     tracing::warn!(partition = %self.at, offset, "{what}");
                 }
                 self.step(Input::Compacted { forgotten: switched.forgotten }, now, out);
-                // Readers are told of no transaction without records, so what is not forgotten now is harmless.
+                // Failing to forget a transaction is harmless, because readers are never told of one that has no
+                // records.
                 if let Err(error) = self.forget_transactions(&switched.markers) {
                     self.compaction_failed(error, now, out);
                 }
@@ -136,8 +138,8 @@ impl Partition {
         }
     }
 
-    /// Removes the log that was here before a copy of the leader's, once that is in the ISR. Without room it is tried
-    /// again.
+    /// Removes the former log that a fresh copy of the leader's log has replaced, once that copy is in the ISR. On a
+    /// full disk, a later call tries again.
     pub(super) fn remove_former(&mut self) -> Result<(), LogError> {
         let Some(former) = self.log.former().filter(|_| self.replica.is_redundant()) else { return Ok(()) };
         match self.data.remove_former(self.at.topic.0, self.at.partition, &former) {
@@ -153,7 +155,7 @@ impl Partition {
         if markers.is_empty() {
             return Ok(());
         }
-        // What is stored still names these transactions, and may even take them for open.
+        // The stored snapshot still lists these transactions, and may even consider them open.
         self.snapshot.outdate();
         aborted::forget(&mut self.log, self.at, self.replica.producers_mut().transactions_mut(), markers)
     }
@@ -168,7 +170,7 @@ impl Partition {
         }
     }
 
-    /// A later compaction does what this one could not.
+    /// Handles an error of a compaction. A later compaction redoes the unfinished work.
     fn compaction_failed(&mut self, error: LogError, now: Now, out: &mut dyn PartitionIo) {
         match error {
             LogError::Damaged(damage) => {

@@ -11,11 +11,11 @@ use protocol::metadata::configs::CompactionConfig;
 pub(crate) enum Need {
     /// The share of bytes that no compaction has seen, in millionths.
     Dirty(u64),
-    /// The oldest of these records have waited for so many ms too long.
+    /// The oldest uncompacted records are this many ms past `max.compaction.lag.ms`.
     Overdue(u64),
 }
 
-/// What a log needs for which this compaction is possible; None: it can wait. `now_ms`: wall time.
+/// How urgently a log needs the planned compaction, or None if it can wait. `now_ms` is wall time.
 pub(crate) fn need(plan: &CompactionPlan, config: &CompactionConfig, now_ms: i64) -> Option<Need> {
     let waited = plan.since.and_then(|since| u64::try_from(now_ms.saturating_sub(since)).ok());
     if let Some(late) = waited.and_then(|waited| waited.checked_sub(config.lag_max_ms)).filter(|late| *late > 0) {

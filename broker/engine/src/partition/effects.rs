@@ -14,7 +14,7 @@ use replica::input::Input;
 use replica::lease::Now;
 
 impl Partition {
-    /// Carries out one effect. The result of one on the log is the next input.
+    /// Carries out one effect. An effect on the log returns its result as the replica's next input.
     pub(super) fn run(&mut self, effect: Effect, now: Now, out: &mut dyn PartitionIo) -> Result<Option<Input>, Fatal> {
         match effect {
             Effect::Append { produced, base, end, leader_epoch } => {
@@ -69,16 +69,17 @@ impl Partition {
 
     fn advance_start(&mut self, to: u64) -> Result<Input, Fatal> {
         match self.drop_head(to) {
-            // Part of it may be deleted. Clients, retention and the leader's positions ask again.
+            // Some records may already be deleted. Clients, retention and the leader's log start will trigger another
+            // attempt.
             Err(LogError::DiskFull { .. }) => tracing::warn!(partition = %self.at, to, "no room to drop the head"),
             other => other.map_err(|e| self.failed("drop of the head", &e))?,
         }
         Ok(Input::StartAdvanced { start: self.log.start_offset() })
     }
 
-    /// Deletes records below an offset. Segments are deleted whole, so before the newest one can go, another is begun.
-    /// If there is no room for that the older ones are deleted first. If there is still none, this fails and the log
-    /// start stays below `to`.
+    /// Deletes the records below an offset. Segments are deleted whole, so the log must roll before its newest segment
+    /// can go. If there is no room to roll, the older segments are deleted first. If there is still none, this fails
+    /// and the log start stays below `to`.
     fn drop_head(&mut self, to: u64) -> Result<(), LogError> {
         if to == self.log.end_offset()
             && let Err(error) = self.log.roll()
@@ -99,12 +100,13 @@ impl Partition {
             return self.quarantine();
         }
         let what = format!("{op} of {} in {}: {error}", self.at, self.log.dir().display());
-        // An error that is not the storage's is a bug, since arguments were checked before.
+        // Arguments were validated earlier, so any error that is not a storage error is a bug.
         if error.is_storage_error() { Fatal::Disk(what) } else { Fatal::Invariant(what) }
     }
 
-    /// Sets a damaged log aside before the process stops, so that the next start copies it anew from its leader. A
-    /// start does not read closed segments: it would prove the log, and stop at the same place again.
+    /// Sets a damaged log aside before the process stops, so that the next start copies it again from the leader.
+    /// Startup does not read closed segments, so it would otherwise prove the log and then stop at the same damage
+    /// again.
     fn quarantine(&self) -> Fatal {
         match self.data.set_aside(self.at.topic.0, self.at.partition) {
             Ok(to) => Fatal::Disk(format!(
@@ -165,8 +167,8 @@ impl Partition {
         Err(Fatal::Invariant(text))
     }
 
-    /// The time at which the payload arrives. If the leader sets the time of records only the later bound counts: its
-    /// clock may be wrong.
+    /// The arrival time of the payload, for retention. With LogAppendTime only the later bound is used, because the
+    /// leader's clock may be wrong.
     fn arrival(&self, out: &dyn PartitionIo) -> Arrival {
         let arrival = out.arrival();
         if self.log_append_time { Arrival::at(arrival.latest) } else { arrival }
@@ -193,9 +195,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Truncates the log, or replaces it by an empty one that begins at `to`. `keep_aside`: first copies the records,
-    /// which an unclean election has overruled; an operator may still want them. If the log is to be copied anew, it is
-    /// moved as a whole, see [`log::Log::former`].
+    /// Truncates the log, or replaces it with an empty one that starts at `to`. With `keep_aside`, the records that an
+    /// unclean election has overruled are first copied to a file, since an operator may still want them. A log that is
+    /// to be copied again is moved aside as a whole; see [`log::Log::former`].
     fn cut(&mut self, to: u64, what: Cut, keep_aside: bool) -> Result<Input, Fatal> {
         let (start, before) = (self.log.start_offset(), self.log.end_offset());
         let is_tail = matches!(what, Cut::Tail);
@@ -212,7 +214,7 @@ impl Partition {
             Cut::ForCopy { forgotten, .. } => self.log.reset_for_copy(to, forgotten),
         });
         match cut {
-            // A poisoned log was cut half way and cannot go on.
+            // A poisoned log was truncated halfway and cannot be used any more, so its error is fatal.
             Err(error) if error.shortage().is_some() && !self.log.is_poisoned() => {
                 tracing::warn!(partition = %self.at, to, "no room to truncate the log: it is tried again");
                 return Ok(Input::CutFailed);
@@ -238,8 +240,8 @@ impl Partition {
 enum Cut {
     Tail,
     All,
-    /// All of it, to copy a log that has forgotten tombstones below an offset. The records from `overruled` on are kept
-    /// aside in any case.
+    /// The whole log, in order to copy a leader's log that has dropped tombstones below `forgotten`. The records from
+    /// `overruled` on are always kept aside.
     ForCopy {
         forgotten: u64,
         overruled: Option<u64>,

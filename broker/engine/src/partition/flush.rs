@@ -1,7 +1,8 @@
 //! Group commit of one partition: one flush is under way, and everything appended meanwhile waits for the next.
 //!
-//! Invariant: a completed flush counts only for the partition instance that asked for it, and with the replica's
-//! generation from when its job was made. So a flush from before a truncation never counts for bytes after it.
+//! Invariant: a completed flush counts only for the partition instance that requested it, and only under the generation
+//! that the replica had when the job was created. So a flush from before a truncation never covers bytes written after
+//! it.
 
 use log::{Flushed, LogError};
 
@@ -15,7 +16,7 @@ use replica::lease::Now;
 pub(super) struct FlushState {
     wanted: Option<(u64, u64)>,
     under_way: Option<u64>,
-    /// The last one found no room for its end mark: the next waits for [`Partition::retry_flush`].
+    /// The last flush found no disk space for its end mark, so the next one waits for [`Partition::retry_flush`].
     no_room: bool,
 }
 
@@ -30,7 +31,7 @@ impl FlushState {
         self.wanted.is_some() || self.under_way.is_some() || self.no_room
     }
 
-    /// The log was truncated: what was wanted may be gone.
+    /// Drops the pending flush request after a truncation, because its records may be gone.
     pub(super) fn forget(&mut self) {
         self.wanted = None;
     }
@@ -47,7 +48,8 @@ impl Partition {
                 self.flush.under_way = Some(self.replica.generation());
                 out.flush(self.instance(), job);
             }
-            // A truncation or a dropped head has synced it already; the replica still waits for the answer.
+            // A truncation or a deletion of the head has already synced the log, but the replica still waits for the
+            // result.
             None => {
                 let (generation, upto) = (self.replica.generation(), self.log.durable_end());
                 self.step(Input::Flushed { generation, upto }, now, out);
@@ -65,8 +67,8 @@ impl Partition {
         }
     }
 
-    /// Allows another attempt for a flush that found no room and for followers that got no file descriptor. True: there
-    /// is something to repeat, by [`Partition::flush_and_push`]. To be called from time to time.
+    /// Re-enables a flush that found no disk space, and followers that got no file descriptor. Returns true if
+    /// [`Partition::flush_and_push`] has something to retry. Call it periodically.
     pub(crate) fn retry_flush(&mut self) -> bool {
         let feeds = self.pumps.retry();
         std::mem::take(&mut self.flush.no_room) || feeds
@@ -106,8 +108,8 @@ impl Partition {
     }
 }
 
-/// A flush ended whose partition was closed meanwhile. Its failure still stops the process: the sync on closing may
-/// have succeeded, since the operating system reports an error only once.
+/// Handles the end of a flush whose partition has been closed meanwhile. A failure still stops the process: the
+/// operating system reports an error only once, so the sync on closing may have falsely succeeded.
 pub(crate) fn flushed_too_late(
     instance: PartitionInstance,
     outcome: Result<Flushed, LogError>,

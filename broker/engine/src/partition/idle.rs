@@ -19,7 +19,7 @@ pub(super) struct IdleState {
 }
 
 impl Partition {
-    /// Something happened to it. True: it was idle, and needs housekeeping from now on.
+    /// Marks the partition as active. Returns true if it was idle, and so needs housekeeping again.
     pub(crate) fn mark_busy(&mut self) -> bool {
         !std::mem::replace(&mut self.idle.busy, true)
     }
@@ -36,7 +36,7 @@ impl Partition {
         {
             self.fail("save of producers", &error, out);
         }
-        // Before the end mark, so that one sync covers both.
+        // Trim before writing the end mark, so that one sync covers both.
         if !self.dead
             && !self.flush.is_busy()
             && let Err(error) = self.log.cut_old_bytes()

@@ -1,5 +1,5 @@
-//! What a partition needs done around it: answers, streams, flushes, the registry, the controller. The shard does it
-//! with tasks and sockets, a simulation with queues.
+//! The interface through which a partition reaches everything outside its log: replies, streams, flushes, the registry
+//! and the controller. The shard implements it with tasks and sockets, a simulation with queues.
 
 use log::FlushJob;
 use log::retention::Arrival;
@@ -15,7 +15,7 @@ use replica::input::{Produce, RequestId, SubscriptionId, ToFollower};
 use replica::read::WireState;
 use replica::transactions::TransactionBatch;
 
-/// Batches on their way to a follower, with what travels beside them.
+/// Batches for a follower, with the leader's positions that accompany them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PushedBatches {
     /// The leader's epoch.
@@ -43,7 +43,7 @@ pub struct PartitionInstance {
 /// What the data directory's registry has to keep about a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegistryEntry {
-    /// Its directory is being made: from then on a missing directory is a loss, not an empty log.
+    /// The partition's directory is being created. From then on, a missing directory means data loss, not an empty log.
     Directory,
     /// The flush policy in force.
     Policy(FlushPolicy),
@@ -62,14 +62,14 @@ pub enum Need {
 }
 
 impl Need {
-    /// Of batches that a leader pushes.
+    /// The need of batches that a leader has pushed.
     pub(crate) fn of_pushed<'a>(batches: impl IntoIterator<Item = &'a Parts>) -> Self {
         let is_marker =
             |batch: &Parts| Header::parse(batch.parts()[0]).is_ok_and(|header| header.attributes.is_control());
         if batches.into_iter().all(is_marker) { Self::Coordination } else { Self::Replicated }
     }
 
-    /// Of a batch that a leader is to append.
+    /// The need of a batch that this leader is about to append.
     pub(crate) fn of_produced(request: &Produce) -> Self {
         match request.transaction {
             Some(TransactionBatch::Marker { .. }) => Self::Coordination,
@@ -85,11 +85,11 @@ pub struct IsrProposal {
     pub instance: PartitionInstance,
     /// To be returned with the result.
     pub attempt: u64,
-    /// The change is refused unless this is the current one.
+    /// The controller refuses the change unless this is the current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Likewise.
+    /// The controller refuses the change unless this is the current partition epoch.
     pub partition_epoch: PartitionEpoch,
-    /// All members, under the registrations that are meant.
+    /// All members of the proposed ISR, each with its broker epoch.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
 }
 
@@ -100,7 +100,7 @@ pub struct Subscription {
     pub at: TopicPartition,
     /// Who follows.
     pub follower: BrokerId,
-    /// Which attempt.
+    /// Distinguishes this subscription from the follower's earlier attempts.
     pub number: SubscriptionId,
 }
 
@@ -114,16 +114,16 @@ pub trait PartitionIo {
     fn to_follower(&mut self, to: Subscription, message: ToFollower);
     /// Whether the follower has granted credit for another push.
     fn may_push(&self, to: Subscription) -> bool;
-    /// Whether the limit on copying allows another push to a replica that a reassignment adds. False:
-    /// [`super::Partition::flush_and_push`] is called again once it does.
+    /// Whether the reassignment throttle allows another push to a replica that is being added. After false,
+    /// [`super::Partition::flush_and_push`] is called again once the throttle allows it.
     fn may_copy(&mut self, to: Subscription, now: Millis) -> bool;
-    /// Counts bytes pushed to such a replica.
+    /// Charges the throttle for bytes pushed to a replica that is being added.
     fn copied(&mut self, to: Subscription, bytes: usize);
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
-    /// Whether the disk has room for records that a leader pushes. For produced ones room was taken before.
+    /// Whether the disk has room for records that a leader pushes. Room for produced records is reserved earlier.
     fn has_room(&self, at: TopicPartition, need: Need) -> bool;
-    /// The time for records that get theirs from the leader, ms since 1970.
+    /// The timestamp for LogAppendTime records, in ms since 1970.
     fn wall_ms(&self) -> i64;
     /// The time at which records arrive, for their retention: two times if this broker's clock and the controllers'
     /// differ, since either may be wrong.
@@ -142,7 +142,7 @@ pub trait PartitionIo {
     fn report_log_end(&mut self, at: TopicPartition, report: LogEndReport);
     /// The high watermark, the log start or the leader changed: wakes readers and remembers the checkpoint.
     fn moved(&mut self, at: TopicPartition, checkpoint: Option<Checkpoint>);
-    /// The last stable offset has changed: wakes those who read no further.
+    /// The last stable offset has changed: wakes `read_committed` readers.
     fn stable_moved(&mut self, _at: TopicPartition) {}
     /// Stops the process.
     fn fatal(&mut self, fatal: Fatal);

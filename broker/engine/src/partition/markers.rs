@@ -11,7 +11,7 @@ pub fn batch_of(marker: &Marker, time_ms: i64) -> Bytes {
     let Marker { producer, epoch, coordinator_epoch, commit } = *marker;
     let (key, value) = EndTransactionMarker { commit, coordinator_epoch }.write();
     let mut builder = BatchBuilder::new(Compression::None);
-    // Markers do not count among the producer's records.
+    // Markers have no sequence number.
     builder.set_producer(producer, epoch, -1);
     builder.push(time_ms, Some(&key), Some(&value), &[]).expect("its record has a few bytes");
     let mut batch = builder.build().expect("it has a small record");
@@ -19,12 +19,12 @@ pub fn batch_of(marker: &Marker, time_ms: i64) -> Bytes {
     batch.into()
 }
 
-/// What a checked batch does to a transaction. `control` are all its bytes if it is a control batch.
+/// The effect of a validated batch on a transaction. For a control batch, `control` must hold all its bytes.
 pub(crate) fn step_of(header: &Header, control: &[u8]) -> Option<TransactionStep> {
     if header.attributes.is_control() { marker_of(header, control) } else { TransactionStep::of_records(header) }
 }
 
-/// None: the control batch says something else, or compaction has left nothing of it.
+/// Decodes a transaction marker. None if this is another kind of control batch, or compaction has emptied it.
 fn marker_of(header: &Header, control: &[u8]) -> Option<TransactionStep> {
     let mut records = batch::records(&Bytes::copy_from_slice(control), &Limits::default()).ok()?;
     let record = records.next()?.ok()?.record;

@@ -1,6 +1,6 @@
-//! One partition on one broker: the replica decides, and its effects are carried out here on the log and through
-//! [`io::PartitionIo`]. The result of an effect on the log is stepped before any other input, and a completion counts
-//! only for the partition instance that asked for it.
+//! One partition on one broker. The replica decides, and this module carries out its effects on the log and through
+//! [`io::PartitionIo`]. The result of an effect on the log is fed to the replica before any other input, and a
+//! completion counts only for the partition instance that requested it.
 
 mod aborted;
 mod compaction;
@@ -82,7 +82,7 @@ pub struct Partition {
     stamped: Option<Parts>,
     /// The leader sets the time of records.
     log_append_time: bool,
-    /// The time that the batch gets which is being produced; None if it keeps its own.
+    /// The LogAppendTime of the batch that is being produced. None if it keeps the producer's timestamps.
     append_time_ms: Option<i64>,
     snapshot: SnapshotState,
     flush: FlushState,
@@ -201,7 +201,7 @@ impl Partition {
         self.step_with(Input::Produce(request), VecDeque::from([batch.into()]), now, out);
     }
 
-    /// Refuses a batch before the replica sees it, for a reason that may pass.
+    /// Refuses a batch for a transient reason, without passing it to the replica as an input.
     pub fn refuse(&mut self, request: &Produce, code: ErrorCode, now: Now, out: &mut dyn PartitionIo) {
         self.replica.refused(request, now);
         out.reply(self.at, request.id, ProduceOutcome::Refused(code), self.replica.wire_state());
@@ -246,7 +246,7 @@ impl Partition {
         }
         self.start_flush(now, out);
         self.pump(now, out);
-        // Last, since nobody waits for it.
+        // Save the snapshot last, since no request waits for it.
         if !self.dead
             && let Err(error) = self.renew_snapshot(limits::PRODUCERS_SAVED_EVERY_BYTES)
         {

@@ -1,11 +1,12 @@
-//! Keeps idempotent producers and transactions across restarts. A log has a producer snapshot (in the file `note`) with
-//! what the replica knew of them. A start loads it and reads the headers of the batches that were appended since.
+//! Preserves the state of idempotent producers and transactions across restarts. Each log has a producer snapshot (the
+//! file `note`) of the replica's state. A start loads it, and reads the headers of the batches that were appended
+//! since.
 //!
-//! Invariant: a log with batches of such producers has a snapshot. If the snapshot is torn, or belongs to another history
-//! of the log, sequence numbers are taken from the headers of the last batches, and a producer that does not appear there
-//! may begin with any number. That is not enough for transactions, which matter however old they are. So a log that may
-//! have transactions also keeps older copies of the snapshot. They are written in turn, a minute apart, so that no power
-//! cut tears two of them. If no copy can be used, the whole log is read.
+//! Invariant: a log that has batches of such producers has a snapshot. If the snapshot is torn, or belongs to another
+//! history of the log, sequence numbers are rebuilt from the headers of the last batches, and a producer that does not
+//! appear there may continue with any sequence number. That is not enough for transactions, which matter however old
+//! they are. So a log that may have transactions also keeps older copies of the snapshot. They are written in rotation,
+//! a minute apart, so that no power cut tears two of them. If no copy is usable, the whole log is read.
 
 use log::{Log, LogError};
 use protocol::batch::Parts;
@@ -22,7 +23,7 @@ use replica::transactions::Transactions;
 /// Version of the snapshot. A start ignores later ones.
 const VERSION: u32 = 2;
 
-/// The version that says nothing about transactions, because there were none.
+/// The snapshot version without transaction state, written for logs that have none.
 const VERSION_WITHOUT_TRANSACTIONS: u32 = 1;
 
 /// How many copies a log may have.
@@ -33,8 +34,8 @@ fn copy_name(place: usize) -> String {
     format!("copy-{place}")
 }
 
-/// Where to store a copy, after so many others. The first place has every other one, the second most of the rest, and so
-/// on: then some copy is only a few times as old as any record that is cut, and not much has to be read again.
+/// The slot for the next copy, after `stored` earlier ones. Slot 0 takes every second copy, slot 1 most of the rest,
+/// and so on. So for any truncation point, some copy is only a few times as old, and little has to be read again.
 fn copy_place(stored: usize) -> usize {
     let number = stored + 1;
     if number % 2 == 1 { 0 } else { (1 + (number / 2).trailing_zeros() as usize / 2).min(COPIES - 1) }
@@ -62,19 +63,19 @@ fn checksum(at: TopicPartition, body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(topic, &at.partition.to_be_bytes()), body)
 }
 
-/// A value as it is stored: behind its checksum.
+/// Serializes a value, with its checksum in front.
 pub(super) fn sealed(at: TopicPartition, value: &impl Serialize) -> Vec<u8> {
     let body = postcard::to_stdvec(value).expect("plain numbers always serialise");
     [&checksum(at, &body).to_be_bytes()[..], &body[..]].concat()
 }
 
-/// The bytes behind the checksum. None: they are damaged.
+/// The bytes after the checksum, or None if they are damaged.
 pub(super) fn unsealed(at: TopicPartition, stored: &[u8]) -> Option<&[u8]> {
     let (expected, body) = stored.split_first_chunk::<4>()?;
     (u32::from_be_bytes(*expected) == checksum(at, body)).then_some(body)
 }
 
-/// The snapshot of a log that ends at `end`, behind a record of `epoch`.
+/// Encodes the snapshot of a log that ends at `end` and whose last record has `epoch`.
 fn encode(at: TopicPartition, end: u64, epoch: Option<u32>, producers: &Producers) -> Vec<u8> {
     let row = |batch: &StoredBatch| -> Row {
         let StoredBatch { sequence: s, base, end } = *batch;
@@ -82,7 +83,7 @@ fn encode(at: TopicPartition, end: u64, epoch: Option<u32>, producers: &Producer
     };
     let (rows, transactions) = (producers.batches().iter().map(row).collect::<Vec<_>>(), producers.transactions());
     if *transactions == Transactions::default() {
-        // Older programs read it, too.
+        // Use the old version, which older releases can read too.
         return sealed(at, &(VERSION_WITHOUT_TRANSACTIONS, end, epoch, rows));
     }
     sealed(at, &(VERSION, end, epoch, rows, transactions))
@@ -109,8 +110,8 @@ impl ProducerSnapshot {
         Some(Self { end, epoch, producers })
     }
 
-    /// Whether the log says the same up to there, and behind it how all open transactions ended. Compaction may have
-    /// removed a marker with which one of these did.
+    /// Whether the snapshot can be used with this log: the log has the same history up to the snapshot's end, and still
+    /// has the markers of all transactions that were open there. Compaction may have removed such a marker.
     fn is_of(&self, log: &Log) -> bool {
         let is_within = (log.start_offset()..=log.end_offset()).contains(&self.end);
         let has_markers = self.end >= log.forgotten() || !self.producers.transactions().are_open();
@@ -123,32 +124,32 @@ fn snapshot_of(log: &Log, at: TopicPartition, producers: &Producers) -> Vec<u8> 
     encode(at, end, epoch_before(log, end), producers)
 }
 
-/// Replaces the snapshot of a log. What is too much for it goes into pages first.
+/// Replaces the snapshot of a log, after moving aborted transactions that do not fit into pages.
 fn store(log: &mut Log, at: TopicPartition, producers: &mut Producers) -> Result<(), LogError> {
     aborted::store_pages(log, at, producers.transactions_mut())?;
     let snapshot = snapshot_of(log, at, producers);
     log.store_producer_snapshot(&snapshot)
 }
 
-/// The idempotent producers and the transactions of a log that is being opened, or that was cut. Errors: damage, if the
-/// log may have transactions, and those of the disk.
+/// Rebuilds the producer and transaction state of a log that is being opened or was truncated. Fails on disk errors,
+/// and on damage if the log may have transactions.
 pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, LogError> {
     let Some(snapshot) = log.load_producer_snapshot()? else { return Ok(Producers::default()) };
     let saved = ProducerSnapshot::decode(at, &snapshot).filter(|saved| saved.is_of(log));
     let found = match read(log, at, saved.as_ref()) {
-        // One failed read is not damage.
+        // Retry once: a single failed read does not prove damage.
         Err(LogError::Damaged(_)) => read(log, at, saved.as_ref()),
         other => other,
     };
     match found {
-        // Otherwise whoever reads the records decides what becomes of the log. But with transactions readers would be shown
-        // records that were aborted.
+        // Without transactions, leave the damage to whoever reads those records. With transactions that is unsafe,
+        // because readers would be shown aborted records.
         Err(LogError::Damaged(damage)) if !may_have_transactions(log, saved.as_ref())? => {
             tracing::warn!(partition = %at, %damage, "producers are forgotten: a retry may be stored twice");
             Ok(Producers::default())
         }
         Ok(producers) if saved.as_ref().is_some_and(|saved| saved.end == log.end_offset()) => Ok(producers),
-        // After several crashes in a row the snapshot would be too far behind.
+        // Store a new snapshot now. Otherwise it would fall too far behind after several crashes in a row.
         Ok(mut producers) => match store(log, at, &mut producers) {
             Ok(()) | Err(LogError::DiskFull { .. }) => Ok(producers),
             Err(error) => Err(error),
@@ -167,7 +168,7 @@ fn load_copies(log: &Log) -> Result<Vec<Vec<u8>>, LogError> {
     (0..COPIES).filter_map(|place| log.load_snapshot_page(&copy_name(place)).transpose()).collect()
 }
 
-/// Adds to what the snapshot says what the batches behind it say.
+/// Starts from the snapshot, and applies the batches that follow it.
 fn read(log: &mut Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) -> Result<Producers, LogError> {
     let producers = match saved.filter(|saved| saved.end == log.end_offset()) {
         Some(saved) => saved.producers.clone(),
@@ -176,7 +177,7 @@ fn read(log: &mut Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) -> 
     let start = log.start_offset();
     for page in producers.transactions().aborted().pages().filter(|page| page.markers.1 >= start) {
         match aborted::load(log, at, page) {
-            // Whoever reads the records there is told.
+            // Only warn here. A client that reads the affected records gets the error.
             Err(LogError::Damaged(damage)) => {
                 tracing::warn!(partition = %at, %damage, "some aborted transactions are not known");
             }
@@ -200,14 +201,14 @@ fn read_behind(log: &Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) 
         if let Some(step) = markers::step_of(header, control) {
             let transactions = producers.transactions_mut();
             transactions.appended(step, base, end);
-            // What is so old is hardly ever cut. If it is, the log is read again.
+            // Records this old are hardly ever truncated. If they are, the log is read again.
             transactions.committed(earliest);
         }
     })?;
     Ok(producers)
 }
 
-/// Up to where the log need not be read, and what is known there, if the snapshot is missing or far behind.
+/// The state and offset from which to replay the log, if the snapshot is missing or far behind.
 fn known_before(
     log: &Log,
     at: TopicPartition,
@@ -216,7 +217,7 @@ fn known_before(
 ) -> Result<(Producers, u64), LogError> {
     let copies = load_copies(log)?;
     if copies.is_empty() {
-        // There was no transaction, and retries do not come so late.
+        // Without copies there were no transactions, and producers do not retry batches this old.
         return Ok((Producers::default(), earliest));
     }
     let copies = copies.iter().filter_map(|copy| ProducerSnapshot::decode(at, copy)).filter(|copy| copy.is_of(log));
@@ -251,9 +252,9 @@ impl Needs {
 /// What a partition knows of its log's snapshot.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotState {
-    /// What the batches need that are being stepped.
+    /// What the batches of the current input need.
     pub(super) needs: Needs,
-    /// Bytes that have come since it was stored.
+    /// Bytes received since the snapshot was stored.
     behind: u64,
     /// Bytes that have come since the last copy was stored.
     copy_behind: u64,
@@ -276,16 +277,17 @@ impl SnapshotState {
         self.copy_behind = self.copy_behind.saturating_add(bytes);
     }
 
-    /// The log has changed below where the snapshot ends: it was cut, or compacted. A start could not use the snapshot.
+    /// Marks the snapshot and its copy as stale, because the log was truncated or compacted below the snapshot's end. A
+    /// start could not use them.
     pub(super) fn outdate(&mut self) {
         (self.behind, self.copy_behind) = (u64::MAX, u64::MAX);
     }
 }
 
 impl Partition {
-    /// Stores the first snapshot and the first copy, if batches are about to be appended that need them. Errors:
-    /// `DiskFull`, after which they must not be, since a start takes a log without these for one that has no such
-    /// batches; and those of the disk.
+    /// Stores the first snapshot and the first copy before batches that need them are appended. Fails on disk errors
+    /// and with `DiskFull`. The batches must then not be appended, because a start assumes that a log without these
+    /// files has no such batches.
     pub(super) fn ensure_snapshot(&mut self, needs: Needs) -> Result<(), LogError> {
         if needs > Needs::Nothing && !self.log.has_producer_snapshot() {
             self.store_snapshot()?;
@@ -296,7 +298,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Replaces the snapshot if more than so many bytes are behind it. Without room the former one stays.
+    /// Replaces the snapshot if more than `most` bytes were appended since. On a full disk the old one stays.
     pub(super) fn renew_snapshot(&mut self, most: u64) -> Result<(), LogError> {
         if self.snapshot.behind <= most || !self.log.has_producer_snapshot() {
             return Ok(());
@@ -336,7 +338,7 @@ impl Partition {
         Ok(())
     }
 
-    /// After a cut that the replica cannot undo, derives from the log again what it says.
+    /// After a truncation that the in-memory transaction state cannot undo, rebuilds the producer state from the log.
     pub(super) fn follow_cut(&mut self) -> Result<(), LogError> {
         if !self.replica.producers().transactions().can_cut(self.log.end_offset()) {
             *self.replica.producers_mut() = recover(&mut self.log, self.at)?;
@@ -344,7 +346,7 @@ impl Partition {
         Ok(())
     }
 
-    /// The log begins anew.
+    /// Removes the snapshot's copies and pages, because the log was reset.
     pub(super) fn forget_pages(&mut self) -> Result<(), LogError> {
         self.snapshot.copies = 0;
         (0..COPIES).try_for_each(|place| self.log.remove_snapshot_page(&copy_name(place)))?;

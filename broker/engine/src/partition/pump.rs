@@ -1,7 +1,8 @@
 //! Sends batches to followers. Recent batches are kept in memory until all followers were sent them, others are read
 //! from the log.
 //!
-//! Invariant: on each subscription a follower is sent every batch from its start on, in order and once.
+//! Invariant: on each subscription, a follower is sent every batch from the subscription's start on, in order and
+//! exactly once.
 
 use bytes::Bytes;
 use log::LogError;
@@ -30,7 +31,7 @@ struct Pump {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Free,
-    /// There was no file descriptor for it. The next attempt waits for [`Partition::retry_flush`].
+    /// No file descriptor was available for the read. The next attempt waits for [`Partition::retry_flush`].
     Short,
     Retried,
 }
@@ -228,8 +229,8 @@ impl Partition {
     }
 }
 
-/// If these batches begin with one that fills a gap, and `from` lies within it: only the part from there on, with its
-/// end. The log of a follower that has the records of the gap may end anywhere in it.
+/// If the first batch is a gap filler that contains `from`, returns a filler for only the part from there on, with its
+/// end offset. A follower that still has the gap's records may have a log that ends anywhere inside it.
 fn rest_of_gap(batches: &[u8], from: u64) -> Option<(u64, Parts)> {
     let first = Header::parse(batches).ok()?;
     let is_gap = first.record_count == 0 && first.producer_id < 0;

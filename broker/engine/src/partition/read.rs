@@ -17,17 +17,17 @@ use replica::read::{FetchQuery, ReadRefusal};
 pub enum OffsetQuestion {
     /// The high watermark.
     Latest,
-    /// The last stable offset, which is "latest" for those who read no further.
+    /// The last stable offset, which is "latest" for `read_committed` readers.
     LastStable,
     /// The log start.
     Earliest,
     /// First record at or after this wall time, ms.
     Time(i64),
-    /// The same below the last stable offset.
+    /// Like `Time`, but only below the last stable offset.
     StableTime(i64),
     /// The record with the largest timestamp.
     MaxTimestamp,
-    /// The same below the last stable offset.
+    /// Like `MaxTimestamp`, but only below the last stable offset.
     StableMaxTimestamp,
     /// Where the largest leader epoch up to this one ends.
     EpochEnd(LeaderEpoch),
@@ -65,7 +65,7 @@ impl Partition {
         self.read_limited(query, (max_bytes, usize::MAX), now, out).map(|read| read.batches)
     }
 
-    /// The same, but the one batch that is larger has at most `first_max` bytes.
+    /// Like `read`, but a first batch that exceeds `max_bytes` is returned only if it has at most `first_max` bytes.
     pub(crate) fn read_limited(
         &mut self,
         query: &FetchQuery,

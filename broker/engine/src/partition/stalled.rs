@@ -1,5 +1,5 @@
-//! Finds transactions that nobody ends. Their markers were lost, as in an unclean election, and their producers have not
-//! come back. Readers of committed records wait for an operator then.
+//! Detects hanging transactions: their markers were lost, as in an unclean election, and their producers have not come
+//! back. They block `read_committed` readers until an operator steps in.
 
 use protocol::ids::Millis;
 

@@ -43,7 +43,7 @@ pub fn keep_tail(log: &Log, data: &DataDir, at: TopicPartition, from: u64) -> Re
         Ok(())
     };
     if let Err(error) = copy() {
-        // Half a copy would take up the space that is missing.
+        // Remove the partial copy, which would use up space on an already full disk.
         if matches!(error, LogError::DiskFull { .. }) {
             storage.remove(&path).map_err(|e| failed("remove", &path, e))?;
         }

@@ -13,7 +13,7 @@ use std::ops::Bound;
 
 use crate::limits::{COPY_BURST_MS, COPY_RECHECK_MS};
 
-/// What has a bucket.
+/// A rate limit that has its own token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
     /// `reassignment.bytes.per.second`.
@@ -31,7 +31,7 @@ pub(crate) struct Limits {
     receiving: Option<(Limit, u64)>,
 }
 
-/// Copies that are under the same limits.
+/// Identifies a group of copies that are under the same limits.
 pub(crate) type Lane = (Limit, Option<Limit>);
 
 impl Limits {
@@ -103,7 +103,7 @@ impl CopyLanes {
         self.last = Some(lane);
     }
 
-    /// When the next turn begins, if anybody waits.
+    /// When the next turn begins, if any partition is waiting.
     pub(crate) fn next(&self) -> Option<Millis> {
         self.lanes.values().filter_map(CopyTurns::next).min()
     }
@@ -117,8 +117,8 @@ impl CopyLanes {
     }
 }
 
-/// The turns of a shard's partitions that the throttle holds back. Without turns, one that is written faster than the
-/// rate would starve the others.
+/// Round-robin among a shard's partitions that the throttle holds back. Without it, a partition that is written faster
+/// than the rate would starve the others.
 #[derive(Debug, Default)]
 pub(crate) struct CopyTurns {
     waiting: BTreeSet<TopicPartition>,

@@ -1,6 +1,5 @@
-//! A leader's end of a replication stream: who follows, and how much credit it has granted.
-//! Nothing else of a stream is read before its first message matches this cluster, this broker and a
-//! registration in the image.
+//! A leader's end of a replication stream: the follower's identity, and the credit that it has granted. The rest of a
+//! stream is read only if its first message matches this cluster, this broker and a registration in the image.
 
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
@@ -57,14 +56,14 @@ impl FollowerStream {
         self.credit.load(Ordering::Relaxed) > 0
     }
 
-    /// Sends batches, with newer positions than those that may wait.
+    /// Sends batches. Their positions supersede any position update that is still waiting.
     pub fn push(&self, to: SubscriptionId, push: &PushedBatches) {
         let bytes = i64::try_from(push.batches.len()).unwrap_or(i64::MAX);
         self.credit.fetch_sub(bytes, Ordering::Relaxed);
         self.outbox.push_over(convert::push_message(to, push), |merged| merged.overtaken(to.0));
     }
 
-    /// Sends the positions of a push without batches, unless a push overtakes them while they wait.
+    /// Queues a position update without batches. It is dropped if a push overtakes it.
     pub fn advance(&self, to: SubscriptionId, push: &PushedBatches) {
         self.outbox.merge(|merged| merged.advance(convert::advance_message(to, push)));
     }
@@ -78,17 +77,18 @@ impl FollowerStream {
         self.outbox.push(leader_message::Message::Welcome(welcome).into());
     }
 
-    /// The follower grants more credit. True: there was none, so partitions may wait for it.
+    /// Adds credit that the follower has returned. True if credit was exhausted, so partitions may be waiting for it.
     pub(crate) fn give_back(&self, bytes: u64) -> bool {
-        // The last push may have been the largest batch, with hardly any credit left. What is not taken back is lost.
+        // The cap must allow for the largest batch, pushed when hardly any credit was left. Credit cut off here is lost
+        // for good.
         let outstanding_max = limits::CREDIT_BYTES_MAX + PRODUCE_MESSAGE_BYTES_MAX as u64;
         let bytes = i64::try_from(bytes.min(outstanding_max)).unwrap_or(0);
         bytes > 0 && self.credit.fetch_add(bytes, Ordering::Relaxed) <= 0
     }
 }
 
-/// Checks the first message of a follower. It may be of another cluster or incarnation, for another broker, or of a
-/// registration that the image does not have (yet).
+/// Checks a follower's first message. Fails if it is from another cluster or incarnation, is meant for another broker,
+/// or names a registration that the image does not have (yet).
 pub fn check_hello(
     hello: &wire::Hello,
     me: BrokerId,

@@ -1,6 +1,7 @@
-//! What a replication stream sends next: queued messages first, then acknowledgements, credit or positions, of which
-//! only the newest are kept. So a slow stream gets fewer messages, not a longer queue. A little credit, or a position
-//! without batches, waits for another message to go with, since one of its own would cost more than a small record.
+//! The send queue of a replication stream. Queued messages go first, then acknowledgements, credit or positions, of
+//! which only the newest are kept. So a slow stream gets fewer messages, not a longer queue. Small amounts of credit,
+//! and positions without batches, wait to piggyback on another message, because a message of their own would cost more
+//! than a small record.
 
 use futures_util::Stream;
 use parking_lot::Mutex;
@@ -68,7 +69,7 @@ impl MergedAdvances {
         self.advances.insert(advance.subscription, advance);
     }
 
-    /// A push is sent that has newer positions of its subscription.
+    /// Drops a subscription's waiting positions, because a push carries newer ones.
     pub(crate) fn overtaken(&mut self, subscription: u64) {
         self.advances.remove(&subscription);
     }

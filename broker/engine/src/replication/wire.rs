@@ -1,5 +1,5 @@
-//! Between messages of the replication streams and the types of replicas. What a peer sends is checked here where a
-//! replica takes it for granted.
+//! Converts between the messages of replication streams and the replica's types. Whatever a replica assumes about a
+//! peer's input is validated here.
 
 use bytes::Bytes;
 use protocol::batch::{self, Header, Origin, Parts};

@@ -74,7 +74,7 @@ pub struct CoreParts {
     pub slots: Arc<AtomicU32>,
 }
 
-/// What is known of a partition that is not here.
+/// The state that is reported for a partition with no replica here.
 const NOTHING_HERE: WireState =
     WireState { leader_epoch: LeaderEpoch(0), high_watermark: None, last_stable: None, log_start: 0 };
 
@@ -95,9 +95,9 @@ pub struct ShardCore<Io> {
     local: BTreeMap<TopicPartition, Local>,
     /// An image with our registration was planned for; from then on deltas suffice.
     planned: bool,
-    /// Something that the image asks for could not be done for want of descriptors or room.
+    /// An operation that the image requires was postponed for lack of file descriptors or disk space.
     postponed: bool,
-    /// Topics whose data could not be deleted for that reason. No later image names them.
+    /// Purged topics whose deletion was postponed. They are remembered here because no later image names them.
     unpurged: BTreeSet<TopicId>,
     /// Partitions to look at when the turn ends.
     touched: BTreeSet<TopicPartition>,
@@ -114,14 +114,14 @@ struct Housekeeping {
     report_at: Millis,
     /// When retention ran last; a shorter interval counts at once.
     retained_at: Millis,
-    /// Begins with the first run: by then the controllers' clocks are known, should this broker's be wrong.
+    /// Created on first use. By then the controllers' clocks are known, in case this broker's clock is wrong.
     retention_clock: Option<RetentionClock>,
     gauges: Gauges,
     busy: Vec<TopicPartition>,
 }
 
 impl<Io: CoreIo> ShardCore<Io> {
-    /// Takes its parts.
+    /// Creates a shard with no running partitions.
     pub fn new(parts: CoreParts, io: Io, now: Millis) -> Self {
         let CoreParts { shard, me, data, recovered, slots } = parts;
         Self {
@@ -179,7 +179,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         running.or_else(|| self.recovered.get(&at).map(|opened| &opened.log))
     }
 
-    /// Why a partition that is not here is not here.
+    /// The error code for a partition that has no running replica here.
     pub(super) fn why_absent(&self, at: TopicPartition) -> ErrorCode {
         match self.image.topics.get(at.topic).filter(|t| t.is_live()) {
             None => ErrorCode::UnknownTopic,
@@ -188,7 +188,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
     }
 
-    /// Looks at a partition when the turn ends: its followers may be sent more.
+    /// Schedules a partition for the end of the turn, when its followers may be sent more.
     pub fn touch(&mut self, at: TopicPartition) {
         self.touched.insert(at);
     }
@@ -222,7 +222,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
     }
 
-    /// What became of a proposal to change an ISR.
+    /// Handles the result of a proposal to change an ISR.
     pub fn isr_result(&mut self, instance: PartitionInstance, attempt: u64, outcome: IsrOutcome, now: Now) {
         if let Some(partition) = self.partitions.get_mut(&instance.at) {
             partition.isr_result(instance, attempt, outcome, now, &mut self.io);
@@ -230,7 +230,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
     }
 
-    /// Takes what another broker says about a partition, with the batches that it brings.
+    /// Handles a replication message from another broker, with its batches.
     pub fn receive(&mut self, at: TopicPartition, input: Input, payload: VecDeque<Parts>, now: Now) {
         match input {
             Input::Subscribe(subscribe) => self.subscribe(at, subscribe, now),
@@ -246,7 +246,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             return;
         }
         let code = match self.why_absent(at) {
-            // The follower may know a newer image than this broker: it asks again.
+            // The follower may have a newer image than this broker, so return an error that it retries.
             ErrorCode::UnknownTopic => ErrorCode::UnknownLeaderEpoch,
             code => code,
         };
@@ -312,7 +312,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.ask(at, |partition, io| partition.read(query, max_bytes, now, io))
     }
 
-    /// The same, but the one batch that may exceed `max_bytes` has at most `first_max` bytes.
+    /// Like `read`, but a first batch that exceeds `max_bytes` is returned only if it has at most `first_max` bytes.
     pub(crate) fn read_limited(
         &mut self,
         at: TopicPartition,
@@ -386,13 +386,13 @@ impl<Io: CoreIo> ShardCore<Io> {
         (outcome, partition.replica().wire_state())
     }
 
-    /// Whether a turn is to be finished although nothing new has come.
+    /// Whether work is pending that needs a turn even if no message arrives.
     pub fn is_busy(&self) -> bool {
         !self.touched.is_empty()
     }
 
-    /// Ends a turn: steps deadlines that have passed, starts flushes and sends batches to followers. Returns the
-    /// partitions that it looked at, whether they are still here or not.
+    /// Ends a turn: fires expired deadlines, starts flushes and sends batches to followers. Returns the touched
+    /// partitions, including those that have been removed.
     pub fn finish_turn(&mut self, now: Now) -> BTreeSet<TopicPartition> {
         while let Some((_, at)) = self.deadlines.first().filter(|(due, _)| *due <= now.at).copied() {
             self.forget_deadline(at);
@@ -447,7 +447,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.housekeeping.next
     }
 
-    /// What is due now and then: end marks of idle logs, retention, reports of partitions without a leader, gauges.
+    /// Runs the periodic work: end marks of idle logs, retention, reports of leaderless partitions, and gauges.
     pub fn run_housekeeping(&mut self, now: Now) {
         self.housekeeping.next = now.at + limits::HOUSEKEEPING_MS;
         if self.postponed {

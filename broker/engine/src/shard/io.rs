@@ -1,5 +1,5 @@
-//! What surrounds a shard's partitions in a broker: open requests, streams of followers, and services that all shards
-//! use. Every request given to a replica has one entry here until its one answer, and an answer that needs a lease is
+//! A shard's I/O in a real broker: open requests, replication streams, and the services that all shards share. Every
+//! request given to a replica has one entry here until it is answered, exactly once. An answer that needs a lease is
 //! checked against it when it is sent.
 
 use log::Compaction;
@@ -63,13 +63,13 @@ pub(super) struct ShardIo {
     pub(super) followers: Followers,
     pub(super) leaders: Leaders,
     pub(super) waiters: Waiters,
-    /// Those who read only up to the last stable offset.
+    /// Waiting `read_committed` readers.
     pub(super) stable_waiters: Waiters,
     checkpoints: BTreeMap<TopicPartition, Checkpoint>,
     checkpoint_at: Millis,
     copy_rates: CopyRates,
     pub(super) copy_turns: CopyLanes,
-    /// Streams with positions that wait for a batch to take them along.
+    /// Streams with position updates that wait to piggyback on a batch.
     advancing: BTreeMap<u64, Arc<FollowerStream>>,
     advances_due: Option<Millis>,
     pub(super) metrics: ShardMetrics,
@@ -136,7 +136,7 @@ impl ShardIo {
         self.copy_turns.next().into_iter().chain(self.advances_due).min()
     }
 
-    /// Sends positions that no batch has taken along in time. Call at the end of a turn.
+    /// Sends the position updates that found no batch to piggyback on in time. Call at the end of a turn.
     pub(super) fn release_advances(&mut self, now: Millis) {
         if self.advancing.is_empty() {
             return;
@@ -317,7 +317,7 @@ impl PartitionIo for ShardIo {
     fn moved(&mut self, at: TopicPartition, checkpoint: Option<Checkpoint>) {
         match checkpoint {
             Some(checkpoint) => _ = self.checkpoints.insert(at, checkpoint),
-            // The leader may have changed, which concerns all.
+            // The leader may have changed, which also concerns `read_committed` readers.
             None => self.stable_waiters.wake(at),
         }
         self.waiters.wake(at);

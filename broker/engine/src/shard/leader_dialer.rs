@@ -1,5 +1,4 @@
-//! Connects one shard to one leader, again and again, and hands what it
-//! receives to the shard.
+//! Connects one shard to one leader, reconnects when the stream ends, and passes the received messages to the shard.
 //!
 //! Invariant: the shard gets `Up` before the first message of a stream and `Down` after the last.
 

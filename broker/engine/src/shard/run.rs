@@ -1,4 +1,4 @@
-//! The thread of a shard: takes what has come, hands it to the partitions, sends what they answer, sleeps until the
+//! A shard's event loop: receives messages, passes them to the partitions, sends their answers, and sleeps until the
 //! next deadline.
 
 use log::{LimitedRead, TimesChecked};
@@ -23,8 +23,8 @@ use replica::input::Produce;
 use replica::lease::Now;
 use replica::producers::Sequence;
 
-/// A timer that fires at the first deadline or before. A later deadline leaves it as it is: setting a timer costs a
-/// system call, and under load deadlines move with every batch.
+/// A timer that fires at or before the earliest deadline. It is not reset for a later deadline, because setting a timer
+/// costs a system call, and under load deadlines move with every batch.
 struct Alarm {
     sleep: Pin<Box<Sleep>>,
     set_to: Option<Millis>,
@@ -36,7 +36,7 @@ impl Alarm {
     }
 
     fn set(&mut self, due: Millis, now: Millis) {
-        // The machine was suspended if the alarm has not rung although its time is past.
+        // Also reset an alarm that is overdue but has not fired, which happens after the machine was suspended.
         if self.set_to.is_none_or(|set_to| due < set_to || set_to <= now) {
             self.set_to = Some(due);
             self.sleep.as_mut().reset(Instant::now() + Duration::from_millis(due.saturating_sub(now)));
@@ -96,8 +96,8 @@ impl Shard {
                 self.on_control(message);
             }
             self.finish_turn();
-            // Connections live on this thread: they now send what this turn answered. If there is nothing to do they
-            // get their turn anyway, and the runtime need not poll the sockets in between.
+            // Yield so that the connections on this thread can send this turn's answers. An idle shard need not yield:
+            // it is about to wait anyway, and the runtime is spared a poll of the sockets.
             let is_idle = !self.core.is_busy() && self.queues.requests.is_empty() && self.queues.control.is_empty();
             if !is_idle {
                 tokio::task::yield_now().await;
@@ -217,7 +217,7 @@ impl Shard {
         };
         let io = &mut self.core.io;
         if let Ok(LimitedRead { batches: bytes, .. }) = &outcome {
-            // A reader that has too little is woken by anything new: more records, or another leader.
+            // Register a reader that got too little, to be woken by new records or a change of leader.
             if most > 0 && bytes.len() < read.enough_bytes {
                 let waiters = if query.stable_only { &mut io.stable_waiters } else { &mut io.waiters };
                 waiters.add(at, &read.waiter);
@@ -237,7 +237,7 @@ impl Shard {
     fn list_offset(&mut self, list: ListOffset) {
         let ListOffset { at, question, leader_epoch, has_time, reply } = list;
         let now = self.now();
-        // A request may name thousands of partitions, so hardly anything is read once its time is up.
+        // A request may name thousands of partitions, so once its time is up, read almost nothing more for each.
         let step = (question, if has_time { limits::TIMES_CHECK_STEP_BYTES } else { 0 });
         let may_answer = |checked| checked == TimesChecked::All || (checked == TimesChecked::Partly && !has_time);
         let (outcome, known) = match question.is_search().then(|| self.core.check_times(at, step, leader_epoch, now)) {

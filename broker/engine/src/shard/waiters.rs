@@ -10,17 +10,17 @@ use tokio::sync::Notify;
 
 use crate::limits::{WAITERS_PER_PARTITION, WAITERS_PER_SHARD, WAITERS_SCANNED_MIN};
 
-/// Readers are known by their address, which is not used again while there is a weak reference.
+/// Readers are keyed by the address of their `Notify`, which cannot be reused while a weak reference exists.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     of: BTreeMap<TopicPartition, BTreeMap<usize, Weak<Notify>>>,
     count: usize,
-    /// Entries that were left when those of readers that have gone were last removed.
+    /// The number of entries that remained after the last sweep for departed readers.
     alive: usize,
 }
 
 impl Waiters {
-    /// Adds a reader. Beyond the limit it is not woken, and reads again when its time is up.
+    /// Adds a reader. Beyond the limits it is not added, and reads again only when its wait times out.
     pub(super) fn add(&mut self, at: TopicPartition, waiter: &Weak<Notify>) {
         let here = self.of.get(&at);
         if here.is_some_and(|waiters| waiters.contains_key(&(waiter.as_ptr() as usize))) {

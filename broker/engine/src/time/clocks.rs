@@ -1,6 +1,6 @@
-//! What time it is, by the median of this broker's wall clock and the controllers' clocks, which heartbeat answers
-//! show. If the two in the middle differ, either may be right: then this broker uses its own and accepts what is
-//! possible by either. Clocks are stored as what they showed when this machine booted, so setting its wall clock
+//! Estimates the wall time as the median of this broker's clock and the controllers' clocks, which heartbeat answers
+//! report. If the two middle clocks differ, either may be right: this broker then uses its own, and accepts whatever
+//! either would allow. Each clock is stored as its reading at this machine's boot, so setting the local wall clock
 //! changes none of them.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -17,14 +17,14 @@ pub struct Clocks {
 
 #[derive(Debug, Clone, Copy)]
 struct ControllerClock {
-    /// What it showed when this machine's boot-time clock was 0.
+    /// The controller's wall time at the moment when this machine's boot-time clock was 0.
     at_boot: i64,
     heard_at: Millis,
     votes: bool,
 }
 
-/// The two clocks in the middle, this broker's included, as what they showed when its boot-time clock was 0. If the
-/// number of clocks is odd, both are the same one.
+/// The two median clocks, counting this broker's, as their readings when its boot-time clock was 0. With an odd number
+/// of clocks, both are the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Middle {
     /// The slower one.
@@ -45,20 +45,20 @@ pub struct WallTime {
 }
 
 impl WallTime {
-    /// A time without doubt.
+    /// A time with no uncertainty.
     pub const fn exactly(ms: i64) -> Self {
         Self { ms, earliest: ms, latest: ms }
     }
 
-    /// The same for retention, which counts from the arrival of records.
+    /// The bounds as an arrival time, from which retention counts.
     pub const fn arrival(self) -> Arrival {
         Arrival { earliest: self.earliest, latest: self.latest }
     }
 }
 
 impl Clocks {
-    /// A controller has answered a heartbeat that left at `asked`. Its clock showed `wall_ms`; 0 if it does not say.
-    /// `votes` says whether it answered at the address of a voter.
+    /// Records a controller's answer to a heartbeat that was sent at `asked`. `wall_ms` is the controller's clock, or 0
+    /// if it reports none. `votes` says whether it answered at the address of a voter.
     pub fn heard(&mut self, controller: ControllerId, votes: bool, wall_ms: i64, asked: Millis, now: Millis) {
         let took = now.saturating_sub(asked);
         if wall_ms <= 0 || took > CLOCK_ANSWER_MS_MAX {

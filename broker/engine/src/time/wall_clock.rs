@@ -18,8 +18,8 @@ pub struct WallClock(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     clocks: Mutex<Clocks>,
-    /// The bounds of a [`Middle`]. They are not written together, which is harmless: from one heartbeat to the next
-    /// they hardly change.
+    /// The bounds of a [`Middle`]. They are not updated atomically together, which is harmless because they hardly
+    /// change between heartbeats.
     low: AtomicI64,
     high: AtomicI64,
     /// A warning was logged that this broker's clock is wrong.

@@ -1,7 +1,8 @@
 //! Which rates apply to a copy for a new replica.
 //!
-//! `reassignment.bytes.per.second` does, unless Kafka's throttle of leaders takes its place. Kafka's throttle of followers
-//! comes on top. Leaders push, so they keep to that one, too: each takes an equal share of the follower's rate.
+//! `reassignment.bytes.per.second` applies, unless Kafka's leader throttle replaces it. Kafka's follower throttle
+//! applies in addition. Since leaders push, they enforce that one too: each takes an equal share of the follower's
+//! rate.
 
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::configs::REASSIGNMENT_RATE;
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Limit, Limits};
 
-/// What was found out about one image. Make a new one for the next.
+/// A cache of the limits under one image. Create a new one for each image.
 #[derive(Debug, Default)]
 pub(crate) struct CopyRates {
     copies: BTreeMap<(TopicPartition, BrokerId), Limits>,

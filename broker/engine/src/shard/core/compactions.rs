@@ -1,5 +1,5 @@
-//! Compactions of a shard's partitions: one at a time. Of the logs that become due together, the one that needs it most
-//! goes first. Those that are due later wait behind them, so none waits for ever.
+//! Schedules the compactions of a shard's partitions, one at a time. Among logs that become due together, the most
+//! urgent goes first. Logs that become due later queue behind them, so none starves.
 
 use log::{Compaction, LogError};
 use protocol::ids::TopicPartition;
@@ -13,13 +13,13 @@ use replica::lease::Now;
 
 #[derive(Debug, Default)]
 pub(super) struct Compactions {
-    /// Partitions that need one, in this order. Each retention run looks again whether they do.
+    /// The queue of partitions that need compaction. Each retention run checks whether they still do.
     due: VecDeque<TopicPartition>,
     running: Option<PartitionInstance>,
 }
 
 impl Compactions {
-    /// Takes what partitions need now.
+    /// Updates the queue from the partitions' current needs.
     fn look(&mut self, mut needs: Vec<(Need, TopicPartition)>) {
         needs.sort_unstable_by_key(|(need, at)| (Reverse(*need), *at));
         let needed: BTreeSet<TopicPartition> = needs.iter().map(|(_, at)| *at).collect();
@@ -31,7 +31,7 @@ impl Compactions {
 }
 
 impl<Io: CoreIo> ShardCore<Io> {
-    /// Takes what partitions need, and begins with the first one unless another compaction runs.
+    /// Updates the queue, and starts the first compaction unless one is running.
     pub(super) fn compact(&mut self, needs: Vec<(Need, TopicPartition)>, now: Now) {
         self.compactions.look(needs);
         self.compact_next(now);

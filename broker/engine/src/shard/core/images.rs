@@ -1,6 +1,6 @@
-//! What a new image asks of a shard's partitions, carried out: open, assign, park, set aside, remove, purge. Nothing is
-//! opened or assigned before the image has this process's own registration with its restart proved. Until then a later
-//! start must find the directories as this one did, or it would prove what this one could not.
+//! Applies a new image to a shard's partitions: open, assign, park, set aside, remove, purge. Nothing is opened or
+//! assigned until the image has this process's registration with its restart proof. Until then the directories must
+//! stay as this start found them, or a later start could prove what this one could not.
 
 use log::LogError;
 use log::storage::Shortage;
@@ -59,7 +59,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         let mut waiting = Vec::new();
         for op in ops {
             let (at, removal) = (subject(&op), removal(&op));
-            // A leader counts its followers as caught up when it begins, which may be seconds of disk work later.
+            // Read the clock again: earlier operations may have taken seconds of disk work, and a new leader counts its
+            // followers as caught up at this time.
             let now = self.io.time_after(now);
             let Err(error) = self.carry_out(op, epoch, now) else { continue };
             let Some(shortage) = error.shortage() else {
@@ -68,7 +69,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             tracing::debug!(partition = %at, %error, "the partition waits");
             waiting.push(shortage);
             if let Some(local) = removal {
-                // It is out of the shard, and its data are still here.
+                // The partition has left the shard but its data is still on disk, so keep it for the next plan.
                 self.local.entry(at).or_insert(local);
                 self.unpurged.extend(purged.get(&at.topic));
             }
@@ -90,7 +91,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 self.io.moved(at, None);
             }
             Op::Park(at) => {
-                // It runs without a role, so that housekeeping closes its file once the log is idle.
+                // Open the partition without a role, so that housekeeping closes its file once the log is idle.
                 if self.recovered.contains_key(&at) {
                     self.open(at, epoch)?;
                 }
@@ -190,8 +191,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 }
 
-/// What to log of operations that wait, unless it is logged already: how many there are, what the first one lacks, and
-/// what helps.
+/// What to log about postponed operations, unless already logged: their number, what the first one lacks, and advice.
 fn complaint(waiting: &[Shortage], is_logged: bool) -> Option<(usize, Shortage, &'static str)> {
     let shortage = *waiting.first().filter(|_| !is_logged)?;
     let advice = match shortage.is_disk_space() {
@@ -201,8 +201,7 @@ fn complaint(waiting: &[Shortage], is_logged: bool) -> Option<(usize, Shortage, 
     Some((waiting.len(), shortage, advice))
 }
 
-/// The state of a partition whose data an operation has failed to remove, so that the next plan asks for the same
-/// again.
+/// The state to restore if this operation fails to remove a partition's data, so that the next plan repeats it.
 fn removal(op: &Op) -> Option<Local> {
     match op {
         Op::Remove(_) => Some(Local::Leaving),
