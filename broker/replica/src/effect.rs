@@ -10,8 +10,8 @@ use protocol::metadata::configs::FlushPolicy;
 /// From a follower to its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ToLeader {
-    /// Asks to be sent the partition. The caller keeps it until there is a stream, and reports each subscription whose
-    /// stream is lost with one `StreamLost`.
+    /// Asks the leader to replicate the partition to this follower. The caller holds the message until a stream is
+    /// open, and reports one `StreamLost` for each subscription whose stream is lost.
     Subscribe(FollowerLog),
     /// Ends the subscription.
     Unsubscribe(SubscriptionId),
@@ -22,12 +22,12 @@ pub enum ToLeader {
 /// Answer to a produce request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProduceOutcome {
-    /// The batch is held as its acks ask for. If `guard` does not permit the answer when it leaves, the answer is
-    /// `LeaseExpiredAfterAppend` instead.
+    /// The batch is stored as its acks setting requires. If `guard` does not permit the answer when it is sent, the
+    /// client gets `LeaseExpiredAfterAppend` instead.
     Written {
         /// Offset of the batch's first record.
         base: u64,
-        /// What the answer needs when it leaves.
+        /// The lease condition that must hold when the answer is sent.
         guard: Guard,
         /// The time that the leader gave the records; None if they have the producer's.
         append_time_ms: Option<i64>,
@@ -62,8 +62,8 @@ pub enum FatalReason {
         /// This replica's high watermark.
         high_watermark: u64,
     },
-    /// Data that was on disk is damaged, and another replica can lead. The broker stops: its restart cannot prove this
-    /// log, so the replica leaves the ISR.
+    /// Data that was durably on disk is damaged, and another replica can lead. The broker stops; its restart cannot
+    /// prove this log, so the replica leaves the ISR.
     #[error("the log is damaged at or below its end mark")]
     Damaged,
     /// The caller broke its contract, or the metadata contradicts itself.
@@ -84,8 +84,8 @@ pub enum Effect {
     },
     /// Append batches. Answered by `Appended` or `AppendFailed`.
     Append {
-        /// The batch of the produce request that is being stepped. The caller writes base offset and leader epoch into
-        /// it before anything else reads it. False: the batches of the push that is being stepped, byte for byte.
+        /// True: append the batch of the current produce request. The caller writes the base offset and leader epoch
+        /// into it before anything else reads it. False: append the batches of the current push, byte for byte.
         produced: bool,
         /// First offset; equal to the end of the log.
         base: u64,
@@ -104,7 +104,8 @@ pub enum Effect {
     },
     /// Save the flush policy in the registry. Answered by `PolicySaved`.
     SavePolicy(FlushPolicy),
-    /// Save in the registry that the log's directory exists. Asked for before it is made. Answered by `DirectorySaved`.
+    /// Record in the registry that the log's directory exists. Requested before the directory is created. Answered by
+    /// `DirectorySaved`.
     SaveDirectory,
     /// Remove the end of the log. Answered by `Cut` or `CutFailed`.
     Truncate {
@@ -120,17 +121,18 @@ pub enum Effect {
         /// As for `Truncate`.
         keep_aside: bool,
     },
-    /// Remove the whole log and begin an empty one, to copy one that has forgotten tombstones. Answered by `Cut` or
-    /// `CutFailed`.
+    /// Remove the whole log and start an empty one, in order to copy a leader's log from which compaction has removed
+    /// tombstones. Answered by `Cut` or `CutFailed`.
     ResetForCopy {
         /// First offset of the new log.
         start: u64,
         /// Tombstones below this offset may be gone in the copy.
         forgotten: u64,
-        /// Keep the log until the copy is in the ISR: only the leader has the records as well.
+        /// Keep the old log until the copy is in the ISR, because the leader is the only other replica with these
+        /// records.
         keep_aside: bool,
-        /// An unclean election overruled what this replica held as committed from this offset on. Keep that, as for
-        /// `Truncate`.
+        /// The offset from which an unclean election overruled records that this replica held as committed. Keep those
+        /// records aside, as for `Truncate`.
         overruled: Option<u64>,
     },
     /// Delete the records at the start of the log. Answered by `StartAdvanced`.
@@ -187,7 +189,7 @@ pub enum Effect {
         outcome: Result<u64, ErrorCode>,
     },
     /// The high watermark or the log start has moved: wake fetches, let idle pumps tell their followers, and save the
-    /// checkpoint for the next start. None if no record below the high watermark is left.
+    /// checkpoint for the next start. The checkpoint is None if no record below the high watermark is left.
     Moved(Option<Checkpoint>),
     /// Ask the active controller to change the ISR, provided that both epochs are still the current ones. Always
     /// answered by `IsrResult`.
@@ -204,8 +206,9 @@ pub enum Effect {
     /// Nobody leads: report to the active controller what this log holds. To be repeated from
     /// [`crate::Replica::log_end_report`] when another controller becomes active.
     ReportLogEnd(LogEndReport),
-    /// This replica leads no more in this epoch, although the image says so: a batch went to followers before its own
-    /// append failed, so its offsets are taken, but not in this log. The broker stops, so that another is elected.
+    /// This replica stops leading in this epoch, although the image still names it. A batch was forwarded to followers
+    /// and then failed to append locally, so its offsets are used but missing from this log. The broker stops, so that
+    /// another leader is elected.
     Resign(LeaderEpoch),
     /// Stop the process, and run no effects after this one.
     Fatal(FatalReason),

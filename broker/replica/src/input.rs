@@ -1,7 +1,7 @@
-//! What can happen to a replica. The caller runs effects in the order given. It runs the four that touch the log
-//! (`Append`, `Truncate`, `Reset`, `AdvanceStart`) at once and steps their result before any other input. `Flush`,
-//! `SavePolicy`, `SaveDirectory` and `AlterPartition` are answered whenever they are done, with other inputs in
-//! between.
+//! The inputs of a replica, and the caller's contract. The caller runs effects in the order given. It runs those that
+//! change the log (`Append`, `Truncate`, `Reset`, `ResetForCopy`, `AdvanceStart`) at once, and steps their result
+//! before any other input. `Flush`, `SavePolicy`, `SaveDirectory` and `AlterPartition` are answered whenever they
+//! finish, with other inputs in between.
 
 use crate::producers::transactions::TransactionStep;
 use crate::producers::{Producers, Sequence};
@@ -54,8 +54,7 @@ impl RecoveredLog {
     }
 }
 
-/// A high watermark that was saved for the next start. The epoch tells whether it belongs to the log that is there
-/// then.
+/// A high watermark that was saved for the next start. The epoch shows whether it still matches the log at that start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The high watermark.
@@ -75,7 +74,7 @@ impl fmt::Display for SubscriptionId {
     }
 }
 
-/// What a follower has, when it subscribes and whenever it acknowledges records.
+/// The state of a follower's log, sent with its subscription and with every acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerLog {
     /// The follower.
@@ -96,7 +95,7 @@ pub struct FollowerLog {
     pub last_epoch: Option<LeaderEpoch>,
     /// The flush policy by which it counts its position.
     pub saved_policy: FlushPolicy,
-    /// Tombstones below this offset may be gone in it. Used only when it subscribes.
+    /// Tombstones below this offset may have been removed from its log. Used only when it subscribes.
     pub forgotten: u64,
 }
 
@@ -130,7 +129,7 @@ pub enum ToFollower {
         /// The leader's log start.
         log_start: u64,
     },
-    /// The leader has forgotten tombstones that the follower's log lacks: copy the log from its start.
+    /// The leader's compaction has removed tombstones that the follower never received: copy the log from its start.
     CopyAnew {
         /// The leader's epoch.
         leader_epoch: LeaderEpoch,
@@ -152,9 +151,9 @@ pub struct BatchSpan {
     pub end: u64,
     /// Leader epoch in which it was appended.
     pub epoch: LeaderEpoch,
-    /// What it says about its idempotent producer; None if it is of no such producer.
+    /// The batch's producer id, epoch and sequence numbers; None if its producer is not idempotent.
     pub sequence: Option<Sequence>,
-    /// What it does to a transaction; None if it belongs to none.
+    /// The batch's effect on a transaction; None if it belongs to none.
     pub transaction: Option<TransactionStep>,
 }
 
@@ -176,7 +175,7 @@ pub struct Pushed {
     pub log_start: u64,
 }
 
-/// What became of an attempt to change the ISR.
+/// The outcome of an attempt to change the ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IsrOutcome {
     /// It was committed, and this is the new partition epoch.
@@ -187,7 +186,7 @@ pub enum IsrOutcome {
     Unknown,
 }
 
-/// What can happen.
+/// An event for the replica to handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// An image was applied, and this is what it says about the partition. Also sent when only configs or brokers have
@@ -249,9 +248,9 @@ pub enum Input {
     DirectorySaved,
     /// A read found damage in a part of the log that is known to be on disk.
     DamageFound,
-    /// The log has switched to a compacted segment. To a leader only if its followers had the tombstones that went.
+    /// The log has swapped in a compacted segment. A leader gets this only if its followers had the removed tombstones.
     Compacted {
-        /// They were below this offset.
+        /// The removed tombstones were below this offset.
         forgotten: u64,
     },
 
@@ -272,14 +271,15 @@ pub enum Input {
         follower: BrokerId,
         /// Its subscription.
         subscription: SubscriptionId,
-        /// The follower subscribes again after a pause. By then the batch may be readable, or another broker may lead.
+        /// True if the batch is damaged rather than deleted. The follower then subscribes again after a pause, by which
+        /// time the batch may be readable or another broker may lead.
         damaged: bool,
     },
     /// To a leader: the result of an `AlterPartition`. Every attempt gets exactly one.
     IsrResult {
         /// The attempt.
         attempt: u64,
-        /// What became of it.
+        /// The attempt's outcome.
         outcome: IsrOutcome,
     },
 

@@ -8,13 +8,13 @@ use protocol::ids::Millis;
 /// Until when this broker may answer as a leader, in ms of the boot-time clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Lease {
-    /// The lease holds before this time: one lease after the last answered heartbeat was sent.
+    /// The lease is valid until this time: one lease duration after the last answered heartbeat was sent.
     pub valid_until: Millis,
     /// The grace time ends here: `lease.grace.ms` after `valid_until`.
     pub grace_until: Millis,
 }
 
-/// What an answer needs at the moment it leaves the process.
+/// The lease condition that an answer must meet at the moment it leaves the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guard {
     /// Nothing: the answer is a refusal.

@@ -1,7 +1,7 @@
-//! One partition on one broker, as a pure state machine: `step(input, now, &mut effects)`. It has all rules of
-//! replication that a broker enforces. Invariants: the high watermark never falls, except by an unclean election or
-//! where the log is copied anew; committed state comes from an applied image only; no member of ISR or ELR truncates
-//! below its high watermark.
+//! One partition on one broker, as a pure state machine: `step(input, now, &mut effects)`. It contains every
+//! replication rule that a broker enforces. Invariants: the high watermark never falls, except after an unclean
+//! election or when the log is copied anew; committed state comes only from an applied image; no member of the ISR or
+//! ELR truncates below its high watermark.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 // What is public here is used only by the layers above, and most of it is clear from its name.
 #![allow(missing_docs)]

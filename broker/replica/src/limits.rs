@@ -26,8 +26,8 @@ pub const PENDING_ANSWERS_MAX: usize = 65_536;
 /// partition checks all of them.
 pub const DELETES_WAITING_MAX: usize = 256;
 
-/// Batches of each idempotent producer by which a retry is recognised: neither Kafka's clients nor ours have more in
-/// flight for one partition.
+/// Recent batches remembered for each idempotent producer, to recognise retries. Neither Kafka's clients nor Seawall's
+/// have more in flight for one partition.
 pub const PRODUCER_BATCHES: usize = 5;
 
 /// Idempotent producers that each partition remembers, some 300 bytes each. Retries come within minutes, and hardly any
@@ -37,8 +37,8 @@ pub const PRODUCERS_MAX: usize = 4_096;
 /// Time after which an idle idempotent producer is forgotten, ms: a day, as in Kafka.
 pub const PRODUCER_IDLE_MS: Millis = 86_400_000;
 
-/// How long the refused first batch of an idempotent producer is waited for, ms. Clients repeat it within a second, and
-/// give it up after minutes; some go on with the next one then.
+/// How long a partition waits for an idempotent producer to retry its refused first batch, ms. Clients retry within a
+/// second and give up after minutes, and some then continue with the next batch.
 pub const PRODUCER_REFUSED_MS: Millis = 30_000;
 
 /// Transactions that may be open in a partition at a time, some 500 bytes each. Applications have a few dozen, and each

@@ -1,6 +1,7 @@
-//! Idempotent producers: which of their batches the log has, so that a retry is answered instead of stored again.
+//! Idempotent producers: tracks which of their batches the log has, so that a retry is acknowledged without being
+//! stored again.
 //!
-//! Each replica derives this from its own log. A new leader therefore knows it before it takes the first batch.
+//! Each replica derives this state from its own log, so a new leader has it before it accepts its first batch.
 
 pub mod aborted;
 pub(crate) mod request;
@@ -20,7 +21,7 @@ use transactions::Transactions;
 pub struct Sequence {
     /// Id of the producer.
     pub producer: i64,
-    /// Grows when the producer begins anew, with sequence number 0.
+    /// The producer epoch. It rises when the producer starts over with sequence number 0.
     pub epoch: i16,
     /// Sequence number of the first record.
     pub first: i32,
@@ -28,22 +29,22 @@ pub struct Sequence {
     pub last: i32,
     /// Largest timestamp of the records.
     pub max_timestamp: i64,
-    /// Whether that is the time at which the leader appended them.
+    /// Whether `max_timestamp` is the leader's LogAppendTime.
     pub is_append_time: bool,
 }
 
-/// The sequence number so many records later.
+/// The sequence number `records` records later, with wraparound.
 fn later(sequence: i32, records: u32) -> i32 {
     sequence.wrapping_add_unsigned(records) & i32::MAX
 }
 
-/// Whether `a` comes after `b`. Of two numbers, the one less than half of all numbers ahead is the later one.
+/// Whether `a` comes after `b`, allowing for wraparound: `a` is later if it is ahead by less than half the range.
 fn is_after(a: i32, b: i32) -> bool {
     (1..1 << 30).contains(&(a.wrapping_sub(b) & i32::MAX))
 }
 
 impl Sequence {
-    /// None if the batch is of no idempotent producer.
+    /// Reads the producer fields of a batch header. None if the producer is not idempotent.
     pub fn of(header: &Header) -> Option<Self> {
         let Header { producer_id: producer, producer_epoch: epoch, base_sequence: first, .. } = *header;
         (producer >= 0 && epoch >= 0 && first >= 0).then(|| Self {
@@ -56,7 +57,7 @@ impl Sequence {
         })
     }
 
-    /// The same after the leader has given the records this time; None: they keep theirs.
+    /// Applies the leader's LogAppendTime. With None, the records keep their own timestamps.
     pub(crate) fn appended_at(self, time_ms: Option<i64>) -> Self {
         time_ms.map_or(self, |time| Self { max_timestamp: time, is_append_time: true, ..self })
     }
@@ -65,7 +66,7 @@ impl Sequence {
 /// A batch in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredBatch {
-    /// What it says about its producer.
+    /// Its producer id, epoch and sequence numbers.
     pub sequence: Sequence,
     /// First offset.
     pub base: u64,
@@ -88,18 +89,18 @@ impl StoredBatch {
 /// What a leader does with a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is new and the next one.
+    /// Append the batch: it is new and next in sequence.
     Append,
-    /// It is a retry, and this is the first attempt.
+    /// The batch is a retry of this stored batch.
     Stored(StoredBatch),
-    /// It is a marker that the log has, at these offsets.
+    /// The batch is a transaction marker that the log already has at these offsets.
     Marked {
         /// First offset.
         base: u64,
         /// Offset after it.
         end: u64,
     },
-    /// It is neither.
+    /// Refuse the batch with this error: it is neither acceptable as new nor a known duplicate.
     Refuse(ErrorCode),
 }
 
@@ -107,8 +108,8 @@ pub enum Verdict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     Exactly(i32),
-    /// Nothing else is known of the producer than that a batch with this number was refused. It will be sent again, and
-    /// nothing behind it may come first.
+    /// All that is known of the producer is that its batch with this sequence number was refused. The producer will
+    /// resend that batch, and no later batch may overtake it.
     NotAfter(i32),
 }
 
@@ -116,7 +117,7 @@ enum Next {
 struct Producer {
     epoch: i16,
     next: Next,
-    /// The log end after its last batch: the lower, the longer it is idle.
+    /// The log end after the producer's last batch. The lowest values mark the producers that have been idle longest.
     heard_at: u64,
     heard_ms: Millis,
     /// Its last batches, in order.
@@ -146,8 +147,8 @@ impl Producer {
         stored.map_or(Verdict::Refuse(ErrorCode::OutOfOrderSequence), |stored| Verdict::Stored(*stored))
     }
 
-    /// The log was cut at `to`. Of batches that are not committed a producer has no more than are remembered, so the
-    /// oldest of them says where it goes on.
+    /// Rolls the producer back after a truncation to `to`. A producer never has more uncommitted batches than are
+    /// remembered, so the remembered batches determine its next sequence number.
     fn cut(&mut self, to: u64) {
         self.heard_at = self.heard_at.min(to);
         let kept = self.batches.partition_point(|batch| batch.end <= to);
@@ -160,8 +161,8 @@ impl Producer {
     }
 }
 
-/// When a producer was heard of whose batches were found in the log: no earlier than at the next
-/// [`Producers::forget_idle`].
+/// The last-seen time of a producer that was recovered from the log. The next [`Producers::forget_idle`] replaces it
+/// with the current time.
 const FOUND: Millis = Millis::MAX;
 
 /// The idempotent producers of one partition, and the transactions in it.
@@ -182,7 +183,7 @@ impl Producers {
         &self.transactions
     }
 
-    /// The same, to be changed.
+    /// Mutable access to the transactions in this partition.
     pub fn transactions_mut(&mut self) -> &mut Transactions {
         &mut self.transactions
     }
@@ -208,9 +209,9 @@ impl Producers {
         self.known.get(&producer).filter(|known| !known.is_forgotten(now))
     }
 
-    /// What to do with a batch. A producer that nothing is known of may begin with any sequence number. But if that is not
-    /// 0, its batch has to come twice: an earlier one may have been refused where nobody took note of it, for example
-    /// before this broker knew the topic, and then it comes again first.
+    /// Decides what to do with a batch. An unknown producer may start with any sequence number, but unless that is 0,
+    /// the batch is refused once and accepted on its retry. An earlier batch may have been refused without being
+    /// recorded, for example before this broker knew the topic, and the producer then resends that one first.
     pub fn judge(&self, batch: &Sequence, now: Millis) -> Verdict {
         match self.get(batch.producer, now) {
             Some(known) => known.judge(batch),
@@ -231,8 +232,8 @@ impl Producers {
         producer.batches.push_back(batch);
     }
 
-    /// A batch was refused for a reason that may pass. If nothing is known of its producer, the next one could be taken
-    /// for its first.
+    /// Records that a batch was refused for a transient reason. If its producer is unknown, the next batch could
+    /// otherwise be mistaken for its first.
     pub fn refused(&mut self, batch: &Sequence, log_end: u64, now: Millis) {
         let is_first = match self.get(batch.producer, now) {
             None => true,
@@ -263,8 +264,8 @@ impl Producers {
         self.known.entry(producer).or_insert_with(new)
     }
 
-    /// Forgets an eighth of the producers, those that are idle for the longest time: to look for a single one each time
-    /// would cost as much.
+    /// Evicts the eighth of the producers that have been idle longest. Finding a single one would cost as much each
+    /// time.
     fn make_room(&mut self) {
         let mut idle: Vec<_> = self.known.iter().map(|(id, producer)| (producer.heard_at, *id)).collect();
         idle.sort_unstable();

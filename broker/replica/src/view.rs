@@ -21,8 +21,8 @@ pub struct Member {
     pub active: bool,
     /// Whether the controller has fenced it.
     pub fenced: bool,
-    /// Whether this replica may join the ISR: all but observers may. Also one that is being removed, because the
-    /// durability rule may need it until the move ends.
+    /// Whether this replica may join the ISR, which all but observers may. That includes one that is being removed,
+    /// because the durability rule may need it until the move ends.
     pub can_join_isr: bool,
 }
 
@@ -113,13 +113,13 @@ impl PartitionView {
         self.rule.satisfied_by(members.iter().map(|id| (*id, self.data_centre(*id))))
     }
 
-    /// Whether this broker is active and in the ELR, and so is elected if the leader stops alone in its ISR.
+    /// Whether broker `id` is active and in the ELR, so that it is elected if the leader stops while alone in the ISR.
     pub fn can_succeed(&self, id: BrokerId) -> bool {
         self.elr.contains(&id) && self.members.get(&id).is_some_and(|member| member.active)
     }
 
-    /// Whether this broker has every committed record. It is in the ISR or ELR, and as it is not fenced, the controller
-    /// knows that it has lost nothing in a restart.
+    /// Whether broker `id` is known to have every committed record. It is in the ISR or ELR and is not fenced, so the
+    /// controller has verified that it lost nothing in a restart.
     pub fn is_proved(&self, id: BrokerId) -> bool {
         let is_member = self.isr.contains(&id) || self.elr.contains(&id);
         is_member && self.members.get(&id).is_some_and(|member| !member.fenced)

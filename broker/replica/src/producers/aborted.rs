@@ -1,12 +1,13 @@
-//! Which transactions were aborted, so that readers can leave out their records. The last ones are in memory. Older
-//! ones are in pages beside the log, which the caller reads and writes: here is only where each of them reaches.
+//! The index of aborted transactions, so that readers can skip their records. The most recent ones are in memory. Older
+//! ones are in pages next to the log, which the caller reads and writes; this index holds only each page's offset
+//! range.
 
 use crate::limits::ABORTED_PER_PAGE;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// A transaction whose records do not count. These are the producer's from `first` on, up to the marker.
+/// An aborted transaction. Its records are the producer's records from `first` up to the marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AbortedTransaction {
     /// Offset of its first record.
@@ -20,7 +21,7 @@ pub struct AbortedTransaction {
 /// A page with aborted transactions, in the order of their markers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortedPage {
-    /// Counts the pages of a log.
+    /// The page's sequence number within its log.
     pub number: u64,
     /// Lowest offset of a record.
     pub first: u64,
@@ -42,7 +43,7 @@ pub struct AbortedIndex {
     /// In order.
     pages: VecDeque<AbortedPage>,
     next_page: u64,
-    /// Those behind the last page, in the order of their markers.
+    /// The transactions after the last page, in the order of their markers.
     recent: VecDeque<AbortedTransaction>,
 }
 
@@ -51,7 +52,7 @@ impl AbortedIndex {
         self.recent.push_back(aborted);
     }
 
-    /// The log was cut at `to`, which is not below the marker of a page.
+    /// Handles a truncation to `to`, which must not reach a marker that is already in a page.
     pub fn cut(&mut self, to: u64) {
         while self.recent.pop_back_if(|aborted| aborted.marker >= to).is_some() {}
     }
@@ -66,7 +67,7 @@ impl AbortedIndex {
         Some((AbortedPage { number: self.next_page, first, markers }, transactions))
     }
 
-    /// What [`Self::full_page`] has returned is stored.
+    /// Records that the page from [`Self::full_page`] has been stored.
     pub fn page_stored(&mut self, page: AbortedPage) {
         self.recent.drain(..ABORTED_PER_PAGE);
         self.next_page = page.number + 1;
@@ -79,8 +80,8 @@ impl AbortedIndex {
         std::iter::from_fn(|| self.pages.pop_front_if(|page| page.markers.1 < start)).collect()
     }
 
-    /// Compaction has removed the markers at these offsets, which are in order: nothing is left of their transactions.
-    /// Forgets those in memory, and returns the pages that have others.
+    /// Handles compaction's removal of the markers at these sorted offsets, along with all records of their
+    /// transactions. Forgets the transactions in memory, and returns the pages that may contain others.
     pub fn compacted(&mut self, markers: &[u64]) -> Vec<AbortedPage> {
         self.recent.retain(|aborted| markers.binary_search(&aborted.marker).is_err());
         self.pages.iter().filter(|page| page.count_of(markers) > 0).copied().collect()

@@ -34,11 +34,11 @@ pub struct Produce {
     pub offsets: u32,
     /// Size of the batch.
     pub bytes: u32,
-    /// What the batch says about its idempotent producer; None if it is of no such producer.
+    /// The batch's producer id, epoch and sequence numbers; None if its producer is not idempotent.
     pub sequence: Option<Sequence>,
     /// The time that the leader gives the records; None if they keep the producer's.
     /// The engine's `Partition::produce` sets it.
     pub append_time_ms: Option<i64>,
-    /// What the batch has to do with a transaction; None if it belongs to none.
+    /// The batch's role in a transaction; None if it belongs to none.
     pub transaction: Option<TransactionBatch>,
 }

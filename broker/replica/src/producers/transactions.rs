@@ -1,7 +1,7 @@
 //! Transactions in this partition: which are open, what may join or end them, and where the last stable offset is.
 //!
-//! Each replica derives this from its own log, so a new leader knows it. Batches that are not committed may be cut;
-//! what they have changed is undone then.
+//! Each replica derives this state from its own log, so a new leader already has it. Uncommitted batches may be
+//! truncated, and their changes are then undone.
 
 use super::aborted::{AbortedIndex, AbortedPage, AbortedTransaction};
 use super::request::Produce;
@@ -18,31 +18,31 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub struct Marker {
     /// Id of the producer.
     pub producer: i64,
-    /// Batches of lower epochs are refused behind it.
+    /// The producer epoch. After this marker, batches of lower epochs are refused.
     pub epoch: i16,
-    /// Counts the coordinators of the producer. What an earlier one sends comes too late.
+    /// The epoch of the coordinator that sent the marker. Markers from earlier coordinators are refused.
     pub coordinator_epoch: i32,
-    /// Whether the records count.
+    /// True for a commit, false for an abort.
     pub commit: bool,
 }
 
 /// What a batch in the log does to its producer's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionStep {
-    /// It has records of it, and opens it unless it is open.
+    /// The batch has records of the transaction, and opens it if it is not open yet.
     Records {
         /// Id of the producer.
         producer: i64,
         /// Its epoch.
         epoch: i16,
     },
-    /// It ends it.
+    /// The batch is the marker that ends the transaction.
     End(Marker),
 }
 
 impl TransactionStep {
-    /// For all but control batches. None if the batch belongs to no transaction, or if compaction has left nothing of
-    /// it: then the marker may be gone, too.
+    /// The step for a data batch. None for a control batch, a non-transactional batch, or a batch that compaction has
+    /// emptied, whose marker may be gone too.
     pub fn of_records(header: &Header) -> Option<Self> {
         let Header { attributes, producer_id: producer, producer_epoch: epoch, record_count, .. } = *header;
         let has_records = attributes.is_transactional() && !attributes.is_control() && record_count > 0;
@@ -50,10 +50,10 @@ impl TransactionStep {
     }
 }
 
-/// What a batch that is to be appended has to do with its producer's transaction.
+/// The role of a batch to be appended in its producer's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionBatch {
-    /// It has records of it.
+    /// The batch has records of the transaction.
     Records {
         /// Id of the producer.
         producer: i64,
@@ -62,12 +62,12 @@ pub enum TransactionBatch {
         /// Needed if the transaction is not open here yet.
         confirmation: Option<Confirmation>,
     },
-    /// It ends it.
+    /// The batch is the marker that ends the transaction.
     Marker {
         /// The marker.
         marker: Marker,
-        /// Whether its epoch is above that of the transaction's records, as under `transaction.version` 2. Then no
-        /// other transaction has a marker of the same epoch.
+        /// True under `transaction.version` 2, where the marker's epoch is higher than that of the transaction's
+        /// records. Then no other transaction has a marker with the same epoch.
         epoch_rises: bool,
     },
 }
@@ -81,14 +81,15 @@ impl TransactionBatch {
     }
 }
 
-/// Lets a producer's next batch open a transaction, provided that the coordinator was asked after it was handed out
-/// ([`crate::Replica::confirmation`]) and has said that the partition belongs to an open one.
+/// A token that lets a producer's next batch open a transaction. It is valid only if, after it was issued
+/// ([`crate::Replica::confirmation`]), the coordinator confirmed that the partition belongs to an open transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Confirmation {
     leader_epoch: LeaderEpoch,
-    /// A marker from here on may have ended that transaction.
+    /// The log end when the token was issued. A marker after this offset may have ended the confirmed transaction.
     log_end: u64,
-    /// But not if the epoch has risen with it: then that marker keeps the batch out by its epoch.
+    /// Whether the producer's epoch rises with each transaction. If so, such a marker already fences the batch by its
+    /// epoch.
     epoch_rises: bool,
 }
 
@@ -116,8 +117,9 @@ pub struct Known {
     /// First offset of its open transaction.
     pub open: Option<u64>,
     pub last: Option<StoredMarker>,
-    /// Batches of the transaction that `last` has ended have the epoch of the next one, too. Only the leader that has
-    /// appended the marker knows this, and others need not: no confirmation holds in two leader epochs.
+    /// The marker `last` did not raise the epoch, so batches of the ended transaction have the same epoch as those of
+    /// the next. Only the leader that appended the marker knows this. Others need not, because a confirmation is valid
+    /// in only one leader epoch.
     #[serde(skip)]
     epoch_stayed: bool,
 }
@@ -140,16 +142,16 @@ pub struct Transactions {
     known: BTreeMap<i64, Known>,
     /// First offsets of transactions that are open, or whose markers are not committed.
     unstable: BTreeSet<u64>,
-    /// Of batches that are not committed, in order.
+    /// The undo log for uncommitted batches, in order.
     changes: VecDeque<Change>,
     /// What was changed below this offset cannot be undone any more.
     settled: u64,
-    /// Where the last marker ends of the producers that were forgotten.
+    /// The highest end offset among the last markers of evicted producers.
     forgotten: u64,
     aborted: AbortedIndex,
 }
 
-/// What the log says.
+/// The state derived from the log.
 impl Transactions {
     /// A batch was appended, or is found in the log when that is opened. Call it for each, in order.
     pub fn appended(&mut self, step: TransactionStep, base: u64, end: u64) {
@@ -193,9 +195,10 @@ impl Transactions {
         self.changes.push_back(Change { end, producer, before, ended });
     }
 
-    /// Of too many producers without an open transaction, forgets an eighth: those whose last one ended first.
+    /// If too many producers have no open transaction, evicts an eighth of them: those whose last transaction ended
+    /// first.
     fn make_room(&mut self) {
-        // At most so many have an open one.
+        // An upper bound on the number of producers with an open transaction.
         let open = self.unstable.len();
         if self.known.len() < TRANSACTIONAL_PRODUCERS_MAX + open {
             return;
@@ -219,7 +222,8 @@ impl Transactions {
         }
     }
 
-    /// Whether a cut at `to` can be undone here. After one that goes deeper, all has to be derived from the log again.
+    /// Whether a truncation to `to` can be undone in memory. After a deeper one, the state must be rebuilt from the
+    /// log.
     pub fn can_cut(&self, to: u64) -> bool {
         to >= self.settled
     }
@@ -236,7 +240,8 @@ impl Transactions {
         self.aborted.cut(to);
     }
 
-    /// The first offset that readers of stable records must not see. All transactions with records below it have ended.
+    /// The last stable offset: the first that `read_committed` readers must not see. All transactions with records
+    /// below it have ended.
     pub fn last_stable(&self, high_watermark: u64) -> u64 {
         self.unstable.first().map_or(high_watermark, |first| high_watermark.min(*first))
     }
@@ -256,7 +261,7 @@ impl Transactions {
         self.known.iter().map(|(id, known)| (*id, known))
     }
 
-    /// The aborted ones.
+    /// The index of aborted transactions.
     pub fn aborted(&self) -> &AbortedIndex {
         &self.aborted
     }
@@ -266,7 +271,7 @@ impl Transactions {
         self.aborted.full_page(self.settled)
     }
 
-    /// That page is stored, and its transactions need no memory any more.
+    /// Records that the page from `full_page` has been stored, and frees its transactions from memory.
     pub fn page_stored(&mut self, page: AbortedPage) {
         self.aborted.page_stored(page);
     }
@@ -287,9 +292,10 @@ impl Transactions {
     }
 }
 
-/// What a leader takes.
+/// A leader's checks before it appends.
 impl Transactions {
-    /// None if the producer's transaction is open in this epoch: nobody has to be asked.
+    /// Issues a confirmation token. None if the producer's transaction is already open in this epoch, so the
+    /// coordinator need not be asked.
     pub fn confirmation(
         &self,
         (producer, epoch): (i64, i16),
@@ -313,12 +319,13 @@ impl Transactions {
         match known {
             Some(known) if epoch < known.epoch => return Some(ErrorCode::InvalidProducerEpoch),
             Some(known) if known.open.is_some() && epoch == known.epoch => return None,
-            // If an earlier one is open, its marker was lost, as in an unclean election: the coordinator confirms none before
-            // the last one has ended everywhere. Both then end with the next marker.
+            // If an earlier transaction is still open, its marker was lost, as in an unclean election: the coordinator
+            // confirms no new one until the previous one has ended everywhere. The next marker then ends both.
             _ => {}
         }
         let Some(confirmation) = confirmation else { return Some(ErrorCode::UnconfirmedTransaction) };
-        // The client has named no epoch. Some give up when they are told that it is wrong.
+        // The token is from another leader epoch. Do not return an epoch error: the client named no epoch, and some
+        // clients give up on that error.
         if confirmation.leader_epoch != leader_epoch {
             return Some(ErrorCode::UnconfirmedTransaction);
         }
@@ -335,7 +342,8 @@ impl Transactions {
         (self.unstable.len() >= OPEN_TRANSACTIONS_MAX).then_some(ErrorCode::Overloaded)
     }
 
-    /// What to do with a marker. From `uncommitted` on, the log has only records that no coordinator was told of.
+    /// Decides what to do with a marker. No coordinator has been told that a record at or after `uncommitted` is
+    /// committed.
     pub(crate) fn judge_marker(&self, marker: &Marker, epoch_rises: bool, uncommitted: u64) -> Verdict {
         let Some(known) = self.known.get(&marker.producer) else { return Verdict::Append };
         if let Some(StoredMarker { marker: last, base, end }) = known.last {
@@ -343,7 +351,8 @@ impl Transactions {
                 return Verdict::Refuse(ErrorCode::StaleCoordinator);
             }
             let is_same = (last.epoch, last.commit) == (marker.epoch, marker.commit);
-            // Otherwise the next transaction has the same epoch. But it begins only when this marker is committed.
+            // Without a rising epoch, the next transaction's marker looks the same. But that transaction starts only
+            // after this marker is committed, so a match with an uncommitted marker is a retry.
             let is_repeated = epoch_rises || (*marker == last && known.open.is_none() && end > uncommitted);
             if is_same && is_repeated {
                 return Verdict::Marked { base, end };

@@ -1,6 +1,6 @@
-//! Which role the applied image gives this replica. No process continues an earlier one's leadership, because two
-//! records could share offset and epoch. So a leader epoch is barred if the image named this broker as leader in it
-//! before this process could lead: not yet registered, or fenced.
+//! Derives this replica's role from the applied image. A process never continues an earlier process's leadership,
+//! because two different records could then share an offset and epoch. So a leader epoch is barred if the image named
+//! this broker as its leader while this process could not lead: before it was registered, or while it was fenced.
 
 use super::follower::Following;
 use super::leader::Leadership;
@@ -54,7 +54,7 @@ impl Replica {
             Some(leader) if leader != me => Wanted::Follow(leader),
             Some(_) if self.leads_in(view) && fit => Wanted::Lead,
             Some(_) if self.barred >= Some(view.leader_epoch) => Wanted::Resign,
-            // The log has batches of this epoch, so somebody has led in it before.
+            // The log has batches of this epoch, so an earlier process has already led in it.
             Some(_) if self.own.log.last_epoch() >= Some(view.leader_epoch) => Wanted::Resign,
             Some(_) => Wanted::Lead,
         }

@@ -1,12 +1,13 @@
-//! What replication has to watch because logs are compacted.
+//! The replication rules for compacted logs.
 //!
-//! A tombstone goes once its time has passed and its log has no older record of the key. A replica that was away for
-//! longer may still have such a record, and would bring the deleted key back when it leads. So every log knows below
-//! which offset tombstones may be gone: it has *forgotten* them. A follower that ends below that offset copies the whole
-//! log anew.
+//! Compaction removes a tombstone once its retention has passed and the log has no older record of its key. A replica
+//! that was offline for longer may still have such a record, and would resurrect the deleted key if it became leader.
+//! So every log tracks the offset below which tombstones may be gone: it has *forgotten* them. A follower whose log
+//! ends below that offset copies the whole log anew.
 //!
-//! A copy under way ends below it, too. It has no such records while its leader forgets nothing that is still to come:
-//! a compaction respects all followers that are subscribed, and ends if one comes that is further behind.
+//! A copy in progress also ends below that offset. It is safe as long as the leader forgets no tombstone that the copy
+//! has yet to receive. So a compaction respects all subscribed followers, and is cancelled if one subscribes that is
+//! further behind.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::leader::Leadership;
@@ -39,8 +40,8 @@ impl Replica {
         }
     }
 
-    /// Last offsets of the batches that say how far each producer has come. These are several, because a new leader may
-    /// have the latest cut off.
+    /// The last offsets of the batches that record each producer's progress. There are several for each producer,
+    /// because a new leader may cause the latest to be truncated.
     pub fn producers_last_offsets(&self, now: Now) -> impl Iterator<Item = u64> {
         self.own.producers.known_batches(now.at).map(|batch| batch.end - 1)
     }
@@ -55,12 +56,12 @@ impl Replica {
 }
 
 impl Leadership {
-    /// Whether a follower has to copy the whole log anew: it may have records that were deleted with tombstones which
-    /// this log has forgotten. An empty log has none, but has to remember what the copy lacks.
+    /// Whether a follower must copy the whole log anew, because it may hold records whose tombstones this log has
+    /// forgotten. An empty log has no such records, but must be told which tombstones its copy will lack.
     pub(super) fn must_copy_anew(&self, s: &FollowerLog, own: &Own) -> bool {
-        // Members of ISR and ELR have every committed record, and nothing else is compacted. But a broker that lost some
-        // in a restart is a member until the controller has looked at its proof, and fenced. Until then it ignores this
-        // answer.
+        // Members of the ISR and ELR have every committed record, and only committed records are compacted. But a
+        // broker that lost records in a restart remains a member, and fenced, until the controller has checked its
+        // proof. Until then it ignores `CopyAnew`.
         let is_member = self.isr.maximal().any(|id| id == s.follower) || self.view.elr.contains(&s.follower);
         let is_complete = self.view.is_proved(s.follower)
             || (is_member && self.known_high_watermark(own).is_some_and(|committed| s.log_end >= committed));

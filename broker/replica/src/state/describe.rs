@@ -25,9 +25,9 @@ pub struct FollowerDescription {
 /// What is missing in a leader's committed ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Shortfall {
-    /// Some replica that is neither an observer nor being added is not in it.
+    /// The ISR lacks a replica that is neither an observer nor being added.
     pub under_replicated: bool,
-    /// It does not satisfy the durability rule.
+    /// The ISR does not satisfy the durability rule.
     pub under_min_isr: bool,
 }
 
@@ -89,7 +89,7 @@ impl Replica {
         let mut found: BTreeMap<_, _> =
             producers.last_batches(now).map(|batch| (batch.sequence.producer, describe(batch))).collect();
         for (id, known) in producers.transactions().producers() {
-            // However long its producer has been silent, an open transaction keeps readers waiting.
+            // List an open transaction however long its producer has been silent, because it blocks readers.
             if known.open.is_none() && !found.contains_key(&id) {
                 continue;
             }

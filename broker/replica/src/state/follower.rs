@@ -1,8 +1,8 @@
-//! Following a leader: subscribe, truncate what differs, append what is pushed, report the position. A follower
-//! truncates where the logs differ by (epoch, offset), never to its high watermark. If a member of ISR or ELR would
-//! have to truncate below that, the process stops. For any other replica, an unclean election has overruled these
-//! records; they are kept aside. A compacted log lacks the older records of their keys, so it is not truncated, but
-//! copied anew.
+//! The follower's role: subscribe, truncate what diverges, append what is pushed, and report the position. A follower
+//! truncates to the divergence point by (epoch, offset), never to its high watermark. If a member of the ISR or ELR
+//! would have to truncate below its high watermark, the process stops. For any other replica, an unclean election has
+//! overruled those records, and they are kept aside. A compacted log is then copied anew instead of truncated, because
+//! it has dropped the older records of the overruled keys.
 
 use super::own::{LogOp, Own};
 use crate::effect::{Effect, FatalReason, ToLeader};
@@ -128,7 +128,7 @@ impl Following {
         own.advance_start(to.min(own.deletable_to()), None, effects)
     }
 
-    /// The log start was advanced, or there was no room for that and it is tried again later.
+    /// Handles the result of `AdvanceStart`. If there was no disk space for it, schedules a retry.
     pub(super) fn start_advanced(&mut self, to: u64, own: &Own, now: Now, effects: &mut Vec<Effect>) {
         self.retry_start = (own.log.start < to).then(|| (now.at.saturating_add(NO_ROOM_PAUSE_MS), to));
         self.acknowledge(own, effects);
@@ -204,7 +204,8 @@ impl Following {
                 return self.cut(log_start, true, own, effects);
             }
             ToFollower::CopyAnew { leader_epoch, log_start, forgotten } if leader_epoch == self.epoch() => {
-                // No member lacks anything. The leader has a newer image, in which this replica is none.
+                // A member of the ISR or ELR lacks no committed record. So the leader must have a newer image, in which
+                // this replica is no longer a member: retry later.
                 if self.is_member(own) {
                     self.give_up(now, effects);
                 } else {
@@ -222,7 +223,7 @@ impl Following {
         self.view.isr.contains(&own.id.me) || self.view.elr.contains(&own.id.me)
     }
 
-    /// Begins an empty log, for a copy of one that has forgotten tombstones below an offset.
+    /// Resets the log, in order to copy a leader's log that has forgotten tombstones below `forgotten`.
     fn copy_anew(
         &mut self,
         start: u64,
@@ -311,8 +312,8 @@ impl Following {
         None
     }
 
-    /// The batches of a push were appended: reports that if it counts, and takes over what the push says about the
-    /// leader.
+    /// Handles the append of a push: acknowledges it if unsynced records count, and adopts the leader's high watermark
+    /// and log start.
     pub(super) fn appended(
         &mut self,
         push: &Pushed,
@@ -340,14 +341,15 @@ impl Following {
     ) {
         let whole: Vec<_> = push.batches.iter().copied().filter(|b| b.end <= end).collect();
         own.appended(&whole, now.at);
-        // The gap before the next one may have been filled.
+        // The gap before the failed batch may already have been filled.
         own.log.end = own.log.end.max(end);
         own.high_watermark.overrule(own.log.end);
         self.pause(NO_ROOM_PAUSE_MS, now, effects);
     }
 
-    /// Whether the batches follow this log, with epochs between its last and the leader's. There may be gaps between them
-    /// that compaction has left, but only in what the leader has sent, and only once every node takes them.
+    /// Whether the batches continue this log, with epochs between its last epoch and the leader's. Gaps left by
+    /// compaction are allowed, but only within the range that the leader has sent, and only once every node supports
+    /// them.
     fn continues(&self, push: &Pushed, own: &Own) -> bool {
         let (mut end, mut epoch) = (own.log.end, own.log.last_epoch().unwrap_or_default());
         for batch in &push.batches {
@@ -372,8 +374,9 @@ fn earlier_start(push: &Pushed, own: &Own) -> Option<u64> {
     (own.log.start == end && first.base < end && end < first.end).then_some(first.base)
 }
 
-/// Takes over the leader's high watermark as far as this log reaches, and its log start as far as that high watermark.
-/// A leader that does not know its high watermark has only deleted committed records, so its log start will do.
+/// Adopts the leader's high watermark, capped at this log's end, and its log start, capped at that high watermark. If
+/// the leader does not know its high watermark, its log start serves instead, because only committed records are ever
+/// deleted.
 fn learn(high_watermark: Option<u64>, log_start: u64, own: &mut Own, effects: &mut Vec<Effect>) -> Option<LogOp> {
     let known = high_watermark.unwrap_or(log_start).min(own.log.end);
     if own.high_watermark.advance(known) {

@@ -1,6 +1,7 @@
-//! The in-sync replicas (ISR) as the leader knows them: the committed set, and the sets that it has proposed. A
-//! proposal without an answer may still be committed, so until the partition epoch moves, or it is definitely refused,
-//! the high watermark waits for its members, too. Together with the committed ones they are the *maximal* ISR.
+//! The in-sync replicas (ISR) as the leader knows them: the committed set, and the sets that it has proposed. An
+//! unanswered proposal may still be committed, so the high watermark also waits for its members until the partition
+//! epoch moves or the proposal is definitely refused. The committed and proposed members together are the *maximal*
+//! ISR.
 
 use crate::input::IsrOutcome;
 use crate::limits::ISR_RETRY_PAUSE_MS;
@@ -9,7 +10,7 @@ use protocol::error::{Effect as ErrorEffect, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, PartitionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A proposed ISR: each member with the registration that is meant.
+/// A proposed ISR: each member with its broker epoch.
 pub(super) type Members = BTreeMap<BrokerId, BrokerEpoch>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +33,7 @@ enum Flight {
 pub(super) struct Isr {
     committed: BTreeSet<BrokerId>,
     partition_epoch: PartitionEpoch,
-    /// Based on `partition_epoch` and not known to be refused. If one is in flight, it is the last.
+    /// The proposals based on `partition_epoch` that are not known to be refused. The one in flight, if any, is last.
     proposals: Vec<Proposal>,
     flight: Flight,
     /// After an attempt that was not committed: when to review the ISR again. None once it was reviewed.
@@ -75,13 +76,13 @@ impl Isr {
         self.partition_epoch
     }
 
-    /// All brokers that are in the ISR or may be by now. Some come more than once.
+    /// The maximal ISR: all brokers that are in the ISR or may already be. May yield duplicates.
     pub(super) fn maximal(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let proposed = self.proposals.iter().flat_map(|p| p.members.keys());
         self.committed.iter().chain(proposed).copied()
     }
 
-    /// Whether this broker is the only member, or may be by now.
+    /// Whether this broker is the only ISR member, or may already be because of a pending proposal.
     pub(super) fn may_be_only(&self, me: BrokerId) -> bool {
         let committed = self.committed.iter().all(|id| *id == me);
         committed || self.proposals.iter().any(|p| p.members.keys().all(|id| *id == me))
@@ -101,14 +102,14 @@ impl Isr {
         self.retry_at.filter(|_| self.flight == Flight::None)
     }
 
-    /// Whether a proposal may or may not be committed. Such a one counts until the partition epoch moves, so something
-    /// must be committed to move it: any change, or else the committed ISR once more.
+    /// Whether any proposal has an unknown outcome. Such a proposal counts until the partition epoch moves, so the
+    /// leader must commit something to move it: any change, or else the current ISR again.
     pub(super) fn is_unresolved(&self) -> bool {
         self.proposals.iter().any(|p| p.unresolved)
     }
 
-    /// A proposal is being sent. `attempt` must differ from those of all earlier leaderships, too: otherwise a late
-    /// answer could be taken for this one's.
+    /// Records that a proposal is being sent. `attempt` must be unique across leaderships too, or a late answer to an
+    /// earlier attempt could be mistaken for the answer to this one.
     pub(super) fn propose(&mut self, attempt: u64, members: Members) {
         let known = self.proposals.iter().position(|p| p.members == members);
         let proposal = match known {

@@ -1,6 +1,6 @@
-//! Leading a partition: offsets for new batches, answers to producers, the high watermark, the ISR, and subscriptions
-//! of followers. The high watermark is the lowest position in the maximal ISR. It moves only while the committed ISR
-//! satisfies the durability rule: to count proposed members for it would lose data (docs/design.md, "In-sync
+//! The leader's role: offsets for new batches, answers to producers, the high watermark, the ISR, and followers'
+//! subscriptions. The high watermark is the lowest position in the maximal ISR. It moves only while the committed ISR
+//! satisfies the durability rule; counting proposed members towards the rule would lose data (docs/design.md, "In-sync
 //! replicas").
 
 use super::isr::{Isr, Members};
@@ -30,9 +30,9 @@ pub(super) struct Leadership {
     rule_satisfied: bool,
     /// With acks=all: answered when the high watermark has passed the batch.
     by_high_watermark: WaitingProduces,
-    /// With acks=1: answered when this replica's own position has.
+    /// With acks=1: answered when this replica's own position has passed the batch.
     by_own_position: WaitingProduces,
-    /// Answered when the logs of the whole ISR start there.
+    /// Requests to delete records: answered when every ISR member's log start has reached the requested offset.
     pub(super) deletes: WaitingDeletes,
 }
 
@@ -73,7 +73,7 @@ impl Leadership {
                 ended.push((id, subscription));
             }
         }
-        // Without an answer these followers would wait for ever. They subscribe again if the image still names them.
+        // Tell these followers, or they would wait for ever. They subscribe again if the image still names them.
         for (follower, subscription) in ended {
             let why = ToFollower::Refused(ErrorCode::UnknownFollower);
             stop_pump(follower, subscription, Some(why), effects);
@@ -98,7 +98,7 @@ impl Leadership {
         self.review_isr(own, now, effects);
     }
 
-    /// When `after_step` has to run although nothing happens.
+    /// When `after_step` must run next, even if no input arrives.
     pub(super) fn next_deadline(&self, own: &Own, now: Millis) -> Option<Millis> {
         let answers = self.by_high_watermark.next_deadline().into_iter().chain(self.by_own_position.next_deadline());
         answers.chain(self.deletes.next_deadline()).chain(self.next_isr_review(own, now)).min()
@@ -175,13 +175,16 @@ impl Leadership {
             let is_marker = matches!(request.transaction, Some(TransactionBatch::Marker { .. }));
             let code = match verdict {
                 Verdict::Refuse(code) => code,
-                // A transaction must be able to end, however small the topic's batches have to be.
+                // Markers are exempt from the size limit: a transaction must be able to end, however low
+                // `max.message.bytes` is.
                 Verdict::Append if is_marker => return None,
-                // A retry is as large as the topic permitted at the time.
+                // Only new batches are checked against the size limit. A retry was within the limit when it was first
+                // stored.
                 Verdict::Append if request.bytes > self.view.config.max_batch_bytes => ErrorCode::MessageTooLarge,
                 Verdict::Append | Verdict::Stored(_) | Verdict::Marked { .. } => return None,
             };
-            // Without a lease, another leader may have taken what is missing here.
+            // Without a lease the refusal may be wrong: another leader may have accepted the batches that are missing
+            // here.
             Some(if now.permits(Guard::Lease) { code } else { ErrorCode::LeaseExpired })
         }
     }
@@ -251,8 +254,8 @@ impl Leadership {
         }
     }
 
-    /// Refuses to delete records, or deletes them here. The answer promises that no clean election brings them back, so
-    /// it waits for the ISR.
+    /// Validates a request to delete records, and advances the local log start. The answer promises that no clean
+    /// election brings the records back, so it waits for the whole ISR.
     pub(super) fn delete_records(
         &mut self,
         id: RequestId,
@@ -293,8 +296,8 @@ impl Leadership {
         }
     }
 
-    /// The lowest log start among all replicas that a clean election could make leader. None if one is not known: then
-    /// an ISR member is not subscribed, or the rule is not satisfied, so that ELR members could be elected.
+    /// The lowest log start among all replicas that a clean election could make leader. None if that is unknown: an ISR
+    /// member is not subscribed, or the durability rule is not satisfied and so ELR members could be elected.
     fn isr_log_start(&self, own: &Own) -> Option<u64> {
         let others = self.isr.maximal().filter(|id| *id != own.id.me);
         let starts = others.map(|id| self.positions.reported(id).map(|reported| reported.log_start));
@@ -306,8 +309,8 @@ impl Leadership {
 /// Changes of the ISR.
 ///
 /// A member leaves when it has not been caught up for `replica.lag.max.ms`, or at once if it has lost committed
-/// records. A follower joins when it has reached both the high watermark and the start of this leader epoch, is
-/// registered as the image says (KIP-903), and has no records that were deleted here.
+/// records. A follower joins when it has reached both the high watermark and the start of this leader epoch, has the
+/// broker epoch that the image shows (KIP-903), and holds no records that the leader has deleted.
 impl Leadership {
     /// Proposes a change of the ISR if one is needed and none is under way.
     fn review_isr(&mut self, own: &mut Own, now: Now, effects: &mut Vec<Effect>) {
@@ -328,7 +331,7 @@ impl Leadership {
         });
     }
 
-    /// When the ISR has to be reviewed although nothing happens.
+    /// When the ISR must be reviewed next, even if no input arrives.
     fn next_isr_review(&self, own: &Own, now: Millis) -> Option<Millis> {
         if !self.may_propose(own) {
             return None;
@@ -347,8 +350,8 @@ impl Leadership {
     fn wanted_isr(&self, own: &Own, now: Millis) -> Option<Members> {
         let committed = self.isr.committed();
         let stays = committed.iter().copied().filter(|id| *id == own.id.me || !self.must_leave(*id, own, now));
-        // While the high watermark stands still, a member that left for its lag reaches it, but would have to leave
-        // again.
+        // While the high watermark is stalled, a follower that was removed for lag can reach it. Do not add one that
+        // would have to leave again at once.
         let joins = self.positions.iter().filter(|(id, follower)| {
             !committed.contains(id) && self.may_join(*id, follower, own) && !self.must_leave(*id, own, now)
         });
@@ -416,7 +419,8 @@ impl Leadership {
         }
     }
 
-    /// Ends a subscription, if it is the follower's current one. `why` tells the follower, unless it knows.
+    /// Ends a subscription if it is the follower's current one. `why` is sent to the follower; None if it already
+    /// knows.
     fn end_subscription(
         &mut self,
         follower: BrokerId,
@@ -429,8 +433,8 @@ impl Leadership {
         }
     }
 
-    /// Answers a subscription: batches will follow, or the follower has to truncate or begin anew first. Only in the
-    /// first case do its reports count.
+    /// Answers a subscription: either batches will follow, or the follower must first truncate or reset its log. Its
+    /// reports count only in the first case.
     fn subscribe(&mut self, s: &FollowerLog, own: &Own, now: Now, effects: &mut Vec<Effect>) {
         if let Some(code) = self.subscription_refusal(s, own.id.me) {
             return refuse(s, code, effects);
@@ -455,7 +459,7 @@ impl Leadership {
             return self.copy_anew(own);
         }
         let (leader_epoch, log) = (self.epoch(), &own.log);
-        // No record of this log can follow the follower's.
+        // The answer if this log cannot continue the follower's at any offset.
         let unconnected = ToFollower::BeginAt { leader_epoch, log_start: log.start };
         if s.log_end < log.start {
             return unconnected;

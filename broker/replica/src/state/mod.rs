@@ -77,7 +77,8 @@ pub struct Replica {
     applied: Option<PartitionEpoch>,
     /// A read has found damage: the process stops as soon as another replica can lead.
     found_damage: bool,
-    /// An eligible replica needs damaged records, so it will never join the ISR. It has every committed one.
+    /// An ELR member needs the damaged records, so it can never join the ISR. It has every committed record, so it can
+    /// lead once this broker stops.
     blocks_successor: bool,
     /// There was a fatal effect.
     halted: bool,
@@ -229,15 +230,16 @@ impl Replica {
         matches!(verdict, Verdict::Stored(_) | Verdict::Marked { .. })
     }
 
-    /// What the next batch of a producer's transaction needs. None: the transaction is open here, so its coordinator
-    /// need not be asked. `epoch_rises`: whether the producer's epoch does with each transaction.
+    /// Issues the confirmation token for the next batch of a producer's transaction. None if the transaction is already
+    /// open here, so its coordinator need not be asked. `epoch_rises` says whether the producer's epoch rises with each
+    /// transaction.
     pub fn confirmation(&self, producer: (i64, i16), epoch_rises: bool) -> Result<Option<Confirmation>, ErrorCode> {
         let Role::Leader(leadership) = &self.role else { return Err(self.not_leading()) };
         let transactions = self.own.producers.transactions();
         Ok(transactions.confirmation(producer, epoch_rises, leadership.epoch(), self.own.log.end))
     }
 
-    /// A batch was refused before it came here, for a reason that may pass.
+    /// Records that a batch was refused for a transient reason before it reached this replica.
     pub fn refused(&mut self, request: &Produce, now: Now) {
         self.own.refused(request, now.at);
     }
@@ -247,7 +249,7 @@ impl Replica {
         &self.own.producers
     }
 
-    /// The same, to be changed by who stores them or derives them from the log again.
+    /// Mutable access to the producer state, for the code that stores it or rebuilds it from the log.
     pub fn producers_mut(&mut self) -> &mut Producers {
         &mut self.own.producers
     }
@@ -257,7 +259,7 @@ impl Replica {
         self.own.producers.forget_idle(now.at);
     }
 
-    /// The answer to requests that need a leader, while this replica is none.
+    /// The error for requests that need a leader, while this replica is not the leader.
     fn not_leading(&self) -> ErrorCode {
         match &self.role {
             Role::Leaderless(_) => ErrorCode::LeaderNotAvailable,
@@ -270,8 +272,8 @@ impl Replica {
         self.found_damage = true;
     }
 
-    /// Whether this replica is, or may be by now, the only member of the ISR. Then it serves what can be read even if
-    /// the log is damaged.
+    /// Whether this replica is, or may already be, the only member of the ISR. If so, it keeps serving what can be read
+    /// even when its log is damaged.
     fn may_be_last_copy(&self) -> bool {
         let me = self.own.id.me;
         let only_me = |view: &PartitionView| view.isr.iter().all(|id| *id == me);
@@ -338,7 +340,7 @@ impl Replica {
         }
     }
 
-    /// When `Tick` is wanted although nothing happens.
+    /// When the next `Tick` is needed, even if no other input arrives.
     pub fn next_deadline(&self, now: Millis) -> Option<Millis> {
         let flush = self.view().and_then(|view| self.own.log.flush_due(view.config.flush_interval_ms));
         let role = match &self.role {

@@ -31,7 +31,8 @@ pub(super) struct Own {
     pub(super) producers: Producers,
     pub(super) high_watermark: HighWatermark,
     subscriptions: u32,
-    /// Kept when the leadership changes: a late answer to an earlier leadership's attempt must match no later one.
+    /// Counts ISR proposals. It survives changes of leadership, so that a late answer to an earlier attempt matches no
+    /// later one.
     isr_attempts: u64,
 }
 
@@ -71,7 +72,7 @@ impl Own {
         }
     }
 
-    /// A batch was refused for a reason that may pass.
+    /// Records that a batch was refused for a transient reason.
     pub(super) fn refused(&mut self, request: &Produce, now: Millis) {
         if let Some(sequence) = &request.sequence {
             self.producers.refused(sequence, self.log.end, now);
@@ -106,10 +107,10 @@ impl Own {
         Effect::Moved(before.map(|epoch| Checkpoint { high_watermark, epoch: LeaderEpoch(epoch) }))
     }
 
-    /// The first offset that readers of stable records must not see.
+    /// The last stable offset: the first that `read_committed` readers must not see.
     pub(super) fn last_stable(&self) -> u64 {
         let last_stable = self.producers.transactions().last_stable(self.high_watermark.get());
-        // A transaction may have begun with records that are deleted.
+        // An open transaction may start below the log start, if its first records were deleted.
         last_stable.max(self.log.start)
     }
 
@@ -146,7 +147,7 @@ pub(super) enum LogOp {
     AppendPushed(Box<Pushed>),
     Cut {
         reset: bool,
-        /// What a log that is reset has forgotten afterwards.
+        /// The log's `forgotten` offset after a reset.
         forgotten: u64,
     },
     /// A reset of an empty log to the first offset of this push, which is appended next.

@@ -1,6 +1,6 @@
-//! What a replica knows of its own log: offsets, epochs, and what still has to be synced. A flush that began before the
-//! log was cut proves nothing about the bytes appended since. Nothing counts as durable before the registry has the
-//! log's directory: if that vanished, the replica would seem never to have had data.
+//! What a replica knows of its own log: offsets, epochs, and what still has to be synced. A flush that started before a
+//! truncation proves nothing about bytes appended since. Nothing counts as durable until the log's directory is in the
+//! registry; otherwise, if the directory vanished, the replica would seem never to have had data.
 
 use super::policy::SavedPolicy;
 use crate::effect::Effect;
@@ -54,7 +54,7 @@ impl OwnLog {
         }
     }
 
-    /// Offset up to which the log is on disk, as far as that counts.
+    /// The offset up to which the log is on disk. 0 until its directory is in the registry.
     pub(super) fn durable_end(&self) -> u64 {
         if self.directory_is_saved() { self.durable_end } else { 0 }
     }
@@ -92,7 +92,7 @@ impl OwnLog {
 
     pub(super) fn appended(&mut self, batches: &[BatchSpan]) {
         for batch in batches {
-            // Offsets that are missing at the beginning of a log count as the first batch's.
+            // If compaction left a gap at the start of the log, the gap belongs to the first batch's epoch.
             let base = if self.epochs.last().is_none() { self.end } else { batch.base };
             self.epochs.assign(batch.epoch.0, base);
             self.end = batch.end;
@@ -146,14 +146,14 @@ impl OwnLog {
         effects.push(Effect::Flush { generation: self.generation, upto: self.end });
     }
 
-    /// When `request_flush` has to be called although nothing is appended.
+    /// When `request_flush` must be called next, even if nothing is appended.
     pub(super) fn flush_due(&self, interval_ms: Millis) -> Option<Millis> {
         let since = self.dirty_since.filter(|_| self.policy.wanted() == FlushPolicy::Interval)?;
         Some(since.saturating_add(interval_ms))
     }
 
-    /// Saves flush policy and directory in the registry, if they are not there and the log has had records or
-    /// `is_about_to_begin`.
+    /// Requests that the flush policy and the directory be saved in the registry if they are not there yet. Does
+    /// nothing for a log that never had records, unless it `is_about_to_begin`.
     pub(super) fn request_saves(&mut self, is_about_to_begin: bool, effects: &mut Vec<Effect>) {
         if !is_about_to_begin && self.end == 0 {
             return;

@@ -1,7 +1,7 @@
-//! Which flush policy this replica acts on, and which one the registry has for it. Invariant: if the registry says
-//! `sync`, every byte that this replica ever counted is on disk (docs/design.md, "Flush policy"). So `sync` is saved
-//! after a full sync, and a looser policy before an unsynced byte counts. Between two policies the stricter one
-//! applies.
+//! Tracks which flush policy this replica acts on, and which one the registry has for it. Invariant: if the registry
+//! says `sync`, every byte that this replica ever counted in its position is on disk (docs/design.md, "Flush policy").
+//! So `sync` is saved only after a full sync, and a looser policy is saved before any unsynced byte counts. During a
+//! change, the stricter policy applies.
 
 use protocol::metadata::configs::FlushPolicy;
 
@@ -32,8 +32,8 @@ impl SavedPolicy {
         self.wanted = wanted;
     }
 
-    /// Whether only synced bytes count. Also while `sync` is being saved, whatever is wanted by then: the registry may
-    /// have it already.
+    /// Whether only synced bytes count. This also holds while `sync` is being saved, even if another policy is wanted
+    /// by now, because the registry may already have it.
     pub(super) fn synced_only(&self) -> bool {
         let sync = FlushPolicy::Sync;
         let saved = self.saved.is_none_or(|p| p == sync);

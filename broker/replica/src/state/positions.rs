@@ -1,4 +1,4 @@
-//! How far each follower is, as its leader knows it. A report counts only for one leader epoch, one registration of the
+//! Each follower's position, as its leader knows it. A report counts only for one leader epoch, one registration of the
 //! follower's broker and one subscription, and only if the logs agreed when that subscription began. So neither an
 //! earlier process nor a late message can vouch for records.
 
@@ -29,7 +29,8 @@ pub(super) struct Follower {
     pub(super) caught_up_at: Millis,
     /// The leader's log end at an earlier time. Once the follower reaches it, it was caught up at that time.
     goal: Option<(u64, Millis)>,
-    /// Its log began empty under this leadership. Tombstones that were forgotten since were below this offset.
+    /// Set if the follower started from an empty log under this leadership. All tombstones that the leader has
+    /// forgotten since then were below this offset.
     copied: Option<u64>,
 }
 
@@ -98,8 +99,8 @@ impl Positions {
         self.followers.iter().filter_map(|(id, f)| f.reported.map(|reported| (*id, reported.subscription)))
     }
 
-    /// Whoever has everything that the leader has is caught up until now. Called before each step: an idle follower
-    /// sends nothing, and its lag begins only with the next batch.
+    /// Marks every follower that has the whole log as caught up now. Called before each step, because an idle follower
+    /// sends nothing, and its lag starts only with the next batch.
     pub(super) fn refresh(&mut self, synced_only: bool, leader_end: u64, now: Millis) {
         for follower in self.followers.values_mut().filter(|f| f.is_caught_up(synced_only, leader_end)) {
             follower.caught_up_at = now;
@@ -107,8 +108,8 @@ impl Positions {
         }
     }
 
-    /// A subscription has arrived: forgets what was reported under the one before, and ignores older ones from now on.
-    /// Returns the subscription that was replaced, or `Err` if the new one is itself late or from no follower.
+    /// Registers a new subscription: discards the reports of the previous one, and ignores older ones from now on.
+    /// Returns the replaced subscription, or `Err` if the new one is itself stale or not from a follower.
     pub(super) fn replace_subscription(&mut self, s: &FollowerLog) -> Result<Option<SubscriptionId>, ()> {
         let Some(follower) = self.followers.get_mut(&s.follower) else { return Err(()) };
         let offered = (s.broker_epoch, s.subscription);
@@ -132,8 +133,9 @@ impl Positions {
         }
     }
 
-    /// Takes a follower's report, if it is possible and for the current subscription. Returns whether it was. A
-    /// follower may report less than before: streams keep the order of messages, and to hold less is never unsafe.
+    /// Applies a follower's report if it is plausible and belongs to the current subscription. Returns whether it was
+    /// applied. A follower may report less than before: streams keep messages in order, and believing that it holds
+    /// less is never unsafe.
     pub(super) fn acknowledge(&mut self, ack: &FollowerLog, synced_only: bool, leader_end: u64, now: Millis) -> bool {
         let Some(follower) = self.followers.get_mut(&ack.follower) else { return false };
         let Some(reported) = follower.reported.as_mut() else { return false };
@@ -147,12 +149,13 @@ impl Positions {
         true
     }
 
-    /// Up to where all followers that are subscribed have the log.
+    /// The lowest log end among the subscribed followers.
     pub(super) fn lowest_end(&self) -> u64 {
         self.followers.values().filter_map(|f| f.reported).map(|reported| reported.log_end).min().unwrap_or(u64::MAX)
     }
 
-    /// Whether this log was copied from its beginning, and has all tombstones that were forgotten since.
+    /// Whether the follower's log was copied from the start under this leadership, and has all tombstones forgotten
+    /// since.
     pub(super) fn is_copy(&self, s: &FollowerLog) -> bool {
         self.get(s.follower).and_then(|follower| follower.copied).is_some_and(|needed| s.log_end >= needed)
     }

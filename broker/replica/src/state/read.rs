@@ -1,10 +1,10 @@
 //! What clients may read from this replica. They never see records at or above the high watermark, and never see it
-//! fall: until a new leader's has reached the start of its epoch, offsets from there on are "not available" rather than
-//! out of range. Without a lease, reads from a leader continue for the grace time.
+//! fall: until a new leader's high watermark reaches the start of its epoch, offsets from the high watermark on are
+//! "not available" rather than out of range. Without a lease, a leader keeps serving reads for the grace time.
 //!
-//! A follower in the ISR serves reads, too, if the client allows it (KIP-392). What is below its own high watermark is
-//! committed: only an unclean election could take it back, and that waits for the leases of all replicas. Which offsets
-//! are out of range, and whose history is right, only the leader can tell.
+//! A follower in the ISR serves reads too, if the client allows it (KIP-392). Records below its own high watermark are
+//! committed: only an unclean election could undo them, and that waits for the leases of all replicas. Only the leader
+//! can tell which offsets are out of range, and whose history is right.
 
 use super::follower::Following;
 use super::leader::{Leadership, epoch_refusal};
@@ -25,7 +25,7 @@ pub struct FetchQuery {
     pub last_fetched_epoch: Option<LeaderEpoch>,
     /// Whether a follower may answer as well.
     pub from_replica: bool,
-    /// Only records below the last stable offset: no transaction that is open has any there.
+    /// Read only below the last stable offset (`read_committed`), where no open transaction has records.
     pub stable_only: bool,
 }
 
@@ -86,7 +86,7 @@ impl Replica {
         Ok(())
     }
 
-    /// A follower has no grace time: the leader can be asked instead.
+    /// Checks a read from a follower. A follower gets no grace time, because the client can ask the leader instead.
     fn check_follower(&self, following: &Following, query: &FetchQuery, now: Now) -> Result<(), ReadRefusal> {
         if let Some(code) = epoch_refusal(query.leader_epoch, following.epoch()) {
             return Err(ReadRefusal::Code(code));
@@ -107,7 +107,7 @@ impl Replica {
         (self.own.log.start..=self.own.log.end).contains(&offset)
     }
 
-    /// Where this log ends for the epoch that the client has read last, if the client has read something else.
+    /// If the client's history diverges from this log, returns where the client's last epoch ends in this log.
     fn divergence(&self, query: &FetchQuery) -> Option<EpochEnd> {
         let (log, epoch) = (&self.own.log, query.last_fetched_epoch?.0);
         let ours = log.epochs.divergence(Some(epoch), query.offset, log.end)?;
@@ -116,8 +116,8 @@ impl Replica {
         (ours.end < query.offset || ours.epoch.is_some_and(|known| known < epoch)).then_some(ours)
     }
 
-    /// The largest epoch in this log up to `epoch`, and where it ends (KIP-320). If the log has none so low, what there
-    /// was of `epoch` ended where the log begins. None: no leader has had that epoch yet.
+    /// The largest epoch in this log that is at most `epoch`, and its end offset (KIP-320). If the log has no epoch
+    /// that low, returns `epoch` itself, ending at the log start. None if no leader has reached `epoch` yet.
     pub fn epoch_end(
         &self,
         epoch: LeaderEpoch,
@@ -137,7 +137,7 @@ impl Replica {
         known.ok_or(ReadRefusal::Code(ErrorCode::OffsetNotAvailable))
     }
 
-    /// The same for readers of stable records only.
+    /// The last stable offset, which is "latest" for `read_committed` readers.
     pub fn last_stable(&self, leader_epoch: Option<LeaderEpoch>, now: Now) -> Result<u64, ReadRefusal> {
         self.latest(leader_epoch, now).map(|_| self.last_stable_offset())
     }

@@ -95,8 +95,8 @@ impl WaitingDeletes {
         self.0.iter().map(|delete| delete.deadline).min()
     }
 
-    /// Answers requests that are done on the whole ISR, whose logs start at `confirmed` or later (None: unknown), and
-    /// those whose deadline has come.
+    /// Answers the requests that the whole ISR has completed, and those that have timed out. `confirmed` is the lowest
+    /// log start in the ISR, or None if that is unknown.
     pub(super) fn answer(&mut self, confirmed: Option<u64>, now: Now, effects: &mut Vec<Effect>) {
         self.0.retain(|delete| {
             let outcome = match confirmed.filter(|start| *start >= delete.to) {
@@ -110,7 +110,7 @@ impl WaitingDeletes {
         });
     }
 
-    /// The leadership ends: the next leader's log may still have the records.
+    /// Fails all requests because the leadership ends. The next leader's log may still have the records.
     pub(super) fn end(self, effects: &mut Vec<Effect>) {
         let outcome = Err(ErrorCode::NotEnoughReplicasAfterAppend);
         effects.extend(self.0.into_iter().map(|delete| Effect::DeleteReply { id: delete.id, outcome }));

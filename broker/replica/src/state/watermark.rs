@@ -7,9 +7,9 @@ use crate::input::{Checkpoint, RecoveredLog};
 pub(super) struct HighWatermark(u64);
 
 impl HighWatermark {
-    /// Takes the checkpoint if the log still has the record before it, in the same epoch: logs that share one record
-    /// share everything below it (KIP-101). Otherwise an unclean election has cut the log since, and the log may have
-    /// grown again; then, and without a checkpoint, only the log start is known to be committed.
+    /// Uses the checkpoint if the log still has the record before it, in the same epoch: logs that share one record
+    /// share everything below it (KIP-101). Otherwise an unclean election has since truncated the log, which may have
+    /// grown again. In that case, or without a checkpoint, only the log start is known to be committed.
     pub(super) fn recovered(checkpoint: Option<Checkpoint>, log: &RecoveredLog) -> Self {
         let within = checkpoint.filter(|c| c.high_watermark > log.start && c.high_watermark <= log.end);
         let known = within.filter(|c| log.epochs.epoch_at(c.high_watermark - 1) == Some(c.epoch.0));
