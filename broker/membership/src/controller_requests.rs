@@ -1,4 +1,4 @@
-//! From shards to the active controller: ISR changes and the log ends of leaderless partitions, collected into few
+//! Sends the shards' ISR changes, and the log ends of leaderless partitions, to the active controller in batched
 //! requests.
 //!
 //! Invariant: every ISR change gets exactly one result, which may be "unknown", so that no replica waits for ever.
@@ -47,8 +47,8 @@ impl Sender {
         while queue.recv_many(&mut batch, limits::ISR_CHANGES_PER_REQUEST).await > 0 {
             let request = self.alter_request(&batch);
             let deadline = Duration::from_millis(limits::ISR_DEADLINE_MS);
-            // Not repeated here. After an attempt without an answer, a refusal of the second says nothing about the
-            // first, and a replica that took its proposal back would count too few members.
+            // Do not retry here after an unknown outcome. A refusal of the second attempt would say nothing about the
+            // first, and a replica that withdrew its proposal would count too few ISR members.
             let options = CallOptions::command(Repeat::OnlyIfRefused, deadline);
             let call = self.handles.controllers.call(options, |calls| {
                 let (mut client, request) = (lifecycle_client(calls.channel()), request.clone());
@@ -104,8 +104,8 @@ impl Sender {
     }
 }
 
-/// Sends reports until the queue has ended and is empty. The queue is emptied while a request is under way, too, so
-/// that at most one report of each partition waits for a controller that does not answer.
+/// Sends reports until the queue is closed and empty. The queue is drained during a request too, so that at most one
+/// report for each partition waits while a controller does not answer.
 async fn send_reports<F>(queue: &mut mpsc::UnboundedReceiver<Report>, send: impl Fn(Vec<Report>) -> F)
 where
     F: Future<Output = ()>,
@@ -136,7 +136,8 @@ where
 #[derive(Debug, Default)]
 struct Waiting {
     newest: BTreeMap<TopicPartition, LogEndReport>,
-    /// The last one sent. The next request begins after it, so that partitions that report often do not starve others.
+    /// The last partition sent. The next request starts after it, so that partitions that report often do not starve
+    /// others.
     sent: Option<TopicPartition>,
 }
 

@@ -1,6 +1,7 @@
-//! Which incarnation of the cluster this broker belongs to, and whether the controllers still agree with what it has
-//! applied. A recovery of the quorum begins a new incarnation. The broker joins it by restarting, so that two histories
-//! are never mixed. If an incarnation was recovered twice, it follows the recovery that it learned of first.
+//! Tracks which incarnation of the cluster this broker belongs to, and whether the controllers still agree with the
+//! metadata that it has applied. Recovering the quorum starts a new incarnation. The broker joins it by restarting, so
+//! that two histories are never mixed. If the same incarnation was recovered twice, the broker follows the recovery
+//! that it learned of first.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::recovery::follows;
@@ -14,9 +15,9 @@ pub struct History(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// 0: none yet.
+    /// The current incarnation, or 0 if none is known yet.
     incarnation: AtomicU64,
-    /// The one to join after a restart, 0: none.
+    /// The incarnation to join after a restart, or 0 for none.
     next: AtomicU64,
     ended: CancellationToken,
     diverged: AtomicBool,
@@ -35,14 +36,15 @@ impl History {
         self.0.incarnation.load(Ordering::Acquire)
     }
 
-    /// Whether an image of this incarnation may be applied. A broker that belongs to none joins the first one.
+    /// Whether an image of this incarnation may be applied. A broker with no incarnation yet joins the first one that
+    /// it sees.
     pub(crate) fn takes(&self, incarnation: u64) -> bool {
         let none = self.0.incarnation.compare_exchange(0, incarnation, Ordering::AcqRel, Ordering::Acquire);
         none.is_ok() || !self.is_foreign(incarnation)
     }
 
-    /// Whether a controller of this incarnation may not be followed: it is older, or this broker has to start again
-    /// first.
+    /// Whether a controller of incarnation `theirs` must not be followed. If that incarnation succeeds this broker's,
+    /// this also triggers the restart that joins it.
     fn is_foreign(&self, theirs: u64) -> bool {
         let ours = self.incarnation();
         let newer = ours != 0 && follows(theirs, ours);
@@ -57,8 +59,8 @@ impl History {
         ours != 0 && theirs != ours
     }
 
-    /// Turns the refusal of a controller of another incarnation into "not reachable": another controller is asked, and
-    /// nobody stops.
+    /// Turns a refusal by a controller of another incarnation into "not reachable", so that the broker tries another
+    /// controller instead of stopping.
     pub(crate) fn judge(&self, error: ApiError) -> ApiError {
         if error.code != ErrorCode::WrongIncarnation {
             return error;
@@ -86,7 +88,8 @@ impl History {
         self.0.diverged.store(diverged, Ordering::Release);
     }
 
-    /// Whether the histories differ. Then no controller may renew the lease.
+    /// Whether this broker's metadata history differs from the controllers'. While it does, no controller may renew the
+    /// lease.
     pub(crate) fn is_diverged(&self) -> bool {
         self.0.diverged.load(Ordering::Acquire)
     }

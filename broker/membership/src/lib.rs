@@ -1,4 +1,4 @@
-//! A broker as a member of the cluster: everything that it says to controllers, and hears from them.
+//! A broker's membership in the cluster: all of its communication with controllers.
 //!
 //! [`link`] finds the active controller. [`lifecycle`] registers the broker and keeps its lease, [`metadata_follower`] keeps
 //! its image current, and [`controller_requests`] sends the ISR changes that shards ask for.

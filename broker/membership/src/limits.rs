@@ -14,7 +14,8 @@ pub const ISR_CHANGES_PER_REQUEST: usize = 2_000;
 pub const ISR_DEADLINE_MS: u64 = 2_000;
 /// Log ends of leaderless partitions in one request: 50 bytes each, far below the message limit.
 pub const REPORTS_PER_REQUEST: usize = 10_000;
-/// Time for one such request, all attempts, ms: a new active controller gets all reports again in any case.
+/// Time for one request of log-end reports, including retries, ms. A new active controller gets all reports again
+/// anyway.
 pub const REPORT_DEADLINE_MS: u64 = 5_000;
 /// Events waiting for the lifecycle task at most: a few heartbeats of every controller.
 pub const LIFECYCLE_QUEUE: usize = 256;
@@ -31,7 +32,8 @@ pub const PROOF_RETRY_MS: Millis = 200;
 /// Longest time that a shutdown waits until the broker's leaderships have moved, ms. Then the broker stops anyway, and
 /// they move as after a crash. No record is lost.
 pub const STOP_PATIENCE_MS: Millis = 30_000;
-/// Most heartbeats whose send time is remembered. A lease lasts for 4 of them, and answers to older ones are useless.
+/// Most heartbeats whose send time is remembered. A lease lasts 4 heartbeat intervals, so answers to older ones are
+/// useless.
 pub const HEARTBEATS_REMEMBERED_MAX: usize = 64;
 /// The setting of a controller that is no longer a voter is forgotten after this time, ms. A controller that has just
 /// become a voter is named by the others within a few seconds.

@@ -129,7 +129,7 @@ impl Controllers {
         known.endpoints.get(at).cloned()
     }
 
-    /// A controller did not serve: it is no longer taken for the active one, and a broken connection is dropped.
+    /// Handles a failed call: the controller is no longer considered active, and its connection is dropped if `broken`.
     fn failed(&self, endpoint: &Endpoint, broken: bool) {
         self.active.send_if_modified(|active| active.take_if(|active| active == endpoint).is_some());
         if broken {
@@ -178,12 +178,14 @@ impl Controllers {
         }
     }
 
-    /// Waits before the next attempt. Apart from [`Self::call`], so that it is compiled once and not for each kind of call.
+    /// Waits before the next attempt. Separate from [`Self::call`], so that it is compiled once and not for each kind
+    /// of call.
     async fn wait(&self, pace: &mut Pace, redirected: bool) {
         pace.redirects = if redirected { pace.redirects + 1 } else { 0 };
         match pace.redirects {
             0 => self.pause(jittered(pace.pause)).await,
-            // A hint is followed at once, but two controllers may take each other for the active one.
+            // Follow the first hint at once. Later ones wait, because two controllers may each name the other as
+            // active.
             1 => return,
             // While hints go round in a circle they say nothing about the active controller.
             _ => tokio::time::sleep(jittered(pace.pause)).await,
@@ -191,7 +193,7 @@ impl Controllers {
         pace.pause = (pace.pause * 2).min(Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MAX));
     }
 
-    /// Waits, or until a controller is known to be active: the answer to a heartbeat may show that first.
+    /// Waits for `pause`, or until a controller becomes known as active, which a heartbeat answer may reveal first.
     async fn pause(&self, pause: Duration) {
         let mut active = self.active.subscribe();
         let known = async {
@@ -201,7 +203,8 @@ impl Controllers {
         tokio::time::timeout(pause, known).await.ok();
     }
 
-    /// One attempt. A harmless one ends as soon as another controller is active, since the asked one may be frozen.
+    /// Makes one attempt. A call that is safe to repeat is abandoned as soon as another controller is active, since the
+    /// one that was asked may be frozen.
     async fn attempt<T, F, Fut>(
         &self,
         endpoint: &Endpoint,
@@ -238,8 +241,8 @@ impl Controllers {
         self.active.subscribe().wait_for(other).await.ok();
     }
 
-    /// Ok: another attempt makes sense; true if the peer has named the active controller. Err: the error to give up
-    /// with.
+    /// Decides whether to retry after an error. `Ok` means retry, with true if the peer has named the active
+    /// controller. `Err` is the error to give up with.
     fn judge(&self, endpoint: &Endpoint, error: &ApiError, repeat: Repeat) -> Result<bool, ApiError> {
         if error.code.effect() == Effect::Unknown {
             self.failed(endpoint, true);

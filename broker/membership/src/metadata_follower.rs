@@ -1,6 +1,6 @@
-//! Keeps the broker's image current: follows the feed of one controller, and changes to another when that one fails or
-//! falls behind. An image is published only after every shard has taken it. So a request that is routed by batch n, or
-//! served under a lease that waited for batch n, finds shards that have applied batch n.
+//! Keeps the broker's image current: follows the feed of one controller, and switches to another when that one fails or
+//! falls behind. An image is published only after every shard has applied it. So a request that is routed by batch n,
+//! or served under a lease that waited for batch n, finds shards that have applied batch n.
 
 use futures_util::{Stream, StreamExt};
 use protocol::ids::BrokerId;
@@ -114,13 +114,14 @@ impl Follower {
         }
     }
 
-    /// Takes what a controller sends until one of both cannot go on.
+    /// Applies a controller's feed until the stream ends or a fault occurs.
     async fn take_all(&self, stream: impl Stream<Item = Result<FeedItem, Status>> + Unpin) -> FeedFault {
         let mut stream = stream.ready_chunks(limits::FEED_GROUP_MAX);
         let mut reader = FeedReader::default();
-        // A controller that is no member of the quorum never has an image, only a position. A broker without an image
-        // cannot ask the active controller whether the feed is behind, so it leaves such a controller after a while. A
-        // first snapshot may take as long as it needs, while it keeps coming.
+        // A controller that is not a member of the quorum never has an image, and sends only positions. A broker
+        // without an image cannot ask the active controller whether the feed is behind, so it abandons such a
+        // controller after a timeout. A first snapshot may take as long as it needs, provided that chunks keep
+        // arriving.
         let mut nothing_came = pin!(tokio::time::sleep(self.patience));
         loop {
             let items = tokio::select! {

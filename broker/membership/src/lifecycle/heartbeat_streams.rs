@@ -1,7 +1,7 @@
 //! One heartbeat stream to each controller, opened again when it breaks.
 //!
-//! A heartbeat that finds no stream is dropped, never kept: sent later, it would look as if the broker were still
-//! alive.
+//! A heartbeat for which there is no stream is dropped, never queued: if it were sent later, it would make the broker
+//! look alive when it may not be.
 
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, ControllerId};
@@ -25,9 +25,9 @@ use engine::backoff::jittered;
 pub(super) struct HeartbeatStreams {
     parts: Arc<LifecycleParts>,
     events: mpsc::Sender<Event>,
-    /// Each controller that has a stream, by the number that it gets here.
+    /// The stream to each controller, by the number that this broker assigns to the controller locally.
     streams: BTreeMap<ControllerId, (Endpoint, mpsc::Sender<wire::HeartbeatRequest>)>,
-    /// They end when this is dropped.
+    /// The streams' tasks, which are aborted on drop.
     tasks: JoinSet<()>,
 }
 
@@ -85,7 +85,7 @@ impl Stream {
             }
             tokio::time::sleep(jittered(pause)).await;
             pause = (pause * 2).min(longest);
-            // These heartbeats are outdated.
+            // Discard the heartbeats that were queued during the pause, because they are stale.
             while queue.try_recv().is_ok() {}
         }
     }

@@ -1,6 +1,7 @@
-//! Heartbeats: when they leave, who gets them, and which lease their answers grant. A lease runs from the time at which
-//! the answered heartbeat was sent, and begins once this broker has applied the batch that the answer names. Its length
-//! follows the smallest `max.inter.dc.rtt.ms` of this broker and its controllers: each fences by its own setting.
+//! Heartbeats: when they are sent, to which controllers, and what lease their answers grant. A lease is counted from
+//! the time at which the answered heartbeat was sent, and takes effect once this broker has applied the batch that the
+//! answer names. Its length follows the smallest `max.inter.dc.rtt.ms` of this broker and its controllers, because each
+//! controller fences by its own setting.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::limits::{HEARTBEATS_REMEMBERED_MAX, RESTING_HEARTBEATS, SETTING_KEPT_MS, STANDBY_HEARTBEATS};
@@ -36,7 +37,7 @@ pub struct HeartbeatAnswer {
     pub seq: u64,
     /// Whether the controller is the active one. Only its answers renew the lease.
     pub active: bool,
-    /// Number of the last batch that was applied there.
+    /// Number of the last batch that the controller has applied.
     pub committed: BatchNo,
     /// The lease is renewed once this batch is applied here.
     pub renews_at: BatchNo,
@@ -63,7 +64,7 @@ pub(super) struct HeartbeatSchedule {
     last: u64,
     /// Number of the last one that the active controller has answered.
     answered: u64,
-    /// The controller that last answered as the active one has not shown since that it is not.
+    /// A controller has answered as the active one, and nothing has since shown that it no longer is.
     active_is_known: bool,
 }
 
@@ -90,7 +91,8 @@ impl HeartbeatSchedule {
         self.due_at = self.due_at.min(self.sent_at.saturating_add(self.interval));
     }
 
-    /// The active controller has answered a heartbeat. `rests`: nobody needs the lease.
+    /// Records the active controller's answer to a heartbeat. With `rests`, nobody needs this broker's lease, so the
+    /// next heartbeat is delayed.
     pub(super) fn on_answer(&mut self, seq: u64, rests: bool) {
         self.answered = self.answered.max(seq);
         self.active_is_known = true;
@@ -100,8 +102,8 @@ impl HeartbeatSchedule {
         }
     }
 
-    /// The active controller says that it no longer is, or its stream has ended. Another one may be active and needs to
-    /// hear from this broker.
+    /// The active controller has stepped down, or its stream has ended. Sends a heartbeat at once, because another
+    /// controller may be active and needs to hear from this broker.
     pub(super) fn active_lost(&mut self, now: Millis) {
         if std::mem::take(&mut self.active_is_known) {
             self.due_at = now;
@@ -113,8 +115,8 @@ impl HeartbeatSchedule {
         (self.due_at, self.sent_to_all_at) = (now, 0);
     }
 
-    /// A heartbeat leaves. Returns whether only the active controller gets it. A standby needs few of them: it takes
-    /// over only after several heartbeats went unanswered, and it gets all of those.
+    /// Records that a heartbeat is sent. Returns whether only the active controller gets it. A standby needs few: it
+    /// takes over only after several heartbeats have gone unanswered, and those go to all controllers.
     pub(super) fn on_send(&mut self, seq: u64, now: Millis) -> bool {
         let standbys = self.interval.saturating_mul(STANDBY_HEARTBEATS);
         let active_only = self.is_answered() && now < self.sent_to_all_at.saturating_add(standbys);
@@ -174,8 +176,8 @@ impl LeaseRenewal {
         self.last_seq
     }
 
-    /// The active controller has answered a heartbeat. The answer counts once batch `renews_at` is applied, and is
-    /// forgotten when its lease would be over: that batch may never be committed.
+    /// Records the active controller's answer to a heartbeat. The answer counts once batch `renews_at` is applied. It
+    /// is dropped when its lease would have expired, because that batch may never be committed.
     pub(super) fn on_answer(&mut self, seq: u64, renews_at: BatchNo, now: Millis) {
         let Some((_, sent_at)) = self.sent.iter().find(|(number, _)| *number == seq) else { return };
         let until = sent_at.saturating_add(self.lease_ms);
@@ -214,7 +216,8 @@ impl LeaseRenewal {
 #[derive(Debug, Clone)]
 pub(super) struct RttSettings {
     own: Millis,
-    /// The setting of the controller that took the registration, until the active controller has answered a heartbeat.
+    /// The setting of the controller that accepted the registration. Used until the active controller answers a
+    /// heartbeat.
     registrar: Option<Millis>,
     controllers: BTreeMap<ControllerId, ControllerRtt>,
 }
@@ -231,13 +234,13 @@ impl RttSettings {
         Self { own, registrar: None, controllers: BTreeMap::new() }
     }
 
-    /// A controller with this setting took the registration. 0: it does not say.
+    /// Records the setting of the controller that accepted the registration. 0 means that it reported none.
     pub(super) fn on_registered(&mut self, rtt_ms: Millis) {
         self.registrar = Some(rtt_ms).filter(|rtt| *rtt > 0);
     }
 
-    /// A controller has answered a heartbeat. 0: it does not say (builds of `metadata.version` 1), so the setting from
-    /// the registration remains.
+    /// Records the setting in a controller's heartbeat answer. Builds of `metadata.version` 1 report none (0), and the
+    /// setting from the registration then stays in use.
     pub(super) fn on_answer(&mut self, controller: ControllerId, active: bool, rtt_ms: Millis, now: Millis) {
         if rtt_ms > 0 {
             self.controllers.insert(controller, ControllerRtt { rtt_ms, seen_at: now });
@@ -251,7 +254,8 @@ impl RttSettings {
                 controller.seen_at = now;
             }
         }
-        // A voter without a setting may be known here under another address, with its setting.
+        // Expire old entries only if every voter has one. A voter without an entry may be recorded here under another
+        // address.
         if !voters.is_empty() && voters.iter().all(|voter| self.controllers.contains_key(voter)) {
             self.controllers.retain(|_, controller| now.saturating_sub(controller.seen_at) <= SETTING_KEPT_MS);
         }

@@ -1,7 +1,7 @@
 //! The broker's membership in the cluster: registration, heartbeats and lease, controlled shutdown.
 //!
-//! `state` decides (pure), with `heartbeats`: when they leave and what their answers are worth. `task` carries out its
-//! effects, with `heartbeat_streams` and `registration`, which share `parts`.
+//! `state` is the pure state machine, and uses `heartbeats` for their schedule and the lease that their answers grant.
+//! `task` carries out its effects through `heartbeat_streams` and `registration`, which share `parts`.
 
 mod heartbeat_streams;
 mod heartbeats;

@@ -34,7 +34,7 @@ pub struct Registrant {
     pub process_id: Uuid,
     pub internal: Endpoint,
     pub client: Endpoint,
-    /// Others for applications.
+    /// The additional, named client listeners.
     pub listeners: Vec<NamedListener>,
     /// `region/dc/rack`
     pub locality: String,

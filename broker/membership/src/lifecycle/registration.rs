@@ -1,4 +1,5 @@
-//! The steps of a registration: register with the active controller, store the epoch, prove what the restart kept.
+//! The steps of a registration: register with the active controller, store the epoch, and prove which replicas lost
+//! nothing in the restart.
 
 use log::data_dir::DataDir;
 use protocol::error::{ApiError, ErrorCode};
@@ -27,9 +28,9 @@ fn command() -> CallOptions {
     CallOptions::command(Repeat::Harmless, Duration::from_millis(limits::REGISTER_DEADLINE_MS))
 }
 
-/// Waits until this broker has applied what the active controller has. With an older image, which a controller that has
-/// just started may serve, it could claim the wrong previous epoch. The task learns the goal, and changes the feed if
-/// that does not get there.
+/// Waits until this broker has applied everything that the active controller has. With an older image, which a freshly
+/// started controller may serve, the broker could claim the wrong previous epoch. The lifecycle task is told the target
+/// batch, and switches the feed to another controller if the feed does not reach it.
 async fn catch_up(parts: &LifecycleParts, events: &mpsc::Sender<Event>) -> Result<(), ApiError> {
     let call = parts.handles.controllers.call(command(), |calls| {
         let mut client = admin_client(calls.channel());
@@ -63,8 +64,8 @@ fn named(listener: &NamedListener) -> wire::NamedListener {
     wire::NamedListener { name: listener.name.clone(), endpoint: Some((&listener.endpoint).into()) }
 }
 
-/// The request that fits this image, and the previous epoch that it claims. If it is refused as stale, the next one is
-/// made from a newer image.
+/// Builds the registration request from this image, and returns the previous epoch that it claims. If the request is
+/// refused as stale, the next one is built from a newer image.
 fn request(
     who: &Registrant,
     restart_state: &RestartState,

@@ -1,7 +1,7 @@
-//! The broker's membership in the cluster as a pure state machine: register, prove what the restart kept, be unfenced,
-//! hold a lease, leave. The broker asks to be unfenced only when its image shows its registration as proved, and all
-//! partitions of that image are open. A process registers once; if another process registers for the same broker, it
-//! stops.
+//! The broker's membership in the cluster as a pure state machine: register, prove which replicas survived the restart,
+//! get unfenced, hold a lease, leave. The broker asks to be unfenced only when its image shows its registration as
+//! proved, and all partitions of that image are open. A process registers once, and stops if another process registers
+//! with the same broker id.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub use super::heartbeats::{Heartbeat, HeartbeatAnswer};
@@ -26,8 +26,8 @@ pub struct ImageSummary {
     pub me: Option<(BrokerEpoch, BrokerState, bool)>,
     /// `lease.grace.ms`
     pub grace_ms: Millis,
-    /// Whether this broker needs a lease or must report what it has applied: it is in an ISR and may lead, or another
-    /// broker is shutting down, which ends once all brokers have applied that it leads nothing.
+    /// Whether this broker must send heartbeats at the full rate. Either it is in an ISR and may need a lease to lead,
+    /// or a broker is shutting down and waits for all brokers to report that they have applied its leadership moves.
     pub wanted: bool,
 }
 
@@ -44,7 +44,7 @@ impl ImageSummary {
     }
 }
 
-/// What can happen.
+/// An event for the state machine to handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Input {
     /// All partition directories were recovered or set aside, so the broker can register.
@@ -68,7 +68,7 @@ pub enum Input {
     ProofFailed(ErrorCode),
     /// An image was applied.
     Image(ImageSummary),
-    /// All replicas are as the image with this batch asks.
+    /// All local replicas match the image with this batch number.
     Reconciled(BatchNo),
     /// A controller has answered a heartbeat.
     Answer(HeartbeatAnswer),
@@ -101,8 +101,7 @@ pub enum Effect {
     Register,
     /// Store the broker epoch and the boot id. Answered by `EpochStored`.
     StoreEpoch(BrokerEpoch),
-    /// Send the proof of what the restart kept, even if it names no partition. Answered by `ProofTaken` or
-    /// `ProofFailed`.
+    /// Send the restart proof, even if it names no partition. Answered by `ProofTaken` or `ProofFailed`.
     Prove(BrokerEpoch),
     /// Send a heartbeat.
     Heartbeat(Heartbeat),
@@ -121,18 +120,18 @@ pub enum Effect {
     Fatal(FatalReason),
 }
 
-/// How far the broker has come, for people.
+/// The broker's stage in its lifecycle, as shown to operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// It recovers its partitions.
     Recovering,
     /// It asks for a registration.
     Registering,
-    /// It is registered and fenced, and not ready to take part.
+    /// It is registered and fenced, and not yet ready to be unfenced.
     CatchingUp,
     /// It is ready and waits to be unfenced.
     Waiting,
-    /// It takes part.
+    /// It is unfenced and serving.
     Active,
     /// It is leaving.
     ShuttingDown,
@@ -149,13 +148,15 @@ pub struct Lifecycle {
     epoch: Option<BrokerEpoch>,
     /// When to register; None while a request is under way, and once it has succeeded.
     register_at: Option<Millis>,
-    /// Another process with another disk has this broker id. Until this time, its session may still end.
+    /// Set while another process with another disk holds this broker id. That process's session may still expire until
+    /// this time.
     duplicate_until: Option<Millis>,
     epoch_stored: bool,
     /// When to send the restart proof, unless it is accepted by then; None while it is under way.
     prove_at: Option<Millis>,
     image: ImageSummary,
-    /// While this broker is fenced and proved: the first image that shows it so. All it asks for must be open.
+    /// While this broker is fenced and proved: the first image that showed this. All partitions of that image must be
+    /// open before the broker asks to be unfenced.
     ready_from: Option<BatchNo>,
     reconciled: BatchNo,
     renewal: LeaseRenewal,
@@ -226,7 +227,7 @@ impl Lifecycle {
         }
     }
 
-    /// Takes the list of all voters. No other controller can become active.
+    /// Applies the list of all voters. No controller outside it can become active.
     pub fn voters(&mut self, voters: &BTreeSet<ControllerId>, now: Millis, effects: &mut Vec<Effect>) {
         if !self.ended {
             self.settings.on_voters(voters, now);
@@ -346,7 +347,7 @@ impl Lifecycle {
         self.heartbeats.on_answer(answer.seq, self.rests());
         if self.active_controller != Some(answer.controller) {
             self.active_controller = Some(answer.controller);
-            // The controller before it may have lost the proof.
+            // Resend the proof now, because the previous controller may have lost it.
             self.prove_at = self.prove_at.map(|_| now);
             effects.push(Effect::ActiveController(answer.controller));
         }
@@ -354,8 +355,8 @@ impl Lifecycle {
         if !answer.fenced {
             let before = self.renewal.lease();
             self.renewal.on_answer(answer.seq, answer.renews_at, now);
-            // If the image shows this broker as fenced, the answer may be older. It counts once an image shows
-            // otherwise.
+            // If the image shows this broker as fenced, the answer may predate the fencing. It counts only once an
+            // image shows the broker as unfenced.
             if !self.is_fenced() {
                 self.renewal.on_applied(self.image.batch_no, self.image.grace_ms, now);
             }
@@ -428,14 +429,14 @@ impl Lifecycle {
         Heartbeat { only, epoch, seq, applied: self.image.batch_no, wants_unfence, wants_shutdown }
     }
 
-    /// Whether this broker takes part, but nobody needs its lease.
+    /// Whether this broker is active but nobody needs its lease, so that it may send fewer heartbeats.
     fn rests(&self) -> bool {
         let active = self.registration().is_some_and(|(state, _)| state == BrokerState::Active);
         self.stopping.is_none() && !self.image.wanted && active
     }
 
-    /// Whether this broker is fenced and could take part. Newer images need not be reconciled: a busy cluster has one
-    /// every few milliseconds.
+    /// Whether this broker is fenced but ready to be unfenced. It need not have reconciled newer images, since a busy
+    /// cluster produces one every few milliseconds.
     fn is_ready(&self) -> bool {
         self.ready_from.is_some_and(|from| self.reconciled >= from)
     }

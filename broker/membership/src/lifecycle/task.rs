@@ -1,6 +1,6 @@
 //! Runs the state machine of [`super::state`] and carries out its effects.
 //!
-//! This task has a runtime apart from the shards, so that load never costs the broker its lease.
+//! This task runs on a separate runtime from the shards, so that load never costs the broker its lease.
 
 use protocol::ids::{BrokerEpoch, ControllerId};
 use protocol::metadata::record::Endpoint;
@@ -34,7 +34,7 @@ pub struct LifecycleTask {
     queue: mpsc::Receiver<Event>,
     /// The previous epoch that this registration claimed.
     claimed: BrokerEpoch,
-    /// Whether the controller will take a proof under it.
+    /// Whether the controller will accept a restart proof for the claimed epoch.
     proof_admissible: bool,
     ended: Option<bool>,
 }
@@ -58,7 +58,7 @@ impl LifecycleTask {
     /// Runs until the broker has left the cluster. Returns whether its leaderships were moved first.
     pub async fn run(mut self) -> bool {
         let mut images = self.parts.handles.images.subscribe();
-        // An image may have been published before.
+        // Also handle an image that was published before this task started.
         images.mark_changed();
         let mut stop_seen = false;
         let history = self.parts.handles.controllers.history.clone();
@@ -77,7 +77,8 @@ impl LifecycleTask {
                     ::metrics::gauge!(metrics::METADATA_BATCH).set(image.batch_no.0 as f64);
                     self.step(Input::Image(ImageSummary::of(&image, self.parts.registrant.me)));
                     self.step(Input::Reconciled(image.batch_no));
-                    // Partitions are recovered before this task starts, but to register, it needs an image.
+                    // Partitions are recovered before this task starts, but the broker also needs an image in order to
+                    // register.
                     if image.cluster.is_formed() {
                         self.step(Input::Recovered);
                     }
@@ -156,7 +157,7 @@ impl LifecycleTask {
         effects.into_iter().for_each(|effect| self.run_effect(effect));
     }
 
-    /// Controllers that are no voters any more need not limit the lease.
+    /// Applies the list of voters, so that controllers that are no longer voters stop limiting the lease.
     fn take_voters(&mut self, voters: &[Endpoint]) {
         let numbers: Option<BTreeSet<ControllerId>> = voters.iter().map(|at| self.streams.number(at)).collect();
         let Some(numbers) = numbers else { return };
