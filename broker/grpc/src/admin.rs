@@ -1,5 +1,5 @@
-//! Administration through a broker, so that an application needs one address only. What the caller may do goes unchanged to
-//! the active controller, and every response unchanged back, but for topics that the caller may not see.
+//! Administration through a broker, so that an application needs only one address. Authorized requests are forwarded
+//! unchanged to the active controller. Responses come back unchanged, except for topics that the caller may not see.
 
 use access::{CLUSTER, ResourceType};
 use protocol::error::ApiError;
@@ -70,7 +70,7 @@ impl Executor for ForClient {
     }
 }
 
-/// A topic that the caller named and may not see.
+/// The error entry for a named topic that the caller may not see. None if the caller may see it.
 fn hidden(caller: &Caller, image: &MetadataImage, name: &str) -> Option<TopicDescription> {
     let error: ApiError = caller.check(image, ResourceType::Topic, name).err()?;
     Some(TopicDescription { name: name.to_owned(), error: Some(error.into()), ..Default::default() })
@@ -142,7 +142,7 @@ macro_rules! methods {
             ) -> Result<Response<DescribeTopicsResponse>, Status> {
                 let caller = caller(Listener::Client, request.extensions());
                 let (mut message, image) = (request.into_inner(), self.images.load());
-                // Every topic would look hidden. After this error the client asks again.
+                // Without metadata, every topic would look unauthorized. Return an error that the client retries.
                 has_metadata(&image).map_err(status)?;
                 let mut unseen = Vec::new();
                 message.names.retain(|name| match hidden(&caller, &image, name) {

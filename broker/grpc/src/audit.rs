@@ -1,4 +1,4 @@
-//! Takes the lines of other brokers' audit logs for the topic.
+//! Receives audit lines from other brokers, and appends them to the audit topic.
 
 use protocol::rpc::convert::status;
 use protocol::rpc::pb::audit::v1::audit_server::Audit;

@@ -52,17 +52,18 @@ pub(crate) struct ProduceMethod {
     pub(crate) transactions: Transactions,
 }
 
-/// Batches of one transaction that have come together. Its coordinator is asked once for all their partitions.
+/// Batches of one transaction that arrived together. Its coordinator is asked once for all their partitions.
 #[derive(Debug, Default)]
 struct TransactionBatches {
-    /// Of their producer.
+    /// The transactional id of their producer.
     transactional_id: String,
     batches: Vec<(Produce, ProduceReply)>,
     bytes: usize,
 }
 
 impl TransactionBatches {
-    /// Whether a batch of this transaction, or of none, has to wait for these.
+    /// Whether the collected batches must be produced first, because the next batch has another transactional id or
+    /// none.
     fn is_before(&self, transactional_id: &str) -> bool {
         !self.batches.is_empty() && self.transactional_id != transactional_id
     }
@@ -88,7 +89,7 @@ impl ProduceMethod {
             let slots = Arc::new(Semaphore::new(limits::PRODUCE_IN_FLIGHT_PER_STREAM));
             let mut together = TransactionBatches::default();
             loop {
-                // Before the stream is read again: that gives back what its last message holds of the budget.
+                // Produce them before the next read, which releases the budget that the stream's last message holds.
                 if together.is_full() {
                     self.produce_together(&caller, std::mem::take(&mut together)).await;
                 }
@@ -101,7 +102,7 @@ impl ProduceMethod {
                     continue;
                 };
                 match next {
-                    // The client sends it again on another stream, for which it logs in once more.
+                    // The client logs in again and resends this request on a new stream.
                     Ok(Some(_)) if login_has_ended(&caller.session, &self.data.context.images) => {
                         self.produce_together(&caller, together).await;
                         last_word.send(Status::unavailable("the login has ended: log in again")).ok();
@@ -125,7 +126,8 @@ impl ProduceMethod {
                         }
                     }
                     Ok(None) => return self.produce_together(&caller, together).await,
-                    // The message was not read: the stream ends with this, after the answers to those before it.
+                    // The message could not be read. End the stream with this error, after the answers to earlier
+                    // messages.
                     Err(refused) => {
                         self.produce_together(&caller, together).await;
                         last_word.send(refused).ok();
@@ -147,7 +149,7 @@ impl ProduceMethod {
     async fn admit(&self, caller: &Caller, message: ProduceRequest) -> Result<Produce, ApiError> {
         let Context { quota_usage, images, .. } = &self.data.context;
         if let Err(exceeded) = quota_usage.admit_records(&images.load(), caller) {
-            // The client sends the records again as soon as it hears of this.
+            // Delay the refusal, because the client resends the records as soon as it gets it.
             hold(requests::limits::PRODUCE_HOLD_MS_MAX).await;
             return Err(exceeded);
         }
@@ -166,7 +168,8 @@ impl ProduceMethod {
         self.within_quota(caller, bytes, producing).await;
     }
 
-    /// Stores batches, and waits if their client has used more than its quota: the next ones stay unread for that long.
+    /// Produces batches, then waits if their client is over its quota, which leaves its next batches unread for that
+    /// long.
     async fn within_quota(&self, caller: &Caller, bytes: usize, producing: impl Future<Output = ()>) {
         let (image, quotas) = (self.data.context.images.load(), &self.data.context.quota_usage);
         let ((), delay_ms) = quotas.timed(&image, caller, producing).await;
@@ -232,7 +235,8 @@ impl Method for FetchMethod {
         let mut messages = request.into_inner();
         let asked = messages.message().await?;
         let asked = asked.ok_or_else(|| Status::invalid_argument("a call without its request"))?;
-        // Read to the end: a caller that is answered before it has ended may take that for a reset.
+        // Read the request stream to its end, because a caller that is answered before it has finished sending may see
+        // a reset.
         while messages.message().await?.is_some() {}
         let mut request = translate::fetch(&asked, self.0.cluster_id).map_err(status)?;
         let quotas = &self.0.context.quota_usage;
@@ -244,7 +248,8 @@ impl Method for FetchMethod {
         let mut first = 0;
         if let Some(bytes) = fetch_bytes_max(&self.0.context.images.load(), &caller) {
             request.max_bytes = request.max_bytes.min(bytes);
-            // One partition may fill so small an answer, and clients name theirs in the same order each time.
+            // Start at a random partition: one partition could fill such a small response, and clients list theirs in
+            // the same order each time.
             first = (machine::random() as usize).checked_rem(request.partitions.len()).unwrap_or(0);
         }
         request.partitions.rotate_left(first);

@@ -1,6 +1,6 @@
-//! Lets gRPC clients in: finds out who calls, by the `authorization` metadata of the call or by the connection, and what
-//! the method needs. Services find both among the extensions of the request. Without them, nothing is permitted. An answer
-//! is held back if its client has used more time than its quota.
+//! Authenticates gRPC clients, by the call's `authorization` metadata or by the connection, and looks up the method's
+//! permission. Services find both in the request's extensions; without them, nothing is permitted. A response is
+//! delayed if its client has exceeded its request-time quota.
 
 use access::authorization::Authorization;
 use access::login::Session;

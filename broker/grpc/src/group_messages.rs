@@ -1,4 +1,4 @@
-//! Between the messages of `groups.v1` and those that coordinators understand, which are Kafka's. Decides nothing.
+//! Converts between the messages of `groups.v1` and Kafka's messages, which coordinators use. Makes no decisions.
 
 use kafka::error::KafkaError;
 use kafka::messages as k;
@@ -115,7 +115,7 @@ pub(crate) fn commit(request: pb::CommitRequest) -> Result<k::OffsetCommitReques
     })
 }
 
-/// `is_member`: who commits says that it is in the group.
+/// Converts the response to a commit. `is_member` says whether the committer claims to be a member of the group.
 pub(crate) fn commit_answer(group: &str, is_member: bool, response: k::OffsetCommitResponse) -> pb::CommitResponse {
     let mut answer = pb::CommitResponse::default();
     for topic in response.topics {
@@ -201,8 +201,8 @@ pub(crate) fn described_consumers(
     }
 }
 
-/// Members of the classic protocol tell their topics and partitions in a form that only consumers agree on. Others, and
-/// what cannot be read, have none.
+/// Describes a group of the classic protocol. Only consumers have a standard format for subscriptions and assignments,
+/// so other members, and those whose data cannot be parsed, are shown without topics and partitions.
 pub(crate) fn described_classic(
     image: &MetadataImage,
     response: k::DescribeGroupsResponseDescribedGroup,
@@ -238,7 +238,8 @@ pub(crate) fn described_classic(
     }
 }
 
-/// Coordinators know topics by name here. Returns their request, and the partitions of topics that do not exist.
+/// Converts a request to delete offsets, which coordinators take by topic name. Also returns the partitions of unknown
+/// topics, as refused.
 pub(crate) fn delete_offsets(
     image: &MetadataImage,
     request: pb::DeleteOffsetsRequest,

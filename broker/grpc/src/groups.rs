@@ -17,7 +17,8 @@ use requests::admin::Admin;
 use requests::groups::{ask, list, refusal};
 use requests::{Caller, Listener};
 
-/// Versions of Kafka's requests whose meaning ours have: members choose their ids, and topics are named by id.
+/// The versions of Kafka's requests whose semantics `groups.v1` has: members choose their ids, and topics are named by
+/// id.
 const HEARTBEAT: i16 = 1;
 const OFFSETS: i16 = 10;
 /// The first version that says whether a group exists.
@@ -44,7 +45,7 @@ impl GroupsService {
             return Err(mismatch());
         };
         let mut described = if found.error_code == KafkaError::GroupIdNotFound.code() {
-            // It may have the other protocol.
+            // The group may use the classic protocol.
             let question = Question::Describe(group.clone());
             let Answer::Describe(found) = self.ask(caller, &group, DESCRIBE, question).await? else {
                 return Err(mismatch());
@@ -60,7 +61,7 @@ impl GroupsService {
     }
 }
 
-/// A coordinator answers each question in its kind.
+/// The error for a coordinator's response of the wrong kind, which should never happen.
 pub(crate) fn mismatch() -> ApiError {
     ApiError::new(ErrorCode::Internal, "the coordinator has answered another question")
 }
@@ -99,8 +100,8 @@ impl Groups for GroupsService {
         let caller = application(&request);
         let request = messages::fetch_committed(request.into_inner()).map_err(status)?;
         let group = request.group_id.clone();
-        // Consumers name their partitions, and go on from these offsets. Tools, which ask for all, need not wait for
-        // transactions.
+        // Consumers name their partitions and resume from these offsets, so they need stable ones. Tools ask for all
+        // partitions, and need not wait for transactions.
         let is_consumer = request.topics.is_some();
         let question = Question::FetchOffsets(request, is_consumer);
         let answer = match self.ask(&caller, &group, OFFSETS, question).await {

@@ -1,5 +1,5 @@
-//! What this broker has of the metadata, for `seawall quorum recover`: its image, and when that was last known to be
-//! complete. The broker answers itself, since there may be no controller left.
+//! Offers this broker's metadata to `seawall quorum recover`: its image, and when that was last known to be complete.
+//! The broker answers by itself, since there may be no controller left.
 
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::record::Endpoint;
@@ -66,7 +66,8 @@ impl Recovery for RecoveryService {
         let image = self.images.load();
         let caller = caller(Listener::Client, request.extensions());
         caller.check_cluster(&image).map_err(status)?;
-        // It has the credentials of super users, and whoever may change ACLs can grant itself every permission.
+        // The image contains the credentials of super users, so ACLs are not enough here: whoever may change ACLs can
+        // grant themselves every permission.
         expect_super_user(&caller, &image, "copy the metadata").map_err(status)?;
         send_image(image).await
     }

@@ -1,4 +1,5 @@
-//! Between the messages of `data.v1` and the types of [`requests`]. Owns every such mapping and decides nothing.
+//! Converts between the messages of `data.v1` and the types of [`requests`]. Owns every such mapping and makes no
+//! decisions.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicPartition};
@@ -47,7 +48,7 @@ fn bytes_max(bytes: u32) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// Splits an outcome into the fields that stand for it; the value of a refusal is the default.
+/// Splits a result into a message's value and error fields. After an error, the value is the default.
 fn fields<T: Default>(outcome: Result<T, ApiError>) -> (T, Option<common::Error>) {
     match outcome {
         Ok(value) => (value, None),

@@ -1,4 +1,5 @@
-//! The service for transactions of applications. Coordinators decide; this only passes on, in the words of Kafka's requests.
+//! The transaction service for applications. It only translates to Kafka's requests and forwards them; coordinators
+//! decide.
 
 use kafka::error::KafkaError;
 use kafka::messages as k;
@@ -16,8 +17,8 @@ use requests::groups::refused;
 use requests::transaction_coordinators::{self as coordinators, Transactions, refusal};
 use requests::{Caller, Listener, transaction_offsets};
 
-/// Versions of Kafka's requests whose meaning ours have: the producer's epoch rises with each transaction, and brokers add
-/// its partitions.
+/// The versions of Kafka's requests whose semantics `txn.v1` has: the producer's epoch rises with each transaction, and
+/// brokers add its partitions.
 const INIT_PRODUCER: i16 = 5;
 const COMMIT_OFFSETS: i16 = 5;
 const END: i16 = 5;
@@ -99,7 +100,7 @@ fn as_commit_answer(answer: k::TxnOffsetCommitResponse) -> k::OffsetCommitRespon
     k::OffsetCommitResponse { topics: answer.topics.into_iter().map(topic).collect(), ..Default::default() }
 }
 
-/// Whether a group's coordinator passes on what that of the transaction has said.
+/// Whether an error of an offset commit concerns the transaction rather than the group.
 fn is_of_transaction(error: KafkaError) -> bool {
     use KafkaError as K;
     matches!(
