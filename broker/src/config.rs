@@ -57,13 +57,14 @@ pub const KEYS: &[&str] = &[
     "log.level",
 ];
 
-/// Before the name of a further listener for applications. Behind it come the keys that begin with `client.` for the first one.
+/// The prefix of an additional client listener's keys. `listener.NAME.KEY` corresponds to `client.KEY` of the first
+/// listener.
 const LISTENER: &str = "listener.";
 
 /// One listener for applications.
 #[derive(Debug, Clone)]
 pub struct ClientListener {
-    /// None: the one that every broker has.
+    /// The listener's name. None for the first one, which every broker has.
     pub name: Option<String>,
     /// Its bind address.
     pub listen: String,
@@ -96,7 +97,7 @@ pub struct Config {
     pub controllers: Vec<Endpoint>,
     /// Certificates between nodes; None = plain text.
     pub tls: Option<Files>,
-    /// Whose tokens are good; None = nobody's.
+    /// Which OAuth tokens are accepted; None = none.
     pub tokens: Option<TokenConfig>,
     /// The longest time until a client that has logged in by SASL has to do it again, ms; None = as long as it likes.
     pub login_lifetime_ms: Option<u64>,
@@ -110,8 +111,8 @@ pub struct Config {
     pub max_inter_dc_rtt_ms: u64,
     /// Unsynced bytes stay in memory, so that killing the process has the effect of a power loss. Test builds only.
     pub power_loss: bool,
-    /// If set, connections of applications wait in the operating system's queue until this is true. No key sets it: it is
-    /// for a program that runs the only broker, whose clients have no other one to turn to while it starts.
+    /// If set, client connections wait in the operating system's accept queue until this is true. No key sets it. It is
+    /// for a program that runs a single broker, whose clients have no other broker to try while it starts.
     pub opens_to_clients: Option<watch::Receiver<bool>>,
 }
 
@@ -187,7 +188,8 @@ fn client_listener(name: Option<String>, values: &Values) -> Result<ClientListen
     })
 }
 
-/// How applications log in. By default their certificates name them if they must show some, and otherwise nothing does.
+/// Reads how applications log in. By default they are identified by their certificates if the listener requires those,
+/// and are anonymous otherwise.
 fn authentication(values: &Values, tls: Option<&Files>) -> Result<Authentication, ConfigError> {
     let key = "client.authentication";
     let has_certificates = tls.is_some_and(|files| files.ca.is_some());
@@ -215,7 +217,7 @@ fn authentication(values: &Values, tls: Option<&Files>) -> Result<Authentication
     Ok(authentication)
 }
 
-/// Whose tokens are good. They have to be known exactly if a listener takes any.
+/// Reads which OAuth tokens are accepted. The issuer and its keys are required if any listener offers OAUTHBEARER.
 fn tokens(values: &Values, clients: &[ClientListener]) -> Result<Option<TokenConfig>, ConfigError> {
     let mut listeners = clients.iter().map(|listener| &listener.authentication);
     if !listeners.any(|authentication| authentication.mechanisms.contains(&Mechanism::OAuthBearer)) {
@@ -254,7 +256,8 @@ fn controllers(values: &Values) -> Result<Vec<Endpoint>, ConfigError> {
     Ok(controllers)
 }
 
-/// For applications: certificate and key or neither; a CA exactly where they must show a certificate.
+/// Reads a client listener's TLS files. Certificate and key must be set together, and a CA must be set if and only if
+/// client certificates are required.
 fn client_tls(values: &Values) -> Result<Option<Files>, ConfigError> {
     // Kafka takes TLS 1.2, and many of its clients offer nothing newer.
     let of_node = values.min_version("tls.min.version")?.unwrap_or(MinVersion::Tls12);

@@ -9,10 +9,10 @@ pub use requests::limits::*;
 
 /// Most shards by default: with more than four, connections need the cores more than partitions do.
 pub const SHARDS_DEFAULT_MAX: u64 = 4;
-/// Most shards at all: a thread, a listener and a flush queue each.
+/// Upper limit on the number of shards: each has a thread, a listener and a flush queue.
 pub const SHARDS_MAX: u64 = 64;
-/// Questions of other brokers to coordinators of transactions that are answered at a time. They may wait for seconds, and
-/// replication and markers need the other half of the listener's calls.
+/// Requests from other brokers to transaction coordinators that are handled concurrently. They may wait for seconds,
+/// and replication and markers need the other half of the listener's calls.
 pub const TRANSACTION_QUESTIONS_MAX: usize = 2_048;
 /// Time between requests for the list of voters, ms: a new controller is known before another one is replaced.
 pub const VOTERS_REFRESH_MS: u64 = 5_000;
@@ -21,9 +21,10 @@ pub const VOTERS_REFRESH_MS: u64 = 5_000;
 pub const GROUP_LAG_SERIES_MAX: usize = 1_000;
 /// Committed offsets that one measurement of that lag looks at: they take some ms of the control thread.
 pub const GROUP_LAG_PARTITIONS_MAX: usize = 50_000;
-/// Least time between two such measurements, ms: as often as people look.
+/// Least time between two measurements of group lag, ms: about as often as anybody reads the metrics.
 pub const GROUP_LAG_PAUSE_MS: u64 = 2_000;
-/// Age from which on a measurement is not shown, ms: one that was made for the last reading of the page, a minute before.
+/// Age at which a lag measurement is no longer shown, ms. It must cover one that was made after the previous scrape, a
+/// minute earlier.
 pub const GROUP_LAG_AGE_MS_MAX: u64 = 120_000;
 /// Time for the answer of another broker about the ends of its partitions, ms: then their groups are left out.
 pub const GROUP_LAG_PATIENCE_MS: u64 = 2_000;

@@ -2,7 +2,7 @@
 
 /// Records that the groups coordinated here have not read. Labels `group` and `topic`.
 pub(crate) const GROUP_LAG: &str = "seawall_broker_group_lag_records";
-/// Sum of the offsets that they have committed, with the same labels: it stands still if a group does.
+/// Sum of the offsets that those groups have committed, with the same labels. It stops rising if a group is stuck.
 pub(crate) const GROUP_COMMITTED: &str = "seawall_broker_group_committed_records";
-/// Groups coordinated here that are missing in both, because there are too many.
+/// Groups coordinated here that are missing from both lag metrics, because there are too many.
 pub(crate) const GROUPS_UNMEASURED: &str = "seawall_broker_groups_unmeasured";

@@ -120,7 +120,7 @@ pub struct RunningBroker {
     workers: Vec<Worker>,
     audit: AuditThreads,
     data: Arc<DataDir>,
-    /// Has the certificates' files read at once.
+    /// Triggers an immediate reload of the certificate files.
     reload_certificates: Arc<Notify>,
 }
 
@@ -246,7 +246,7 @@ impl Broker {
         Box::pin(Self::start_with(config, storage, render, Halt::process()))
     }
 
-    /// The same with another reaction to fatal errors.
+    /// Like `start`, with a custom handler for fatal errors.
     pub async fn start_with(
         config: Config,
         storage: Arc<dyn Storage>,
@@ -342,8 +342,8 @@ fn new_handles(
     }
 }
 
-/// Distributes the partitions among the shards that own them. Only shards keep clones of the services, since their
-/// threads end with the last one.
+/// Distributes the recovered partitions among the shards that own them. Only shards keep clones of the services,
+/// because the services' threads exit when the last clone is dropped.
 fn shard_parts(
     services: Services,
     shards: &Shards,

@@ -1,5 +1,5 @@
-//! The threads of the audit log. They stop last, so that requests which a stop cuts short get their lines in the file, and in the
-//! topic if another broker leads it.
+//! The threads of the audit log. They stop last, so that requests that a shutdown cuts short are still logged to the
+//! file, and to the topic if another broker leads it.
 
 use tokio_util::sync::CancellationToken;
 use transport::channel::Dialer;

@@ -120,7 +120,7 @@ async fn learn_voters(controllers: Controllers, stop: CancellationToken) {
         let Ok(answer) = answer.await else { continue };
         let endpoints: Vec<_> = answer.voters.into_iter().map(|v| convert::endpoint("endpoint", v.endpoint)).collect();
         endpoints.iter().flatten().for_each(|endpoint| controllers.learn(endpoint.clone()));
-        // While voters change, those that leave can still be elected.
+        // Ignore the list during a joint configuration, when departing voters can still be elected.
         let voters: Result<Vec<_>, _> = endpoints.into_iter().collect();
         if let Ok(voters) = voters
             && answer.answered_by_leader

@@ -1,8 +1,8 @@
-//! How far the groups that this broker coordinates are behind, as a part of the page for Prometheus.
+//! The lag of the groups that this broker coordinates, as part of the Prometheus metrics page.
 //!
-//! Nothing is measured unless somebody reads the page; each reading gets what was measured after the one before. A
-//! partition's end comes from its leader. There is a line for each group and topic up to a limit, and the number of
-//! groups beyond it.
+//! Nothing is measured unless the page is scraped, and each scrape gets the measurement that the previous one
+//! triggered. A partition's end offset comes from its leader. There is one line for each group and topic up to a limit,
+//! and a count of the groups beyond it.
 
 use futures_util::future::join_all;
 use groups::{Request, Response};
@@ -111,7 +111,7 @@ impl LagMeter {
         text(&committed, &ends, unmeasured)
     }
 
-    /// What the groups have committed, and how many of them there is no room for.
+    /// The offsets that the groups have committed, and the number of groups left out because of the limits.
     async fn committed(&self) -> (Vec<Committed>, usize) {
         let client = client(&Caller::own(), BY_ID);
         let (groups, _) = list(&self.coordinators, &Caller::own(), BY_ID, &ListGroupsRequest::default()).await;
@@ -120,7 +120,7 @@ impl LagMeter {
             let asked = OffsetFetchRequestGroup { group_id: group.group_id.clone(), ..Default::default() };
             let question = Request::FetchOffsets(asked, false);
             let answer = self.coordinators.ask(&group.group_id, client.clone(), question).await;
-            // One that has moved to another coordinator meanwhile is measured there.
+            // A group that has moved to another coordinator meanwhile is measured there.
             let Ok(Response::FetchOffsets(answer)) = answer else { continue };
             let of_group: Vec<_> =
                 answer.topics.into_iter().map(|topic| Committed::read(&group.group_id, topic)).collect();
@@ -162,7 +162,7 @@ impl LagMeter {
         ends.filter_map(|(at, answer)| Some((at, answer.outcome.ok().flatten()?.offset))).collect()
     }
 
-    /// Asks another broker, over a connection of its own: an open one would have to be kept alive.
+    /// Asks another broker for end offsets, over a new connection, since a cached one would have to be kept alive.
     async fn ends_at(
         &self,
         image: &MetadataImage,
@@ -203,7 +203,7 @@ fn text(committed: &[Committed], ends: &BTreeMap<TopicPartition, u64>, unmeasure
     let mut gauge = |name: &str, value: &dyn Fn(&Committed) -> Option<u64>| {
         text.push_str(&header(name));
         for one in committed {
-            // With a partition missing, the sum would be too small.
+            // Skip the line if a partition's end is missing, because the sum would be too small.
             let Some(value) = value(one) else { continue };
             let (group, topic) = (escaped(&one.group), escaped(&one.topic));
             let _ = writeln!(text, "{name}{{group=\"{group}\",topic=\"{topic}\"}} {value}");

@@ -25,8 +25,8 @@ pub(crate) struct Pages {
     pub(crate) lease: LeaseCell,
     /// How long an active broker without a lease counts as ready.
     pub(crate) patience_ms: Millis,
-    /// What the active controller finds wrong with the broker. It stays ready: a load balancer that took it out would
-    /// make matters worse.
+    /// What the active controller finds wrong with the broker. The broker still reports ready, because a load balancer
+    /// that removed it would make matters worse.
     pub(crate) findings: watch::Receiver<Vec<String>>,
 }
 
@@ -46,8 +46,8 @@ async fn ready(State(pages): State<Pages>) -> (StatusCode, String) {
     verdict("ready", pages.not_ready(), &pages.findings.borrow())
 }
 
-/// A supervisor must know this before it stops the next broker. A broker is ready before its replicas have caught up,
-/// and one of them may never do so.
+/// `/insync`, which a supervisor must check before it stops the next broker. It is separate from `/readyz` because a
+/// broker is ready before its replicas have caught up, and one of them may never do so.
 async fn in_sync(State(pages): State<Pages>) -> (StatusCode, String) {
     let mut reasons = pages.not_ready();
     match behind(&pages.images.load(), pages.me) {
@@ -72,8 +72,8 @@ impl Pages {
     }
 }
 
-/// A broker that was cut off takes itself for active, since that is what it heard last. Once it has had no lease for as
-/// long as a session lasts it may have been fenced, and is not ready.
+/// Why an active broker is not ready, if it has had no lease for too long. A broker that is cut off still believes that
+/// it is active, since that is what it last heard. After a session timeout without renewal, it may have been fenced.
 fn without_lease(now: Now, patience_ms: Millis) -> Option<String> {
     let over = now.at.saturating_sub(now.lease.valid_until);
     let why = "no active controller answers it, or its metadata is behind; it may have been fenced";

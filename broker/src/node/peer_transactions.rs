@@ -26,7 +26,8 @@ impl TransactionsService {
     }
 }
 
-/// A place for a question to a coordinator. Whoever gets none asks again. The markers that questions wait for need none.
+/// Takes a slot for a request to a coordinator. A broker that gets none retries. WriteTxnMarkers needs no slot, because
+/// the requests that hold slots may be waiting for its markers.
 fn place<'a>(places: &'a Semaphore, frame: &Bytes) -> Result<Option<SemaphorePermit<'a>>, ApiError> {
     if RequestHeader::read_fixed(frame).is_ok_and(|(key, ..)| key == WriteTxnMarkersRequest::KEY) {
         return Ok(None);

@@ -1,5 +1,6 @@
-//! The first part of a start: the data directory and everything in it. It uses up nothing that the restart proof rests
-//! on, so a start that fails at any step costs the next one nothing (docs/design.md, "Restarts").
+//! The first phase of startup: opens the data directory and everything in it. It consumes nothing that the restart
+//! proof depends on, so a start that fails at any step does not weaken the next one's proof (docs/design.md,
+//! "Restarts").
 
 use log::data_dir::{DataDir, Expected, Role};
 use log::registry::Registry;
@@ -69,8 +70,8 @@ impl OpenedStorage {
     }
 }
 
-/// Journal and spare segments in tests. Few partitions and little load would never use either, so every other broker
-/// sends every flush through a small journal, and all reuse the smallest segments.
+/// Journal and spare-segment sizes for tests. With few partitions and little load neither would ever be used, so every
+/// second broker sends every flush through a small journal, and all brokers reuse even the smallest segments.
 fn sizes_of_a_test(config: &Config) -> Option<(Option<JournalConfig>, SparesConfig)> {
     let is_test = transport::machine::simulated().is_some() || config.power_loss;
     let journal = JournalConfig { file_bytes: 256 * 1024, least_jobs: 1, ..JournalConfig::default() };

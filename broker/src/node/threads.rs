@@ -27,7 +27,8 @@ use membership::handles::Handles;
 use requests::Listener;
 use requests::logins::LoginPolicy;
 
-/// What every shard listens on, given the sockets for applications, in the order of the configuration, and for nodes.
+/// Builds the listeners that every shard serves, from the client sockets (in configuration order) and the internal
+/// socket.
 pub(super) fn listeners<H: Health>(
     (config, certificates): (&Config, &Certificates),
     (clients, internal): (Vec<Socket>, Socket),
@@ -51,7 +52,7 @@ pub(super) fn listeners<H: Health>(
         let name = listener.name.as_deref();
         let authentication = Arc::new(listener.authentication.clone());
         let policy = LoginPolicy { name: name.map(Into::into), authentication };
-        // A label of metrics. The names are given once for each start.
+        // Metric labels must be `'static`. The leak is harmless, because it happens once for each listener and start.
         let label = name.map_or("client", |name| format!("client-{name}").leak());
         let limits = ConnectionLimits::new(label, CLIENT_CONNECTIONS_MAX);
         let gate = Gate {
