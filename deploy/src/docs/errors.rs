@@ -42,7 +42,8 @@ pub(super) fn page() -> Page {
 
     page.heading(2, "Error codes");
     page.paragraph(
-        "Seawall's command line, its Rust client, its gRPC interface and the logs of its nodes use these names.\n\n\
+        "Seawall's command line, its Rust client, its gRPC interface and the logs of its nodes use these names. \
+         A gRPC error carries a `google.rpc.Status` in `grpc-status-details-bin`, with a `seawall.common.v1.Error` among its details.\n\n\
          * **retry** says whether the same request can succeed later. Seawall's client retries by itself until its time is up.\n\
          * **outcome** says whether the failed request may have taken effect all the same. If that is unknown, check before you \
          repeat a change by hand.\n\
