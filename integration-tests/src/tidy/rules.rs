@@ -12,9 +12,10 @@ pub const MAX_FUNCTION_LINES: usize = 70;
 
 /// The only functions in test code that may sleep: between checks of a condition, while a fault lasts, or on a
 /// simulated clock.
-pub const POLLING_HELPERS: [&str; 7] = [
+pub const POLLING_HELPERS: [&str; 8] = [
     "eventually",
     "eventually_async",
+    "without_deadline",
     "within_patience",
     "within_patience_async",
     "wait_until",

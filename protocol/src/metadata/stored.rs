@@ -12,7 +12,7 @@ mod snapshot;
 mod tests;
 
 use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId};
-use std::net::IpAddr;
+use core::net::IpAddr;
 use std::num::NonZeroU32;
 use uuid::Uuid;
 

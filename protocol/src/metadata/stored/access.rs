@@ -6,7 +6,7 @@ use crate::metadata::features::Feature;
 use access::quotas::{Entity, Name, QuotaKind};
 use access::scram::{Credential, CredentialParts, ScramMechanism};
 use access::{Acl, Change, Effect, Host, Operation, Pattern, PatternType, Principal, ResourceType, Secret};
-use std::net::IpAddr;
+use core::net::IpAddr;
 use std::num::NonZeroU32;
 
 /// The feature that a change needs beyond that of its version. Programs from before [`Feature::MutationQuota`] read version 1 too, but
