@@ -25,7 +25,7 @@ pub struct Marker {
     /// True for a commit marker, false for an abort marker.
     pub commit: bool,
     /// Whether `epoch` is above that of the transaction, as under `transaction.version` 2.
-    pub epoch_rises: bool,
+    pub bumps_epoch: bool,
 }
 
 /// A token that permits a transaction's first offset commit. The caller may use it only if it verified the transaction
@@ -65,7 +65,7 @@ impl Pending {
     }
 
     fn is_ended_by(&self, marker: &Marker) -> bool {
-        self.epoch < marker.epoch || self.epoch == marker.epoch && !marker.epoch_rises
+        self.epoch < marker.epoch || self.epoch == marker.epoch && !marker.bumps_epoch
     }
 }
 

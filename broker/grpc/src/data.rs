@@ -161,7 +161,7 @@ impl ProduceMethod {
         if batches.is_empty() {
             return;
         }
-        let transaction = Transaction { id, epoch_rises: true };
+        let transaction = Transaction { id, bumps_epoch: true };
         // Boxed: few streams have transactions, and the others need no memory for them.
         let producing =
             Box::pin(transactions::produce(&self.data.context, caller, &self.transactions, transaction, batches));

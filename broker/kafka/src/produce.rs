@@ -114,8 +114,8 @@ pub(crate) async fn begin(
     let mut in_flight = Arc::clone(slots).acquire_many_owned(places).await.map_err(|_| Closed::Stopping)?;
     let held = part_in_the_end(&context.fetch_budget, answer_bytes).await;
     let is_answered = request.acks != 0;
-    let epoch_rises = header.version >= LEADERS_ADD_SINCE;
-    let transaction = request.transactional_id.take().map(|id| Transaction { id, epoch_rises });
+    let bumps_epoch = header.version >= LEADERS_ADD_SINCE;
+    let transaction = request.transactional_id.take().map(|id| Transaction { id, bumps_epoch });
     let of_id = |transaction: &Transaction| {
         caller.check(&context.images.load(), ResourceType::TransactionalId, &transaction.id).err()
     };

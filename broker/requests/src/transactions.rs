@@ -42,7 +42,7 @@ pub trait TransactionCoordinators: Sync {
         &self,
         at: TopicPartition,
         marker: Marker,
-        epoch_rises: bool,
+        bumps_epoch: bool,
     ) -> impl Future<Output = Result<(), ApiError>> + Send;
 }
 
@@ -74,7 +74,7 @@ pub struct Transaction {
     pub id: String,
     /// The client follows `transaction.version` 2: its epoch rises with each transaction, and the leaders add their
     /// partitions. Otherwise the client has added them.
-    pub epoch_rises: bool,
+    pub bumps_epoch: bool,
 }
 
 /// A validated batch that waits for the coordinator's confirmation. It holds none of the produce budget yet, because
@@ -115,7 +115,7 @@ pub async fn produce(
         }
     }
     let producer = checked.iter().find_map(Checked::producer);
-    let needs = join_all(checked.iter().map(|batch| needs(context, producer, transaction.epoch_rises, batch))).await;
+    let needs = join_all(checked.iter().map(|batch| needs(context, producer, transaction.bumps_epoch, batch))).await;
     let unconfirmed = |(batch, needs): (&Checked, &Result<Option<TransactionBatch>, ApiError>)| match needs {
         Ok(Some(TransactionBatch::Records { confirmation: Some(_), .. })) => Some(batch.request.at),
         _ => None,
@@ -141,7 +141,7 @@ pub async fn produce(
 async fn needs(
     context: &Context,
     producer: Option<(i64, i16)>,
-    epoch_rises: bool,
+    bumps_epoch: bool,
     batch: &Checked,
 ) -> Result<Option<TransactionBatch>, ApiError> {
     let Some((id, epoch)) = batch.producer() else { return Ok(None) };
@@ -154,7 +154,7 @@ async fn needs(
         let limit = "the same id and epoch in all batches of a request with a transactional id";
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "producer_id", id, limit));
     }
-    let confirmation = confirmation(context, batch.request.at, (id, epoch), epoch_rises).await?;
+    let confirmation = confirmation(context, batch.request.at, (id, epoch), bumps_epoch).await?;
     Ok(Some(TransactionBatch::Records { producer: id, epoch, confirmation }))
 }
 
@@ -165,10 +165,10 @@ async fn confirmation(
     context: &Context,
     at: TopicPartition,
     producer: (i64, i16),
-    epoch_rises: bool,
+    bumps_epoch: bool,
 ) -> Result<Option<Confirmation>, ApiError> {
     let (reply, needed) = oneshot::channel();
-    context.shards.of(at).request(Request::Confirm(Confirm { at, producer, epoch_rises, reply })).await;
+    context.shards.of(at).request(Request::Confirm(Confirm { at, producer, bumps_epoch, reply })).await;
     needed.await.map_err(|_| stopping())?
 }
 
@@ -192,7 +192,7 @@ async fn ask(
         transactional_id: transaction.id,
         producer_id,
         producer_epoch,
-        verify_only: !transaction.epoch_rises,
+        verify_only: !transaction.bumps_epoch,
         topics: topics.into_iter().map(topic).collect(),
     });
     let answer = in_time(context, question, waiting_bytes).await;
@@ -262,20 +262,20 @@ pub async fn end(
     coordinators: &impl TransactionCoordinators,
     at: TopicPartition,
     marker: Marker,
-    epoch_rises: bool,
+    bumps_epoch: bool,
 ) -> Result<(), ApiError> {
     let topic = context.images.load().topics.get(at.topic).map(|topic| topic.name.clone()).unwrap_or_default();
     if topic == OFFSETS_TOPIC {
-        return coordinators.end_offsets(at, marker, epoch_rises).await;
+        return coordinators.end_offsets(at, marker, bumps_epoch).await;
     }
     if is_written_by_brokers(&topic) {
         return Err(ApiError::bad(ErrorCode::InvalidName, "topic", topic, "a topic that is not the cluster's own"));
     }
-    write_marker(context, at, marker, epoch_rises, engine::limits::MARKER_MS).await
+    write_marker(context, at, marker, bumps_epoch, engine::limits::MARKER_MS).await
 }
 
 /// Ends a producer's transaction in a partition that this broker leads, and returns once the marker is committed. A
-/// repeated marker is not written twice. `epoch_rises` follows from the `transaction_version` in the coordinator's
+/// repeated marker is not written twice. `bumps_epoch` follows from the `transaction_version` in the coordinator's
 /// effect.
 ///
 /// `InvalidProducerEpoch` and `StaleCoordinator` mean that the marker came too late: nothing is left to end.
@@ -283,7 +283,7 @@ pub(crate) async fn write_marker(
     context: &Context,
     at: TopicPartition,
     marker: Marker,
-    epoch_rises: bool,
+    bumps_epoch: bool,
     timeout_ms: Millis,
 ) -> Result<(), ApiError> {
     let image = context.image_with(at, unknown_topics_deadline()).await?;
@@ -292,7 +292,7 @@ pub(crate) async fn write_marker(
     let info = batch::check(&batch, &Limits::default(), Origin::Cluster).expect("`markers` builds sound batches");
     let (reply, answered) = ProduceReply::single();
     let request = Produce { at, acks: Acks::All, timeout_ms, leader_epoch: None, batch };
-    let transaction = TransactionBatch::Marker { marker, epoch_rises };
+    let transaction = TransactionBatch::Marker { marker, bumps_epoch };
     produce::append(context, request, info, Some(transaction), reply).await;
     let unknown = |_| ApiError::new(ErrorCode::OutcomeUnknown, "the partition was closed before it answered");
     answered.await.map_err(unknown)?.base_offset.map(drop)
@@ -316,8 +316,8 @@ mod tests {
 
     const MARKER: Marker = Marker { producer: 7, epoch: 3, coordinator_epoch: 1, commit: true };
 
-    fn transaction(epoch_rises: bool) -> Transaction {
-        Transaction { id: "t".to_owned(), epoch_rises }
+    fn transaction(bumps_epoch: bool) -> Transaction {
+        Transaction { id: "t".to_owned(), bumps_epoch }
     }
 
     /// The shard, where the transaction is open in the partitions `open`. Returns what it has to append.
@@ -371,16 +371,16 @@ mod tests {
 
     #[tokio::test]
     async fn the_coordinator_is_asked_where_a_transaction_is_not_open_yet_and_may_refuse_it() {
-        for epoch_rises in [false, true] {
+        for bumps_epoch in [false, true] {
             let agrees = FixedCoordinators::with(KafkaError::None);
             let appended = vec![(0, false), (2, true)];
-            assert_eq!(sent(&agrees, transaction(epoch_rises), TRANSACTIONS_SINCE).await, (appended, vec![]));
+            assert_eq!(sent(&agrees, transaction(bumps_epoch), TRANSACTIONS_SINCE).await, (appended, vec![]));
             let topics = vec![AddPartitionsToTxnTopic { name: "t10".to_owned(), partitions: vec![2] }];
             let question = AddPartitionsToTxnTransaction {
                 transactional_id: "t".to_owned(),
                 producer_id: 7,
                 producer_epoch: 3,
-                verify_only: !epoch_rises,
+                verify_only: !bumps_epoch,
                 topics,
             };
             assert_eq!(*agrees.asked.lock(), [question]);
@@ -468,7 +468,7 @@ mod tests {
             let write = write_marker(&context, at(10, 0), marker, false, 1_000);
             let shard = async {
                 let Some(Request::Append(append)) = queues.requests.recv().await else { panic!("nothing to append") };
-                let transaction = Some(TransactionBatch::Marker { marker, epoch_rises: false });
+                let transaction = Some(TransactionBatch::Marker { marker, bumps_epoch: false });
                 assert_eq!((append.acks, append.transaction), (Acks::All, transaction));
                 append.reply.answer(Produced { base_offset, state: None, append_time_ms: None });
             };

@@ -24,7 +24,7 @@ fn request(epoch: i16, offset: i64) -> TxnOffsetCommitRequest {
 
 /// The marker of a coordinator under `transaction.version` 1.
 fn marker(epoch: i16, coordinator_epoch: i32, commit: bool) -> Marker {
-    Marker { producer: 7, epoch, coordinator_epoch, commit, epoch_rises: false }
+    Marker { producer: 7, epoch, coordinator_epoch, commit, bumps_epoch: false }
 }
 
 impl World {
@@ -102,7 +102,7 @@ fn a_late_marker_does_not_end_the_next_transaction() {
     assert_eq!(world.committed(0).error_code, UNSTABLE);
     assert_eq!(world.end(marker(0, 5, false)), KafkaError::None);
     // Where the epoch rises, a marker that comes twice is not the next one's.
-    let rising = Marker { epoch_rises: true, ..marker(1, 5, true) };
+    let rising = Marker { bumps_epoch: true, ..marker(1, 5, true) };
     world.transact(0, 3);
     assert_eq!(world.end(rising), KafkaError::None);
     world.transact(1, 4);

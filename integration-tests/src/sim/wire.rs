@@ -48,7 +48,7 @@ pub(super) enum Ask {
     /// What the next batch of a producer's transaction needs.
     Confirm {
         producer: (i64, i16),
-        epoch_rises: bool,
+        bumps_epoch: bool,
     },
     /// Append a batch of a transaction.
     Append {

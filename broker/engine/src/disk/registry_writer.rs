@@ -102,7 +102,7 @@ impl Writer {
                 Err(error @ LogError::DiskFull { .. }) => error,
                 other => return other,
             };
-            tracing::warn!(%error, notes = events.len(), "no room for registry entries: they wait");
+            tracing::warn!(%error, entries = events.len(), "no room for registry entries: they wait");
             match timeout(Duration::from_millis(limits::STORE_RETRY_MS), self.queue.recv()).await {
                 Ok(Some(order)) => batch.push(order),
                 Ok(None) => return Err(error),

@@ -102,7 +102,7 @@ pub struct Confirm {
     /// Its id and epoch.
     pub producer: (i64, i16),
     /// Whether the producer's epoch rises with each transaction.
-    pub epoch_rises: bool,
+    pub bumps_epoch: bool,
     /// Gets None if no confirmation is needed, because the transaction is already open in the partition.
     pub reply: oneshot::Sender<Result<Option<Confirmation>, ApiError>>,
 }

@@ -194,9 +194,9 @@ impl Shard {
     }
 
     fn confirm(&mut self, confirm: Confirm) {
-        let Confirm { at, producer, epoch_rises, reply } = confirm;
+        let Confirm { at, producer, bumps_epoch, reply } = confirm;
         let needed = match self.core.partition(at) {
-            Some(partition) => partition.replica().confirmation(producer, epoch_rises),
+            Some(partition) => partition.replica().confirmation(producer, bumps_epoch),
             None => Err(self.core.why_absent(at)),
         };
         reply.send(needed.map_err(|code| self.core.io.refusal(at, code))).ok();

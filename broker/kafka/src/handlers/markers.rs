@@ -16,7 +16,7 @@ use requests::transactions::{self, TransactionCoordinators};
 use requests::{Caller, Context, check_count, topic_id};
 
 /// The first `transaction.version` whose markers have a higher epoch than the records of their transaction.
-const EPOCH_RISES_SINCE: i8 = 2;
+const EPOCH_BUMP_SINCE: i8 = 2;
 
 pub(crate) async fn write_markers(
     service: &Service,
@@ -76,14 +76,14 @@ async fn write(
         let image = context.images.load();
         partition_of(&Caller::own(), &image, topic_id(&Caller::own(), &image, topic)?, partition)?
     };
-    let epoch_rises = marker.transaction_version >= EPOCH_RISES_SINCE;
+    let bumps_epoch = marker.transaction_version >= EPOCH_BUMP_SINCE;
     let marker = Marker {
         producer: marker.producer_id,
         epoch: marker.producer_epoch,
         coordinator_epoch: marker.coordinator_epoch,
         commit: marker.transaction_result,
     };
-    transactions::end(context, coordinators, at, marker, epoch_rises).await
+    transactions::end(context, coordinators, at, marker, bumps_epoch).await
 }
 
 #[cfg(test)]
@@ -114,11 +114,11 @@ mod tests {
             let mut written = Vec::new();
             for _ in 0..2 {
                 let Some(Request::Append(append)) = queues.requests.recv().await else { panic!("nothing to append") };
-                let Some(TransactionBatch::Marker { marker, epoch_rises }) = append.transaction else {
+                let Some(TransactionBatch::Marker { marker, bumps_epoch }) = append.transaction else {
                     panic!("no marker: {append:?}")
                 };
                 assert_eq!((marker.epoch, marker.coordinator_epoch, marker.commit), (3, 5, true));
-                written.push((append.at.partition, marker.producer, epoch_rises));
+                written.push((append.at.partition, marker.producer, bumps_epoch));
                 let late = || ApiError::new(ErrorCode::StaleCoordinator, "too late");
                 let base_offset = if marker.producer == 7 { Ok(4) } else { Err(late()) };
                 append.reply.answer(Produced { base_offset, state: None, append_time_ms: None });

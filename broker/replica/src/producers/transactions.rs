@@ -68,7 +68,7 @@ pub enum TransactionBatch {
         marker: Marker,
         /// True under `transaction.version` 2, where the marker's epoch is higher than that of the transaction's
         /// records. Then no other transaction has a marker with the same epoch.
-        epoch_rises: bool,
+        bumps_epoch: bool,
     },
 }
 
@@ -90,14 +90,14 @@ pub struct Confirmation {
     log_end: u64,
     /// Whether the producer's epoch rises with each transaction. If so, such a marker already fences the batch by its
     /// epoch.
-    epoch_rises: bool,
+    bumps_epoch: bool,
 }
 
 #[cfg(any(test, feature = "testing"))]
 impl Confirmation {
     /// Handed out by a leader without records.
     pub fn of_an_empty_log() -> Self {
-        Self { leader_epoch: LeaderEpoch(1), log_end: 0, epoch_rises: true }
+        Self { leader_epoch: LeaderEpoch(1), log_end: 0, bumps_epoch: true }
     }
 }
 
@@ -299,13 +299,13 @@ impl Transactions {
     pub fn confirmation(
         &self,
         (producer, epoch): (i64, i16),
-        epoch_rises: bool,
+        bumps_epoch: bool,
         leader_epoch: LeaderEpoch,
         log_end: u64,
     ) -> Option<Confirmation> {
         let is_open = |known: &Known| known.open.is_some() && known.epoch == epoch;
         let is_open = self.known.get(&producer).is_some_and(is_open);
-        (!is_open).then_some(Confirmation { leader_epoch, log_end, epoch_rises })
+        (!is_open).then_some(Confirmation { leader_epoch, log_end, bumps_epoch })
     }
 
     /// Why a client's batch must not be appended in this leader epoch; None if nothing is wrong with it.
@@ -331,7 +331,7 @@ impl Transactions {
         }
         let may_have_ended = match known.and_then(|known| Some((known.last?, known.epoch_stayed))) {
             Some((last, epoch_stayed)) => {
-                let has_its_epoch = !confirmation.epoch_rises || epoch_stayed && last.marker.epoch == epoch;
+                let has_its_epoch = !confirmation.bumps_epoch || epoch_stayed && last.marker.epoch == epoch;
                 last.end > confirmation.log_end && has_its_epoch
             }
             None => self.forgotten > confirmation.log_end,
@@ -344,7 +344,7 @@ impl Transactions {
 
     /// Decides what to do with a marker. No coordinator has been told that a record at or after `uncommitted` is
     /// committed.
-    pub(crate) fn judge_marker(&self, marker: &Marker, epoch_rises: bool, uncommitted: u64) -> Verdict {
+    pub(crate) fn judge_marker(&self, marker: &Marker, bumps_epoch: bool, uncommitted: u64) -> Verdict {
         let Some(known) = self.known.get(&marker.producer) else { return Verdict::Append };
         if let Some(StoredMarker { marker: last, base, end }) = known.last {
             if marker.coordinator_epoch < last.coordinator_epoch {
@@ -353,13 +353,13 @@ impl Transactions {
             let is_same = (last.epoch, last.commit) == (marker.epoch, marker.commit);
             // Without a rising epoch, the next transaction's marker looks the same. But that transaction starts only
             // after this marker is committed, so a match with an uncommitted marker is a retry.
-            let is_repeated = epoch_rises || (*marker == last && known.open.is_none() && end > uncommitted);
+            let is_repeated = bumps_epoch || (*marker == last && known.open.is_none() && end > uncommitted);
             if is_same && is_repeated {
                 return Verdict::Marked { base, end };
             }
         }
         let is_late =
-            marker.epoch < known.epoch || (epoch_rises && marker.epoch == known.epoch && known.open.is_some());
+            marker.epoch < known.epoch || (bumps_epoch && marker.epoch == known.epoch && known.open.is_some());
         if is_late { Verdict::Refuse(ErrorCode::InvalidProducerEpoch) } else { Verdict::Append }
     }
 }

@@ -196,7 +196,7 @@ impl Leadership {
         let sequence = request.sequence.map(|sequence| sequence.appended_at(append_time_ms));
         let transaction = request.transaction.map(|batch| batch.step());
         own.appended(&[BatchSpan { base, end, epoch: self.epoch(), sequence, transaction }], now.at);
-        if let Some(TransactionBatch::Marker { marker, epoch_rises: false }) = &request.transaction {
+        if let Some(TransactionBatch::Marker { marker, bumps_epoch: false }) = &request.transaction {
             own.producers.transactions_mut().epoch_stayed(marker.producer);
         }
         self.wait(acks, WaitingProduce { id, base, end, deadline, append_time_ms }, own, now, effects);

@@ -231,12 +231,12 @@ impl Replica {
     }
 
     /// Issues the confirmation token for the next batch of a producer's transaction. None if the transaction is already
-    /// open here, so its coordinator need not be asked. `epoch_rises` says whether the producer's epoch rises with each
+    /// open here, so its coordinator need not be asked. `bumps_epoch` says whether the producer's epoch rises with each
     /// transaction.
-    pub fn confirmation(&self, producer: (i64, i16), epoch_rises: bool) -> Result<Option<Confirmation>, ErrorCode> {
+    pub fn confirmation(&self, producer: (i64, i16), bumps_epoch: bool) -> Result<Option<Confirmation>, ErrorCode> {
         let Role::Leader(leadership) = &self.role else { return Err(self.not_leading()) };
         let transactions = self.own.producers.transactions();
-        Ok(transactions.confirmation(producer, epoch_rises, leadership.epoch(), self.own.log.end))
+        Ok(transactions.confirmation(producer, bumps_epoch, leadership.epoch(), self.own.log.end))
     }
 
     /// Records that a batch was refused for a transient reason before it reached this replica.

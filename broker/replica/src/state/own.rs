@@ -59,11 +59,11 @@ impl Own {
     /// What the leader of this epoch does with a batch.
     pub(super) fn judge(&self, request: &Produce, leader_epoch: LeaderEpoch, now: Millis) -> Verdict {
         let transactions = self.producers.transactions();
-        if let Some(TransactionBatch::Marker { marker, epoch_rises }) = &request.transaction {
+        if let Some(TransactionBatch::Marker { marker, bumps_epoch }) = &request.transaction {
             // What earlier leaders have appended may be committed, although this one does not know that yet.
             let own = self.log.epochs.last().filter(|last| last.epoch == leader_epoch.0);
             let uncommitted = self.high_watermark.get().max(own.map_or(self.log.end, |own| own.start));
-            return transactions.judge_marker(marker, *epoch_rises, uncommitted);
+            return transactions.judge_marker(marker, *bumps_epoch, uncommitted);
         }
         let verdict = request.sequence.map_or(Verdict::Append, |batch| self.producers.judge(&batch, now));
         match transactions.refusal(request, leader_epoch) {

@@ -5,7 +5,7 @@ use super::World;
 use kafka::messages::*;
 
 /// The first version of EndTxn that raises the producer's epoch.
-const EPOCH_RISES_SINCE: i16 = 5;
+const EPOCH_BUMP_SINCE: i16 = 5;
 
 /// Requests of one producer.
 const STEPS: usize = 8;
@@ -21,7 +21,7 @@ pub(super) fn live(world: &mut World<'_>) {
         let Some(mut current) = init(world, &id) else { return };
         // A client keeps to one version.
         let newest = world.chance(50);
-        let version = if newest { EPOCH_RISES_SINCE } else { world.below(EPOCH_RISES_SINCE as u64) as i16 };
+        let version = if newest { EPOCH_BUMP_SINCE } else { world.below(EPOCH_BUMP_SINCE as u64) as i16 };
         let (mut former, mut done) = (current, Vec::new());
         for _ in 0..STEPS {
             let is_former = former != current && world.chance(40);
@@ -68,6 +68,6 @@ fn end(world: &mut World<'_>, version: i16, id: &str, producer: Producer, commit
     let (transactional_id, (producer_id, producer_epoch)) = (id.to_owned(), producer);
     let response =
         world.pair.ask_in(version, &EndTxnRequest { transactional_id, producer_id, producer_epoch, committed });
-    let next = if version < EPOCH_RISES_SINCE { producer } else { (response.producer_id, response.producer_epoch) };
+    let next = if version < EPOCH_BUMP_SINCE { producer } else { (response.producer_id, response.producer_epoch) };
     (response.error_code == 0).then_some(next)
 }

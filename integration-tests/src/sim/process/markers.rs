@@ -125,16 +125,16 @@ impl Process {
     pub(super) fn write_markers(&mut self, from: MarkersCall, now: Millis, laws: &mut Laws) -> Result<(), String> {
         let mut wanted = Vec::new();
         for marker in &from.request.markers {
-            let epoch_rises = marker.transaction_version >= 2;
+            let bumps_epoch = marker.transaction_version >= 2;
             for topic in &marker.topics {
                 let partitions = topic.partition_indexes.iter();
-                wanted.extend(partitions.map(|index| (of(marker), epoch_rises, topic.name.clone(), *index)));
+                wanted.extend(partitions.map(|index| (of(marker), bumps_epoch, topic.name.clone(), *index)));
             }
         }
         let (first, count) = (self.marking.next, wanted.len());
         self.marking.next += count as u64;
         self.marking.open.insert(first, Marking { from, outcomes: vec![None; count] });
-        for (id, (marker, epoch_rises, topic, index)) in (first..).zip(wanted) {
+        for (id, (marker, bumps_epoch, topic, index)) in (first..).zip(wanted) {
             let found = self.image().topics.by_name(&topic).zip(u32::try_from(index).ok());
             let found = found.filter(|(topic, partition)| topic.partition(*partition).is_some());
             let Some(at) = found.map(|(topic, partition)| TopicPartition { topic: topic.id, partition }) else {
@@ -142,23 +142,23 @@ impl Process {
                 continue;
             };
             if topic == OFFSETS_TOPIC {
-                self.end_offsets(id, at, marker, epoch_rises, now);
+                self.end_offsets(id, at, marker, bumps_epoch, now);
                 continue;
             }
             let bytes = batch_of(&marker, self.wall(now).ms);
             let values = values_of(&bytes);
             laws.observe(now, &Told::Asked { at, to: self.setup.id, acks: Acks::All, values: &values })?;
             // It may be answered with an earlier one, which another coordinator has sent: that has other bytes.
-            let transaction = Some(TransactionBatch::Marker { marker, epoch_rises });
+            let transaction = Some(TransactionBatch::Marker { marker, bumps_epoch });
             let batch = Batch { bytes, values: Vec::new(), transaction };
             self.produce(Asker::Marker(id), at, (Acks::All, None, MARKER_MS), batch, now);
         }
         Ok(())
     }
 
-    fn end_offsets(&mut self, id: u64, at: TopicPartition, marker: Marker, epoch_rises: bool, now: Millis) {
+    fn end_offsets(&mut self, id: u64, at: TopicPartition, marker: Marker, bumps_epoch: bool, now: Millis) {
         let Marker { producer, epoch, coordinator_epoch, commit } = marker;
-        let marker = groups::Marker { producer, epoch, coordinator_epoch, commit, epoch_rises };
+        let marker = groups::Marker { producer, epoch, coordinator_epoch, commit, bumps_epoch };
         let client =
             groups::Client { id: String::new(), host: String::new(), viewer: groups::Viewer::default(), version: 0 };
         let caller = Caller { asks: Asks::Marker, call: id, taken_at: now };

@@ -127,9 +127,9 @@ impl Process {
                 };
                 self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
             }
-            Ask::Confirm { producer, epoch_rises } => {
+            Ask::Confirm { producer, bumps_epoch } => {
                 let partition = self.core.partition(at).ok_or(ErrorCode::NotLeader);
-                let needed = partition.and_then(|partition| partition.replica().confirmation(producer, epoch_rises));
+                let needed = partition.and_then(|partition| partition.replica().confirmation(producer, bumps_epoch));
                 self.answers.push((op, needed.map_or_else(Answer::Refused, Answer::Confirmation)));
             }
             Ask::Delete { before, patience } => self.delete(Asker::Client(op), at, before, patience, now, laws)?,

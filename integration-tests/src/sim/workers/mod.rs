@@ -78,9 +78,9 @@ impl World {
             worker.is_replaced = true;
         }
         self.work.begun += 1;
-        let (worker, epoch_rises) = (self.work.begun, id == 0 || self.rng.chance(60));
+        let (worker, bumps_epoch) = (self.work.begun, id == 0 || self.rng.chance(60));
         let name = TransactionName { number: 0, id, worker };
-        self.work.all.insert(worker, Worker::new(name, name_of(id), epoch_rises, reads));
+        self.work.all.insert(worker, Worker::new(name, name_of(id), bumps_epoch, reads));
         self.after(1, Event::Worker(worker));
     }
 

@@ -82,7 +82,7 @@ pub(super) struct Worker {
     pub(super) name: TransactionName,
     pub(super) id: String,
     /// Whether it follows `transaction.version` 2.
-    pub(super) epoch_rises: bool,
+    pub(super) bumps_epoch: bool,
     me: Option<(i64, i16)>,
     pub(super) step: Step,
     pub(super) pieces: VecDeque<Piece>,
@@ -107,11 +107,11 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(name: TransactionName, id: String, epoch_rises: bool, reads: (String, uuid::Uuid)) -> Self {
+    pub(super) fn new(name: TransactionName, id: String, bumps_epoch: bool, reads: (String, uuid::Uuid)) -> Self {
         Self {
             name,
             id,
-            epoch_rises,
+            bumps_epoch,
             me: None,
             step: Step::Begin,
             pieces: VecDeque::new(),
@@ -155,7 +155,7 @@ impl Worker {
     fn first_step(&self) -> Step {
         match self.pieces.front() {
             None => Step::End,
-            Some(_) if !self.epoch_rises && !self.partition().is_some_and(|at| self.added.contains(&at)) => Step::Add,
+            Some(_) if !self.bumps_epoch && !self.partition().is_some_and(|at| self.added.contains(&at)) => Step::Add,
             Some(Piece::Batch { .. }) => Step::Confirm,
             Some(Piece::Offset) => Step::Offset(None),
         }
@@ -195,11 +195,11 @@ impl Worker {
             }
             (Step::Add, _) => Says::Transactions(3, add(named()?, false)),
             (Step::Confirm, Some(Piece::Batch { at, .. })) => {
-                let ask = Ask::Confirm { producer: (producer_id, producer_epoch), epoch_rises: self.epoch_rises };
+                let ask = Ask::Confirm { producer: (producer_id, producer_epoch), bumps_epoch: self.bumps_epoch };
                 Says::Leader(*at, ask)
             }
-            (Step::Verify(_), _) => Says::Transactions(5, add(named()?, !self.epoch_rises)),
-            (Step::VerifyOffset(_), _) => Says::Transactions(5, add(offsets.clone(), !self.epoch_rises)),
+            (Step::Verify(_), _) => Says::Transactions(5, add(named()?, !self.bumps_epoch)),
+            (Step::VerifyOffset(_), _) => Says::Transactions(5, add(offsets.clone(), !self.bumps_epoch)),
             (Step::Write(confirmation), Some(Piece::Batch { at, values, .. })) => {
                 let sequence = self.sequences.get(at).copied().unwrap_or_default();
                 let (producer, values) = ((producer_id, producer_epoch), values.clone());
@@ -208,14 +208,14 @@ impl Worker {
             }
             (Step::Offset(confirmation), _) => {
                 let request = self.offset_to_commit(producer_id, producer_epoch);
-                let version = if self.epoch_rises { 5 } else { 4 };
+                let version = if self.bumps_epoch { 5 } else { 4 };
                 Says::Group(version, groups::Request::CommitInTransaction(request, confirmation))
             }
             // Batches of a transaction that it gives up may be on their way.
-            (Step::End, _) if self.added.is_empty() && (self.commits || !self.epoch_rises) => return None,
+            (Step::End, _) if self.added.is_empty() && (self.commits || !self.bumps_epoch) => return None,
             (Step::End, _) => {
                 let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: self.commits };
-                Says::Transactions(if self.epoch_rises { 5 } else { 4 }, transactions::Request::End(request))
+                Says::Transactions(if self.bumps_epoch { 5 } else { 4 }, transactions::Request::End(request))
             }
             (Step::Confirm | Step::Write(_), _) => return None,
         })
@@ -264,7 +264,7 @@ impl Worker {
     /// Whether a request may come late although nobody waits for it: a broker has sent it on, or the epoch keeps it from
     /// doing harm.
     pub(super) fn may_come_late(&self) -> bool {
-        self.epoch_rises && matches!(self.step, Step::End | Step::Verify(_) | Step::VerifyOffset(_))
+        self.bumps_epoch && matches!(self.step, Step::End | Step::Verify(_) | Step::VerifyOffset(_))
     }
 
     /// Tries the same again, or gives up a batch that is not answered.
@@ -282,7 +282,7 @@ impl Worker {
 
     /// Aborts, although a batch may still be on its way.
     fn give_up(&mut self) {
-        (self.commits, self.begins_anew, self.step) = (false, !self.epoch_rises, Step::End);
+        (self.commits, self.begins_anew, self.step) = (false, !self.bumps_epoch, Step::End);
         self.pieces.clear();
     }
 
@@ -331,7 +331,7 @@ impl Worker {
         use transactions::Response;
         let (code, me) = match response {
             Response::InitProducerId(r) => (r.error_code, Some((r.producer_id, r.producer_epoch))),
-            Response::End(r) => (r.error_code, Some((r.producer_id, r.producer_epoch)).filter(|_| self.epoch_rises)),
+            Response::End(r) => (r.error_code, Some((r.producer_id, r.producer_epoch)).filter(|_| self.bumps_epoch)),
             Response::AddOffsets(r) => (r.error_code, None),
             Response::AddPartitions(r) => {
                 let results = r.topic_results.iter().flat_map(|topic| &topic.results_by_partition);

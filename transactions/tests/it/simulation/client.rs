@@ -22,7 +22,7 @@ pub(super) struct Client {
     /// Its transactional id.
     pub(super) name: usize,
     /// Whether it follows `transaction.version` 2.
-    pub(super) epoch_rises: bool,
+    pub(super) bumps_epoch: bool,
     pub(super) me: Option<Producer>,
     pub(super) next: Next,
     pub(super) call: Option<RequestId>,
@@ -48,11 +48,11 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(number: u64, name: usize, epoch_rises: bool, now: u64) -> Self {
+    pub(super) fn new(number: u64, name: usize, bumps_epoch: bool, now: u64) -> Self {
         Self {
             number,
             name,
-            epoch_rises,
+            bumps_epoch,
             me: None,
             next: Next::Begin,
             call: None,
@@ -93,18 +93,18 @@ impl Client {
             Next::Begin => Some((5, init(self.me))),
             Next::Write => {
                 let partition = *self.left.last()?;
-                let is_added = self.epoch_rises || self.added.contains(&partition);
+                let is_added = self.bumps_epoch || self.added.contains(&partition);
                 (!is_added).then(|| (3, add(me, i32::try_from(partition).expect("there are few"))))
             }
             // Batches of a transaction that is given up may be on their way.
-            Next::End if self.added.is_empty() && (self.commits || !self.epoch_rises) => None,
-            Next::End => Some((if self.epoch_rises { 5 } else { 4 }, end(me, self.commits))),
+            Next::End if self.added.is_empty() && (self.commits || !self.bumps_epoch) => None,
+            Next::End => Some((if self.bumps_epoch { 5 } else { 4 }, end(me, self.commits))),
         }
     }
 
     /// Does not wait for its records any longer, and so has to abort.
     pub(super) fn give_up(&mut self) {
-        (self.call, self.next, self.commits, self.begins_anew) = (None, Next::End, false, !self.epoch_rises);
+        (self.call, self.next, self.commits, self.begins_anew) = (None, Next::End, false, !self.bumps_epoch);
     }
 
     /// Nobody answers.
@@ -128,7 +128,7 @@ impl Client {
 
     /// Hears that it may not go on.
     pub(super) fn hear_refusal(&mut self, error: i16, now: u64) {
-        let is_expected = self.is_replaced || !self.epoch_rises && self.is_late(now);
+        let is_expected = self.is_replaced || !self.bumps_epoch && self.is_late(now);
         assert!(is_expected, "nobody has taken its place, and it got {error}: {self:?}");
         (self.me, self.next, self.has_ended, self.begins_anew) = (None, Next::Begin, self.is_replaced, false);
     }

@@ -24,7 +24,7 @@ const PATIENCE_MS: u64 = 10_000;
 struct Batch {
     number: u64,
     name: usize,
-    epoch_rises: bool,
+    bumps_epoch: bool,
     producer: Producer,
     transaction: u64,
     partition: usize,
@@ -157,7 +157,7 @@ impl Simulation {
                 let batch = Batch {
                     number: client.number,
                     name: client.name,
-                    epoch_rises: client.epoch_rises,
+                    bumps_epoch: client.bumps_epoch,
                     producer: client.me.expect("it has begun"),
                     transaction: client.transaction,
                     partition: *partition,
@@ -187,7 +187,7 @@ impl Simulation {
             Verdict::Refuse => Err(KafkaError::InvalidProducerEpoch.code()),
             Verdict::Ask(markers) => {
                 let partition = i32::try_from(batch.partition).expect("there are few");
-                let ask = if batch.epoch_rises { add } else { verify };
+                let ask = if batch.bumps_epoch { add } else { verify };
                 let id = self.cluster.send(5, of(&name(batch.name), ask(batch.producer, partition)));
                 self.batches.insert(id, Batch { markers, ..batch });
                 Ok(id)
@@ -299,8 +299,8 @@ impl Simulation {
             }
         }
         self.started += 1;
-        let epoch_rises = self.random.one_in(2);
-        self.clients.push(Client::new(self.started, name, epoch_rises, self.cluster.ms));
+        let bumps_epoch = self.random.one_in(2);
+        self.clients.push(Client::new(self.started, name, bumps_epoch, self.cluster.ms));
     }
 
     /// Something happens.

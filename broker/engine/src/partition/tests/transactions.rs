@@ -52,7 +52,7 @@ impl Trio {
 
     pub(super) fn mark(&mut self, id: u32, producer: i64, commit: bool) {
         let marker = Marker { producer, epoch: 0, coordinator_epoch: 0, commit };
-        let transaction = TransactionBatch::Marker { marker, epoch_rises: false };
+        let transaction = TransactionBatch::Marker { marker, bumps_epoch: false };
         self.produce_in(id, batch_of(&marker, 1_000), Acks::All, Some(transaction));
     }
 

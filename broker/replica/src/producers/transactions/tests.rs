@@ -152,7 +152,7 @@ struct Message {
 /// next one before the marker of the last is written.
 #[derive(Debug, Clone, Default)]
 struct Client {
-    epoch_rises: bool,
+    bumps_epoch: bool,
     epoch: i16,
     number: u32,
     /// The partition belongs to the transaction.
@@ -180,7 +180,7 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let client = |at: usize| Client { epoch_rises: at.is_multiple_of(2), ..Client::default() };
+        let client = |at: usize| Client { bumps_epoch: at.is_multiple_of(2), ..Client::default() };
         Self {
             dice: Dice(seed),
             log: Log::default(),
@@ -197,15 +197,15 @@ impl World {
     /// The client sends a batch, and the leader looks whether the coordinator has to be asked.
     fn send(&mut self, at: usize) {
         let client = &mut self.clients[at];
-        if !client.epoch_rises {
+        if !client.bumps_epoch {
             if client.ending.is_some() {
                 return;
             }
             client.is_added = true;
         }
-        let Client { epoch_rises, epoch, number, .. } = *client;
+        let Client { bumps_epoch, epoch, number, .. } = *client;
         let producer = (at as i64, epoch);
-        let confirmation = self.transactions.confirmation(producer, epoch_rises, self.leader_epoch, self.log.end());
+        let confirmation = self.transactions.confirmation(producer, bumps_epoch, self.leader_epoch, self.log.end());
         self.messages.push(Message { client: at, number, epoch, confirmation, is_confirmed: false });
     }
 
@@ -216,7 +216,7 @@ impl World {
         let client = &mut self.clients[message.client];
         if message.epoch != client.epoch {
             self.messages.remove(at);
-        } else if client.ending.is_none() && (client.epoch_rises || client.is_added) {
+        } else if client.ending.is_none() && (client.bumps_epoch || client.is_added) {
             (client.is_added, message.is_confirmed) = (true, true);
         }
     }
@@ -243,7 +243,7 @@ impl World {
         }
         let Message { client, number, epoch, .. } = message;
         let is_over = self.marked.contains_key(&(client, number));
-        assert!(!is_over || !self.clients[client].epoch_rises, "{message:?} joins a later transaction");
+        assert!(!is_over || !self.clients[client].bumps_epoch, "{message:?} joins a later transaction");
         let step = TransactionStep::Records { producer: client as i64, epoch };
         self.log.append(&mut self.transactions, step, 2);
         self.begun += 1;
@@ -254,7 +254,7 @@ impl World {
         let commit = self.dice.chance(2);
         let client = &mut self.clients[at];
         if client.is_added && client.ending.is_none() {
-            client.epoch += i16::from(client.epoch_rises);
+            client.epoch += i16::from(client.bumps_epoch);
             let marker = Marker { producer: at as i64, epoch: client.epoch, coordinator_epoch: 3, commit };
             client.ending = Some((client.number, marker));
             (client.number, client.is_added) = (client.number + 1, false);
@@ -263,8 +263,8 @@ impl World {
 
     /// The coordinator sends the marker, perhaps once more.
     fn mark(&mut self, at: usize) {
-        let Client { epoch_rises, ending: Some((number, marker)), .. } = self.clients[at] else { return };
-        let end = match self.transactions.judge_marker(&marker, epoch_rises, self.log.committed) {
+        let Client { bumps_epoch, ending: Some((number, marker)), .. } = self.clients[at] else { return };
+        let end = match self.transactions.judge_marker(&marker, bumps_epoch, self.log.committed) {
             Verdict::Append => self.log.append(&mut self.transactions, TransactionStep::End(marker), 1),
             Verdict::Marked { end, .. } => {
                 assert_eq!(self.marked.get(&(at, number)), Some(&end), "{marker:?} was not written");
@@ -304,7 +304,7 @@ impl World {
         for client in &mut self.clients {
             if client.written.take_if(|end| *end <= upto).is_some() {
                 let marker = client.ending.take().map(|(_, marker)| marker);
-                self.late.extend(marker.filter(|_| client.epoch_rises));
+                self.late.extend(marker.filter(|_| client.bumps_epoch));
             }
         }
     }
@@ -385,8 +385,8 @@ fn the_first_batch_of_a_transaction_needs_a_confirmation_that_no_marker_has_over
 fn a_producer_goes_on_where_the_end_of_its_last_transaction_was_lost() {
     let (mut log, mut transactions, leader) = (Log::default(), Transactions::default(), LeaderEpoch(2));
     let end = log.append(&mut transactions, TransactionStep::Records { producer: 7, epoch: 5 }, 3);
-    for epoch_rises in [false, true] {
-        let asked = transactions.confirmation((7, 6), epoch_rises, leader, end);
+    for bumps_epoch in [false, true] {
+        let asked = transactions.confirmation((7, 6), bumps_epoch, leader, end);
         let refusal = |confirmation| {
             let batch = TransactionBatch::Records { producer: 7, epoch: 6, confirmation };
             transactions.refusal(&request(batch), leader)

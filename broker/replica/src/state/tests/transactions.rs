@@ -24,7 +24,7 @@ fn records(rig: &mut Rig) -> Vec<Effect> {
 }
 
 fn mark(rig: &mut Rig) -> Vec<Effect> {
-    send(rig, TransactionBatch::Marker { marker: MARKER, epoch_rises: false })
+    send(rig, TransactionBatch::Marker { marker: MARKER, bumps_epoch: false })
 }
 
 /// All replicas have everything up to here on disk.
@@ -78,7 +78,7 @@ fn a_marker_that_comes_again_is_answered_with_the_first_one() {
     let again = mark(&mut rig);
     assert_eq!((appended(&again), written(&again), refused(&again)), (false, vec![], vec![]));
     assert_eq!(written(&commit(&mut rig, 2)), [(1, 0), (2, 1), (3, 1)]);
-    let former = TransactionBatch::Marker { marker: Marker { epoch: -1, ..MARKER }, epoch_rises: false };
+    let former = TransactionBatch::Marker { marker: Marker { epoch: -1, ..MARKER }, bumps_epoch: false };
     assert_eq!(refused(&send(&mut rig, former)), [(4, ErrorCode::InvalidProducerEpoch)]);
 }
 
@@ -142,6 +142,6 @@ fn a_marker_is_written_although_it_is_larger_than_the_topic_permits() {
     let mut rig = three();
     assert!(appended(&records(&mut rig)));
     let request = rig.request(Acks::All, 1);
-    let transaction = Some(TransactionBatch::Marker { marker: MARKER, epoch_rises: false });
+    let transaction = Some(TransactionBatch::Marker { marker: MARKER, bumps_epoch: false });
     assert!(appended(&rig.step(Input::Produce(Produce { transaction, bytes: 1_001, ..request }))));
 }
