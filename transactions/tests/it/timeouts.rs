@@ -44,7 +44,7 @@ fn partitions_that_come_late_do_not_prolong_a_transaction() {
 }
 
 #[test]
-fn a_client_whose_time_is_over_goes_on_if_its_bumps_epoch_with_each_transaction() {
+fn a_client_whose_time_is_over_goes_on_if_its_epoch_is_bumped_with_each_transaction() {
     let mut world = World::new();
     let client = world.init(None).expect("it is the first");
     assert_eq!(world.add(5, client, 0), 0);
