@@ -14,6 +14,7 @@ import links
 import sandbox
 import usage
 from page import Command, Page, PageError, parse
+from session import FILLED
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
@@ -50,11 +51,17 @@ def check(path: Path, page: Page, options: argparse.Namespace) -> list[str]:
 
 
 def run(path: Path, page: Page, options: argparse.Namespace) -> list[str]:
-    began = time.monotonic()
+    began, text = time.monotonic(), path.read_text()
     with tempfile.TemporaryDirectory(prefix="seawall-manual-") as scratch:
         session = [sys.executable, "-B", str(HERE / "session.py"), str(options.program), scratch, str(path)]
         command = [*sandbox.unshare(), *session, *(["--fill"] if options.fill else [])]
         result = subprocess.run(command, capture_output=True, text=True, check=False)
+        failures = [] if result.returncode == 0 else [result.stderr.rstrip() or f"{path}: the run ended with {result.returncode}"]
+        filled = Path(scratch, FILLED)
+        if filled.exists() and path.read_text() == text:
+            path.write_text(filled.read_text())
+        elif filled.exists():
+            failures.append(f"{path} was edited while it ran, so nothing is filled in")
         if options.logs:
             options.logs.mkdir(parents=True, exist_ok=True)
             name = f"{path.resolve().parent.name}-{path.stem}"
@@ -62,9 +69,9 @@ def run(path: Path, page: Page, options: argparse.Namespace) -> list[str]:
             for log in Path(scratch).glob("machines/*/unit.log"):
                 shutil.copy(log, options.logs / f"{name}.{log.parent.name}.log")
     count = sum(isinstance(step, Command) and not step.hidden for step in page.steps)
-    verdict = "ok    " if result.returncode == 0 else "FAILED"
+    verdict = "FAILED" if failures else "ok    "
     print(f"{verdict} {path}: {count} commands, {page.blocks_not_run} blocks not run, {time.monotonic() - began:.1f} s", flush=True)
-    return [] if result.returncode == 0 else [result.stderr.rstrip() or f"{path}: the run ended with {result.returncode}"]
+    return failures
 
 
 def namespaces_refused() -> str | None:

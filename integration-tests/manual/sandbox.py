@@ -1,8 +1,11 @@
 """The machines that a page sees. Each is a loopback address and a pair of folders that appear as /etc/seawall and /var/lib/seawall.
 
-A page has mount, network and process namespaces of its own. So it can use the real paths and ports, reaches nothing outside, and its processes end with it.
+A page has mount, network and process namespaces of its own. So it can use the real paths and ports, its network is only its own loopback
+interface, and its processes end with it. All files outside its scratch folder are read-only. That guards against mistakes in a page. It is no
+defence against a page that means harm, which could undo the mounts.
 """
 
+import ctypes
 import fcntl
 import os
 import shlex
@@ -19,6 +22,8 @@ TOOLS = [
     *["start-cluster", "secure-cluster", "add-node", "roll", "crash", "lose-disk", "small-disk", "open-transaction", "wait-for"],
 ]
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1
+CLONE_NEWNS, MS_PRIVATE = 0x20000, 0x40000
+SYS_MOUNT_SETATTR, AT_FDCWD, AT_RECURSIVE, MOUNT_ATTR_RDONLY = 442, -100, 0x8000, 1
 
 
 def unshare() -> list[str]:
@@ -36,6 +41,25 @@ def on_machine(scratch: Path, machine: str, script: str) -> list[str]:
     own = shlex.quote(str(folder(scratch, machine)))
     mounts = "".join(f"mount --rbind {own}{path} {path} || exit 125\n" for path in OWN_FOLDERS)
     return ["unshare", "--mount", "bash", "-c", f"{mounts}export MANUAL_MACHINE={machine}\n{script}"]
+
+
+def set_mount_attributes(path: Path, *, flags: int = 0, add: int = 0, clear: int = 0, propagation: int = 0) -> None:
+    """Calls mount_setattr(2). Unlike a remount, it can change a whole tree of mounts, and never changes the file systems behind them."""
+    attributes = struct.pack("4Q", add, clear, propagation, 0)
+    number, directory, how, size = (ctypes.c_long(n) for n in (SYS_MOUNT_SETATTR, AT_FDCWD, flags, len(attributes)))
+    if ctypes.CDLL(None, use_errno=True).syscall(number, directory, bytes(path), how, attributes, size) != 0:
+        raise OSError(ctypes.get_errno(), f"mount_setattr: {os.strerror(ctypes.get_errno())}", str(path))
+
+
+def protect_all_but(scratch: Path) -> None:
+    """Makes everything outside `scratch` read-only for this process and its children."""
+    # A new namespace with private mounts comes first, so that nothing below can reach the machine, however this process was started.
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS) != 0:
+        raise OSError(ctypes.get_errno(), f"unshare: {os.strerror(ctypes.get_errno())}")
+    set_mount_attributes(Path("/"), flags=AT_RECURSIVE, propagation=MS_PRIVATE)
+    subprocess.run(["mount", "--bind", scratch, scratch], check=True)
+    set_mount_attributes(Path("/"), flags=AT_RECURSIVE, add=MOUNT_ATTR_RDONLY)
+    set_mount_attributes(scratch, clear=MOUNT_ATTR_RDONLY)
 
 
 def shadow(scratch: Path, path: str, files: dict[str, str]) -> None:
@@ -56,6 +80,7 @@ def enter(scratch: Path, program: Path) -> dict[str, str]:
     """Sets up the namespaces that this process was started in, and returns the environment for commands."""
     if os.getpid() != 1:
         raise RuntimeError("a page runs only in namespaces of its own")
+    protect_all_but(scratch)
     with socket.socket() as any_socket:
         fcntl.ioctl(any_socket, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
     hosts = "".join(f"{address} {machine}.example\n" for machine, address in ADDRESSES.items())

@@ -19,6 +19,8 @@ RETRY_SECONDS = 45
 # While filling in, output that does not match is expected, so it is not waited for as long.
 FILL_RETRY_SECONDS = 8
 POLL_SECONDS = 0.2
+# The page itself is read-only here, so its filled-in text goes to this file in the scratch folder.
+FILLED = "filled.md"
 
 
 class Session:
@@ -121,10 +123,8 @@ def main() -> int:
         print(f"{options.page}:{error.line}: {error}", file=sys.stderr)
         return 1
     finally:
-        if session.filled and options.page.read_text() == text:
-            options.page.write_text(with_outputs(text, session.filled))
-        elif session.filled:
-            sys.exit(f"{options.page} was edited while it ran, so nothing is filled in")
+        if session.filled:
+            (options.scratch / FILLED).write_text(with_outputs(text, session.filled))
     return 0
 
 

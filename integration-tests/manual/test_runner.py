@@ -1,8 +1,11 @@
 """Tests that the runner notices a page that is wrong. A shell script stands in for the program."""
 
+import os
+import select
 import subprocess
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from runner import CANNOT_RUN_HERE, HERE
@@ -62,6 +65,27 @@ class RunnerTest(unittest.TestCase):
 
     def test_machines_have_their_own_files_and_variables(self) -> None:
         self.passes(block("b1$ export A=1; touch /etc/seawall/a", "b2$ echo $A; ls /etc/seawall", "b1$ echo $A; ls /etc/seawall", "1", "a"))
+
+    def test_files_outside_the_scratch_folder_are_read_only(self) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            file = Path(folder, "outside")
+            file.write_text("as it was")
+            for command in [f"$ echo changed > {file}", f"b1$ sudo rm {file}", f"$ touch {folder}/new"]:
+                self.fails(block(command), "Read-only file system")
+            self.passes(block(f"$ cat {file}", "as it was"))
+            self.assertEqual(list(Path(folder).iterdir()), [file])
+
+    def test_the_machine_stays_writable_while_a_page_runs(self) -> None:
+        with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(1) as pool:
+            # The page says through a pipe that it runs, and ends once it sees the file that the test then writes.
+            pipe, file = Path(folder, "pipe"), Path(folder, "outside")
+            os.mkfifo(pipe)
+            page = pool.submit(self.passes, block(f"$ echo > {pipe}", f"$ wait-for test -e {file}"))
+            with pipe.open("r+b", buffering=0) as reader:
+                while not page.done() and not select.select([reader], [], [], 0.1)[0]:
+                    pass
+                file.touch()
+                page.result()
 
     def test_a_block_is_retried_until_it_matches(self) -> None:
         self.passes("<!-- retry -->\n" + block("$ echo >> tries; wc -l < tries", "3"))
