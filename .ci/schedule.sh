@@ -84,9 +84,10 @@ rotated() {
 }
 
 # `slow_steps BASE`: prints the slow steps that are due, the most urgent first: those whose files differ from BASE, and then those whose
-# turn it is. Both lists rotate with the commit, so no step is always the last one.
+# turn it is. Both lists rotate every six hours of commit time, so no step is always the last one, and a commit that fixes a failed
+# step is tested by that step again.
 slow_steps() {
-  local step turn=$((16#$(git rev-parse HEAD | cut -c 1-7)))
+  local step turn=$(($(git log -1 --format=%ct) / (6 * 3600)))
   local -a changed=() unchanged=() paths
   for step in "${SLOW[@]}"; do
     read -ra paths <<<"${PATHS[$step]}"
