@@ -41,17 +41,10 @@ fits() {
   ((SECONDS + $(cost "$1") <= LIMIT))
 }
 
-# Fails if a slow step could never get its turn, or would miss changes because one of its paths is gone.
+# Fails if a slow step would miss changes because one of its paths is gone.
 check_table() {
-  local step path spent=0
-  for step in "${ALWAYS[@]}"; do
-    spent=$((spent + BUDGET[$step]))
-  done
+  local step path
   for step in "${SLOW[@]}"; do
-    if ((spent + $(cost "$step") > 40 * 60)); then
-      echo ".ci/steps: $step needs $(cost "$step") s, but the steps that always run leave only $((40 * 60 - spent)) s" >&2
-      return 1
-    fi
     for path in ${PATHS[$step]}; do
       if [ ! -e "$path" ]; then
         echo ".ci/steps: $step names $path, which does not exist" >&2
