@@ -191,6 +191,7 @@ fn view() -> PartitionView {
     let member = |id: u32| Member {
         broker_epoch: Some(broker_epoch(id)),
         data_centre: Some(format!("eu/dc{id}")),
+        rack: "r1".to_owned(),
         active: true,
         fenced: false,
         can_join_isr: true,
@@ -204,7 +205,7 @@ fn view() -> PartitionView {
         members: (1..=3).map(|id| (BrokerId(id), member(id))).collect(),
         adding: BTreeSet::default(),
         recovering: false,
-        rule: DurabilityRule { min_replicas: 2, min_dcs: 1 },
+        rule: DurabilityRule { min_replicas: 2, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {
             flush_policy: FlushPolicy::Sync,
             flush_interval_ms: 1_000,

@@ -16,3 +16,4 @@ pub mod rpc;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod timers;
+pub mod vitals;

@@ -241,7 +241,7 @@ impl FactGen {
             let active = |b: &BrokerId| image.brokers.is_active(*b);
             let isr: Vec<BrokerId> = replicas.iter().copied().filter(active).collect();
             let leader = isr.first().copied();
-            assignments.push(Assignment { replicas, isr, leader });
+            assignments.push(Assignment { replicas, isr, leader, ..Assignment::default() });
         }
         let first = u32::try_from(topic.partitions.len()).ok()?;
         Some(Fact::PartitionsCreated(PartitionsCreated { topic: topic.id, first, assignments }))

@@ -56,7 +56,7 @@ pub(crate) fn create(image: &mut MetadataImage, number: u128, replicas: &[&[u32]
         .iter()
         .map(|ids| {
             let ids: Vec<_> = ids.iter().map(|id| BrokerId(*id)).collect();
-            Assignment { replicas: ids.clone(), leader: ids.first().copied(), isr: ids }
+            Assignment { replicas: ids.clone(), leader: ids.first().copied(), isr: ids, ..Assignment::default() }
         })
         .collect();
     image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic: topic(number), first: 0, assignments }));
@@ -90,7 +90,8 @@ pub fn led_by(leader: BrokerId, partitions: u32) -> MetadataImage {
     let name = OFFSETS_TOPIC.to_owned();
     image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 2, created_ms: 0 }));
     let replicas = vec![leader, BrokerId(3 - leader.0)];
-    let assignment = Assignment { replicas: replicas.clone(), isr: replicas, leader: Some(leader) };
+    let assignment =
+        Assignment { replicas: replicas.clone(), isr: replicas, leader: Some(leader), ..Assignment::default() };
     let assignments = vec![assignment; partitions as usize];
     image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
     image

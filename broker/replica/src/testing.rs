@@ -29,6 +29,7 @@ pub fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
     let member = |id: BrokerId| Member {
         broker_epoch: Some(registration(id)),
         data_centre: Some(format!("eu/dc{id}")),
+        rack: "r1".to_owned(),
         active: true,
         fenced: false,
         can_join_isr: true,
@@ -42,7 +43,7 @@ pub fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
         members: ids.into_iter().map(|id| (id, member(id))).collect(),
         adding: Default::default(),
         recovering: false,
-        rule: DurabilityRule { min_replicas: 2, min_dcs: 1 },
+        rule: DurabilityRule { min_replicas: 2, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {
             flush_policy: FlushPolicy::Sync,
             flush_interval_ms: 1_000,

@@ -17,12 +17,14 @@ pub struct Member {
     pub broker_epoch: Option<BrokerEpoch>,
     /// `region/dc`; None if it was never registered.
     pub data_centre: Option<String>,
+    /// Its rack within the data centre; empty if it was never registered.
+    pub rack: String,
     /// Neither fenced nor shutting down.
     pub active: bool,
     /// Whether the controller has fenced it.
     pub fenced: bool,
-    /// Whether this replica may join the ISR, which all but observers may. That includes one that is being removed,
-    /// because the durability rule may need it until the move ends.
+    /// Whether this replica may join the ISR, which all may but observers that are not promoted. That includes one that is
+    /// being removed, because the durability rule may need it until the move ends.
     pub can_join_isr: bool,
 }
 
@@ -79,9 +81,10 @@ impl PartitionView {
             Member {
                 broker_epoch: broker.map(|b| b.epoch),
                 data_centre: broker.map(|b| format!("{}/{}", b.locality.region, b.locality.dc)),
+                rack: broker.map(|b| b.locality.rack.clone()).unwrap_or_default(),
                 active: broker.is_some_and(|b| b.state == BrokerState::Active),
                 fenced: broker.is_some_and(|b| b.state == BrokerState::Fenced),
-                can_join_isr: !partition.observers.contains(id),
+                can_join_isr: partition.is_electable(*id),
             }
         };
         let lag_max_ms = image
@@ -110,7 +113,7 @@ impl PartitionView {
 
     /// Whether an ISR of these members satisfies the durability rule.
     pub fn satisfies(&self, members: &BTreeSet<BrokerId>) -> bool {
-        self.rule.satisfied_by(members.iter().map(|id| (*id, self.data_centre(*id))))
+        self.rule.satisfied_by(members.iter().map(|id| (*id, self.place(*id))))
     }
 
     /// Whether broker `id` is active and in the ELR, so that it is elected if the leader stops while alone in the ISR.
@@ -130,7 +133,8 @@ impl PartitionView {
         self.members.get(&id).is_some_and(|m| m.broker_epoch == Some(epoch))
     }
 
-    fn data_centre(&self, id: BrokerId) -> Option<&str> {
-        self.members.get(&id).and_then(|m| m.data_centre.as_deref())
+    /// The data centre and the rack of a member.
+    fn place(&self, id: BrokerId) -> Option<(&str, &str)> {
+        self.members.get(&id).and_then(|m| Some((m.data_centre.as_deref()?, m.rack.as_str())))
     }
 }

@@ -115,6 +115,7 @@ pub(crate) fn view(leader: BrokerId, epoch: u32, isr: &[BrokerId], policy: Flush
     let member = || Member {
         broker_epoch: Some(BrokerEpoch(1)),
         data_centre: Some("eu/a".into()),
+        rack: "r1".to_owned(),
         active: true,
         fenced: false,
         can_join_isr: true,
@@ -128,7 +129,7 @@ pub(crate) fn view(leader: BrokerId, epoch: u32, isr: &[BrokerId], policy: Flush
         members: [(ME, member()), (OTHER, member())].into_iter().collect(),
         adding: Default::default(),
         recovering: false,
-        rule: DurabilityRule { min_replicas: 1, min_dcs: 1 },
+        rule: DurabilityRule { min_replicas: 1, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {
             flush_policy: policy,
             flush_interval_ms: 1_000,

@@ -73,6 +73,10 @@ pub(super) fn partition_state(
         partition_epoch: partition.partition_epoch.0,
         adding: convert::brokers_wire(&partition.adding),
         removing: convert::brokers_wire(&partition.removing),
+        observers: convert::brokers_wire(&partition.observers),
+        promoted: convert::brokers_wire(&partition.promoted),
+        degraded_since_ms: partition.protection.degraded.map_or(0, |degraded| degraded.since_ms.max(1)),
+        pinned: partition.is_pinned,
         satisfies: image.satisfies(topic, partition, &partition.isr),
         recovery: match partition.recovery {
             RecoveryState::Recovered => "recovered".to_owned(),

@@ -39,12 +39,12 @@ impl<'a> Electorate<'a> {
     }
 
     fn rule(&self, partition: &Partition) -> DurabilityRule {
-        self.configured.for_factor(partition.own_factor.unwrap_or(self.topic_factor))
+        self.configured.for_factor(partition.own_factor.unwrap_or(self.topic_factor)).with(partition.protection)
     }
 
     /// The rule that the partition will have once its move has ended.
     pub(super) fn rule_after_move(&self, partition: &Partition) -> DurabilityRule {
-        self.configured.for_factor(factor_after_move(partition).unwrap_or(self.topic_factor))
+        self.configured.for_factor(factor_after_move(partition).unwrap_or(self.topic_factor)).with(partition.protection)
     }
 
     /// Makes these brokers become or stay leader only if no other replica can lead.
@@ -151,7 +151,7 @@ impl<'a> Electorate<'a> {
             return Vec::new();
         }
         let safe = |b: &BrokerId| (old.elr.contains(b) || old.isr.contains(b)) && !isr.contains(b) && !lost(*b);
-        old.replicas.iter().copied().filter(safe).collect()
+        old.electable().filter(safe).collect()
     }
 
     /// Whether the broker has restarted and cannot prove any of its data, because its disk is empty or an old copy.
@@ -195,7 +195,7 @@ impl<'a> Electorate<'a> {
 
 /// These members in the partition's preference order.
 fn in_order<'p>(old: &'p Partition, members: &'p [BrokerId]) -> impl Iterator<Item = BrokerId> + 'p {
-    old.replicas.iter().copied().filter(|b| members.contains(b))
+    old.electable().filter(|b| members.contains(b))
 }
 
 #[cfg(test)]

@@ -60,12 +60,10 @@ fn check(image: &MetadataImage, asker: BrokerId, proposal: &AlterPartition) -> R
     Ok(Electorate::new(image, topic).adopt(proposal.at.partition, old, isr))
 }
 
-/// Whether the proposed members are distinct replicas of the partition, include the leader, and include no observer.
+/// Whether the proposed members are distinct replicas of the partition, include the leader, and include no observer that is not promoted.
 fn is_well_formed(old: &Partition, leader: BrokerId, isr: &[(BrokerId, BrokerEpoch)]) -> bool {
     let members: BTreeSet<_> = isr.iter().map(|(broker, _)| *broker).collect();
-    members.len() == isr.len()
-        && members.contains(&leader)
-        && members.iter().all(|b| old.replicas.contains(b) && !old.observers.contains(b))
+    members.len() == isr.len() && members.contains(&leader) && members.iter().all(|b| old.is_electable(*b))
 }
 
 /// Whether the broker is active, under the registration that the leader knows.

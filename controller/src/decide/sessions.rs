@@ -6,9 +6,11 @@
 
 mod clocks;
 mod contact;
+mod reports;
 
 pub use clocks::ClockOwner;
 pub use contact::Contact;
+pub use reports::Loads;
 
 use super::command::{Heartbeat, HeartbeatAnswer, ReportedEnd};
 use super::limits::{BROKERS_MAX, PREFERRED_HOLD_MS};
@@ -21,6 +23,7 @@ use protocol::metadata::brokers::{Broker, BrokerState};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::BrokerRef;
 use protocol::timers::Timers;
+use reports::Reports;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What to do with a heartbeat on the active controller.
@@ -72,6 +75,7 @@ pub struct Sessions {
     /// Brokers whose last heartbeat reported low disk space.
     pub(super) short_of_room: BTreeSet<BrokerId>,
     pub(super) clocks: Clocks,
+    reports: Reports,
     /// Restart proofs. A broker whose image shows that its proof is still needed sends it again to a new controller.
     pub(super) proofs: BTreeMap<BrokerId, RestartProof>,
     /// The log ends that replicas of leaderless partitions have reported. Brokers repeat these reports, so a new
@@ -314,6 +318,7 @@ impl Sessions {
     pub(super) fn removed(&mut self, broker: BrokerId) {
         self.contacts.remove(&broker);
         self.clocks.forget(ClockOwner::Broker(broker));
+        self.reports.forget(broker);
         self.fenced_in.remove(&broker);
         self.forget_reports(broker);
         self.progress.rescan_broker(broker);

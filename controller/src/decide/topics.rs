@@ -199,7 +199,7 @@ fn add(
     let placed = named.unwrap_or_else(|| place(candidates(image, topic, replicas), first..total, replicas, seed));
     let assignment = |replicas: Vec<BrokerId>| {
         let isr: Vec<_> = replicas.iter().copied().filter(|b| image.brokers.is_active(*b)).collect();
-        Assignment { leader: isr.first().copied(), isr, replicas }
+        Assignment { leader: isr.first().copied(), isr, replicas, ..Assignment::default() }
     };
     let assignments = placed.into_iter().map(assignment).collect();
     draft.push(Fact::PartitionsCreated(PartitionsCreated { topic: id, first, assignments }));

@@ -112,6 +112,7 @@ fn view(leader: u32) -> PartitionView {
     let member = |id: u32| Member {
         broker_epoch: Some(EPOCH),
         data_centre: Some(format!("r/dc{id}")),
+        rack: "r1".to_owned(),
         active: true,
         fenced: false,
         can_join_isr: true,
@@ -125,7 +126,7 @@ fn view(leader: u32) -> PartitionView {
         members: (1..=3).map(|id| (BrokerId(id), member(id))).collect(),
         adding: Default::default(),
         recovering: false,
-        rule: DurabilityRule { min_replicas: 2, min_dcs: 2 },
+        rule: DurabilityRule { min_replicas: 2, min_dcs: 2, min_racks: 1 },
         config: ReplicaConfig {
             flush_policy: FlushPolicy::Sync,
             flush_interval_ms: 100,

@@ -1,6 +1,8 @@
 //! The cluster as a whole: identity, incarnation, finalized version, counters.
 
+use super::record::DataCentreLost;
 use crate::ids::BrokerEpoch;
+use crate::locality::DataCentre;
 use uuid::Uuid;
 
 /// Identity and counters of the cluster.
@@ -18,10 +20,28 @@ pub struct ClusterImage {
     /// Controllers that voted before the latest recovery of the quorum. 0: there was none, or the number was not known.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub former_voters: u16,
+    /// The data centres that count as lost, ordered by name.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub lost_dcs: Vec<DataCentreLost>,
 }
 
 impl ClusterImage {
     pub fn is_formed(&self) -> bool {
         self.incarnation > 0
+    }
+
+    /// The loss of this data centre, if it counts as lost.
+    pub fn loss_of(&self, dc: &DataCentre) -> Option<&DataCentreLost> {
+        self.lost_dcs.iter().find(|loss| loss.dc == *dc)
+    }
+
+    pub(super) fn lose(&mut self, loss: DataCentreLost) {
+        self.regain(&loss.dc);
+        let index = self.lost_dcs.partition_point(|other| other.dc < loss.dc);
+        self.lost_dcs.insert(index, loss);
+    }
+
+    pub(super) fn regain(&mut self, dc: &DataCentre) {
+        self.lost_dcs.retain(|loss| loss.dc != *dc);
     }
 }

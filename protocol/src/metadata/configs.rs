@@ -11,11 +11,13 @@ pub use super::config_values::{ConfigsImage, GroupConfigsImage};
 use super::features::{Feature, METADATA_VERSION_MIN};
 use super::image::MetadataImage;
 use super::record::ConfigResource;
+use super::survival::observer_entry;
 use super::topics::Topic;
 use crate::batch::Compression;
 use crate::error::{ApiError, ErrorCode};
 use crate::ids::{BrokerId, TopicId};
-use crate::limits::SUPER_USERS_BYTES_MAX;
+use crate::limits::{AREA_OBSERVERS_MAX, AREAS_MAX, SUPER_USERS_BYTES_MAX};
+use crate::locality::is_area;
 use std::str::FromStr;
 use throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIRS_RATE, REPLICA_LIST};
 
@@ -144,12 +146,43 @@ pub const PLACEMENT: &str = "placement";
 /// Bytes a second that a leader sends to replicas that are being added, until they are in sync.
 pub const REASSIGNMENT_RATE: &str = "reassignment.bytes.per.second";
 
+/// The failure that a topic has to survive.
+pub const SURVIVE: &str = "survive";
+/// Whether writes go on when a data centre that the durability rule needs is lost.
+pub const DC_LOSS_POLICY: &str = "dc.loss.policy";
+/// Where a topic's leaders should be.
+pub const LEADER_LOCALITY: &str = "leader.locality";
+/// Where a topic has observers.
+pub const OBSERVERS: &str = "observers";
+/// Whether a broker should lead partitions.
+pub const LEADERSHIP: &str = "leadership";
+/// What the balancer does.
+pub const BALANCE_MODE: &str = "balance.mode";
+/// Whether the balancer is paused.
+pub const BALANCE_PAUSED: &str = "balance.paused";
+/// How long a broker has to be away before its replicas are made again elsewhere.
+pub const BROKER_GONE: &str = "broker.gone.ms";
+
 pub const SCHEMA: &[Definition] = &[
     topic("min.insync.replicas", range(1, INT_MAX), "2")
         .older_range(1, 32)
         .doc("How many replicas must be in sync for writes with acks=all to be accepted. A number above the topic's \
          replicas counts as all of them"),
     topic("min.insync.dcs", range(1, 16), "1").doc("In how many data centres there must be in-sync replicas for writes with acks=all to be accepted"),
+    topic(SURVIVE, Kind::Word(&["none", "auto", "broker", "rack", "dc"]), "none")
+        .doc("The loss that a topic must survive: of a broker, a rack or a data centre (dc), or the widest of these that \
+         the brokers allow (auto). It decides replicas, placement and the durability rule. New clusters start with auto")
+        .needs(Feature::SurvivalGoals),
+    topic(DC_LOSS_POLICY, Kind::Word(&["auto", "degrade", "block"]), "auto")
+        .doc("What happens when the durability rule needs a data centre that is lost: writes go on without it (degrade), \
+         or wait for it (block). With auto they wait only if min.insync.dcs is set")
+        .needs(Feature::DataCentreLoss),
+    topic(LEADER_LOCALITY, Kind::Text { allowed: "up to 16 areas with commas between them, as eu/dc1,eu/dc2/r1", accepts: are_areas }, "")
+        .doc("The regions, data centres or racks in which leaders should be, the most wanted first")
+        .needs(Feature::LeaderPlacement),
+    topic(OBSERVERS, Kind::Text { allowed: "up to 16 areas, each with 1 to 8 observers, as eu/dc3:1,us:2", accepts: are_observers }, "")
+        .doc("Where each partition has observers, and how many. Observers are replicas that acks=all does not wait for")
+        .needs(Feature::Observers),
     topic("flush.policy", Kind::Word(&["sync", "interval", "os"]), "sync")
         .doc("When a replica confirms a record: once it is on disk (sync), or once it is in the page cache, to be synced \
          within flush.interval.ms (interval) or by the operating system (os)"),
@@ -214,6 +247,19 @@ pub const SCHEMA: &[Definition] = &[
     broker_only(PLACEMENT, Kind::Word(&["open", "closed", "drain"]), "open")
         .doc("Whether the broker gets new replicas (open), only keeps those that it has (closed), or has them moved to \
          other brokers (drain)"),
+    broker_only(LEADERSHIP, Kind::Word(&["normal", "demoted"]), "normal")
+        .doc("With demoted, the broker keeps its replicas but leads only partitions that no other broker can lead")
+        .needs(Feature::LeaderPlacement),
+    cluster(BALANCE_MODE, Kind::Word(&["continuous", "repair", "off"]), "off")
+        .doc("Whether the balancer only restores survival goals, replaces brokers that are gone and relieves full disks \
+         (repair), also evens out the load (continuous), or does nothing (off). New clusters start with continuous")
+        .needs(Feature::Balancer),
+    cluster(BALANCE_PAUSED, BOOLEAN, "false")
+        .doc("Whether the balancer is paused. It then begins no moves, and those in progress finish")
+        .needs(Feature::Balancer),
+    cluster(BROKER_GONE, range(1_000, 365 * DAY_MS), "900000")
+        .doc("How long a broker must be away before the balancer makes its replicas again on other brokers")
+        .needs(Feature::Balancer),
     cluster("default.replication.factor", range(1, 32), "3").doc("Number of replicas of a new topic, if its creator gives none"),
     cluster("num.partitions", range(1, 10_000), "1")
         .doc("Number of partitions of a new topic, if the Kafka client that creates it gives none")
@@ -336,6 +382,18 @@ fn are_users(text: &str) -> bool {
     text.len() <= SUPER_USERS_BYTES_MAX && !text.contains(",User:") && access::super_users(text).is_ok()
 }
 
+fn are_areas(list: &str) -> bool {
+    list.is_empty() || (list.split(',').count() <= AREAS_MAX && list.split(',').all(is_area))
+}
+
+fn are_observers(list: &str) -> bool {
+    let is_entry = |item: &str| {
+        let entry = observer_entry(item).filter(|(area, _)| item.len() == area.len() + ":1".len());
+        entry.is_some_and(|(area, count)| is_area(area) && (1..=AREA_OBSERVERS_MAX).contains(&count))
+    };
+    list.is_empty() || (list.split(',').count() <= AREAS_MAX && list.split(',').all(is_entry))
+}
+
 fn is_share(text: &str) -> bool {
     text.len() <= 32 && text.parse::<f64>().is_ok_and(|share| (0.0..=1.0).contains(&share))
 }
@@ -393,7 +451,9 @@ impl Definition {
         let value = value.trim();
         match self.kind {
             Kind::Word(words) if words.contains(&"false") => value.to_ascii_lowercase(),
-            _ if [CLEANUP_POLICY, LEADER_REPLICAS, FOLLOWER_REPLICAS].contains(&self.key) => {
+            _ if [CLEANUP_POLICY, LEADER_REPLICAS, FOLLOWER_REPLICAS, LEADER_LOCALITY, OBSERVERS]
+                .contains(&self.key) =>
+            {
                 value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect::<Vec<_>>().join(",")
             }
             _ => value.to_owned(),

@@ -1,11 +1,12 @@
 //! The durability rule. An ISR satisfies it if it has at least min(replication factor, `min.insync.replicas`) members, and these are in at
-//! least `min.insync.dcs` data centres.
+//! least `min.insync.dcs` data centres. A partition's [`Protection`] adds what its survival goal asks for, or degrades the rule.
 //!
 //! Producing, the high watermark, the ELR, `describe` and `explain` all use this one implementation. With two, one of them might
 //! acknowledge a record that the other considers lost.
 
 use super::image::MetadataImage;
 use super::record::ConfigResource;
+use super::survival::{Goal, Protection};
 use super::topics::{Partition, Topic};
 use crate::ids::{BrokerId, TopicId};
 use std::collections::BTreeSet;
@@ -20,6 +21,8 @@ pub struct DurabilityRule {
     pub min_replicas: usize,
     /// `min.insync.dcs`.
     pub min_dcs: usize,
+    /// In how many racks the members must be. Only a survival goal asks for more than one.
+    pub min_racks: usize,
 }
 
 impl DurabilityRule {
@@ -28,20 +31,36 @@ impl DurabilityRule {
         Self { min_replicas: self.min_replicas.min(usize::from(replication_factor)), ..self }
     }
 
-    /// Whether these members, each with its data centre where known, satisfy the rule. A member named twice counts once.
-    pub fn satisfied_by<D: Ord>(&self, members: impl IntoIterator<Item = (BrokerId, Option<D>)>) -> bool {
-        let (mut distinct, mut dcs) = (BTreeSet::new(), BTreeSet::new());
-        for (member, dc) in members {
-            distinct.insert(member);
-            dcs.extend(dc);
-        }
-        distinct.len() >= self.min_replicas && dcs.len() >= self.min_dcs
+    /// The rule for a partition with this protection. A spread never asks for more racks or data centres than replicas.
+    pub fn with(self, protection: Protection) -> Self {
+        let needed = |goal: Goal| if protection.spread >= goal { self.min_replicas.min(2) } else { 1 };
+        let full = Self { min_dcs: self.min_dcs.max(needed(Goal::DataCentre)), min_racks: needed(Goal::Rack), ..self };
+        protection.degraded.map_or(full, |limits| Self {
+            min_replicas: full.min_replicas.min(limits.min_replicas.into()),
+            min_dcs: full.min_dcs.min(limits.min_dcs.into()),
+            min_racks: 1,
+        })
     }
 
-    /// Like [`Self::satisfied_by`], with the data centres looked up in an image. For callers that check many partitions of one topic.
+    /// Whether these members, each with its data centre and rack where known, satisfy the rule. A member named twice counts once.
+    pub fn satisfied_by<D: Ord + Copy, R: Ord>(
+        &self,
+        members: impl IntoIterator<Item = (BrokerId, Option<(D, R)>)>,
+    ) -> bool {
+        let (mut distinct, mut dcs, mut racks) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for (member, place) in members {
+            distinct.insert(member);
+            dcs.extend(place.as_ref().map(|(dc, _)| *dc));
+            // Two data centres are two racks, and this is on the path of every write.
+            racks.extend(place.filter(|_| self.min_racks > self.min_dcs));
+        }
+        distinct.len() >= self.min_replicas && dcs.len() >= self.min_dcs && dcs.len().max(racks.len()) >= self.min_racks
+    }
+
+    /// Like [`Self::satisfied_by`], with the localities looked up in an image. For callers that check many partitions of one topic.
     pub fn holds(&self, image: &MetadataImage, members: &[BrokerId]) -> bool {
-        let dc = |b: &BrokerId| image.brokers.get(*b).map(|b| b.locality.data_centre());
-        self.satisfied_by(members.iter().map(|b| (*b, dc(b))))
+        let place = |b: &BrokerId| image.brokers.get(*b).map(|b| (b.locality.data_centre(), &b.locality.rack));
+        self.satisfied_by(members.iter().map(|b| (*b, place(b))))
     }
 }
 
@@ -52,14 +71,14 @@ impl MetadataImage {
         Some(self.rule_of(topic))
     }
 
-    /// The rule of a topic's partitions that have no replication factor of their own.
+    /// The rule of a topic's partitions that have no replication factor of their own, without their protection.
     pub fn rule_of(&self, topic: &Topic) -> DurabilityRule {
         self.configured_rule(topic).for_factor(topic.replication_factor)
     }
 
     /// The rule of one partition.
     pub fn partition_rule(&self, topic: &Topic, partition: &Partition) -> DurabilityRule {
-        self.configured_rule(topic).for_factor(topic.factor_of(partition))
+        self.configured_rule(topic).for_factor(topic.factor_of(partition)).with(partition.protection)
     }
 
     /// What a topic's configs ask for, whatever the number of replicas.
@@ -69,7 +88,7 @@ impl MetadataImage {
                 .expect("values were checked against the schema before they entered the log")
         };
         let [replicas, dcs] = RULE_KEYS.map(number);
-        DurabilityRule { min_replicas: replicas, min_dcs: dcs }
+        DurabilityRule { min_replicas: replicas, min_dcs: dcs, min_racks: 1 }
     }
 
     /// Whether these members satisfy the partition's rule. Members this image does not know cover no data centre.
@@ -83,8 +102,8 @@ mod tests {
     use super::*;
 
     fn satisfied(rule: (usize, usize), members: &[(u32, Option<&str>)]) -> bool {
-        let rule = DurabilityRule { min_replicas: rule.0, min_dcs: rule.1 };
-        rule.satisfied_by(members.iter().map(|(b, dc)| (BrokerId(*b), *dc)))
+        let rule = DurabilityRule { min_replicas: rule.0, min_dcs: rule.1, min_racks: 1 };
+        rule.satisfied_by(members.iter().map(|(b, dc)| (BrokerId(*b), dc.map(|dc| (dc, ())))))
     }
 
     #[test]
@@ -105,6 +124,25 @@ mod tests {
     }
 
     #[test]
+    fn a_spread_asks_for_two_racks_or_data_centres_until_it_is_degraded() {
+        use crate::metadata::survival::Degraded;
+        let holds = |spread, degraded, places: [(&str, &str); 2]| {
+            let rule =
+                DurabilityRule { min_replicas: 2, min_dcs: 1, min_racks: 1 }.with(Protection { spread, degraded });
+            rule.satisfied_by((1..).map(BrokerId).zip(places.map(Some)))
+        };
+        let [one_rack, two_racks, two_dcs] = [("a", "1"), ("a", "2"), ("b", "1")].map(|second| [("a", "1"), second]);
+        assert!(holds(Goal::Broker, None, one_rack));
+        assert!(
+            !holds(Goal::Rack, None, one_rack)
+                && holds(Goal::Rack, None, two_racks)
+                && holds(Goal::Rack, None, two_dcs)
+        );
+        assert!(!holds(Goal::DataCentre, None, two_racks) && holds(Goal::DataCentre, None, two_dcs));
+        assert!(holds(Goal::DataCentre, Some(Degraded { min_replicas: 2, min_dcs: 1, since_ms: 0 }), one_rack));
+    }
+
+    #[test]
     fn the_rule_never_asks_for_more_members_than_the_topic_has() {
         let topic = TopicId::default();
         let created =
@@ -113,7 +151,7 @@ mod tests {
         image.topics.create(&created);
         assert_eq!(
             image.durability_rule(topic),
-            Some(DurabilityRule { min_replicas: 1, min_dcs: 1 }),
+            Some(DurabilityRule { min_replicas: 1, min_dcs: 1, min_racks: 1 }),
             "the default asks 2"
         );
         image.configs.set(ConfigResource::Topic(topic), "min.insync.dcs", "2");

@@ -52,6 +52,11 @@ features! {
     5 MutationQuota "The quota `controller_mutation_rate`";
     5 KafkaClusterId "Kafka clients see the cluster id in Kafka's format";
     5 InternalTopicPatterns "Subscriptions by pattern can match internal topics";
+    6 SurvivalGoals "Survival goals, and a durability rule of its own for each partition";
+    6 DataCentreLoss "Going on without a data centre that is lost";
+    6 LeaderPlacement "Choosing where leaders are, and demoting brokers";
+    6 Observers "Observers, which copy a partition without being in its ISR";
+    6 Balancer "The balancer";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -1,6 +1,7 @@
 //! What each fact changes in the image. The facts have passed the checks of `legality`.
 
 use super::brokers::{Broker, BrokerState};
+use super::cluster::ClusterImage;
 use super::config_values::ConfigsImage;
 use super::configs::AUTHORIZATION_KEYS;
 use super::delta::Delta;
@@ -9,7 +10,7 @@ use super::features::Feature;
 use super::image::MetadataImage;
 use super::record::{
     BrokerRef, BrokerRegistered, ConfigResource, Fact, GroupConfigChanged, LeaderChange, PartitionChange,
-    PartitionReplicationChanged, TopicReplicationChanged, UncleanElection,
+    PartitionReplicationChanged, PartitionsCreated, TopicFollowsGoal, TopicReplicationChanged, UncleanElection,
 };
 use super::topics::Topic;
 use crate::ids::{TopicId, TopicPartition};
@@ -41,12 +42,7 @@ impl MetadataImage {
                 self.topics.create(f);
                 delta.topics.insert(f.topic);
             }
-            Fact::PartitionsCreated(f) => {
-                for (partition, assignment) in (f.first..).zip(&f.assignments) {
-                    self.topics.restore_partition(f.topic, assignment.clone().into());
-                    delta.partitions.insert(TopicPartition { topic: f.topic, partition });
-                }
-            }
+            Fact::PartitionsCreated(f) => self.fold_new_partitions(f, delta),
             Fact::PartitionsChanged(f) => f.changes.iter().for_each(|change| self.change(f.topic, change, delta)),
             Fact::TopicDeleted(f) => {
                 self.touch_topic(f.topic, delta);
@@ -83,7 +79,20 @@ impl MetadataImage {
                 delta.brokers.insert(f.at.broker);
             }
             Fact::GroupConfigChanged(f) => self.fold_group_config(f, delta),
+            Fact::DataCentreLost(f) => self.update_cluster(delta, |cluster| cluster.lose(f.clone())),
+            Fact::DataCentreReturned(dc) => self.update_cluster(delta, |cluster| cluster.regain(dc)),
+            Fact::TopicFollowsGoal(f) => self.fold_follows_goal(f, delta),
         }
+    }
+
+    fn update_cluster(&mut self, delta: &mut Delta, change: impl FnOnce(&mut ClusterImage)) {
+        change(&mut self.cluster);
+        delta.cluster = true;
+    }
+
+    fn fold_follows_goal(&mut self, fact: &TopicFollowsGoal, delta: &mut Delta) {
+        self.touch_topic(fact.topic, delta);
+        self.topics.set_follows_goal(fact.topic, fact.follows);
     }
 
     fn fold_registration(&mut self, fact: &BrokerRegistered, delta: &mut Delta) {
@@ -91,6 +100,13 @@ impl MetadataImage {
         delta.cluster = true;
         self.brokers.register(fact);
         delta.brokers.insert(fact.broker);
+    }
+
+    fn fold_new_partitions(&mut self, fact: &PartitionsCreated, delta: &mut Delta) {
+        for (partition, assignment) in (fact.first..).zip(&fact.assignments) {
+            self.topics.restore_partition(fact.topic, assignment.clone().into());
+            delta.partitions.insert(TopicPartition { topic: fact.topic, partition });
+        }
     }
 
     fn fold_group_config(&mut self, fact: &GroupConfigChanged, delta: &mut Delta) {
@@ -199,7 +215,7 @@ impl MetadataImage {
         let Some(entry) = self.topics.get(topic).cloned() else { return };
         for (at, partition) in entry.numbered() {
             let rule = |(configured, factor): (DurabilityRule, u16)| {
-                configured.for_factor(partition.own_factor.unwrap_or(factor))
+                configured.for_factor(partition.own_factor.unwrap_or(factor)).with(partition.protection)
             };
             if rule(before) != rule(now) {
                 self.clear_elr(at, delta);

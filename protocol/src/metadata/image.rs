@@ -96,7 +96,7 @@ impl Delta {
 
     fn topic_between(&mut self, id: TopicId, old: &MetadataImage, new: &MetadataImage) {
         let (before, after) = (old.topics.get(id), new.topics.get(id));
-        let head = |t: Option<&Topic>| t.map(|t| (t.state, t.replication_factor, t.name.clone()));
+        let head = |t: Option<&Topic>| t.map(|t| (t.state, t.replication_factor, t.follows_goal, t.name.clone()));
         let whole = head(before) != head(after);
         if whole {
             self.topics.insert(id);

@@ -11,7 +11,7 @@ use super::image::MetadataImage;
 use super::record::{
     Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, ConfigSet, Fact, GroupConfigChanged,
     LeaderChange, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionChange, PartitionsChanged, PartitionsCreated,
-    RecoveryState, TopicUndeleted,
+    RecoveryState, TopicUndeleted, UncleanElection,
 };
 use super::topics::{Partition, Topic, changed};
 use crate::ids::{BrokerId, TopicId};
@@ -75,12 +75,11 @@ impl MetadataImage {
             Fact::ConfigUnset(f) => {
                 ensure(self.configs.get(f.resource, &f.key).is_some(), || format!("{} is not set", f.key))
             }
-            Fact::UncleanElection(f) => {
-                let topic = self.live_topic(f.topic)?;
-                let partition = topic.partition(f.partition).ok_or_else(|| format!("no partition {}", f.partition))?;
-                ensure(partition.replicas.contains(&f.leader), || format!("leader {} is no replica", f.leader))
-            }
+            Fact::UncleanElection(f) => self.check_unclean(f),
             Fact::GroupConfigChanged(f) => self.check_group_config(f),
+            Fact::DataCentreLost(_) => Ok(()),
+            Fact::DataCentreReturned(dc) => ensure(self.cluster.loss_of(dc).is_some(), || format!("{dc} is not lost")),
+            Fact::TopicFollowsGoal(f) => self.live_topic(f.topic).map(drop),
             Fact::AccessChanged(f) => self.access.check(f),
             Fact::ListenersAnnounced(f) => {
                 self.registered(&f.at, Broker::is_fenced)?;
@@ -141,6 +140,12 @@ impl MetadataImage {
         ensure(!fact.proof_admissible || old.is_some_and(known), || "it has nothing to prove".to_owned())
     }
 
+    fn check_unclean(&self, fact: &UncleanElection) -> Verdict {
+        let topic = self.live_topic(fact.topic)?;
+        let partition = topic.partition(fact.partition).ok_or_else(|| format!("no partition {}", fact.partition))?;
+        ensure(partition.hosts().any(|host| host == fact.leader), || format!("leader {} is no replica", fact.leader))
+    }
+
     fn check_config(&self, fact: &ConfigSet) -> Verdict {
         if let ConfigResource::Topic(topic) = fact.resource {
             self.live_topic(topic)?;
@@ -177,9 +182,9 @@ impl MetadataImage {
         ensure(count == fact.first as usize, || format!("partitions from {} after {count}", fact.first))?;
         for assignment in &fact.assignments {
             check_lists(&assignment.clone().into())?;
-            let Assignment { replicas, isr, .. } = assignment;
-            ensure(replicas.iter().all(|b| self.brokers.get(*b).is_some()), || {
-                format!("unknown broker in {replicas:?}")
+            let Assignment { replicas, isr, observers, .. } = assignment;
+            ensure(replicas.iter().chain(observers).all(|b| self.brokers.get(*b).is_some()), || {
+                format!("unknown broker in {replicas:?} or {observers:?}")
             })?;
             ensure(isr.iter().all(|b| self.is_unfenced(*b)), || format!("fenced in the first ISR {isr:?}"))?;
         }
@@ -198,11 +203,12 @@ impl MetadataImage {
 
     /// Partitions of a deleted topic may only lose members of ISR and ELR, which cannot prove their data any more.
     fn check_loss(old: &Partition, change: &PartitionChange) -> Verdict {
-        let PartitionChange { partition, leader, isr, elr, replicas, adding, removing, recovery, bump_leader_epoch } =
-            change;
+        let PartitionChange { partition, leader, isr, elr, .. } = change;
         let still = |new: &Option<Vec<BrokerId>>, old: &[BrokerId]| new.iter().flatten().all(|b| old.contains(b));
-        let moved = replicas.is_some() || adding.is_some() || removing.is_some() || recovery.is_some();
-        let led = matches!(leader, LeaderChange::Broker(_)) || *bump_leader_epoch;
+        let (lists, leader) = ((isr.clone(), elr.clone()), *leader);
+        let moved = *change
+            != PartitionChange { partition: *partition, leader, isr: lists.0, elr: lists.1, ..Default::default() };
+        let led = matches!(leader, LeaderChange::Broker(_));
         ensure(still(isr, &old.isr) && still(elr, &old.elr) && !moved && !led, || {
             format!("partition {partition} of a deleted topic may only lose members of its ISR and ELR: {change:?}")
         })?;
@@ -218,10 +224,26 @@ impl MetadataImage {
             let number = change.partition;
             ensure(seen.insert(number), || format!("partition {number} twice"))?;
             let old = topic.partition(number).ok_or_else(|| format!("no partition {number}"))?;
-            let verdict = if topic.is_live() { self.check_change(old, change) } else { Self::check_loss(old, change) };
+            let verdict = if topic.is_live() {
+                self.check_change(old, change).and_then(|()| self.check_protection(topic, old, change))
+            } else {
+                Self::check_loss(old, change)
+            };
             verdict.map_err(|e| format!("partition {number}: {e}"))?;
         }
         Ok(())
+    }
+
+    /// Once a changed rule holds, records are committed that the ELR lacks. So the ELR has to be emptied by the same change.
+    fn check_protection(&self, topic: &Topic, old: &Partition, change: &PartitionChange) -> Verdict {
+        if change.protection.is_none() {
+            return Ok(());
+        }
+        let new = changed(old, change);
+        let commits = new.leader.is_some() && self.satisfies(topic, &new, &new.isr);
+        ensure(!commits || new.elr.is_empty(), || {
+            format!("ELR {:?} beside an ISR that satisfies the new rule", new.elr)
+        })
     }
 
     /// Checks who is added to the lists. Whether a member may leave the ISR or ELR is the controller's judgement.
@@ -247,12 +269,12 @@ impl MetadataImage {
             )
         })?;
         // A replica that is removed and added again begins an empty log. In the same epoch, its earlier positions would still count.
-        let left = old.replicas.iter().find(|b| !replicas.contains(b));
+        let left = old.hosts().find(|b| new.hosts().all(|host| host != *b));
         ensure(left.is_none() || new.leader_epoch > old.leader_epoch, || {
             format!("{left:?} leaves in the same leader epoch")
         })?;
-        let known = |b: &BrokerId| old.replicas.contains(b) || self.brokers.get(*b).is_some();
-        ensure(replicas.iter().all(known), || format!("unknown broker in {replicas:?}"))?;
+        let known = |b: BrokerId| old.hosts().any(|host| host == b) || self.brokers.get(b).is_some();
+        ensure(new.hosts().all(known), || format!("unknown broker in {replicas:?} or {:?}", new.observers))?;
         let joins_fit = isr.iter().all(|b| old.isr.contains(b) || self.is_unfenced(*b));
         ensure(joins_fit, || format!("a fenced broker enters the ISR: {:?} to {isr:?}", old.isr))?;
         let held = |b: &BrokerId| old.isr.contains(b) || old.elr.contains(b);
@@ -279,12 +301,19 @@ fn distinct(ids: &[BrokerId]) -> bool {
 
 /// Checks the lists of a partition by themselves.
 pub(super) fn check_lists(partition: &Partition) -> Verdict {
-    let Partition { replicas, isr, elr, leader, .. } = partition;
+    let Partition { replicas, isr, elr, leader, observers, promoted, protection, .. } = partition;
     ensure(!replicas.is_empty() && distinct(replicas), || format!("replicas {replicas:?}"))?;
-    ensure(distinct(isr) && isr.iter().all(|b| replicas.contains(b)), || format!("ISR {isr:?} of {replicas:?}"))?;
-    ensure(distinct(elr) && elr.iter().all(|b| replicas.contains(b) && !isr.contains(b)), || {
+    ensure(distinct(isr) && isr.iter().all(|b| partition.is_electable(*b)), || format!("ISR {isr:?} of {replicas:?}"))?;
+    ensure(distinct(elr) && elr.iter().all(|b| partition.is_electable(*b) && !isr.contains(b)), || {
         format!("ELR {elr:?} beside ISR {isr:?} of {replicas:?}")
     })?;
+    ensure(distinct(observers) && !observers.iter().any(|b| replicas.contains(b)), || {
+        format!("observers {observers:?} beside replicas {replicas:?}")
+    })?;
+    ensure(distinct(promoted) && promoted.iter().all(|b| observers.contains(b)), || {
+        format!("promoted {promoted:?} of observers {observers:?}")
+    })?;
+    ensure(protection.degraded.is_none_or(|to| to.min_replicas > 0 && to.min_dcs > 0), || format!("{protection:?}"))?;
     ensure(leader.is_none_or(|l| isr.contains(&l)), || format!("leader {leader:?} not in ISR {isr:?}"))
 }
 

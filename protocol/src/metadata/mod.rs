@@ -29,6 +29,7 @@ pub mod record;
 pub mod recovery;
 pub mod snapshot;
 mod stored;
+pub mod survival;
 pub mod topics;
 
 #[cfg(test)]

@@ -6,8 +6,9 @@
 pub use super::envelope::{Envelope, FactError, FactTooNew, Format};
 use super::features::Feature;
 pub use super::features::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
+use super::survival::{Goal, Protection};
 use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
-use crate::locality::Locality;
+use crate::locality::{DataCentre, Locality};
 use access::Change;
 use uuid::Uuid;
 
@@ -66,6 +67,12 @@ pub enum Fact {
     GroupConfigChanged(GroupConfigChanged),
     /// A partition got a replication factor of its own, or has that of its topic again.
     PartitionReplicationChanged(PartitionReplicationChanged),
+    /// A data centre counts as lost, or the cause of its loss has changed. The rules of partitions are degraded in facts of their own.
+    DataCentreLost(DataCentreLost),
+    /// A data centre no longer counts as lost.
+    DataCentreReturned(DataCentre),
+    /// From now on a topic's replication factor follows its survival goal, or no longer does.
+    TopicFollowsGoal(TopicFollowsGoal),
 }
 
 impl Fact {
@@ -172,7 +179,7 @@ pub struct PartitionsCreated {
 }
 
 /// The replicas of a new partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct Assignment {
     /// Replicas in order of preference.
@@ -181,6 +188,11 @@ pub struct Assignment {
     pub isr: Vec<BrokerId>,
     /// First leader, in the ISR.
     pub leader: Option<BrokerId>,
+    pub observers: Vec<BrokerId>,
+    /// What the ISR has to span: see [`Protection::spread`].
+    pub spread: Goal,
+    /// Whether somebody chose the replicas by hand.
+    pub is_pinned: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -209,6 +221,10 @@ pub struct PartitionChange {
     pub recovery: Option<RecoveryState>,
     /// Raises the leader epoch although `leader` is unchanged.
     pub bump_leader_epoch: bool,
+    pub protection: Option<Protection>,
+    pub observers: Option<Vec<BrokerId>>,
+    pub promoted: Option<Vec<BrokerId>>,
+    pub is_pinned: Option<bool>,
 }
 
 /// Leadership part of a [`PartitionChange`].
@@ -347,4 +363,32 @@ pub struct UncleanElection {
     pub forced_now: bool,
     /// When, ms since 1970.
     pub at_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct DataCentreLost {
+    pub dc: DataCentre,
+    pub cause: LossCause,
+    /// Since when it counts as lost, ms since 1970.
+    pub at_ms: u64,
+}
+
+/// Why a data centre counts as lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub enum LossCause {
+    /// None of its brokers is active.
+    Down,
+    /// Its brokers reach the controllers, but cannot replicate with those of another data centre, which was kept.
+    CutOff,
+    /// An operator declared it lost, with `seawall dc failover`.
+    Failover,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct TopicFollowsGoal {
+    pub topic: TopicId,
+    pub follows: bool,
 }

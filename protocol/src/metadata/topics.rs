@@ -4,6 +4,7 @@
 //! An index always equals what a walk over all partitions would find. Whether a change is legal is judged in `legality`.
 
 use super::record::{Assignment, LeaderChange, PartitionChange, RecoveryState, TopicCreated, UncleanElection};
+use super::survival::Protection;
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync, VectorSync};
 use std::ops::Bound;
@@ -20,8 +21,14 @@ pub struct Partition {
     pub isr: Vec<BrokerId>,
     /// Eligible leader replicas: those outside the ISR that hold every committed record (KIP-966).
     pub elr: Vec<BrokerId>,
-    /// Replicas that copy records but are never in the ISR. No fact adds any.
+    /// Brokers that copy the records without being among the replicas. They join the ISR only while they are promoted.
     pub observers: Vec<BrokerId>,
+    /// Observers that may join the ISR and lead, because the replicas alone cannot satisfy the durability rule.
+    pub promoted: Vec<BrokerId>,
+    /// How its durability rule differs from what the topic's settings ask for.
+    pub protection: Protection,
+    /// Whether somebody chose the replicas by hand. The balancer then moves them only away from brokers that are gone.
+    pub is_pinned: bool,
     /// The leader, a member of the ISR.
     pub leader: Option<BrokerId>,
     /// Raised by every change of the leader.
@@ -40,8 +47,26 @@ pub struct Partition {
 }
 
 impl From<Assignment> for Partition {
-    fn from(Assignment { replicas, isr, leader }: Assignment) -> Self {
-        Self { replicas, isr, leader, ..Self::default() }
+    fn from(Assignment { replicas, isr, leader, observers, spread, is_pinned }: Assignment) -> Self {
+        let protection = Protection { spread, degraded: None };
+        Self { replicas, isr, leader, observers, protection, is_pinned, ..Self::default() }
+    }
+}
+
+impl Partition {
+    /// Every broker that has a copy: the replicas, then the observers.
+    pub fn hosts(&self) -> impl Iterator<Item = BrokerId> + Clone {
+        self.replicas.iter().chain(&self.observers).copied()
+    }
+
+    /// The brokers that may be in the ISR or ELR, in order of preference: the replicas, then the promoted observers.
+    pub fn electable(&self) -> impl Iterator<Item = BrokerId> + Clone {
+        self.replicas.iter().chain(&self.promoted).copied()
+    }
+
+    /// Whether the broker is one of [`Self::electable`].
+    pub fn is_electable(&self, broker: BrokerId) -> bool {
+        self.electable().any(|electable| electable == broker)
     }
 }
 
@@ -67,6 +92,10 @@ pub struct Topic {
     /// When it was created, ms since 1970.
     pub created_ms: u64,
     pub state: TopicState,
+    /// Whether its creator left the replication factor open, so that it may rise with the survival goal. Snapshots have a fact of its own
+    /// for it.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub follows_goal: bool,
     /// By partition number.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub partitions: VectorSync<Partition>,
@@ -129,6 +158,7 @@ pub struct TopicsImage {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct LivePartitions {
     count: usize,
+    /// By replicas and observers.
     by_replica: Index,
     by_isr: Index,
     /// How many a broker leads. No entry for 0.
@@ -148,8 +178,8 @@ impl LivePartitions {
         set_member(&mut self.moving, at, new.is_some_and(Partition::is_moving));
         let none = Partition::default();
         let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
-        reindex(&mut self.by_replica, at, &old.replicas, &new.replicas);
-        reindex(&mut self.by_isr, at, &old.isr, &new.isr);
+        reindex(&mut self.by_replica, at, old.hosts(), new.hosts());
+        reindex(&mut self.by_isr, at, old.isr.iter().copied(), new.isr.iter().copied());
         move_count(&mut self.led, old.leader, new.leader);
         move_count(&mut self.preferred, old.replicas.first().copied(), new.replicas.first().copied());
     }
@@ -176,7 +206,7 @@ impl TopicsImage {
         self.topics.values()
     }
 
-    /// Partitions of live topics of which the broker is a replica, in order.
+    /// Partitions of live topics of which the broker is a replica or an observer, in order.
     pub fn replicas_on(&self, broker: BrokerId) -> impl Iterator<Item = TopicPartition> {
         self.live.by_replica.get(&broker).into_iter().flat_map(|set| set.iter().copied())
     }
@@ -233,7 +263,7 @@ impl TopicsImage {
         self.unclean.values()
     }
 
-    /// How many partitions of live topics the broker is a replica of.
+    /// How many partitions of live topics the broker is a replica or an observer of.
     pub fn replica_count_on(&self, broker: BrokerId) -> usize {
         self.live.by_replica.get(&broker).map_or(0, RedBlackTreeSetSync::size)
     }
@@ -305,6 +335,7 @@ impl TopicsImage {
             replication_factor: fact.replication_factor,
             created_ms: fact.created_ms,
             state: TopicState::Live,
+            follows_goal: false,
             partitions: VectorSync::new_sync(),
         });
     }
@@ -360,6 +391,12 @@ impl TopicsImage {
         }
     }
 
+    pub(super) fn set_follows_goal(&mut self, topic: TopicId, follows: bool) {
+        if let Some(entry) = self.topics.get_mut(&topic) {
+            entry.follows_goal = follows;
+        }
+    }
+
     pub(super) fn set_own_factor(&mut self, at: TopicPartition, own_factor: Option<u16>) {
         if let Some(new) = self.partition(at).map(|old| Partition { own_factor, ..old.clone() }) {
             self.set_partition(at, new);
@@ -375,8 +412,8 @@ impl TopicsImage {
         self.restore_topic(entry);
         for old in &partitions {
             let mut new = changed(old, &PartitionChange { leader: LeaderChange::Nobody, ..Default::default() });
-            let Partition { replicas, adding, removing, isr, elr, observers, .. } = &mut new;
-            for list in [replicas, adding, removing, isr, elr, observers] {
+            let Partition { replicas, adding, removing, isr, elr, observers, promoted, .. } = &mut new;
+            for list in [replicas, adding, removing, isr, elr, observers, promoted] {
                 list.retain(|broker| is_registered(*broker));
             }
             // Without one of its brokers a reassignment ends, since `adding` and `removing` correspond to each other.
@@ -410,19 +447,20 @@ pub(super) fn number(position: usize) -> u32 {
     u32::try_from(position).expect("partition counts are limited far below 2^32")
 }
 
-fn reindex(index: &mut Index, at: TopicPartition, old: &[BrokerId], new: &[BrokerId]) {
-    for broker in old.iter().filter(|b| !new.contains(b)) {
-        let Some(set) = index.get_mut(broker) else { continue };
+fn reindex<I: Iterator<Item = BrokerId> + Clone>(index: &mut Index, at: TopicPartition, old: I, new: I) {
+    let lacks = |list: &I, broker: BrokerId| list.clone().all(|other| other != broker);
+    for broker in old.clone().filter(|b| lacks(&new, *b)) {
+        let Some(set) = index.get_mut(&broker) else { continue };
         set.remove_mut(&at);
         if set.is_empty() {
-            index.remove_mut(broker);
+            index.remove_mut(&broker);
         }
     }
-    for broker in new.iter().filter(|b| !old.contains(b)) {
-        if !index.contains_key(broker) {
-            index.insert_mut(*broker, RedBlackTreeSetSync::new_sync());
+    for broker in new.filter(|b| lacks(&old, *b)) {
+        if !index.contains_key(&broker) {
+            index.insert_mut(broker, RedBlackTreeSetSync::new_sync());
         }
-        if let Some(set) = index.get_mut(broker) {
+        if let Some(set) = index.get_mut(&broker) {
             set.insert_mut(at);
         }
     }
@@ -471,6 +509,10 @@ pub fn changed(old: &Partition, change: &PartitionChange) -> Partition {
     take(&mut new.replicas, &change.replicas);
     take(&mut new.adding, &change.adding);
     take(&mut new.removing, &change.removing);
+    take(&mut new.observers, &change.observers);
+    take(&mut new.promoted, &change.promoted);
+    new.protection = change.protection.unwrap_or(old.protection);
+    new.is_pinned = change.is_pinned.unwrap_or(old.is_pinned);
     match change.leader {
         LeaderChange::Unchanged => {}
         LeaderChange::Nobody => new.leader = None,

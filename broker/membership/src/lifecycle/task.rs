@@ -215,6 +215,7 @@ impl LifecycleTask {
             applied_chain_hash: if is_applied { image.chain_hash } else { 0 },
             report: Some(self.report()),
             short_of_room: self.parts.handles.disk.is_short(),
+            loads: Vec::new(),
         }
     }
 
@@ -234,6 +235,7 @@ impl LifecycleTask {
             stalled_transactions: self.parts.handles.stalled.load(Ordering::Relaxed),
             certificates: self.parts.handles.certificates.iter().flat_map(|set| set.expiry_report()).collect(),
             token_keys_error: token_keys_error.chars().take(REPORTED_ERROR_CHARS_MAX).collect(),
+            ..NodeReport::default()
         }
     }
 

@@ -35,6 +35,7 @@ fn partition_state() -> wire::PartitionState {
         removing: vec![2],
         satisfies: true,
         recovery: "recovered".into(),
+        ..Default::default()
     }
 }
 

@@ -50,7 +50,12 @@ fn cluster() -> MetadataImage {
         facts.push(Fact::BrokerUnfenced(at(broker, u64::from(broker))));
     }
     facts.push(Fact::TopicCreated(created(topic(), "t")));
-    let assignment = Assignment { replicas: ids(&[1, 2, 3]), isr: ids(&[1, 2, 3]), leader: Some(BrokerId(1)) };
+    let assignment = Assignment {
+        replicas: ids(&[1, 2, 3]),
+        isr: ids(&[1, 2, 3]),
+        leader: Some(BrokerId(1)),
+        ..Assignment::default()
+    };
     facts.push(Fact::PartitionsCreated(PartitionsCreated { topic: topic(), first: 0, assignments: vec![assignment] }));
     facts.push(change(PartitionChange { isr: Some(ids(&[1, 2])), elr: Some(ids(&[3])), ..PartitionChange::default() }));
     applied(&MetadataImage::default(), &facts).0
@@ -205,7 +210,12 @@ fn topic_names_are_unique_and_only_deleted_topics_are_purged() {
 fn new_partitions_are_numbered_in_order_and_their_isr_is_active() {
     let image = cluster();
     let made = |first, replicas: &[u32], isr: &[u32], leader: Option<u32>| {
-        let assignment = Assignment { replicas: ids(replicas), isr: ids(isr), leader: leader.map(BrokerId) };
+        let assignment = Assignment {
+            replicas: ids(replicas),
+            isr: ids(isr),
+            leader: leader.map(BrokerId),
+            ..Assignment::default()
+        };
         Fact::PartitionsCreated(PartitionsCreated { topic: topic(), first, assignments: vec![assignment] })
     };
     takes(&image, made(1, &[1, 4], &[1], Some(1)));

@@ -8,8 +8,8 @@ use super::super::configs::{self, AUTHORIZATION_KEYS};
 use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
 use super::super::record::{
-    BrokerRef, ConfigResource, ConfigSet, FactTooNew, GroupConfigChanged, ListenersAnnounced, METADATA_VERSION_MAX,
-    METADATA_VERSION_MIN, PartitionReplicationChanged, UncleanElection,
+    BrokerRef, ConfigResource, ConfigSet, DataCentreLost, FactTooNew, GroupConfigChanged, ListenersAnnounced,
+    METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, TopicFollowsGoal, UncleanElection,
 };
 use super::super::topics::{Partition, Topic, number};
 use crate::ids::{BatchNo, TopicId, TopicPartition};
@@ -46,6 +46,10 @@ pub enum Restored {
     GroupConfigRestored(GroupConfigChanged),
     /// The replication factor of a partition that has its own.
     FactorRestored(PartitionReplicationChanged),
+    /// A data centre that counts as lost.
+    LossRestored(DataCentreLost),
+    /// A topic whose replication factor follows its survival goal.
+    FollowsGoalRestored(TopicFollowsGoal),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,20 +98,23 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
 
     let recovery = RecoveryRestored { former_voters: cluster.former_voters };
     let recovery = (recovery.former_voters > 0).then_some(Restored::RecoveryRestored(recovery));
-    let cluster = Restored::ClusterRestored(ClusterImage { former_voters: 0, ..cluster.clone() });
+    let losses = cluster.lost_dcs.iter().cloned().map(Restored::LossRestored);
+    let cluster = Restored::ClusterRestored(ClusterImage { former_voters: 0, lost_dcs: Vec::new(), ..cluster.clone() });
     let listeners = brokers.values().filter(|broker| !broker.listeners.is_empty()).map(|broker| {
         let at = BrokerRef { broker: broker.id, epoch: broker.epoch };
         Restored::ListenersRestored(ListenersAnnounced { at, listeners: broker.listeners.clone() })
     });
     let brokers =
         brokers.values().map(|broker| Restored::BrokerRestored(Broker { listeners: Vec::new(), ..broker.clone() }));
-    let topics =
-        topics.flat_map(|topic| std::iter::once(head(topic)).chain(partitions(topic)).chain(own_factors(topic)));
+    let topics = topics.flat_map(|topic| {
+        std::iter::once(head(topic)).chain(partitions(topic)).chain(own_factors(topic)).chain(follows_goal(topic))
+    });
     let configs = configs.iter().map(|(resource, key, value)| {
         Restored::ConfigRestored(ConfigSet { resource, key: key.to_owned(), value: value.to_owned() })
     });
     std::iter::once(cluster)
         .chain(recovery)
+        .chain(losses)
         .chain(brokers)
         .chain(topics)
         .chain(configs)
@@ -124,7 +131,11 @@ pub(super) fn check_readable(cluster: &ClusterImage, fact: &Restored) -> Result<
 }
 
 fn head(topic: &Topic) -> Restored {
-    Restored::TopicRestored(Topic { partitions: VectorSync::new_sync(), ..topic.clone() })
+    Restored::TopicRestored(Topic { partitions: VectorSync::new_sync(), follows_goal: false, ..topic.clone() })
+}
+
+fn follows_goal(topic: &Topic) -> Option<Restored> {
+    topic.follows_goal.then_some(Restored::FollowsGoalRestored(TopicFollowsGoal { topic: topic.id, follows: true }))
 }
 
 fn partitions(topic: &Topic) -> impl Iterator<Item = Restored> {
@@ -172,17 +183,9 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             image.topics.set_own_factor(f.at, f.replication_factor);
             Ok(())
         }
-        Restored::ConfigRestored(f) => {
-            configs::check(f.resource, &f.key, &f.value).map_err(|e| e.message)?;
-            if let ConfigResource::Topic(topic) = f.resource {
-                ensure(image.topics.get(topic).is_some(), || format!("config of unknown topic {topic}"))?;
-            }
-            image.configs.set(f.resource, &f.key, &f.value);
-            if f.resource == ConfigResource::Cluster && AUTHORIZATION_KEYS.contains(&f.key.as_str()) {
-                image.follow_authorization();
-            }
-            Ok(())
-        }
+        Restored::LossRestored(f) => restore_loss(&mut image.cluster, f),
+        Restored::FollowsGoalRestored(f) => restore_follows_goal(image, f),
+        Restored::ConfigRestored(f) => restore_config(image, &f),
         Restored::UncleanRestored(f) => {
             let at = TopicPartition { topic: f.topic, partition: f.partition };
             ensure(image.topics.partition(at).is_some(), || format!("an election of unknown partition {at}"))?;
@@ -220,6 +223,31 @@ fn restore_cluster(image: &mut MetadataImage, cluster: ClusterImage) -> Verdict 
         format!("metadata.version {version}; this build supports up to {METADATA_VERSION_MAX}")
     })?;
     image.cluster = cluster;
+    Ok(())
+}
+
+fn restore_config(image: &mut MetadataImage, f: &ConfigSet) -> Verdict {
+    configs::check(f.resource, &f.key, &f.value).map_err(|e| e.message)?;
+    if let ConfigResource::Topic(topic) = f.resource {
+        ensure(image.topics.get(topic).is_some(), || format!("config of unknown topic {topic}"))?;
+    }
+    image.configs.set(f.resource, &f.key, &f.value);
+    if f.resource == ConfigResource::Cluster && AUTHORIZATION_KEYS.contains(&f.key.as_str()) {
+        image.follow_authorization();
+    }
+    Ok(())
+}
+
+fn restore_loss(cluster: &mut ClusterImage, loss: DataCentreLost) -> Verdict {
+    ensure(cluster.is_formed() && cluster.loss_of(&loss.dc).is_none(), || format!("the loss of {}", loss.dc))?;
+    cluster.lose(loss);
+    Ok(())
+}
+
+fn restore_follows_goal(image: &mut MetadataImage, f: TopicFollowsGoal) -> Verdict {
+    let is_first = image.topics.get(f.topic).is_some_and(|topic| !topic.follows_goal);
+    ensure(is_first && f.follows, || format!("whether topic {} follows its goal", f.topic))?;
+    image.topics.set_follows_goal(f.topic, true);
     Ok(())
 }
 

@@ -65,7 +65,7 @@ fn the_largest_fact_fits_a_chunk() {
         partition_epoch: u32::MAX.into(),
         recovery: crate::metadata::record::RecoveryState::Recovering,
         unclean_epoch: Some(u32::MAX.into()),
-        own_factor: None,
+        ..Partition::default()
     };
     let partitions = vec![partition; SNAPSHOT_PARTITIONS_PER_FACT];
     let fact = PartitionsRestored { topic: crate::ids::TopicId::default(), first: u32::MAX, partitions };

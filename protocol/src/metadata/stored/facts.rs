@@ -3,8 +3,9 @@
 
 use super::access::AccessChangeV1;
 use super::shared::{
-    BrokerRefV1, ConfigResourceV1, ConfigSetV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
-    PartitionReplicationChangedV1, RecoveryStateV1, UncleanElectionV1,
+    BrokerRefV1, ConfigResourceV1, ConfigSetV1, DataCentreLostV1, DataCentreV1, EndpointV1, GoalV1,
+    GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1, PartitionReplicationChangedV1, ProtectionV1,
+    RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
 };
 use super::{Stores, stored_enums, stored_structs};
 use crate::metadata::envelope::kinds;
@@ -14,6 +15,7 @@ use crate::metadata::record::{
     PartitionChange, PartitionsChanged, PartitionsCreated, TopicCreated, TopicDeleted, TopicDiscarded, TopicPurged,
     TopicReplicationChanged, TopicUndeleted,
 };
+use crate::metadata::survival::Goal;
 use uuid::Uuid;
 
 kinds! { pub Fact, values need feature_of_value;
@@ -25,8 +27,8 @@ kinds! { pub Fact, values need feature_of_value;
     6 BrokerProved [1: BrokerRefV1, Base];
     7 BrokerShutdownBegan [1: BrokerRefV1, Base];
     8 TopicCreated [1: TopicCreatedV1, Base];
-    9 PartitionsCreated [1: PartitionsCreatedV1, Base];
-    10 PartitionsChanged [1: PartitionsChangedV1, Base];
+    9 PartitionsCreated [1: PartitionsCreatedV1, Base] [2: PartitionsCreatedV2, SurvivalGoals];
+    10 PartitionsChanged [1: PartitionsChangedV1, Base] [2: PartitionsChangedV2, SurvivalGoals];
     11 TopicDeleted [1: TopicDeletedV1, Base];
     12 TopicPurged [1: TopicPurgedV1, Base];
     13 ConfigSet [1: ConfigSetV1, Base];
@@ -40,6 +42,9 @@ kinds! { pub Fact, values need feature_of_value;
     21 ListenersAnnounced [1: ListenersAnnouncedV1, NamedListeners];
     22 GroupConfigChanged [1: GroupConfigChangedV1, GroupConfigs];
     23 PartitionReplicationChanged [1: PartitionReplicationChangedV1, PartitionReplicationFactor];
+    24 DataCentreLost [1: DataCentreLostV1, DataCentreLoss];
+    25 DataCentreReturned [1: DataCentreV1, DataCentreLoss];
+    26 TopicFollowsGoal [1: TopicFollowsGoalV1, SurvivalGoals];
 }
 
 fn feature_of_value(fact: &Fact) -> Option<Feature> {
@@ -75,6 +80,18 @@ stored_structs! {
     struct PartitionsCreatedV1 for PartitionsCreated { topic: Uuid, first: u32, assignments: Vec<AssignmentV1> }
 
     struct AssignmentV1 for Assignment { replicas: Vec<u32>, isr: Vec<u32>, leader: Option<u32> }
+    without { observers: Vec::new(), spread: Goal::Broker, is_pinned: false }
+
+    struct PartitionsCreatedV2 for PartitionsCreated { topic: Uuid, first: u32, assignments: Vec<AssignmentV2> }
+
+    struct AssignmentV2 for Assignment {
+        replicas: Vec<u32>,
+        isr: Vec<u32>,
+        leader: Option<u32>,
+        observers: Vec<u32>,
+        spread: GoalV1,
+        is_pinned: bool,
+    }
 
     struct PartitionsChangedV1 for PartitionsChanged { topic: Uuid, changes: Vec<PartitionChangeV1> }
 
@@ -88,6 +105,24 @@ stored_structs! {
         removing: Option<Vec<u32>>,
         recovery: Option<RecoveryStateV1>,
         bump_leader_epoch: bool,
+    } without { protection: None, observers: None, promoted: None, is_pinned: None }
+
+    struct PartitionsChangedV2 for PartitionsChanged { topic: Uuid, changes: Vec<PartitionChangeV2> }
+
+    struct PartitionChangeV2 for PartitionChange {
+        partition: u32,
+        leader: LeaderChangeV1,
+        isr: Option<Vec<u32>>,
+        elr: Option<Vec<u32>>,
+        replicas: Option<Vec<u32>>,
+        adding: Option<Vec<u32>>,
+        removing: Option<Vec<u32>>,
+        recovery: Option<RecoveryStateV1>,
+        bump_leader_epoch: bool,
+        protection: Option<ProtectionV1>,
+        observers: Option<Vec<u32>>,
+        promoted: Option<Vec<u32>>,
+        is_pinned: Option<bool>,
     }
 
     struct TopicDeletedV1 for TopicDeleted { topic: Uuid, at_ms: u64 }

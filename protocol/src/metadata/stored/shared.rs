@@ -2,11 +2,12 @@
 
 use super::{Stores, stored_enums, stored_structs};
 use crate::ids::TopicPartition;
-use crate::locality::Locality;
+use crate::locality::{DataCentre, Locality};
 use crate::metadata::record::{
-    BrokerRef, ConfigResource, ConfigSet, Endpoint, GroupConfigChanged, ListenersAnnounced, NamedListener,
-    PartitionReplicationChanged, RecoveryState, UncleanElection,
+    BrokerRef, ConfigResource, ConfigSet, DataCentreLost, Endpoint, GroupConfigChanged, ListenersAnnounced, LossCause,
+    NamedListener, PartitionReplicationChanged, RecoveryState, TopicFollowsGoal, UncleanElection,
 };
+use crate::metadata::survival::{Degraded, Goal, Protection};
 use uuid::Uuid;
 
 stored_structs! {
@@ -40,10 +41,24 @@ stored_structs! {
         forced_now: bool,
         at_ms: u64,
     }
+
+    struct DataCentreV1 for DataCentre { region: String, dc: String }
+
+    struct DataCentreLostV1 for DataCentreLost { dc: DataCentreV1, cause: LossCauseV1, at_ms: u64 }
+
+    struct TopicFollowsGoalV1 for TopicFollowsGoal { topic: Uuid, follows: bool }
+
+    struct ProtectionV1 for Protection { spread: GoalV1, degraded: Option<DegradedV1> }
+
+    struct DegradedV1 for Degraded { min_replicas: u16, min_dcs: u16, since_ms: u64 }
 }
 
 stored_enums! {
     enum RecoveryStateV1 for RecoveryState { Recovered, Recovering }
 
     enum ConfigResourceV1 for ConfigResource { Cluster, Broker(id: u32), Topic(id: Uuid) }
+
+    enum GoalV1 for Goal { Broker, Rack, DataCentre }
+
+    enum LossCauseV1 for LossCause { Down, CutOff, Failover }
 }

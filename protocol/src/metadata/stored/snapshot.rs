@@ -5,8 +5,8 @@
 
 use super::access::AccessChangeV1;
 use super::shared::{
-    ConfigSetV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1, PartitionReplicationChangedV1,
-    RecoveryStateV1, UncleanElectionV1,
+    ConfigSetV1, DataCentreLostV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
+    PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
 };
 use super::{Stores, stored_enums, stored_structs};
 use crate::metadata::brokers::{Broker, BrokerState};
@@ -14,6 +14,7 @@ use crate::metadata::cluster::ClusterImage;
 use crate::metadata::envelope::kinds;
 use crate::metadata::features::Feature;
 use crate::metadata::snapshot::{PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded};
+use crate::metadata::survival::Protection;
 use crate::metadata::topics::{Partition, Topic, TopicState};
 use rpds::VectorSync;
 use uuid::Uuid;
@@ -23,7 +24,7 @@ kinds! { pub Restored, values need feature_of_value;
     1002 ClusterRestored [1: ClusterV1, Base];
     1003 BrokerRestored [1: BrokerV1, Base];
     1004 TopicRestored [1: TopicV1, Base];
-    1005 PartitionsRestored [1: PartitionsRestoredV1, Base];
+    1005 PartitionsRestored [1: PartitionsRestoredV1, Base] [2: PartitionsRestoredV2, SurvivalGoals];
     1006 ConfigRestored [1: ConfigSetV1, Base];
     1007 UncleanRestored [1: UncleanElectionV1, Base];
     1008 SnapshotEnded [1: SnapshotEndedV1, Base];
@@ -32,6 +33,8 @@ kinds! { pub Restored, values need feature_of_value;
     1011 ListenersRestored [1: ListenersAnnouncedV1, NamedListeners];
     1012 GroupConfigRestored [1: GroupConfigChangedV1, GroupConfigs];
     1013 FactorRestored [1: PartitionReplicationChangedV1, PartitionReplicationFactor];
+    1014 LossRestored [1: DataCentreLostV1, DataCentreLoss];
+    1015 FollowsGoalRestored [1: TopicFollowsGoalV1, SurvivalGoals];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -46,13 +49,13 @@ stored_structs! {
 
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 
-    /// `RecoveryRestored` stores the number of former voters.
+    /// `RecoveryRestored` stores the number of former voters, and `LossRestored` the lost data centres.
     struct ClusterV1 for ClusterImage {
         cluster_id: Uuid,
         incarnation: u64,
         metadata_version: u16,
         last_broker_epoch: u64,
-    } without { former_voters: 0 }
+    } without { former_voters: 0, lost_dcs: Vec::new() }
 
     struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }
 
@@ -73,14 +76,14 @@ stored_structs! {
         last_unfenced_epoch: Option<u64>,
     } without { listeners: Vec::new() }
 
-    /// `PartitionsRestored` stores the partitions.
+    /// `PartitionsRestored` stores the partitions, and `FollowsGoalRestored` whether the factor follows the goal.
     struct TopicV1 for Topic {
         id: Uuid,
         name: String,
         replication_factor: u16,
         created_ms: u64,
         state: TopicStateV1,
-    } without { partitions: VectorSync::new_sync() }
+    } without { partitions: VectorSync::new_sync(), follows_goal: false }
 
     struct PartitionsRestoredV1 for PartitionsRestored { topic: Uuid, first: u32, partitions: Vec<PartitionV1> }
 
@@ -97,6 +100,25 @@ stored_structs! {
         partition_epoch: u32,
         recovery: RecoveryStateV1,
         unclean_epoch: Option<u32>,
+    } without { own_factor: None, promoted: Vec::new(), protection: Protection::default(), is_pinned: false }
+
+    struct PartitionsRestoredV2 for PartitionsRestored { topic: Uuid, first: u32, partitions: Vec<PartitionV2> }
+
+    struct PartitionV2 for Partition {
+        replicas: Vec<u32>,
+        adding: Vec<u32>,
+        removing: Vec<u32>,
+        isr: Vec<u32>,
+        elr: Vec<u32>,
+        observers: Vec<u32>,
+        leader: Option<u32>,
+        leader_epoch: u32,
+        partition_epoch: u32,
+        recovery: RecoveryStateV1,
+        unclean_epoch: Option<u32>,
+        promoted: Vec<u32>,
+        protection: ProtectionV1,
+        is_pinned: bool,
     } without { own_factor: None }
 }
 

@@ -61,6 +61,7 @@ fn change() -> PartitionChange {
         removing: Some(ids(&[1])),
         recovery: Some(RecoveryState::Recovering),
         bump_leader_epoch: true,
+        ..PartitionChange::default()
     }
 }
 
@@ -78,8 +79,9 @@ fn unclean() -> UncleanElection {
 
 fn facts() -> Vec<Fact> {
     let broker = BrokerRef { broker: BrokerId(300), epoch: BrokerEpoch(70_000) };
-    let assignment = Assignment { replicas: ids(&[1, 2, 3]), isr: ids(&[1, 2]), leader: Some(BrokerId(1)) };
-    let nobody = Assignment { replicas: ids(&[4]), isr: ids(&[]), leader: None };
+    let assignment =
+        Assignment { replicas: ids(&[1, 2, 3]), isr: ids(&[1, 2]), leader: Some(BrokerId(1)), ..Assignment::default() };
+    let nobody = Assignment { replicas: ids(&[4]), isr: ids(&[]), leader: None, ..Assignment::default() };
     let config = ConfigResource::Topic(topic());
     vec![
         Fact::ClusterFormed(ClusterFormed { cluster_id: Uuid::from_u128(0xc1), incarnation: 1, metadata_version: 1 }),
@@ -154,6 +156,7 @@ fn restored() -> Vec<Restored> {
             metadata_version: 1,
             last_broker_epoch: BrokerEpoch(70_001),
             former_voters: 0,
+            lost_dcs: Vec::new(),
         }),
         Restored::BrokerRestored(Broker {
             id: f.broker,
@@ -177,6 +180,7 @@ fn restored() -> Vec<Restored> {
             replication_factor: 3,
             created_ms: 1_700_000_000_000,
             state: TopicState::Deleted { at_ms: 1_700_000_000_001 },
+            follows_goal: false,
             partitions: VectorSync::new_sync(),
         }),
         Restored::PartitionsRestored(PartitionsRestored {
@@ -194,7 +198,7 @@ fn restored() -> Vec<Restored> {
                 partition_epoch: PartitionEpoch(70_000),
                 recovery: RecoveryState::Recovering,
                 unclean_epoch: Some(LeaderEpoch(300)),
-                own_factor: None,
+                ..Partition::default()
             }],
         }),
         Restored::ConfigRestored(ConfigSet {

@@ -168,7 +168,7 @@ fn a_replica_without_a_leader_repeats_its_report() {
     let mut image = image();
     let (topic, name) = (at(11, 0).topic, "leaderless".to_owned());
     image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
-    let assignments = vec![Assignment { replicas: vec![ME], leader: None, isr: vec![ME] }];
+    let assignments = vec![Assignment { replicas: vec![ME], leader: None, isr: vec![ME], ..Assignment::default() }];
     image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
     take(&mut core, image);
     assert!(core.partition(at(10, 0)).is_some() && core.partition(at(11, 0)).is_some());
@@ -309,7 +309,8 @@ fn one_log_is_compacted_after_the_other() {
     let mut image = image();
     let (topic, name) = (at(11, 0).topic, "compacted".to_owned());
     image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
-    let assignments = vec![Assignment { replicas: vec![ME], leader: Some(ME), isr: vec![ME] }; 2];
+    let assignments =
+        vec![Assignment { replicas: vec![ME], leader: Some(ME), isr: vec![ME], ..Assignment::default() }; 2];
     image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
     // Nobody goes on in an epoch of which there are records.
     let again = |partition| PartitionChange { partition, leader: LeaderChange::Broker(ME), ..Default::default() };

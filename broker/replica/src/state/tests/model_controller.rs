@@ -37,6 +37,7 @@ impl Controller {
         let member = |n: usize| Member {
             broker_epoch: Some(BrokerEpoch(n as u64 + 1)),
             data_centre: Some(dcs[n].to_owned()),
+            rack: "r1".to_owned(),
             active: true,
             fenced: false,
             can_join_isr: true,

@@ -175,7 +175,7 @@ impl Sim {
             late: rng.below(60),
         };
         let dcs = if rng.chance(50) { ["a", "b", "c"] } else { ["a", "a", "b"] };
-        let rule = DurabilityRule { min_replicas: 2, min_dcs: 1 + rng.below(2) as usize };
+        let rule = DurabilityRule { min_replicas: 2, min_dcs: 1 + rng.below(2) as usize, min_racks: 1 };
         let policy = if rng.chance(80) { FlushPolicy::Sync } else { FlushPolicy::Os };
         let controller = Controller::new(dcs, rule, policy);
         let mut sim = Self {

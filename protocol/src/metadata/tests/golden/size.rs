@@ -36,6 +36,7 @@ fn a_new_partition_costs_32_bytes_or_less() {
         replicas: ids(&[60_001, 60_002, 60_003]),
         isr: ids(&[60_001, 60_002, 60_003]),
         leader: Some(BrokerId(60_001)),
+        ..Assignment::default()
     };
     let fact = PartitionsCreated { topic: topic(), first: 0, assignments: vec![assignment; 1_000] };
     let bytes = Fact::PartitionsCreated(fact).encoded_len();

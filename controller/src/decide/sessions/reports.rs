@@ -1,0 +1,69 @@
+//! The latest vitals and loads that brokers have reported. This only keeps them; other modules judge them.
+
+use super::Sessions;
+use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::metadata::brokers::Broker;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::BrokerRef;
+use protocol::vitals::{Load, Vitals};
+use rpds::RedBlackTreeMapSync;
+use std::collections::BTreeMap;
+
+/// The loads of one broker's replicas. A persistent map, because the sessions are cloned for every check of health.
+pub type Loads = RedBlackTreeMapSync<TopicPartition, Load>;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Reports {
+    /// Each with the registration that sent it, and the time of its arrival.
+    vitals: BTreeMap<BrokerId, (BrokerEpoch, Millis, Vitals)>,
+    loads: BTreeMap<BrokerId, Loads>,
+}
+
+impl Reports {
+    pub(super) fn forget(&mut self, broker: BrokerId) {
+        self.vitals.remove(&broker);
+        self.loads.remove(&broker);
+    }
+}
+
+fn is_current(image: &MetadataImage, from: BrokerRef) -> bool {
+    image.brokers.get(from.broker).is_some_and(|broker| broker.epoch == from.epoch)
+}
+
+impl Sessions {
+    /// Records the vitals in a heartbeat, unless they come from another registration than the current one.
+    pub fn on_vitals(&mut self, image: &MetadataImage, from: BrokerRef, vitals: Vitals, now: Millis) {
+        if is_current(image, from) {
+            self.reports.vitals.insert(from.broker, (from.epoch, now, vitals));
+        }
+    }
+
+    /// The latest vitals of the broker's current registration, and when they arrived.
+    pub fn vitals(&self, broker: &Broker) -> Option<(&Vitals, Millis)> {
+        let (epoch, at, vitals) = self.reports.vitals.get(&broker.id)?;
+        (*epoch == broker.epoch).then_some((vitals, *at))
+    }
+
+    /// Records the loads in a heartbeat, for partitions of which the broker has a copy in this image.
+    pub fn on_loads(
+        &mut self,
+        image: &MetadataImage,
+        from: BrokerRef,
+        loads: impl IntoIterator<Item = (TopicPartition, Load)>,
+    ) {
+        if !is_current(image, from) {
+            return;
+        }
+        let known = self.reports.loads.entry(from.broker).or_default();
+        for (at, load) in loads {
+            if image.topics.partition(at).is_some_and(|partition| partition.hosts().any(|host| host == from.broker)) {
+                known.insert_mut(at, load);
+            }
+        }
+    }
+
+    /// The latest loads of each broker's replicas. They may include replicas that it no longer has.
+    pub fn loads(&self) -> &BTreeMap<BrokerId, Loads> {
+        &self.reports.loads
+    }
+}
