@@ -19,6 +19,7 @@ mod election;
 mod elections;
 pub(crate) mod explain;
 mod fencing;
+pub mod goals;
 mod grace;
 pub(crate) mod health;
 mod isr;

@@ -1,10 +1,100 @@
 //! Chooses the brokers on which new replicas are placed.
+//!
+//! Every replica is picked by [`best`]: those of new partitions through [`place`], and those that drains, changes of the replication
+//! factor, observers and the balancer add through [`choose`].
 
 use protocol::ids::BrokerId;
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::survival::Goal;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// How many of a partition's replicas are in the data centre, and in the rack, of a broker.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Neighbours {
+    in_dc: usize,
+    in_rack: usize,
+}
+
+impl Neighbours {
+    fn of(locality: &Locality, replicas: &[&Locality]) -> Self {
+        let in_dc = replicas.iter().filter(|other| other.data_centre() == locality.data_centre());
+        Self { in_dc: in_dc.clone().count(), in_rack: in_dc.filter(|other| other.rack == locality.rack).count() }
+    }
+}
+
+/// How a partition's replicas are spread. Unlike [`Goal::is_met_by`], it can be extended by one replica without allocating, which is done
+/// for every broker and every replica of a new topic.
+#[derive(Debug, Clone, Copy, Default)]
+struct Shape {
+    replicas: usize,
+    racks: usize,
+    dcs: usize,
+    /// Data centres with at least two replicas.
+    doubled_dcs: usize,
+    /// Pairs of replicas that share a data centre, and pairs that share a rack.
+    pairs: Neighbours,
+}
+
+impl Shape {
+    fn of(replicas: &[&Locality]) -> Self {
+        let neighbours = replicas.iter().enumerate().map(|(at, locality)| Neighbours::of(locality, &replicas[..at]));
+        neighbours.fold(Self::default(), Self::with)
+    }
+
+    fn with(self, new: Neighbours) -> Self {
+        Self {
+            replicas: self.replicas + 1,
+            racks: self.racks + usize::from(new.in_rack == 0),
+            dcs: self.dcs + usize::from(new.in_dc == 0),
+            doubled_dcs: self.doubled_dcs + usize::from(new.in_dc == 1),
+            pairs: Neighbours { in_dc: self.pairs.in_dc + new.in_dc, in_rack: self.pairs.in_rack + new.in_rack },
+        }
+    }
+
+    /// The widest goal that is met, up to this one.
+    fn widest(self, goal: Option<Goal>) -> Option<Goal> {
+        let is_met = |goal: Goal| match goal {
+            Goal::Broker => self.replicas >= 3,
+            Goal::Rack => self.racks >= 3,
+            Goal::DataCentre => self.dcs >= 3 || self.doubled_dcs >= 2,
+        };
+        Goal::WIDEST_FIRST.into_iter().find(|met| Some(*met) <= goal && is_met(*met))
+    }
+}
+
+/// Picks one more replica beside those that are kept: the one that meets the widest goal, then the one with the fewest neighbours in its
+/// data centre, then in its rack, then the one with the lowest cost.
+fn best<T, C: Ord>(goal: Option<Goal>, kept: Shape, offers: impl Iterator<Item = (T, Neighbours, C)>) -> Option<T> {
+    let keyed = offers.map(|(offer, near, cost)| (offer, (Reverse(kept.with(near).widest(goal)), near, cost)));
+    keyed.min_by(|(_, one), (_, other)| one.cmp(other)).map(|(offer, _)| offer)
+}
+
+/// Chooses the broker for one more replica beside `kept`: by spread first, then by the load that each candidate comes with. The seed
+/// decides between equal choices.
+pub(super) fn choose(
+    image: &MetadataImage,
+    goal: Option<Goal>,
+    kept: &[BrokerId],
+    candidates: &[(BrokerId, u64)],
+    seed: u64,
+) -> Option<BrokerId> {
+    let others = image.localities(kept);
+    let offer = |(id, load): &(BrokerId, u64)| {
+        let broker = image.brokers.get(*id).filter(|_| !kept.contains(id))?;
+        Some((*id, Neighbours::of(&broker.locality, &others), (*load, tie_break(seed, 0, 0, *id))))
+    };
+    best(goal, Shape::of(&others), candidates.iter().filter_map(offer))
+}
+
+/// Higher for replicas that are spread better. Only the ranks of equally many replicas can be compared.
+pub(super) fn spread_rank(image: &MetadataImage, replicas: &[BrokerId]) -> impl Ord + Copy + use<> {
+    let shape = Shape::of(&image.localities(replicas));
+    let Neighbours { in_dc, in_rack } = shape.pairs;
+    (shape.widest(Some(Goal::DataCentre)), shape.dcs, Reverse(in_dc), shape.racks, Reverse(in_rack))
+}
 
 /// A broker that may get replicas.
 #[derive(Debug, Clone)]
