@@ -124,9 +124,11 @@ const TABLE: &[Row] = &[
         &[to(Describe, Cluster)],
     ),
     row(&["admin.ListReassignments", "ListPartitionReassignments"], &[to(Describe, Cluster)]),
+    row(&["admin.DescribeSites", "admin.ListDemotions"], &[to(Describe, Cluster)]),
     row(&["admin.Reassign", "admin.AlterReplication", "AlterPartitionReassignments"], &[to(Alter, Cluster)]),
     row(&["admin.ElectLeaders", "ElectLeaders"], &[to(Alter, Cluster)]),
     row(&["admin.ShutdownBroker", "admin.RemoveBroker"], &[to(Alter, Cluster)]),
+    row(&["admin.DemoteBrokers"], &[to(Alter, Cluster)]),
     row(&["admin.ChangeVoters", "admin.UpgradeCluster"], &[to(Alter, Cluster)]),
     row(&["admin.DescribeAccess", "DescribeAcls", "DescribeUserScramCredentials"], &[to(Describe, Cluster)]),
     row(

@@ -203,7 +203,8 @@ fn voters(request: admin::ChangeVotersRequest) -> Depth {
 }
 
 fn explained(request: &admin::ExplainPartitionRequest) -> Depth {
-    accepted(explain::explain_partition(&cluster().0, &request.topic, request.partition).is_ok())
+    let (image, sessions) = cluster();
+    accepted(explain::explain_partition(image, sessions, NOW, &[], &request.topic, request.partition).is_ok())
 }
 
 fn targeted(request: &admin::DescribeConfigsRequest) -> Depth {

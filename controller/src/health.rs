@@ -3,6 +3,7 @@
 
 use crate::clock;
 use crate::decide::brokers::why_fenced;
+use crate::decide::health::DiskTrend;
 use crate::decide::health::{
     BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Finding, PartitionProblems, Reports,
     problems, verdict,
@@ -25,6 +26,9 @@ use std::time::Duration;
 pub(crate) struct Health {
     brokers: Mutex<BTreeMap<BrokerId, (BrokerEpoch, Condition)>>,
     controllers: Mutex<BTreeMap<VoterId, Condition>>,
+    /// They outlast a broker's registration, as its disk does.
+    broker_disks: Mutex<BTreeMap<BrokerId, DiskTrend>>,
+    controller_disks: Mutex<BTreeMap<VoterId, DiskTrend>>,
     /// The last findings about each broker.
     of_brokers: Mutex<BTreeMap<BrokerId, Vec<String>>>,
     problems: CachedScan<Arc<PartitionProblems>>,
@@ -46,6 +50,7 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
     Condition {
         clock_ahead_ms: known(report.wall_clock_ms).map(|theirs| signed(theirs).saturating_sub(signed(arrived))),
         disk: (disk != Disk::default()).then_some(disk),
+        disk_full_in_ms: None,
         descriptors: known(report.descriptors_allowed)
             .map(|allowed| Descriptors { used: report.descriptors_used, allowed }),
         rtt_ms: known(report.max_inter_dc_rtt_ms),
@@ -53,6 +58,13 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
         certificates: report.certificates.iter().map(certificate).collect(),
         token_keys_error: Some(report.token_keys_error.clone()).filter(|error| !error.is_empty()),
     }
+}
+
+/// Adds the disk's state to its history, and the resulting estimate to the condition.
+fn with_trend(condition: Condition, trend: &mut DiskTrend) -> Condition {
+    let Some(disk) = condition.disk.filter(|disk| disk.total > 0) else { return condition };
+    trend.record(disk.free, disk.total, transport::clock::now());
+    Condition { disk_full_in_ms: trend.full_in_ms(disk.free), ..condition }
 }
 
 impl Health {
@@ -67,7 +79,9 @@ impl Health {
     ) -> bool {
         let counts = image.brokers.get(broker).is_some_and(|known| known.epoch == epoch);
         if counts {
-            self.brokers.lock().insert(broker, (epoch, condition(report, clock::wall())));
+            let condition =
+                with_trend(condition(report, clock::wall()), self.broker_disks.lock().entry(broker).or_default());
+            self.brokers.lock().insert(broker, (epoch, condition));
         }
         counts
     }
@@ -78,7 +92,9 @@ impl Health {
         let mut known = self.controllers.lock();
         known.retain(|voter, _| members.iter().any(|member| member.voter == *voter));
         let reports = members.iter().filter_map(|m| Some((m.voter, condition(m.description.report.as_ref()?, now))));
-        known.extend(reports);
+        let mut disks = self.controller_disks.lock();
+        disks.retain(|voter, _| known.contains_key(voter));
+        known.extend(reports.map(|(voter, condition)| (voter, with_trend(condition, disks.entry(voter).or_default()))));
     }
 
     /// The smallest `max.inter.dc.rtt.ms` of all controllers. Any of them may be active next, and then fences brokers by its own.

@@ -216,6 +216,16 @@ pub const APPLIED_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How often a controller asks the others for their clocks, disks and settings.
 pub const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long `seawall dc status` waits for a current forecast before it gets an older one: well within a command's timeout.
+pub const FORECAST_WAIT: Duration = Duration::from_secs(3);
+/// The same for a request for the metrics, which has a shorter timeout.
+pub const FORECAST_SCRAPE_WAIT: Duration = Duration::from_millis(300);
+/// A forecast that takes no longer than this, in ms, is made again whenever the metadata has changed.
+pub const FORECAST_QUICK_MS: u64 = 500;
+/// After a slower one, the next begins only after this many times its duration, so forecasts take a tenth of a processor.
+pub const FORECAST_REST_FACTOR: u64 = 10;
+/// Longest time between the beginnings of two forecasts that are asked for, in ms. One of twice this age is not shown.
+pub const FORECAST_AGE_MS_MAX: u64 = 120_000;
 
 // Connections and services.
 

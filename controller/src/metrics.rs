@@ -13,6 +13,14 @@ pub(crate) const OFFLINE_PARTITIONS: &str = "seawall_controller_offline_partitio
 pub(crate) const UNDER_REPLICATED_PARTITIONS: &str = "seawall_controller_under_replicated_partitions_count";
 /// Partitions whose ISR does not satisfy the durability rule.
 pub(crate) const UNDER_MIN_ISR_PARTITIONS: &str = "seawall_controller_under_min_isr_partitions_count";
+pub(crate) const DEGRADED_PARTITIONS: &str = "seawall_controller_degraded_partitions_count";
+pub(crate) const LOST_DATA_CENTRES: &str = "seawall_controller_lost_data_centres_count";
+pub(crate) const SITE_LOSS_PARTITIONS: &str = "seawall_controller_site_loss_partitions";
+pub(crate) const SITE_LOSS_EXPOSED: &str = "seawall_controller_site_loss_exposed_partitions";
+pub(crate) const SITE_LOSS_STOPS: &str = "seawall_controller_site_loss_stops";
+pub(crate) const SITE_LOSS_PAUSE: &str = "seawall_controller_site_loss_pause_seconds";
+pub(crate) const DISK_FREE_BYTES: &str = "seawall_controller_disk_free_bytes";
+pub(crate) const DISK_TOTAL_BYTES: &str = "seawall_controller_disk_total_bytes";
 /// Findings of the cluster's health by `kind` and `severity`, on the active controller; 0 on others.
 pub(crate) const HEALTH_FINDINGS: &str = "seawall_controller_health_findings";
 /// Partitions led by another than their first replica.

@@ -124,6 +124,7 @@ impl Controller {
             decider: handle,
             timers: config.timers,
             scans: ImageScans::default(),
+            forecasts: Default::default(),
             health: Health::default(),
             reception: IncomingSnapshot::default(),
             consent: Consent::default(),

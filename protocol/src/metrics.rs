@@ -92,6 +92,8 @@ pub const BROKERS: &[Metric] = &[
          with read_committed cannot read past it.",
     ),
     metric("seawall_broker_log_bytes", Kind::Gauge, &["shard"], "Size of the logs of all replicas on this broker."),
+    metric("seawall_broker_disk_free_bytes", Kind::Gauge, &[], "Free space on the disk with the broker's data."),
+    metric("seawall_broker_disk_total_bytes", Kind::Gauge, &[], "Size of the disk with the broker's data."),
     metric(
         "seawall_broker_disk_full",
         Kind::Gauge,
@@ -249,6 +251,53 @@ pub const CONTROLLERS: &[Metric] = &[
         "Partitions that refuse writes with acks=all, because too few replicas are in sync for min.insync.replicas or \
          min.insync.dcs.",
     ),
+    metric(
+        "seawall_controller_degraded_partitions_count",
+        Kind::Gauge,
+        &[],
+        "Partitions that go on under a weaker durability rule, because a data centre was lost.",
+    ),
+    metric(
+        "seawall_controller_lost_data_centres_count",
+        Kind::Gauge,
+        &[],
+        "Data centres that the controllers treat as lost.",
+    ),
+    metric(
+        "seawall_controller_site_loss_partitions",
+        Kind::Gauge,
+        &["site", "level", "effect"],
+        "Partitions that the loss of a data centre or rack (level dc or rack) would affect now, as in seawall dc \
+         status. The effect is offline, refused, degraded or only_copy. Only the active controller reports it.",
+    ),
+    metric(
+        "seawall_controller_site_loss_exposed_partitions",
+        Kind::Gauge,
+        &["site", "level"],
+        "Partitions that are placed to survive the loss of a data centre or rack, but would not survive it now, \
+         because replicas are out of sync.",
+    ),
+    metric(
+        "seawall_controller_site_loss_stops",
+        Kind::Gauge,
+        &["site", "level", "service"],
+        "1 if the loss of a data centre or rack would stop a service now, otherwise 0. The service is controllers, \
+         groups or transactions.",
+    ),
+    metric(
+        "seawall_controller_site_loss_pause_seconds",
+        Kind::Gauge,
+        &["site", "level", "failure"],
+        "About how long the partitions that survive the loss of a data centre or rack would take no writes. The \
+         failure is kill or silence. Clients add their own delays.",
+    ),
+    metric(
+        "seawall_controller_disk_free_bytes",
+        Kind::Gauge,
+        &[],
+        "Free space on the disk with the controller's data.",
+    ),
+    metric("seawall_controller_disk_total_bytes", Kind::Gauge, &[], "Size of the disk with the controller's data."),
     metric(
         "seawall_controller_preferred_replica_imbalance_count",
         Kind::Gauge,

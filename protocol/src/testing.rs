@@ -4,10 +4,13 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod survival;
+
 use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use crate::locality::Locality;
 use crate::metadata::batch::MetadataBatch;
 use crate::metadata::brokers::Broker;
+use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::record::*;
 use crate::metadata::topics::{Partition, Topic};
@@ -69,6 +72,8 @@ impl Rng {
 pub struct FactGen {
     /// The source of its choices, which callers may use, too.
     pub rng: Rng,
+    /// The `metadata.version` at which it forms a cluster.
+    first_version: u16,
 }
 
 const BROKERS: usize = 6;
@@ -79,7 +84,12 @@ const ATTEMPTS: usize = 20;
 impl FactGen {
     /// A generator with this seed.
     pub fn new(seed: u64) -> Self {
-        Self { rng: Rng::new(seed) }
+        Self { rng: Rng::new(seed), first_version: METADATA_VERSION_MIN }
+    }
+
+    /// Makes it form clusters at the highest `metadata.version`. Few histories get there by an upgrade.
+    pub fn at_newest_version(self) -> Self {
+        Self { first_version: METADATA_VERSION_MAX, ..self }
     }
 
     /// A fact that is legal on this image.
@@ -97,7 +107,10 @@ impl FactGen {
     /// A plausible fact, legal or not. None if the image has nothing that the chosen kind could change.
     pub fn any(&mut self, image: &MetadataImage) -> Option<Fact> {
         if !image.cluster.is_formed() {
-            return Some(self.formed(1, METADATA_VERSION_MIN));
+            return Some(self.formed(1, self.first_version));
+        }
+        if image.cluster.allows(Feature::SurvivalGoals) && self.rng.one_in(5) {
+            return self.survival(image);
         }
         match self.rng.below(100) {
             0 => Some(self.formed(image.cluster.incarnation + 1, image.cluster.metadata_version)),
@@ -166,7 +179,7 @@ impl FactGen {
             locality: Locality { region: "eu".into(), dc: format!("dc{}", id % 3), rack: format!("r{id}") },
             directories,
             min_metadata_version: 1,
-            max_metadata_version: if self.rng.one_in(2) { METADATA_VERSION_MAX } else { METADATA_VERSION_MIN },
+            max_metadata_version: if self.rng.one_in(2) { METADATA_VERSION_MAX } else { self.first_version },
             seen: image.brokers.view(BrokerId(id)),
             proof_admissible,
         }))
@@ -241,7 +254,9 @@ impl FactGen {
             let active = |b: &BrokerId| image.brokers.is_active(*b);
             let isr: Vec<BrokerId> = replicas.iter().copied().filter(active).collect();
             let leader = isr.first().copied();
-            assignments.push(Assignment { replicas, isr, leader, ..Assignment::default() });
+            let plain = Assignment { replicas, isr, leader, ..Assignment::default() };
+            let may_survive = image.cluster.allows(Feature::SurvivalGoals);
+            assignments.push(if may_survive { self.with_survival(image, plain) } else { plain });
         }
         let first = u32::try_from(topic.partitions.len()).ok()?;
         Some(Fact::PartitionsCreated(PartitionsCreated { topic: topic.id, first, assignments }))

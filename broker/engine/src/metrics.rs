@@ -36,6 +36,8 @@ pub(crate) const LOG_BYTES: &str = "seawall_broker_log_bytes";
 pub(crate) const ISR_CHANGES: &str = "seawall_broker_isr_changes_total";
 /// 1 while produce is refused for want of disk space.
 pub(crate) const DISK_FULL: &str = "seawall_broker_disk_full";
+pub(crate) const DISK_FREE_BYTES: &str = "seawall_broker_disk_free_bytes";
+pub(crate) const DISK_TOTAL_BYTES: &str = "seawall_broker_disk_total_bytes";
 /// Milliseconds by which the wall clock is ahead of the time that retention goes by; the broker's value is the largest.
 pub(crate) const RETENTION_UNBELIEVED_MS: &str = "seawall_broker_retention_clock_unbelieved_ms";
 /// Bytes of outdated records that compaction has removed from logs here.

@@ -192,6 +192,8 @@ methods! {
         list_reassignments: ListReassignmentsRequest => ListReassignmentsResponse, lookup(), |_| THE_CLUSTER;
         explain_partition: ExplainPartitionRequest => ExplainPartitionResponse, lookup(),
             |request| (ResourceType::Topic, &request.topic);
+        describe_sites: DescribeSitesRequest => DescribeSitesResponse, lookup(), |_| THE_CLUSTER;
+        list_demotions: ListDemotionsRequest => ListDemotionsResponse, lookup(), |_| THE_CLUSTER;
         metadata_hash: MetadataHashRequest => MetadataHashResponse, question(), |_| THE_CLUSTER;
         await_applied: AwaitAppliedRequest => AwaitAppliedResponse, lookup(), |_| THE_CLUSTER;
     }

@@ -1,9 +1,10 @@
-//! `seawall broker`: lists, drains, shuts down and removes brokers; also how other commands print them. A drain is the broker's
+//! `seawall broker`: lists, demotes, drains, shuts down and removes brokers; also how other commands print them. A drain is the broker's
 //! config `placement`: the commands set it, and the controllers carry it out.
 
 use super::arguments::duration_ms;
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
+use super::maintenance::{self, Demote};
 use super::moves::{await_moves, blocked_text, cancel_moves};
 use super::output::{cells, confirm, known, table};
 use crate::views::broker::{Broker, BrokerChange, BrokerList, DrainResult, UndrainResult};
@@ -21,6 +22,14 @@ pub enum Verb {
     /// List brokers, and why some are not active
     #[command(alias = "ls")]
     List,
+    /// Move the leaderships of a broker to other brokers, for maintenance
+    Demote(Demote),
+    /// Let a demoted broker lead again
+    #[command(alias = "undemote")]
+    Promote {
+        /// Broker id
+        id: u32,
+    },
     /// Move all replicas of a broker to other brokers
     Drain(Drain),
     /// End a drain, so that the broker gets replicas again
@@ -93,6 +102,8 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
             let view = BrokerList::gather(&context.admin()?).await?;
             context.done(&view, || text(&view.brokers))
         }
+        Verb::Demote(arguments) => maintenance::demote(arguments, context).await,
+        Verb::Promote { id } => maintenance::promote(id, context).await,
         Verb::Drain(arguments) => drain(arguments, context).await,
         Verb::Undrain(arguments) => undrain(arguments, context).await,
         Verb::Shutdown { id, wait, force, yes } => shutdown(id, wait, force, yes, context).await,
@@ -226,7 +237,8 @@ async fn undrain(arguments: Undrain, context: &Context) -> Result<Exit, Failure>
 pub(super) fn text(brokers: &[Broker]) -> String {
     let row = |b: &Broker| {
         let contact = known(b.last_contact_ms);
-        cells(&[&b.id, &b.state, &b.locality, &b.client, &b.leaders, &b.replicas, &b.epoch, &contact])
+        let state = if b.demoted { format!("{},demoted", b.state) } else { b.state.clone() };
+        cells(&[&b.id, &state, &b.locality, &b.client, &b.leaders, &b.replicas, &b.epoch, &contact])
     };
     let columns = ["id", "state", "locality", "address", "leaders", "replicas", "epoch", "contact ms"];
     let mut text = table(&columns, brokers.iter().map(row));

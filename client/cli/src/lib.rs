@@ -10,6 +10,8 @@ mod cluster;
 mod configs;
 mod consume;
 mod context;
+mod dc;
+mod dc_status;
 pub mod discover;
 mod exit;
 mod explain;
@@ -18,6 +20,7 @@ mod group;
 mod group_reset;
 mod health;
 mod lines;
+mod maintenance;
 mod metadata;
 mod moves;
 mod output;
@@ -65,9 +68,12 @@ pub enum Command {
     /// Show the controllers' quorum, change its voters, and recover it
     #[command(subcommand)]
     Quorum(quorum::Verb),
-    /// List, drain, shut down and remove brokers
+    /// List, demote, drain, shut down and remove brokers
     #[command(subcommand, alias = "brokers")]
     Broker(broker::Verb),
+    /// Show what the loss of each data centre and rack would cost, evacuate one, and go on without one
+    #[command(subcommand)]
+    Dc(dc::Verb),
     /// Describe and move partitions, and elect their leaders
     #[command(subcommand, alias = "partitions")]
     Partition(partition::Verb),
@@ -121,6 +127,7 @@ pub async fn perform(command: Command, globals: Globals) -> Exit {
         Command::Cluster(verb) => cluster::run(verb, &context).await,
         Command::Quorum(verb) => quorum::run(verb, &context).await,
         Command::Broker(verb) => broker::run(verb, &context).await,
+        Command::Dc(verb) => dc::run(verb, &context).await,
         Command::Partition(verb) => partition::run(verb, &context).await,
         Command::User(verb) => access::user::run(verb, &context).await,
         Command::Acl(verb) => access::acl::run(verb, &context).await,

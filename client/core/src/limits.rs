@@ -156,6 +156,8 @@ pub const MEMBERS_NAMED_MAX: usize = 10;
 
 /// Pause between two checks while waiting for the cluster to reach some state, in ms.
 pub const POLL_PAUSE_MS: u64 = 50;
+/// Topics that one line of `seawall dc status` names, unless a site was asked for: as many as fit a terminal's line.
+pub const TOPICS_SHOWN_MAX: usize = 5;
 
 /// Longest line that `seawall produce` takes, in bytes; a longer one is an error, not a split record.
 pub const LINE_BYTES_MAX: usize = 100 * 1024 * 1024;

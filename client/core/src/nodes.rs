@@ -126,6 +126,8 @@ calls! {
     admin::change_voters via admin_client(ChangeVotersRequest) -> ChangeVotersResponse;
     admin::list_reassignments via admin_client(ListReassignmentsRequest) -> ListReassignmentsResponse;
     admin::explain_partition via admin_client(ExplainPartitionRequest) -> ExplainPartitionResponse;
+    admin::describe_sites via admin_client(DescribeSitesRequest) -> DescribeSitesResponse;
+    admin::list_demotions via admin_client(ListDemotionsRequest) -> ListDemotionsResponse;
     admin::await_applied via admin_client(AwaitAppliedRequest) -> AwaitAppliedResponse;
     admin::metadata_hash via admin_client(MetadataHashRequest) -> MetadataHashResponse;
 }

@@ -705,6 +705,8 @@ impl Admin for Node {
         reassign(ReassignRequest) -> ReassignResponse;
         list_reassignments(ListReassignmentsRequest) -> ListReassignmentsResponse;
         explain_partition(ExplainPartitionRequest) -> ExplainPartitionResponse;
+        describe_sites(DescribeSitesRequest) -> DescribeSitesResponse;
+        list_demotions(ListDemotionsRequest) -> ListDemotionsResponse;
         metadata_hash(MetadataHashRequest) -> MetadataHashResponse;
         await_applied(AwaitAppliedRequest) -> AwaitAppliedResponse;
     }

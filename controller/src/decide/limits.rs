@@ -44,6 +44,16 @@ pub const IDS_NAMED_MAX: usize = 10;
 pub const PURGES_MAX: usize = 100;
 /// Losses of a broker or a data centre that the explanation of one partition covers.
 pub const VERDICTS_MAX: usize = 64;
+/// Time that a forecast lets pass after a loss: longer than the controller holds back any decision that lets writes go on.
+pub const FORECAST_HORIZON_MS: Millis = 2_000;
+/// The steps in which that time passes. Each examines the affected partitions again.
+pub const FORECAST_STEP_MS: Millis = 500;
+/// Batches in one step of a forecast: many times what the largest cluster needs. It only guards against work that never ends.
+pub const FORECAST_BATCHES_MAX: usize = 1_000;
+/// Topics that are named for one effect of the loss of one site.
+pub const SITE_TOPICS_NAMED_MAX: usize = 1_000;
+/// Topics that are named for one effect in one reply, shared among its sites. This keeps the reply below 3 MiB.
+pub const SITE_TOPICS_LISTED_MAX: usize = 2_000;
 /// Partitions named when a broker cannot be stopped or removed.
 pub const PARTITIONS_NAMED_MAX: usize = 5;
 /// ISR proposals in one request. A leader with more of them sends several.
@@ -93,9 +103,15 @@ pub const CONTROLLER_LAG_MAX: u64 = 1_000;
 pub const HEALTH_NAMED_MAX: usize = 5;
 /// Largest tolerated difference between wall clocks: far more than the error of NTP plus the delay of a report.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 10_000;
-/// A disk counts as almost full if it has fewer free bytes than this, and also less than [`DISK_LOW_PERCENT`] free.
-pub const DISK_LOW_BYTES: u64 = 1 << 30;
-/// Free space in percent, so that a small empty disk does not count as almost full.
+/// A disk counts as almost full if less than this is free, in percent. The balancer begins to relieve a disk well before.
 pub const DISK_LOW_PERCENT: u64 = 10;
+/// A disk counts as filling if it will be full within this time: enough to enlarge it, or to move partitions away.
+pub const DISK_FILLING_MS: Millis = 6 * 3_600_000;
+/// Time for which one low of a disk's free space is kept: several of retention's checks.
+pub const DISK_SLOT_MS: Millis = 300_000;
+/// Slots that are kept of each disk: a day, so that a daily cycle is known.
+pub const DISK_SLOTS_MAX: usize = 288;
+/// Lengths of the periods, in slots, whose lows are compared. The longer ones see past slower cycles of retention.
+pub const DISK_PERIODS: [usize; 3] = [1, 6, 36];
 /// Share of the allowed file descriptors, in percent, at which health starts to warn.
 pub const DESCRIPTORS_USED_PERCENT: u64 = 80;

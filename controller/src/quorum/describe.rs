@@ -56,6 +56,11 @@ impl Quorum {
         self.certificates.get_or_init(|| Arc::clone(certificates));
     }
 
+    /// The free space and the size of this member's disk, in bytes.
+    pub(crate) fn disk_space(&self) -> (u64, u64) {
+        self.resource_usage.disk()
+    }
+
     pub(super) fn description(&self) -> MemberDescription {
         if machine::simulated().is_none() {
             self.resource_usage.count_descriptors();

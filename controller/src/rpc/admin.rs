@@ -1,7 +1,7 @@
 //! Administration. Commands go through the decider. Questions about the image are answered by the active controller only, and only
 //! while no other controller can be active. Every controller describes the quorum as it sees it, and its own metadata hash.
 
-use super::{Answer, Context, admin_wire};
+use super::{Answer, Context, admin_wire, forecasts};
 use crate::clock;
 use crate::decide::admin::{ConfigTarget, config_target};
 use crate::decide::command::{Command, Execute, Reply};
@@ -211,7 +211,25 @@ impl Admin for AdminService {
     async fn explain_partition(&self, request: Request<ExplainPartitionRequest>) -> Answer<ExplainPartitionResponse> {
         let request = request.into_inner();
         let image = self.0.readable()?;
-        Ok(Response::new(explain::explain_partition(&image, &request.topic, request.partition)?))
+        let (voters, sessions) = (forecasts::voters(&self.0), self.0.decider.sessions().lock().clone());
+        let now = clock::now();
+        let explain =
+            move || explain::explain_partition(&image, &sessions, now, &voters, &request.topic, request.partition);
+        Ok(Response::new(machine::blocking(explain).await.map_err(forecasts::stopped)??))
+    }
+
+    async fn describe_sites(&self, request: Request<DescribeSitesRequest>) -> Answer<DescribeSitesResponse> {
+        self.0.readable()?;
+        let sites = forecasts::describe(&self.0, request.into_inner().area, crate::limits::FORECAST_WAIT).await?;
+        self.0.readable()?;
+        Ok(Response::new(sites))
+    }
+
+    async fn list_demotions(&self, _: Request<ListDemotionsRequest>) -> Answer<ListDemotionsResponse> {
+        let image = self.0.readable()?;
+        let avoided = std::collections::BTreeSet::new();
+        let described = machine::blocking(move || crate::decide::maintenance::describe(&image, &avoided));
+        Ok(Response::new(ListDemotionsResponse { demotions: described.await.map_err(forecasts::stopped)? }))
     }
 
     async fn await_applied(&self, request: Request<AwaitAppliedRequest>) -> Answer<AwaitAppliedResponse> {

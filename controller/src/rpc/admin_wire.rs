@@ -114,6 +114,7 @@ pub(crate) struct ClusterCounts {
     pub(crate) offline: u32,
     pub(crate) under_replicated: u32,
     pub(crate) under_min_isr: u32,
+    pub(crate) degraded: u32,
     pub(crate) not_preferred: u32,
 }
 
@@ -126,6 +127,7 @@ pub(crate) fn cluster_counts(image: &MetadataImage) -> ClusterCounts {
             found.offline += u32::from(partition.leader.is_none());
             found.under_replicated += u32::from(is_under_replicated(topic, partition, brokers));
             found.under_min_isr += u32::from(!image.satisfies(topic, partition, &partition.isr));
+            found.degraded += u32::from(partition.protection.degraded.is_some());
             let preferred = partition.replicas.first().copied();
             found.not_preferred += u32::from(partition.leader.is_some() && partition.leader != preferred);
         }
@@ -158,6 +160,7 @@ pub(super) fn broker(
         why: if broker.is_fenced() { why_fenced(image, sessions, broker, now) } else { Vec::new() },
         incarnation: convert::uuid_bytes(broker.process_id),
         applied_batch_no: contact.map_or(0, |c| c.applied.0),
+        demoted: image.is_demoted(broker.id),
     }
 }
 

@@ -1,10 +1,11 @@
 //! The HTTP listener: `/metrics`, `/healthz` (the process runs), `/readyz` (it knows a leader and has applied what is committed).
 
-use super::Context;
 use super::admin_wire::cluster_counts;
+use super::{Context, forecasts};
 use crate::decide::health::{Finding, Kind};
 use crate::health;
 use crate::history_check::HistoryCheck;
+use crate::limits::FORECAST_SCRAPE_WAIT;
 use crate::metrics as name;
 use crate::quorum::{Lead, QuorumStatus};
 use axum::Router;
@@ -51,6 +52,11 @@ pub(crate) fn report(context: &Context, found: &[Finding]) {
     set(name::OFFLINE_PARTITIONS, f64::from(counts.offline));
     set(name::UNDER_REPLICATED_PARTITIONS, f64::from(counts.under_replicated));
     set(name::UNDER_MIN_ISR_PARTITIONS, f64::from(counts.under_min_isr));
+    set(name::DEGRADED_PARTITIONS, f64::from(counts.degraded));
+    set(name::LOST_DATA_CENTRES, image.cluster.lost_dcs.len() as f64);
+    let (free, total) = context.quorum.disk_space();
+    set(name::DISK_FREE_BYTES, free as f64);
+    set(name::DISK_TOTAL_BYTES, total as f64);
     set(name::PREFERRED_REPLICA_IMBALANCE, f64::from(counts.not_preferred));
     set(name::METADATA_APPLIED_BATCH, image.batch_no.0 as f64);
     for kind in Kind::ALL {
@@ -85,10 +91,14 @@ async fn metrics_page(context: Arc<Context>, render: Render) -> Result<impl Into
         true => health::findings(&context).await.unwrap_or_default(),
         false => Vec::new(),
     };
+    let sites = match context.decider.may_read() {
+        true => forecasts::describe(&context, String::new(), FORECAST_SCRAPE_WAIT).await.unwrap_or_default().sites,
+        false => Vec::new(),
+    };
     // Scans every partition, so it must not run on the threads that answer heartbeats.
     let page = transport::machine::blocking(move || {
         report(&context, &found);
-        render()
+        render() + &forecasts::metrics_text(&sites)
     });
     let page = page.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     Ok(([("content-type", "text/plain; version=0.0.4")], page))

@@ -4,6 +4,7 @@
 mod admin;
 pub(crate) mod admin_wire;
 pub(crate) mod derived;
+pub(crate) mod forecasts;
 pub(crate) mod http;
 mod lifecycle;
 pub(crate) mod lifecycle_wire;
@@ -48,6 +49,7 @@ pub(crate) struct Context {
     pub(crate) decider: DeciderHandle,
     pub(crate) timers: Timers,
     pub(crate) scans: ImageScans,
+    pub(crate) forecasts: forecasts::Forecasts,
     pub(crate) health: Health,
     pub(crate) reception: IncomingSnapshot,
     /// The recovery of lost controllers that this node has consented to.

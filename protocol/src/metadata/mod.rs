@@ -18,6 +18,7 @@ pub mod delta;
 pub mod draft;
 pub mod durability;
 mod envelope;
+mod excerpt;
 pub mod features;
 mod fold;
 pub mod image;

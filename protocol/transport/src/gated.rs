@@ -91,6 +91,8 @@ gated!(
     reassign: ReassignRequest -> ReassignResponse,
     list_reassignments: ListReassignmentsRequest -> ListReassignmentsResponse,
     explain_partition: ExplainPartitionRequest -> ExplainPartitionResponse,
+    describe_sites: DescribeSitesRequest -> DescribeSitesResponse,
+    list_demotions: ListDemotionsRequest -> ListDemotionsResponse,
     await_applied: AwaitAppliedRequest -> AwaitAppliedResponse,
 );
 

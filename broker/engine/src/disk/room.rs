@@ -178,6 +178,8 @@ impl DiskRoom {
                 tracing::info!(free, floor, "the disk has room: records are taken");
             }
             ::metrics::gauge!(metrics::DISK_FULL).set(if full { 1.0 } else { 0.0 });
+            ::metrics::gauge!(metrics::DISK_FREE_BYTES).set(free as f64);
+            ::metrics::gauge!(metrics::DISK_TOTAL_BYTES).set(total as f64);
         }
     }
 }

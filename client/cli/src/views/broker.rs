@@ -1,4 +1,4 @@
-//! Views of brokers, and of the results of draining, stopping and removing them.
+//! Views of brokers, and of the results of demoting, draining, stopping and removing them.
 
 use super::moves::BlockedReplica;
 use super::{each, endpoint, nonnegative, uuid};
@@ -23,6 +23,8 @@ pub struct Broker {
     pub id: u32,
     /// `active`, `fenced` or `shutting-down`.
     pub state: String,
+    /// It leads only partitions that no other broker can lead.
+    pub demoted: bool,
     pub epoch: u64,
     /// The address for clients.
     pub client: String,
@@ -45,6 +47,7 @@ impl From<&wire::BrokerDescription> for Broker {
         Self {
             id: broker.id,
             state: broker.state.clone(),
+            demoted: broker.demoted,
             epoch: broker.epoch,
             client: endpoint(broker.client.as_ref()),
             internal: endpoint(broker.internal.as_ref()),
@@ -65,6 +68,53 @@ pub struct BrokerChange {
     pub broker: u32,
     /// `shutting down`, `stopped` or `removed`.
     pub state: &'static str,
+    pub batch_no: u64,
+}
+
+/// `broker demote` and `dc evacuate`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Demotion {
+    pub brokers: Vec<u32>,
+    pub batch_no: u64,
+    /// The number of partitions that they still lead.
+    pub leaders: u32,
+    /// How many of those no other broker can lead now.
+    pub blocked_total: u32,
+    /// A sample of those.
+    pub blocked: Vec<BlockedReplica>,
+    /// The active controller, if it is in the evacuated site.
+    pub active_controller: Option<u32>,
+}
+
+impl Demotion {
+    /// None if one of the brokers is no longer demoted.
+    pub fn new(
+        demoted: &wire::DemoteBrokersResponse,
+        all: &wire::ListDemotionsResponse,
+        active_controller: Option<u32>,
+    ) -> Option<Self> {
+        let find = |id: &u32| all.demotions.iter().find(|demotion| demotion.broker_id == *id);
+        let ours: Vec<_> = demoted.brokers.iter().map(find).collect::<Option<_>>()?;
+        Some(Self {
+            brokers: demoted.brokers.clone(),
+            batch_no: demoted.batch_no,
+            leaders: ours.iter().map(|demotion| demotion.leaders).sum(),
+            blocked_total: ours.iter().map(|demotion| demotion.blocked_total).sum(),
+            blocked: ours.iter().flat_map(|demotion| &demotion.blocked).map(BlockedReplica::from).collect(),
+            active_controller,
+        })
+    }
+
+    /// How many of their leaderships are about to move.
+    pub fn movable(&self) -> u32 {
+        self.leaders.saturating_sub(self.blocked_total)
+    }
+}
+
+/// `broker promote` and `dc evacuate --undo`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Promotion {
+    pub brokers: Vec<u32>,
     pub batch_no: u64,
 }
 

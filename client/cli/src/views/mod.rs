@@ -14,6 +14,7 @@ pub mod broker;
 pub mod cluster;
 pub mod config;
 pub mod config_import;
+pub mod dc;
 pub mod explain;
 pub mod group;
 pub mod health;

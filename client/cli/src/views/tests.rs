@@ -39,7 +39,7 @@ fn partition_state() -> wire::PartitionState {
     }
 }
 
-const BROKER: &str = r#"{"applied_batch_no":8,"client":"[::1]:9092","epoch":3,"id":2,"incarnation":<id>,"internal":"-",
+const BROKER: &str = r#"{"applied_batch_no":8,"client":"[::1]:9092","demoted":true,"epoch":3,"id":2,"incarnation":<id>,"internal":"-",
     "last_contact_ms":null,"leaders":4,"locality":"eu/a/1","replicas":5,"state":"fenced","why":["w"]}"#;
 
 fn broker_description() -> wire::BrokerDescription {
@@ -56,6 +56,7 @@ fn broker_description() -> wire::BrokerDescription {
         why: vec!["w".into()],
         incarnation: id(),
         applied_batch_no: 8,
+        demoted: true,
     }
 }
 

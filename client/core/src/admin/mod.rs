@@ -7,6 +7,7 @@
 mod access;
 mod calls;
 mod groups;
+mod sites;
 mod transactions;
 
 use crate::cluster::Cluster;

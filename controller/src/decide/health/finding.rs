@@ -73,6 +73,7 @@ kinds! {
     ClockWrong = "clock-wrong", Weak;
     SettingsDiffer = "settings-differ", Weak;
     DiskLow = "disk-low", Weak;
+    DiskFilling = "disk-filling", Weak;
     DescriptorsLow = "descriptors-low", Weak;
     TransactionsStalled = "transactions-stalled", Weak;
     CaExpired = "ca-expired", Weak;

@@ -8,11 +8,13 @@ mod addresses;
 mod brokers;
 mod certificates;
 mod controllers;
+mod disk_trend;
 mod finding;
 mod nodes;
 mod partitions;
 mod reports;
 
+pub(crate) use disk_trend::DiskTrend;
 pub(crate) use finding::{Finding, Kind};
 pub(crate) use partitions::is_under_replicated;
 pub(crate) use partitions::{PartitionProblems, problems};

@@ -2,15 +2,15 @@
 
 use super::certificates;
 use super::finding::{Finding, Kind};
-use super::reports::{Condition, Reports};
+use super::reports::{Condition, Disk, Reports};
 use crate::decide::limits::{
-    CLOCK_AHEAD_MS_MAX, DESCRIPTORS_USED_PERCENT, DISK_LOW_BYTES, DISK_LOW_PERCENT, HEALTH_NAMED_MAX,
+    CLOCK_AHEAD_MS_MAX, DESCRIPTORS_USED_PERCENT, DISK_FILLING_MS, DISK_LOW_PERCENT, HEALTH_NAMED_MAX,
 };
-use crate::decide::text::some_of;
+use crate::decide::text::{counted, some_of};
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
 use protocol::timers::Timers;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec<Finding>) {
     let controllers = reports.controllers.iter().map(|c| (format!("controller {}", c.id), true, &c.condition));
@@ -18,7 +18,12 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec
     let brokers = reports.brokers.iter().filter(|(id, _)| is_member(**id));
     let nodes: Vec<_> =
         controllers.chain(brokers.map(|(id, b)| (format!("broker {id}"), false, &b.condition))).collect();
-    found.extend(nodes.iter().filter_map(|(name, is_controller, condition)| disk(name, *is_controller, condition)));
+    let receiving = receiving(image);
+    found.extend(nodes.iter().filter_map(|(name, is_controller, condition)| {
+        // A move fills a disk quickly, but only for a while.
+        let full_in_ms = condition.disk_full_in_ms.filter(|_| !receiving.contains(name));
+        disk(name, *is_controller, condition.disk?, full_in_ms)
+    }));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| descriptors(name, condition)));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| transactions(name, condition)));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| token_keys(name, condition)));
@@ -28,9 +33,20 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec
     certificates::findings(conditions(), found);
 }
 
-fn disk(name: &str, is_controller: bool, condition: &Condition) -> Option<Finding> {
-    let disk = condition.disk?;
-    let why = format!("{} MiB of {} MiB are free", disk.free >> 20, disk.total >> 20);
+/// The names of the brokers to which replicas are being moved.
+fn receiving(image: &MetadataImage) -> BTreeSet<String> {
+    let moving = image.topics.moving().filter_map(|at| image.topics.partition(at));
+    let brokers: BTreeSet<_> = moving.flat_map(|partition| &partition.adding).collect();
+    brokers.into_iter().map(|id| format!("broker {id}")).collect()
+}
+
+fn disk(name: &str, is_controller: bool, disk: Disk, full_in_ms: Option<Millis>) -> Option<Finding> {
+    let mut why = format!("{} MiB of {} MiB are free", disk.free >> 20, disk.total >> 20);
+    let full_soon_ms = full_in_ms.filter(|ms| *ms < DISK_FILLING_MS && !disk.full);
+    if let Some(minutes) = full_soon_ms.map(|ms| ms.div_ceil(60_000) as usize) {
+        let time = if minutes < 120 { counted(minutes, "minute") } else { counted(minutes / 60, "hour") };
+        why.push_str(&format!("; at the recent rate it is full in about {time}"));
+    }
     let next = match is_controller {
         true => {
             "enlarge the disk, or remove other files from it; if a broker uses the same disk, deleting topics helps"
@@ -42,18 +58,19 @@ fn disk(name: &str, is_controller: bool, condition: &Condition) -> Option<Findin
         nodes: vec![name.to_owned()],
         ..Finding::new(kind, format!("the disk of {name} is {what}"))
     };
-    let low = disk.free < DISK_LOW_BYTES && disk.free < disk.total / 100 * DISK_LOW_PERCENT;
+    let low = disk.free < disk.total / 100 * DISK_LOW_PERCENT;
     let finding = match (disk.full, is_controller) {
         (true, false) => about(
             Kind::BrokerDiskFull,
             "full",
-            "it refuses records from producers, and with less room also those from leaders",
+            "it refuses records from producers, so other brokers lead its partitions where they can",
         ),
         (true, true) => {
             let cost = "it leads only if no other controller can, and then accepts only deletions of topics";
             about(Kind::ControllerDiskFull, "full", cost)
         }
         (false, _) if low => about(Kind::DiskLow, "almost full", "nothing yet"),
+        (false, _) if full_soon_ms.is_some() => about(Kind::DiskFilling, "filling up", "nothing yet"),
         _ => return None,
     };
     Some(Finding { why, next: next.to_owned(), ..finding })

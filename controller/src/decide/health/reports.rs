@@ -55,6 +55,8 @@ pub(crate) struct Condition {
     pub(crate) clock_ahead_ms: Option<i64>,
     /// The file system with its data directory.
     pub(crate) disk: Option<Disk>,
+    /// When that disk will be full. None if it is not filling.
+    pub(crate) disk_full_in_ms: Option<Millis>,
     pub(crate) descriptors: Option<Descriptors>,
     /// Its `max.inter.dc.rtt.ms`.
     pub(crate) rtt_ms: Option<Millis>,

@@ -222,6 +222,19 @@ const TABLE: &[(&str, Change, &[Expected])] = &[
         &[(Kind::DiskLow, &["broker 3"])],
     ),
     (
+        "a large disk is almost full",
+        |case| case.condition(3).disk = Some(Disk { free: 500 << 30, total: 10 << 40, full: false }),
+        &[(Kind::DiskLow, &["broker 3"])],
+    ),
+    (
+        "one disk will be full in an hour, and another in a week",
+        |case| {
+            case.reports.controllers[1].condition.disk_full_in_ms = Some(3_600_000);
+            case.condition(3).disk_full_in_ms = Some(7 * 86_400_000);
+        },
+        &[(Kind::DiskFilling, &["controller 2"])],
+    ),
+    (
         "a small disk is empty",
         |case| case.condition(3).disk = Some(Disk { free: 900 << 20, total: 1 << 30, full: false }),
         &[],

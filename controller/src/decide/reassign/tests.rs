@@ -60,7 +60,7 @@ fn a_replica_leaves_only_when_the_new_one_is_in_sync() {
     assert_eq!((result.error, result.text.as_str()), (None, "moving"));
     assert_eq!(lists(&world, at), (vec![4, 2, 3, 1], vec![4], vec![1]));
     assert_eq!(world.roles(at), (Some(1), vec![1, 2, 3], vec![]), "beginning a move does not change the ISR");
-    let found = explain_partition(&world.image, "t", 0).expect("explained").findings;
+    let found = explain_partition(&world.image, &world.sessions, world.now(), &[], "t", 0).expect("explained").findings;
     assert!(found.iter().any(|f| f.contains("adding 4, removing 1, waits for the copy to broker 4")), "{found:?}");
     world.pass(1_000, &[1, 2, 3, 4, 5, 6]);
     assert_eq!(world.roles(at).1, vec![1, 2, 3], "a move does not end by itself");

@@ -166,3 +166,49 @@ fn the_values_in_force_are_read_as_types() {
     }
     assert_eq!(FlushPolicy::from_wire(0), FlushPolicy::Sync, "unknown numbers count as the strictest policy");
 }
+
+#[test]
+fn areas_and_observers_are_checked_item_by_item() {
+    let allowed = |key, value: &str| check(ConfigResource::Topic(TopicId::default()), key, value).is_ok();
+    let many = |item: &str, count| vec![item; count].join(",");
+    for good in ["", "eu", "eu/dc1,eu/dc2/r1", &many("eu", AREAS_MAX)] {
+        assert!(allowed(LEADER_LOCALITY, good), "{good:?}");
+    }
+    for bad in [",", "eu/", "eu/dc1/r1/x", "eu dc1", "eu:1", &many("eu", AREAS_MAX + 1)] {
+        assert!(!allowed(LEADER_LOCALITY, bad), "{bad:?}");
+    }
+    for good in ["", "eu/dc3:1", "eu/dc3/r1:8,us:2"] {
+        assert!(allowed(OBSERVERS, good), "{good:?}");
+    }
+    for bad in ["eu", "eu:", ":1", "eu:0", "eu:9", "eu:+1", "eu:01", "eu:1:1", &many("eu:1", AREAS_MAX + 1)] {
+        assert!(!allowed(OBSERVERS, bad), "{bad:?}");
+    }
+}
+
+#[test]
+fn settings_of_survival_and_balance_need_version_6_and_have_their_places() {
+    let places =
+        [ConfigResource::Cluster, ConfigResource::Broker(BrokerId(1)), ConfigResource::Topic(TopicId::default())];
+    for (keys, expected) in [
+        (&[SURVIVE, DC_LOSS_POLICY, LEADER_LOCALITY, OBSERVERS][..], [true, false, true]),
+        (&[LEADERSHIP], [false, true, false]),
+        (&[BALANCE_MODE, BALANCE_PAUSED, BROKER_GONE], [true, false, false]),
+    ] {
+        for key in keys {
+            let setting = definition(key).expect("it is in the schema");
+            assert_eq!(
+                (setting.feature.since(), places.map(|place| setting.allowed_on(place))),
+                (6, expected),
+                "{key}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_cluster_in_which_nothing_was_set_has_no_goal_and_no_balancer() {
+    let image = MetadataImage::default();
+    assert_eq!(image.goal(ConfigResource::Cluster), None);
+    assert_eq!(image.config_value(ConfigResource::Cluster, BALANCE_MODE), Some("off"));
+    assert!(image.wanted_observers(TopicId::default()).is_empty() && image.leader_areas(TopicId::default()).is_empty());
+}

@@ -354,3 +354,82 @@ fn a_broker_is_removed_only_while_it_is_fenced_and_has_no_replica() {
     assert!(removed.brokers.get(BrokerId(4)).is_none());
     refuses(&removed, Fact::BrokerRemoved(at(4, 4)), "not registered");
 }
+
+/// [`cluster`] at the newest version, with broker 4 active and an observer of the partition.
+fn observed() -> MetadataImage {
+    let mut image = cluster();
+    image.cluster.metadata_version = METADATA_VERSION_MAX;
+    let observe = change(PartitionChange { observers: Some(ids(&[4])), ..PartitionChange::default() });
+    applied(&image, &[Fact::BrokerProved(at(4, 4)), Fact::BrokerUnfenced(at(4, 4)), observe]).0
+}
+
+#[test]
+fn an_observer_is_in_the_isr_only_while_it_is_promoted() {
+    let image = observed();
+    let joins = PartitionChange { isr: Some(ids(&[1, 2, 4])), ..PartitionChange::default() };
+    refuses(&image, change(joins.clone()), "ISR");
+    let promoted = applied(&image, &[change(PartitionChange { promoted: Some(ids(&[4])), ..joins })]).0;
+    let demotes = PartitionChange { promoted: Some(Vec::new()), ..PartitionChange::default() };
+    refuses(&promoted, change(demotes.clone()), "ISR");
+    let left = PartitionChange { isr: Some(ids(&[1, 2])), ..demotes };
+    refuses(&promoted, change(PartitionChange { elr: Some(ids(&[4])), ..left.clone() }), "ELR");
+    takes(&promoted, change(left));
+}
+
+#[test]
+fn promotion_alone_does_not_make_an_observer_a_clean_leader() {
+    let (leader, only) = (LeaderChange::Broker(BrokerId(4)), Some(ids(&[4])));
+    let leads = PartitionChange { leader, isr: only.clone(), promoted: only, ..PartitionChange::default() };
+    refuses(&observed(), change(leads.clone()), "not marked unclean");
+    takes(&observed(), change(PartitionChange { recovery: Some(RecoveryState::Recovering), ..leads }));
+}
+
+#[test]
+fn observers_are_known_brokers_beside_the_replicas_and_leave_in_a_new_epoch() {
+    let image = observed();
+    let observers = |list: &[u32]| PartitionChange { observers: Some(ids(list)), ..PartitionChange::default() };
+    refuses(&image, change(observers(&[4, 3])), "beside replicas");
+    refuses(&image, change(observers(&[4, 4])), "beside replicas");
+    refuses(&image, change(observers(&[4, 9])), "unknown broker");
+    refuses(&image, change(PartitionChange { promoted: Some(ids(&[3])), ..observers(&[4]) }), "promoted");
+    refuses(&image, change(observers(&[])), "same leader epoch");
+    takes(&image, change(PartitionChange { bump_leader_epoch: true, ..observers(&[]) }));
+    let fenced = applied(&image, &[Fact::BrokerFenced(at(4, 4))]).0;
+    refuses(&fenced, Fact::BrokerRemoved(at(4, 4)), "still has a replica");
+}
+
+#[test]
+fn a_rule_is_degraded_only_together_with_emptying_the_elr() {
+    use crate::metadata::survival::{Degraded, Goal, Protection};
+    let alone = PartitionChange { isr: Some(ids(&[1])), elr: Some(ids(&[2, 3])), ..PartitionChange::default() };
+    let image = applied(&observed(), &[change(alone)]).0;
+    let to = |min_replicas| {
+        let degraded = Some(Degraded { min_replicas, min_dcs: 1, since_ms: 1 });
+        PartitionChange { protection: Some(Protection { spread: Goal::DataCentre, degraded }), ..Default::default() }
+    };
+    refuses(&image, change(to(1)), "satisfies the new rule");
+    takes(&image, change(PartitionChange { elr: Some(Vec::new()), ..to(1) }));
+    // Nothing can be committed under these, so the ELR stays complete.
+    takes(&image, change(to(2)));
+    takes(&image, change(PartitionChange { leader: LeaderChange::Nobody, ..to(1) }));
+    refuses(&image, change(PartitionChange { elr: Some(Vec::new()), ..to(0) }), "min_replicas: 0");
+}
+
+#[test]
+fn only_a_lost_data_centre_returns_and_none_is_lost_before_the_upgrade() {
+    let dc = crate::locality::DataCentre::of(&registration(1, 1).locality);
+    let lost = Fact::DataCentreLost(DataCentreLost { dc: dc.clone(), cause: LossCause::Down, at_ms: 1 });
+    refuses(&observed(), Fact::DataCentreReturned(dc.clone()), "is not lost");
+    let twice = applied(&observed(), &[lost.clone(), lost.clone()]).0;
+    assert!(applied(&twice, &[Fact::DataCentreReturned(dc)]).0.cluster.lost_dcs.is_empty());
+    let pins = change(PartitionChange { is_pinned: Some(true), ..PartitionChange::default() });
+    for too_new in [lost, pins, Fact::TopicFollowsGoal(TopicFollowsGoal { topic: topic(), follows: true })] {
+        refuses(&cluster(), too_new, "needs metadata.version 6");
+    }
+}
+
+#[test]
+fn the_observers_of_a_deleted_topic_stay_as_they_are() {
+    let deleted = applied(&observed(), &[Fact::TopicDeleted(TopicDeleted { topic: topic(), at_ms: 1 })]).0;
+    refuses(&deleted, change(PartitionChange { promoted: Some(ids(&[4])), ..Default::default() }), "may only lose");
+}

@@ -2,10 +2,13 @@
 
 use super::*;
 use crate::ids::{BatchNo, BrokerId};
-use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_PARTITIONS_PER_FACT};
+use crate::limits::{
+    AREA_OBSERVERS_MAX, AREAS_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_PARTITIONS_PER_FACT,
+};
 use crate::metadata::envelope::{Envelope, FactError};
 use crate::metadata::features::Feature;
 use crate::metadata::record::{Fact, METADATA_VERSION_MAX, TopicPurged};
+use crate::metadata::survival::{Degraded, Goal, Protection};
 use crate::metadata::topics::Partition;
 use crate::testing::{FactGen, applied};
 
@@ -70,6 +73,38 @@ fn the_largest_fact_fits_a_chunk() {
     let partitions = vec![partition; SNAPSHOT_PARTITIONS_PER_FACT];
     let fact = PartitionsRestored { topic: crate::ids::TopicId::default(), first: u32::MAX, partitions };
     assert!(Restored::PartitionsRestored(fact).encoded_len() < SNAPSHOT_CHUNK_BYTES);
+}
+
+/// Such a fact is larger than a usual chunk, so it gets one of its own.
+#[test]
+fn partitions_with_the_most_observers_can_be_read_back() {
+    let brokers = |range: std::ops::Range<usize>| range.map(|n| BrokerId(u32::MAX - n as u32)).collect::<Vec<_>>();
+    let (replicas, hosts) = (64, 64 + AREAS_MAX * AREA_OBSERVERS_MAX);
+    let degraded = Degraded { min_replicas: u16::MAX, min_dcs: u16::MAX, since_ms: u64::MAX };
+    let partition = Partition {
+        replicas: brokers(0..replicas),
+        adding: brokers(0..32),
+        removing: brokers(32..replicas),
+        isr: brokers(0..hosts),
+        observers: brokers(replicas..hosts),
+        promoted: brokers(replicas..hosts),
+        protection: Protection { spread: Goal::DataCentre, degraded: Some(degraded) },
+        leader: Some(BrokerId(u32::MAX)),
+        leader_epoch: u32::MAX.into(),
+        partition_epoch: u32::MAX.into(),
+        unclean_epoch: Some(u32::MAX.into()),
+        ..Partition::default()
+    };
+    let mut image = small();
+    image.cluster.metadata_version = METADATA_VERSION_MAX;
+    let topic = image.topics.iter().find(|t| t.is_live()).expect("it is rich").id;
+    for _ in 0..2 * SNAPSHOT_PARTITIONS_PER_FACT {
+        image.topics.restore_partition(topic, partition.clone());
+    }
+    let chunks = encode(&image);
+    let largest = chunks.iter().map(Bytes::len).max().unwrap_or(0);
+    assert!((SNAPSHOT_CHUNK_BYTES..SNAPSHOT_CHUNK_BYTES_MAX).contains(&largest), "{largest} bytes");
+    assert!(decode(&chunks) == Ok(image));
 }
 
 #[test]
@@ -209,12 +244,10 @@ fn a_last_fact_with_another_count_or_hash_is_refused() {
 
 #[test]
 fn unknown_facts_and_facts_of_batches_are_refused() {
-    let unknown = Envelope { kind: 1_014, version: 1, bytes: vec![] };
-    let error = decode([forged(&[unknown])]).expect_err("kind 1014 does not exist");
-    assert_eq!(
-        error,
-        SnapshotError::Fact(FactError::UnknownKind { kind: 1_014, version: 1, first: 1_001, known: 1_013 })
-    );
+    let unknown = Envelope { kind: 1_999, version: 1, bytes: vec![] };
+    let error = decode([forged(&[unknown])]).expect_err("kind 1999 does not exist");
+    let known = Restored::KINDS[Restored::KINDS.len() - 1].0;
+    assert_eq!(error, SnapshotError::Fact(FactError::UnknownKind { kind: 1_999, version: 1, first: 1_001, known }));
     assert!(error.to_string().contains("must be upgraded"), "{error}");
     let batch_fact = Fact::TopicPurged(TopicPurged { topic: crate::ids::TopicId::default() }).to_envelope();
     assert!(matches!(decode([forged(&[batch_fact])]), Err(SnapshotError::Fact(_))));

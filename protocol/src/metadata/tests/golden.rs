@@ -2,12 +2,13 @@
 //! change. `SEAWALL_GOLDEN=write` makes the files for new kinds and versions, and never overwrites one.
 
 use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
-use crate::locality::Locality;
+use crate::locality::{DataCentre, Locality};
 use crate::metadata::brokers::{Broker, BrokerState, BrokerView};
 use crate::metadata::cluster::ClusterImage;
 use crate::metadata::envelope::{Envelope, FactError};
 use crate::metadata::record::*;
 use crate::metadata::snapshot::*;
+use crate::metadata::survival::{Degraded, Goal, Protection};
 use crate::metadata::topics::{Partition, Topic, TopicState};
 use access::Change;
 use access::scram::{Credential, ScramMechanism};
@@ -98,6 +99,7 @@ fn facts() -> Vec<Fact> {
             created_ms: 1_700_000_000_000,
         }),
         Fact::PartitionsCreated(PartitionsCreated { topic: topic(), first: 0, assignments: vec![assignment, nobody] }),
+        Fact::PartitionsCreated(PartitionsCreated { topic: topic(), first: 300, assignments: protected_assignments() }),
         Fact::PartitionsChanged(PartitionsChanged {
             topic: topic(),
             changes: vec![
@@ -106,6 +108,7 @@ fn facts() -> Vec<Fact> {
                 PartitionChange::default(),
             ],
         }),
+        Fact::PartitionsChanged(PartitionsChanged { topic: topic(), changes: protected_changes() }),
         Fact::TopicDeleted(TopicDeleted { topic: topic(), at_ms: 1_700_000_000_001 }),
         Fact::TopicPurged(TopicPurged { topic: topic() }),
         Fact::ConfigSet(ConfigSet { resource: config, key: "retention.ms".to_owned(), value: "-1".to_owned() }),
@@ -122,7 +125,62 @@ fn facts() -> Vec<Fact> {
         Fact::ListenersAnnounced(listeners()),
         Fact::GroupConfigChanged(group_config()),
         Fact::PartitionReplicationChanged(own_factor()),
+        Fact::DataCentreLost(loss()),
+        Fact::DataCentreReturned(loss().dc),
+        Fact::TopicFollowsGoal(TopicFollowsGoal { topic: topic(), follows: true }),
     ]
+}
+
+fn loss() -> DataCentreLost {
+    DataCentreLost { dc: DataCentre::of(&locality()), cause: LossCause::CutOff, at_ms: 1_700_000_000_002 }
+}
+
+fn protection() -> Protection {
+    let degraded = Degraded { min_replicas: 300, min_dcs: 1, since_ms: 1_700_000_000_003 };
+    Protection { spread: Goal::DataCentre, degraded: Some(degraded) }
+}
+
+/// One for each spread.
+fn protected_assignments() -> Vec<Assignment> {
+    let assignment = |spread| Assignment {
+        replicas: ids(&[1, 2, 3]),
+        isr: ids(&[1, 2]),
+        leader: Some(BrokerId(1)),
+        observers: ids(&[5, 200]),
+        spread,
+        is_pinned: spread == Goal::Rack,
+    };
+    Goal::WIDEST_FIRST.map(assignment).to_vec()
+}
+
+fn protected_changes() -> Vec<PartitionChange> {
+    let (observers, promoted) = (Some(ids(&[5, 6])), Some(ids(&[6])));
+    vec![
+        PartitionChange { protection: Some(protection()), observers, promoted, is_pinned: Some(true), ..change() },
+        PartitionChange { protection: Some(Protection::default()), ..PartitionChange::default() },
+        PartitionChange::default(),
+    ]
+}
+
+fn partition() -> Partition {
+    Partition {
+        replicas: ids(&[1, 2, 3, 200]),
+        adding: ids(&[200]),
+        removing: ids(&[1]),
+        isr: ids(&[2]),
+        elr: ids(&[1, 3]),
+        observers: ids(&[5]),
+        leader: Some(BrokerId(2)),
+        leader_epoch: LeaderEpoch(300),
+        partition_epoch: PartitionEpoch(70_000),
+        recovery: RecoveryState::Recovering,
+        unclean_epoch: Some(LeaderEpoch(300)),
+        ..Partition::default()
+    }
+}
+
+fn protected_partition() -> Partition {
+    Partition { observers: ids(&[5, 6]), promoted: ids(&[6]), protection: protection(), is_pinned: true, ..partition() }
 }
 
 fn credential() -> Change {
@@ -183,23 +241,11 @@ fn restored() -> Vec<Restored> {
             follows_goal: false,
             partitions: VectorSync::new_sync(),
         }),
+        Restored::PartitionsRestored(PartitionsRestored { topic: topic(), first: 500, partitions: vec![partition()] }),
         Restored::PartitionsRestored(PartitionsRestored {
             topic: topic(),
             first: 500,
-            partitions: vec![Partition {
-                replicas: ids(&[1, 2, 3, 200]),
-                adding: ids(&[200]),
-                removing: ids(&[1]),
-                isr: ids(&[2]),
-                elr: ids(&[1, 3]),
-                observers: ids(&[5]),
-                leader: Some(BrokerId(2)),
-                leader_epoch: LeaderEpoch(300),
-                partition_epoch: PartitionEpoch(70_000),
-                recovery: RecoveryState::Recovering,
-                unclean_epoch: Some(LeaderEpoch(300)),
-                ..Partition::default()
-            }],
+            partitions: vec![protected_partition(), partition()],
         }),
         Restored::ConfigRestored(ConfigSet {
             resource: ConfigResource::Cluster,
@@ -213,6 +259,8 @@ fn restored() -> Vec<Restored> {
         Restored::ListenersRestored(listeners()),
         Restored::GroupConfigRestored(group_config()),
         Restored::FactorRestored(own_factor()),
+        Restored::LossRestored(loss()),
+        Restored::FollowsGoalRestored(TopicFollowsGoal { topic: topic(), follows: true }),
     ]
 }
 
@@ -293,7 +341,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_013, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_015, .. })), "{error:?}");
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn histories(law: u64, mut check: impl FnMut(&mut History)) {
     let base = std::env::var("SEAWALL_SEED").ok().and_then(|s| s.parse::<u64>().ok()).unwrap_or(0);
     for number in 0..HISTORIES {
         let seed = base.wrapping_mul(1_000_003).wrapping_add(law * HISTORIES + number);
-        let mut generator = FactGen::new(seed);
+        let mut generator = if number % 3 == 0 { FactGen::new(seed).at_newest_version() } else { FactGen::new(seed) };
         let mut history =
             History { seed, facts: Vec::new(), images: vec![MetadataImage::default()], rng: Rng::new(!seed) };
         for _ in 0..generator.rng.below(LONGEST) {

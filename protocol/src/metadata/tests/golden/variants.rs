@@ -1,7 +1,7 @@
 //! What one example of each kind leaves out: the other variants of stored enums, the `metadata.version` that released programs expect of
 //! each kind, and the few types of this crate that other crates write to their files.
 
-use super::{facts, restored, stored, topic};
+use super::{facts, loss, restored, stored, topic};
 use crate::identity::NodeRole;
 use crate::ids::{BrokerId, ControllerId, LeaderEpoch, Offset};
 use crate::metadata::brokers::{Broker, BrokerState};
@@ -77,9 +77,25 @@ fn version_1_of_each_kind_needs_the_metadata_version_that_released_programs_expe
             16..=19 => 2,
             20..=21 => 4,
             22..=23 => 5,
+            24..=26 => 6,
             _ => continue,
         };
         assert_eq!(fact.since(), expected, "{}", fact.name());
+    }
+}
+
+#[test]
+fn version_2_of_the_facts_about_partitions_needs_metadata_version_6() {
+    let facts = facts().into_iter().map(|fact| (fact.to_envelope().version, fact.since()));
+    let restored = restored().into_iter().map(|fact| (fact.to_envelope().version, fact.since()));
+    assert_eq!(facts.chain(restored).filter(|(version, _)| *version == 2).collect::<Vec<_>>(), [(2, 6); 3]);
+}
+
+#[test]
+fn every_cause_of_a_loss_keeps_its_bytes() {
+    for (cause, byte) in [(LossCause::Down, 0), (LossCause::CutOff, 1), (LossCause::Failover, 2)] {
+        let envelope = Fact::DataCentreLost(DataCentreLost { cause, at_ms: 7, ..loss() }).to_envelope();
+        assert_eq!(envelope.bytes, [b"\x02eu\x03dc1".as_slice(), &[byte, 7]].concat());
     }
 }
 

@@ -33,7 +33,8 @@ fn differences(old: &MetadataImage, new: &MetadataImage) -> Delta {
             delta.brokers.insert(id);
         }
     }
-    let state = |i: &MetadataImage, t| i.topics.get(t).map(|t| (t.state, t.replication_factor, t.name.clone()));
+    let state =
+        |i: &MetadataImage, t| i.topics.get(t).map(|t| (t.state, t.replication_factor, t.follows_goal, t.name.clone()));
     for id in old.topics.iter().chain(new.topics.iter()).map(|t| t.id) {
         if state(old, id) != state(new, id) {
             delta.topics.insert(id);

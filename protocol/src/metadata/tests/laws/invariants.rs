@@ -20,18 +20,18 @@ fn live(image: &MetadataImage) -> Vec<(TopicPartition, &Partition)> {
     all
 }
 
-fn by_broker(image: &MetadataImage, list: impl Fn(&Partition) -> &[BrokerId]) -> ByBroker {
+fn by_broker(image: &MetadataImage, list: impl Fn(&Partition) -> Vec<BrokerId>) -> ByBroker {
     let mut found = ByBroker::new();
     for (at, partition) in live(image) {
         for broker in list(partition) {
-            found.entry(*broker).or_default().insert(at);
+            found.entry(broker).or_default().insert(at);
         }
     }
     found
 }
 
 fn indexes_hold(image: &MetadataImage) {
-    let (replicas, isr) = (by_broker(image, |p| &p.replicas), by_broker(image, |p| &p.isr));
+    let (replicas, isr) = (by_broker(image, |p| p.hosts().collect()), by_broker(image, |p| p.isr.clone()));
     for broker in (1..=6).map(BrokerId) {
         let expected = |list: &ByBroker| list.get(&broker).cloned().unwrap_or_default();
         assert!(image.topics.replicas_on(broker).eq(expected(&replicas)));
@@ -70,8 +70,10 @@ fn every_index_equals_a_walk_over_all_partitions() {
 
 fn lists_hold(p: &Partition) {
     assert!(p.leader.is_none_or(|l| p.isr.contains(&l)), "leader in ISR: {p:?}");
-    assert!(p.isr.iter().all(|b| p.replicas.contains(b) && !p.elr.contains(b)), "ISR apart from ELR: {p:?}");
-    assert!(p.elr.iter().all(|b| p.replicas.contains(b)), "{p:?}");
+    assert!(p.isr.iter().all(|b| p.is_electable(*b) && !p.elr.contains(b)), "ISR apart from ELR: {p:?}");
+    assert!(p.elr.iter().all(|b| p.is_electable(*b)), "{p:?}");
+    assert!(p.observers.iter().all(|b| !p.replicas.contains(b)), "observers apart from replicas: {p:?}");
+    assert!(p.promoted.iter().all(|b| p.observers.contains(b)), "only observers are promoted: {p:?}");
     assert!(p.unclean_epoch.is_none_or(|e| e <= p.leader_epoch), "{p:?}");
 }
 
@@ -84,6 +86,8 @@ fn step_holds(old: &Partition, new: &Partition) {
         "a new leader raises the leader epoch"
     );
     assert!(new.unclean_epoch >= old.unclean_epoch);
+    let has_left = old.hosts().any(|before| new.hosts().all(|host| host != before));
+    assert!(!has_left || new.leader_epoch > old.leader_epoch, "a copy is removed within a leader epoch");
     let held = |b: &BrokerId| old.isr.contains(b) || old.elr.contains(b);
     assert!(new.elr.iter().all(held), "ELR members were in ISR or ELR before");
     let clean = new.unclean_epoch == old.unclean_epoch;
@@ -161,6 +165,38 @@ fn a_change_of_the_rule_clears_the_elr_of_led_partitions_and_of_no_other() {
         }
     });
     assert!(cleared > 20, "the histories reach the case: {cleared}");
+}
+
+#[test]
+fn no_elr_is_left_where_a_changed_protection_lets_the_leader_commit() {
+    let (mut commits, mut observers_in_sync) = (0, 0);
+    histories(14, |history| {
+        for pair in history.images.windows(2) {
+            for (at, now) in live(&pair[1]) {
+                observers_in_sync += now.promoted.iter().filter(|b| now.isr.contains(b)).count();
+                let is_changed = pair[0].topics.partition(at).is_some_and(|old| old.protection != now.protection);
+                let topic = pair[1].topics.get(at.topic).expect("it is live");
+                if is_changed && now.leader.is_some() && pair[1].satisfies(topic, now, &now.isr) {
+                    assert!(now.elr.is_empty(), "seed {}: {now:?}", history.seed);
+                    commits += 1;
+                }
+            }
+        }
+    });
+    assert!(commits > 10 && observers_in_sync > 10, "the histories reach the cases: {commits} {observers_in_sync}");
+}
+
+#[test]
+fn an_excerpt_has_the_named_partitions_in_order_and_indexes_of_its_own() {
+    histories(15, |history| {
+        let image = history.last().clone();
+        let wanted: Vec<_> = live(&image).into_iter().filter(|_| history.rng.one_in(2)).collect();
+        let excerpt = image.excerpt(&wanted.iter().map(|(at, _)| *at).collect());
+        let content = |(at, partition): (TopicPartition, &Partition)| (at.topic, partition.clone());
+        assert!(live(&excerpt).into_iter().map(content).eq(wanted.into_iter().map(content)), "seed {}", history.seed);
+        indexes_hold(&excerpt);
+        assert_eq!(MetadataImage { topics: image.topics.clone(), ..excerpt }, image);
+    });
 }
 
 #[test]
