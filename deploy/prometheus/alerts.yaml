@@ -15,6 +15,30 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "no node of {{ $labels.dc }} answers"
+      - alert: SeawallWithoutDataCentre
+        expr: max(seawall_controller_lost_data_centres_count{job="seawall"}) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "the controllers treat {{ $value }} data centres as lost: `seawall dc status` names them"
+      - alert: SeawallPartitionsDegraded
+        expr: max(seawall_controller_degraded_partitions_count{job="seawall"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions take writes under a weaker durability rule"
+      - alert: SeawallSiteLossNotSurvived
+        expr: max by (site) (seawall_controller_site_loss_exposed_partitions{job="seawall"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the loss of {{ $labels.site }} would now stop {{ $value }} partitions that should survive it"
+      - alert: SeawallBrokerUnwell
+        expr: max by (kind) (seawall_controller_health_findings{job="seawall", kind=~"broker-unwell|broker-disk-full"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} brokers run, but are not fit to lead ({{ $labels.kind }}): `seawall cluster health` names them"
       - alert: SeawallQuorumAtRisk
         expr: sum(up{job="seawall", role="controller"}) - floor(count(up{job="seawall", role="controller"}) / 2) < 2
         for: 30s
@@ -75,6 +99,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} refuses records: its disk is full"
+      - alert: SeawallDiskLow
+        expr: >-
+          min by (node) (seawall_broker_disk_free_bytes{job="seawall"} / seawall_broker_disk_total_bytes{job="seawall"}
+          or seawall_controller_disk_free_bytes{job="seawall"} / seawall_controller_disk_total_bytes{job="seawall"}) < 0.1
+          or max by (kind) (seawall_controller_health_findings{job="seawall", kind="disk-filling"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of {{ or $labels.node \"a node\" }} is almost full, or will be full within hours"
       - alert: SeawallProduceRefused
         expr: sum by (outcome) (rate(seawall_broker_produce_batches_total{job="seawall", outcome!="ok"}[5m])) > 0
         for: 5m

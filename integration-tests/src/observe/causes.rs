@@ -41,7 +41,7 @@ const VALID_LONG: u32 = deploy::limits::CERT_DAYS_DEFAULT;
 pub enum Cause {
     /// A consumer group reads one record and stops.
     GroupStops,
-    /// One broker is killed.
+    /// One broker is killed, which is the only one of its data centre.
     BrokerDies,
     /// The controller in the same data centre is killed as well.
     DataCentreDies,
@@ -65,7 +65,7 @@ pub const CAUSES: [(Cause, &[&str], Repair); 9] = [
     (Cause::CertificateEnds, &["SeawallCertificateExpires"], Repair::Now),
     (Cause::ConnectionFlood, &["SeawallConnectionsRefused"], Repair::Now),
     (Cause::FollowerStalls, &["SeawallProduceSlow"], Repair::Now),
-    (Cause::DiskFills, &["SeawallDiskFull"], Repair::Now),
+    (Cause::DiskFills, &["SeawallDiskFull", "SeawallDiskLow", "SeawallBrokerUnwell"], Repair::Now),
     (
         Cause::BrokerDies,
         &[
@@ -76,6 +76,9 @@ pub const CAUSES: [(Cause, &[&str], Repair); 9] = [
             "SeawallPreferredLeaderImbalance",
             "SeawallOfflinePartitions",
             "SeawallUnderMinIsr",
+            "SeawallWithoutDataCentre",
+            "SeawallPartitionsDegraded",
+            "SeawallSiteLossNotSurvived",
         ],
         Repair::Later,
     ),

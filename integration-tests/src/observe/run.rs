@@ -36,6 +36,9 @@ pub fn all(program: &str) -> Result<(), String> {
     for (topic, replicas) in TOPICS {
         cluster.cli_ok(&["topic", "create", topic, "--partitions", "6", "--replicas", replicas]);
     }
+    // Its rule needs every data centre, so it is degraded when one is lost.
+    let everywhere = ["--config", "min.insync.dcs=3", "--config", "dc.loss.policy=degrade"];
+    cluster.cli_ok(&[["topic", "create", "everywhere", "--replicas", "3"].as_slice(), &everywhere].concat());
     let folder = cluster.folder().join("prometheus");
     std::fs::create_dir(&folder).map_err(|error| error.to_string())?;
     let rules = read("deploy/prometheus/alerts.yaml")?;

@@ -4,7 +4,7 @@
 use access::permissions::of;
 use access::{CLUSTER, Principal, ResourceType};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::metadata::configs::{AUTHORIZATION_KEYS, PLACEMENT};
+use protocol::metadata::configs::{AUTHORIZATION_KEYS, LEADERSHIP, PLACEMENT};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::commands::AdminCommand;
 use protocol::rpc::pb::admin::v1::AlterConfigsRequest;
@@ -20,6 +20,8 @@ const READING_RESTORED: Method = Method { name: "admin.RestoreTopic (read)", per
 const WRITING_RESTORED: Method = Method { name: "admin.RestoreTopic (write)", permission: of("data.Produce") };
 /// Changing a broker's placement moves replicas, so it needs the same permission as a reassignment.
 const PLACING: Method = Method { name: "admin.AlterConfigs (placement)", permission: of("admin.Reassign") };
+/// Setting a broker's leadership needs the same permission as the command that does it.
+const DEMOTING: Method = Method { name: "admin.AlterConfigs (leadership)", permission: of("admin.DemoteBrokers") };
 
 /// Refuses a command that would give the caller, or anybody else, more than the caller's own permissions.
 pub(super) fn check(caller: &Caller, image: &MetadataImage, command: &AdminCommand) -> Result<(), ApiError> {
@@ -57,6 +59,8 @@ fn check_settings(caller: &Caller, image: &MetadataImage, request: &AlterConfigs
             expect_super_user(caller, image, &format!("change {key}"))?;
         } else if key == PLACEMENT {
             caller.calling(PLACING).check_cluster(image)?;
+        } else if key == LEADERSHIP {
+            caller.calling(DEMOTING).check_cluster(image)?;
         }
     }
     Ok(())

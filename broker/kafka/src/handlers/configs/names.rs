@@ -8,6 +8,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::synonyms::stands_for;
 use protocol::metadata::configs::throttles::{FOLLOWER_RATE, LEADER_RATE, LOG_DIRS_RATE};
 use protocol::metadata::configs::{CLEANUP_POLICY, Definition, INTERNAL_SEGMENT_BYTES, Kind, SCHEMA, definition};
+use protocol::metadata::configs::{DC_LOSS_POLICY, LEADER_LOCALITY, OBSERVERS, SURVIVE};
 use protocol::metadata::features::Feature;
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
 use protocol::metadata::properties::broker_name;
@@ -138,6 +139,13 @@ impl Entry {
     /// Control waits until the throttle disappears from the description.
     pub(super) fn is_listed_only_if_set(&self) -> bool {
         [LEADER_RATE, FOLLOWER_RATE, LOG_DIRS_RATE, INTERNAL_SEGMENT_BYTES].contains(&self.name)
+            || self.is_about_sites()
+    }
+
+    /// Whether it says what a topic survives or where it is. These are listed only for topics that have a value of their own. Every new
+    /// cluster sets `survive`, and MirrorMaker would copy that inherited value to Kafka, which refuses to create such a topic.
+    pub(super) fn is_about_sites(&self) -> bool {
+        [SURVIVE, DC_LOSS_POLICY, LEADER_LOCALITY, OBSERVERS].contains(&self.name)
     }
 
     /// Its meaning, in one sentence.
@@ -204,7 +212,8 @@ mod tests {
         let names: Vec<_> = of_topics().map(|entry| entry.name).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         assert!(TOPIC.is_sorted_by_key(|entry| entry.name) && BROKER.is_sorted_by_key(|entry| entry.name));
-        assert_eq!(names[TOPIC.len()..], ["min.insync.dcs"], "all others have a name in Kafka");
+        let own = ["min.insync.dcs", SURVIVE, DC_LOSS_POLICY, LEADER_LOCALITY, OBSERVERS];
+        assert_eq!(names[TOPIC.len()..], own, "all others have a name in Kafka");
         let on_brokers: Vec<_> = of_brokers().map(|entry| entry.name).collect();
         assert_eq!(on_brokers.iter().collect::<BTreeSet<_>>().len(), on_brokers.len());
     }

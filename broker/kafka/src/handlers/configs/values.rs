@@ -77,7 +77,7 @@ impl<'i> Settings<'i> {
         let (own, of_cluster) = (set_for(self.resource), set_for(ConfigResource::Cluster));
         let default = entry.fixed(false).or_else(|| Some(definition(entry.key()?)?.default));
         let default = (on_brokers, default.filter(|_| !entry.is_listed_only_if_set()), Source::Default);
-        let inherited = (on_brokers, of_cluster, Source::Cluster);
+        let inherited = (on_brokers, of_cluster.filter(|_| !entry.is_about_sites()), Source::Cluster);
         let layers = match self.resource {
             _ if entry.fixed(self.of_internal_topic) != entry.fixed(false) => {
                 vec![(entry.name, entry.fixed(true), Source::Topic)]

@@ -43,6 +43,17 @@ fn a_value_is_shown_with_its_source_and_what_it_hides() {
 }
 
 #[test]
+fn a_survival_goal_is_listed_only_for_a_topic_that_has_its_own() {
+    let (mut image, topic) = (image(), ConfigResource::Topic(at(10, 0).topic));
+    let survive = of_topic("survive").expect("known");
+    set(&mut image, ConfigResource::Cluster, "survive", "auto");
+    assert_eq!(shown(&Settings::of(&image, topic), &survive), None);
+    set(&mut image, topic, "survive", "rack");
+    let own = vec![synonym("survive", "rack", Source::Topic)];
+    assert_eq!(shown(&Settings::of(&image, topic), &survive), Some(("rack".to_owned(), Source::Topic as i8, own)));
+}
+
+#[test]
 fn a_policy_is_shown_under_the_names_that_kafka_has_for_it() {
     let (mut image, topic) = (image(), ConfigResource::Topic(at(10, 0).topic));
     let value = |image: &MetadataImage, name: &str| {
