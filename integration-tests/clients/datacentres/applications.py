@@ -1,0 +1,199 @@
+"""Three applications on librdkafka: an idempotent producer, a consumer group, and a pipeline that copies records in transactions.
+
+Each notes when it makes progress. At the end, `verify` checks that nothing was lost or stored twice."""
+
+import itertools
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from network import Failure, wait_for
+
+Settings = dict[str, Any]
+PARTITIONS = 6
+SEND_INTERVAL = 0.04
+CALL_TIMEOUT = 90
+# The settings of docs/operations/client-failover.md.
+DOCUMENTED: Settings = {
+    "socket.timeout.ms": 2000,
+    "socket.connection.setup.timeout.ms": 1000,
+    "topic.metadata.refresh.interval.ms": 1000,
+    "metadata.max.age.ms": 900_000,
+    "reconnect.backoff.max.ms": 1000,
+}
+DOCUMENTED_FOR_CONSUMERS: Settings = DOCUMENTED | {"coordinator.query.interval.ms": 1000, "heartbeat.interval.ms": 1000}
+
+
+def java_hash(text: str) -> int:
+    """What Kafka's protocol derives the coordinator of a group or a transactional id from."""
+    value = 0
+    for character in text:
+        value = (31 * value + ord(character)) % 2**32
+    return abs(value - 2**32 if value >= 2**31 else value)
+
+
+def persistently(call: Callable[[], object]) -> None:
+    while True:
+        try:
+            call()
+            return
+        except KafkaException as error:
+            if not error.args[0].retriable():
+                raise
+
+
+class Applications:
+    def __init__(self, brokers: str, victim: int, use_documented_settings: bool) -> None:
+        """The groups and the transactional id get names whose coordinators are on the broker `victim`, which is the worst case."""
+        self.plain: Settings = {"bootstrap.servers": brokers, "log_level": 0}
+        self.for_producers = self.plain | (DOCUMENTED if use_documented_settings else {})
+        self.for_consumers = self.plain | (DOCUMENTED_FOR_CONSUMERS if use_documented_settings else {})
+        self.for_consumers |= {"auto.offset.reset": "earliest", "enable.auto.commit": False}
+        self.create_internal_topics()
+        self.group = self.coordinated_by(victim, "__consumer_offsets", "billing")
+        self.pipeline_group = self.coordinated_by(victim, "__consumer_offsets", "copier")
+        self.transactional_id = self.coordinated_by(victim, "__transaction_state", "copier")
+        # When each application has finished work on each partition.
+        self.progress: dict[str, list[list[float]]] = {name: [[] for _ in range(PARTITIONS)] for name in ("producer", "group", "pipeline")}
+        self.acknowledged: set[bytes] = set()
+        self.consumed: set[bytes] = set()
+        self.copied: set[bytes] = set()
+        self.errors: list[str] = []
+        self.stop_producing, self.stop = threading.Event(), threading.Event()
+        self.threads = [threading.Thread(target=self.guard, args=[work], daemon=True) for work in (self.produce, self.consume, self.copy)]
+        for thread in self.threads:
+            thread.start()
+
+    def create_internal_topics(self) -> None:
+        consumer = Consumer(self.plain | {"group.id": "first"})
+        consumer.committed([TopicPartition("orders", 0)], CALL_TIMEOUT)
+        consumer.close()
+        producer = Producer(self.plain | {"transactional.id": "first"})
+        persistently(lambda: producer.init_transactions(CALL_TIMEOUT))
+
+    def coordinated_by(self, broker: int, topic: str, prefix: str) -> str:
+        partitions = Producer(self.plain).list_topics(topic, CALL_TIMEOUT).topics[topic].partitions
+        names = (f"{prefix}-{number}" for number in range(1000))
+        return next(name for name in names if partitions[java_hash(name) % len(partitions)].leader == broker)
+
+    def guard(self, work: Callable[[], None]) -> None:
+        try:
+            work()
+        except KafkaException as error:
+            self.errors.append(f"{work.__name__}: {error}")
+
+    def finished(self, application: str, messages: list[Message], values: set[bytes]) -> None:
+        values.update(message.value() or b"" for message in messages)
+        for partition in {message.partition() or 0 for message in messages}:
+            self.progress[application][partition].append(time.monotonic())
+
+    def produce(self) -> None:
+        def delivered(error: KafkaError | None, message: Message) -> None:
+            if error:
+                self.errors.append(f"a record was not delivered: {error}")
+            else:
+                self.finished("producer", [message], self.acknowledged)
+
+        producer = Producer(self.for_producers | {"enable.idempotence": True})
+        for number in itertools.count():
+            for partition in range(PARTITIONS):
+                producer.produce("orders", f"{partition}-{number}", partition=partition, on_delivery=delivered)
+            producer.poll(0)
+            if self.stop_producing.wait(SEND_INTERVAL):
+                break
+        producer.flush(CALL_TIMEOUT)
+
+    def consume(self) -> None:
+        consumer = Consumer(self.for_consumers | {"group.id": self.group})
+        consumer.subscribe(["orders"])
+        uncommitted: list[Message] = []
+        while not self.stop.is_set():
+            uncommitted += [message for message in consumer.consume(10_000, 0.1) if not message.error()]
+            try:
+                if uncommitted:
+                    consumer.commit(asynchronous=False)
+            except KafkaException:
+                continue  # The next commit covers these records too.
+            self.finished("group", uncommitted, self.consumed)
+            uncommitted = []
+
+    def copy(self) -> None:
+        producer = Producer(self.for_producers | {"transactional.id": self.transactional_id})
+        persistently(lambda: producer.init_transactions(CALL_TIMEOUT))
+        consumer = Consumer(self.for_consumers | {"group.id": self.pipeline_group})
+        consumer.subscribe(["orders"])
+        while not self.stop.is_set():
+            messages = [message for message in consumer.consume(10_000, 0.1) if not message.error()]
+            if messages and copy_in_transaction(consumer, producer, messages):
+                self.finished("pipeline", messages, self.copied)
+
+    def pauses(self, since: float) -> dict[str, float]:
+        """For each application, the longest time since then in which it has made no progress on some partition."""
+
+        def longest(times: list[float]) -> float:
+            return max(b - a for a, b in itertools.pairwise([since, *(at for at in times if at > since), time.monotonic()]))
+
+        return {name: max(map(longest, partitions)) for name, partitions in self.progress.items()}
+
+    def await_steady(self, seconds: float) -> None:
+        def is_steady() -> bool:
+            if self.errors:
+                raise Failure("; ".join(self.errors[:3]))
+            return max(self.pauses(time.monotonic() - 2).values()) < 1
+
+        try:
+            wait_for("all applications work", seconds, is_steady)
+        except Failure as failure:
+            stopped = [name for name, pause in self.pauses(time.monotonic() - 2).items() if pause >= 1]
+            raise Failure(f"{failure}; stopped: {', '.join(stopped)}") from failure
+
+    def verify(self) -> int:
+        """Stops the applications, reads both topics, and returns the number of acknowledged records."""
+        self.stop_producing.set()
+        self.threads[0].join()
+        wait_for("every acknowledged record is consumed and copied", 60, lambda: self.acknowledged <= self.consumed & self.copied)
+        self.stop.set()
+        for topic in ("orders", "copies"):
+            stored = Counter(self.read(topic))
+            lost, repeated = self.acknowledged - set(stored), [value for value, count in stored.items() if count > 1]
+            if lost or repeated or self.errors:
+                raise Failure(f"{topic}: {len(lost)} acknowledged records are lost, {len(repeated)} are stored twice. {self.errors}")
+        return len(self.acknowledged)
+
+    def read(self, topic: str) -> list[bytes]:
+        consumer = Consumer(self.plain | {"group.id": "audit", "enable.auto.commit": False, "enable.partition.eof": True})
+        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
+        values: list[bytes] = []
+        ended: set[int | None] = set()
+        while len(ended) < PARTITIONS:
+            message = consumer.poll(CALL_TIMEOUT)
+            if message is None:
+                raise Failure(f"{topic} cannot be read to its end")
+            if message.error():
+                ended.add(message.partition())
+            else:
+                values.append(message.value() or b"")
+        consumer.close()
+        return values
+
+
+def copy_in_transaction(consumer: Consumer, producer: Producer, messages: list[Message]) -> bool:
+    """Returns whether the transaction was committed. If it was aborted, the consumer goes back to its committed offsets."""
+    producer.begin_transaction()
+    try:
+        for message in messages:
+            producer.produce("copies", message.value(), partition=message.partition() or 0)
+        offsets = consumer.position(consumer.assignment())
+        persistently(lambda: producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), CALL_TIMEOUT))
+        persistently(lambda: producer.commit_transaction(CALL_TIMEOUT))
+        return True
+    except KafkaException as error:
+        if error.args[0].fatal():
+            raise
+    persistently(lambda: producer.abort_transaction(CALL_TIMEOUT))
+    for partition in consumer.committed(consumer.assignment(), CALL_TIMEOUT):
+        consumer.seek(TopicPartition(partition.topic, partition.partition, partition.offset if partition.offset >= 0 else OFFSET_BEGINNING))
+    return False

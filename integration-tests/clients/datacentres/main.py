@@ -1,0 +1,69 @@
+"""Runs each event on a new cluster, checks its outcome, and prints the longest pauses of the applications.
+
+The exit code is 1 if an outcome is wrong, 3 if only a goal for a figure is missed, and 4 if this machine permits no namespaces."""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from events import EVENTS
+
+# Nothing in a trial reaches the machine's network, and none of its processes or mounts outlives it.
+ISOLATED = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--fork", "--kill-child"]
+
+
+def arguments() -> argparse.Namespace:
+    names = [*EVENTS, "grow"]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("events", nargs="*", metavar="EVENT", help=f"{', '.join(names)}; all of them by default")
+    parser.add_argument("--program", required=True)
+    parser.add_argument("--wan", required=True, help="the program seawall-network")
+    parser.add_argument("--runs", type=int, default=10, help="runs of each event")
+    parser.add_argument("--outcomes-only", action="store_true", help="missed goals for figures do not change the exit code")
+    parser.add_argument("--default-clients", action="store_true", help="clients keep their default settings in all events")
+    parser.add_argument("--no-return", action="store_true", help="do not wait until the cluster is healthy again")
+    parser.add_argument("--patience", type=float, default=90, help="seconds that the applications may pause")
+    parser.add_argument("--quiet-seconds", type=float, default=600, help="how long nothing may move at the end of grow")
+    parser.add_argument("--verbose", action="store_true", help="print what health says during the failure, and keep the logs")
+    options = parser.parse_args()
+    for unknown in set(options.events) - set(names):
+        parser.error(f"there is no event {unknown}; the events are: {', '.join(names)}")
+    options.events = options.events or names
+    return options
+
+
+def trial(name: str, number: int, options: argparse.Namespace) -> dict[str, tuple[float, float]] | None:
+    """Returns each figure with its goal, or None if the outcome is wrong."""
+    command = [*ISOLATED, sys.executable, str(Path(__file__).with_name("trial.py")), name, str(number), json.dumps(vars(options))]
+    # Nodes would read these variables as settings.
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("SEAWALL_")}
+    done = subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=False)
+    figures = None if done.returncode else {what: (value, goal) for what, (value, goal) in json.loads(done.stdout).items()}
+    outcome = ", ".join(f"{what} {value:.2f}" for what, (value, _) in figures.items()) if figures else "FAILED"
+    print(f"{name}, run {number + 1}: {outcome}", flush=True)
+    return figures
+
+
+def main() -> int:
+    options = arguments()
+    if subprocess.run([*ISOLATED, "iptables-legacy", "-A", "FORWARD", "-j", "NFQUEUE"], check=False).returncode:
+        print("This needs root, network namespaces and iptables-legacy.")
+        return 4
+    rows, has_failed, has_missed = [], False, False
+    for name in options.events:
+        runs = [trial(name, number, options) for number in range(options.runs if name in EVENTS else 1)]
+        passed = [figures for figures in runs if figures]
+        has_failed |= len(passed) < len(runs)
+        for what in passed[0] if passed else []:
+            worst, goal = max(figures[what] for figures in passed)
+            has_missed |= worst > goal
+            rows.append(f"{name:24} {what:38} {worst:6.2f} {goal:5} {len(passed):5}{'  missed' if worst > goal else ''}")
+    print(f"\n{'EVENT':24} {'PAUSE IN SECONDS, OR RATIO':38} {'WORST':>6} {'GOAL':>5} {'RUNS':>5}", *rows, sep="\n")
+    return 1 if has_failed else 3 if has_missed and not options.outcomes_only else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
