@@ -3,6 +3,7 @@
 
 use super::halt::Halt;
 use super::stage::Stage;
+use crate::limits::DISK_CHECK;
 use log::storage::Storage;
 use log::{Damage, LogError, StateFile};
 use parking_lot::Mutex;
@@ -57,18 +58,26 @@ impl VoterState {
         !self.is_first || self.stage() == Stage::Voting
     }
 
-    /// Moves on to `stage`, which is durable on return. Returns false if the stage could not be saved. A disk error
-    /// also halts the controller.
+    /// Moves on to `stage`, which is durable on return. A full disk is waited out. Returns false if the stage could not be
+    /// saved; any other disk error also halts the controller.
     pub(super) async fn reach(self: &Arc<Self>, stage: Stage, halt: &Halt) -> bool {
-        let state = Arc::clone(self);
-        let saved = transport::machine::blocking(move || state.save(stage)).await;
-        match saved {
-            Ok(Ok(())) => true,
-            Ok(Err(error)) => {
-                halt.now(&error);
-                false
+        let mut has_warned = false;
+        loop {
+            let state = Arc::clone(self);
+            match transport::machine::blocking(move || state.save(stage)).await {
+                Ok(Ok(())) => return true,
+                Ok(Err(error)) if error.shortage().is_some() => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::warn!(%error, "this controller cannot vote until its disk has room");
+                    }
+                }
+                Ok(Err(error)) => {
+                    halt.now(&error);
+                    return false;
+                }
+                Err(_) => return false,
             }
-            Err(_) => false,
+            tokio::time::sleep(DISK_CHECK).await;
         }
     }
 
@@ -81,5 +90,28 @@ impl VoterState {
         self.file.store(text)?;
         *self.stage.lock() = stage;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use log::storage::create_dir_durably;
+    use log::storage::memory::MemStorage;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_disk_delays_a_stage_and_does_not_halt_the_controller() {
+        let (disk, dir) = (MemStorage::new(), Path::new("/raft"));
+        let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+        create_dir_durably(&*storage, dir).expect("there is room");
+        let open = || Arc::new(VoterState::open(&storage, dir, true, false).expect("it is readable"));
+        let (state, halt) = (open(), Halt::recording(|reason| panic!("halted: {reason}")));
+        disk.set_capacity(Some(disk.used()));
+        let mut reaching = std::pin::pin!(state.reach(Stage::Voting, &halt));
+        assert!(tokio::time::timeout(3 * DISK_CHECK, &mut reaching).await.is_err(), "it waits");
+        assert!(!state.takes_part());
+        disk.set_capacity(None);
+        assert!(reaching.await);
+        assert_eq!(open().stage(), Stage::Voting);
     }
 }
