@@ -142,6 +142,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
     Reports {
         active_since: sessions.active_since().unwrap_or(now),
         timers: context.timers,
+        wall_ms: clock::wall(),
         controllers: controllers.collect(),
         joint: status.joint,
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),

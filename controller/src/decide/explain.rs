@@ -31,8 +31,8 @@ pub(crate) fn explain_partition(
     let state = lookup::partition(topic, number)?;
     Ok(wire::ExplainPartitionResponse {
         state: Some(partition_state(image, topic, number, state)),
-        findings: findings(image, topic, state),
         losses: losses(image, sessions, now, voters, TopicPartition { topic: topic.id, partition: number }, state),
+        findings: [findings(image, topic, state), super::unclean::history(image, topic, number)].concat(),
         topic_id: topic.id.to_string(),
     })
 }

@@ -87,10 +87,12 @@ pub const DRAIN_COUNTED_MAX: usize = 200_000;
 pub const DRAIN_SCAN_MAX: usize = 1_000;
 /// Moves, and replicas that cannot move, named in one reply.
 pub const MOVES_LISTED_MAX: usize = 5_000;
-/// Time between two checks for partitions to recover under `unclean.recovery.policy=longest`.
+/// Time between two checks for partitions to recover under their `unclean.recovery.policy`.
 pub const UNCLEAN_CHECK_MS: Millis = 500;
 /// Partitions that one check for unclean recovery decides on.
 pub const UNCLEAN_MAX: usize = 1_000;
+/// For how long health mentions an unclean election: whoever comes to work the next day still sees it.
+pub const UNCLEAN_SHOWN_MS: Millis = 86_400_000;
 /// Silence after which a controller is reported as down. The maximum election timeout applies instead if it is longer.
 /// A running controller answers several Raft heartbeats a second.
 pub const CONTROLLER_SILENT_MS: Millis = 3_000;

@@ -41,6 +41,8 @@ pub(super) struct ScanProgress {
     /// The partition with which the check for preferred leaders continues.
     pub(super) preferred_from: Option<TopicPartition>,
     pub(super) unclean_check_at: Millis,
+    /// The last partition that the check for unclean recovery has examined.
+    pub(super) unclean_after: Option<TopicPartition>,
     pub(super) purge_check_at: Millis,
     pub(super) room_check_at: Millis,
     /// How many deleted topics the last check for disk space discarded. The next one discards twice as many.

@@ -12,13 +12,14 @@ use super::lookup::{self, live};
 use super::sessions::Sessions;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
-use protocol::metadata::configs::UncleanRecoveryPolicy;
+use protocol::metadata::configs::{FlushPolicy, UncleanRecoveryPolicy};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Fact, UncleanElection};
-use protocol::metadata::topics::Partition;
+use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
+use std::ops::Bound;
 
 /// Records a broker's log ends for leaderless partitions. A report that comes too early or too late can be ignored, because the broker
 /// repeats it.
@@ -30,7 +31,7 @@ pub(super) fn report(
     lookup::registration(image, command.broker, command.epoch)?;
     for end in &command.ends {
         let wanted = live(image, end.at).is_some_and(|(_, p)| {
-            p.leader.is_none() && p.leader_epoch == end.leader_epoch && p.replicas.contains(&command.broker)
+            p.leader.is_none() && p.leader_epoch == end.leader_epoch && p.is_electable(command.broker)
         });
         if wanted {
             sessions.log_ends.entry(end.at).or_default().insert(command.broker, *end);
@@ -106,14 +107,15 @@ fn choose(
     let refused = |text: String| Err(ApiError::new(ErrorCode::RefusedBySafetyRule, text));
     let reported = |b: BrokerId| reported(sessions, at, old, b).map(|end| (b, end));
     let found = match u32::try_from(request.chosen).ok().and_then(convert::maybe_broker) {
-        Some(chosen) if !old.replicas.contains(&chosen) => {
-            let replicas: Vec<u32> = old.replicas.iter().map(|b| b.0).collect();
+        Some(chosen) if !old.is_electable(chosen) => {
+            let replicas: Vec<u32> = old.electable().map(|b| b.0).collect();
             let limit = format!("one of the replicas {replicas:?}");
             return Err(ApiError::bad(ErrorCode::InvalidRequest, "chosen", chosen, limit));
         }
         Some(chosen) => reported(chosen),
         None => {
-            let undamaged = old.replicas.iter().rev().filter_map(|b| reported(*b)).filter(|(_, end)| !end.damaged);
+            let replicas: Vec<_> = old.electable().collect();
+            let undamaged = replicas.iter().rev().filter_map(|b| reported(*b)).filter(|(_, end)| !end.damaged);
             undamaged.max_by_key(|(b, end)| (end.last_epoch, end.log_end, image.brokers.is_active(*b)))
         }
     };
@@ -160,7 +162,7 @@ fn waits(
         let silent = reported(sessions, at, old, *b).is_none();
         (silent && now.mono < until).then(|| (*b, until - now.mono))
     };
-    old.replicas.iter().filter_map(left).collect()
+    old.electable().filter_map(|b| left(&b)).collect()
 }
 
 /// Every replica of a leaderless partition, with what it has reported. Replicas do not report while the partition has a leader.
@@ -177,31 +179,93 @@ pub(super) fn survivors(image: &MetadataImage, sessions: &Sessions, at: TopicPar
             answered: end.is_some(),
         }
     };
-    partition.replicas.iter().map(survivor).collect()
+    partition.electable().map(|b| survivor(&b)).collect()
 }
 
-/// Elects leaders where `unclean.recovery.policy` is `longest`. Returns false if the budget is spent.
+/// Whether the policy `auto` elects the longest log: only if all that can be lost is what no replica had synced.
+///
+/// Every committed record was on as many replicas as the durability rule asks for. If fewer than that have lost their disk
+/// or part of their log, one of the others had it, and the longest log is the best copy that exists. Otherwise a better
+/// one may be on a disk that was taken out, or among damaged files, and an operator has to judge.
+fn is_safe_to_recover(
+    image: &MetadataImage,
+    sessions: &Sessions,
+    topic: &Topic,
+    at: TopicPartition,
+    old: &Partition,
+) -> bool {
+    let back =
+        |id: BrokerId| Some((image.brokers.get(id).filter(|b| b.is_active())?, reported(sessions, at, old, id)?));
+    let Some(replicas) = old.electable().map(back).collect::<Option<Vec<_>>>() else { return false };
+    let longest = |damaged: bool| {
+        let ends = replicas.iter().filter(|(_, end)| end.damaged == damaged);
+        ends.map(|(_, end)| (end.last_epoch, end.log_end)).max()
+    };
+    // A proof is admissible if the broker came back with the same disk, and not with an old copy of it.
+    let intact = replicas.iter().filter(|(broker, end)| broker.proof_admissible && !end.damaged).count();
+    // A restored topic lacks the replicas of brokers that were removed.
+    let doubtful = replicas.len().max(topic.factor_of(old).into()) - intact;
+    doubtful < image.partition_rule(topic, old).min_replicas && longest(true) <= longest(false)
+}
+
+fn is_elected_by_policy(image: &MetadataImage, sessions: &Sessions, at: TopicPartition) -> bool {
+    let Some((topic, old)) = live(image, at) else { return false };
+    let config = image.topic_config(at.topic);
+    match config.unclean_recovery_policy {
+        UncleanRecoveryPolicy::Longest => true,
+        UncleanRecoveryPolicy::Manual => false,
+        UncleanRecoveryPolicy::Auto => {
+            config.flush_policy != FlushPolicy::Sync && is_safe_to_recover(image, sessions, topic, at, old)
+        }
+    }
+}
+
+/// Elects leaders where `unclean.recovery.policy` allows it. Each check goes on where the last one ended, so partitions that
+/// have to wait do not hold up others. Returns false if the budget is spent.
 pub(super) fn elect_by_policy(work: &mut Work<'_>) -> bool {
-    if work.now.mono < work.sessions.progress.unclean_check_at {
+    let now = work.now;
+    if now.mono < work.sessions.progress.unclean_check_at {
         return true;
     }
-    let image = work.draft.state();
-    work.sessions.log_ends.retain(|at, _| live(image, *at).is_some_and(|(_, p)| p.leader.is_none()));
-    let longest =
-        |at: &TopicPartition| image.topic_config(at.topic).unclean_recovery_policy == UncleanRecoveryPolicy::Longest;
-    let candidates: Vec<_> = work.sessions.log_ends.keys().copied().filter(longest).take(UNCLEAN_MAX).collect();
-    let (request, now) = (wire::ElectLeadersRequest::default(), work.now);
-    for at in candidates {
+    let after = work.sessions.progress.unclean_after.map_or(Bound::Unbounded, Bound::Excluded);
+    let reported = work.sessions.log_ends.range((after, Bound::Unbounded));
+    let window: Vec<_> = reported.map(|(at, _)| *at).take(UNCLEAN_MAX).collect();
+    let request = wire::ElectLeadersRequest::default();
+    for at in window.iter().copied() {
         if work.budget.is_spent() {
             return false;
         }
-        if elect(work.draft, work.sessions, now, at, &request, now.wall).is_ok() {
+        work.sessions.progress.unclean_after = Some(at);
+        if live(work.draft.state(), at).is_none_or(|(_, p)| p.leader.is_some()) {
+            work.sessions.log_ends.remove(&at);
+        } else if is_elected_by_policy(work.draft.state(), work.sessions, at)
+            && elect(work.draft, work.sessions, now, at, &request, now.wall).is_ok()
+        {
             work.budget.count_fact();
             work.budget.count_fact();
         }
     }
-    work.sessions.progress.unclean_check_at = work.now.mono + UNCLEAN_CHECK_MS;
+    if window.len() < UNCLEAN_MAX {
+        work.sessions.progress.unclean_after = None;
+    }
+    work.sessions.progress.unclean_check_at = now.mono + UNCLEAN_CHECK_MS;
     true
+}
+
+/// For `explain`: the partition's last unclean election, and whether the next one would need an operator.
+pub(super) fn history(image: &MetadataImage, topic: &Topic, partition: u32) -> Vec<String> {
+    let at = TopicPartition { topic: topic.id, partition };
+    let last = image.topics.last_unclean(at).map(|UncleanElection { leader, log_end, at_ms, .. }| {
+        let when = transport::tls::date(i64::try_from(at_ms / 1_000).unwrap_or(0));
+        format!("broker {leader} was elected uncleanly at {when}; records that were at and above offset {log_end} may be lost")
+    });
+    let config = image.topic_config(topic.id);
+    let is_auto =
+        config.unclean_recovery_policy == UncleanRecoveryPolicy::Auto && config.flush_policy != FlushPolicy::Sync;
+    let waits = is_auto && topic.partition(partition).is_some_and(|p| p.leader.is_none() && p.elr.is_empty());
+    let next = "the topic has no syncs, so the longest log is elected once all replicas are back, unless too many of them are \
+                damaged or have another disk";
+    last.into_iter().chain(waits.then(|| next.to_owned())).collect()
 }
 
 #[cfg(test)]

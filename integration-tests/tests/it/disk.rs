@@ -227,9 +227,37 @@ fn a_broker_with_an_old_copy_of_its_disk_is_never_elected() {
 }
 
 #[test]
-fn unsynced_topics_stay_offline_after_a_power_loss_until_an_unclean_election() {
+fn unsynced_topics_come_back_after_a_power_loss_and_one_command_elects_the_manual_ones() {
     let cluster = TestCluster::start(POWER_LOSS, &Options::default().with(&["storage=power-loss"]));
-    let config = ["--config", "flush.policy=os"];
+    let create = ["topic", "create", "--partitions", "70", "--replicas", "3", "--config", "flush.policy=os"];
+    cluster.cli_ok(&[&create[..], &["fast"]].concat());
+    cluster.cli_ok(&[&create[..], &["careful", "--config", "unclean.leader.election.enable=false"]].concat());
+    let keyed: String = (0..2_000).map(|number| format!("{number}:{number}\n")).collect();
+    for topic in ["fast", "careful"] {
+        cluster.produce_lines(topic, &keyed, &["--key-delimiter", ":"]);
+    }
+    cluster.kill_all();
+    cluster.start_nodes(&cluster.names());
+    eventually("only the manual topic is offline, and all of it can be elected", || {
+        let output = cluster.cli(&["partition", "elect", "--unclean", "--all", "--dry-run", "-o", "json"]);
+        let plan: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
+        let results = plan["results"].as_array().cloned().unwrap_or_default();
+        let is_right = results.len() == 70 && results.iter().all(|result| result["topic"] == "careful");
+        if is_right && output.status.success() { Ok(()) } else { Err(plan.to_string()) }
+    });
+    let health = cluster.cli_or(&["cluster", "health"], &[3]);
+    assert!(health.contains("70 partitions had an unclean election"), "{health}");
+    assert!(cluster.cli_or(&["explain", "partition", "fast/0"], &[0, 3]).contains("was elected uncleanly"));
+    cluster.cli_or(&["partition", "elect", "--unclean"], &[2]);
+    cluster.cli_ok(&["partition", "elect", "careful", "--unclean", "--yes"]);
+    assert_eq!(cluster.json(&["cluster", "status"])["offline_partitions"], 0);
+    cluster.produce("fast", 0..100);
+}
+
+#[test]
+fn manual_topics_stay_offline_after_a_power_loss_until_an_unclean_election() {
+    let cluster = TestCluster::start(POWER_LOSS, &Options::default().with(&["storage=power-loss"]));
+    let config = ["--config", "flush.policy=os", "--config", "unclean.recovery.policy=manual"];
     cluster.cli_ok(&[&["topic", "create", "fast", "--partitions", "1", "--replicas", "3"][..], &config].concat());
     cluster.produce("fast", 0..500);
     cluster.kill_all();

@@ -233,9 +233,11 @@ pub const SCHEMA: &[Definition] = &[
     topic("delete.retention.ms", range(0, i64::MAX), "86400000")
         .doc("How long a compacted topic keeps tombstones, the records that delete a key; no effect on other topics")
         .needs(Feature::KafkaClientSettings),
-    topic("unclean.recovery.policy", Kind::Word(&["manual", "longest"]), "manual")
+    topic("unclean.recovery.policy", Kind::Word(&["auto", "manual", "longest"]), "auto")
         .doc("What happens when no replica is known to have every committed record: the partition waits for an operator \
-         (manual), or the replica with the longest log is elected, which can lose records (longest)"),
+         (manual), or the replica with the longest log is elected, which can lose records (longest). With auto, \
+         only a topic without syncs elects it, and only once all replicas are back and enough of them have their disks. \
+         Before metadata.version 6 there is no auto, and the default is manual"),
     broker("replica.lag.max.ms", range(100, 600_000), "5000")
         .doc("A follower that has not caught up with its leader for this long is removed from the in-sync replicas"),
     broker("retention.check.interval.ms", range(100, 3_600_000), "60000").doc("How often a broker looks for segments that retention can delete"),
@@ -424,6 +426,7 @@ impl Definition {
     pub fn version_for(&self, value: &str) -> u16 {
         match (self.older_range, value.parse::<i64>()) {
             (Some((min, max)), Ok(number)) if !(min..=max).contains(&number) => Feature::KafkaConfigs.since(),
+            _ if (self.key, value) == (synonyms::UNCLEAN_POLICY, "auto") => Feature::AutomaticRecovery.since(),
             _ => self.since,
         }
     }
@@ -571,6 +574,8 @@ pub enum Placement {
 /// What happens when no replica is known to hold every committed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UncleanRecoveryPolicy {
+    /// Like `Longest` for a topic without syncs whose replicas are all back after a power cut, and otherwise like `Manual`.
+    Auto,
     /// The partition waits for an operator.
     Manual,
     /// The replica with the longest log, by last epoch and end, is elected.
@@ -737,6 +742,7 @@ impl MetadataImage {
                 name => Compression::ALL.into_iter().find(|codec| codec.name() == name),
             },
             unclean_recovery_policy: match self.shown_config(resource, "unclean.recovery.policy").unwrap_or_default() {
+                "auto" => UncleanRecoveryPolicy::Auto,
                 "longest" => UncleanRecoveryPolicy::Longest,
                 _ => UncleanRecoveryPolicy::Manual,
             },

@@ -55,6 +55,7 @@ features! {
     6 SurvivalGoals "Survival goals, and a durability rule of its own for each partition";
     6 DataCentreLoss "Going on without a data centre that is lost";
     6 LeaderPlacement "Choosing where leaders are, and demoting brokers";
+    6 AutomaticRecovery "Partitions without syncs recover from a power cut by themselves";
     6 Observers "Observers, which copy a partition without being in its ISR";
     6 Balancer "The balancer";
 }

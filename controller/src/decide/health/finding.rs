@@ -80,6 +80,7 @@ kinds! {
     CertificateExpires = "certificate-expires", Weak;
     NotHeardYet = "not-heard-yet", Unknown;
     EmptyBrokerDown = "empty-broker-down", Note;
+    UncleanElection = "unclean-election", Note;
     BrokerDraining = "broker-draining", Note;
     NoSpareController = "no-spare-controller", Note;
     VotersInOneCentre = "voters-in-one-data-centre", Note;

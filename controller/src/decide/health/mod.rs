@@ -13,6 +13,7 @@ mod finding;
 mod nodes;
 mod partitions;
 mod reports;
+mod unclean;
 
 pub(crate) use disk_trend::DiskTrend;
 pub(crate) use finding::{Finding, Kind};
@@ -29,6 +30,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     controllers::findings(image, reports, now, &mut found);
     brokers::findings(image, reports, now, &mut found);
     nodes::findings(image, reports, &mut found);
+    found.extend(unclean::finding(image, reports.wall_ms));
     addresses::findings(image, reports, &mut found);
     partitions::findings(&reports.problems, &mut found);
     found.sort_by_key(|finding| (finding.kind.severity(), finding.kind));

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::decide::command::{Command, Heartbeat};
+use crate::decide::health;
 use crate::decide::tests::world::*;
 use protocol::ids::{BrokerEpoch, LeaderEpoch};
 use protocol::metadata::record::{ConfigResource, RecoveryState};
@@ -331,4 +332,101 @@ fn a_replica_with_every_committed_record_is_elected_if_there_is_one() {
     world.batch(&[Command::Heartbeat(back), execute(forced("t"))]);
     assert_eq!(world.partition(at).leader, Some(b(leader)));
     assert!(world.image.topics.last_unclean(at).is_none());
+}
+
+const UNSYNCED: (&str, &str) = ("flush.policy", "os");
+
+/// All three brokers lose power and come back without a proof, those in `replaced` with a new disk.
+fn after_power_cut(mut world: World, configs: &[(&str, &str)], replaced: &[u32]) -> (World, TopicPartition) {
+    let at = world.topic("t", 1, 3, configs);
+    world.kill(&[1, 2, 3]);
+    for id in 1..=3 {
+        let mut command = world.registration(id, 2);
+        command.locality = world.broker(id).locality.clone();
+        command.previous_epoch = world.broker(id).last_unfenced_epoch;
+        if replaced.contains(&id) {
+            (command.directories, command.previous_epoch) = (vec![uuid::Uuid::from_u128(900 + u128::from(id))], None);
+        }
+        world.run(Command::Register(Box::new(command))).expect("registered");
+        world.prove(id, &[]);
+        world.unfence(id);
+    }
+    assert_eq!(world.roles(at), (None, vec![], vec![]));
+    (world, at)
+}
+
+/// Who leads a while after brokers 1 to 3 have reported these log ends.
+fn leader_after((mut world, at): (World, TopicPartition), ends: [u64; 3], damaged: &[u32]) -> Option<u32> {
+    for (id, end) in (1..).zip(ends) {
+        report_end(&mut world, id, at, (end > 0).then_some(0), end, damaged.contains(&id));
+    }
+    world.pass(3_000, &[1, 2, 3]);
+    world.roles(at).0
+}
+
+#[test]
+fn a_topic_without_syncs_recovers_from_a_power_cut_once_all_replicas_have_reported() {
+    let (mut world, at) = after_power_cut(World::of(3), &[UNSYNCED], &[]);
+    report_end(&mut world, 1, at, Some(0), 5, false);
+    report_end(&mut world, 3, at, Some(0), 7, false);
+    world.mono += slow(600_000);
+    world.pass(3_000, &[1, 2, 3]);
+    assert_eq!(world.roles(at).0, None, "however long it takes: broker 2 may have more");
+    report_end(&mut world, 2, at, Some(0), 9, false);
+    world.pass(1_000, &[1, 2, 3]);
+    assert_eq!(world.roles(at).0, Some(2));
+    let told = history(&world.image, world.image.topics.get(at.topic).expect("live"), 0);
+    assert!(told.len() == 1 && told[0].contains("offset 9"), "{told:?}");
+    let notes = |wall_ms| {
+        let reports = health::Reports { wall_ms, ..Default::default() };
+        let found = health::verdict(&world.image, &reports, world.mono);
+        found.into_iter().filter(|f| f.kind == health::Kind::UncleanElection).map(|f| f.why).collect::<String>()
+    };
+    assert!(notes(world.now().wall).ends_with("t/0 at offset 9"));
+    assert_eq!(notes(world.now().wall + crate::decide::limits::UNCLEAN_SHOWN_MS), "");
+}
+
+#[test]
+fn synced_and_manual_topics_and_clusters_before_the_upgrade_wait_for_an_operator() {
+    let manual = [UNSYNCED, ("unclean.recovery.policy", "manual")];
+    let as_in_kafka = [UNSYNCED, ("unclean.leader.election.enable", "false")];
+    for configs in [&[][..], &manual, &as_in_kafka] {
+        assert_eq!(leader_after(after_power_cut(World::of(3), configs, &[]), [5, 9, 7], &[]), None, "{configs:?}");
+    }
+    let mut older = World::formed(5);
+    (1..=3).for_each(|id| older.start(id, &format!("eu/dc{id}/r1"), 1));
+    let (older, at) = after_power_cut(older, &[UNSYNCED], &[]);
+    assert_eq!(older.image.shown_config(ConfigResource::Topic(at.topic), "unclean.recovery.policy"), Some("manual"));
+    assert_eq!(leader_after((older, at), [5, 9, 7], &[]), None);
+}
+
+#[test]
+fn recovery_waits_for_an_operator_if_every_copy_of_a_record_may_be_on_a_replaced_or_damaged_disk() {
+    let leader = |min_isr, replaced: &[u32], ends, damaged: &[u32]| {
+        let configs = [UNSYNCED, ("min.insync.replicas", min_isr)];
+        leader_after(after_power_cut(World::of(3), &configs, replaced), ends, damaged)
+    };
+    assert_eq!(leader("2", &[1, 2, 3], [0, 0, 0], &[]), None);
+    assert_eq!(leader("2", &[1, 2], [0, 0, 7], &[]), None, "broker 3 may have been out of the ISR for days");
+    assert_eq!(leader("2", &[1], [0, 0, 7], &[2]), None);
+    assert_eq!(leader("1", &[1], [0, 9, 7], &[]), None, "broker 1 may have been the whole ISR");
+    assert_eq!(leader("2", &[], [12, 9, 7], &[1]), None, "the damaged log is the longest");
+    assert_eq!(leader("2", &[1], [0, 9, 7], &[]), Some(2));
+    assert_eq!(leader("2", &[], [0, 9, 7], &[1]), Some(2));
+    assert!(leader("2", &[], [0, 0, 0], &[]).is_some(), "nothing had reached the disks");
+}
+
+#[test]
+fn partitions_that_have_to_wait_do_not_hold_up_the_recovery_of_others() {
+    let mut world = World::of(1);
+    let first = world.topic("t", UNCLEAN_MAX as u32 + 1, 1, &[("unclean.recovery.policy", "longest")]);
+    world.restart(1, 2);
+    world.prove(1, &[]);
+    world.unfence(1);
+    let last = TopicPartition { partition: UNCLEAN_MAX as u32, ..first };
+    for partition in 0..=last.partition {
+        report_end(&mut world, 1, TopicPartition { partition, ..first }, Some(0), 5, partition < last.partition);
+    }
+    world.pass(4_000, &[1]);
+    assert_eq!((world.roles(first).0, world.roles(last).0), (None, Some(1)));
 }

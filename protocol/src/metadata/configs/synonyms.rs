@@ -245,7 +245,12 @@ impl MetadataImage {
             let implied = policy.map(|policy| if key == FLUSH_MESSAGES && policy == "sync" { "1" } else { NEVER });
             self.own_config(layer, key).or(implied)
         };
-        in_layer(resource).or_else(|| in_layer(ConfigResource::Cluster)).or(definition(key).map(|d| d.default))
+        let default = match key {
+            // An older controller may still become active, and it always waits for an operator.
+            UNCLEAN_POLICY if !self.cluster.allows(Feature::AutomaticRecovery) => Some("manual"),
+            _ => definition(key).map(|d| d.default),
+        };
+        in_layer(resource).or_else(|| in_layer(ConfigResource::Cluster)).or(default)
     }
 
     /// The configs of a resource as clients have set them: without the settings that merely follow from Kafka's names.
