@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 mod rpc {
     use std::path::PathBuf;
 
-    const FILES: [&str; 12] = [
+    const FILES: [&str; 13] = [
         "common",
         "raft",
         "metadata",
@@ -22,6 +22,7 @@ mod rpc {
         "groups",
         "txn",
         "admin",
+        "diagnosis",
         "recovery",
     ];
 

@@ -92,6 +92,7 @@ const TABLE: &[Row] = &[
         &["admin.AlterConfigs", "AlterConfigs", "IncrementalAlterConfigs"],
         &[to(AlterConfigs, Topic), to(AlterConfigs, Group), to(AlterConfigs, Cluster)],
     ),
+    row(&["diagnosis.PreviewDeletion"], &[to(AlterConfigs, Topic), to(AlterConfigs, Group), to(AlterConfigs, Cluster)]),
     row(&["ListConfigResources", "DescribeClientQuotas"], &[to(DescribeConfigs, Cluster)]),
     row(&["admin.AlterQuotas", "AlterClientQuotas"], &[to(AlterConfigs, Cluster)]),
     // Groups.
@@ -119,6 +120,7 @@ const TABLE: &[Row] = &[
     ),
     row(&["WriteTxnMarkers"], &[to(Alter, Cluster).or(ClusterAction, Cluster)]),
     // The cluster.
+    row(&["diagnosis.Inspect", "diagnosis.Ping"], &[to(Describe, Cluster)]),
     row(
         &["admin.DescribeCluster", "admin.DescribeQuorum", "DescribeQuorum", "admin.MetadataHash", "DescribeLogDirs"],
         &[to(Describe, Cluster)],

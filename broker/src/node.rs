@@ -10,6 +10,7 @@ mod group_lag;
 mod http;
 mod listener;
 mod peer_transactions;
+mod readiness;
 mod storage;
 mod threads;
 mod transaction_cluster;
@@ -310,7 +311,7 @@ impl Broker {
             resource_usage: Arc::default(),
             halt,
         };
-        let tasks = background::start(parts, controller_end, metrics, render, reporter)?;
+        let tasks = background::start(parts, controller_end, metrics, render, reporter, kafka.admin.scout.clone())?;
         certificates.watch(handles.stop.clone());
         tracing::info!(broker = %config.node_id, client = %addresses.client, internal = %addresses.internal, "listening");
         let (id, reload_certificates) = (config.node_id, certificates.reload);

@@ -17,8 +17,8 @@ spec:
   selector: {app.kubernetes.io/name: seawall, role: broker}
   ports: [{name: client, port: 9092}, {name: internal, port: 9094}, {name: http, port: 9100}]
 ---
-# What clients begin with; they go on with the addresses of the brokers themselves. Without active controllers no broker is ready,
-# and all of them serve what they may.
+# What clients begin with; they go on with the addresses of the brokers themselves. Pods are ready by /insync, which
+# fails without controllers although the brokers serve, so this includes pods that are not ready.
 apiVersion: v1
 kind: Service
 metadata: {name: bootstrap, labels: {app.kubernetes.io/name: seawall}}

@@ -2,17 +2,21 @@
 //! unchanged to the active controller. Responses come back unchanged, except for topics that the caller may not see.
 
 use access::{CLUSTER, ResourceType};
-use protocol::error::ApiError;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::snapshot;
 use protocol::rpc::commands::{AdminCommand, AdminOutcome};
 use protocol::rpc::convert::status;
 use protocol::rpc::pb::admin::v1::admin_server::Admin;
 use protocol::rpc::pb::admin::v1::*;
 use std::sync::Arc;
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use transport::channel::admin_client;
 use transport::commands::{Answers, Calls, CommandRunner, Executor};
+use transport::machine;
 
 use crate::gate::caller;
 use engine::metadata::images::Images;
@@ -26,6 +30,9 @@ use requests::{Caller, Listener, has_metadata};
 
 #[derive(Debug, Clone)]
 pub struct AdminForward {
+    me: BrokerId,
+    /// The last answer about this broker's metadata hash, which takes a scan of the whole image.
+    hashed: Arc<Mutex<Option<MetadataHashResponse>>>,
     controllers: Controllers,
     images: Arc<Images>,
     quota_usage: QuotaUsage,
@@ -43,12 +50,27 @@ struct ForClient {
 impl AdminForward {
     /// Forwards to whichever controller is active. `stop`: the broker is stopping, so clients are asked to end their streams.
     pub fn new(
+        me: BrokerId,
         controllers: Controllers,
         images: Arc<Images>,
         quota_usage: QuotaUsage,
         stop: CancellationToken,
     ) -> Self {
-        Self { controllers, images, quota_usage, performing: CommandRunner::default(), stop }
+        let (hashed, performing) = (Arc::default(), CommandRunner::default());
+        Self { me, hashed, controllers, images, quota_usage, performing, stop }
+    }
+
+    /// The hash of this broker's own metadata. A controller's would say nothing about this broker.
+    async fn own_hash(&self) -> Result<MetadataHashResponse, ApiError> {
+        let mut hashed = self.hashed.lock().await;
+        let image = self.images.load();
+        let (batch_no, chain_hash) = (image.batch_no.0, image.chain_hash);
+        if let Some(known) = hashed.filter(|known| (known.batch_no, known.chain_hash) == (batch_no, chain_hash)) {
+            return Ok(known);
+        }
+        let image_hash = machine::blocking(move || snapshot::image_hash(&image)).await;
+        let image_hash = image_hash.map_err(|error| ApiError::new(ErrorCode::ShuttingDown, error.to_string()))?;
+        Ok(*hashed.insert(MetadataHashResponse { node_id: self.me.0, batch_no, chain_hash, image_hash }))
     }
 
     fn for_client<T>(&self, request: &Request<T>) -> ForClient {
@@ -116,6 +138,14 @@ macro_rules! methods {
                 };
                 self.controllers.call($options, operation).await.map(Response::new).map_err(status)
             })*
+
+            async fn metadata_hash(
+                &self,
+                request: Request<MetadataHashRequest>,
+            ) -> Result<Response<MetadataHashResponse>, Status> {
+                caller(Listener::Client, request.extensions()).check_cluster(&self.images.load()).map_err(status)?;
+                self.own_hash().await.map(Response::new).map_err(status)
+            }
 
             async fn change_voters(
                 &self,
@@ -194,7 +224,6 @@ methods! {
             |request| (ResourceType::Topic, &request.topic);
         describe_sites: DescribeSitesRequest => DescribeSitesResponse, lookup(), |_| THE_CLUSTER;
         list_demotions: ListDemotionsRequest => ListDemotionsResponse, lookup(), |_| THE_CLUSTER;
-        metadata_hash: MetadataHashRequest => MetadataHashResponse, question(), |_| THE_CLUSTER;
         await_applied: AwaitAppliedRequest => AwaitAppliedResponse, lookup(), |_| THE_CLUSTER;
     }
 }

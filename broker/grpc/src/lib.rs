@@ -5,6 +5,7 @@
 pub mod admin;
 mod audit;
 pub mod data;
+pub mod diagnosis;
 pub mod gate;
 mod group_messages;
 pub mod groups;

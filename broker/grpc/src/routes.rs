@@ -8,11 +8,13 @@ use transport::server;
 use crate::admin::AdminForward;
 use crate::audit::AuditService;
 use crate::data::{DataService, FetchMethod, ProduceMethod};
+use crate::diagnosis::DiagnosisService;
 use crate::gate::Gate;
 use crate::groups::GroupsService;
 use crate::recovery::RecoveryService;
 use crate::replication::ReplicationService;
 use crate::txn::TxnService;
+use requests::diagnosis::scout::Scout;
 use requests::transaction_coordinators::Transactions;
 
 /// Services for applications.
@@ -34,12 +36,14 @@ pub fn client_routes(services: ClientServices, gate: &Gate) -> Routes {
         .build_v1()
         .expect("the build has checked these descriptors");
     let produce = ProduceMethod { data: data.clone(), transactions: txn.transactions.clone() };
+    let diagnosis = DiagnosisService { data: data.clone(), scout: groups.admin.scout.clone() };
     let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data));
     Routes::new(server::other(reflection))
         .add_service(gate.before(data))
         .add_service(gate.before(server::groups(groups)))
         .add_service(gate.before(server::txn(txn)))
         .add_service(gate.before(server::admin(admin)))
+        .add_service(gate.before(server::diagnosis(diagnosis)))
         .add_service(gate.before(server::recovery(recovery)))
 }
 
@@ -48,11 +52,14 @@ pub fn internal_routes(
     replication: ReplicationService,
     transactions: Transactions,
     data: DataService,
+    scout: Scout,
     guard: Guard,
 ) -> Routes {
     let produce = ProduceMethod { data: data.clone(), transactions };
     let replication = guard.only(Some(NodeRole::Broker), server::replication(replication));
+    let diagnosis =
+        guard.only(Some(NodeRole::Broker), server::diagnosis(DiagnosisService { data: data.clone(), scout }));
     let audit = guard.only(Some(NodeRole::Broker), server::audit(AuditService(data.context.clone())));
     let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data));
-    Routes::new(replication).add_service(audit).add_service(guard.only(None, data))
+    Routes::new(replication).add_service(audit).add_service(diagnosis).add_service(guard.only(None, data))
 }

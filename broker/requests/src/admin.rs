@@ -15,6 +15,7 @@ use tonic::Response;
 use transport::channel::admin_client;
 use transport::commands::Calls;
 
+use crate::diagnosis::scout::Scout;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX};
 use crate::{Caller, commands};
 use engine::disk::room::DiskRoom;
@@ -28,6 +29,8 @@ pub struct Admin {
     controllers: Controllers,
     images: Arc<Images>,
     disk: Arc<DiskRoom>,
+    /// Finds out who answers this broker, once the node has started it.
+    pub scout: Scout,
     /// Where this broker keeps its partitions.
     pub data_dir: Arc<Path>,
 }
@@ -110,6 +113,7 @@ impl Admin {
             controllers: handles.controllers.clone(),
             images: handles.images.clone(),
             disk: handles.disk.clone(),
+            scout: Scout::default(),
             data_dir: handles.data_dir.clone(),
         }
     }

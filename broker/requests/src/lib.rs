@@ -17,6 +17,7 @@ pub mod commands;
 mod context;
 pub mod coordinator_log;
 pub mod coordinators;
+pub mod diagnosis;
 pub mod fetch;
 pub mod groups;
 pub mod limits;

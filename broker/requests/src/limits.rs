@@ -11,6 +11,15 @@ pub const NEEDED_TOPIC_MS_MAX: u64 = 5_000;
 /// Items of one Kafka admin request that are processed concurrently. Enough for commands to share a few metadata
 /// batches, and few enough that queries leave room for records in a shard's queue.
 pub const ADMIN_ITEMS_AT_ONCE: usize = 64;
+/// Time for a node's answer to a survey, ms: enough to connect across a continent, and little enough that `cluster health`
+/// can ask twice within three seconds.
+pub const SURVEY_ANSWER_MS: u64 = 600;
+/// Pause between the surveys of a broker without a lease, ms. With 100 brokers, each then answers 100 pings a second.
+pub const SURVEY_INTERVAL_MS: u64 = 1_000;
+/// Partitions that an inspection names for each problem. The rest is counted.
+pub const INSPECTION_NAMED_MAX: usize = 5;
+/// Time for measuring what a change of configs would delete, ms: somebody is waiting at a terminal.
+pub const DELETION_PREVIEW_MS: u64 = 2_000;
 /// How long a request waits for a topic that this broker does not know yet, ms: the metadata feed is not further behind
 /// than that while all is well.
 pub const UNKNOWN_TOPIC_PATIENCE_MS: u64 = 500;

@@ -26,6 +26,7 @@ use membership::lifecycle::state::Phase;
 use membership::lifecycle::task::{LifecycleParts, LifecycleTask};
 use membership::link::{CallOptions, Controllers};
 use membership::metadata_follower::Follower;
+use requests::diagnosis::scout::Scout;
 
 pub(super) struct Tasks {
     pub(super) lifecycle: JoinHandle<bool>,
@@ -39,6 +40,7 @@ pub(super) fn start(
     http: Socket,
     render: Render,
     health: HealthReporter,
+    scout: Scout,
 ) -> Result<Tasks, StartError> {
     let (me, timers, handles) = (parts.registrant.me, parts.timers, parts.handles.clone());
     let (registered, phase) = (parts.registered.subscribe(), parts.phase.subscribe());
@@ -57,7 +59,8 @@ pub(super) fn start(
     let disk = handles.disk.clone();
     tokio::spawn(disk.watch(parts.data.clone(), parts.resource_usage.clone(), handles.stop.clone()));
     tokio::spawn(watch_shutdown(me, handles.images.clone(), registered.clone(), handles.stop_asked.clone()));
-    tokio::spawn(learn_voters(handles.controllers.clone(), handles.stop.clone()));
+    tokio::spawn(learn_voters(handles.controllers.clone(), scout.clone(), handles.stop.clone()));
+    tokio::spawn(scout.clone().run(me, handles.clone(), timers));
     tokio::spawn(report_health(health, phase.clone()));
     let http = http.listen()?;
     let pages = Pages {
@@ -68,6 +71,7 @@ pub(super) fn start(
         lease: handles.lease,
         patience_ms: timers.session_timeout_ms.saturating_sub(timers.lease_ms),
         findings: parts.findings.subscribe(),
+        scout,
     };
     tokio::spawn(serve(http, router(pages), Box::pin(handles.stop.cancelled_owned())));
     Ok(Tasks { lifecycle: tokio::spawn(LifecycleTask::new(parts).run()), registered, phase })
@@ -105,7 +109,7 @@ async fn watch_shutdown(
 }
 
 /// Learns of controllers that joined since the configuration was written.
-async fn learn_voters(controllers: Controllers, stop: CancellationToken) {
+async fn learn_voters(controllers: Controllers, scout: Scout, stop: CancellationToken) {
     let mut tick = tokio::time::interval(Duration::from_millis(limits::VOTERS_REFRESH_MS));
     let options = CallOptions::question(Duration::from_millis(limits::VOTERS_REFRESH_MS));
     loop {
@@ -118,6 +122,7 @@ async fn learn_voters(controllers: Controllers, stop: CancellationToken) {
             async move { client.describe_quorum(DescribeQuorumRequest {}).await }
         });
         let Ok(answer) = answer.await else { continue };
+        scout.remember(&answer);
         let endpoints: Vec<_> = answer.voters.into_iter().map(|v| convert::endpoint("endpoint", v.endpoint)).collect();
         endpoints.iter().flatten().for_each(|endpoint| controllers.learn(endpoint.clone()));
         // Ignore the list during a joint configuration, when departing voters can still be elected.

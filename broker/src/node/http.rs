@@ -1,5 +1,5 @@
-//! The HTTP listener of a broker: `/metrics`, `/healthz` (the process runs), `/readyz` (caught up and unfenced),
-//! `/insync` (its replicas are in sync, too). All pages are plain text.
+//! The HTTP listener of a broker: `/metrics`, `/healthz` (the process runs), `/readyz` (clients may be sent here),
+//! `/insync` (the next broker may be stopped). All pages are plain text.
 
 use axum::Router;
 use axum::extract::State;
@@ -7,14 +7,16 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::topics::Partition;
 use std::sync::Arc;
 use tokio::sync::watch;
 use transport::http::{Render, verdict};
 
+use super::readiness::{cut_off, is_current, without_lease};
 use engine::metadata::images::Images;
 use engine::time::lease_cell::LeaseCell;
 use membership::lifecycle::state::Phase;
-use replica::lease::Now;
+use requests::diagnosis::scout::Scout;
 
 #[derive(Clone)]
 pub(crate) struct Pages {
@@ -23,11 +25,12 @@ pub(crate) struct Pages {
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) images: Arc<Images>,
     pub(crate) lease: LeaseCell,
-    /// How long an active broker without a lease counts as ready.
+    /// For how long a lease may lapse while the controllers replace their leader.
     pub(crate) patience_ms: Millis,
     /// What the active controller finds wrong with the broker. The broker still reports ready, because a load balancer
     /// that removed it would make matters worse.
     pub(crate) findings: watch::Receiver<Vec<String>>,
+    pub(crate) scout: Scout,
 }
 
 pub(crate) fn router(pages: Pages) -> Router {
@@ -43,15 +46,27 @@ async fn metrics(State(pages): State<Pages>) -> String {
 }
 
 async fn ready(State(pages): State<Pages>) -> (StatusCode, String) {
-    verdict("ready", pages.not_ready(), &pages.findings.borrow())
+    let (mut reasons, phase, now) = (pages.not_ready(), *pages.phase.borrow(), pages.lease.now());
+    let mut notes = pages.findings.borrow().clone();
+    notes.retain(|finding| is_current(finding, pages.me, phase));
+    if let Some(lapse) = without_lease(now, pages.patience_ms).filter(|_| phase == Phase::Active) {
+        // No controller keeps the findings up to date.
+        notes = vec![lapse];
+        reasons.extend(cut_off(now, &pages.scout.latest()));
+    }
+    verdict("ready", reasons, &notes)
 }
 
 /// `/insync`, which a supervisor must check before it stops the next broker. It is separate from `/readyz` because a
-/// broker is ready before its replicas have caught up, and one of them may never do so.
+/// broker is ready before its replicas have caught up, and one of them may never do so. It also needs a
+/// lease: without controllers, a broker that is stopped cannot come back.
 async fn in_sync(State(pages): State<Pages>) -> (StatusCode, String) {
     let mut reasons = pages.not_ready();
+    reasons
+        .extend(without_lease(pages.lease.now(), pages.patience_ms).filter(|_| *pages.phase.borrow() == Phase::Active));
     match behind(&pages.images.load(), pages.me) {
         0 => {}
+        1 => reasons.push("1 replica is not in sync".to_owned()),
         count => reasons.push(format!("{count} replicas are not in sync")),
     }
     verdict("in sync", reasons, &[])
@@ -60,7 +75,7 @@ async fn in_sync(State(pages): State<Pages>) -> (StatusCode, String) {
 impl Pages {
     fn not_ready(&self) -> Vec<String> {
         let why = match *self.phase.borrow() {
-            Phase::Active => return without_lease(self.lease.now(), self.patience_ms).into_iter().collect(),
+            Phase::Active => return Vec::new(),
             Phase::Recovering => "recovering: directories are being opened, or no metadata has arrived",
             Phase::Registering => "registering with the active controller",
             Phase::CatchingUp => "catching up: its restart proof or its image is not complete",
@@ -72,18 +87,10 @@ impl Pages {
     }
 }
 
-/// Why an active broker is not ready, if it has had no lease for too long. A broker that is cut off still believes that
-/// it is active, since that is what it last heard. After a session timeout without renewal, it may have been fenced.
-fn without_lease(now: Now, patience_ms: Millis) -> Option<String> {
-    let over = now.at.saturating_sub(now.lease.valid_until);
-    let why = "no active controller answers it, or its metadata is behind; it may have been fenced";
-    (over >= patience_ms).then(|| format!("broker has had no lease for {over} ms: {why}"))
-}
-
-/// Replicas outside of their ISR, without those that a reassignment is still copying.
+/// Replicas outside of their ISR, without observers and those that a reassignment is still copying.
 fn behind(image: &MetadataImage, me: BrokerId) -> usize {
-    let is_behind =
-        |at: &TopicPartition| image.topics.partition(*at).is_some_and(|p| !p.isr.contains(&me) && !p.is_copying(me));
+    let is_missing = |p: &Partition| p.replicas.contains(&me) && !p.isr.contains(&me) && !p.is_copying(me);
+    let is_behind = |at: &TopicPartition| image.topics.partition(*at).is_some_and(is_missing);
     image.topics.replicas_on(me).filter(is_behind).count()
 }
 
@@ -93,19 +100,6 @@ mod tests {
     use engine::testing::{at, image};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{Fact, PartitionChange, PartitionsChanged};
-    use replica::lease::Lease;
-
-    #[test]
-    fn a_broker_that_was_cut_off_is_not_ready_once_its_session_may_be_over() {
-        let lease = Lease { valid_until: 10_000, grace_until: 600_000 };
-        assert_eq!(without_lease(Now { at: 9_000, lease }, 1_600), None);
-        assert_eq!(
-            without_lease(Now { at: 11_599, lease }, 1_600),
-            None,
-            "a failover of the controllers takes this long"
-        );
-        assert!(without_lease(Now { at: 11_600, lease }, 1_600).is_some_and(|why| why.contains("1600 ms")));
-    }
 
     #[test]
     fn a_replica_out_of_its_isr_counts_as_behind() {

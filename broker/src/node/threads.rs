@@ -40,7 +40,8 @@ pub(super) fn listeners<H: Health>(
 ) -> Vec<RpcListener> {
     let (guard, stop) = (certificates.guard(), handles.stop.clone());
     let quota_usage = data.context.quota_usage.clone();
-    let admin = AdminForward::new(handles.controllers.clone(), handles.images.clone(), quota_usage, stop.clone());
+    let admin =
+        AdminForward::new(data.me, handles.controllers.clone(), handles.images.clone(), quota_usage, stop.clone());
     let replication = ReplicationService::new(data.me, handles.images.clone(), handles.shards.clone(), guard);
     let groups = GroupsService { me: kafka.me, admin: kafka.admin.clone(), coordinators: kafka.groups.clone() };
     let txn = TxnService { groups: groups.clone(), transactions: kafka.transactions.clone() };
@@ -79,7 +80,7 @@ pub(super) fn listeners<H: Health>(
         options: ServerOptions::internal(),
         limits: ConnectionLimits::nodes("internal", NODE_CONNECTIONS_MAX),
         acceptor: certificates.internal(),
-        routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, guard)
+        routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, kafka.admin.scout.clone(), guard)
             .add_service(guard.only(Some(NodeRole::Broker), transactions)),
         kafka: None,
         opens: None,

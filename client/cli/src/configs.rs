@@ -1,5 +1,6 @@
 //! `seawall config`: configs of the cluster, a broker, a topic or a consumer group, which are kept in the metadata log.
 
+pub(super) mod deletion;
 mod import;
 mod kafka_names;
 
@@ -27,9 +28,8 @@ pub enum Verb {
         pairs: Vec<(String, String)>,
         #[command(flatten)]
         of: Of,
-        /// Only check the values
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        how: How,
     },
     /// Reset configs to the cluster's value, or to the default
     Unset {
@@ -38,12 +38,22 @@ pub enum Verb {
         keys: Vec<String>,
         #[command(flatten)]
         of: Of,
-        /// Only check the keys
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        how: How,
     },
     /// Show what the properties in a server.properties of Kafka come to here, and set them for the cluster, all or none
     Import(import::Arguments),
+}
+
+/// Options of all changes.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct How {
+    /// Only check the change, and show which records it would delete
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation if the change deletes records
+    #[arg(short, long)]
+    yes: bool,
 }
 
 /// Whose configs: the cluster's if nothing is given.
@@ -82,18 +92,18 @@ impl Of {
 pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> {
     match verb {
         Verb::List { of } => list(&of, context).await,
-        Verb::Set { pairs, of, dry_run } if of.is_of_brokers() => {
+        Verb::Set { pairs, of, how } if of.is_of_brokers() => {
             let (pairs, notes) = kafka_names::translate(&pairs)?;
             notes.iter().for_each(|note| eprintln!("{note}"));
-            alter(&of, &pairs, &[], dry_run, context).await
+            alter(&of, &pairs, &[], how, context).await
         }
-        Verb::Unset { keys, of, dry_run } if of.is_of_brokers() => {
+        Verb::Unset { keys, of, how } if of.is_of_brokers() => {
             let keys: Vec<String> = keys.iter().map(|name| kafka_names::key(name)).collect();
-            alter(&of, &[], &keys, dry_run, context).await
+            alter(&of, &[], &keys, how, context).await
         }
         Verb::Import(arguments) => import::run(&arguments, context).await,
-        Verb::Set { pairs, of, dry_run } => alter(&of, &pairs, &[], dry_run, context).await,
-        Verb::Unset { keys, of, dry_run } => alter(&of, &[], &keys, dry_run, context).await,
+        Verb::Set { pairs, of, how } => alter(&of, &pairs, &[], how, context).await,
+        Verb::Unset { keys, of, how } => alter(&of, &[], &keys, how, context).await,
     }
 }
 
@@ -112,12 +122,17 @@ async fn alter(
     of: &Of,
     set: &[(String, String)],
     unset: &[String],
-    dry_run: bool,
+    How { dry_run, yes }: How,
     context: &Context,
 ) -> Result<Exit, Failure> {
     let (kind, name, resource) = of.resource();
-    let answer = context.admin()?.alter_configs(kind, &name, set, unset, dry_run).await?;
-    let view = ConfigChange { dry_run, batch_no: answer.batch_no, set: set.to_vec(), unset: unset.to_vec() };
+    let admin = context.admin()?;
+    let (mut batch_no, deletes) =
+        deletion::Change { kind, name: &name, set, unset }.confirm(&admin, dry_run, yes).await?;
+    if !dry_run {
+        batch_no = admin.alter_configs(kind, &name, set, unset, false).await?.batch_no;
+    }
+    let view = ConfigChange { dry_run, batch_no, set: set.to_vec(), unset: unset.to_vec(), deletes };
     context.done(&view, || {
         let done = if dry_run { "could be changed" } else { "changed" };
         format!("configs of {resource} {done}")

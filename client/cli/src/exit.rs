@@ -111,6 +111,9 @@ impl From<Error> for Failure {
             _ => Exit::Other,
         };
         let advice = match &error {
+            _ if error.is_tls_failure() => Some(
+                "check --tls-ca, that the broker's certificate names the host in -b, and --tls-cert if you use one",
+            ),
             Error::Unreachable { .. } => {
                 Some("check -b and the network, or run `seawall dev status` for a dev cluster")
             }
@@ -187,7 +190,7 @@ fn advice_for(code: ErrorCode) -> Option<&'static str> {
         E::UnknownTransactionalId | E::NotInTransaction => "`seawall txn list` lists the transactions",
         E::TopicExists => "`seawall topic describe NAME` shows it; --if-not-exists accepts an existing topic",
         E::UnknownUser => "`seawall user list` lists the users",
-        E::NotAuthorized => "`seawall acl list --principal User:NAME` lists what a user may do",
+        E::NotAuthorized => "`seawall acl list --of NAME` lists what a user may do",
         E::NotLoggedIn => "give --user and a password, a --token-file, or a client certificate",
         E::InvalidReplication => "use fewer --replicas or add brokers; `seawall broker list` lists them",
         E::InvalidConfig => "`seawall config list` lists the keys, their values and what they mean",

@@ -2,20 +2,21 @@
 
 use super::context::Context;
 use super::exit::{Exit, Failure};
+use super::output::counted;
 use crate::views::health::{Finding, Health};
 
 pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
     let view = Health::gather(&context.admin()?).await?;
     context.out.show(&view, || {
-        let (brokers, partitions) = (view.brokers, view.partitions);
-        let size = if brokers == 0 { String::new() } else { format!("; {brokers} brokers, {partitions} partitions") };
+        let (brokers, partitions) = (counted(view.brokers, "broker"), counted(view.partitions, "partition"));
+        let size = if view.brokers == 0 { String::new() } else { format!("; {brokers}, {partitions}") };
         format!("{}{size}\n{}", view.summary(), text(&view.findings))
     })?;
     Ok(if view.healthy { Exit::Ok } else { Exit::ConditionFalse })
 }
 
 /// A paragraph for each finding.
-fn text(findings: &[Finding]) -> String {
+pub(super) fn text(findings: &[Finding]) -> String {
     let paragraph = |finding: &Finding| {
         let lines = [
             ("why", &finding.why),

@@ -9,7 +9,7 @@ use clap::Subcommand;
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
 pub enum Verb {
-    /// Show a hash of each node's metadata; exits with 3 if two nodes differ at the same batch
+    /// Show a hash of each node's metadata; exits with 3 if two nodes differ at the same batch, and with 7 if no controller answers
     Hash,
 }
 
@@ -24,21 +24,19 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
             HashAnswer::Failed { .. } => cells(&[node, address, &"-", &"-", &"no answer"]),
         };
         let columns = ["node", "address", "batch", "chain hash", "image hash"];
-        let verdict = if view.agree {
-            "nodes at the same batch have the same metadata"
-        } else {
-            "NODES DIFFER AT THE SAME BATCH"
+        let verdict = match (view.agree, view.includes_controller()) {
+            (false, _) => "NODES DIFFER AT THE SAME BATCH",
+            (true, false) => "no controller answered, so nothing was compared with the controllers' metadata",
+            (true, true) => "nodes at the same batch have the same metadata",
         };
         format!("{}\n\n{verdict}", table(&columns, view.nodes.iter().map(row)))
     })?;
-    let mut answered = false;
     for NodeHash { node, answer, .. } in &view.nodes {
-        match answer {
-            HashAnswer::Hashes { .. } => answered = true,
-            HashAnswer::Failed { error } => eprintln!("{node}: {error}"),
+        if let HashAnswer::Failed { error } = answer {
+            eprintln!("{node}: {error}");
         }
     }
-    Ok(match (view.agree, answered) {
+    Ok(match (view.agree, view.includes_controller()) {
         (false, _) => Exit::ConditionFalse,
         (true, false) => Exit::Unreachable,
         (true, true) => Exit::Ok,

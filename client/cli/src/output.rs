@@ -96,6 +96,12 @@ pub(super) fn size(bytes: u64) -> String {
     if bytes < 1_024 { format!("{bytes} B") } else { format!("{:.2} {}", scaled.0, scaled.1) }
 }
 
+/// `1 partition`, `2 partitions`.
+pub(super) fn counted(count: impl Display, what: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {what}{}", if count == "1" { "" } else { "s" })
+}
+
 /// `key: value` lines, aligned.
 pub(super) fn facts(lines: &[(&str, String)]) -> String {
     let width = lines.iter().map(|(key, _)| key.len()).max().unwrap_or(0) + 1;

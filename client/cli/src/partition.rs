@@ -1,5 +1,7 @@
 //! `seawall partition describe` and `elect`: what the replicas of a partition know, and who leads. `moves` has the other verbs.
 
+mod unclean;
+
 use super::arguments::{TopicPartition, maybe_partition, partition};
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure, exit_of_all};
@@ -35,15 +37,19 @@ does not have are lost, even if they were acknowledged. --dry-run shows how far 
 
 Examples:
   seawall partition elect                               # move all leaders back to their preferred replicas
-  seawall partition elect orders/0 --unclean --dry-run"
+  seawall partition elect orders/0 --unclean --dry-run
+  seawall partition elect --unclean --all --dry-run     # every partition that is offline"
 )]
 pub struct Elect {
-    /// A partition or topic [default: all partitions]
+    /// A partition or topic [default: all partitions, which --unclean wants confirmed with --all]
     #[arg(value_parser = maybe_partition, value_name = "TOPIC[/PARTITION]")]
     what: Option<(String, Option<u32>)>,
     /// Elect a replica that may lack acknowledged records
     #[arg(long)]
     unclean: bool,
+    /// Elect a leader for every partition of the cluster that is offline
+    #[arg(long, requires = "unclean", conflicts_with = "what")]
+    all: bool,
     /// Only show what would happen
     #[arg(long)]
     dry_run: bool,
@@ -98,10 +104,11 @@ fn replicas_text(replicas: &[Replica]) -> String {
 }
 
 async fn elect(arguments: Elect, context: &Context) -> Result<Exit, Failure> {
-    let Elect { what, unclean, dry_run, now, broker, yes } = arguments;
+    let Elect { what, unclean, all, dry_run, now, broker, yes } = arguments;
     let (topic, partition) = what.unwrap_or_default();
-    if unclean && (topic.is_empty() || partition.is_none()) {
-        return Err(Failure::new(Exit::Usage, "--unclean needs a single partition, such as orders/0"));
+    // Otherwise a script with an empty variable would lose records everywhere.
+    if unclean && topic.is_empty() && !all {
+        return Err(Failure::new(Exit::Usage, "--unclean needs a partition such as orders/0, a topic, or --all"));
     }
     let request = wire::ElectLeadersRequest {
         topic,
@@ -111,6 +118,9 @@ async fn elect(arguments: Elect, context: &Context) -> Result<Exit, Failure> {
         now,
         chosen: broker.map_or(0, i64::from),
     };
+    if unclean && partition.is_none() {
+        return unclean::elect(wire::ElectLeadersRequest { dry_run, ..request }, yes, context).await;
+    }
     let admin = context.admin()?;
     let execute = wire::ElectLeadersRequest { dry_run: false, ..request.clone() };
     let answer = match (dry_run, unclean) {

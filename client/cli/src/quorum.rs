@@ -187,6 +187,13 @@ fn find(wanted: &Removed, voters: &[wire::VoterDescription]) -> Result<wire::Vot
 async fn status(admin: &Admin, context: &Context) -> Result<Exit, Failure> {
     let quorum = QuorumStatus::gather(admin).await?;
     context.out.show(&quorum, || {
+        if let Some(problem) = &quorum.problem {
+            let row =
+                |v: &Voter| cells(&[&v.id, &v.directory, &v.endpoint, &v.locality, &v.state.unwrap_or("unknown")]);
+            let voters = table(&["id", "directory id", "address", "locality", "state"], quorum.voters.iter().map(row));
+            let head = facts(&[("leader", id(None)), ("last known term", quorum.term.to_string())]);
+            return format!("{head}\n{voters}\n{}", super::health::text(std::slice::from_ref(problem)));
+        }
         let (last, committed, snapshot) = (quorum.last_log_index, quorum.committed_index, quorum.snapshot_index);
         let head = facts(&[
             ("leader", id(quorum.leader)),

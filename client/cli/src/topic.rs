@@ -100,9 +100,12 @@ pub struct Alter {
     /// Reset a config to its default; can be repeated
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
-    /// Only check; with --replicas, also show which replicas would be added and removed
+    /// Only check, and show which records would be deleted, or which replicas would be added and removed
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask for confirmation if the change deletes records
+    #[arg(short, long)]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -254,7 +257,7 @@ fn describe_text(topic: &Topic) -> String {
 }
 
 async fn alter(arguments: Alter, context: &Context) -> Result<Exit, Failure> {
-    let Alter { name, partitions, replicas, configs, unset, dry_run } = arguments;
+    let Alter { name, partitions, replicas, configs, unset, dry_run, yes } = arguments;
     if let Some(replicas) = replicas {
         return alter_replicas(&name, replicas, dry_run, context).await;
     }
@@ -267,7 +270,9 @@ async fn alter(arguments: Alter, context: &Context) -> Result<Exit, Failure> {
     let mut batch_no = 0;
     if change_configs {
         // Checked first, so that a bad config does not leave a topic that has grown.
-        admin.alter_configs(ResourceKind::ResourceTopic, &name, &configs, &unset, true).await?;
+        let change =
+            configs::deletion::Change { kind: ResourceKind::ResourceTopic, name: &name, set: &configs, unset: &unset };
+        change.confirm(&admin, dry_run, yes).await?;
     }
     if let Some(total) = partitions {
         batch_no = admin.create_partitions(&name, total, dry_run).await?.batch_no;

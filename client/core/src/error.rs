@@ -34,9 +34,7 @@ pub enum Error {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// No node of the cluster answered. Nothing was sent.
-    #[error(
-        "no node answers at {asked} (tried for {waited_ms} ms): {cause}; check the address, and that the cluster is running"
-    )]
+    #[error("{}", unreachable_text(asked, *waited_ms, cause))]
     Unreachable { asked: String, waited_ms: u64, cause: String },
     /// A node refused the request.
     #[error("{request}: {node}: {error}")]
@@ -94,7 +92,27 @@ pub enum Error {
     Closed,
 }
 
+/// Whether a connection failed because one side does not accept the other's certificate. The gRPC library passes on only the text of
+/// the TLS library's error.
+fn is_about_certificates(cause: &str) -> bool {
+    ["invalid peer certificate", "received fatal alert"].iter().any(|text| cause.contains(text))
+}
+
+fn unreachable_text(asked: &str, waited_ms: u64, cause: &str) -> String {
+    if is_about_certificates(cause) {
+        return format!("a node answers, but the TLS handshake fails: {cause}");
+    }
+    format!(
+        "no node answers at {asked} (tried for {waited_ms} ms): {cause}; check the address, and that the cluster is running"
+    )
+}
+
 impl Error {
+    /// Whether a node answered, but it or this client does not accept the other's certificate.
+    pub fn is_tls_failure(&self) -> bool {
+        matches!(self, Error::Unreachable { cause, .. } if is_about_certificates(cause))
+    }
+
     /// Whether the failed request may have had an effect.
     pub fn effect(&self) -> Effect {
         match self {
@@ -148,6 +166,16 @@ mod tests {
         assert_eq!(refused(ErrorCode::NotEnoughReplicasAfterAppend).effect(), Effect::Unknown);
         assert!(!refused(ErrorCode::MessageTooLarge).is_retriable());
         assert_eq!(refused(ErrorCode::UnknownTopic).code(), Some(ErrorCode::UnknownTopic));
+    }
+
+    #[test]
+    fn an_untrusted_certificate_is_not_reported_as_silence() {
+        let said =
+            |cause: &str| Error::Unreachable { asked: "b:1".into(), waited_ms: 5, cause: cause.into() }.to_string();
+        assert!(
+            said("no connection: invalid peer certificate: UnknownIssuer").starts_with("a node answers, but the TLS")
+        );
+        assert!(said("no connection: Connection refused").starts_with("no node answers at b:1"));
     }
 
     #[test]

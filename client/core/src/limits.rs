@@ -194,6 +194,26 @@ pub const MOVE_LOOK_MS: u64 = 1_000;
 /// A controller counts as active if a majority has answered it within this many ms: several heartbeats at any setting.
 pub const LEAD_CONFIRMED_MS: i64 = 5_000;
 
+/// How long a diagnosis waits for the active controller before it also asks brokers what they know, and the least time between two
+/// rounds of that, in ms. A healthy cluster answers sooner.
+pub const INSPECTION_DELAY_MS: u64 = 200;
+
+/// Longest wait for one round of brokers' inspections, in ms. A broker needs 600 ms for nodes that are silent.
+pub const INSPECTION_ROUND_MS: u64 = 1_000;
+
+/// How long no controller must be active before a diagnosis says so, in ms: longer than an election, and short enough that one more
+/// round ends within three seconds.
+pub const OUTAGE_CERTAIN_MS: u64 = 1_500;
+
+/// Bootstrap addresses that one round of inspections asks, and brokers that it asks besides. Each of them asks every node.
+pub const INSPECTED_MAX: usize = 12;
+
+/// Elections that `partition elect --unclean` has in flight, so that the controller commits many in one batch.
+pub const ELECTIONS_AT_ONCE: usize = 64;
+
+/// Topics that the notice about a change that deletes records names. The rest is counted.
+pub const DELETION_NAMED_MAX: usize = 10;
+
 /// Number of partitions that `cluster health` names for each problem. The rest is counted.
 pub const HEALTH_NAMED_MAX: usize = 5;
 

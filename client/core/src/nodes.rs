@@ -15,7 +15,8 @@ use protocol::metadata::{image::MetadataImage, snapshot::SnapshotDecoder};
 use protocol::rpc::commands::AdminRequest;
 use protocol::rpc::convert::from_status;
 use protocol::rpc::pb::{
-    admin::v1 as admin, data::v1 as data, groups::v1 as groups, recovery::v1 as recovery, txn::v1 as txn,
+    admin::v1 as admin, data::v1 as data, diagnosis::v1 as diagnosis, groups::v1 as groups, recovery::v1 as recovery,
+    txn::v1 as txn,
 };
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -106,6 +107,8 @@ calls! {
     data::delete_records via data_client(DeleteRecordsRequest) -> DeleteRecordsResponse;
     data::describe_replica via data_client(DescribeReplicaRequest) -> DescribeReplicaResponse;
     data::init_producer via data_client(InitProducerRequest) -> InitProducerResponse;
+    diagnosis::inspect via diagnosis_client(InspectRequest) -> InspectResponse;
+    diagnosis::preview_deletion via diagnosis_client(PreviewDeletionRequest) -> PreviewDeletionResponse;
     groups::heartbeat via groups_client(HeartbeatRequest) -> HeartbeatResponse;
     groups::commit via groups_client(CommitRequest) -> CommitResponse;
     groups::fetch_committed via groups_client(FetchCommittedRequest) -> FetchCommittedResponse;

@@ -6,6 +6,7 @@ mod brokers;
 mod chaos;
 mod compaction;
 mod deleted;
+mod diagnosis;
 mod disk;
 mod drain;
 mod health;

@@ -19,7 +19,7 @@ pub mod pb {
         )*};
     }
 
-    packages!(common raft metadata lifecycle replication transactions audit data groups txn admin recovery);
+    packages!(common raft metadata lifecycle replication transactions audit data groups txn admin diagnosis recovery);
 }
 
 /// Every method of every service: its path, and its name in the table of permissions, such as `admin.CreateTopic`.

@@ -219,6 +219,8 @@ clients! {
     groups_client: pb::groups::v1::groups_client::GroupsClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Transactions of applications.
     txn_client: pb::txn::v1::txn_client::TxnClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// What a broker finds out without a controller.
+    diagnosis_client: pb::diagnosis::v1::diagnosis_client::DiagnosisClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Administration.
     admin_client: pb::admin::v1::admin_client::AdminClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// What a node has of the metadata log, for `quorum recover`.

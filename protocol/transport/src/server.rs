@@ -147,6 +147,7 @@ pub fn data_zero_copy<T: pb::data::v1::data_server::Data, P: Method, F: Method>(
 use pb::admin::v1::admin_server::AdminServer;
 use pb::audit::v1::audit_server::AuditServer;
 use pb::data::v1::data_server::DataServer;
+use pb::diagnosis::v1::diagnosis_server::DiagnosisServer;
 use pb::groups::v1::groups_server::GroupsServer;
 use pb::lifecycle::v1::lifecycle_server::LifecycleServer;
 use pb::metadata::v1::metadata_server::MetadataServer;
@@ -172,6 +173,8 @@ services! {
     groups: pb::groups::v1::groups_server::Groups => GroupsServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Transactions of applications.
     txn: pb::txn::v1::txn_server::Txn => TxnServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// What a broker finds out without a controller.
+    diagnosis: pb::diagnosis::v1::diagnosis_server::Diagnosis => DiagnosisServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Administration.
     admin: pb::admin::v1::admin_server::Admin => AdminServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// What a node has of the metadata log, for `quorum recover`.

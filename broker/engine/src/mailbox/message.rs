@@ -17,6 +17,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use super::answer::{Batches, PartitionAnswer, ReplicaState};
 use super::room::Room;
 use crate::metadata::feed::Change;
+use crate::partition::expiring::Expiring;
 use crate::partition::io::{PartitionInstance, RegistryEntry};
 use crate::partition::{FoundOffset, OffsetQuestion};
 use crate::replication::follower::LeaderStream;
@@ -65,6 +66,9 @@ pub enum Control {
     },
 }
 
+/// Values of `retention.ms` and `retention.bytes`. None: no limit.
+pub type Retention = (Option<u64>, Option<u64>);
+
 /// Requests of clients, and events of replication streams.
 #[derive(Debug)]
 pub enum Request {
@@ -74,6 +78,8 @@ pub enum Request {
     DeleteRecords(DeleteRecords),
     Describe { at: TopicPartition, reply: oneshot::Sender<Result<DescribedReplica, ApiError>> },
     Producers { at: TopicPartition, reply: oneshot::Sender<Result<Vec<ProducerDescription>, ApiError>> },
+    // What these values of `retention.ms` and `retention.bytes` would delete. None: the partition is not here.
+    Expiring { at: TopicPartition, retention: Retention, wall_ms: i64, reply: oneshot::Sender<Option<Expiring>> },
     Confirm(Confirm),
     FromFollower { stream: Arc<FollowerStream>, event: FollowerEvent },
     FromLeader { leader: BrokerId, event: LeaderEvent },

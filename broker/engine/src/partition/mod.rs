@@ -6,6 +6,7 @@ mod aborted;
 mod compaction;
 pub(crate) mod compaction_choice;
 mod effects;
+pub mod expiring;
 mod flush;
 mod idle;
 pub mod io;

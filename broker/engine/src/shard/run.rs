@@ -167,6 +167,9 @@ impl Shard {
                 });
                 reply.send(described.ok_or_else(|| self.core.io.refusal(at, self.core.why_absent(at)))).ok();
             }
+            Request::Expiring { at, retention, wall_ms, reply } => {
+                reply.send(self.core.partition(at).map(|partition| partition.expiring(retention, wall_ms))).ok();
+            }
             Request::Producers { at, reply } => {
                 let described = match self.core.partition(at) {
                     Some(partition) => partition.replica().describe_producers(clock::now()),

@@ -1,6 +1,7 @@
 //! `seawall config import`: shows what becomes of each property in a Kafka broker's `server.properties`, and sets those
 //! that are settings of the cluster, all or none. It prints no value except theirs, since others may be passwords.
 
+use super::deletion::{self, Change};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{confirm, print_text, table};
@@ -44,7 +45,8 @@ pub(super) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     }
     check_plan(&view, context.globals.user.as_deref())?;
     if !view.set.is_empty() {
-        admin.alter_configs(cluster, "", &view.set, &[], true).await?;
+        let (_, deletes) = Change { kind: cluster, name: "", set: &view.set, unset: &[] }.preview(&admin).await?;
+        deletes.iter().for_each(|deletes| eprintln!("\n{}", deletion::text(deletes)));
     }
     if !view.set.is_empty() && !dry_run {
         confirm("\nThe settings that carry over also apply to existing topics that have no value of their own.", yes)?;

@@ -2,8 +2,9 @@
 
 use super::broker::Broker;
 use super::health::{self, Finding};
-use super::{each, nonzero, uuid};
-use client_core::admin::wire;
+use super::{each, nonzero, outage, uuid};
+use crate::output::counted;
+use client_core::admin::{Diagnosed, Outage, wire};
 use client_core::{Admin, Error};
 use serde::Serialize;
 
@@ -12,7 +13,8 @@ use serde::Serialize;
 pub struct ClusterStatus {
     pub cluster_id: String,
     pub incarnation: u64,
-    /// Whether every partition has a leader and accepts `acks=all`. Unlike [`health::Health::healthy`], it ignores the findings.
+    /// Whether a controller is active, and every partition has a leader and accepts `acks=all`. Unlike
+    /// [`health::Health::healthy`], it ignores the findings.
     pub healthy: bool,
     /// The state of partitions and brokers in one line.
     pub verdict: String,
@@ -50,21 +52,49 @@ impl ClusterStatus {
     }
 
     pub async fn gather(admin: &Admin) -> Result<Self, Error> {
-        let cluster = admin.describe_cluster().await?;
-        Ok(Self::new(&cluster, health::findings(admin, &cluster).await?))
+        match admin.cluster_or_outage().await? {
+            Diagnosed::Answer(cluster) => Ok(Self::new(&cluster, health::findings(admin, &cluster).await?)),
+            Diagnosed::Outage(outage) => Ok(Self::during(&outage)),
+        }
+    }
+
+    /// From a broker's metadata. Without any, only the verdict and the findings mean something.
+    fn during(outage: &Outage) -> Self {
+        let (cluster, findings) = (outage.best().and_then(|best| best.cluster.clone()), outage::findings(outage));
+        let mut verdict = findings.first().map(|finding| finding.what.clone()).unwrap_or_default();
+        if let Some(cluster) = &cluster {
+            let all = counted(cluster.partitions, "partition");
+            verdict.push_str(&format!(
+                "; {} of {all} cannot be written; {}",
+                cluster.under_min_isr,
+                active_brokers(cluster)
+            ));
+        }
+        Self { healthy: false, verdict, ..Self::new(&cluster.unwrap_or_default(), findings) }
     }
 }
 
-fn verdict(cluster: &wire::DescribeClusterResponse) -> String {
+fn active_brokers(cluster: &wire::DescribeClusterResponse) -> String {
     let active = cluster.brokers.iter().filter(|broker| broker.state == "active").count();
-    let brokers = format!("{active} of {} brokers active", cluster.brokers.len());
+    format!("{active} of {} active", counted(cluster.brokers.len(), "broker"))
+}
+
+fn verdict(cluster: &wire::DescribeClusterResponse) -> String {
+    let brokers = active_brokers(cluster);
+    let some = |count: u32, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
     let advice = "`seawall explain partition TOPIC/PARTITION` says why";
     if cluster.offline_partitions > 0 {
-        format!("{} partitions are offline; {brokers}; {advice}", cluster.offline_partitions)
+        format!("{} offline; {brokers}; {advice}", some(cluster.offline_partitions, "partition is", "partitions are"))
     } else if cluster.under_min_isr > 0 {
-        format!("{} partitions refuse acks=all; {brokers}; {advice}", cluster.under_min_isr)
+        format!(
+            "{} acks=all; {brokers}; {advice}",
+            some(cluster.under_min_isr, "partition refuses", "partitions refuse")
+        )
     } else if cluster.under_replicated > 0 {
-        format!("all partitions can be written; {} lack a replica; {brokers}", cluster.under_replicated)
+        format!(
+            "all partitions can be written; {} a replica; {brokers}",
+            some(cluster.under_replicated, "lacks", "lack")
+        )
     } else if cluster.partitions == 0 {
         format!("no partitions yet; {brokers}")
     } else {

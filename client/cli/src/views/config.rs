@@ -1,5 +1,6 @@
 //! Views of the configs of the cluster, a broker, a topic or a group, and of the result of changing them.
 
+use super::deletion::Deletion;
 use super::{as_object, each};
 use client_core::admin::wire;
 use client_core::{Admin, Error};
@@ -43,4 +44,7 @@ pub struct ConfigChange {
     #[serde(serialize_with = "as_object")]
     pub set: Vec<(String, String)>,
     pub unset: Vec<String>,
+    /// What the change deletes, if anything.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletes: Option<Deletion>,
 }

@@ -1,11 +1,11 @@
 //! The view of the cluster's health: what is wrong, what it costs, and what to do. The active controller reports the findings. If it
-//! runs an older build that reports none, `older_controller` works them out from other answers.
+//! runs an older build that reports none, `older_controller` works them out from other answers. If there is
+//! none, `outage` does.
 
 mod older_controller;
 
-use super::each;
-use client_core::admin::wire;
-use client_core::limits::LEAD_CONFIRMED_MS;
+use super::{each, outage};
+use client_core::admin::{Diagnosed, wire};
 use client_core::{Admin, Error};
 use protocol::error::ErrorCode;
 use serde::Serialize;
@@ -16,7 +16,7 @@ pub struct Health {
     pub healthy: bool,
     /// Worst first.
     pub findings: Vec<Finding>,
-    /// The number of brokers; 0 if no controller describes the cluster.
+    /// The number of brokers; 0 if no node describes the cluster.
     #[serde(skip)]
     pub brokers: usize,
     #[serde(skip)]
@@ -29,10 +29,14 @@ impl Health {
         Self { healthy: is_healthy(&findings), findings, brokers, partitions }
     }
 
-    /// Also succeeds if the controllers cannot make decisions: that is then the only finding.
+    /// Also succeeds if the controllers cannot make decisions.
     pub async fn gather(admin: &Admin) -> Result<Self, Error> {
-        match admin.describe_cluster().await {
-            Ok(cluster) => Ok(Self::new(&cluster, findings(admin, &cluster).await?)),
+        match admin.cluster_or_outage().await {
+            Ok(Diagnosed::Answer(cluster)) => Ok(Self::new(&cluster, findings(admin, &cluster).await?)),
+            Ok(Diagnosed::Outage(outage)) => {
+                let cluster = outage.best().and_then(|inspection| inspection.cluster.clone());
+                Ok(Self::new(&cluster.unwrap_or_default(), outage::findings(&outage)))
+            }
             // Brokers know of confirmed changes that the controllers have lost.
             Err(error) if error.code() == Some(ErrorCode::RefusedBySafetyRule) => Ok(Self::without_controller(
                 "lost-changes",
@@ -40,10 +44,7 @@ impl Health {
                 error.to_string(),
                 "use `seawall quorum recover`; do not restart brokers before",
             )),
-            Err(error) => match admin.describe_quorum().await {
-                Ok(quorum) if !has_active_leader(&quorum) => Ok(Self::leaderless(&quorum)),
-                _ => Err(error),
-            },
+            Err(error) => Err(error),
         }
     }
 
@@ -54,15 +55,9 @@ impl Health {
             true => "healthy",
             false if has("broken") => "BROKEN: something cannot be written or read",
             false if has("weak") => "WEAK: everything can be written and read, but the next failure may stop something",
+            false if self.findings.iter().any(|f| f.kind == "controllers-electing") => "UNKNOWN: ask again in a moment",
             false => "UNKNOWN: the active controller waits to hear from every node",
         }
-    }
-
-    fn leaderless(quorum: &wire::DescribeQuorumResponse) -> Self {
-        let voters = quorum.voters.len();
-        let why = format!("{} of {voters} controllers must run and reach one another", voters / 2 + 1);
-        let next = "start the controllers, and check their logs; if their disks are lost, use `seawall quorum recover`";
-        Self::without_controller("no-active-controller", "no controller is active", why, next)
     }
 
     fn without_controller(kind: &str, what: &str, why: String, next: &str) -> Self {
@@ -112,11 +107,6 @@ pub(super) async fn findings(admin: &Admin, cluster: &wire::DescribeClusterRespo
     }
 }
 
-/// Whether the quorum's leader has heard from a majority of the controllers recently.
-fn has_active_leader(quorum: &wire::DescribeQuorumResponse) -> bool {
-    quorum.answered_by_leader && (0..=LEAD_CONFIRMED_MS).contains(&quorum.last_quorum_ack_ms)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,20 +124,5 @@ mod tests {
         assert_eq!(of(&["weak", "unknown"]), (false, "WEAK"));
         assert_eq!(of(&["broken", "weak"]), (false, "BROKEN"));
         assert!(!of(&["a word of a later build"]).0);
-    }
-
-    #[test]
-    fn a_leader_without_a_majority_is_reported_as_no_active_controller() {
-        let quorum = |answered_by_leader, last_quorum_ack_ms| wire::DescribeQuorumResponse {
-            answered_by_leader,
-            last_quorum_ack_ms,
-            ..Default::default()
-        };
-        assert!(has_active_leader(&quorum(true, 50)));
-        for inactive in [quorum(true, 20_000), quorum(true, -1), quorum(false, -1)] {
-            assert!(!has_active_leader(&inactive), "{inactive:?}");
-        }
-        let health = Health::leaderless(&quorum(false, -1));
-        assert_eq!((health.summary().split(':').next(), health.findings.len()), (Some("BROKEN"), 1));
     }
 }

@@ -1,6 +1,6 @@
 //! The view of whether all nodes have the same metadata.
 
-use client_core::admin::wire;
+use client_core::admin::{Diagnosed, wire};
 use client_core::config::show_address;
 use client_core::{Admin, Error};
 use protocol::metadata::record::Endpoint;
@@ -25,6 +25,11 @@ impl MetadataHashes {
             HashAnswer::Failed { .. } => true,
         });
         Self { agree, nodes }
+    }
+
+    /// Whether any controller has answered. Brokers that agree only with one another prove little.
+    pub fn includes_controller(&self) -> bool {
+        self.nodes.iter().any(|n| n.node.starts_with("controller-") && matches!(n.answer, HashAnswer::Hashes { .. }))
     }
 
     /// Asks all controllers and brokers at the same time.
@@ -79,7 +84,10 @@ impl NodeHash {
 /// The name and address of every controller and broker.
 async fn nodes(admin: &Admin) -> Result<Vec<(String, Endpoint)>, Error> {
     let mut nodes = Vec::new();
-    let quorum = admin.describe_quorum().await?;
+    let quorum = match admin.quorum_or_outage().await? {
+        Diagnosed::Answer(quorum) => quorum,
+        Diagnosed::Outage(outage) => outage.known_quorum().cloned().unwrap_or_default(),
+    };
     for voter in quorum.voters.iter().chain(&quorum.learners) {
         let address = voter.endpoint.clone().and_then(|endpoint| Endpoint::try_from(endpoint).ok());
         nodes.extend(address.map(|address| (format!("controller-{}", voter.id), address)));
@@ -92,6 +100,15 @@ async fn nodes(admin: &Admin) -> Result<Vec<(String, Endpoint)>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn brokers_alone_are_not_a_complete_comparison() {
+        let node = |name: &str, answer| NodeHash::new(name.to_owned(), String::new(), answer);
+        let with =
+            |answer| MetadataHashes::new(vec![node("broker-1", Ok(Default::default())), node("controller-1", answer)]);
+        assert!(with(Ok(Default::default())).includes_controller());
+        assert!(!with(Err(Error::Closed)).includes_controller());
+    }
 
     #[test]
     fn only_nodes_at_the_same_batch_are_compared() {

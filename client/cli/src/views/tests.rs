@@ -307,7 +307,7 @@ fn status_and_health_of_the_cluster() {
         &cluster::ClusterStatus::new(&answer, vec![finding()]),
         r#"{"active_controller":null,"batch_no":8,"brokers":[<broker>],"cluster_id":<id>,"findings":[<finding>],"healthy":true,
         "incarnation":1,"metadata_version":5,"offline_partitions":0,"partitions":6,"topics":3,"under_min_isr":0,"under_replicated":2,
-        "verdict":"all partitions can be written; 2 lack a replica; 0 of 1 brokers active"}"#,
+        "verdict":"all partitions can be written; 2 lack a replica; 0 of 1 broker active"}"#,
     );
     assert_json(&health::Health::new(&answer, vec![finding()]), r#"{"findings":[<finding>],"healthy":false}"#);
 }
@@ -530,7 +530,7 @@ fn configs() {
     );
     let set = pairs(&[("b", "1"), ("a", "2"), ("b", "3")]);
     assert_json(
-        &config::ConfigChange { dry_run: true, batch_no: 0, set, unset: vec!["c".into()] },
+        &config::ConfigChange { dry_run: true, batch_no: 0, set, unset: vec!["c".into()], deletes: None },
         r#"{"batch_no":0,"dry_run":true,"set":{"a":"2","b":"3"},"unset":["c"]}"#,
     );
 }

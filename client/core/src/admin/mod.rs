@@ -6,6 +6,7 @@
 
 mod access;
 mod calls;
+mod diagnosis;
 mod groups;
 mod sites;
 mod transactions;
@@ -25,8 +26,10 @@ use protocol::rpc::pb::data::v1 as data;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use diagnosis::{Diagnosed, Outage};
 pub use protocol::rpc::pb::admin::v1 as wire;
 pub use protocol::rpc::pb::common::v1 as wire_common;
+pub use protocol::rpc::pb::diagnosis::v1 as wire_diagnosis;
 pub use protocol::rpc::pb::groups::v1 as wire_groups;
 pub use protocol::rpc::pb::txn::v1 as wire_txn;
 
