@@ -90,6 +90,7 @@ impl Partition {
             }
             self.log.roll()?;
         }
+        self.snapshot_before_trim()?;
         self.log.drop_head(to).map(drop)
     }
 

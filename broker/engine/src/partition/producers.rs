@@ -314,6 +314,16 @@ impl Partition {
         }
     }
 
+    /// Brings the snapshot up to date before the head of the log is deleted. A start cannot use one that ends below the
+    /// log start, and would forget the producers of the deleted batches.
+    pub(super) fn snapshot_before_trim(&mut self) -> Result<(), LogError> {
+        let is_behind = self.snapshot.behind > 0;
+        self.renew_snapshot(0)?;
+        // The batches of the current input were counted, and may still be appended after this.
+        self.snapshot.behind = u64::from(is_behind);
+        Ok(())
+    }
+
     fn store_snapshot(&mut self) -> Result<(), LogError> {
         self.snapshot.behind = 0;
         store(&mut self.log, self.at, self.replica.producers_mut())

@@ -89,7 +89,6 @@ fn a_retry_is_recognised_after_a_restart_although_the_records_were_deleted() {
     let mut trio = Trio::new();
     (0..2).for_each(|sequence| trio.produce_batch(1, batch(sequence, "a"), Acks::All));
     trio.settle();
-    trio.become_idle();
     let delete = Input::DeleteRecords { id: RequestId(0), before: Some(2), deadline: trio.now.at + 1_000 };
     trio.with(1, |p, now, out| p.step(delete, now, out));
     trio.settle();
