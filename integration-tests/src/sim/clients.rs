@@ -4,7 +4,7 @@
 //! Never: knows more than a broker told it.
 
 use super::buggify::Point;
-use super::plan::{LEDGER, TABLE};
+
 use super::told::Told;
 use super::wire::{Answer, Ask, Event, Heard, ToBroker};
 use super::world::World;
@@ -186,10 +186,9 @@ impl World {
         Ok(())
     }
 
-    /// Whether consumers delete records in this partition. The laws of transactions and of compaction need whole logs.
+    /// Whether consumers delete records in this partition. A broker refuses that for a topic that is only compacted.
     fn may_delete(&self, at: TopicPartition) -> bool {
-        let name = self.quorum.image.topics.get(at.topic).map_or("", |topic| &topic.name);
-        self.plan.load.deletes && ![LEDGER, TABLE].contains(&name)
+        self.plan.load.deletes && self.quorum.image.topic_config(at.topic).deletes
     }
 
     /// The broker that it asks: whom it believes to lead, or anybody.

@@ -34,9 +34,9 @@ planted::listed! {
         Transactions,
         /// A compacted topic, and brokers that stay down for longer than its tombstones are kept.
         Compaction,
-        /// Topics with `retention.bytes`.
+        /// Topics with `retention.bytes`, transactional and compacted ones among them.
         Retention,
-        /// Consumers delete the records that they have read.
+        /// Consumers delete the records that they have read, also in transactional and compacted topics.
         DeleteRecords,
         /// Operators move replicas, cancel moves and drain brokers.
         Moves,
@@ -123,8 +123,18 @@ impl Feature {
                         topic.configs.insert("retention.bytes".to_owned(), rng.between(16_384, 40_000).to_string());
                     }
                 }
+                for name in [LEDGER, TABLE] {
+                    let mut rng = stream(plan.seed, &format!("retention of {name}"));
+                    if rng.chance(70) {
+                        set(plan, name, "retention.bytes", &rng.between(16_384, 40_000).to_string());
+                    }
+                }
+                allow_trimming(plan);
             }
-            Self::DeleteRecords => (plan.load.deletes, plan.load.consumers) = (true, plan.load.consumers.max(1)),
+            Self::DeleteRecords => {
+                (plan.load.deletes, plan.load.consumers) = (true, plan.load.consumers.max(1));
+                allow_trimming(plan);
+            }
             Self::Moves => plan.load.moves_ms = Some(*rng.one_of(&[3_000, 10_000])),
             Self::Administration => plan.load.admin_ms = Some(*rng.one_of(&[3_000, 8_000])),
             Self::Recoveries => plan.recovery_percent = *rng.one_of(&[10, 25]),
@@ -177,6 +187,20 @@ impl Feature {
 fn add_topic(plan: &mut Plan, topic: TopicPlan) {
     if !plan.has_topic(&topic.name) {
         plan.topics.push(topic);
+    }
+}
+
+/// Sets a config of a topic, if the plan has that topic.
+fn set(plan: &mut Plan, topic: &str, key: &str, value: &str) {
+    if let Some(topic) = plan.topics.iter_mut().find(|planned| planned.name == topic) {
+        topic.configs.insert(key.to_owned(), value.to_owned());
+    }
+}
+
+/// A topic that is only compacted ignores retention and refuses to delete records. In some plans it stays so.
+fn allow_trimming(plan: &mut Plan) {
+    if stream(plan.seed, "cleanup policy").chance(70) {
+        set(plan, TABLE, "cleanup.policy", "compact,delete");
     }
 }
 

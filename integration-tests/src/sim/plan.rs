@@ -16,7 +16,7 @@ use std::path::Path;
 /// The topic with three synced replicas that a plan gets if it has drawn none. Operators never delete it.
 pub(super) const MAIN: &str = "main";
 
-/// The topic that transactional producers write to. It keeps all its records, and operators never delete it.
+/// The topic that transactional producers write to. Operators never delete it.
 pub(super) const LEDGER: &str = "ledger";
 
 /// The compacted topic. Transactional producers write to it as well. Operators never delete it.

@@ -78,6 +78,8 @@ planted::listed! {
         OffsetCommitted,
         SegmentCompacted,
         TransactionInCompactedTopic,
+        OpenTransactionTrimmed,
+        CompactedLogTrimmed,
         ControllersRecovered,
         UnprotectedDiskHurt,
         IsrGrowthDelayed,

@@ -19,6 +19,8 @@ pub(super) struct History {
     end: u64,
     /// Replicas keep the latest record of each key, and each removes the others when it likes.
     pub(super) is_compacted: bool,
+    /// The highest log start offset that any replica has had.
+    pub(super) trimmed_to: u64,
 }
 
 impl History {

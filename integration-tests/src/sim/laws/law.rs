@@ -78,7 +78,7 @@ planted::listed! {
         SilentMembersLeave,
         /// A transaction has one outcome everywhere: all its records count, and the offset that it commits, or nothing does.
         TransactionsAreWhole,
-        /// What a producer sends again is stored once, and in its order.
+        /// What a producer sends again is stored once, and in its order, unless the first copy has been deleted.
         StoredOnceInOrder,
         /// Once a producer has begun, its predecessor with the same transactional id writes nothing.
         ZombiesStayOut,
@@ -88,7 +88,7 @@ planted::listed! {
         ReadersGetTheCommitted,
         /// No transaction stays open for ever, and producers get on.
         TransactionsEnd,
-        /// Every replica of a compacted partition has the latest value of each key, and no key that was deleted.
+        /// Every replica of a compacted partition has the latest value of each key from its log start on, and no key that was deleted.
         LatestValuesStay,
         /// Every offset of a compacted log can be read from.
         EveryOffsetIsReadable,

@@ -224,6 +224,7 @@ impl Replicas {
             return Ok(false);
         }
         let history = self.histories.entry(at).or_default();
+        history.trimmed_to = history.trimmed_to.max(start);
         if let Some(before) = before {
             let (from, to) = (before.high_watermark, high_watermark);
             let what = || format!("{at}: the high watermark of broker {id} went from {from} to {to}");

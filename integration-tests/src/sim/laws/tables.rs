@@ -42,9 +42,10 @@ impl Reader {
         }
     }
 
-    fn into_table(self) -> Table {
+    /// The table of a consumer that begins at this offset.
+    fn into_table(mut self, start: u64) -> Table {
         let mut table = Table::new();
-        for (offset, (key, value)) in self.visible {
+        for (offset, (key, value)) in self.visible.split_off(&start) {
             match value {
                 Some(value) => table.insert(key, (offset, value)),
                 None => table.remove(&key),
@@ -54,7 +55,8 @@ impl Reader {
     }
 }
 
-/// A log up to its high watermark gives the same table as everything that was ever committed.
+/// A log up to its high watermark gives the same table as everything that was committed from its start offset on. How far the start
+/// may rise is the matter of [`Law::TrimsAreCommitted`].
 pub(super) fn judge(
     at: TopicPartition,
     id: BrokerId,
@@ -82,7 +84,7 @@ pub(super) fn judge(
         found.read(&batch);
         next = upto;
     }
-    let (expected, found) = (expected.into_table(), found.into_table());
+    let (expected, found) = (expected.into_table(log.start_offset()), found.into_table(log.start_offset()));
     for (key, expected) in &expected {
         let found = found.get(key);
         let what = || format!("{at}: {key:?} is {expected:?}, and broker {id} has {found:?}");

@@ -48,8 +48,8 @@ struct Committed {
     ended: Vec<(u64, u64)>,
     /// What readers of committed transactions get at each offset; None: nothing. Records of open ones are missing.
     readable: BTreeMap<u64, Option<u64>>,
-    /// Values of transactions, each once.
-    stored: BTreeSet<u64>,
+    /// Values of transactions, each with the offset after its batch.
+    stored: BTreeMap<u64, u64>,
     /// The newest process with each transactional id, and its last value.
     newest: BTreeMap<usize, (u64, u64)>,
 }
@@ -67,11 +67,29 @@ pub(in crate::sim) struct Transactions {
 
 impl Committed {
     /// The lowest and the highest correct last stable offset of a replica with this high watermark. The lowest counts only
-    /// markers below the high watermark, the highest all committed ones.
-    fn stable(&self, high_watermark: u64) -> (u64, u64) {
+    /// markers below the high watermark, the highest all committed ones. A replica need not know of a transaction whose records
+    /// are all below its log start, so the highest counts only records from there on.
+    fn stable(&self, start: u64, high_watermark: u64) -> (u64, u64) {
         let open = self.open.values().map(|open| open.first).min().unwrap_or(u64::MAX).min(high_watermark);
         let later = self.ended.iter().rev().take_while(|(_, end)| *end > high_watermark);
-        (later.map(|(first, _)| *first).min().unwrap_or(u64::MAX).min(open), open)
+        let least = later.map(|(first, _)| *first).min().unwrap_or(u64::MAX).min(open);
+        let first_left = |open: &Open| open.records.iter().map(|(offset, _)| *offset).find(|offset| *offset >= start);
+        let most = self.open.values().filter_map(first_left).min().unwrap_or(u64::MAX).min(high_watermark);
+        (least.max(start), most.max(start))
+    }
+
+    /// Takes in a value of a transaction, in a batch that ends at `end`. A replica may forget a batch that it has deleted, and
+    /// then stores a retry of it again (R21).
+    fn store(&mut self, name: TransactionName, value: u64, end: u64, trimmed_to: u64) -> Result<(), String> {
+        let newest = self.newest.entry(name.id).or_default();
+        let what = || format!("{name:?} writes {value} below {end} after process {}", newest.0);
+        holds(Law::ZombiesStayOut, name.worker >= newest.0, what)?;
+        let before = self.stored.insert(value, end);
+        let may_come = before.map_or(*newest < (name.worker, value), |before| before <= trimmed_to);
+        let what = || format!("{value} of {name:?} is below {end}, and {newest:?} came before");
+        holds(Law::StoredOnceInOrder, may_come, what)?;
+        *newest = (name.worker, value).max(*newest);
+        Ok(())
     }
 }
 
@@ -187,6 +205,10 @@ impl Transactions {
             let Ok(header) = Header::parse(batch) else { continue };
             let lacks_records = u64::from(header.record_count) < header.next_offset() - header.base_offset;
             known.has_gaps |= header.base_offset > known.next || lacks_records;
+            if known.next < header.base_offset.min(history.trimmed_to) {
+                // Their markers may be among the batches that were deleted before the history saw them.
+                known.open.clear();
+            }
             known.next = header.next_offset();
             if header.attributes.is_control() {
                 known.readable.insert(header.base_offset, None);
@@ -207,20 +229,19 @@ impl Transactions {
                 continue;
             }
             let first = header.base_offset;
-            let open = known.open.entry(header.producer_id).or_insert(Open { first, records: Vec::new() });
             for (offset, value) in stored {
+                let open = known.open.entry(header.producer_id).or_insert(Open { first, records: Vec::new() });
                 open.records.push((offset, value));
                 let Some(name) = self.by_value.get(&value) else { continue };
-                let newest = known.newest.entry(name.id).or_default();
-                let what = || format!("{at}: {name:?} writes {value} at {offset} after process {}", newest.0);
-                holds(Law::ZombiesStayOut, name.worker >= newest.0, what)?;
-                let is_new = known.stored.insert(value) && *newest < (name.worker, value);
-                let what = || format!("{at}: {value} of {name:?} is at {offset}, and {newest:?} came before");
-                holds(Law::StoredOnceInOrder, is_new, what)?;
-                *newest = (name.worker, value);
+                known
+                    .store(*name, value, header.next_offset(), history.trimmed_to)
+                    .map_err(|e| format!("{e}, in {at}"))?;
             }
         }
         for (open, commit) in ends {
+            if open.first < history.trimmed_to {
+                tally.sometimes(Sometimes::OpenTransactionTrimmed);
+            }
             if history.is_compacted {
                 tally.sometimes(Sometimes::TransactionInCompactedTopic);
             }
@@ -247,11 +268,10 @@ impl Transactions {
         holds(Law::StableOffsetIsRight, found >= before, what)?;
         let is_known = |known: &&Committed| known.next >= high_watermark && !known.has_gaps;
         let Some(known) = self.partitions.get(&at).filter(is_known) else { return Ok(()) };
-        let (least, most) = known.stable(high_watermark);
-        let start = partition.log().start_offset();
+        let (least, most) = known.stable(partition.log().start_offset(), high_watermark);
         let what =
             || format!("{at}: the last stable offset of broker {} is {found}, right is {least} to {most}", who.id);
-        holds(Law::StableOffsetIsRight, (least.max(start)..=most.max(start)).contains(&found), what)
+        holds(Law::StableOffsetIsRight, (least..=most).contains(&found), what)
     }
 
     /// Stops checking a partition, and the records that transactions have written to it.
@@ -268,9 +288,8 @@ impl Transactions {
         }
         for (name, fate) in &self.all {
             for (at, value) in &fate.values {
-                let is_whole = |known: &&Committed| !(known.is_compacted && known.has_gaps);
-                let Some(known) = self.partitions.get(at).filter(is_whole) else { continue };
-                let (commit, stored) = (fate.outcome == Some(true), known.stored.contains(value));
+                let Some(known) = self.partitions.get(at).filter(|known| !known.has_gaps) else { continue };
+                let (commit, stored) = (fate.outcome == Some(true), known.stored.contains_key(value));
                 let what = || format!("{at}: {value} of {name:?} is missing, and that is committed");
                 holds(Law::TransactionsAreWhole, stored || !commit, what)?;
             }

@@ -309,6 +309,8 @@ impl Process {
                 Ok(Progress::Working(_)) => {}
                 Ok(Progress::Ready) if self.core.switch(instance, &mut compaction, now) => {
                     self.seen.push(Sometimes::SegmentCompacted);
+                    let is_trimmed = self.core.log_of(instance.at).is_some_and(|log| log.start_offset() > 0);
+                    self.seen.extend(is_trimmed.then_some(Sometimes::CompactedLogTrimmed));
                 }
                 Ok(Progress::Ready | Progress::Done) => break Ok(()),
                 Err(error) => break Err(error),
