@@ -117,6 +117,7 @@ impl TestCluster {
                 controllers: options.controllers,
                 brokers: options.brokers,
                 dcs: options.dcs,
+                layout: None,
                 port_base,
                 settings: settings.clone(),
                 tls: options.tls || options.secure,

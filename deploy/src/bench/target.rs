@@ -160,6 +160,7 @@ fn start(cluster: &Cluster, settings: &[Setting]) -> Result<(), BenchError> {
             controllers: 3,
             brokers: 3,
             dcs: 3,
+            layout: None,
             port_base,
             settings: settings.to_vec(),
             tls: false,

@@ -347,7 +347,16 @@ mod tests {
         for has_tls in [false, true] {
             let dir = tempfile::tempdir().expect("a temporary directory");
             let (port_base, settings) = (limits::DEV_PORT_BASE, vec![]);
-            let spec = Spec { controllers: 1, brokers: 1, dcs: 1, port_base, settings, tls: has_tls, secure: false };
+            let spec = Spec {
+                controllers: 1,
+                brokers: 1,
+                dcs: 1,
+                layout: None,
+                port_base,
+                settings,
+                tls: has_tls,
+                secure: false,
+            };
             let nodes = spec.nodes(Uuid::new_v4).expect("in range");
             State::new(Uuid::new_v4(), spec, nodes).save(dir.path()).expect("writable");
             let folder = tls::folder(dir.path());

@@ -107,8 +107,16 @@ mod tests {
         let meant = || instead_of(&default, Some(other.root().to_path_buf()));
         assert_eq!(meant(), None, "there is no other cluster");
         std::fs::create_dir(other.root()).expect("a new folder");
-        let spec =
-            Spec { controllers: 1, brokers: 1, dcs: 1, port_base: 1, settings: Vec::new(), tls: false, secure: false };
+        let spec = Spec {
+            controllers: 1,
+            brokers: 1,
+            dcs: 1,
+            layout: None,
+            port_base: 1,
+            settings: Vec::new(),
+            tls: false,
+            secure: false,
+        };
         State::new(uuid::Uuid::nil(), spec, Vec::new()).save(other.root()).expect("a new file");
         assert_eq!(meant().as_deref(), Some(other.root()));
     }

@@ -1,5 +1,5 @@
 //! The nodes of a dev cluster with their data centres, ports, files and configuration. Pure. Both roles are spread evenly over the data
-//! centres, so that three controllers in three data centres survive the loss of any one.
+//! centres, so that three controllers in three data centres survive the loss of any one. A [`Layout`] also gives them racks.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -19,6 +19,9 @@ pub struct Spec {
     pub brokers: u32,
     /// Number of simulated data centres.
     pub dcs: u32,
+    /// The layout that the numbers above come from, if one was named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<Layout>,
     /// The ports of all nodes follow this one.
     pub port_base: u16,
     /// Settings from `-X`, in addition to those that `seawall dev` chooses.
@@ -27,6 +30,53 @@ pub struct Spec {
     /// Clients have to log in, and ACLs say what they may do.
     #[serde(default)]
     pub secure: bool,
+}
+
+/// The layouts of docs/operations/layout.md. Each data centre with brokers has two racks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub enum Layout {
+    /// Three data centres, each with one controller and two brokers
+    #[value(name = "3dc")]
+    #[serde(rename = "3dc")]
+    Three,
+    /// Two data centres, each with two controllers and two brokers, and a third site with one controller
+    #[value(name = "2.5dc")]
+    #[serde(rename = "2.5dc")]
+    TwoAndAHalf,
+    /// Two data centres, each with two controllers and two brokers
+    #[value(name = "2dc")]
+    #[serde(rename = "2dc")]
+    Two,
+}
+
+impl Layout {
+    /// Its name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Three => "3dc",
+            Self::TwoAndAHalf => "2.5dc",
+            Self::Two => "2dc",
+        }
+    }
+
+    /// How many controllers, brokers and data centres it has.
+    pub fn size(self) -> (u32, u32, u32) {
+        match self {
+            Self::Three => (3, 6, 3),
+            Self::TwoAndAHalf => (5, 4, 3),
+            Self::Two => (4, 4, 2),
+        }
+    }
+
+    /// The data centre and the rack of a node, both counted from 1.
+    fn place(self, name: NodeName) -> (u32, u32) {
+        let index = name.id - 1;
+        match (self, name.role) {
+            (Self::Three, _) => (index % 3 + 1, index / 3 + 1),
+            (Self::TwoAndAHalf, Role::Controller) if name.id == 5 => (3, 1),
+            (Self::TwoAndAHalf | Self::Two, _) => (index % 2 + 1, index / 2 % 2 + 1),
+        }
+    }
 }
 
 /// A setting for all nodes or those of one role, written `[controller:|broker:]KEY=VALUE`.
@@ -61,6 +111,9 @@ pub struct Node {
     pub name: NodeName,
     /// Data centre, such as `dc1`.
     pub dc: String,
+    /// Rack, such as `r2`. Without a layout there is only `r1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
     pub directory: Uuid,
     /// Port for clients; controllers also use it between each other.
     pub port: u16,
@@ -87,7 +140,7 @@ impl Node {
 
     /// `REGION/DC/RACK`.
     pub fn locality(&self) -> String {
-        format!("local/{}/r1", self.dc)
+        format!("local/{}/{}", self.dc, self.rack.as_deref().unwrap_or("r1"))
     }
 
     /// The port for clients that the layout gives it. The last broker may have Kafka's port instead.
@@ -145,13 +198,14 @@ impl Spec {
     /// The nodes, controllers first. `fresh` makes ids for their directories. Errors: a number is out of range.
     pub fn nodes(&self, mut fresh: impl FnMut() -> Uuid) -> Result<Vec<Node>, DevError> {
         self.check()?;
-        let dc = |id: u32| format!("dc{}", (id - 1) % self.dcs + 1);
+        let dc = |name: NodeName| self.layout.map_or((name.id - 1) % self.dcs + 1, |layout| layout.place(name).0);
         let offset = |id: u32, base: u16| self.port_base + base + 10 * u16::try_from(id).unwrap_or(u16::MAX / 20);
         let controllers = (1..=self.controllers).map(|id| (NodeName::controller(id), offset(id, 0)));
         let brokers = (1..=self.brokers).map(|id| (NodeName::broker(id), offset(id, 100)));
         let node = |(name, port): (NodeName, u16)| Node {
             name,
-            dc: dc(name.id),
+            dc: format!("dc{}", dc(name)),
+            rack: self.layout.map(|layout| format!("r{}", layout.place(name).1)),
             directory: fresh(),
             port,
             internal_port: (name.role == Role::Broker).then_some(port + 1),
@@ -239,6 +293,7 @@ mod tests {
             controllers,
             brokers,
             dcs,
+            layout: None,
             port_base: limits::DEV_PORT_BASE,
             settings: vec![],
             tls: false,
@@ -289,6 +344,22 @@ mod tests {
         let of = |role| nodes.iter().filter(|n| n.name.role == role).map(|n| n.dc.as_str()).collect::<Vec<_>>();
         assert_eq!(of(Role::Controller), ["dc1", "dc2", "dc3"]);
         assert_eq!(of(Role::Broker), ["dc1", "dc2", "dc3", "dc1", "dc2"]);
+    }
+
+    #[test]
+    fn the_layouts_are_those_of_the_manual() {
+        let places = |layout: Layout, role| {
+            let (controllers, brokers, dcs) = layout.size();
+            let nodes = nodes(&Spec { layout: Some(layout), ..spec(controllers, brokers, dcs) });
+            let of_role = nodes.iter().filter(|node| node.name.role == role);
+            of_role.map(|node| node.locality().replace("local/", "")).collect::<Vec<_>>().join(" ")
+        };
+        let two_by_two = "dc1/r1 dc2/r1 dc1/r2 dc2/r2";
+        assert_eq!(places(Layout::Three, Role::Controller), "dc1/r1 dc2/r1 dc3/r1");
+        assert_eq!(places(Layout::Three, Role::Broker), "dc1/r1 dc2/r1 dc3/r1 dc1/r2 dc2/r2 dc3/r2");
+        assert_eq!(places(Layout::TwoAndAHalf, Role::Controller), format!("{two_by_two} dc3/r1"));
+        assert_eq!(places(Layout::TwoAndAHalf, Role::Broker), two_by_two);
+        assert_eq!([Role::Controller, Role::Broker].map(|role| places(Layout::Two, role)), [two_by_two; 2]);
     }
 
     #[test]

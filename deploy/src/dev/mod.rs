@@ -20,6 +20,7 @@ use discovery::ClusterDir;
 use error::DevError;
 use layout::NodeName;
 use process::Signal;
+use std::collections::BTreeSet;
 use up::UpArgs;
 
 #[derive(Debug, Args)]
@@ -52,8 +53,11 @@ enum Verb {
 #[derive(Debug, Args)]
 struct Target {
     /// Nodes, such as broker-2
-    #[arg(value_name = "NODE", required = true)]
+    #[arg(value_name = "NODE", required_unless_present = "dc")]
     nodes: Vec<NodeName>,
+    /// All nodes of this data centre, such as dc2
+    #[arg(long, value_name = "NAME", conflicts_with = "nodes")]
+    dc: Option<String>,
     #[command(flatten)]
     dir: ClusterDir,
 }
@@ -96,7 +100,7 @@ fn run_verb(verb: &Verb, output: Format) -> Result<Exit, DevError> {
         Verb::Resume(target) => target.each("resumed", |cluster, name| cluster.signal(name, Signal::CONT))?,
         Verb::Start(target) => {
             let cluster = target.dir.cluster()?;
-            cluster.start_and_wait(&target.nodes, |name| eprintln!("{name} is ready"))?;
+            cluster.start_and_wait(&target.names(&cluster)?, |name| eprintln!("{name} is ready"))?;
             discovery::refresh(&cluster)?;
         }
     }
@@ -104,10 +108,21 @@ fn run_verb(verb: &Verb, output: Format) -> Result<Exit, DevError> {
 }
 
 impl Target {
+    fn names(&self, cluster: &Cluster) -> Result<Vec<NodeName>, DevError> {
+        let Some(dc) = &self.dc else { return Ok(self.nodes.clone()) };
+        let nodes = cluster.state()?.nodes;
+        let names: Vec<_> = nodes.iter().filter(|node| node.dc == *dc).map(|node| node.name).collect();
+        if names.is_empty() {
+            let known: BTreeSet<_> = nodes.iter().map(|node| node.dc.as_str()).collect();
+            return Err(DevError::Usage(format!("--dc is {dc}, allowed: {}", Vec::from_iter(known).join(", "))));
+        }
+        Ok(names)
+    }
+
     fn each(&self, done: &str, act: impl Fn(&Cluster, NodeName) -> Result<(), DevError>) -> Result<(), DevError> {
         let cluster = self.dir.cluster()?;
-        for name in &self.nodes {
-            act(&cluster, *name)?;
+        for name in self.names(&cluster)? {
+            act(&cluster, name)?;
             eprintln!("{done} {name}");
         }
         Ok(())

@@ -67,7 +67,8 @@ mod tests {
     /// The state of a cluster of two brokers in `root`.
     fn saved(root: &Path, settings: Vec<Setting>) -> State {
         let port_base = limits::DEV_PORT_BASE;
-        let spec = Spec { controllers: 1, brokers: 2, dcs: 1, port_base, settings, tls: false, secure: false };
+        let spec =
+            Spec { controllers: 1, brokers: 2, dcs: 1, layout: None, port_base, settings, tls: false, secure: false };
         let nodes = spec.nodes(Uuid::new_v4).expect("in range");
         let state = State::new(Uuid::new_v4(), spec, nodes);
         state.save(root).expect("writable");

@@ -134,8 +134,16 @@ mod tests {
     use crate::dev::layout;
 
     fn state() -> State {
-        let spec =
-            Spec { controllers: 1, brokers: 1, dcs: 1, port_base: 20_000, settings: vec![], tls: false, secure: false };
+        let spec = Spec {
+            controllers: 1,
+            brokers: 1,
+            dcs: 1,
+            layout: None,
+            port_base: 20_000,
+            settings: vec![],
+            tls: false,
+            secure: false,
+        };
         let nodes = spec.nodes(Uuid::new_v4).expect("in range");
         State::new(Uuid::new_v4(), spec, nodes)
     }

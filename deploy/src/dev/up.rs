@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::discovery::{self, ClusterDir};
 use super::error::DevError;
-use super::layout::{HOST, Node, NodeName, Role, Setting, Spec, bootstrap};
+use super::layout::{HOST, Layout, Node, NodeName, Role, Setting, Spec, bootstrap};
 use super::state::State;
 use super::{ports, secure};
 use crate::signals::Signals;
@@ -21,6 +21,9 @@ use std::path::Path;
 pub(super) struct UpArgs {
     #[command(flatten)]
     dir: ClusterDir,
+    /// Use one of the manual's layouts, with its numbers of nodes, data centres and racks
+    #[arg(long, value_enum, conflicts_with_all = ["controllers", "brokers", "dcs"])]
+    layout: Option<Layout>,
     /// Number of controllers [default: 3]
     #[arg(long, value_name = "N")]
     controllers: Option<u32>,
@@ -53,12 +56,14 @@ pub(super) struct UpArgs {
 impl UpArgs {
     /// The cluster to create, with default values for all that is not given.
     fn spec(&self) -> Spec {
-        let controllers = self.controllers.unwrap_or(3);
-        let brokers = self.brokers.unwrap_or(3);
+        let (controllers, brokers) = (self.controllers.unwrap_or(3), self.brokers.unwrap_or(3));
+        let dcs = self.dcs.unwrap_or(3.min(controllers.max(brokers)));
+        let (controllers, brokers, dcs) = self.layout.map_or((controllers, brokers, dcs), Layout::size);
         Spec {
             controllers,
             brokers,
-            dcs: self.dcs.unwrap_or(3.min(controllers.max(brokers))),
+            dcs,
+            layout: self.layout,
             port_base: self.port_base.unwrap_or(limits::DEV_PORT_BASE),
             settings: self.settings.clone(),
             tls: self.tls || self.secure,
@@ -73,10 +78,15 @@ impl UpArgs {
         };
         let settings = (!self.settings.is_empty() && self.settings != spec.settings)
             .then(|| ("-X", format!("{} settings", spec.settings.len()), "others".to_owned()));
+        let layout = self
+            .layout
+            .filter(|asked| spec.layout != Some(*asked))
+            .map(|asked| ("--layout", spec.layout.map_or("none", Layout::name).to_owned(), asked.name().to_owned()));
         differs("--controllers", spec.controllers.into(), self.controllers.map(Into::into))
             .or_else(|| differs("--brokers", spec.brokers.into(), self.brokers.map(Into::into)))
             .or_else(|| differs("--dcs", spec.dcs.into(), self.dcs.map(Into::into)))
             .or_else(|| differs("--port-base", spec.port_base.into(), self.port_base.map(Into::into)))
+            .or(layout)
             .or(settings)
             .or((self.tls && !spec.tls).then(|| ("--tls", "plain text".to_owned(), "TLS".to_owned())))
             .or((self.secure && !spec.secure).then(|| ("--secure", "no users".to_owned(), "users".to_owned())))
