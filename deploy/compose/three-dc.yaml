@@ -1,6 +1,6 @@
 # Three data centres on one machine: a controller and a broker in each, every data centre a network of its own (dcN is
-# 198.18.N.0/24), joined by a router (`wan`) that can cut any of them off. Works with docker-compose 1.29 and with the
-# compose plugin.
+# 198.18.N.0/24), joined by a router (`wan`) that can delay or cut any link, and HAProxy for bootstrap at 198.18.0.5:9092.
+# Works with docker-compose 1.29 and with the compose plugin.
 #
 #   up      docker-compose -f deploy/compose/three-dc.yaml up -d
 #   use     docker-compose -f deploy/compose/three-dc.yaml exec client seawall cluster status
@@ -135,13 +135,34 @@ services:
     stop_grace_period: 2s
     cap_drop: [ALL]
     cap_add: [NET_ADMIN]
+    # Delayed packets pass through a TUN device, and come back from it with another network's address.
+    devices: ["/dev/net/tun:/dev/net/tun"]
     sysctls:
       net.ipv4.ip_forward: "1"
+      net.ipv4.conf.all.rp_filter: "0"
+      net.ipv4.conf.default.rp_filter: "0"
     networks:
       clients: {ipv4_address: 198.18.0.2}
       dc1: {ipv4_address: 198.18.1.2}
       dc2: {ipv4_address: 198.18.2.2}
       dc3: {ipv4_address: 198.18.3.2}
+
+  # The load balancer at which applications find the brokers.
+  bootstrap:
+    image: ${WAN_IMAGE:-seawall-wan:local}
+    command: ["haproxy", "-db", "-n", "1000", "-f", "/etc/haproxy/haproxy.cfg"]
+    user: haproxy
+    restart: unless-stopped
+    stop_grace_period: 0s
+    depends_on:
+      wan: {condition: service_started}
+    environment:
+      LAYOUT: 3dc
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    volumes: ["./haproxy.cfg:/etc/haproxy/haproxy.cfg:ro"]
+    networks: {clients: {ipv4_address: 198.18.0.5}}
 
   # Where applications are: a network of their own, behind the router.
   client:

@@ -32,7 +32,7 @@ services:
           for node in controller-$$dc:198.18.$$dc.11 broker-$$dc:198.18.$$dc.21; do
             name=$${node%%:*}
             cp tls-ca/ca.pem tls-$$name
-            seawall cert node --ca tls-ca --data-dir $$name --host $${node#*:} --out tls-$$name --force
+            seawall cert node --ca tls-ca --data-dir $$name --host $${node#*:} --host 198.18.0.5 --out tls-$$name --force
           done
         done
         cp tls-ca/ca.pem tls-client

@@ -7,7 +7,7 @@ here="$(cd "$(dirname "$0")" && pwd)"
 root="$(cd "$here/../.." && pwd)"
 binary="${1:-${CARGO_TARGET_DIR:-$root/target}/release/seawall}"
 # The last number rises when the base gets another package, so that an older one is not used.
-base="${BASE:-seawall-base:bookworm-2}"
+base="${BASE:-seawall-base:bookworm-3}"
 
 [ -x "$binary" ] || {
   echo "no binary at $binary: build it with \`cargo build --release\`, or name another" >&2
@@ -24,7 +24,7 @@ if ! docker image inspect "$base" >/dev/null 2>&1; then
   echo "making the base image $base from Debian's packages, once" >&2
   work="$(mktemp -d)"
   trap 'rm -rf "$work"' EXIT
-  debootstrap --variant=minbase --include=iproute2,ca-certificates bookworm "$work/root" >"$work/log" 2>&1 || {
+  debootstrap --variant=minbase --include=iproute2,ca-certificates,python3,haproxy bookworm "$work/root" >"$work/log" 2>&1 || {
     tail -20 "$work/log" >&2
     exit 4
   }
