@@ -11,6 +11,7 @@ pub use handle::{DeciderHandle, Outcome};
 use crate::clock;
 use crate::decide::batch::{Plan, run_batch, run_on_full_disk};
 use crate::decide::command::Command;
+use crate::decide::goals::settings_of_new_cluster;
 use crate::decide::limits::COMMANDS_MAX;
 use crate::decide::sessions::Sessions;
 use crate::history_check::HistoryCheck;
@@ -282,7 +283,7 @@ impl Decider {
         Err((error, ended))
     }
 
-    /// Writes the first fact of a new cluster.
+    /// Writes the first facts of a new cluster.
     async fn form_cluster(&self, term: u64) -> Result<(), Ended> {
         let image = self.quorum.committed();
         if image.cluster.is_formed() {
@@ -290,7 +291,8 @@ impl Decider {
         }
         let formed =
             ClusterFormed { cluster_id: self.cluster_id, incarnation: 1, metadata_version: METADATA_VERSION_MAX };
-        let batch = MetadataBatch { base: image.batch_no, facts: vec![Fact::ClusterFormed(formed)] };
+        let facts = std::iter::once(Fact::ClusterFormed(formed)).chain(settings_of_new_cluster()).collect();
+        let batch = MetadataBatch { base: image.batch_no, facts };
         self.write(term, &batch).await.map_err(|(_, ended)| ended)
     }
 }

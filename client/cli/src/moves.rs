@@ -2,16 +2,17 @@
 
 use super::arguments::{TopicPartition, duration_ms, partition};
 use super::context::Context;
-use super::exit::{Exit, Failure, exit_of_all};
+use super::exit::{Exit, Failure, exit_of, exit_of_all};
 use super::output::{cells, id, ids, size, table};
 use super::status_line::StatusLine;
 use crate::views::moves::{
     self as views, BlockedReplica, Copied, FinishedMove, MoveResult, MoveResults, MoveStatus, Progress, bytes_left,
     measure, name,
 };
+use crate::views::topic::TopicList;
 use clap::Args;
 use client_core::admin::{Admin, wire};
-use client_core::limits::MOVE_LOOK_MS;
+use client_core::limits::{MOVE_LOOK_MS, UNPINS_PER_REQUEST};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 #[derive(Debug, Args)]
 #[command(
     after_help = "The old replicas are removed once all new ones are in sync. The config reassignment.bytes.per.second limits the speed.
+The partition is pinned: the balancer leaves it where it is, until you use --unpin.
 
 Example: seawall partition move orders/0 --to 4,2,3"
 )]
@@ -27,9 +29,12 @@ pub struct Move {
     #[arg(value_parser = partition, value_name = "TOPIC/PARTITION")]
     partition: TopicPartition,
     /// Brokers of the new replicas, the preferred leader first; as many as there are replicas now
-    #[arg(long, value_delimiter = ',', required = true, value_name = "ID,...")]
+    #[arg(long, value_delimiter = ',', required_unless_present = "unpin", value_name = "ID,...")]
     to: Vec<u32>,
-    /// Allow brokers in fewer data centres than now
+    /// Let the balancer move the partition again; without --to, nothing else changes
+    #[arg(long)]
+    unpin: bool,
+    /// Allow brokers in fewer data centres than now, or brokers that do not meet the topic's survival goal
     #[arg(long)]
     fewer_dcs: bool,
     /// Allow more or fewer brokers than the partition has replicas now
@@ -39,7 +44,7 @@ pub struct Move {
     #[arg(long)]
     dry_run: bool,
     /// Wait until the move is finished, for at most TIME (1h if not given)
-    #[arg(long, value_parser = duration_ms, value_name = "TIME", num_args = 0..=1, default_missing_value = "1h")]
+    #[arg(long, requires = "to", value_parser = duration_ms, value_name = "TIME", num_args = 0..=1, default_missing_value = "1h")]
     wait: Option<u64>,
 }
 
@@ -54,13 +59,13 @@ pub struct Cancel {
 }
 
 pub(super) async fn begin(arguments: Move, context: &Context) -> Result<Exit, Failure> {
-    let Move { partition, to, fewer_dcs, change_replica_count, dry_run, wait } = arguments;
+    let Move { partition, to, unpin, fewer_dcs, change_replica_count, dry_run, wait } = arguments;
     let admin = context.admin()?;
     let wanted = to.clone();
     let moves =
         vec![wire::Move { topic: partition.topic.clone(), partition: partition.partition, to, take_back: false }];
     let answer = admin
-        .reassign(wire::ReassignRequest { moves, fewer_dcs, validate_only: dry_run, change_replica_count })
+        .reassign(wire::ReassignRequest { moves, fewer_dcs, validate_only: dry_run, change_replica_count, unpin })
         .await?;
     let view = MoveResults::new(dry_run, &answer.results);
     if let (Some(wait_ms), false, Exit::Ok) = (wait, dry_run, exit_of_results(&view)) {
@@ -69,6 +74,30 @@ pub(super) async fn begin(arguments: Move, context: &Context) -> Result<Exit, Fa
         };
         await_moves(&admin, wait_ms, is_selected, is_truncated).await?;
         return print_end(&admin, &partition, &wanted, context).await;
+    }
+    print_results(&view, context)
+}
+
+/// Unpins every pinned partition of a topic.
+pub(super) async fn unpin_topic(name: &str, dry_run: bool, context: &Context) -> Result<Exit, Failure> {
+    let admin = context.admin()?;
+    let list = TopicList::gather_details(&admin, &[name.to_owned()], false).await?;
+    if let Some((_, error)) = list.errors.first() {
+        return Err(Failure::new(exit_of(error.code), error.to_string()));
+    }
+    let pinned = list.topics.iter().flat_map(|topic| &topic.partitions).filter(|state| state.pinned);
+    let moves: Vec<_> = pinned
+        .map(|state| wire::Move { topic: name.to_owned(), partition: state.partition, ..Default::default() })
+        .collect();
+    let mut results = Vec::new();
+    for some in moves.chunks(UNPINS_PER_REQUEST) {
+        let request =
+            wire::ReassignRequest { moves: some.to_vec(), unpin: true, validate_only: dry_run, ..Default::default() };
+        results.extend(admin.reassign(request).await?.results);
+    }
+    let view = MoveResults::new(dry_run, &results);
+    if view.results.is_empty() {
+        return context.done(&view, || format!("no partition of topic {name} is pinned"));
     }
     print_results(&view, context)
 }

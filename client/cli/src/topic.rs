@@ -14,6 +14,7 @@ use clap::{Args, Subcommand};
 use client_core::admin::{Admin, NewTopic, wire};
 use client_core::limits::LEADERS_WAIT_MS;
 use protocol::error::ErrorCode;
+use protocol::metadata::configs::SURVIVE;
 use std::time::{Duration, UNIX_EPOCH};
 use wire::ResourceKind;
 
@@ -54,9 +55,12 @@ pub struct Create {
     /// Number of partitions
     #[arg(short, long, default_value_t = 1, value_name = "N")]
     partitions: u32,
-    /// Number of replicas of each partition; 0 means the cluster's default
+    /// Number of replicas of each partition; 0 leaves it to default.replication.factor, or else to the survival goal
     #[arg(short, long, default_value_t = 0, value_name = "N")]
     replicas: u32,
+    /// The loss that the topic must survive: of a broker, a rack or a data centre [default: the cluster's goal]
+    #[arg(long, value_parser = ["broker", "rack", "dc", "auto", "none"], value_name = "GOAL")]
+    survive: Option<String>,
     /// Set a config; can be repeated
     #[arg(short, long = "config", value_parser = pair, value_name = "KEY=VALUE")]
     configs: Vec<(String, String)>,
@@ -100,6 +104,9 @@ pub struct Alter {
     /// Reset a config to its default; can be repeated
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
+    /// Let the balancer move the partitions whose replicas were chosen by hand
+    #[arg(long, conflicts_with_all = ["partitions", "replicas", "configs", "unset"])]
+    unpin: bool,
     /// Only check, and show which records would be deleted, or which replicas would be added and removed
     #[arg(long)]
     dry_run: bool,
@@ -173,7 +180,8 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
 
 async fn create(arguments: Create, context: &Context) -> Result<Exit, Failure> {
     let admin = context.admin()?;
-    let Create { name, partitions, replicas, configs, if_not_exists, dry_run, wait } = arguments;
+    let Create { name, partitions, replicas, survive, mut configs, if_not_exists, dry_run, wait } = arguments;
+    configs.extend(survive.map(|goal| (SURVIVE.to_owned(), goal)));
     let topic = NewTopic { name: name.clone(), partitions, replicas, configs };
     let created = match admin.create_topic(&topic, dry_run).await {
         Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
@@ -227,28 +235,62 @@ fn factor_text(topic: &Topic) -> String {
     }
 }
 
-fn describe_text(topic: &Topic) -> String {
-    let (replicas, dcs) = (topic.min_insync_replicas, topic.min_insync_dcs);
+/// What `acks=all` waits for, with what the survival goal adds to the settings.
+fn durability_text(topic: &Topic) -> String {
+    let replicas = topic.min_insync_replicas;
+    let spans = |spread: &str| replicas > 1 && topic.spread.as_deref() == Some(spread);
+    let dcs = topic.min_insync_dcs.max(if spans("dc") { 2 } else { 1 });
+    let racks = if spans("rack") && dcs == 1 { " and 2 racks" } else { "" };
     let has_fewer = topic.partitions.iter().any(|p| p.replicas.len() < replicas as usize);
     let fewer = if has_fewer { ", or all where a partition has fewer" } else { "" };
-    let head = facts(&[
+    format!("acks=all needs at least {replicas} in-sync replicas in at least {dcs} data centre(s){racks}{fewer}")
+}
+
+/// The survival goal, and whether it is met. None for a topic without one.
+fn goal_text(topic: &Topic) -> Option<String> {
+    let goal = topic.goal.as_deref()?;
+    let width = |goal: &str| ["broker", "rack", "dc"].iter().position(|name| *name == goal);
+    let name = if goal == "dc" { "data centre" } else { goal };
+    let is_met = topic.survives.as_deref().and_then(width) >= width(goal);
+    let verdict = if is_met { "met" } else { "NOT met; `seawall cluster health` says why" };
+    Some(format!("survive the loss of a {name} ({verdict})"))
+}
+
+/// What is unusual about a partition.
+fn notes(partition: &Partition) -> String {
+    let degraded = partition.degraded_since_ms.map(|ms| format!("degraded since {}", date(ms)));
+    let promoted = (!partition.promoted.is_empty()).then(|| format!("promoted {}", ids(&partition.promoted)));
+    let notes: Vec<_> =
+        [degraded, promoted, partition.pinned.then(|| "pinned".to_owned())].into_iter().flatten().collect();
+    if notes.is_empty() { "-".to_owned() } else { notes.join(", ") }
+}
+
+/// The columns for observers and notes are left out if no partition has any.
+fn partitions_text(partitions: &[Partition]) -> String {
+    let has_observers = partitions.iter().any(|p| !p.observers.is_empty());
+    let has_notes = partitions.iter().any(|p| notes(p) != "-");
+    let row = |p: &Partition| {
+        let writable = if p.satisfies { "yes" } else { "NO" };
+        let [replicas, isr, elr] = [&p.replicas, &p.isr, &p.elr].map(|list| ids(list));
+        let mut row = cells(&[&p.partition, &id(p.leader), &p.leader_epoch, &replicas, &isr, &elr, &writable]);
+        row.extend(has_observers.then(|| ids(&p.observers)).into_iter().chain(has_notes.then(|| notes(p))));
+        row
+    };
+    let mut columns = vec!["partition", "leader", "epoch", "replicas", "isr", "elr", "writable"];
+    columns.extend(has_observers.then_some("observers").into_iter().chain(has_notes.then_some("notes")));
+    table(&columns, partitions.iter().map(row))
+}
+
+fn describe_text(topic: &Topic) -> String {
+    let mut head = vec![
         ("topic", topic.name.clone()),
         ("id", topic.topic_id.clone()),
         ("partitions", topic.partition_count.to_string()),
         ("replicas", factor_text(topic)),
-        (
-            "durability",
-            format!("acks=all needs at least {replicas} in-sync replicas in at least {dcs} data centre(s){fewer}"),
-        ),
-        ("configs", config_text(&topic.configs)),
-    ]);
-    let row = |p: &Partition| {
-        let writable = if p.satisfies { "yes" } else { "NO" };
-        let [replicas, isr, elr] = [&p.replicas, &p.isr, &p.elr].map(|list| ids(list));
-        cells(&[&p.partition, &id(p.leader), &p.leader_epoch, &replicas, &isr, &elr, &writable])
-    };
-    let columns = ["partition", "leader", "epoch", "replicas", "isr", "elr", "writable"];
-    let mut text = format!("{head}\n{}", table(&columns, topic.partitions.iter().map(row)));
+    ];
+    head.extend(goal_text(topic).map(|text| ("goal", text)));
+    head.extend([("durability", durability_text(topic)), ("configs", config_text(&topic.configs))]);
+    let mut text = format!("{}\n{}", facts(&head), partitions_text(&topic.partitions));
     if let Some(configs) = &topic.effective_configs {
         text.push_str("\n\n");
         text.push_str(&configs::text(configs));
@@ -257,14 +299,17 @@ fn describe_text(topic: &Topic) -> String {
 }
 
 async fn alter(arguments: Alter, context: &Context) -> Result<Exit, Failure> {
-    let Alter { name, partitions, replicas, configs, unset, dry_run, yes } = arguments;
+    let Alter { name, partitions, replicas, configs, unset, unpin, dry_run, yes } = arguments;
+    if unpin {
+        return super::moves::unpin_topic(&name, dry_run, context).await;
+    }
     if let Some(replicas) = replicas {
         return alter_replicas(&name, replicas, dry_run, context).await;
     }
     let change_configs = !configs.is_empty() || !unset.is_empty();
     if partitions.is_none() && !change_configs {
         return Err(Failure::new(Exit::Usage, "there is nothing to change")
-            .advise("use --partitions, --replicas, --config or --unset"));
+            .advise("use --partitions, --replicas, --config, --unset or --unpin"));
     }
     let admin = context.admin()?;
     let mut batch_no = 0;
@@ -412,6 +457,33 @@ fn config_text(configs: &[(String, String)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_description_shows_the_goal_the_rule_that_follows_and_what_is_unusual() {
+        let plain = wire::PartitionState { replicas: vec![1, 2, 3, 4], satisfies: true, ..Default::default() };
+        let described = |survives: &str, state: wire::PartitionState| {
+            let (goal, spread, survives) = ("dc".to_owned(), "dc".to_owned(), survives.to_owned());
+            let rule = wire::TopicDescription { min_insync_replicas: 2, min_insync_dcs: 1, ..Default::default() };
+            describe_text(&Topic::from(&wire::TopicDescription {
+                goal,
+                spread,
+                survives,
+                partitions: vec![state],
+                ..rule
+            }))
+        };
+        let text = described("dc", plain.clone());
+        assert!(
+            text.contains("survive the loss of a data centre (met)") && text.contains("2 data centre(s)"),
+            "{text}"
+        );
+        assert!(!text.contains("OBSERVERS") && !text.contains("NOTES"), "{text}");
+        let (observers, promoted) = (vec![5], vec![5]);
+        let unusual = wire::PartitionState { observers, promoted, degraded_since_ms: 1_000, pinned: true, ..plain };
+        let text = described("rack", unusual);
+        assert!(text.contains("NOT met") && text.contains("OBSERVERS"), "{text}");
+        assert!(text.contains("degraded since 1970-01-01T00:00:01Z, promoted 5, pinned"), "{text}");
+    }
 
     #[test]
     fn the_list_of_deleted_topics_says_until_when_each_can_be_restored() {

@@ -190,6 +190,8 @@ pub const MOVES_MEASURED_MAX: usize = 200;
 
 /// How often the progress of moves is measured, in ms.
 pub const MOVE_LOOK_MS: u64 = 1_000;
+/// Partitions that one request unpins: well below the number of moves that controllers accept in one.
+pub const UNPINS_PER_REQUEST: usize = 1_000;
 
 /// A controller counts as active if a majority has answered it within this many ms: several heartbeats at any setting.
 pub const LEAD_CONFIRMED_MS: i64 = 5_000;

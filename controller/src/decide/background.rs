@@ -19,6 +19,7 @@ pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Session
     }
     drain::drain(work);
     replication::continue_changes(work);
+    super::observers::maintain(work);
     if !unclean::elect_by_policy(work) {
         return true;
     }

@@ -1,7 +1,7 @@
 //! Config changes. A durability rule that the replicas of some partition could never satisfy is refused.
 
 use super::admin::{ConfigTarget, config_target};
-use super::{Decide, Deciding, access, decide_or_validate, grace, lookup, placement, position};
+use super::{Decide, Deciding, access, decide_or_validate, goal_settings, grace, lookup, placement, position};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::groups::check_group_settings;
 use protocol::metadata::configs::synonyms::{Changes, resolve};
@@ -28,6 +28,7 @@ impl Decide for wire::AlterConfigsRequest {
         if !self.validate_only && keys(self).any(|key| key == LEASE_GRACE) {
             grace::restart_wait(on.sessions, on.draft.state().batch_no);
         }
+        keys(self).for_each(|key| goal_settings::schedule_work(on.sessions, key));
         Ok(wire::AlterConfigsResponse { batch_no: position(on.draft).0 })
     }
 }
@@ -56,7 +57,7 @@ pub(super) fn push(draft: &mut Draft<MetadataImage>, resource: ConfigResource, c
 }
 
 fn alter(draft: &mut Draft<MetadataImage>, request: &wire::AlterConfigsRequest) -> Result<(), ApiError> {
-    let image = draft.state();
+    let image = &draft.state().clone();
     let resource = match config_target(request.kind, &request.name)? {
         ConfigTarget::Cluster => ConfigResource::Cluster,
         ConfigTarget::Topic(name) => ConfigResource::Topic(lookup::topic(image, name)?.id),
@@ -69,6 +70,8 @@ fn alter(draft: &mut Draft<MetadataImage>, request: &wire::AlterConfigsRequest) 
     let (grace_before, changes) = (grace::current(image), resolve(image, resource, changes)?);
     push(draft, resource, changes);
     grace::keep_larger(draft, grace_before);
+    goal_settings::adopt_internal_topics(image, draft);
+    goal_settings::check(image, draft.state(), resource)?;
     if keys(request).any(|key| COMPACTION_LAG_KEYS.contains(&key.as_str())) {
         check_compaction_lags(draft.state(), resource)?;
     }

@@ -51,6 +51,7 @@ impl Decide for wire::RestoreTopicRequest {
         on.sessions.progress.rescan_all();
         // The topic may lack replicas, because brokers may have been removed while it was deleted.
         on.sessions.progress.check_replication(id);
+        on.sessions.progress.observers.wake();
         let partitions = on.draft.state().topics.get(id).into_iter().flat_map(|t| t.partitions.iter());
         let unproved = (0u32..).zip(partitions).filter(|(_, p)| p.isr.is_empty() && p.elr.is_empty()).map(|(n, _)| n);
         Ok(wire::RestoreTopicResponse {
@@ -131,7 +132,7 @@ pub(super) fn discard_for_disk_space(work: &mut Work<'_>) -> bool {
     if work.now.mono < work.sessions.progress.room_check_at || !work.sessions.has_all_changes(work.now.mono) {
         return true;
     }
-    let is_held = |t: &&Topic| t.partitions.iter().any(|p| p.replicas.iter().any(|b| short.contains(b)));
+    let is_held = |t: &&Topic| t.partitions.iter().any(|p| p.hosts().any(|b| short.contains(&b)));
     let mut oldest: Vec<_> = image.topics.deleted().filter(|t| t.is_restorable()).filter(is_held).collect();
     oldest.sort_by_key(|t| (t.deleted_ms(), t.id));
     // Discarding one topic may free enough, but there may also be thousands of empty ones, so the number doubles with each step.

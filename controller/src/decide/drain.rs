@@ -1,7 +1,8 @@
 //! Drains: moves all replicas off brokers whose config `placement` is `drain`, a limited number at a time.
 //!
 //! A replica stays where it is if its partition has no leader to copy from, or if no other broker would keep the
-//! partition in as many data centres. [`describe`] reports such replicas with the reason.
+//! partition in as many data centres, or let it survive as much. [`describe`] reports such replicas with the reason.
+//! Observers are moved by `observers`.
 
 use super::admin::to_u32;
 use super::changes::Work;
@@ -9,15 +10,19 @@ use super::limits::{
     DRAIN_BLOCKED_MS, DRAIN_CHECK_MS, DRAIN_COUNTED_MAX, DRAIN_MOVES_MAX, DRAIN_SCAN_MAX, MOVES_LISTED_MAX,
 };
 use super::lookup::live;
-use super::moves::{begin, is_gone, under_way};
-use super::placement::{coverage, localities, replacement};
+use super::moves::{is_gone, under_way};
+use super::placement::{choose_for_topic, coverage};
+use super::reassign::begin_move;
 use super::sessions::Sessions;
 use super::topics::takes_replicas;
+use super::{goals, observers};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::Placement;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::PartitionChange;
+use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +78,7 @@ fn next_move(
     at: TopicPartition,
     broker: BrokerId,
 ) -> Option<PartitionChange> {
-    let (topic, old) = live(image, at)?;
+    let (topic, old) = live(image, at).filter(|(_, old)| !old.observers.contains(&broker))?;
     if old.is_moving() {
         // A move that the drain did not start is left to finish. The drain's own move is redirected if its target
         // broker has been down for too long.
@@ -84,21 +89,30 @@ fn next_move(
         }
     }
     let to = targets.without(image, topic, old, at.partition, broker).ok()?;
-    begin(at.partition, old, &to)
+    begin_move(image, at.partition, old, &to)
 }
 
 /// The brokers that accept new replicas, by data centre.
 struct Targets<'i> {
     by_dc: BTreeMap<(&'i str, &'i str), Vec<&'i Broker>>,
+    /// The data centres that have a broker which is not being drained.
+    staying: BTreeSet<(&'i str, &'i str)>,
 }
 
 impl<'i> Targets<'i> {
     fn new(image: &'i MetadataImage) -> Self {
         let mut by_dc: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for broker in image.brokers.iter().filter(|b| takes_replicas(image, b)) {
+        for broker in image.brokers.iter().filter(|b| takes_replicas(image, b) && image.loss_around(b.id).is_none()) {
             by_dc.entry(broker.locality.data_centre()).or_default().push(broker);
         }
-        Self { by_dc }
+        Self { by_dc, staying: goals::staying(image).into_iter().map(|locality| locality.data_centre()).collect() }
+    }
+
+    /// Whether the whole data centre of this broker is being drained. Partitions may then end up in one data centre fewer, as long as they
+    /// meet their goal: 2+2 replicas are in three data centres halfway to the one that replaces this.
+    fn is_vacated(&self, image: &MetadataImage, broker: BrokerId) -> bool {
+        image.cluster.allows(Feature::SurvivalGoals)
+            && image.brokers.get(broker).is_some_and(|b| !self.staying.contains(&b.locality.data_centre()))
     }
 
     /// The partition's replica list with `broker` replaced by another broker, or the reason why the replica cannot
@@ -116,23 +130,38 @@ impl<'i> Targets<'i> {
         }
         let before = old.before_move();
         let others: Vec<_> = before.iter().copied().filter(|b| *b != broker).collect();
-        let others = localities(image, &others);
-        let covered = coverage(image, &before);
-        let kept: BTreeSet<_> = others.iter().map(|locality| locality.data_centre()).collect();
+        let (covered, is_vacated) = (coverage(image, &before), self.is_vacated(image, broker));
+        let kept: BTreeSet<_> = image.localities(&others).into_iter().map(|locality| locality.data_centre()).collect();
         // Filtering by data centre rules out most replicas that cannot move, without checking each broker.
-        let fits = |dc: &(&str, &str)| kept.len() >= covered || !kept.contains(dc);
+        let fits = |dc: &(&str, &str)| is_vacated || kept.len() >= covered || !kept.contains(dc);
         let free = |b: &&&Broker| !old.replicas.contains(&b.id);
         let candidates = self.by_dc.iter().filter(|(dc, _)| fits(dc)).flat_map(|(_, brokers)| brokers).filter(free);
-        let weighed = candidates.map(|b| (*b, image.topics.replica_count_on(b.id)));
+        let candidates: Vec<&Broker> = candidates.copied().collect();
         let too_few_dcs = || Err(format!("no other broker keeps the replicas in {covered} data centres"));
-        let Some(new) = replacement(weighed, &others, number) else {
+        let Some(new) = choose_for_topic(image, topic.id, number, &others, &candidates) else {
             if self.by_dc.values().flatten().any(|b| free(&b)) {
                 return too_few_dcs();
             }
             return Err("every other active broker that takes replicas has one already".to_owned());
         };
         let to: Vec<_> = before.iter().map(|b| if *b == broker { new } else { *b }).collect();
-        if image.satisfies(topic, old, &to) { Ok(to) } else { too_few_dcs() }
+        let goal = goals::ceiling(image, topic.id);
+        if coverage(image, &to) < covered && !goal.unwrap_or(Goal::DataCentre).is_met_by(image.localities(&to)) {
+            return too_few_dcs();
+        }
+        if let Some(met) =
+            goals::met_by(image, goal, &before).filter(|met| goals::met_by(image, goal, &to) < Some(*met))
+        {
+            let failure = goals::failure(met);
+            return Err(format!(
+                "on any other active broker, the partition would no longer survive the loss of a {failure}"
+            ));
+        }
+        if image.configured_rule(topic).for_factor(topic.factor_of(old)).holds(image, &to) {
+            Ok(to)
+        } else {
+            too_few_dcs()
+        }
     }
 }
 
@@ -146,7 +175,11 @@ pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Draining> {
         for at in image.topics.replicas_on(broker).take(scans_left) {
             scans_left -= 1;
             let Some((topic, old)) = live(image, at).filter(|(_, old)| !old.is_moving()) else { continue };
-            let Err(why) = targets.without(image, topic, old, at.partition, broker) else { continue };
+            let why = match old.observers.contains(&broker) {
+                true => observers::why_needed(old, broker).map(str::to_owned),
+                false => targets.without(image, topic, old, at.partition, broker).err(),
+            };
+            let Some(why) = why else { continue };
             drain.blocked_total += 1;
             if names_left > 0 {
                 names_left -= 1;

@@ -78,6 +78,14 @@ pub const MOVE_REDIRECT_MS: Millis = 60_000;
 /// Time between two checks of topics whose replication factor is being changed. Each check examines all their
 /// partitions.
 pub const REPLICATION_CHECK_MS: Millis = 500;
+/// Time between two steps of a pass that checks the observers of all partitions.
+pub const OBSERVER_CHECK_MS: Millis = 200;
+/// Time between two such passes. Only clusters that have observers repeat them.
+pub const OBSERVER_PASS_MS: Millis = 2_000;
+/// Partitions that one step examines. Limited because each may have to be compared with every broker.
+pub const OBSERVER_SCAN_MAX: usize = 2_000;
+/// Partitions whose observers one step changes. Each new observer copies its whole partition.
+pub const OBSERVER_CHANGES_MAX: usize = 20;
 /// Partitions named in the reply to a change of the replication factor.
 pub const REPLICATION_LISTED_MAX: usize = 1_000;
 /// Replicas examined to describe all drains, which takes some tens of milliseconds.
@@ -103,6 +111,8 @@ pub const CONTROLLER_SUSPECT_MS: Millis = 500;
 pub const CONTROLLER_LAG_MAX: u64 = 1_000;
 /// Partitions named in one finding about the cluster's health.
 pub const HEALTH_NAMED_MAX: usize = 5;
+/// Topics named in one finding about survival goals. Each may need a command of its own, so there are more than of partitions.
+pub const HEALTH_TOPICS_NAMED_MAX: usize = 20;
 /// Largest tolerated difference between wall clocks: far more than the error of NTP plus the delay of a report.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 10_000;
 /// A disk counts as almost full if less than this is free, in percent. The balancer begins to relieve a disk well before.

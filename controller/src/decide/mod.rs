@@ -6,6 +6,7 @@
 
 mod access;
 pub(crate) mod admin;
+mod assignment;
 mod background;
 pub mod batch;
 pub mod brokers;
@@ -20,6 +21,7 @@ mod elections;
 pub(crate) mod explain;
 mod fencing;
 pub mod foresight;
+mod goal_settings;
 pub mod goals;
 mod grace;
 pub(crate) mod health;
@@ -29,6 +31,7 @@ pub mod limits;
 pub(crate) mod lookup;
 pub(crate) mod maintenance;
 pub(crate) mod moves;
+mod observers;
 mod partition_factors;
 mod placement;
 mod progress;

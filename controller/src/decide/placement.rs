@@ -3,7 +3,8 @@
 //! Every replica is picked by [`best`]: those of new partitions through [`place`], and those that drains, changes of the replication
 //! factor, observers and the balancer add through [`choose`].
 
-use protocol::ids::BrokerId;
+use super::{goals, observers};
+use protocol::ids::{BrokerId, TopicId};
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
@@ -89,6 +90,28 @@ pub(super) fn choose(
     best(goal, Shape::of(&others), candidates.iter().filter_map(offer))
 }
 
+/// [`choose`] for partition `number` of a topic, with the number of replicas on each broker as its load. The areas of the topic's
+/// observers get the replica only if the partition survives more that way.
+pub(super) fn choose_for_topic(
+    image: &MetadataImage,
+    topic: TopicId,
+    number: u32,
+    kept: &[BrokerId],
+    brokers: &[&Broker],
+) -> Option<BrokerId> {
+    let goal = goals::ceiling(image, topic);
+    let among = |brokers: &[&Broker]| {
+        let loads: Vec<_> = brokers.iter().map(|b| (b.id, image.topics.replica_count_on(b.id) as u64)).collect();
+        choose(image, goal, kept, &loads, u64::from(number) << 32)
+    };
+    let (any, outside) = (among(brokers)?, observers::outside_areas(image, topic, brokers));
+    if outside.len() == brokers.len() {
+        return Some(any);
+    }
+    let met = |new: BrokerId| goals::met_by(image, goal.or(Some(Goal::DataCentre)), &[kept, &[new]].concat());
+    among(&outside).filter(|new| met(*new) >= met(any)).or(Some(any))
+}
+
 /// Higher for replicas that are spread better. Only the ranks of equally many replicas can be compared.
 pub(super) fn spread_rank(image: &MetadataImage, replicas: &[BrokerId]) -> impl Ord + Copy + use<> {
     let shape = Shape::of(&image.localities(replicas));
@@ -116,8 +139,9 @@ pub(super) struct Candidate {
 /// Brokers for each of these partitions, in preference order. The same arguments always give the same result. There
 /// must be at least `replicas` candidates.
 ///
-/// Each goal matters only among the choices that the earlier ones leave:
-/// 1. Active brokers are used first: a replica on another broker is no copy until that broker is back.
+/// Each aim matters only among the choices that the earlier ones leave:
+/// 1. Active brokers are used first: a replica on another broker is no copy until that broker is back. With a survival
+///    goal, this comes second.
 /// 2. The replicas of a partition are spread evenly over data centres, whatever their size, then over the racks of
 ///    each.
 /// 3. The replicas of the topic are spread evenly over brokers, then those of the whole cluster.
@@ -126,13 +150,14 @@ pub(super) struct Candidate {
 /// The seed decides between equal choices.
 pub(super) fn place(
     candidates: Vec<Candidate>,
+    goal: Option<Goal>,
     partitions: std::ops::Range<u32>,
     replicas: usize,
     seed: u64,
 ) -> Vec<Vec<BrokerId>> {
     let replicas = replicas.min(candidates.len());
     let mut topology = Topology::new(candidates);
-    let mut placed: Vec<_> = partitions.map(|number| topology.place_one(number, replicas, seed)).collect();
+    let mut placed: Vec<_> = partitions.map(|number| topology.place_one(goal, number, replicas, seed)).collect();
     topology.balance_firsts(&mut placed);
     placed.into_iter().map(|members| members.into_iter().map(|i| topology.candidates[i].id).collect()).collect()
 }
@@ -192,18 +217,29 @@ impl Topology {
         update(&mut self.racks[rack]);
     }
 
-    fn place_one(&mut self, number: u32, replicas: usize, seed: u64) -> Vec<usize> {
-        let mut chosen: Vec<usize> = Vec::with_capacity(replicas);
+    fn neighbours(&self, candidate: usize) -> Neighbours {
+        let (dc, rack) = self.areas[candidate];
+        Neighbours { in_dc: self.dcs[dc].in_partition, in_rack: self.racks[rack].in_partition }
+    }
+
+    fn place_one(&mut self, goal: Option<Goal>, number: u32, replicas: usize, seed: u64) -> Vec<usize> {
+        let (mut chosen, mut shape) = (Vec::with_capacity(replicas), Shape::default());
         for slot in 0..replicas {
-            let cost = |index: &usize| {
-                let (c, (dc, rack)) = (&self.candidates[*index], self.areas[*index]);
+            let offer = |index: usize| {
+                let (c, (dc, rack)) = (&self.candidates[index], self.areas[index]);
+                let near = self.neighbours(index);
+                // Without a goal, the loads of data centres count before the racks.
+                let near = if goal.is_some() { near } else { Neighbours { in_rack: 0, ..near } };
                 let tie = tie_break(seed, number, slot, c.id);
-                (!c.active, self.dcs[dc].cost(), self.racks[rack].cost(), c.in_topic, c.in_cluster, tie)
+                (index, near, (!c.active, self.dcs[dc].cost(), self.racks[rack].cost(), c.in_topic, c.in_cluster, tie))
             };
-            let best = (0..self.candidates.len()).filter(|i| !chosen.contains(i)).min_by_key(cost);
-            let Some(best) = best else { break };
-            chosen.push(best);
-            self.update_areas(best, |area| area.in_partition += 1);
+            let free = (0..self.candidates.len()).filter(|index| !chosen.contains(index));
+            let counts = |index: &usize| goal.is_some() || self.candidates[*index].active;
+            let next = best(goal, shape, free.clone().filter(counts).map(offer));
+            let Some(next) = next.or_else(|| best(goal, shape, free.map(offer))) else { break };
+            chosen.push(next);
+            shape = shape.with(self.neighbours(next));
+            self.update_areas(next, |area| area.in_partition += 1);
         }
         for member in &chosen {
             self.candidates[*member].in_topic += 1;
@@ -250,22 +286,6 @@ impl Topology {
     }
 }
 
-/// Chooses the broker for one more replica of a partition whose other replicas are at `others`. It prefers the data
-/// centre with the fewest of those replicas, then the rack with the fewest, then the broker with the fewest replicas
-/// overall. `candidates` pairs each broker with its number of replicas.
-pub(super) fn replacement<'b>(
-    candidates: impl Iterator<Item = (&'b Broker, usize)>,
-    others: &[&Locality],
-    number: u32,
-) -> Option<BrokerId> {
-    let cost = |(broker, load): &(&Broker, usize)| {
-        let same_dc = others.iter().filter(|o| o.data_centre() == broker.locality.data_centre()).count();
-        let same_rack = others.iter().filter(|o| **o == &broker.locality).count();
-        (same_dc, same_rack, *load, tie_break(0, number, 0, broker.id))
-    };
-    candidates.min_by_key(cost).map(|(broker, _)| broker.id)
-}
-
 /// A hash of all arguments (the last steps of splitmix64).
 fn tie_break(seed: u64, number: u32, slot: usize, broker: BrokerId) -> u64 {
     let mut x = seed ^ (u64::from(number) << 32) ^ u64::from(broker.0).rotate_left(17) ^ (slot as u64) << 24;
@@ -274,14 +294,9 @@ fn tie_break(seed: u64, number: u32, slot: usize, broker: BrokerId) -> u64 {
     x ^ (x >> 31)
 }
 
-/// The locality of each of these brokers that is registered.
-pub(super) fn localities<'i>(image: &'i MetadataImage, brokers: &[BrokerId]) -> Vec<&'i Locality> {
-    brokers.iter().filter_map(|b| image.brokers.get(*b)).map(|b| &b.locality).collect()
-}
-
 /// How many data centres these brokers are in.
 pub(super) fn coverage(image: &MetadataImage, brokers: &[BrokerId]) -> usize {
-    localities(image, brokers).into_iter().map(Locality::data_centre).collect::<BTreeSet<_>>().len()
+    image.localities(brokers).into_iter().map(Locality::data_centre).collect::<BTreeSet<_>>().len()
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ pub(super) struct ScanProgress {
     pub(super) last_discarded: usize,
     pub(super) drain: DrainProgress,
     pub(super) replication: ReplicationProgress,
+    pub(super) observers: super::observers::ObserverProgress,
     pub(super) grace: GraceProgress,
 }
 
@@ -68,6 +69,8 @@ pub(super) struct ReplicationProgress {
     pub(super) check_at: Millis,
     /// None until the first check has searched the image for such topics.
     pub(super) topics: Option<BTreeSet<TopicId>>,
+    /// The image has been searched for topics that their goal makes grow, and nothing has changed that could add any.
+    pub(super) has_searched: bool,
 }
 
 /// The wait after `lease.grace.ms` was lowered.

@@ -1,18 +1,24 @@
 //! The command that moves replicas to other brokers, or cancels such moves. A move may change how many replicas a partition
 //! has (`partition_factors`); `replication` does that for a whole topic.
+//!
+//! A partition whose replicas were chosen by hand is pinned, so that the balancer does not undo the choice.
 
 use super::admin::error_and_text;
+use super::changes::push_changes;
 use super::limits::MOVES_MAX;
 use super::moves::begin;
 use super::placement::coverage;
 use super::text::broker_list;
 use super::topics::takes_replicas;
-use super::{Decide, Deciding, decide_or_validate, lookup, partition_factors, position, replication};
+use super::{Decide, Deciding, decide_or_validate, goals, lookup, partition_factors, position, replication};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::configs::Placement;
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::PartitionChange;
+use protocol::metadata::survival::Protection;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -21,7 +27,7 @@ use std::collections::BTreeSet;
 /// Decides on each move separately.
 impl Decide for wire::ReassignRequest {
     fn check_fields(&self) -> Result<(), ApiError> {
-        self.moves.iter().try_for_each(check_move)
+        self.moves.iter().try_for_each(|wanted| check_move(wanted, self.unpin))
     }
 
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::ReassignResponse, ApiError> {
@@ -42,9 +48,9 @@ impl Decide for wire::ReassignRequest {
     }
 }
 
-fn check_move(wanted: &wire::Move) -> Result<(), ApiError> {
+fn check_move(wanted: &wire::Move, unpin: bool) -> Result<(), ApiError> {
     wanted.to.iter().try_for_each(|id| convert::broker_id("to", *id).map(drop))?;
-    if wanted.take_back != wanted.to.is_empty() {
+    if wanted.take_back != wanted.to.is_empty() && (wanted.take_back || !unpin) {
         let limit = "the brokers to move to, or none with take_back";
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "to", format!("{:?}", wanted.to), limit));
     }
@@ -60,6 +66,9 @@ fn decide_move(
     let topic = lookup::topic(image, &wanted.topic)?;
     let old = lookup::partition(topic, wanted.partition)?;
     let at = TopicPartition { topic: topic.id, partition: wanted.partition };
+    if wanted.to.is_empty() && !wanted.take_back {
+        return Ok(unpin(draft, at));
+    }
     let to = if !wanted.take_back {
         let to: Vec<_> = wanted.to.iter().copied().map(BrokerId).collect();
         check_count(image, topic, old, &to, request.change_replica_count)?;
@@ -72,18 +81,74 @@ fn decide_move(
         let text = format!("the replicas of {}/{} are not moving", wanted.topic, wanted.partition);
         return Err(ApiError::new(ErrorCode::NoReassignment, text));
     };
-    let Some(change) = begin(wanted.partition, old, &to) else {
-        let state = if old.is_moving() { "moving there" } else { "there" };
-        return Ok(format!("its replicas are {state} already"));
+    let change = match wanted.take_back {
+        true => begin_move(image, at.partition, old, &to),
+        false => move_by_hand(image, at.partition, old, &to, !request.unpin),
     };
+    if change.as_ref().is_none_or(|change| change.replicas.is_none()) {
+        let state = if old.is_moving() { "moving there" } else { "there" };
+        push_changes(draft, change.map(|pin| (at, pin)).into_iter().collect());
+        return Ok(format!("its replicas are {state} already"));
+    }
     // If the move is cancelled, a drain would start it again, so the response says so.
     let draining = old.removing.iter().copied().find(|b| image.placement(*b) == Placement::Drain);
-    partition_factors::push_move(draft, at, &to, change);
+    if to.len() != old.before_move().len() {
+        goals::set_following(draft, at.topic, false);
+    }
+    change.into_iter().for_each(|change| partition_factors::push_move(draft, at, &to, change));
     let (topic, new) = lookup::live_partition(draft.state(), at)?;
     if wanted.take_back {
         return Ok(describe_cancelled(draft.state(), topic, new, draining));
     }
     Ok(if new.is_moving() { "moving" } else { "moved" }.to_owned())
+}
+
+fn unpin(draft: &mut Draft<MetadataImage>, at: TopicPartition) -> String {
+    if !draft.state().topics.partition(at).is_some_and(|partition| partition.is_pinned) {
+        return "it is not pinned".to_owned();
+    }
+    let change = PartitionChange { partition: at.partition, is_pinned: Some(false), ..PartitionChange::default() };
+    push_changes(draft, vec![(at, change)]);
+    "unpinned".to_owned()
+}
+
+/// [`begin_move`] for brokers that somebody has chosen. The partition is pinned or unpinned even if it is there already.
+pub(super) fn move_by_hand(
+    image: &MetadataImage,
+    number: u32,
+    old: &Partition,
+    to: &[BrokerId],
+    pin: bool,
+) -> Option<PartitionChange> {
+    let change = begin_move(image, number, old, to);
+    if old.is_pinned == pin || !image.cluster.allows(Feature::Balancer) {
+        return change;
+    }
+    Some(PartitionChange { partition: number, is_pinned: Some(pin), ..change.unwrap_or_default() })
+}
+
+/// [`begin`], and what the new replicas mean for the rest of the partition. An observer among them becomes a replica and keeps its log. If
+/// they cannot have the partition's spread, that is lowered now: otherwise the move might never end.
+pub(super) fn begin_move(
+    image: &MetadataImage,
+    number: u32,
+    old: &Partition,
+    to: &[BrokerId],
+) -> Option<PartitionChange> {
+    let mut change = begin(number, old, to)?;
+    if old.observers.iter().any(|b| to.contains(b)) {
+        let others = |list: &[BrokerId]| Some(list.iter().copied().filter(|b| !to.contains(b)).collect());
+        (change.observers, change.promoted) = (others(&old.observers), others(&old.promoted));
+        // So that the leader begins anew with this follower, in its new role.
+        change.bump_leader_epoch = true;
+    }
+    let spread = goals::met_by(image, Some(old.protection.spread), to).unwrap_or_default();
+    if spread < old.protection.spread {
+        change.protection = Some(Protection { spread, ..old.protection });
+        // From now on records may be committed that the ELR lacks.
+        change.elr = old.leader.map(|_| Vec::new());
+    }
+    Some(change)
 }
 
 fn describe_cancelled(image: &MetadataImage, topic: &Topic, new: &Partition, draining: Option<BrokerId>) -> String {
@@ -129,7 +194,8 @@ fn check_count(
 }
 
 /// Refuses a target that breaks the topic's durability rule, or that names brokers which do not accept new replicas.
-/// Unless `fewer_dcs` is set, it also refuses a target in fewer data centres than before.
+/// Unless `fewer_dcs` is set, it also refuses a target in fewer data centres than before, and one that gives up a
+/// survival goal that somebody has set.
 pub(super) fn check_target(
     image: &MetadataImage,
     topic: &Topic,
@@ -160,6 +226,11 @@ pub(super) fn check_target(
     }
     if covers < covered && !fewer_dcs {
         let limit = format!("brokers in {covered} data centres, as now; these are in {covers}");
+        return bad(ErrorCode::RefusedBySafetyRule, limit);
+    }
+    let goal = goals::ceiling(image, topic.id).filter(|_| !fewer_dcs && !goals::is_automatic(image, topic.id));
+    if let Some(met) = goals::met_by(image, goal, &before).filter(|met| goals::met_by(image, goal, to) < Some(*met)) {
+        let limit = format!("brokers that survive the loss of a {}, as now; or lower `survive`", goals::failure(met));
         return bad(ErrorCode::RefusedBySafetyRule, limit);
     }
     Ok(())

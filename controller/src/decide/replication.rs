@@ -2,15 +2,16 @@
 //!
 //! The command changes partition 0, and background work then gives the other partitions as many replicas as partition 0
 //! has. So the image alone shows what is left to do. Partitions with a factor of their own are not affected
-//! (`partition_factors`).
+//! (`partition_factors`). Topics that follow their survival goal grow in the same way, without a command.
 
 use super::admin::to_u32;
 use super::changes::{Work, push_changes};
+use super::goals::{self, Growth};
 use super::limits::{DRAIN_MOVES_MAX, MOVES_MAX, REPLICATION_CHECK_MS, REPLICATION_LISTED_MAX};
 use super::lookup::{self, live};
-use super::moves::{begin, is_gone, under_way};
-use super::placement::{localities, replacement};
-use super::reassign::check_target;
+use super::moves::{is_gone, under_way};
+use super::placement::{choose_for_topic, coverage};
+use super::reassign::{begin_move, check_target, move_by_hand};
 use super::sessions::Sessions;
 use super::text::{broker_list, counted};
 use super::topics::{self, is_open, takes_replicas};
@@ -23,7 +24,7 @@ use protocol::metadata::brokers::Broker;
 use protocol::metadata::draft::Draft;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::INTERNAL_TOPICS;
+use protocol::metadata::names::{AUDIT_TOPIC, INTERNAL_TOPICS};
 use protocol::metadata::record::{Fact, PartitionChange, TopicReplicationChanged};
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
@@ -39,8 +40,14 @@ pub(super) fn count(partition: &Partition) -> usize {
 /// How many replicas every partition of the topic should have. Never fewer than the topic's factor: a partition that has fewer is missing
 /// some, because the topic was restored after brokers had been removed.
 pub(super) fn goal(image: &MetadataImage, topic: &Topic) -> usize {
+    goal_with(image, &Growth::of(image), topic)
+}
+
+/// [`goal`], for callers that ask about many topics.
+fn goal_with(image: &MetadataImage, growth: &Growth, topic: &Topic) -> usize {
     let first = topic.partition(0).filter(|first| first.own_factor.is_none());
-    first.map_or(0, count).max(usize::from(topic.replication_factor)).max(least(image, topic))
+    let least = least(image, topic).max(growth.factor(image, topic));
+    first.map_or(0, count).max(usize::from(topic.replication_factor)).max(least)
 }
 
 /// How many replicas this partition should have, given the topic's [`goal`].
@@ -81,11 +88,13 @@ fn alter(
     sessions: &mut Sessions,
     command: &wire::AlterReplicationRequest,
 ) -> Result<wire::AlterReplicationResponse, ApiError> {
+    upgrade::require(draft.state(), Feature::ReplicationFactorChange, "a change of the replication factor")?;
+    let id = lookup::topic(draft.state(), &command.topic)?.id;
+    goals::set_following(draft, id, false);
     let image = draft.state();
-    upgrade::require(image, Feature::ReplicationFactorChange, "a change of the replication factor")?;
     let topic = lookup::topic(image, &command.topic)?;
-    let (id, before) = (topic.id, topic.replication_factor);
-    let wanted = topics::replication(image, Some(command.replicas))?;
+    let before = topic.replication_factor;
+    let wanted = topics::replication(image, command.replicas)?;
     let changed = Fact::TopicReplicationChanged(TopicReplicationChanged { topic: id, replication_factor: wanted });
     let mut planned = draft.clone();
     planned.push(changed.clone());
@@ -141,7 +150,8 @@ fn assigned(
         }
         check_target(image, topic, old, &to, wanted < old.before_move().len())?;
         let at = TopicPartition { topic: id, partition };
-        changes.extend(begin(partition, old, &to).map(|change| (at, change)));
+        let change = move_by_hand(image, partition, old, &to, true).filter(|change| change.replicas.is_some());
+        changes.extend(change.map(|change| (at, change)));
     }
     Ok(changes)
 }
@@ -211,24 +221,25 @@ pub(super) fn continue_changes(work: &mut Work<'_>) {
         return;
     }
     progress.check_at = now + REPLICATION_CHECK_MS;
-    let mut topics = progress.topics.take().unwrap_or_else(|| unfinished(work.draft.state()));
-    topics.extend(growing(work.draft.state()));
+    let (image, growth) = (work.draft.state(), Growth::of(work.draft.state()));
+    let mut topics = progress.topics.take().unwrap_or_else(|| unfinished(image, &growth));
+    // The cluster's own topics are few. Those of applications are searched only when they can grow, and could not before.
+    let own = INTERNAL_TOPICS.into_iter().chain([AUDIT_TOPIC]).filter_map(|name| image.topics.by_name(name));
+    let is_due = growth.concerns_applications() && !progress.has_searched;
+    progress.has_searched = growth.concerns_applications();
+    let candidates = own.chain(is_due.then(|| image.topics.iter()).into_iter().flatten());
+    let grows = |topic: &&Topic| usize::from(topic.replication_factor) < goal_with(image, &growth, topic);
+    topics.extend(candidates.filter(grows).map(|topic| topic.id));
     if !topics.is_empty() {
-        let mut moves_left = DRAIN_MOVES_MAX.saturating_sub(under_way(work.draft.state()));
-        topics.retain(|id| !change_topic(work, *id, &mut moves_left));
+        let mut moves_left = DRAIN_MOVES_MAX.saturating_sub(under_way(image));
+        topics.retain(|id| !change_topic(work, &growth, *id, &mut moves_left));
     }
     work.sessions.progress.replication.topics = Some(topics);
 }
 
-/// The internal topics that need more replicas, because they were created when the cluster had fewer brokers.
-fn growing(image: &MetadataImage) -> impl Iterator<Item = TopicId> {
-    let internal = INTERNAL_TOPICS.into_iter().filter_map(move |name| image.topics.by_name(name));
-    internal.filter(move |topic| usize::from(topic.replication_factor) < least(image, topic)).map(|topic| topic.id)
-}
-
-fn unfinished(image: &MetadataImage) -> BTreeSet<TopicId> {
+fn unfinished(image: &MetadataImage, growth: &Growth) -> BTreeSet<TopicId> {
     let changes = |topic: &&Topic| {
-        let goal = goal(image, topic);
+        let goal = goal_with(image, growth, topic);
         topic.is_live()
             && (goal != usize::from(topic.replication_factor)
                 || topic.partitions.iter().any(|p| count(p) != goal || p.own_factor.is_some()))
@@ -237,9 +248,9 @@ fn unfinished(image: &MetadataImage) -> BTreeSet<TopicId> {
 }
 
 /// Begins as many moves of one topic as possible. Returns true if every partition has its replicas, and the topic has the new factor.
-fn change_topic(work: &mut Work<'_>, id: TopicId, moves_left: &mut usize) -> bool {
+fn change_topic(work: &mut Work<'_>, growth: &Growth, id: TopicId, moves_left: &mut usize) -> bool {
     let Some(topic) = work.draft.state().topics.get(id).filter(|t| t.is_live()).cloned() else { return true };
-    let (goal, mut done) = (goal(work.draft.state(), &topic), true);
+    let (goal, mut done) = (goal_with(work.draft.state(), growth, &topic), true);
     let brokers = work.draft.state().brokers.iter().count();
     for (partition, old) in (0_u32..).zip(topic.partitions.iter()) {
         if old.own_factor.is_some() && old.is_moving() {
@@ -309,23 +320,25 @@ pub(super) fn next(
         to.retain(|b| *b != leaves);
     }
     while to.len() < wanted {
-        to.push(next_to_join(image, number, &to)?);
+        to.push(next_to_join(image, topic, number, &to)?);
     }
-    begin(number, old, &to)
+    begin_move(image, number, old, &to)
 }
 
-/// Chooses the broker for one more replica. It prefers active brokers, then the location with the fewest of the
-/// partition's other replicas, then the broker with the fewest replicas overall.
-fn next_to_join(image: &MetadataImage, number: u32, others: &[BrokerId]) -> Option<BrokerId> {
-    let free = |b: &&Broker| is_open(image, b) && !others.contains(&b.id);
-    let any_active = image.brokers.iter().filter(free).any(Broker::is_active);
-    let candidates = image.brokers.iter().filter(free).filter(|b| b.is_active() || !any_active);
-    replacement(candidates.map(|b| (b, image.topics.replica_count_on(b.id))), &localities(image, others), number)
+/// Chooses the broker for one more replica, an active one if possible. A topic that grows for the sake of its goal rather waits for a
+/// broker that is away than miss the goal.
+fn next_to_join(image: &MetadataImage, topic: &Topic, number: u32, others: &[BrokerId]) -> Option<BrokerId> {
+    let open: Vec<&Broker> = image.brokers.iter().filter(|b| is_open(image, b)).collect();
+    let active: Vec<&Broker> = open.iter().copied().filter(|b| b.is_active()).collect();
+    let any = choose_for_topic(image, topic.id, number, others, &open)?;
+    let goal = goals::ceiling(image, topic.id).filter(|_| topic.follows_goal);
+    let met = |new: BrokerId| goals::met_by(image, goal, &[others, &[new]].concat());
+    choose_for_topic(image, topic.id, number, others, &active).filter(|new| met(*new) >= met(any)).or(Some(any))
 }
 
-/// Chooses the replica to remove. It avoids the leader and replicas that hold every committed record, and then prefers the location with
-/// the most other replicas, and the broker with the most replicas overall. The remaining replicas must cover the data centres that the
-/// durability rule asks for.
+/// Chooses the replica to remove. With a survival goal, the others must stay as widely spread as they can. It then avoids the leader and
+/// replicas that hold every committed record, and prefers the location with the most other replicas, and the broker with the most replicas
+/// overall. The remaining replicas must cover the data centres that the durability rule asks for.
 fn next_to_leave(
     image: &MetadataImage,
     topic: &Topic,
@@ -334,19 +347,21 @@ fn next_to_leave(
     members: &[BrokerId],
 ) -> Option<BrokerId> {
     let rule = image.configured_rule(topic).for_factor(1);
+    let goal = goals::ceiling(image, topic.id);
     let without = |b: BrokerId| -> Vec<BrokerId> { members.iter().copied().filter(|other| *other != b).collect() };
     let cost = |b: &BrokerId| {
         let others = without(*b);
         let locality = image.brokers.get(*b).map(|b| &b.locality);
         let near = |same: fn(&Locality, &Locality) -> bool| {
-            localities(image, &others).into_iter().filter(|o| locality.is_some_and(|own| same(o, own))).count()
+            image.localities(&others).into_iter().filter(|o| locality.is_some_and(|own| same(o, own))).count()
         };
         let same_dc = near(|a, b| a.data_centre() == b.data_centre());
         let holds_all = old.isr.contains(b) || old.elr.contains(b);
         let spread = (Reverse(same_dc), Reverse(near(|a, b| a == b)), Reverse(image.topics.replica_count_on(*b)));
         // Break ties towards the end of the preference order, and differently for each partition.
         let last = members.iter().position(|m| m == b).map(|at| Reverse((at + number as usize) % members.len()));
-        (old.leader == Some(*b), holds_all, spread, last)
+        let kept = goal.map(|_| Reverse((goals::met_by(image, goal, &others), coverage(image, &others))));
+        (kept, old.leader == Some(*b), holds_all, spread, last)
     };
     members.iter().copied().filter(|b| rule.holds(image, &without(*b))).min_by_key(cost)
 }

@@ -4,30 +4,36 @@
 //! records can be written at once.
 
 use super::admin::{partition_states, to_u32};
+use super::assignment::NewPartitions;
+use super::changes::push_changes;
 use super::command::Execute;
 use super::limits::{CLUSTER_PARTITIONS_MAX, REPLICATION_MAX, TOPIC_PARTITIONS_MAX};
-use super::placement::{Candidate, place};
 use super::text::{broker_list, counted};
-use super::{Decide, Deciding, configs, decide_or_validate, lookup, partition_factors, position};
+use super::{Decide, Deciding, configs, decide_or_validate, goal_settings, goals, lookup, partition_factors, position};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
+use protocol::limits::INTERNAL_REPLICAS_MAX;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::synonyms::resolve;
 use protocol::metadata::configs::{Placement, check_compaction_lags};
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
 use protocol::metadata::record::{
-    Assignment, ConfigResource, ConfigSet, Fact, PartitionsCreated, TopicCreated, TopicDeleted,
+    Assignment, ConfigResource, ConfigSet, Fact, PartitionChange, PartitionsCreated, TopicCreated, TopicDeleted,
 };
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 impl Decide for wire::CreateTopicRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::CreateTopicResponse, ApiError> {
         let partitions = decide_or_validate(on.draft, self.validate_only, |draft| create(draft, on.request, self))?;
+        if !on.draft.state().wanted_observers(TopicId(on.request.id)).is_empty() {
+            on.sessions.progress.observers.wake();
+        }
         let topic_id = convert::uuid_bytes(on.request.id);
         Ok(wire::CreateTopicResponse { topic_id, batch_no: position(on.draft).0, partitions })
     }
@@ -39,7 +45,7 @@ fn create(
     asked: &Execute,
     request: &wire::CreateTopicRequest,
 ) -> Result<Vec<wire::PartitionState>, ApiError> {
-    let (image, id) = (draft.state(), TopicId(asked.id));
+    let (image, id) = (&draft.state().clone(), TopicId(asked.id));
     names::check(&request.name)?;
     if image.topics.by_name(&request.name).is_some() {
         return Err(ApiError::bad(ErrorCode::TopicExists, "name", &request.name, "a name that no live topic has"));
@@ -50,22 +56,41 @@ fn create(
     let named = named_replicas(image, &request.assignments, None)?;
     let (partitions, replicas) = counts(request, named.as_deref())?;
     check_count(image, partitions, 0)?;
-    let replication_factor = replication(image, (replicas != 0).then_some(replicas))?;
     let asked_configs = configs::asked(&request.configs, &[])?;
     configs::check_internal(&request.name, &request.configs, &[])?;
     let resource = ConfigResource::Topic(id);
     let changes = resolve(image, resource, asked_configs)?;
+    let (replicas, follows_goal) = match named {
+        Some(_) => (replicas, false),
+        None => first_factor(&image.with_configs(resource, &changes), id, &request.name, replicas),
+    };
+    let replication_factor = replication(image, replicas)?;
     let (name, created_ms) = (request.name.clone(), asked.at_ms);
     draft.push(Fact::TopicCreated(TopicCreated { topic: id, name, replication_factor, created_ms }));
+    goals::set_following(draft, id, follows_goal && image.cluster.allows(Feature::SurvivalGoals));
     configs::push(draft, resource, changes);
+    goal_settings::check(image, draft.state(), resource)?;
     check_compaction_lags(draft.state(), resource)?;
     for (key, value) in names::INTERNAL_CONFIGS.into_iter().filter(|_| names::is_internal(&request.name)) {
         if draft.state().configs.get(resource, key).is_none() {
             draft.push(Fact::ConfigSet(ConfigSet { resource, key: key.to_owned(), value: value.to_owned() }));
         }
     }
-    add(draft, id, partitions, named, asked.seed)?;
+    add(draft, id, partitions, named, asked)?;
     Ok(draft.state().topics.get(id).map_or_else(Vec::new, |topic| partition_states(draft.state(), topic)))
+}
+
+/// The replication factor of a new topic, and whether it follows the topic's goal from now on. `asked`: 0 if the creator left it open.
+fn first_factor(image: &MetadataImage, id: TopicId, name: &str, asked: u32) -> (u32, bool) {
+    let open = u32::from(goals::factor_of_new(image, id));
+    if asked == 0 {
+        return (open, goals::chosen_default(image).is_none() || names::is_written_by_brokers(name));
+    }
+    // Brokers ask for as many replicas of an internal topic as there are brokers, up to three. That is a minimum.
+    let is_minimum = names::is_internal(name) && asked <= INTERNAL_REPLICAS_MAX;
+    let may_rise = is_minimum && asked == INTERNAL_REPLICAS_MAX && image.cluster.allows(Feature::SurvivalGoals);
+    let brokers = to_u32(image.brokers.iter().filter(|b| is_open(image, b)).count());
+    (if may_rise { open.min(brokers).max(asked) } else { asked }, is_minimum)
 }
 
 /// Deletes a topic. Its data is kept for `delete.grace.ms`.
@@ -82,12 +107,16 @@ impl Decide for wire::DeleteTopicRequest {
 /// Adds partitions, up to the requested total.
 impl Decide for wire::CreatePartitionsRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::CreatePartitionsResponse, ApiError> {
-        decide_or_validate(on.draft, self.validate_only, |draft| grow(draft, self, on.request.seed))?;
+        decide_or_validate(on.draft, self.validate_only, |draft| grow(draft, self, on.request))?;
         Ok(wire::CreatePartitionsResponse { batch_no: position(on.draft).0 })
     }
 }
 
-fn grow(draft: &mut Draft<MetadataImage>, request: &wire::CreatePartitionsRequest, seed: u64) -> Result<(), ApiError> {
+fn grow(
+    draft: &mut Draft<MetadataImage>,
+    request: &wire::CreatePartitionsRequest,
+    asked: &Execute,
+) -> Result<(), ApiError> {
     names::refuse_internal("topic", &request.topic)?;
     let image = draft.state();
     let topic = lookup::topic(image, &request.topic)?;
@@ -98,13 +127,13 @@ fn grow(draft: &mut Draft<MetadataImage>, request: &wire::CreatePartitionsReques
     }
     check_count(image, request.total, has)?;
     let factor = new_partitions_factor(topic);
-    replication(image, Some(u32::from(factor)))?;
+    replication(image, u32::from(factor))?;
     let named = named_replicas(image, &request.assignments, Some(usize::from(factor)))?;
     let (given, added) = (request.assignments.len(), (request.total - has) as usize);
     if named.is_some() && given != added {
         return Err(bad_assignment(counted(given, "partition"), format!("all {added} that are added")));
     }
-    add(draft, id, request.total, named, seed)
+    add(draft, id, request.total, named, asked)
 }
 
 /// How many replicas new partitions of a topic get: as many as partition 0, as in Kafka.
@@ -166,11 +195,9 @@ fn check_count(image: &MetadataImage, total: u32, has: u32) -> Result<(), ApiErr
     Ok(())
 }
 
-/// The requested replication factor, or else the default. The cluster must have at least that many brokers that accept
-/// replicas, whether they are running or not.
-pub(super) fn replication(image: &MetadataImage, asked: Option<u32>) -> Result<u16, ApiError> {
-    let default = || image.config_number::<u32>(ConfigResource::Cluster, "default.replication.factor");
-    let replicas = asked.or_else(default).unwrap_or(REPLICATION_MAX);
+/// Checks a replication factor. The cluster must have at least that many brokers that accept replicas, whether they are
+/// running or not.
+pub(super) fn replication(image: &MetadataImage, replicas: u32) -> Result<u16, ApiError> {
     let brokers = image.brokers.iter().filter(|b| is_open(image, b)).count();
     let limit = if !(1..=REPLICATION_MAX).contains(&replicas) {
         format!("1 to {REPLICATION_MAX}")
@@ -182,41 +209,57 @@ pub(super) fn replication(image: &MetadataImage, asked: Option<u32>) -> Result<u
     Err(ApiError::bad(ErrorCode::InvalidReplication, "replicas", replicas, limit))
 }
 
-/// Adds partitions up to `total`, on the brokers in `named`, or on brokers chosen by `place`. Refuses the request if a
+/// Adds partitions up to `total`, on the brokers in `named`, or on brokers chosen for them. Refuses the request if a
 /// partition could not satisfy the durability rule, either now or with all its replicas in sync.
 fn add(
     draft: &mut Draft<MetadataImage>,
     id: TopicId,
     total: u32,
     named: Option<Vec<Vec<BrokerId>>>,
-    seed: u64,
+    asked: &Execute,
 ) -> Result<(), ApiError> {
     let image = draft.state();
     let topic = image.topics.get(id).expect("the caller created it in this draft or found it by name");
     let first = u32::try_from(topic.partitions.len()).expect("limited by TOPIC_PARTITIONS_MAX");
     let factor = new_partitions_factor(topic);
-    let (replicas, is_own) = (usize::from(factor), factor != topic.replication_factor);
-    let placed = named.unwrap_or_else(|| place(candidates(image, topic, replicas), first..total, replicas, seed));
-    let assignment = |replicas: Vec<BrokerId>| {
-        let isr: Vec<_> = replicas.iter().copied().filter(|b| image.brokers.is_active(*b)).collect();
-        Assignment { leader: isr.first().copied(), isr, replicas, ..Assignment::default() }
+    let (is_own, is_chosen) = (factor != topic.replication_factor, named.is_some());
+    let new = NewPartitions { image, topic, numbers: first..total, factor, seed: asked.seed, at_ms: asked.at_ms };
+    let partitions = new.assign(named);
+    let degraded = (first..).zip(&partitions).filter(|(_, new)| new.protection.degraded.is_some());
+    let degraded = degraded.map(|(partition, new)| {
+        let change = PartitionChange { partition, protection: Some(new.protection), ..PartitionChange::default() };
+        (TopicPartition { topic: id, partition }, change)
+    });
+    let degraded = degraded.collect();
+    let assignment = |Partition { replicas, isr, leader, observers, protection, is_pinned, .. }| Assignment {
+        replicas,
+        isr,
+        leader,
+        observers,
+        spread: protection.spread,
+        is_pinned,
     };
-    let assignments = placed.into_iter().map(assignment).collect();
+    let assignments = partitions.into_iter().map(assignment).collect();
     draft.push(Fact::PartitionsCreated(PartitionsCreated { topic: id, first, assignments }));
+    push_changes(draft, degraded);
     for partition in (first..total).filter(|_| is_own) {
         draft.push(partition_factors::own_factor(TopicPartition { topic: id, partition }, Some(factor)));
     }
     let topic = draft.state().topics.get(id).expect("it was there before partitions were added");
     configs::check_data_centres(draft.state(), topic)?;
+    if is_chosen {
+        goal_settings::check_chosen(draft.state(), topic, first)?;
+    }
     check_writable(draft.state(), topic, first)
 }
 
 /// Refuses partitions that could not be written to, since too few of their replicas are on active brokers.
 fn check_writable(image: &MetadataImage, topic: &Topic, first: u32) -> Result<(), ApiError> {
     let replicas = new_partitions_factor(topic);
-    let rule = image.configured_rule(topic).for_factor(replicas);
-    let refused = |p: &&Partition| !rule.holds(image, &p.isr);
+    let configured = image.configured_rule(topic).for_factor(replicas);
+    let refused = |p: &&Partition| !configured.with(p.protection).holds(image, &p.isr);
     let Some(partition) = topic.partitions.iter().skip(first as usize).find(refused) else { return Ok(()) };
+    let rule = configured.with(partition.protection);
     let away: Vec<_> =
         partition.replicas.iter().filter(|b| !partition.isr.contains(b)).map(ToString::to_string).collect();
     let (needed, dcs, active) = (rule.min_replicas, rule.min_dcs, partition.isr.len());
@@ -240,33 +283,6 @@ pub(super) fn takes_replicas(image: &MetadataImage, broker: &Broker) -> bool {
 /// Whether the broker's `placement` config allows new replicas: the broker is neither closed nor being drained.
 pub(super) fn is_open(image: &MetadataImage, broker: &Broker) -> bool {
     image.placement(broker.id) == Placement::Open
-}
-
-/// The brokers on which replicas may be placed: the active ones, and the inactive ones too if fewer than `replicas` are active.
-fn candidates(image: &MetadataImage, topic: &Topic, replicas: usize) -> Vec<Candidate> {
-    let mut in_topic: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
-    for partition in topic.partitions.iter() {
-        for (index, broker) in partition.replicas.iter().enumerate() {
-            let count = in_topic.entry(*broker).or_default();
-            count.0 += 1;
-            count.1 += usize::from(index == 0);
-        }
-    }
-    let candidate = |b: &Broker| {
-        let (replicas, firsts) = in_topic.get(&b.id).copied().unwrap_or_default();
-        Candidate {
-            id: b.id,
-            active: b.is_active(),
-            locality: b.locality.clone(),
-            in_topic: replicas,
-            first_in_topic: firsts,
-            in_cluster: image.topics.replica_count_on(b.id),
-            first_in_cluster: image.topics.preferred_count(b.id),
-        }
-    };
-    let enough = image.brokers.iter().filter(|b| takes_replicas(image, b)).count() >= replicas;
-    let fits = |b: &&Broker| is_open(image, b) && (b.is_active() || !enough);
-    image.brokers.iter().filter(fits).map(candidate).collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use crate::decide::admin::{partition_states, to_u32};
 use crate::decide::brokers::why_fenced;
 use crate::decide::health::{Finding, is_under_replicated};
 use crate::decide::sessions::Sessions;
-use crate::decide::{drain, moves};
+use crate::decide::{drain, goals, moves};
 use crate::quorum::guard::DcVerdict;
 use crate::quorum::{Lead, QuorumStatus, VoterId, VoterNode, VoterSpec, VoterStatus};
 use protocol::error::ApiError;
@@ -15,6 +15,7 @@ use protocol::metadata::configs::{self, CLEANUP_POLICY, Definition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
 use protocol::metadata::record::ConfigResource;
+use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -24,6 +25,8 @@ pub(super) fn topic(image: &MetadataImage, topic: &Topic, with_partitions: bool)
     let config = image.topic_config(topic.id);
     let set = image.configs_as_set(ConfigResource::Topic(topic.id));
     let set = set.map(|(key, value)| wire::ConfigEntry { key: key.to_owned(), value: value.to_owned() });
+    let name = |goal: Option<Goal>| goal.map(|goal| goal.name().to_owned()).unwrap_or_default();
+    let partitions = || topic.partitions.iter().take_while(|_| with_partitions);
     wire::TopicDescription {
         name: topic.name.clone(),
         topic_id: convert::topic_id_bytes(topic.id),
@@ -35,6 +38,10 @@ pub(super) fn topic(image: &MetadataImage, topic: &Topic, with_partitions: bool)
         error: None,
         min_insync_replicas: u32::from(config.min_insync_replicas),
         min_insync_dcs: u32::from(config.min_insync_dcs),
+        follows_goal: topic.follows_goal,
+        goal: name(with_partitions.then(|| image.goal(ConfigResource::Topic(topic.id))).flatten()),
+        survives: name(partitions().map(|partition| goals::survived(image, topic, partition)).min().flatten()),
+        spread: name(partitions().map(|partition| partition.protection.spread).min()),
         deleted_ms: topic.deleted_ms().unwrap_or(0),
         restorable_until_ms: restorable_until(image, topic),
     }

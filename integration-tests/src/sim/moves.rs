@@ -14,7 +14,7 @@ impl World {
             moves,
             fewer_dcs: true,
             change_replica_count: true,
-            validate_only: false,
+            ..Default::default()
         });
     }
 

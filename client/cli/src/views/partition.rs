@@ -26,6 +26,18 @@ pub struct Partition {
     pub satisfies: bool,
     /// `recovered` or `recovering`.
     pub recovery: String,
+    /// Brokers that copy the records without being among the replicas.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub observers: Vec<u32>,
+    /// Observers that may join the ISR for now.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub promoted: Vec<u32>,
+    /// Since when it goes on without a data centre that its rule asks for, in ms since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub degraded_since_ms: Option<u64>,
+    /// Whether its replicas were chosen by hand, so that the balancer leaves them alone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
 }
 
 impl From<&wire::PartitionState> for Partition {
@@ -42,6 +54,10 @@ impl From<&wire::PartitionState> for Partition {
             removing: state.removing.clone(),
             satisfies: state.satisfies,
             recovery: state.recovery.clone(),
+            observers: state.observers.clone(),
+            promoted: state.promoted.clone(),
+            degraded_since_ms: Some(state.degraded_since_ms).filter(|ms| *ms > 0),
+            pinned: state.pinned,
         }
     }
 }

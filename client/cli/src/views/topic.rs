@@ -55,6 +55,18 @@ pub struct Topic {
     pub replication_factor: u32,
     pub min_insync_replicas: u32,
     pub min_insync_dcs: u32,
+    /// Whether the replication factor rises if the survival goal needs that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_goal: bool,
+    /// The survival goal: `broker`, `rack` or `dc`. This and the next two come only with the partitions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub goal: Option<String>,
+    /// The widest loss that every partition survives.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub survives: Option<String>,
+    /// What the ISR of every partition has to span two of.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spread: Option<String>,
     /// The configs that are set on the topic itself.
     #[serde(serialize_with = "as_object")]
     pub configs: Vec<(String, String)>,
@@ -68,6 +80,7 @@ pub struct Topic {
 
 impl From<&wire::TopicDescription> for Topic {
     fn from(topic: &wire::TopicDescription) -> Self {
+        let given = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
         Self {
             name: topic.name.clone(),
             topic_id: uuid(&topic.topic_id),
@@ -75,6 +88,10 @@ impl From<&wire::TopicDescription> for Topic {
             replication_factor: topic.replication_factor,
             min_insync_replicas: topic.min_insync_replicas,
             min_insync_dcs: topic.min_insync_dcs,
+            follows_goal: topic.follows_goal,
+            goal: given(&topic.goal),
+            survives: given(&topic.survives),
+            spread: given(&topic.spread),
             configs: topic.configs.iter().map(|config| (config.key.clone(), config.value.clone())).collect(),
             partitions: each(&topic.partitions),
             effective_configs: None,

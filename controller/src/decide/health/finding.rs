@@ -70,6 +70,7 @@ kinds! {
     BrokerBehind = "broker-behind", Weak;
     PartitionsUnderReplicated = "partitions-under-replicated", Weak;
     ReassignmentsStuck = "reassignments-stuck", Weak;
+    GoalNotMet = "goal-not-met", Weak;
     ClockWrong = "clock-wrong", Weak;
     SettingsDiffer = "settings-differ", Weak;
     DiskLow = "disk-low", Weak;
@@ -82,6 +83,9 @@ kinds! {
     EmptyBrokerDown = "empty-broker-down", Note;
     UncleanElection = "unclean-election", Note;
     BrokerDraining = "broker-draining", Note;
+    GoalOverridden = "goal-overridden", Note;
+    NoGoal = "no-survival-goal", Note;
+    ObserversMissing = "observers-missing", Note;
     NoSpareController = "no-spare-controller", Note;
     VotersInOneCentre = "voters-in-one-data-centre", Note;
     CertificateShortLived = "certificate-short-lived", Note;

@@ -10,6 +10,7 @@ mod certificates;
 mod controllers;
 mod disk_trend;
 mod finding;
+mod goals;
 mod nodes;
 mod partitions;
 mod reports;

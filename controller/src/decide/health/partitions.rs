@@ -38,6 +38,7 @@ pub(crate) struct PartitionProblems {
     /// What the first stuck move is waiting for.
     stuck_on: String,
     draining: Vec<wire::Draining>,
+    short_of_goals: Vec<Finding>,
 }
 
 /// Whether a partition lacks an in-sync replica. A partition is not expected to have more replicas than there are
@@ -73,6 +74,7 @@ pub(crate) fn problems(image: &MetadataImage) -> PartitionProblems {
         }
     }
     found.draining = drain::describe(image);
+    found.short_of_goals = super::goals::findings(image);
     found
 }
 
@@ -111,6 +113,7 @@ pub(super) fn findings(problems: &PartitionProblems, found: &mut Vec<Finding>) {
         ..f
     }));
     found.extend(problems.draining.iter().map(drained));
+    found.extend(problems.short_of_goals.iter().cloned());
 }
 
 fn drained(drain: &wire::Draining) -> Finding {

@@ -23,7 +23,7 @@ fn scene(replicas: &[u32]) -> (World, [TopicPartition; 2]) {
 
 fn request(topic: &str, partition: u32, to: &[u32]) -> wire::ReassignRequest {
     let moves = vec![wire::Move { topic: topic.to_owned(), partition, to: to.to_vec(), take_back: to.is_empty() }];
-    wire::ReassignRequest { moves, fewer_dcs: true, change_replica_count: true, validate_only: false }
+    wire::ReassignRequest { moves, fewer_dcs: true, change_replica_count: true, ..Default::default() }
 }
 
 fn refusal(world: &mut World, request: wire::ReassignRequest) -> Option<String> {

@@ -37,7 +37,7 @@ fn arrive(world: &mut World, alive: &[u32]) {
         world.pass(REPLICATION_CHECK_MS, alive);
         let refused = |p: &Partition| !world.image.satisfies(topic(world), p, &p.isr);
         assert!(!topic(world).partitions.iter().any(refused), "acks=all was refused");
-        if world.image.topics.moving_count() == 0 && unfinished(&world.image).is_empty() {
+        if world.image.topics.moving_count() == 0 && unfinished(&world.image, &Growth::of(&world.image)).is_empty() {
             return;
         }
     }
