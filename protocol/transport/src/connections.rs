@@ -9,6 +9,7 @@ use super::closures::{Reason, report};
 pub use super::connection::Connection;
 use super::connection::Protocol;
 use super::connection_handle::Progress;
+use super::cutoff::Cutoff;
 use super::machine::Wire;
 use super::peer::Peer;
 use super::recognition::{UnreadStream, await_first_byte, recognise};
@@ -143,6 +144,7 @@ pub struct ConnectionLimits {
     /// When a connection was last logged for exceeding the creation rate quota, in whole seconds since boot.
     pace_logged: Arc<AtomicU64>,
     pace: Option<Pace>,
+    cutoff: Cutoff,
 }
 
 /// For how long to delay a new connection from an address. None: close it.
@@ -191,6 +193,7 @@ impl ConnectionLimits {
             reputations: Arc::new(Mutex::new(Reputations::new(listener, audience))),
             pace_logged: Arc::default(),
             pace: None,
+            cutoff: Cutoff::default(),
         }
     }
 
@@ -202,6 +205,11 @@ impl ConnectionLimits {
     /// Delays each new connection for as long as `pace` says, or closes it if that says None.
     pub fn paced(self, pace: impl Fn(IpAddr) -> Option<Duration> + Send + Sync + 'static) -> Self {
         Self { pace: Some(Pace(Arc::new(pace))), ..self }
+    }
+
+    /// Lets this cutoff close the listener's connections.
+    pub fn closed_by(self, cutoff: Cutoff) -> Self {
+        Self { cutoff, ..self }
     }
 
     fn acquire(&self, address: SocketAddr) -> Option<ConnectionPermit> {
@@ -351,6 +359,10 @@ impl Incoming {
             Stream::Tcp(stream) => stream,
             // On a simulated network there are no floods, no TLS and no Kafka clients.
             Stream::Simulated(wire) => return Some(self.limits.connection((wire, protocol, peer, permit))),
+        };
+        let Some(stream) = self.limits.cutoff.admit(stream) else {
+            permit.outcome.handle.record(Progress::NotServed);
+            return None;
         };
         set_options(&stream, protocol);
         let delay = match permit.outcome.admission() {

@@ -27,6 +27,7 @@ pub mod config;
 mod connection;
 mod connection_handle;
 pub mod connections;
+pub mod cutoff;
 mod frames;
 #[cfg(test)]
 mod gated;

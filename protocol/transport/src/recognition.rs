@@ -7,6 +7,7 @@
 use super::closures::{Reason, report};
 use super::connection::{Connection, Protocol};
 use super::connections::Incoming;
+use super::cutoff::AcceptedStream;
 use super::machine::Wire;
 use super::socket::set_options;
 use crate::limits as l;
@@ -57,8 +58,8 @@ impl<F: FnMut(Connection) + Unpin> Stream for ByProtocol<F> {
 
 /// An accepted connection from which nothing was read yet.
 pub(super) enum UnreadStream {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Plain(AcceptedStream),
+    Tls(Box<TlsStream<AcceptedStream>>),
 }
 
 impl UnreadStream {
@@ -191,6 +192,7 @@ fn is_log_due(detected: DetectedProtocol) -> bool {
 mod tests {
     use super::*;
     use crate::connections::ConnectionLimits;
+    use crate::cutoff::Cutoff;
     use crate::server;
     use futures_util::StreamExt;
     use socket2::SockRef;
@@ -278,7 +280,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let _client = connect(listener.local_addr().expect("bound"), b"\0").await;
         let (stream, address) = listener.accept().await.expect("it is there");
-        let mut stream = UnreadStream::Plain(stream);
+        let mut stream = UnreadStream::Plain(Cutoff::default().admit(stream).expect("nothing is cut off"));
         assert_eq!(recognise(&mut stream, "test", address).await, Some(Protocol::Kafka));
         let timeout = SockRef::from(stream.socket()).tcp_user_timeout().expect("it has this option");
         assert!(timeout.is_some_and(|timeout| timeout > Duration::from_millis(l::STALLED_READER_MS)), "{timeout:?}");

@@ -5,6 +5,7 @@
 //! while a flood waits for each of its connections.
 
 use super::connection_handle::{ConnectionHandle, Progress};
+use crate::cutoff::AcceptedStream;
 use crate::limits as l;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,7 +13,6 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 /// Connections that were delayed before they were served. Label `listener`.
@@ -176,7 +176,7 @@ impl ConnectionOutcome {
     }
 
     /// Delays the connection. None: its peer has hung up meanwhile.
-    pub(super) async fn wait(&mut self, stream: TcpStream, delay: Duration) -> Option<TcpStream> {
+    pub(super) async fn wait(&mut self, stream: AcceptedStream, delay: Duration) -> Option<AcceptedStream> {
         // This interest becomes ready when the peer hangs up, and not when it sends.
         let hung_up = timeout(delay, stream.ready(Interest::PRIORITY)).await.is_ok();
         self.end_delay();

@@ -46,6 +46,28 @@ impl Socket {
             Bound::Simulated(socket) => Ok(Listener(Accepting::Simulated { socket: Arc::clone(socket), next: None })),
         }
     }
+
+    /// Closes each new connection at once, for as long as the future is polled. Otherwise connections would wait in the
+    /// backlog while the threads that should accept them hang.
+    pub async fn refuse_connections(&self) {
+        loop {
+            if let Ok(mut listener) = self.listen() {
+                while std::future::poll_fn(|cx| listener.poll_accept(cx)).await.is_ok() {}
+            }
+            // Probably no file descriptor is free.
+            tokio::time::sleep(Duration::from_millis(l::ACCEPT_PAUSE_MS)).await;
+        }
+    }
+}
+
+/// Whether the host says within this time that nothing listens on the port. Then the process that listened there has
+/// ended, and its peers were told so. Always false on a simulated network.
+pub async fn is_closed_port(host: &str, port: u16, within: Duration) -> bool {
+    if machine::simulated().is_some() {
+        return false;
+    }
+    let connected = tokio::time::timeout(within, TcpStream::connect((host, port))).await;
+    matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// A socket that accepts connections on one runtime.

@@ -6,6 +6,7 @@ use super::files::{Mode, subject};
 use super::trust::Refusal;
 use super::verify::{ExpectedPeer, identity, identity_fault};
 use crate::closures::{Reason, report};
+use crate::cutoff::AcceptedStream;
 use crate::limits::{TLS_HANDSHAKE_MS, TLS_HANDSHAKES_MAX};
 use crate::recognition::UnreadStream;
 use protocol::identity::NodeIdentity;
@@ -76,7 +77,7 @@ impl Acceptor {
         Ok(first == [HANDSHAKE])
     }
 
-    async fn accept(&self, stream: TcpStream) -> Result<Verified, HandshakeError> {
+    async fn accept(&self, stream: AcceptedStream) -> Result<Verified, HandshakeError> {
         if self.credentials.mode() != Mode::Require && !self.begins(&stream).await? {
             return Ok((UnreadStream::Plain(stream), PeerCertificate::default()));
         }
@@ -176,7 +177,7 @@ impl Handshakes {
     }
 
     /// Makes the handshake on an accepted connection. None: it failed, or too many are under way; the connection is closed.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Option<Verified> {
+    pub(crate) async fn accept(&self, stream: AcceptedStream) -> Option<Verified> {
         let peer = stream.peer_addr().ok();
         let accepted = match self.free.try_acquire() {
             Ok(_permit) => self.acceptor.accept(stream).await,
