@@ -18,6 +18,21 @@ pub const NO_ROOM_PAUSE_MS: Millis = 1_000;
 /// of requests, and is short compared with `replica.lag.max.ms`.
 pub const ISR_RETRY_PAUSE_MS: Millis = 100;
 
+/// Longest pause before a follower that the controller has refused is proposed for the ISR again, ms. The high watermark
+/// waits for the follower during each attempt, and a broker that has recovered is back in its ISRs within this time.
+pub const REFUSED_FOLLOWER_PAUSE_MS_MAX: Millis = 5_000;
+
+/// The same while the ISR does not satisfy the durability rule, ms. Writes then wait for the follower anyway.
+pub const NEEDED_FOLLOWER_PAUSE_MS_MAX: Millis = 500;
+
+/// A leader sends consumers to an observer only if that was caught up within this time, ms: several round trips to the
+/// other side of the world.
+pub const OBSERVER_CHOSEN_LAG_MS_MAX: Millis = 2_000;
+
+/// An observer sends its consumers back to the leader once it has lacked committed records for this long, ms. It is
+/// longer than [`OBSERVER_CHOSEN_LAG_MS_MAX`], so that the leader does not send them straight back.
+pub const OBSERVER_SERVING_LAG_MS_MAX: Millis = 5_000;
+
 /// Most unanswered produce requests of one partition: what it can take in a few seconds with the smallest batches.
 /// Beyond that, producers are asked to pause.
 pub const PENDING_ANSWERS_MAX: usize = 65_536;

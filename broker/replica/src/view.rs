@@ -128,6 +128,11 @@ impl PartitionView {
         is_member && self.members.get(&id).is_some_and(|member| !member.fenced)
     }
 
+    /// Whether broker `id` is an observer that is not promoted.
+    pub fn is_observer(&self, id: BrokerId) -> bool {
+        self.members.get(&id).is_some_and(|member| !member.can_join_isr)
+    }
+
     /// Whether this is the broker's current registration.
     pub fn registered(&self, id: BrokerId, epoch: BrokerEpoch) -> bool {
         self.members.get(&id).is_some_and(|m| m.broker_epoch == Some(epoch))

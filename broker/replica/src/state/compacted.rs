@@ -22,14 +22,14 @@ impl Replica {
         matches!(self.role, Role::Leader(_) | Role::Follower(_)).then(|| self.own.compactable_to())
     }
 
-    /// Whether this replica is in the ISR, and not alone there.
+    /// Whether the ISR has several members, and this replica is one of them or an observer, which never joins it.
     pub fn is_redundant(&self) -> bool {
-        let isr = match &self.role {
-            Role::Leader(leadership) => &leadership.view.isr,
-            Role::Follower(following) => &following.view.isr,
+        let view = match &self.role {
+            Role::Leader(leadership) => &leadership.view,
+            Role::Follower(following) => &following.view,
             _ => return false,
         };
-        isr.len() > 1 && isr.contains(&self.own.id.me)
+        view.isr.len() > 1 && (view.isr.contains(&self.own.id.me) || view.is_observer(self.own.id.me))
     }
 
     /// All followers of this replica that are subscribed have the tombstones below this offset.

@@ -8,7 +8,7 @@ use super::own::{LogOp, Own};
 use crate::effect::{Effect, FatalReason, ToLeader};
 use crate::input::{FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
 use crate::lease::Now;
-use crate::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
+use crate::limits::{NO_ROOM_PAUSE_MS, OBSERVER_SERVING_LAG_MS_MAX, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
 use crate::view::PartitionView;
 use log::epochs::EpochEnd;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
@@ -35,18 +35,34 @@ pub(super) struct Following {
     failures: u32,
     /// The log start could not be advanced for want of room: when to try again, and to which offset.
     retry_start: Option<(Millis, u64)>,
+    /// From this time on, it has lacked committed records for too long to serve consumers as an observer.
+    lags_from: Millis,
 }
 
 impl Following {
     /// Begins to follow and subscribes at once.
     pub(super) fn new(view: PartitionView, leader: BrokerId, own: &mut Own, effects: &mut Vec<Effect>) -> Self {
-        let mut following = Self { view, leader, link: Link::Cutting, failures: 0, retry_start: None };
+        let mut following = Self { view, leader, link: Link::Cutting, failures: 0, retry_start: None, lags_from: 0 };
         following.subscribe(own, effects);
         following
     }
 
     pub(super) fn epoch(&self) -> LeaderEpoch {
         self.view.leader_epoch
+    }
+
+    /// Whether the leader sends this replica its batches, and it keeps up with them.
+    pub(super) fn is_keeping_up(&self, now: Millis) -> bool {
+        matches!(self.link, Link::Copying(_)) && now < self.lags_from
+    }
+
+    /// Compares this log with the high watermark that the leader has sent, if it knows one.
+    fn track_lag(&mut self, high_watermark: Option<u64>, own: &Own, now: Now) {
+        match high_watermark {
+            Some(committed) if committed <= own.log.end => self.lags_from = Millis::MAX,
+            Some(_) => self.lags_from = self.lags_from.min(now.at.saturating_add(OBSERVER_SERVING_LAG_MS_MAX)),
+            None => {}
+        }
     }
 
     fn subscription(&self) -> Option<SubscriptionId> {
@@ -160,6 +176,7 @@ impl Following {
             Input::Advance { subscription, leader_epoch, high_watermark, log_start }
                 if self.link == Link::Copying(subscription) && leader_epoch == self.epoch() =>
             {
+                self.track_lag(high_watermark, own, now);
                 return learn(high_watermark, log_start, own, effects);
             }
             // The caller keeps the new subscription until there is another stream.
@@ -186,6 +203,8 @@ impl Following {
             {
                 if from == own.log.end {
                     self.link = Link::Copying(subscription);
+                    self.lags_from = 0;
+                    self.track_lag(high_watermark, own, now);
                     self.acknowledge(own, effects);
                     return learn(high_watermark, log_start, own, effects);
                 }
@@ -322,6 +341,7 @@ impl Following {
         effects: &mut Vec<Effect>,
     ) -> Option<LogOp> {
         own.appended(&push.batches, now.at);
+        self.track_lag(push.high_watermark, own, now);
         self.failures = 0;
         // Under `sync` the position moves only with the flush.
         if own.log.flush_policy() != FlushPolicy::Sync {

@@ -4,7 +4,7 @@
 //! ISR.
 
 use crate::input::IsrOutcome;
-use crate::limits::ISR_RETRY_PAUSE_MS;
+use crate::limits::{ISR_RETRY_PAUSE_MS, NEEDED_FOLLOWER_PAUSE_MS_MAX, REFUSED_FOLLOWER_PAUSE_MS_MAX};
 use crate::view::PartitionView;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, PartitionEpoch};
@@ -29,6 +29,22 @@ enum Flight {
     Confirmed(PartitionEpoch),
 }
 
+/// How often the controller has refused to add a follower, and when it did so last.
+#[derive(Debug, Clone, Copy, Default)]
+struct Refusals {
+    count: u32,
+    last_at: Millis,
+}
+
+impl Refusals {
+    /// When the follower may be proposed again. `is_needed`: the ISR does not satisfy the durability rule.
+    fn pause_ends(self, is_needed: bool) -> Millis {
+        let longest = if is_needed { NEEDED_FOLLOWER_PAUSE_MS_MAX } else { REFUSED_FOLLOWER_PAUSE_MS_MAX };
+        let pause = ISR_RETRY_PAUSE_MS.saturating_mul(2_u64.saturating_pow(self.count.saturating_sub(1)));
+        self.last_at.saturating_add(pause.min(longest))
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct Isr {
     committed: BTreeSet<BrokerId>,
@@ -38,6 +54,8 @@ pub(super) struct Isr {
     flight: Flight,
     /// After an attempt that was not committed: when to review the ISR again. None once it was reviewed.
     retry_at: Option<Millis>,
+    /// Followers that the controller has refused under `partition_epoch`, for example because their disks are slow.
+    refused: BTreeMap<BrokerId, Refusals>,
 }
 
 impl Isr {
@@ -48,6 +66,7 @@ impl Isr {
             proposals: Vec::new(),
             flight: Flight::None,
             retry_at: None,
+            refused: BTreeMap::new(),
         }
     }
 
@@ -139,12 +158,46 @@ impl Isr {
             IsrOutcome::Unknown => true,
         };
         self.retry_at = Some(now.saturating_add(ISR_RETRY_PAUSE_MS));
+        if outcome == IsrOutcome::Refused(ErrorCode::IneligibleReplica) {
+            self.count_refusal(now);
+        }
         if let Some(last) = self.proposals.last_mut() {
             last.unresolved |= unresolved;
         }
         if self.proposals.last().is_some_and(|p| !p.unresolved) {
             self.proposals.pop();
         }
+    }
+
+    /// The controller does not say which member it has refused, so this counts against all that were to be added.
+    fn count_refusal(&mut self, now: Millis) {
+        let proposed = self.proposals.last().into_iter().flat_map(|proposal| proposal.members.keys());
+        for id in proposed.filter(|id| !self.committed.contains(id)) {
+            let refusals = self.refused.entry(*id).or_default();
+            *refusals = Refusals { count: refusals.count.saturating_add(1), last_at: now };
+        }
+    }
+
+    /// Which of the followers that are `ready` to join are proposed now. One that was refused waits out its pause, and
+    /// is then tried alone, so that it keeps no other follower out.
+    pub(super) fn joiners(&self, ready: impl Iterator<Item = BrokerId>, is_needed: bool, now: Millis) -> Vec<BrokerId> {
+        let (mut joiners, mut retry) = (Vec::new(), None);
+        for id in ready {
+            match self.refused.get(&id).map(|refusals| refusals.pause_ends(is_needed)) {
+                None => joiners.push(id),
+                Some(due) if due <= now && retry.is_none_or(|(earliest, _)| due < earliest) => retry = Some((due, id)),
+                Some(_) => {}
+            }
+        }
+        if joiners.is_empty() {
+            joiners.extend(retry.map(|(_, id)| id));
+        }
+        joiners
+    }
+
+    /// When the next pause of a refused follower ends.
+    pub(super) fn next_pause_end(&self, is_needed: bool, now: Millis) -> Option<Millis> {
+        self.refused.values().map(|refusals| refusals.pause_ends(is_needed)).filter(|due| *due > now).min()
     }
 
     /// For `describe`: which way the ISR may be changing.

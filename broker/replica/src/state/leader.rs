@@ -338,7 +338,8 @@ impl Leadership {
         }
         let members = self.isr.committed().iter().filter(|id| **id != own.id.me);
         let leaving = members.filter_map(|id| self.positions.get(*id)).filter_map(|f| self.leaves_at(f, own)).min();
-        self.isr.retry_at().into_iter().chain(leaving.filter(|_| self.isr.can_propose(now))).min()
+        let joining = self.isr.next_pause_end(!self.rule_satisfied, now);
+        self.isr.retry_at().into_iter().chain(joining).chain(leaving.filter(|_| self.isr.can_propose(now))).min()
     }
 
     /// The controller accepts no proposal from a broker that is shutting down; the next leader makes it.
@@ -355,7 +356,8 @@ impl Leadership {
         let joins = self.positions.iter().filter(|(id, follower)| {
             !committed.contains(id) && self.may_join(*id, follower, own) && !self.must_leave(*id, own, now)
         });
-        let wanted: Vec<BrokerId> = stays.chain(joins.map(|(id, _)| id)).collect();
+        let joins = self.isr.joiners(joins.map(|(id, _)| id), !self.rule_satisfied, now);
+        let wanted: Vec<BrokerId> = stays.chain(joins).collect();
         if wanted.len() == committed.len() && wanted.iter().all(|id| committed.contains(id)) {
             return None;
         }

@@ -7,6 +7,7 @@ pub mod describe;
 mod follower;
 mod isr;
 mod leader;
+mod observers;
 mod own;
 mod own_log;
 mod policy;

@@ -32,11 +32,18 @@ pub(super) struct Follower {
     /// Set if the follower started from an empty log under this leadership. All tombstones that the leader has
     /// forgotten since then were below this offset.
     copied: Option<u64>,
+    /// Set by its first subscription under this leadership: the leader's log end if its own log was empty, else 0.
+    backlog_end: Option<u64>,
 }
 
 impl Follower {
     fn new(now: Millis) -> Self {
-        Self { reported: None, newest: None, caught_up_at: now, goal: None, copied: None }
+        Self { reported: None, newest: None, caught_up_at: now, goal: None, copied: None, backlog_end: None }
+    }
+
+    /// Whether it began with an empty log, and still lacks records that the leader had then.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.reported.zip(self.backlog_end).is_some_and(|(reported, end)| reported.log_end < end)
     }
 
     pub(super) fn is_caught_up(&self, synced_only: bool, leader_end: u64) -> bool {
@@ -123,6 +130,7 @@ impl Positions {
     /// The logs agree: from now on, what the follower reports under this subscription counts.
     pub(super) fn start(&mut self, s: &FollowerLog, synced_only: bool, leader_end: u64, now: Millis) {
         if let Some(follower) = self.followers.get_mut(&s.follower) {
+            follower.backlog_end.get_or_insert(if s.is_empty() { leader_end } else { 0 });
             if s.is_empty() {
                 follower.copied = Some(0);
             }

@@ -2,8 +2,8 @@
 //! fall: until a new leader's high watermark reaches the start of its epoch, offsets from the high watermark on are
 //! "not available" rather than out of range. Without a lease, a leader keeps serving reads for the grace time.
 //!
-//! A follower in the ISR serves reads too, if the client allows it (KIP-392). Records below its own high watermark are
-//! committed: only an unclean election could undo them, and that waits for the leases of all replicas. Only the leader
+//! A follower in the ISR, or an observer that keeps up, serves reads too, if the client allows it (KIP-392).
+//! Records below its own high watermark are committed: only an unclean election could undo them, and that waits for the leases of all replicas. Only the leader
 //! can tell which offsets are out of range, and whose history is right.
 
 use super::follower::Following;
@@ -91,7 +91,9 @@ impl Replica {
         if let Some(code) = epoch_refusal(query.leader_epoch, following.epoch()) {
             return Err(ReadRefusal::Code(code));
         }
-        if !following.view.isr.contains(&self.own.id.me) || !now.permits(Guard::Lease) {
+        let (view, me) = (&following.view, self.own.id.me);
+        let is_current = view.isr.contains(&me) || (view.is_observer(me) && following.is_keeping_up(now.at));
+        if !is_current || !now.permits(Guard::Lease) {
             return Err(ReadRefusal::Code(ErrorCode::NotLeader));
         }
         // Above the high watermark, this log may be the one that differs from the leader's.
@@ -156,9 +158,11 @@ impl Replica {
         }
     }
 
-    /// Whether this follower is being added by a reassignment and acks=all does not wait for it yet.
+    /// Whether the throttle applies to this follower: it is being added by a reassignment and acks=all does not wait for
+    /// it yet, or it is a new observer.
     pub fn is_copying(&self, follower: BrokerId) -> bool {
-        matches!(&self.role, Role::Leader(leadership) if leadership.is_copying(follower))
+        let Role::Leader(leadership) = &self.role else { return false };
+        leadership.is_copying(follower) || leadership.is_new_observer(follower)
     }
 
     /// What all answers and pushes say about this replica.

@@ -4,10 +4,11 @@ use super::harness::*;
 use crate::RecoveredLog;
 use crate::effect::Effect;
 use crate::input::{Acks, Input, IsrOutcome, SubscriptionId, ToFollower};
-use crate::limits::ISR_RETRY_PAUSE_MS;
+use crate::limits::{ISR_RETRY_PAUSE_MS, NEEDED_FOLLOWER_PAUSE_MS_MAX, REFUSED_FOLLOWER_PAUSE_MS_MAX};
 use crate::view::{Member, PartitionView};
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
+use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
+use protocol::metadata::durability::DurabilityRule;
 
 /// Leads with ISR {1, 2}, both with ten records. Follower 3 is not subscribed.
 fn two_of_three() -> Rig {
@@ -327,4 +328,68 @@ fn a_replica_that_is_removed_is_told_that_its_subscription_ended() {
         )
     });
     assert!(ended, "it would wait for ever if a later image names it again: {effects:?}");
+}
+
+/// Refuses the proposal in flight, and waits for the next. Returns the pause and the proposal.
+fn refuse(rig: &mut Rig, attempt: u64) -> (Millis, Vec<BrokerId>) {
+    let refused_at = rig.now;
+    rig.step(Input::IsrResult { attempt, outcome: IsrOutcome::Refused(ErrorCode::IneligibleReplica) });
+    loop {
+        let due = rig.replica.next_deadline(rig.now).expect("an idle leader tries again by itself");
+        if let Some((_, isr)) = proposed(&rig.wait(due - rig.now)) {
+            return (rig.now - refused_at, isr);
+        }
+    }
+}
+
+#[test]
+fn a_follower_that_the_controller_refuses_is_proposed_ever_more_rarely_and_holds_up_no_write() {
+    let mut rig = two_of_three();
+    rig.subscribe(THREE, 1, 10, Some(1));
+    let pauses: Vec<_> = (1..=8).map(|attempt| refuse(&mut rig, attempt).0).collect();
+    assert_eq!(pauses, [100, 200, 400, 800, 1_600, 3_200, 5_000, REFUSED_FOLLOWER_PAUSE_MS_MAX]);
+    rig.step(Input::IsrResult { attempt: 9, outcome: IsrOutcome::Refused(ErrorCode::IneligibleReplica) });
+    assert_eq!(proposed(&rig.wait(ISR_RETRY_PAUSE_MS)), None);
+    rig.produce(Acks::All, 1);
+    rig.flushed(11);
+    assert_eq!(written(&rig.acked(TWO, 1, 11)), [(2, 10)]);
+    assert_eq!(proposed(&rig.acked(THREE, 1, 11)), None);
+    assert_eq!(proposed(&rig.assign(shrunk(2))), Some((10, vec![ME, TWO, THREE])), "the partition has changed");
+}
+
+#[test]
+fn a_refused_follower_keeps_no_other_out_and_is_tried_soon_while_the_rule_needs_it() {
+    let mut rig = Rig::over(RecoveredLog::empty(), 0);
+    rig.assign(PartitionView { isr: [ME].into(), ..view() });
+    assert_eq!(proposed(&rig.subscribe(TWO, 1, 0, None)), Some((1, vec![ME, TWO])));
+    rig.subscribe(THREE, 1, 0, None);
+    assert_eq!(refuse(&mut rig, 1).1, [ME, THREE]);
+    for attempt in 2..20 {
+        let (pause, isr) = refuse(&mut rig, attempt);
+        assert!(pause <= NEEDED_FOLLOWER_PAUSE_MS_MAX && isr.len() == 2, "{isr:?} after {pause} ms");
+    }
+}
+
+#[test]
+fn a_changed_rule_applies_at_once_to_waiting_and_new_requests() {
+    let ruled = |min_replicas, epoch| PartitionView {
+        rule: DurabilityRule { min_replicas, min_dcs: 1, min_racks: 1 },
+        ..shrunk(epoch)
+    };
+    let mut rig = three();
+    rig.produce(Acks::All, 1);
+    rig.flushed(1);
+    rig.acked(TWO, 1, 1);
+    assert_eq!(written(&rig.assign(ruled(3, 2))), []);
+    assert_eq!(refused(&rig.produce(Acks::All, 1)), [(2, ErrorCode::NotEnoughReplicas)]);
+    assert_eq!(written(&rig.assign(ruled(2, 3))), [(1, 0)]);
+}
+
+#[test]
+fn a_deposed_leader_whose_sync_hangs_answers_its_waiting_requests_at_once() {
+    let mut rig = three();
+    rig.produce(Acks::All, 1);
+    rig.produce(Acks::Leader, 1);
+    let effects = rig.assign(PartitionView { partition_epoch: PartitionEpoch(2), ..following(TWO, 2) });
+    assert_eq!(refused(&effects), [1, 2].map(|id| (id, ErrorCode::NotEnoughReplicasAfterAppend)));
 }

@@ -1,4 +1,4 @@
-//! Tests of the replica. `leader`, `follower`, `compacted`, `isr`, `read`, `producers` and `transactions` drive one
+//! Tests of the replica. `leader`, `follower`, `compacted`, `isr`, `observers`, `read`, `producers` and `transactions` drive one
 //! replica by hand, with `harness`.
 //! `sim` runs three replicas, `writers`, a `model_controller`, `model_disk`s and a faulty network from a seed, and
 //! `sim_laws` checks every step.
@@ -10,6 +10,7 @@ mod isr;
 mod leader;
 mod model_controller;
 mod model_disk;
+mod observers;
 mod producers;
 mod read;
 mod sim;
