@@ -50,6 +50,7 @@ pub const KEYS: &[&str] = &[
     "oauth.user.claim",
     "audit.log",
     "audit.topic.enable",
+    "kafka.reconnect.on.fence",
     "shards",
     "max.inter.dc.rtt.ms",
     "storage",
@@ -105,6 +106,8 @@ pub struct Config {
     pub audit_log: Option<PathBuf>,
     /// Whether the audit log is written to its topic.
     pub audit_topic: bool,
+    /// Whether Kafka clients are made to reconnect after a silent broker was fenced.
+    pub reconnects_on_fence: bool,
     /// Threads that own partitions.
     pub shards: usize,
     /// Declared longest round trip between data centres, ms: timers derive from it.
@@ -133,6 +136,7 @@ impl Config {
             login_lifetime_ms: Some(values.number("login.lifetime.max.ms", 0..=DAY_MS, 0)?).filter(|ms| *ms > 0),
             audit_log: values.get("audit.log").map(PathBuf::from),
             audit_topic: values.switch("audit.topic.enable")?,
+            reconnects_on_fence: values.get(RECONNECT_ON_FENCE).is_none() || values.switch(RECONNECT_ON_FENCE)?,
             clients,
             internal_listen: values.listen("internal.listen")?,
             internal_advertise: values.advertised("internal.advertise")?,
@@ -146,6 +150,8 @@ impl Config {
         })
     }
 }
+
+const RECONNECT_ON_FENCE: &str = "kafka.reconnect.on.fence";
 
 const DAY_MS: u64 = 86_400_000;
 

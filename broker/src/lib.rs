@@ -13,7 +13,7 @@ pub mod node;
 pub use coordinators as coordinator;
 pub use engine::disk::{checkpoints, recovery, registry_writer, restart_state};
 pub use engine::partition::strays;
-pub use engine::{fatal, metadata, partition, replication};
+pub use engine::{fatal, metadata, partition, replication, vitals};
 pub use grpc_api as rpc;
 pub use kafka_api::error_code as kafka_error;
 pub use replica;

@@ -18,6 +18,7 @@ mod transaction_cluster;
 use futures_util::future::BoxFuture;
 use log::LogError;
 use log::data_dir::{DataDir, DataDirError};
+use log::resource_usage::ResourceUsage;
 use log::storage::Storage;
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::record::{Endpoint, NamedListener};
@@ -43,6 +44,7 @@ use coordinators::Coordinators;
 use engine::disk::checkpoints::CheckpointWriter;
 use engine::disk::compactor::Compactor;
 use engine::disk::flush_pool::FlushPool;
+use engine::disk::probe::DiskProbe;
 use engine::disk::registry_writer::RegistryWriter;
 use engine::disk::removal::Remover;
 use engine::disk::room::DiskRoom;
@@ -74,7 +76,7 @@ use requests::quotas::QuotaUsage;
 use requests::transaction_coordinators::Transactions;
 use requests::{Context, Listener};
 use storage::OpenedStorage;
-use threads::{listeners, start_shard};
+use threads::{listeners, start_shards};
 use transaction_cluster::TransactionCluster;
 
 /// Why a broker does not start.
@@ -255,18 +257,20 @@ impl Broker {
         halt: Halt,
     ) -> Result<RunningBroker, StartError> {
         let OpenedStorage { data, registry, recovered, restart_state, disk, checkpoints, history } =
-            OpenedStorage::open(&config, storage)?;
+            OpenedStorage::open(&config, storage.clone())?;
         let cluster_id = data.identity().cluster_id;
         let certificates = Certificates::load(&config, cluster_id)?;
         let Bound { sockets, metrics, clients_at, addresses } = Bound::open(&config)?;
         let (senders, queues): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| ShardSender::new()).unzip();
         let handles = new_handles(&config, certificates.dialer(), certificates.sets(), senders, disk, history);
-        let (flush_pool, mut workers) = FlushPool::start(data.journal().clone())?;
-        let (registry, registry_thread) = RegistryWriter::start(data.clone(), registry, halt.clone())?;
+        let (flush_pool, mut workers) = FlushPool::start(data.journal().clone(), &handles.vitals.disk)?;
+        let (registry, registry_thread) =
+            RegistryWriter::start(data.clone(), registry, &handles.vitals.disk, halt.clone())?;
         let (remover, removals) = Remover::start(data.clone(), halt.clone())?;
         let (compactor, compactions) = Compactor::start(handles.disk.clone())?;
         let (checkpoints, checkpoint_writer) = CheckpointWriter::start(checkpoints)?;
-        workers.extend([registry_thread, removals, compactions, checkpoint_writer]);
+        let (resource_usage, disk_checks) = watch_disk(&handles, &data, storage)?;
+        workers.extend([registry_thread, removals, compactions, checkpoint_writer, disk_checks]);
         let (controller, controller_end) = ControllerQueue::new();
         let services = Services {
             me: config.node_id,
@@ -283,6 +287,7 @@ impl Broker {
             disk: handles.disk.clone(),
             stalled: handles.stalled.clone(),
             copy_throttle: Arc::default(),
+            vitals: handles.vitals.clone(),
             halt: halt.clone(),
         };
         let (reporter, health) = tonic_health::server::health_reporter();
@@ -295,9 +300,8 @@ impl Broker {
         workers.push(coordinators);
         let render = with_group_lag(render, &kafka, certificates.dialer(), &handles);
         let listeners = listeners((&config, &certificates), sockets, &handles, data_service, recovery, health, &kafka);
-        for parts in shard_parts(services, &handles.shards, queues, &data, recovered) {
-            workers.push(start_shard(parts, listeners.clone())?);
-        }
+        let shards = shard_parts(services, &handles.shards, queues, &data, recovered);
+        workers.extend(start_shards(shards, listeners, (config.node_id, certificates.dialer()), &handles)?);
         let parts = LifecycleParts {
             registrant: registrant(&config, &data, &addresses, &clients_at),
             timers: Timers::from_rtt(config.max_inter_dc_rtt_ms),
@@ -308,7 +312,7 @@ impl Broker {
             registered,
             phase: watch::Sender::new(Phase::Recovering),
             findings: watch::Sender::new(Vec::new()),
-            resource_usage: Arc::default(),
+            resource_usage,
             halt,
         };
         let tasks = background::start(parts, controller_end, metrics, render, reporter, kafka.admin.scout.clone())?;
@@ -334,6 +338,7 @@ fn new_handles(
         wall: WallClock::default(),
         shards: Shards::new(senders),
         disk,
+        vitals: Arc::default(),
         stalled: Arc::default(),
         certificates: certificates.into(),
         token_keys_error: Arc::default(),
@@ -341,6 +346,18 @@ fn new_handles(
         stop: CancellationToken::new(),
         stop_asked: CancellationToken::new(),
     }
+}
+
+/// Starts the thread that checks the free space and probes the disk. `storage` is the one without the reserve.
+fn watch_disk(
+    handles: &Handles,
+    data: &Arc<DataDir>,
+    storage: Arc<dyn Storage>,
+) -> Result<(Arc<ResourceUsage>, Worker), SpawnError> {
+    let (usage, progress) = (Arc::new(ResourceUsage::default()), handles.vitals.disk.add());
+    let probe = DiskProbe::new(storage, data.cache_dir(), handles.vitals.clone());
+    let thread = handles.disk.clone().watch((data.clone(), usage.clone()), probe, progress, handles.stop.clone())?;
+    Ok((usage, thread))
 }
 
 /// Distributes the recovered partitions among the shards that own them. Only shards keep clones of the services,
@@ -440,6 +457,10 @@ fn kafka_service(
     let coordinators = (&groups, &transactions.coordinators);
     let open_log = requests::coordinator_log::opener(data.me, &data.context);
     let thread = coordinators::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
+    let reconnects = kafka_api::Reconnects::new(handles.stop.clone());
+    if config.reconnects_on_fence {
+        tokio::spawn(reconnects.clone().after_fencing(data.me, handles.images.clone()));
+    }
     let service = kafka_api::Service {
         me: data.me,
         cluster_id: data.cluster_id,
@@ -448,6 +469,7 @@ fn kafka_service(
         groups,
         transactions,
         logins,
+        reconnects,
         stop: handles.stop.clone(),
     };
     Ok((service, thread))

@@ -229,6 +229,16 @@ pub const FORECAST_AGE_MS_MAX: u64 = 120_000;
 
 // Connections and services.
 
+/// Loads of replicas in one heartbeat. Brokers send far fewer, and the sessions are locked while these are recorded.
+pub const HEARTBEAT_LOADS_MAX: usize = 10_000;
+
+/// Unreachable brokers that one heartbeat may name: more than can be connected to a controller.
+pub const HEARTBEAT_UNREACHABLE_MAX: usize = 4_096;
+
+/// Reported sizes and byte rates of a replica count as this much at most, which is 64 TiB. Sums over the replicas of a
+/// large cluster then cannot overflow.
+pub const REPORTED_BYTES_MAX: u64 = 1 << 46;
+
 /// Heartbeat streams of one controller: all brokers, and streams of reconnected ones that have not timed out yet.
 pub const HEARTBEAT_STREAMS_MAX: usize = 1024;
 

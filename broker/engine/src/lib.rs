@@ -3,7 +3,7 @@
 //!
 //! A [`partition`] applies the decisions of its replica to its log. A [`shard`] is a thread that owns some partitions,
 //! and other threads reach it through its [`mailbox`]. [`replication`] has the streams between brokers, and [`disk`]
-//! the threads that do slow work for the shards.
+//! the threads that do slow work for the shards. These threads record their [`vitals`], which the [`watchdog`] samples.
 // What is public here is used only by the layers above, and most of it is clear from its name.
 #![allow(missing_docs)]
 
@@ -22,3 +22,5 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 pub mod time;
+pub mod vitals;
+pub mod watchdog;

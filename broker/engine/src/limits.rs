@@ -122,6 +122,45 @@ pub const DESCRIPTORS_COUNTED_EVERY: u64 = 10;
 pub const DISK_RESERVE_BYTES: u64 = 32 << 20;
 /// Time between checks of the free space, ms.
 pub const DISK_CHECK_MS: u64 = 1_000;
+/// A disk that has synced nothing else for this many checks of the free space syncs a probe file. An idle disk that
+/// hangs, or that has recovered, is then noticed within seconds.
+pub const DISK_PROBED_EVERY: u64 = 2;
+/// Time between samples of the vitals, ms: short against the seconds after which the controller acts on them.
+pub const VITALS_SAMPLE_MS: Millis = 250;
+/// The typical duration of a sync is the median over this time, ms: long enough that one slow sync does not count.
+pub const SYNC_WINDOW_MS: Millis = 5_000;
+/// If no sync has ended within that window, the last one counts for this long, ms. A sync that takes longer is a stall.
+pub const SYNC_KEPT_MS: Millis = 30_000;
+/// Time between probes of each broker that shares a partition with this one, ms.
+pub const PEER_PROBE_MS: Millis = 500;
+/// Time for the answer to a probe, ms. Then the connection is replaced, because TCP would retransmit ever more rarely
+/// and so be late to notice that the link is back.
+pub const PEER_PATIENCE_MS: Millis = 1_000;
+/// Silence after which a broker is reported as unreachable, ms. The controller acts only on longer ones, but needs the
+/// short ones to tell which broker is at fault.
+pub const PEER_SILENCE_MS: Millis = 2 * PEER_PROBE_MS;
+/// Least time between two searches for the brokers that share a partition with this one, ms. A search may have to look
+/// at all of its partitions.
+pub const PEERS_SEARCH_MS: Millis = 2_000;
+/// A broker closes its connections once a shard has made no progress for this long, ms. By then its leaderships have
+/// moved, and it knows whether its peers hang too.
+pub const STUCK_MS: Millis = 3_000;
+/// That time doubles with each relapse up to this, ms, so that a disk that stalls often does not keep making clients
+/// reconnect. Clients give up by themselves after a minute.
+pub const STUCK_MS_MAX: Millis = 48_000;
+/// Relapses are forgotten after this time without one, ms.
+pub const STUCK_FORGOTTEN_MS: Millis = 600_000;
+/// Least time between two measurements of a replica's load, ms.
+pub const LOAD_ROUND_MS: Millis = 2_000;
+/// Replicas whose load a shard measures in one round of housekeeping: less than a millisecond's work.
+pub const LOADS_PER_HOUSEKEEPING: usize = 1_000;
+/// Time over which byte rates are averaged, ms: a burst should not make the balancer move anything.
+pub const LOAD_WINDOW_MS: Millis = 60_000;
+/// A replica's size is reported again once it has changed by this many percent, and by this many bytes: well within the
+/// balancer's tolerance.
+pub const LOAD_SIZE_STEP: (u64, u64) = (2, 4_096);
+/// The same for its byte rates, which vary more.
+pub const LOAD_RATE_STEP: (u64, u64) = (10, 256);
 /// Pause before small files that found no room on disk are written again, ms: as often as the free space is checked.
 pub const STORE_RETRY_MS: u64 = 1_000;
 /// Pause before a failed deletion of removed partitions is tried again, ms: it only costs disk space.

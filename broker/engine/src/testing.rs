@@ -21,7 +21,10 @@ pub fn at(number: u128, partition: u32) -> TopicPartition {
 
 /// Registers a broker that is neither proved nor unfenced.
 pub fn registered(image: &mut MetadataImage, id: u32, epoch: u64) {
-    let endpoint = Endpoint { host: "h".into(), port: 1 };
+    registered_at(image, id, epoch, Endpoint { host: "h".into(), port: 1 });
+}
+
+fn registered_at(image: &mut MetadataImage, id: u32, epoch: u64, endpoint: Endpoint) {
     let locality: Locality = format!("eu/dc{id}/r").parse().expect("a legal locality");
     let (broker, epoch) = (BrokerId(id), BrokerEpoch(epoch));
     let seen = image.brokers.view(broker);
@@ -42,7 +45,12 @@ pub fn registered(image: &mut MetadataImage, id: u32, epoch: u64) {
 
 /// Registers a broker and unfences it.
 pub(crate) fn register(image: &mut MetadataImage, id: u32, epoch: u64) {
-    registered(image, id, epoch);
+    register_at(image, id, epoch, Endpoint { host: "h".into(), port: 1 });
+}
+
+/// The same for a broker that listens at this endpoint.
+pub fn register_at(image: &mut MetadataImage, id: u32, epoch: u64, endpoint: Endpoint) {
+    registered_at(image, id, epoch, endpoint);
     let (broker, epoch) = (BrokerId(id), BrokerEpoch(epoch));
     image.fold(&Fact::BrokerProved(BrokerRef { broker, epoch }));
     image.fold(&Fact::BrokerUnfenced(BrokerRef { broker, epoch }));

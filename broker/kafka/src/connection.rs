@@ -9,18 +9,20 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::coop::unconstrained;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
+use transport::machine;
 
 use crate::closed::Closed;
 use crate::fetch::FetchState;
 use crate::frames::{Expected, Frame, Frames};
-use crate::limits::{LAST_ANSWER_MS, PRODUCE_ANSWER_BYTES};
+use crate::limits::{LAST_ANSWER_MS, PRODUCE_ANSWER_BYTES, RECONNECT_LINGER_MS, RECONNECT_SPREAD_MS};
 use crate::outgoing::{Answer, Outgoing};
 use crate::produce::Producing;
 
@@ -86,19 +88,25 @@ impl Pipeline {
 }
 
 /// Serves a connection until the client closes it or violates the protocol, or until `stop`. Requests that have already
-/// arrived are still answered.
+/// arrived are still answered. `reconnect`, which `stop` must cancel too, ends the connection between two requests.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
     stream: S,
     requests: &impl Requests,
     stop: &CancellationToken,
+    reconnect: &CancellationToken,
 ) -> Result<(), Closed> {
-    let (reader, writer) = tokio::io::split(stream);
-    let pipeline = Pipeline::default();
+    let (mut reader, writer) = tokio::io::split(stream);
+    let (pipeline, may_end) = (Pipeline::default(), AtomicBool::new(false));
+    // Poll only one token while all is well, because each poll takes its lock.
+    let ending = async {
+        reconnect.cancelled().await;
+        stop.run_until_cancelled(moment_to_end(&may_end)).await;
+    };
     let receiving = async {
         let received = tokio::select! {
             biased;
-            received = receive(reader, requests, &pipeline) => received,
-            () = stop.cancelled() => Ok(()),
+            received = receive(&mut reader, requests, &pipeline, &may_end) => received,
+            () = ending => Ok(()),
         };
         pipeline.end();
         received
@@ -115,16 +123,34 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
         return Err(error.into());
     }
     answering.await?;
+    if received.is_ok() && reconnect.is_cancelled() {
+        let mut discarded = tokio::io::sink();
+        let until_closed =
+            timeout(Duration::from_millis(RECONNECT_LINGER_MS), tokio::io::copy(&mut reader, &mut discarded));
+        stop.run_until_cancelled(until_closed).await;
+    }
     received
 }
 
+/// Waits for a random part of the time over which reconnects are spread, and then until the connection may end. It is
+/// polled after the receiving half, which sets the flag, so no waker is needed.
+async fn moment_to_end(may_end: &AtomicBool) {
+    sleep(Duration::from_millis(machine::random() % RECONNECT_SPREAD_MS)).await;
+    poll_fn(|_| if may_end.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending }).await;
+}
+
+/// `may_end` is set while no request has been begun without being queued for its response.
 async fn receive<S: AsyncRead>(
-    reader: ReadHalf<S>,
+    reader: &mut ReadHalf<S>,
     requests: &impl Requests,
     pipeline: &Pipeline,
+    may_end: &AtomicBool,
 ) -> Result<(), Closed> {
     let (mut frames, turn) = (Frames::new(reader), Arc::new(Semaphore::new(1)));
+    // A producer with acks=0 would not learn which of its requests were left unread, so it is never made to reconnect.
+    let mut retries = true;
     loop {
+        may_end.store(retries, Ordering::Relaxed);
         // Wait out a throttle before reading, because a buffered request would take memory from other clients.
         requests.is_open().await;
         let next = frames.next(|| requests.expects());
@@ -133,8 +159,10 @@ async fn receive<S: AsyncRead>(
             None => next.await,
         };
         let Some(frame) = next? else { return Ok(()) };
+        may_end.store(false, Ordering::Relaxed);
         if frame.is_produce() {
             let producing = requests.produce(frame).await?;
+            retries &= producing.is_answered;
             let answers = producing.in_flight.num_permits() * PRODUCE_ANSWER_BYTES;
             pipeline.push(Pending::Producing(producing));
             // A small request may name many partitions.
@@ -227,6 +255,10 @@ mod tests {
         loses_records: bool,
         /// The shards answer at once. Has a permit for each request that may be without its answer.
         quick: Option<Arc<Semaphore>>,
+        /// Records have acks=0.
+        is_unanswered: bool,
+        /// The way to the shards takes one of these permits.
+        room: Option<Semaphore>,
     }
 
     impl Fake {
@@ -256,6 +288,9 @@ mod tests {
 
         async fn produce(&self, frame: Frame) -> Result<Producing, Closed> {
             let (_, version, correlation_id) = RequestHeader::read_fixed(&frame.bytes)?;
+            if let Some(room) = &self.room {
+                room.acquire().await.expect("it is never closed").forget();
+            }
             let (done, response) = oneshot::channel();
             let mut in_flight = Arc::new(Semaphore::new(0)).try_acquire_many_owned(0).expect("nothing is always free");
             if let Some(places) = &self.quick {
@@ -266,7 +301,7 @@ mod tests {
             } else if !self.loses_records {
                 self.producing.lock().insert(correlation_id, done);
             }
-            Ok(Producing { version, correlation_id, is_answered: true, response, in_flight, held: None })
+            Ok(Producing { version, correlation_id, is_answered: !self.is_unanswered, response, in_flight, held: None })
         }
 
         async fn answer(&self, frame: Frame, _: &mut FetchState) -> Result<Answer, Closed> {
@@ -308,7 +343,7 @@ mod tests {
         story: impl AsyncFnOnce(DuplexStream),
     ) -> Result<(), Closed> {
         let (client, server) = duplex(1 << 16);
-        tokio::join!(serve(server, fake, stop), story(client)).0
+        tokio::join!(serve(server, fake, stop, stop), story(client)).0
     }
 
     #[tokio::test]
@@ -369,6 +404,46 @@ mod tests {
             assert_eq!((answered(&mut client).await, answered(&mut client).await), (Some(1), None));
         };
         serve_client(&fake, &stop, story).await.expect("nothing was wrong");
+    }
+
+    /// Like `serve_client`, for a client that is told to reconnect from the start.
+    async fn dismiss_client(fake: &Fake, story: impl AsyncFnOnce(DuplexStream)) {
+        let ((client, server), stop) = (duplex(1 << 16), CancellationToken::new());
+        let reconnect = stop.child_token();
+        reconnect.cancel();
+        let ((), ended) = tokio::join!(story(client), serve(server, fake, &stop, &reconnect));
+        ended.expect("nothing was wrong");
+    }
+
+    async fn stays_open(client: &mut DuplexStream) -> bool {
+        timeout(Duration::from_millis(2 * RECONNECT_SPREAD_MS), answered(client)).await.is_err()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_is_made_to_reconnect_first_gets_a_response_to_every_request_that_was_begun() {
+        let fake = Fake { room: Some(Semaphore::new(0)), ..Fake::default() };
+        let story = async |mut client: DuplexStream| {
+            client.write_all(&produce(1)).await.expect("it is open");
+            assert!(stays_open(&mut client).await, "the records are on their way to the shards");
+            fake.room.as_ref().expect("set above").add_permits(1);
+            assert!(stays_open(&mut client).await, "they are being written");
+            client.write_all(&heartbeat(2)).await.expect("it is open");
+            fake.written(1);
+            assert_eq!((answered(&mut client).await, answered(&mut client).await), (Some(1), None));
+            client.write_all(&heartbeat(3)).await.expect("a late request does not reset the connection");
+        };
+        dismiss_client(&fake, story).await;
+        assert!(fake.begun.lock().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_producer_that_gets_no_responses_is_not_made_to_reconnect() {
+        let fake = Fake { is_unanswered: true, quick: Some(Arc::new(Semaphore::new(1))), ..Fake::default() };
+        let story = async |mut client: DuplexStream| {
+            client.write_all(&produce(1)).await.expect("it is open");
+            assert!(stays_open(&mut client).await);
+        };
+        dismiss_client(&fake, story).await;
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ use protocol::rpc::convert::known_or_minus_one;
 use std::sync::LazyLock;
 use std::time::Duration;
 use transport::budget::{Budget, Held};
-use transport::machine;
+use transport::{clock, machine};
 
 use crate::service::{Asked, epoch, partition_of};
 use crate::sessions::{Begun, FetchSession, TopicKey, WITHOUT_SESSION, Wanted};
@@ -129,7 +129,8 @@ fn locate(context: &Context, me: BrokerId, asked: &Asked, request: &FetchRequest
             TopicKey::Id(id) => Ok(TopicId(*id)),
         };
         let at = topic.and_then(|topic| partition_of(&asked.caller, &image, topic, wanted.partition.partition));
-        let nearer = at.as_ref().ok().filter(|_| has_place).and_then(|at| nearer(&image, me, *at, &request.rack_id));
+        let nearer =
+            at.as_ref().ok().filter(|_| has_place).and_then(|at| nearer(context, &image, me, *at, &request.rack_id));
         Located { wanted, at, nearer }
     };
     wanted.into_iter().map(one).collect()
@@ -137,10 +138,10 @@ fn locate(context: &Context, me: BrokerId, asked: &Asked, request: &FetchRequest
 
 /// The replica that a client should read from instead of this leader. Only leaders redirect, so that clients cannot be
 /// sent in circles.
-fn nearer(image: &MetadataImage, me: BrokerId, at: TopicPartition, rack: &str) -> Option<BrokerId> {
-    let nearest = fetch::nearest(image, at, rack)?;
-    let leads = image.topics.partition(at).is_some_and(|partition| partition.leader == Some(me));
-    (leads && nearest != me).then_some(nearest)
+fn nearer(context: &Context, image: &MetadataImage, me: BrokerId, at: TopicPartition, rack: &str) -> Option<BrokerId> {
+    image.topics.partition(at).filter(|partition| partition.leader == Some(me))?;
+    let keeps_up = |observer| context.images.current_observers.keeps_up(at, observer, clock::now());
+    fetch::nearest(image, at, rack, keeps_up)
 }
 
 async fn read(

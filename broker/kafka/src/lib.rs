@@ -18,6 +18,7 @@ mod login;
 mod muted;
 mod outgoing;
 mod produce;
+mod reconnect;
 mod serve;
 mod service;
 mod sessions;
@@ -27,4 +28,5 @@ mod tests;
 
 pub use error::code as error_code;
 pub use handlers::markers::write_all as write_markers;
+pub use reconnect::Reconnects;
 pub use service::Service;

@@ -38,6 +38,17 @@ pub const KAFKA_TURN_BYTES: usize = 128 << 10;
 pub const LOGIN_REQUEST_BYTES_MAX: usize = 66 * 1024;
 /// Longest time that a consumer over its quota is muted, ms. If it then fetches too early, it gets no records.
 pub const MUTED_MS_MAX: u64 = 30_000;
+/// Time from the fencing of a silent broker until Kafka clients are made to reconnect, ms. By then its partitions have
+/// new leaders, and the other brokers of a silent data centre are fenced too.
+pub const RECONNECT_DELAY_MS: u64 = 500;
+/// Time over which their connections are then closed, ms. A client keeps some open meanwhile to ask for metadata, and
+/// not all clients log in at once.
+pub const RECONNECT_SPREAD_MS: u64 = 1_000;
+/// Least time between two such rounds, ms, so that a broker that keeps being fenced cannot keep all clients reconnecting.
+pub const RECONNECT_PAUSE_MS: u64 = 15_000;
+/// Time for a client to read its last responses and close its side, ms. Closing first would reset the connection if a
+/// request is still arriving, and so discard responses that are on their way.
+pub const RECONNECT_LINGER_MS: u64 = 5_000;
 /// Time within which a Kafka client has to log in, ms. Its password check may be queued behind other clients' attempts.
 pub const LOGIN_MS_MAX: u64 = 60_000;
 /// Time between a refused login and the end of its connection, ms: its client reads the refusal first.

@@ -7,6 +7,7 @@ use protocol::metadata::image::MetadataImage;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::reconnect::Reconnects;
 use coordinators::Coordinators;
 use requests::admin::Admin;
 use requests::logins::Logins;
@@ -24,6 +25,7 @@ pub struct Service {
     pub groups: Coordinators,
     pub transactions: Transactions,
     pub logins: Logins,
+    pub reconnects: Reconnects,
     pub stop: CancellationToken,
 }
 

@@ -13,6 +13,7 @@ use engine::mailbox::Shards;
 use engine::metadata::images::Images;
 use engine::time::lease_cell::LeaseCell;
 use engine::time::wall_clock::WallClock;
+use engine::vitals::Monitor;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -23,6 +24,7 @@ pub struct Handles {
     pub wall: WallClock,
     pub shards: Shards,
     pub disk: Arc<DiskRoom>,
+    pub vitals: Arc<Monitor>,
     /// Partitions led here that have a stalled transaction.
     pub stalled: Arc<AtomicU64>,
     /// The certificates between nodes and those of each listener, whose expiry heartbeats report.

@@ -35,6 +35,13 @@ pub const STOP_PATIENCE_MS: Millis = 30_000;
 /// Most heartbeats whose send time is remembered. A lease lasts 4 heartbeat intervals, so answers to older ones are
 /// useless.
 pub const HEARTBEATS_REMEMBERED_MAX: usize = 64;
+/// Loads of replicas in one heartbeat. A new active controller gets such heartbeats from all brokers at once, and must
+/// still answer them well within a lease.
+pub const LOADS_PER_HEARTBEAT: usize = 250;
+/// All loads are sent again after this time, ms, in case the controller has lost them without the broker noticing.
+pub const LOADS_REPEATED_MS: Millis = 600_000;
+/// Unreachable brokers that one heartbeat names at most: 10 bytes each, and more than a cluster has.
+pub const UNREACHABLE_REPORTED_MAX: usize = 1_000;
 /// The setting of a controller that is no longer a voter is forgotten after this time, ms. A controller that has just
 /// become a voter is named by the others within a few seconds.
 pub const SETTING_KEPT_MS: Millis = 60_000;

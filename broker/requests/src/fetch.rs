@@ -263,19 +263,28 @@ fn by_shard(
     (groups, answers)
 }
 
-/// The preferred read replica for a client in `rack` (KIP-392): an active ISR member that is nearer than the leader.
-/// None if the leader is just as near.
+/// The preferred read replica for a client in `rack` (KIP-392): an active ISR member, or an observer that `keeps_up`,
+/// that is nearer than the leader. None if the leader is just as near.
 ///
 /// Redirect the client only if the leader has read from its offset without an error, and serve a client that returns
 /// with the same offset. A follower cannot tell what is out of range, so it sends back clients that it cannot serve.
-pub fn nearest(image: &MetadataImage, at: TopicPartition, rack: &str) -> Option<BrokerId> {
+pub fn nearest(
+    image: &MetadataImage,
+    at: TopicPartition,
+    rack: &str,
+    keeps_up: impl Fn(BrokerId) -> bool,
+) -> Option<BrokerId> {
     let partition = image.topics.partition(at)?;
     let shared = |id: BrokerId| image.brokers.get(id).map_or(0, |broker| shared_parts(&broker.locality, rack));
     let from_leader = shared(partition.leader?);
     let serves = |id: &BrokerId| partition.isr.contains(id) && image.brokers.is_active(*id);
     // Ties go to the first replica in the assignment, which differs between partitions.
-    let nearest = partition.replicas.iter().rev().copied().filter(serves).max_by_key(|id| shared(*id))?;
-    (shared(nearest) > from_leader).then_some(nearest)
+    let members = partition.replicas.iter().chain(&partition.promoted).rev().copied().filter(serves);
+    let member = members.max_by_key(|id| shared(*id)).filter(|id| shared(*id) > from_leader);
+    // An observer has to be nearer than every member, because it may lag.
+    let to_beat = member.map_or(from_leader, shared);
+    let is_better = |id: &BrokerId| shared(*id) > to_beat && image.brokers.is_active(*id) && keeps_up(*id);
+    partition.observers.iter().rev().copied().filter(is_better).max_by_key(|id| shared(*id)).or(member)
 }
 
 /// How many levels of locality a client shares with a broker, counted from the left. The client gives its locality as
@@ -296,7 +305,7 @@ mod tests {
     use engine::testing::{at, image};
     use protocol::error::ErrorCode;
     use protocol::metadata::draft::Fold;
-    use protocol::metadata::record::{BrokerRef, Fact};
+    use protocol::metadata::record::{BrokerRef, Fact, PartitionChange, PartitionsChanged};
     use replica::lease::Lease;
 
     #[test]
@@ -325,7 +334,7 @@ mod tests {
     #[test]
     fn a_client_is_sent_to_a_follower_only_if_that_is_nearer_and_takes_part() {
         let mut image = image();
-        let sent = |image: &MetadataImage, partition, rack| nearest(image, at(10, partition), rack);
+        let sent = |image: &MetadataImage, partition, rack| nearest(image, at(10, partition), rack, |_| true);
         assert_eq!(sent(&image, 0, "dc2"), Some(BrokerId(2)));
         assert_eq!(sent(&image, 0, "eu/dc2/other"), Some(BrokerId(2)));
         for rack in ["dc1", "eu", "eu/dc3/r", "nowhere", ""] {
@@ -336,6 +345,16 @@ mod tests {
             BrokerRef { broker: BrokerId(2), epoch: image.brokers.get(BrokerId(2)).expect("registered").epoch };
         image.fold(&Fact::BrokerFenced(broker));
         assert_eq!(sent(&image, 0, "dc2"), None);
+    }
+
+    /// Broker 1 in `dc1` leads partition 2, and broker 2 in `dc2` observes it.
+    #[test]
+    fn a_client_is_sent_to_an_observer_only_if_that_is_nearer_and_keeps_up() {
+        let (mut image, observer) = (image(), BrokerId(2));
+        let change = PartitionChange { partition: 2, observers: Some(vec![observer]), ..PartitionChange::default() };
+        image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: at(10, 2).topic, changes: vec![change] }));
+        let sent = |rack, keeps_up| nearest(&image, at(10, 2), rack, |_| keeps_up);
+        assert_eq!([sent("dc2", true), sent("dc2", false), sent("eu", true)], [Some(observer), None, None]);
     }
 
     /// A shard whose partitions have one batch each, or none.

@@ -1,4 +1,4 @@
-//! Tasks of the control runtime: metadata feed, lifecycle, requests to the controller, free space, HTTP. They are apart
+//! Tasks of the control runtime: metadata feed, lifecycle, requests to the controller, HTTP. They are apart
 //! from the shards, so that a broker under load does not lose its lease.
 
 use protocol::ids::{BrokerEpoch, BrokerId};
@@ -56,8 +56,7 @@ pub(super) fn start(
     };
     tokio::spawn(follower.run(handles.stop.clone()));
     tokio::spawn(send_all(queue, me, registered.clone(), handles.clone()));
-    let disk = handles.disk.clone();
-    tokio::spawn(disk.watch(parts.data.clone(), parts.resource_usage.clone(), handles.stop.clone()));
+    tokio::spawn(log_stalls(handles.vitals.stuck()));
     tokio::spawn(watch_shutdown(me, handles.images.clone(), registered.clone(), handles.stop_asked.clone()));
     tokio::spawn(learn_voters(handles.controllers.clone(), scout.clone(), handles.stop.clone()));
     tokio::spawn(scout.clone().run(me, handles.clone(), timers));
@@ -69,6 +68,7 @@ pub(super) fn start(
         phase: phase.clone(),
         images: handles.images,
         lease: handles.lease,
+        vitals: handles.vitals,
         patience_ms: timers.session_timeout_ms.saturating_sub(timers.lease_ms),
         findings: parts.findings.subscribe(),
         scout,
@@ -104,6 +104,18 @@ async fn watch_shutdown(
         tokio::select! {
             () = stop_asked.cancelled() => return,
             changed = applied.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Logs for the watchdog, which must not wait for a log file on a disk that hangs.
+async fn log_stalls(mut stuck: watch::Receiver<bool>) {
+    while stuck.changed().await.is_ok() {
+        let is_stuck = *stuck.borrow_and_update();
+        if is_stuck {
+            tracing::error!("a shard hangs, probably on the disk: all connections are closed until it runs again");
+        } else {
+            tracing::info!("all shards run again: connections are accepted");
         }
     }
 }

@@ -15,6 +15,7 @@ use transport::http::{Render, verdict};
 use super::readiness::{cut_off, is_current, without_lease};
 use engine::metadata::images::Images;
 use engine::time::lease_cell::LeaseCell;
+use engine::vitals::Monitor;
 use membership::lifecycle::state::Phase;
 use requests::diagnosis::scout::Scout;
 
@@ -25,6 +26,7 @@ pub(crate) struct Pages {
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) images: Arc<Images>,
     pub(crate) lease: LeaseCell,
+    pub(crate) vitals: Arc<Monitor>,
     /// For how long a lease may lapse while the controllers replace their leader.
     pub(crate) patience_ms: Millis,
     /// What the active controller finds wrong with the broker. The broker still reports ready, because a load balancer
@@ -74,6 +76,9 @@ async fn in_sync(State(pages): State<Pages>) -> (StatusCode, String) {
 
 impl Pages {
     fn not_ready(&self) -> Vec<String> {
+        if self.vitals.is_stuck() {
+            return vec!["broker is stuck: a shard hangs, probably on the disk, so it refuses connections".to_owned()];
+        }
         let why = match *self.phase.borrow() {
             Phase::Active => return Vec::new(),
             Phase::Recovering => "recovering: directories are being opened, or no metadata has arrived",

@@ -1,9 +1,12 @@
 //! Shard threads. Each has a runtime of its own for its shard, its listeners and its connections.
 
 use protocol::identity::NodeRole;
+use protocol::ids::BrokerId;
 use std::sync::Arc;
 use tonic_health::pb::health_server::{Health, HealthServer};
+use transport::channel::Dialer;
 use transport::connections::ConnectionLimits;
+use transport::cutoff::Cutoff;
 use transport::limits::{CLIENT_CONNECTIONS_MAX, NODE_CONNECTIONS_MAX};
 use transport::machine::Worker;
 use transport::server::{self, ServerOptions};
@@ -15,6 +18,7 @@ use crate::config::Config;
 use crate::node::listener::RpcListener;
 use crate::node::peer_transactions::TransactionsService;
 use engine::shard::{Shard, ShardParts};
+use engine::watchdog::Watchdog;
 use grpc_api::admin::AdminForward;
 use grpc_api::data::DataService;
 use grpc_api::gate::Gate;
@@ -90,8 +94,26 @@ pub(super) fn listeners<H: Health>(
     listeners
 }
 
+/// Starts the threads of the shards, and the watchdog that can close their connections.
+pub(super) fn start_shards(
+    shards: Vec<ShardParts>,
+    listeners: Vec<RpcListener>,
+    (me, dialer): (BrokerId, Dialer),
+    handles: &Handles,
+) -> Result<Vec<Worker>, StartError> {
+    let cutoff = Cutoff::default();
+    let watched = |listener: RpcListener| RpcListener { limits: listener.limits.closed_by(cutoff.clone()), ..listener };
+    let listeners: Vec<_> = listeners.into_iter().map(watched).collect();
+    let started = shards.into_iter().map(|parts| start_shard(parts, listeners.clone()));
+    let mut workers = started.collect::<Result<Vec<_>, _>>()?;
+    let sockets = listeners.into_iter().map(|listener| listener.socket).collect();
+    let (monitor, images) = (handles.vitals.clone(), handles.images.clone());
+    workers.push(Watchdog { me, monitor, images, dialer, cutoff, sockets }.start(handles.stop.clone())?);
+    Ok(workers)
+}
+
 /// Starts the thread of a shard. Returns once it listens.
-pub(super) fn start_shard(parts: ShardParts, listeners: Vec<RpcListener>) -> Result<Worker, StartError> {
+fn start_shard(parts: ShardParts, listeners: Vec<RpcListener>) -> Result<Worker, StartError> {
     Worker::start_with_sockets(&format!("shard-{}", parts.core.shard.0), move || {
         for listener in listeners {
             listener.start()?;

@@ -1,4 +1,4 @@
-//! Tests of partitions over a simulated disk, of restarts, and of what keeps a broker from starting.
+//! Tests of partitions over a simulated disk, of restarts, of the watchdog, and of what keeps a broker from starting.
 
 mod fixture;
 #[path = "../../../integration-tests/shared/panics.rs"]
@@ -6,3 +6,4 @@ mod panics;
 mod partition;
 mod restart;
 mod start;
+mod watchdog;

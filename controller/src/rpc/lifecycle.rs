@@ -11,6 +11,7 @@ use futures_util::stream::BoxStream;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::identity::NodeRole;
 use protocol::ids::{BatchNo, BrokerId};
+use protocol::metadata::record::BrokerRef;
 use protocol::rpc::convert;
 use protocol::rpc::pb::common::v1::ClusterRef;
 use protocol::rpc::pb::lifecycle::v1::lifecycle_server::Lifecycle;
@@ -174,7 +175,15 @@ impl Heartbeats {
             Some(report) if self.context.health.heard(&image, broker, heartbeat.epoch, report) => report.wall_clock_ms,
             _ => 0,
         };
+        let vitals = request.report.as_ref().map(lifecycle_wire::vitals).transpose()?;
+        let (loads, from) = (lifecycle_wire::loads(&request.loads)?, BrokerRef { broker, epoch: heartbeat.epoch });
         let mut sessions = self.context.decider.sessions().lock();
+        if let Some(vitals) = vitals {
+            sessions.on_vitals(&image, from, vitals, clock::now());
+        }
+        if !loads.is_empty() {
+            sessions.on_loads(&image, from, loads);
+        }
         sessions.on_disk_room(broker, request.short_of_room);
         sessions.on_clock(ClockOwner::Broker(broker), wall, clock::now());
         drop(sessions);

@@ -1,13 +1,16 @@
 //! Checks the fields of brokers' requests and makes commands of them.
 
 use crate::decide::command::*;
+use crate::limits::{HEARTBEAT_LOADS_MAX, HEARTBEAT_UNREACHABLE_MAX, REPORTED_BYTES_MAX};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerEpoch, LeaderEpoch, PartitionEpoch, TopicPartition};
 use protocol::locality::Locality;
 use protocol::metadata::brokers::BrokerView;
 use protocol::metadata::record::NamedListener;
 use protocol::rpc::convert;
+use protocol::rpc::pb::common::v1::{NodeReport, UnreachableBroker};
 use protocol::rpc::pb::lifecycle::v1 as wire;
+use protocol::vitals::{Load, Vitals};
 
 type Converted<T> = Result<T, ApiError>;
 
@@ -76,6 +79,42 @@ pub(crate) fn heartbeat(request: &wire::HeartbeatRequest, stream: u64) -> Conver
     })
 }
 
+fn check_count(field: &str, count: usize, limit: usize) -> Converted<()> {
+    if count > limit {
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, field, count, format!("at most {limit}")));
+    }
+    Ok(())
+}
+
+/// What an older broker does not report is read as being well.
+pub(crate) fn vitals(report: &NodeReport) -> Converted<Vitals> {
+    check_count("unreachable", report.unreachable.len(), HEARTBEAT_UNREACHABLE_MAX)?;
+    let silence = |peer: &UnreachableBroker| Ok((convert::broker_id("unreachable", peer.broker_id)?, peer.silent_ms));
+    Ok(Vitals {
+        disk_stall_ms: report.disk_stall_ms,
+        sync_ms: report.sync_ms,
+        shard_stall_ms: report.shard_stall_ms,
+        disk_free_bytes: report.disk_free_bytes,
+        disk_total_bytes: report.disk_total_bytes,
+        is_disk_full: report.disk_full,
+        unreachable: report.unreachable.iter().map(silence).collect::<Converted<_>>()?,
+    })
+}
+
+pub(crate) fn loads(topics: &[wire::TopicLoads]) -> Converted<Vec<(TopicPartition, Load)>> {
+    check_count("loads", topics.iter().map(|topic| topic.replicas.len()).sum(), HEARTBEAT_LOADS_MAX)?;
+    let replicas = topics.iter().flat_map(|topic| topic.replicas.iter().map(move |replica| (topic, replica)));
+    let load = |(topic, replica): (&wire::TopicLoads, &wire::ReplicaLoad)| {
+        let load = Load {
+            size_bytes: replica.size_bytes.min(REPORTED_BYTES_MAX),
+            in_bytes_per_second: replica.in_bytes_per_second.min(REPORTED_BYTES_MAX),
+            out_bytes_per_second: replica.out_bytes_per_second.min(REPORTED_BYTES_MAX),
+        };
+        Ok((at(&topic.topic_id, replica.partition)?, load))
+    };
+    replicas.map(load).collect()
+}
+
 fn proposal(wire: wire::AlterPartition) -> Converted<AlterPartition> {
     let member = |m: &wire::IsrMember| Ok((convert::broker_id("new_isr", m.broker_id)?, BrokerEpoch(m.broker_epoch)));
     Ok(AlterPartition {
@@ -113,4 +152,40 @@ pub(crate) fn report_log_ends(request: wire::ReportLogEndsRequest) -> Converted<
         epoch: BrokerEpoch(request.broker_epoch),
         ends: request.ends.into_iter().map(reported).collect::<Result<_, _>>()?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::ids::{BrokerId, TopicId};
+    use uuid::Uuid;
+
+    #[test]
+    fn vitals_are_read_from_a_report_and_an_older_broker_counts_as_well() {
+        assert_eq!(vitals(&NodeReport::default()), Ok(Vitals::default()));
+        let report = |count| NodeReport {
+            disk_stall_ms: 1,
+            sync_ms: 2,
+            shard_stall_ms: 3,
+            unreachable: vec![UnreachableBroker { broker_id: 4, silent_ms: 5 }; count],
+            ..NodeReport::default()
+        };
+        let unreachable = [(BrokerId(4), 5)].into();
+        let expected = Vitals { disk_stall_ms: 1, sync_ms: 2, shard_stall_ms: 3, unreachable, ..Vitals::default() };
+        assert_eq!(vitals(&report(1)), Ok(expected));
+        assert_eq!(vitals(&report(HEARTBEAT_UNREACHABLE_MAX + 1)).expect_err("too many").field, "unreachable");
+    }
+
+    #[test]
+    fn loads_are_limited_in_number_and_size() {
+        let topic = TopicId(Uuid::from_u128(7));
+        let replica =
+            wire::ReplicaLoad { partition: 3, size_bytes: u64::MAX, in_bytes_per_second: 1, out_bytes_per_second: 2 };
+        let read = |count| {
+            loads(&[wire::TopicLoads { topic_id: convert::topic_id_bytes(topic), replicas: vec![replica; count] }])
+        };
+        let load = Load { size_bytes: REPORTED_BYTES_MAX, in_bytes_per_second: 1, out_bytes_per_second: 2 };
+        assert_eq!(read(1), Ok(vec![(TopicPartition { topic, partition: 3 }, load)]));
+        assert_eq!(read(HEARTBEAT_LOADS_MAX + 1).expect_err("too many").field, "loads");
+    }
 }

@@ -248,6 +248,12 @@ const BROKER: &[Setting] = &[
         Words(&["false", "true"]),
         "Whether the broker writes its audit log to the topic `__audit_log`",
     ),
+    setting(
+        "kafka.reconnect.on.fence",
+        Word("true"),
+        Words(&["false", "true"]),
+        "Whether the broker closes its Kafka connections once after a silent broker was fenced, so that clients refresh their metadata",
+    ),
 ];
 
 /// Adds the section about nodes.

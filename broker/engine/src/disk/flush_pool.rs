@@ -12,6 +12,7 @@ use crate::limits;
 use crate::mailbox::ShardSender;
 use crate::mailbox::message::Control;
 use crate::partition::io::PartitionInstance;
+use crate::vitals::progress::{Progress, Threads};
 
 type Owner = (PartitionInstance, ShardSender);
 
@@ -118,7 +119,7 @@ pub struct FlushPool {
 
 impl FlushPool {
     /// Starts the threads. They end when every clone is dropped and the lanes are empty.
-    pub fn start(journal: Arc<Journal>) -> Result<(Self, Vec<Worker>), SpawnError> {
+    pub fn start(journal: Arc<Journal>, watched: &Threads) -> Result<(Self, Vec<Worker>), SpawnError> {
         let lane = |threads| {
             Arc::new(Lane { state: Mutex::default(), changed: Condvar::new(), threads, journal: journal.clone() })
         };
@@ -127,8 +128,8 @@ impl FlushPool {
         if machine::simulated().is_none() {
             for (name, lane) in [("flush", &lanes.bytes), ("flush-new", &lanes.names)] {
                 for n in 0..lane.threads {
-                    let (lane, name) = (lane.clone(), format!("{name}-{n}"));
-                    let thread = std::thread::Builder::new().name(name.clone()).spawn(move || work(&lane));
+                    let (lane, name, progress) = (lane.clone(), format!("{name}-{n}"), watched.add());
+                    let thread = std::thread::Builder::new().name(name.clone()).spawn(move || work(&lane, &progress));
                     workers.push(Worker::thread(thread.map_err(|source| SpawnError { name, source })?));
                 }
             }
@@ -182,14 +183,14 @@ fn take(lane: &Lane, busy: bool) -> Option<Set<Job>> {
     }
 }
 
-fn work(lane: &Lane) {
+fn work(lane: &Lane, progress: &Progress) {
     let mut unfinished = None;
     while let Some(set) = take(lane, unfinished.is_some()) {
         let last = match set {
-            Set::Journal(batch) => sync_together(lane, batch),
-            Set::Files(batch) => sync(batch),
+            Set::Journal(batch) => progress.sync(|| sync_together(lane, batch)),
+            Set::Files(batch) => sync(batch, progress),
         };
-        unfinished = last.or(unfinished).filter(|owner| maintain_journal(&lane.journal, owner));
+        unfinished = last.or(unfinished).filter(|owner| progress.during(|| maintain_journal(&lane.journal, owner)));
     }
 }
 
@@ -229,10 +230,14 @@ fn answer((instance, shard): Owner, outcome: Result<Flushed, LogError>) {
 }
 
 /// Syncs the files of one job after the other. Returns the owner of the last one.
-fn sync(batch: Vec<Job>) -> Option<Owner> {
+fn sync(batch: Vec<Job>, progress: &Progress) -> Option<Owner> {
     let mut last = None;
     for (owner, job) in batch {
-        make_durable(None, vec![job]).into_iter().for_each(|outcome| answer(owner.clone(), outcome));
+        // Other jobs take several syncs, so their duration would make the disk look slower than it is.
+        let is_one_sync = job.is_quick();
+        let run = || make_durable(None, vec![job]);
+        let outcomes = if is_one_sync { progress.sync(run) } else { progress.during(run) };
+        outcomes.into_iter().for_each(|outcome| answer(owner.clone(), outcome));
         last = Some(owner);
     }
     last
@@ -291,7 +296,7 @@ mod tests {
     async fn the_threads_end_when_the_last_handle_is_dropped() {
         let storage = Arc::new(log::storage::memory::MemStorage::new());
         let journal = Journal::new(storage, std::path::Path::new("/data"), log::JournalConfig::default());
-        let (pool, threads) = FlushPool::start(Arc::new(journal)).expect("threads start");
+        let (pool, threads) = FlushPool::start(Arc::new(journal), &Threads::default()).expect("threads start");
         let clone = pool.clone();
         drop(pool);
         drop(clone);

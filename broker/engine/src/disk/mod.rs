@@ -4,6 +4,7 @@
 pub mod checkpoints;
 pub mod compactor;
 pub mod flush_pool;
+pub mod probe;
 pub mod recovery;
 pub mod registry_writer;
 pub mod removal;

@@ -18,6 +18,7 @@ use crate::limits;
 use crate::mailbox::ShardSender;
 use crate::mailbox::message::Control;
 use crate::partition::io::{PartitionInstance, RegistryEntry};
+use crate::vitals::progress::{Progress, Threads};
 
 struct Order {
     at: TopicPartition,
@@ -34,9 +35,14 @@ pub struct RegistryWriter {
 
 impl RegistryWriter {
     /// Starts the thread; it ends when every clone is dropped and the queue is empty.
-    pub fn start(data: Arc<DataDir>, registry: Registry, halt: Halt) -> Result<(Self, Worker), SpawnError> {
+    pub fn start(
+        data: Arc<DataDir>,
+        registry: Registry,
+        watched: &Threads,
+        halt: Halt,
+    ) -> Result<(Self, Worker), SpawnError> {
         let (orders, queue) = unbounded_channel();
-        let writer = Writer { data, registry, queue };
+        let writer = Writer { data, registry, queue, progress: watched.add() };
         let thread = Worker::start("registry", move || Ok::<_, SpawnError>(writer.run(halt)))?;
         Ok((Self { orders }, thread))
     }
@@ -65,6 +71,7 @@ struct Writer {
     data: Arc<DataDir>,
     registry: Registry,
     queue: UnboundedReceiver<Order>,
+    progress: Progress,
 }
 
 impl Writer {
@@ -95,10 +102,10 @@ impl Writer {
                 batch.push(order);
             }
             if batch.iter().any(|order| order.event == Event::Removed) {
-                self.data.sync_partition_names()?;
+                self.progress.during(|| self.data.sync_partition_names())?;
             }
             let events: Vec<_> = batch.iter().map(|order| (key(order.at), order.event)).collect();
-            let error = match self.registry.record(&events) {
+            let error = match self.progress.during(|| self.registry.record(&events)) {
                 Err(error @ LogError::DiskFull { .. }) => error,
                 other => return other,
             };
@@ -129,7 +136,8 @@ mod tests {
     fn start(disk: &MemStorage) -> (RegistryWriter, Worker, Fatals, Arc<DataDir>) {
         let (data, (halt, fatals)) = (data_dir(disk), recording());
         let registry = Registry::open(data.storage(), &data.registry_dir()).expect("a new registry");
-        let (writer, thread) = RegistryWriter::start(data.clone(), registry, halt).expect("threads start");
+        let (writer, thread) =
+            RegistryWriter::start(data.clone(), registry, &Threads::default(), halt).expect("threads start");
         (writer, thread, fatals, data)
     }
 

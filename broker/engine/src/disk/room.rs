@@ -15,14 +15,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use transport::machine;
+use transport::machine::{self, SpawnError, Worker};
 
+use super::probe::DiskProbe;
 use crate::limits::{
     COMPACTION_LEAVES_BYTES, DESCRIPTORS_COUNTED_EVERY, DISK_CHECK_MS, DISK_COORDINATION_FLOOR_BYTES, DISK_FLOOR_BYTES,
     DISK_REPLICATION_FLOOR_BYTES,
 };
 use crate::metrics;
 use crate::partition::io::Need;
+use crate::vitals::progress::Progress;
 
 #[derive(Debug)]
 pub struct DiskRoom {
@@ -146,41 +148,55 @@ impl DiskRoom {
         SpaceCheck { full, changed: full != (was_full && !first), floor }
     }
 
-    /// Checks the free space periodically until stopped. On a full disk records are refused, but reads, deletes,
-    /// retention and groups keep working.
-    pub async fn watch(self: Arc<Self>, data: Arc<DataDir>, usage: Arc<ResourceUsage>, stop: CancellationToken) {
-        let mut tick = tokio::time::interval(Duration::from_millis(DISK_CHECK_MS));
-        let mut checks = 0_u64;
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = tick.tick() => {}
-            }
-            let free = match data.free_space() {
-                Ok(free) => free,
-                Err(error) => {
-                    tracing::warn!(%error, "free space is not known");
-                    continue;
+    /// Checks the free space now, and then periodically until stopped. On a full disk records are refused, but reads,
+    /// deletes, retention and groups keep working. The checks have a thread of their own, because they hang if the disk
+    /// does.
+    pub fn watch(
+        self: Arc<Self>,
+        (data, usage): (Arc<DataDir>, Arc<ResourceUsage>),
+        mut probe: DiskProbe,
+        progress: Progress,
+        stop: CancellationToken,
+    ) -> Result<Worker, SpawnError> {
+        Worker::start("disk", move || {
+            self.measure(&data, &usage);
+            Ok::<_, SpawnError>(async move {
+                let is_real = machine::simulated().is_none();
+                for checks in 0_u64.. {
+                    if is_real && checks.is_multiple_of(DESCRIPTORS_COUNTED_EVERY) {
+                        usage.count_descriptors();
+                    }
+                    let pause = tokio::time::sleep(Duration::from_millis(DISK_CHECK_MS));
+                    if stop.run_until_cancelled(pause).await.is_none() {
+                        return;
+                    }
+                    progress.during(|| self.measure(&data, &usage));
+                    if is_real {
+                        probe.check(&progress);
+                    }
                 }
-            };
-            let total = data.total_space().unwrap_or(0);
-            *self.space.lock() = (free, total);
-            usage.set_disk(free, total);
-            if checks.is_multiple_of(DESCRIPTORS_COUNTED_EVERY) && machine::simulated().is_none() {
-                usage.count_descriptors();
-            }
-            checks += 1;
-            data.spares().set_free_space(free);
-            let SpaceCheck { full, changed, floor } = self.check(free);
-            if changed && full {
-                tracing::warn!(free, floor, "the disk is full: records are refused until there is room");
-            } else if changed {
-                tracing::info!(free, floor, "the disk has room: records are taken");
-            }
-            ::metrics::gauge!(metrics::DISK_FULL).set(if full { 1.0 } else { 0.0 });
-            ::metrics::gauge!(metrics::DISK_FREE_BYTES).set(free as f64);
-            ::metrics::gauge!(metrics::DISK_TOTAL_BYTES).set(total as f64);
+            })
+        })
+    }
+
+    fn measure(&self, data: &DataDir, usage: &ResourceUsage) {
+        let free = match data.free_space() {
+            Ok(free) => free,
+            Err(error) => return tracing::warn!(%error, "free space is not known"),
+        };
+        let total = data.total_space().unwrap_or(0);
+        *self.space.lock() = (free, total);
+        usage.set_disk(free, total);
+        data.spares().set_free_space(free);
+        let SpaceCheck { full, changed, floor } = self.check(free);
+        if changed && full {
+            tracing::warn!(free, floor, "the disk is full: records are refused until there is room");
+        } else if changed {
+            tracing::info!(free, floor, "the disk has room: records are taken");
         }
+        ::metrics::gauge!(metrics::DISK_FULL).set(if full { 1.0 } else { 0.0 });
+        ::metrics::gauge!(metrics::DISK_FREE_BYTES).set(free as f64);
+        ::metrics::gauge!(metrics::DISK_TOTAL_BYTES).set(total as f64);
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::lost::LostLeaders;
+use super::observers::CurrentObservers;
 
 #[derive(Debug)]
 pub struct Images {
@@ -16,12 +17,14 @@ pub struct Images {
     applied: watch::Sender<BatchNo>,
     /// Leaders that appear to be dead, which the image does not show yet.
     pub lost_leaders: LostLeaders,
+    pub current_observers: CurrentObservers,
 }
 
 impl Default for Images {
     fn default() -> Self {
         let applied = watch::Sender::new(BatchNo(0));
-        Self { current: ArcSwap::default(), applied, lost_leaders: LostLeaders::default() }
+        let (current, lost_leaders, current_observers) = Default::default();
+        Self { current, applied, lost_leaders, current_observers }
     }
 }
 

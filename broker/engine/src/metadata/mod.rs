@@ -5,4 +5,5 @@
 pub mod feed;
 pub mod images;
 pub(crate) mod lost;
+pub mod observers;
 pub mod reconcile;

@@ -178,6 +178,7 @@ impl Partition {
     fn append_produced(&mut self, base: u64, epoch: LeaderEpoch, out: &dyn PartitionIo) -> Result<(), LogError> {
         let batch = self.stamped_payload(base, epoch);
         self.stamped = None;
+        self.load.count_appended(batch.as_ref().map_or(0, Parts::len));
         let now = self.arrival(out);
         let append = |batch: Parts| self.log.append_arrived(base, batch.parts().map(|part| &part[..]), now);
         batch.map_or(Ok(()), append)
@@ -191,6 +192,7 @@ impl Partition {
             if first >= base {
                 self.log.append_gap(first, epoch)?;
                 self.log.append_arrived(first, parts, now)?;
+                self.load.count_appended(batch.len());
             }
         }
         Ok(())

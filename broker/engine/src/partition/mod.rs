@@ -25,13 +25,15 @@ use log::retention::{self, Arrival, RetentionLimits};
 use log::{Log, LogConfig, LogError};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, TopicConfig};
+use protocol::vitals::Load;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::fatal::Fatal;
 use crate::limits;
+use crate::vitals::load::LoadMeter;
 use compaction::CompactionState;
 use flush::FlushState;
 use idle::IdleState;
@@ -94,6 +96,7 @@ pub struct Partition {
     open_transaction: OpenTransaction,
     dead: bool,
     idle: IdleState,
+    load: LoadMeter,
 }
 
 impl Partition {
@@ -131,6 +134,7 @@ impl Partition {
             open_transaction: OpenTransaction::default(),
             dead: false,
             idle: IdleState::default(),
+            load: LoadMeter::default(),
         }
     }
 
@@ -152,6 +156,11 @@ impl Partition {
     /// Its log.
     pub fn log(&self) -> &Log {
         &self.log
+    }
+
+    /// Its load, if that has changed noticeably since it was last returned.
+    pub(crate) fn measure_load(&mut self, now: Millis) -> Option<Load> {
+        self.load.measure(self.log.size_bytes(), now)
     }
 
     /// Steps an input without batches.

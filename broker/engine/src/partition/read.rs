@@ -78,6 +78,7 @@ impl Partition {
             return Ok(LimitedRead::default());
         }
         let read = self.log.read_limited(query.offset, max_bytes, upto, first_max);
+        self.load.count_read(read.as_ref().map_or(0, |read| read.batches.len()));
         read.map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
     }
 

@@ -5,6 +5,7 @@
 
 mod compactions;
 mod images;
+mod loads;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
+use protocol::vitals::Load;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -28,6 +30,7 @@ use crate::metrics::{Gauges, RETENTION_UNBELIEVED_MS};
 use crate::partition::io::{Need, PartitionInstance, PartitionIo, RegistryEntry, Subscription};
 use crate::partition::{FoundOffset, OffsetQuestion, Opened, Partition, flushed_too_late};
 use compactions::Compactions;
+use loads::LoadRound;
 use replica::RoleName;
 use replica::effect::ProduceOutcome;
 use replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
@@ -57,6 +60,12 @@ pub trait CoreIo: PartitionIo {
     fn time_after(&self, before: Now) -> Now {
         before
     }
+    /// The shard goes on to the next of many partitions, so it does not hang, however long the turn takes.
+    fn progressed(&self) {}
+    /// A replica's load has changed noticeably. None: the replica is gone.
+    fn report_load(&mut self, _at: TopicPartition, _load: Option<Load>) {}
+    /// The observers of a partition to which consumers may be sent; see [`replica::Replica::current_observers`].
+    fn report_observers(&mut self, _at: TopicPartition, _observers: Vec<(BrokerId, Millis)>) {}
 }
 
 /// What a shard is made of, besides its surroundings.
@@ -118,6 +127,7 @@ struct Housekeeping {
     retention_clock: Option<RetentionClock>,
     gauges: Gauges,
     busy: Vec<TopicPartition>,
+    loads: LoadRound,
 }
 
 impl<Io: CoreIo> ShardCore<Io> {
@@ -148,6 +158,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 retention_clock: None,
                 gauges: Gauges::default(),
                 busy: Vec::new(),
+                loads: LoadRound::default(),
             },
             compactions: Compactions::default(),
         }
@@ -401,6 +412,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         let touched = std::mem::take(&mut self.touched);
         for at in &touched {
             let Some(partition) = self.partitions.get_mut(at) else { continue };
+            self.io.progressed();
             partition.flush_and_push(now, &mut self.io);
             if partition.mark_busy() {
                 self.housekeeping.busy.push(*at);
@@ -447,13 +459,14 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.housekeeping.next
     }
 
-    /// Runs the periodic work: end marks of idle logs, retention, reports of leaderless partitions, and gauges.
+    /// Runs the periodic work: end marks of idle logs, retention, reports of leaderless partitions, loads and gauges.
     pub fn run_housekeeping(&mut self, now: Now) {
         self.housekeeping.next = now.at + limits::HOUSEKEEPING_MS;
         if self.postponed {
             self.plan_everything(now);
         }
         self.check_busy();
+        self.measure_loads(now.at);
         if now.at >= self.housekeeping.report_at {
             self.housekeeping.report_at = now.at + limits::REPORT_AGAIN_MS;
             self.report_log_ends();
@@ -473,6 +486,8 @@ impl<Io: CoreIo> ShardCore<Io> {
     fn check_busy(&mut self) {
         for at in std::mem::take(&mut self.housekeeping.busy) {
             let Some(partition) = self.partitions.get_mut(&at) else { continue };
+            self.io.progressed();
+            self.io.report_observers(at, partition.replica().current_observers());
             if partition.retry_flush() {
                 self.touched.insert(at);
             }
@@ -505,6 +520,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         metrics::gauge!(RETENTION_UNBELIEVED_MS, "shard" => self.shard.0.to_string()).set(unbelieved as f64);
         let mut needs = Vec::new();
         for (at, partition) in &mut self.partitions {
+            self.io.progressed();
             let config = self.image.topic_config(at.topic);
             partition.retain(&config, believed, now, &mut self.io);
             needs.extend(partition.compaction_need(&config, believed).map(|need| (need, *at)));

@@ -8,7 +8,8 @@ use log::retention::Arrival;
 use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use std::collections::BTreeMap;
+use protocol::vitals::Load;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -41,6 +42,8 @@ use crate::replication::outbox::MergedAdvances;
 use crate::shard::controller_queue::ControllerQueue;
 use crate::time::lease_cell::LeaseCell;
 use crate::time::wall_clock::WallClock;
+use crate::vitals::Monitor;
+use crate::vitals::progress::Progress;
 use replica::Checkpoint;
 use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
 use replica::input::{RequestId, ToFollower};
@@ -75,6 +78,9 @@ pub(super) struct ShardIo {
     pub(super) metrics: ShardMetrics,
     /// Partitions here that have a stalled transaction, as counted last.
     stalled: u64,
+    pub(super) progress: Progress,
+    /// Partitions that have current observers. Those without any never take the lock of the shared list.
+    observed: BTreeSet<TopicPartition>,
 }
 
 #[derive(Debug, Clone)]
@@ -94,6 +100,7 @@ pub struct Services {
     /// The number of partitions led here that have a stalled transaction.
     pub stalled: Arc<AtomicU64>,
     pub copy_throttle: Arc<CopyThrottle>,
+    pub vitals: Arc<Monitor>,
     pub halt: Halt,
 }
 
@@ -105,6 +112,8 @@ impl ShardIo {
 
     pub(super) fn new(services: Services, shard: ShardSender) -> Self {
         Self {
+            progress: services.vitals.shards.add(),
+            observed: BTreeSet::new(),
             services,
             shard,
             image: Arc::default(),
@@ -370,6 +379,23 @@ impl CoreIo for ShardIo {
     fn time_after(&self, _: Now) -> Now {
         self.services.lease.now()
     }
+
+    fn progressed(&self) {
+        self.progress.step();
+    }
+
+    fn report_load(&mut self, at: TopicPartition, load: Option<Load>) {
+        self.services.vitals.loads.set(at, load);
+    }
+
+    fn report_observers(&mut self, at: TopicPartition, observers: Vec<(BrokerId, Millis)>) {
+        if !observers.is_empty() {
+            self.observed.insert(at);
+        } else if !self.observed.remove(&at) {
+            return;
+        }
+        self.services.images.current_observers.set(at, observers);
+    }
 }
 
 #[cfg(test)]
@@ -389,6 +415,7 @@ mod tests {
         let halt = Halt::with(|fatal| panic!("{fatal}"));
         let registry = Registry::open(data.storage(), &data.registry_dir()).expect("formatted");
         let disk = DiskRoom::new(Reserve::new(data.storage().clone(), "/reserve".into(), 1));
+        let vitals = Arc::new(Monitor::default());
         let services = Services {
             me: BrokerId(1),
             images: Arc::default(),
@@ -396,14 +423,15 @@ mod tests {
             lease: LeaseCell::default(),
             wall: WallClock::default(),
             checkpoints: CheckpointWriter::start(Box::new(NoCheckpoints)).expect("a thread").0,
-            flush_pool: FlushPool::start(data.journal().clone()).expect("threads").0,
-            registry: RegistryWriter::start(data.clone(), registry, halt.clone()).expect("a thread").0,
+            flush_pool: FlushPool::start(data.journal().clone(), &vitals.disk).expect("threads").0,
+            registry: RegistryWriter::start(data.clone(), registry, &vitals.disk, halt.clone()).expect("a thread").0,
             remover: Remover::start(data.clone(), halt.clone()).expect("a thread").0,
             compactor: Compactor::start(disk.clone()).expect("a thread").0,
             controller: ControllerQueue::new().0,
             disk,
             stalled: Arc::default(),
             copy_throttle: Arc::default(),
+            vitals,
             halt,
         };
         ShardIo::new(services, ShardSender::new().0)

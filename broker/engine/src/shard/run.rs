@@ -73,7 +73,9 @@ impl Shard {
         let mut requests = Vec::with_capacity(limits::SHARD_TURN);
         let mut alarm = Alarm::new();
         while !self.stopped {
-            alarm.set(self.next_deadline(), clock::now());
+            let due = self.next_deadline();
+            alarm.set(due, clock::now());
+            self.core.io.progress.idle_until(due);
             tokio::select! {
                 biased;
                 message = self.queues.control.recv() => match message {
@@ -114,6 +116,7 @@ impl Shard {
     }
 
     fn finish_turn(&mut self) {
+        self.core.io.progress.step();
         let now = self.now();
         if let Some(at) = self.core.io.copy_turns.take_turn(now.at) {
             self.core.touch(at);
@@ -128,6 +131,7 @@ impl Shard {
     }
 
     fn on_control(&mut self, message: Control) {
+        self.core.io.progress.step();
         let now = self.now();
         match message {
             Control::Image { image, change, done } => {
@@ -155,6 +159,7 @@ impl Shard {
     }
 
     fn on_request(&mut self, request: Request) {
+        self.core.io.progress.step();
         match request {
             Request::Append(append) => self.append(append),
             Request::Read(read) => self.read(read),

@@ -86,7 +86,7 @@ fn held(image: &MetadataImage, me: BrokerId, wanted: Option<&[DescribableLogDirT
         let number = partitions.iter().filter_map(|partition| u32::try_from(*partition).ok());
         number.map(move |partition| TopicPartition { topic: topic.id, partition })
     });
-    let is_held = |at: &TopicPartition| image.topics.partition(*at).is_some_and(|p| p.replicas.contains(&me));
+    let is_held = |at: &TopicPartition| image.topics.partition(*at).is_some_and(|p| p.hosts().any(|host| host == me));
     partitions.filter(is_held).collect()
 }
 

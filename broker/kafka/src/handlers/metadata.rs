@@ -73,18 +73,21 @@ struct State {
     error_code: i16,
     leader_id: i32,
     leader_epoch: i32,
+    replicas: Vec<i32>,
     offline: Vec<i32>,
 }
 
 impl State {
-    fn of(image: &MetadataImage, partition: &Partition) -> Self {
+    /// `listed` are the brokers that the client is told are the partition's replicas.
+    fn of(image: &MetadataImage, partition: &Partition, listed: impl Iterator<Item = BrokerId> + Clone) -> Self {
         let leader = partition.leader.filter(|leader| serves(image, *leader));
         let error = if leader.is_some() { KafkaError::None } else { KafkaError::LeaderNotAvailable };
-        let offline = partition.replicas.iter().copied().filter(|broker| !serves(image, *broker));
+        let offline = listed.clone().filter(|broker| !serves(image, *broker));
         Self {
             error_code: error.code(),
             leader_id: leader.map_or(-1, node_id),
             leader_epoch: i32::try_from(partition.leader_epoch.0).unwrap_or(i32::MAX),
+            replicas: listed.map(node_id).collect(),
             offline: offline.map(node_id).collect(),
         }
     }
@@ -92,13 +95,15 @@ impl State {
 
 fn described(caller: &Caller, image: &MetadataImage, topic: &Topic, operations: bool) -> MetadataResponseTopic {
     let partition = |(partition_index, partition): (i32, &Partition)| {
-        let State { error_code, leader_id, leader_epoch, offline } = State::of(image, partition);
+        // Observers are listed, because Java consumers ignore a preferred read replica that is not among the replicas.
+        let State { error_code, leader_id, leader_epoch, replicas, offline } =
+            State::of(image, partition, partition.hosts());
         MetadataResponsePartition {
             error_code,
             partition_index,
             leader_id,
             leader_epoch,
-            replica_nodes: node_ids(&partition.replicas),
+            replica_nodes: replicas,
             isr_nodes: node_ids(&partition.isr),
             offline_replicas: offline,
         }
@@ -299,13 +304,14 @@ impl Page {
             return ControlFlow::Break((topic.name.clone(), from));
         }
         let partition = |(index, partition): (usize, &Partition)| {
-            let State { error_code, leader_id, leader_epoch, offline } = State::of(image, partition);
+            let State { error_code, leader_id, leader_epoch, replicas, offline } =
+                State::of(image, partition, partition.electable());
             DescribeTopicPartitionsResponsePartition {
                 error_code,
                 partition_index: i32::try_from(index).unwrap_or(i32::MAX),
                 leader_id,
                 leader_epoch,
-                replica_nodes: node_ids(&partition.replicas),
+                replica_nodes: replicas,
                 isr_nodes: node_ids(&partition.isr),
                 eligible_leader_replicas: Some(node_ids(&partition.elr)),
                 last_known_elr: Some(Vec::new()),

@@ -5,6 +5,7 @@
 
 mod heartbeat_streams;
 mod heartbeats;
+mod loads;
 mod parts;
 mod registration;
 pub mod state;

@@ -2,9 +2,9 @@
 //!
 //! This task runs on a separate runtime from the shards, so that load never costs the broker its lease.
 
-use protocol::ids::{BrokerEpoch, ControllerId};
+use protocol::ids::{BrokerEpoch, BrokerId, ControllerId, Millis};
 use protocol::metadata::record::Endpoint;
-use protocol::rpc::pb::common::v1::NodeReport;
+use protocol::rpc::pb::common::v1::{NodeReport, UnreachableBroker};
 use protocol::rpc::pb::lifecycle::v1 as wire;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use transport::clock;
 
 use super::heartbeat_streams::HeartbeatStreams;
+use super::loads::LoadReports;
 use super::parts::Event;
 pub use super::parts::{LifecycleParts, Registrant};
 use super::registration::{register, send_proof, store_epoch};
@@ -30,6 +31,7 @@ pub struct LifecycleTask {
     parts: Arc<LifecycleParts>,
     state: Lifecycle,
     streams: HeartbeatStreams,
+    loads: LoadReports,
     events: mpsc::Sender<Event>,
     queue: mpsc::Receiver<Event>,
     /// The previous epoch that this registration claimed.
@@ -46,6 +48,7 @@ impl LifecycleTask {
         Self {
             state: Lifecycle::new(parts.timers),
             streams: HeartbeatStreams::new(parts.clone(), events.clone()),
+            loads: LoadReports::new(parts.handles.vitals.clone()),
             parts,
             events,
             queue,
@@ -112,6 +115,7 @@ impl LifecycleTask {
         match event {
             Event::Input(input) => self.step(input),
             Event::Answer(answer, findings) => {
+                self.loads.on_answer(&answer);
                 if answer.active && answer.error.is_none() {
                     self.report_findings(findings);
                 }
@@ -201,7 +205,7 @@ impl LifecycleTask {
         }
     }
 
-    fn heartbeat(&self, heartbeat: Heartbeat) -> wire::HeartbeatRequest {
+    fn heartbeat(&mut self, heartbeat: Heartbeat) -> wire::HeartbeatRequest {
         let image = self.parts.handles.images.load();
         let is_applied = image.batch_no == heartbeat.applied;
         wire::HeartbeatRequest {
@@ -215,7 +219,7 @@ impl LifecycleTask {
             applied_chain_hash: if is_applied { image.chain_hash } else { 0 },
             report: Some(self.report()),
             short_of_room: self.parts.handles.disk.is_short(),
-            loads: Vec::new(),
+            loads: self.loads.for_heartbeat(&heartbeat, clock::now()),
         }
     }
 
@@ -224,6 +228,8 @@ impl LifecycleTask {
         let ((disk_free_bytes, disk_total_bytes), open) =
             (self.parts.resource_usage.disk(), self.parts.resource_usage.descriptors());
         let token_keys_error = self.parts.handles.token_keys_error.load_full().unwrap_or_default();
+        let vitals = self.parts.handles.vitals.latest();
+        let unreachable = |(id, ms): (&BrokerId, &Millis)| UnreachableBroker { broker_id: id.0, silent_ms: *ms };
         NodeReport {
             wall_clock_ms: u64::try_from(clock::wall_ms()).unwrap_or(0),
             disk_free_bytes,
@@ -235,7 +241,10 @@ impl LifecycleTask {
             stalled_transactions: self.parts.handles.stalled.load(Ordering::Relaxed),
             certificates: self.parts.handles.certificates.iter().flat_map(|set| set.expiry_report()).collect(),
             token_keys_error: token_keys_error.chars().take(REPORTED_ERROR_CHARS_MAX).collect(),
-            ..NodeReport::default()
+            disk_stall_ms: vitals.disk_stall_ms,
+            sync_ms: vitals.sync_ms,
+            shard_stall_ms: vitals.shard_stall_ms,
+            unreachable: vitals.unreachable.iter().take(limits::UNREACHABLE_REPORTED_MAX).map(unreachable).collect(),
         }
     }
 

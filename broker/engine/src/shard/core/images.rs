@@ -62,6 +62,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             // Read the clock again: earlier operations may have taken seconds of disk work, and a new leader counts its
             // followers as caught up at this time.
             let now = self.io.time_after(now);
+            self.io.progressed();
             let Err(error) = self.carry_out(op, epoch, now) else { continue };
             let Some(shortage) = error.shortage() else {
                 return self.io.fatal(Fatal::Disk(format!("{at}: {error}")));
@@ -186,6 +187,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         let running = self.partitions.remove(&at);
         if let Some(partition) = &running {
             self.housekeeping.gauges.take_out(partition.counted());
+            self.io.report_load(at, None);
+            self.io.report_observers(at, Vec::new());
         }
         (self.recovered.remove(&at), running)
     }

@@ -34,10 +34,15 @@ struct TestIo {
     /// How long the disk work of an image takes.
     disk_ms: Millis,
     compactions: Vec<(PartitionInstance, Compaction)>,
+    loads: Vec<(TopicPartition, Option<Load>)>,
+    replies: Vec<ProduceOutcome>,
+    is_full: bool,
 }
 
 impl PartitionIo for TestIo {
-    fn reply(&mut self, _: TopicPartition, _: RequestId, _: ProduceOutcome, _: WireState) {}
+    fn reply(&mut self, _: TopicPartition, _: RequestId, outcome: ProduceOutcome, _: WireState) {
+        self.replies.push(outcome);
+    }
     fn delete_reply(&mut self, _: TopicPartition, _: RequestId, _: Result<u64, ErrorCode>, _: WireState) {}
     fn to_follower(&mut self, _: Subscription, _: ToFollower) {}
     fn may_push(&self, _: Subscription) -> bool {
@@ -69,7 +74,7 @@ impl PartitionIo for TestIo {
 
 impl CoreIo for TestIo {
     fn take_room(&mut self, _: TopicPartition, _: Need, _: usize) -> bool {
-        true
+        !self.is_full
     }
     fn give_back_room(&mut self, _: usize) {}
     fn has_many_flushes(&self) -> bool {
@@ -81,6 +86,9 @@ impl CoreIo for TestIo {
     fn count_stalled(&mut self, _: u64) {}
     fn compact(&mut self, instance: PartitionInstance, compaction: Compaction) {
         self.compactions.push((instance, compaction));
+    }
+    fn report_load(&mut self, at: TopicPartition, load: Option<Load>) {
+        self.loads.push((at, load));
     }
     fn time_after(&self, before: Now) -> Now {
         Now { at: before.at + self.disk_ms, ..before }
@@ -340,4 +348,77 @@ fn one_log_is_compacted_after_the_other() {
         assert_eq!((segments[0].compacted, segments.len()), (2, 2), "{segments:?}");
     }
     assert!(core.io.compactions.is_empty());
+}
+
+const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_until: 1 << 40, grace_until: 1 << 40 } };
+
+/// Produces one record with acks=0. Returns the size of its batch.
+fn produce_one(core: &mut Core, at: TopicPartition) -> u64 {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.push(0, None, Some(&[7; 5_000]), &[]).expect("a small record");
+    let batch = Bytes::from(builder.build().expect("a small batch").to_vec());
+    let bytes = batch.len() as u32;
+    let request = Produce {
+        id: RequestId(1),
+        acks: replica::input::Acks::None,
+        deadline: Millis::MAX,
+        leader_epoch: None,
+        offsets: 1,
+        bytes,
+        sequence: None,
+        append_time_ms: None,
+        transaction: None,
+    };
+    core.produce(at, request, batch, LEASED);
+    bytes.into()
+}
+
+/// The image with a change to partition 0, of which brokers 1 and 2 have replicas.
+fn with_change(mut image: MetadataImage, change: PartitionChange) -> MetadataImage {
+    image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: at(10, 0).topic, changes: vec![change] }));
+    image
+}
+
+#[test]
+fn loads_are_measured_within_a_budget_and_reported_only_when_they_change() {
+    let (mut core, mut image) = (core(&MemStorage::new()), crate::testing::brokers());
+    crate::testing::create(&mut image, 10, &vec![&[1][..]; limits::LOADS_PER_HOUSEKEEPING + 1]);
+    take(&mut core, image);
+    let reported = |core: &mut Core, now| {
+        core.measure_loads(now);
+        std::mem::take(&mut core.io.loads)
+    };
+    assert_eq!([0, 0, 0].map(|now| reported(&mut core, now).len()), [limits::LOADS_PER_HOUSEKEEPING, 1, 0]);
+    let bytes = produce_one(&mut core, at(10, 0));
+    let [(changed, Some(load))] = reported(&mut core, 2_000)[..] else { panic!("one load has changed") };
+    assert_eq!((changed, load.in_bytes_per_second), (at(10, 0), bytes.div_ceil(2)));
+    assert!(load.size_bytes >= bytes);
+}
+
+#[test]
+fn a_leader_with_a_full_disk_sends_producers_to_its_successor() {
+    let mut core = core(&MemStorage::new());
+    take(&mut core, image());
+    core.io.is_full = true;
+    produce_one(&mut core, at(10, 0));
+    let deposed = PartitionChange { leader: LeaderChange::Broker(BrokerId(2)), ..PartitionChange::default() };
+    take(&mut core, with_change(image(), deposed));
+    produce_one(&mut core, at(10, 0));
+    assert_eq!(core.io.replies, [ErrorCode::DiskFull, ErrorCode::NotLeader].map(ProduceOutcome::Refused));
+}
+
+#[test]
+fn an_observer_follows_and_its_directory_is_removed_when_it_stops_observing() {
+    let (mut core, mut image) = (core(&MemStorage::new()), crate::testing::brokers());
+    crate::testing::create(&mut image, 10, &[&[2]]);
+    let observers = |observers| PartitionChange { observers: Some(observers), ..PartitionChange::default() };
+    let observed = with_change(image, observers(vec![ME]));
+    write(&core, at(10, 0));
+    take(&mut core, observed.clone());
+    let role = core.partition(at(10, 0)).map(|partition| partition.replica().role());
+    assert!(matches!(role, Some(RoleName::Follower(BrokerId(2), _))), "{role:?}");
+    take(&mut core, with_change(observed, observers(Vec::new())));
+    let directory = core.data.partition_dir(at(10, 0).topic.0, 0);
+    assert!(!core.data.storage().exists(&directory).expect("a sound disk"));
+    assert_eq!(core.io.loads, [(at(10, 0), None)]);
 }

@@ -1,0 +1,50 @@
+//! What a broker measures about itself for its heartbeats. Threads count their [`progress`], the watchdog samples the
+//! counters and turns them into vitals with the [`meter`], and shards measure the [`load`] of their replicas.
+//!
+//! No lock here is ever held during I/O, so a thread that hangs on the disk cannot hold up a heartbeat.
+
+pub mod load;
+pub mod meter;
+pub mod progress;
+
+use arc_swap::ArcSwap;
+use protocol::vitals::Vitals;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+use load::LoadTable;
+use progress::Threads;
+
+/// Where the threads of a broker leave their measurements.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    /// The threads whose writes and syncs requests wait for, and the disk probe. Compactions and removals are left out,
+    /// because they may take long on a healthy disk.
+    pub disk: Threads,
+    pub shards: Threads,
+    pub loads: LoadTable,
+    latest: ArcSwap<Vitals>,
+    stuck: watch::Sender<bool>,
+}
+
+impl Monitor {
+    /// The vitals of the latest sample, without those about disk space.
+    pub fn latest(&self) -> Arc<Vitals> {
+        self.latest.load_full()
+    }
+
+    /// Whether a shard hangs, and the broker therefore refuses all connections.
+    pub fn is_stuck(&self) -> bool {
+        *self.stuck.borrow()
+    }
+
+    /// The same, as it changes.
+    pub fn stuck(&self) -> watch::Receiver<bool> {
+        self.stuck.subscribe()
+    }
+
+    pub(crate) fn publish(&self, vitals: Vitals, is_stuck: bool) {
+        self.latest.store(Arc::new(vitals));
+        self.stuck.send_if_modified(|known| std::mem::replace(known, is_stuck) != is_stuck);
+    }
+}

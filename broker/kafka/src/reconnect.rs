@@ -1,0 +1,138 @@
+//! Makes Kafka clients refresh their metadata after a broker has gone silent.
+//!
+//! A client whose request is with a silent broker waits for its own timeout, which is 30 to 60 s by default. Kafka's
+//! protocol cannot tell it sooner. But clients ask for metadata whenever they lose a connection, and the response no
+//! longer lists the fenced broker. So healthy brokers close their connections, once.
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use protocol::ids::BrokerId;
+use protocol::metadata::brokers::Broker;
+use protocol::metadata::image::MetadataImage;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use transport::socket::is_closed_port;
+
+use crate::limits::{RECONNECT_DELAY_MS, RECONNECT_PAUSE_MS};
+use engine::metadata::images::Images;
+
+/// Tells the open connections to close. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Reconnects {
+    stop: CancellationToken,
+    /// The parent of the signals of all connections that have begun since the last round.
+    round: Arc<Mutex<CancellationToken>>,
+}
+
+impl Reconnects {
+    pub fn new(stop: CancellationToken) -> Self {
+        Self { round: Arc::new(Mutex::new(stop.child_token())), stop }
+    }
+
+    /// The signal for a new connection. It is also cancelled when the broker stops.
+    pub(crate) fn signal(&self) -> CancellationToken {
+        self.round.lock().child_token()
+    }
+
+    /// Starts a round whenever silent brokers were fenced, until this broker stops.
+    pub async fn after_fencing(self, me: BrokerId, images: Arc<Images>) {
+        let delay = Duration::from_millis(RECONNECT_DELAY_MS);
+        let has_ended =
+            |broker: Broker| async move { is_closed_port(&broker.internal.host, broker.internal.port, delay).await };
+        self.stop.run_until_cancelled(self.follow(me, &images, has_ended)).await;
+    }
+
+    /// `has_ended`: whether a broker's process has ended while its host runs. Its clients have then noticed by themselves.
+    async fn follow<F: Future<Output = bool>>(&self, me: BrokerId, images: &Images, has_ended: impl Fn(Broker) -> F) {
+        let (mut applied, mut known) = (images.subscribe(), images.load());
+        while applied.changed().await.is_ok() {
+            let before = std::mem::replace(&mut known, images.load());
+            let fenced = newly_fenced(&before, &known, me);
+            if fenced.is_empty() {
+                continue;
+            }
+            let delay = sleep(Duration::from_millis(RECONNECT_DELAY_MS));
+            let (ended, ()) = tokio::join!(join_all(fenced.into_iter().map(&has_ended)), delay);
+            if ended.contains(&false) {
+                tracing::info!(
+                    "a silent broker was fenced: closing Kafka connections, so that clients refresh their metadata"
+                );
+                // This round also covers the brokers that were fenced during the delay.
+                known = images.load();
+                let round = std::mem::replace(&mut *self.round.lock(), self.stop.child_token());
+                round.cancel();
+                sleep(Duration::from_millis(RECONNECT_PAUSE_MS)).await;
+            }
+        }
+    }
+}
+
+/// The brokers that were fenced between two images without shutting down or restarting. None if this broker is not
+/// active itself, because clients should then not rely on it.
+fn newly_fenced(before: &MetadataImage, after: &MetadataImage, me: BrokerId) -> Vec<Broker> {
+    let was_active =
+        |now: &Broker| before.brokers.get(now.id).is_some_and(|then| then.is_active() && then.epoch == now.epoch);
+    let counts = |broker: &&Broker| broker.is_fenced() && was_active(broker) && after.brokers.is_active(me);
+    after.brokers.iter().filter(counts).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use engine::testing::{brokers, registered};
+    use protocol::ids::BrokerEpoch;
+    use protocol::metadata::draft::Fold;
+    use protocol::metadata::record::{BrokerRef, Fact};
+    use tokio::time::{Instant, timeout};
+
+    const ME: BrokerId = BrokerId(1);
+
+    fn fenced(id: u32) -> MetadataImage {
+        let mut image = brokers();
+        image.fold(&Fact::BrokerFenced(BrokerRef { broker: BrokerId(id), epoch: BrokerEpoch(id.into()) }));
+        image
+    }
+
+    #[test]
+    fn only_the_fencing_of_another_running_broker_counts() {
+        let mut restarted = brokers();
+        registered(&mut restarted, 2, 7);
+        let counts =
+            [fenced(2), fenced(1), restarted, brokers()].map(|after| newly_fenced(&brokers(), &after, ME).len());
+        assert_eq!(counts, [1, 0, 0, 0]);
+        assert!(newly_fenced(&fenced(2), &fenced(2), ME).is_empty());
+    }
+
+    /// Fences broker 2 twice in a row. Returns when the connections were told to close, in ms from the first time.
+    async fn rounds(has_ended: bool) -> Vec<u64> {
+        let (reconnects, images, began) =
+            (Reconnects::new(CancellationToken::new()), Images::default(), Instant::now());
+        let story = async {
+            let mut rounds = Vec::new();
+            for _ in 0..2 {
+                let signal = reconnects.signal();
+                images.publish(Arc::new(brokers()));
+                timeout(Duration::from_millis(RECONNECT_PAUSE_MS), signal.cancelled()).await.expect_err("all is well");
+                images.publish(Arc::new(fenced(2)));
+                if timeout(Duration::from_secs(60), signal.cancelled()).await.is_ok() {
+                    rounds.push(began.elapsed().as_millis() as u64);
+                }
+            }
+            rounds
+        };
+        tokio::select! {
+            biased;
+            () = reconnects.follow(ME, &images, |_| async move { has_ended }) => panic!("the images go on"),
+            rounds = story => rounds,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_reconnect_once_for_a_silent_broker_and_never_for_one_that_was_killed() {
+        let first = RECONNECT_PAUSE_MS + RECONNECT_DELAY_MS;
+        assert_eq!(rounds(false).await, [first, 2 * first]);
+        assert_eq!(rounds(true).await, [0; 0]);
+    }
+}
