@@ -264,13 +264,12 @@ impl Broker {
         let (senders, queues): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| ShardSender::new()).unzip();
         let handles = new_handles(&config, certificates.dialer(), certificates.sets(), senders, disk, history);
         let (flush_pool, mut workers) = FlushPool::start(data.journal().clone(), &handles.vitals.disk)?;
-        let (registry, registry_thread) =
-            RegistryWriter::start(data.clone(), registry, &handles.vitals.disk, halt.clone())?;
+        let (registry, registrar) = RegistryWriter::start(data.clone(), registry, &handles.vitals.disk, halt.clone())?;
         let (remover, removals) = Remover::start(data.clone(), halt.clone())?;
         let (compactor, compactions) = Compactor::start(handles.disk.clone())?;
         let (checkpoints, checkpoint_writer) = CheckpointWriter::start(checkpoints)?;
         let (resource_usage, disk_checks) = watch_disk(&handles, &data, storage)?;
-        workers.extend([registry_thread, removals, compactions, checkpoint_writer, disk_checks]);
+        workers.extend([registrar, removals, compactions, checkpoint_writer, disk_checks]);
         let (controller, controller_end) = ControllerQueue::new();
         let services = Services {
             me: config.node_id,
