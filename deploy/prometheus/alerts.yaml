@@ -34,7 +34,7 @@ groups:
         annotations:
           summary: "the loss of {{ $labels.site }} would now stop {{ $value }} partitions that should survive it"
       - alert: SeawallBrokerUnwell
-        expr: max by (kind) (seawall_controller_health_findings{job="seawall", kind=~"broker-unwell|broker-disk-full"}) > 0
+        expr: max by (kind) (seawall_controller_health_findings{job="seawall", kind=~"broker-unwell|broker-stalled|broker-disk-full"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

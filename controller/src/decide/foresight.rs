@@ -10,7 +10,7 @@ use super::background::find_work;
 use super::changes::push_changes;
 use super::command::{Heartbeat, Now};
 use super::election::Electorate;
-use super::limits::{BATCH_FACT_BYTES_MAX, FORECAST_BATCHES_MAX, FORECAST_HORIZON_MS, FORECAST_STEP_MS};
+use super::limits::{BATCH_FACT_BYTES_MAX, FORECAST_BATCHES_MAX, FORECAST_STEPS};
 use super::lookup::live;
 use super::progress::ScanProgress;
 use super::sessions::Sessions;
@@ -186,13 +186,14 @@ impl Trial {
         self.commit(|draft, _| facts.into_iter().for_each(|fact| draft.push(fact)));
     }
 
-    /// Decides until every leader takes writes, or for as long as the controller may hold a decision back. Returns when the last partition
+    /// Decides until every leader takes writes, or for a session timeout, within which the controller lets go on what can. Returns when the last partition
     /// went on.
     fn run(&mut self) -> Millis {
-        let began = self.now.mono;
+        let (began, horizon) = (self.now.mono, self.sessions.timers().session_timeout_ms);
+        let step = horizon.div_ceil(FORECAST_STEPS).max(1);
         let (mut refusing, mut waited) = (self.settle(), 0);
-        while refusing > 0 && self.now.mono - began < FORECAST_HORIZON_MS {
-            self.now = Now { mono: self.now.mono + FORECAST_STEP_MS, wall: self.now.wall + FORECAST_STEP_MS };
+        while refusing > 0 && self.now.mono - began < horizon {
+            self.now = Now { mono: self.now.mono + step, wall: self.now.wall + step };
             let still = self.settle();
             if still < refusing {
                 waited = self.now.mono - began;

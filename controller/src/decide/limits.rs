@@ -44,10 +44,8 @@ pub const IDS_NAMED_MAX: usize = 10;
 pub const PURGES_MAX: usize = 100;
 /// Losses of a broker or a data centre that the explanation of one partition covers.
 pub const VERDICTS_MAX: usize = 64;
-/// Time that a forecast lets pass after a loss: longer than the controller holds back any decision that lets writes go on.
-pub const FORECAST_HORIZON_MS: Millis = 2_000;
-/// The steps in which that time passes. Each examines the affected partitions again.
-pub const FORECAST_STEP_MS: Millis = 500;
+/// Steps in which a forecast lets one session timeout pass after a loss. Each examines the affected partitions again.
+pub const FORECAST_STEPS: u64 = 4;
 /// Batches in one step of a forecast: many times what the largest cluster needs. It only guards against work that never ends.
 pub const FORECAST_BATCHES_MAX: usize = 1_000;
 /// Topics that are named for one effect of the loss of one site.

@@ -12,6 +12,8 @@ use crate::testing::{FactGen, Rng, applied};
 
 /// Histories for each law.
 const HISTORIES: u64 = 900;
+/// Further histories, of clusters that begin at the highest `metadata.version`.
+const HISTORIES_AT_NEWEST: u64 = 300;
 const LONGEST: usize = 100;
 
 /// A history and the image after each of its facts; `images[0]` is empty.
@@ -31,9 +33,10 @@ impl History {
 /// Checks a law over its histories. `law` is its number, so that each law has other histories.
 fn histories(law: u64, mut check: impl FnMut(&mut History)) {
     let base = std::env::var("SEAWALL_SEED").ok().and_then(|s| s.parse::<u64>().ok()).unwrap_or(0);
-    for number in 0..HISTORIES {
+    for number in 0..HISTORIES + HISTORIES_AT_NEWEST {
         let seed = base.wrapping_mul(1_000_003).wrapping_add(law * HISTORIES + number);
-        let mut generator = if number % 3 == 0 { FactGen::new(seed).at_newest_version() } else { FactGen::new(seed) };
+        let mut generator =
+            if number >= HISTORIES { FactGen::new(seed).at_newest_version() } else { FactGen::new(seed) };
         let mut history =
             History { seed, facts: Vec::new(), images: vec![MetadataImage::default()], rng: Rng::new(!seed) };
         for _ in 0..generator.rng.below(LONGEST) {
