@@ -139,8 +139,10 @@ const TABLE: &[Row] = &[
     ),
     // The image that these read has the credentials of all users.
     row(&["recovery.Survey", "recovery.CopyImage"], &[to(All, Cluster)]),
+    row(&["recovery.DismissSetAside"], &[to(Alter, Cluster)]),
     // Between nodes.
     node(&["replication.Replicate", "metadata.Follow", "transactions.Ask", "audit.Append"]),
+    node(&["recovery.Seal", "recovery.Unseal", "recovery.Begin", "recovery.Announce"]),
     node(&["lifecycle.Register", "lifecycle.ProveRestart", "lifecycle.Heartbeat"]),
     node(&["lifecycle.AlterPartitions", "lifecycle.ReportLogEnds"]),
     node(&["raft.Append", "raft.AppendOnce", "raft.Vote", "raft.PreVote", "raft.TransferLeader", "raft.WouldLead"]),

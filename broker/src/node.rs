@@ -65,6 +65,7 @@ use membership::history::History;
 use membership::lifecycle::state::Phase;
 use membership::lifecycle::task::{LifecycleParts, Registrant};
 use membership::link::Controllers;
+use membership::succession::{Announced, Succession};
 use requests::admin::Admin;
 use requests::audit::Audit;
 use requests::logins::Logins;
@@ -256,13 +257,13 @@ impl Broker {
         render: Render,
         halt: Halt,
     ) -> Result<RunningBroker, StartError> {
-        let OpenedStorage { data, registry, recovered, restart_state, disk, checkpoints, history } =
+        let OpenedStorage { data, registry, recovered, restart_state, disk, checkpoints, announced } =
             OpenedStorage::open(&config, storage.clone())?;
         let cluster_id = data.identity().cluster_id;
         let certificates = Certificates::load(&config, cluster_id)?;
         let Bound { sockets, metrics, clients_at, addresses } = Bound::open(&config)?;
         let (senders, queues): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| ShardSender::new()).unzip();
-        let handles = new_handles(&config, certificates.dialer(), certificates.sets(), senders, disk, history);
+        let handles = new_handles(&config, certificates.dialer(), certificates.sets(), senders, disk, &announced);
         let (flush_pool, mut workers) = FlushPool::start(data.journal().clone(), &handles.vitals.disk)?;
         let (registry, registrar) = RegistryWriter::start(data.clone(), registry, &handles.vitals.disk, halt.clone())?;
         let (remover, removals) = Remover::start(data.clone(), halt.clone())?;
@@ -292,7 +293,7 @@ impl Broker {
         let (reporter, health) = tonic_health::server::health_reporter();
         let registered = watch::Sender::new(None);
         let data_service = data_service(&config, &handles, cluster_id, ProducerIds::new(registered.subscribe()));
-        let recovery = recovery(&config, &handles, cluster_id);
+        let recovery = recovery(&config, &handles, &data, announced);
         let (audit, audit_threads) = audit::start(&config, &handles, &data_service, certificates.dialer())?;
         let logins = logins(&config, &handles, &data, audit);
         let (kafka, coordinators) = kafka_service(&config, &handles, &data_service, certificates.dialer(), logins)?;
@@ -328,11 +329,11 @@ fn new_handles(
     certificates: Vec<Arc<Credentials>>,
     senders: Vec<ShardSender>,
     disk: Arc<DiskRoom>,
-    history: History,
+    announced: &Announced,
 ) -> Handles {
     Handles {
         images: Arc::default(),
-        controllers: Controllers::new(config.controllers.clone(), dialer, history),
+        controllers: Controllers::new(config.controllers.clone(), dialer, History::of(announced.incarnation)),
         lease: LeaseCell::default(),
         wall: WallClock::default(),
         shards: Shards::new(senders),
@@ -397,10 +398,15 @@ fn registrant(config: &Config, data: &DataDir, addresses: &Addresses, clients_at
     }
 }
 
-fn recovery(config: &Config, handles: &Handles, cluster_id: Uuid) -> RecoveryService {
+/// What answers recoveries. Records that were set aside are counted in the background.
+fn recovery(config: &Config, handles: &Handles, data: &Arc<DataDir>, announced: Announced) -> RecoveryService {
+    let succession = Succession::new(handles.controllers.clone(), data.clone(), handles.images.clone(), announced);
+    tokio::spawn(succession.clone().watch_set_aside(handles.stop.clone()));
     RecoveryService {
         me: config.node_id,
-        cluster_id,
+        cluster_id: data.identity().cluster_id,
+        locality: config.locality.to_string(),
+        succession,
         images: handles.images.clone(),
         lease: handles.lease.clone(),
         lease_ms: Timers::from_rtt(config.max_inter_dc_rtt_ms).lease_ms,

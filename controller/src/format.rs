@@ -61,10 +61,18 @@ pub fn format_controller(
     if DataDir::peek(storage, path)?.is_none() && !voters.is_empty() {
         let raft = path.join(RAFT);
         create_dir_durably(&**storage, &raft).map_err(LogError::room("create directory", &raft, 0))?;
-        let bytes = postcard::to_stdvec(voters).expect("voters hold only types that postcard can write");
-        StateFile::new(Arc::clone(storage), raft.join(BOOTSTRAP)).store(&bytes)?;
+        write_first_voters(storage, &raft, voters)?;
     }
     Ok(DataDir::format(storage, path, &identity)?)
+}
+
+pub(crate) fn write_first_voters(
+    storage: &Arc<dyn Storage>,
+    raft: &Path,
+    voters: &[VoterSpec],
+) -> Result<(), LogError> {
+    let bytes = postcard::to_stdvec(voters).expect("voters hold only types that postcard can write");
+    StateFile::new(Arc::clone(storage), raft.join(BOOTSTRAP)).store(&bytes)
 }
 
 /// The first voters as given to [`format_controller`]. They may name this controller with another directory: then its disk was replaced.

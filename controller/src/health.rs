@@ -8,6 +8,7 @@ use crate::decide::health::{
     BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Finding, PartitionProblems, Reports,
     problems, verdict,
 };
+use crate::decide::health::{Incarnations, SetAside};
 use crate::decide::sessions::ClockOwner;
 use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBER_POLL_INTERVAL};
 use crate::quorum::{Member, VoterId};
@@ -55,6 +56,12 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
             .map(|allowed| Descriptors { used: report.descriptors_used, allowed }),
         rtt_ms: known(report.max_inter_dc_rtt_ms),
         stalled_transactions: report.stalled_transactions,
+        set_aside: report.set_aside.clone().map(|aside| SetAside {
+            partitions: aside.partitions,
+            records: aside.records,
+            directory: aside.directory,
+            examples: aside.examples,
+        }),
         certificates: report.certificates.iter().map(certificate).collect(),
         token_keys_error: Some(report.token_keys_error.clone()).filter(|error| !error.is_empty()),
     }
@@ -145,6 +152,11 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         wall_ms: clock::wall(),
         controllers: controllers.collect(),
         joint: status.joint,
+        incarnations: Incarnations {
+            voters: status.verdicts.iter().map(|verdict| (verdict.dc.clone(), verdict.voters)).collect(),
+            failed_over_from: context.succession.failed_over_from(),
+            rivals: context.succession.rivals(now),
+        },
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
         brokers: brokers.collect(),
         problems,

@@ -1,4 +1,4 @@
-//! The controller: makes the cluster's decisions and keeps its metadata in a Raft log. It never connects to brokers; they connect to it.
+//! The controller: makes the cluster's decisions and keeps its metadata in a Raft log. Brokers connect to it; it connects to them only after a recovery.
 //! `decide` (pure) says what a command or the passing of time changes, `decider` writes that to the Raft log in `quorum`, and `feed` has
 //! the result. `node` starts a controller in a directory made by `format` or `recovery`.
 
@@ -20,3 +20,4 @@ pub mod node;
 pub mod quorum;
 pub mod recovery;
 mod rpc;
+mod succession;

@@ -205,6 +205,19 @@ pub const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the leader waits for the change that lets it vote, before it answers that the change is under way.
 pub const JOIN_ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 
+/// Pause between two announcements to the nodes of the previous incarnation. If they were only cut off, they take writes until one arrives.
+pub const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long one announcement may take: a connection, and a few syncs on the receiver's disk.
+pub const ANNOUNCE_DEADLINE: Duration = Duration::from_secs(2);
+
+/// How long health reports a rival incarnation after it was last heard of, ms. Its nodes may have been emptied, or cut off again.
+pub const RIVAL_MEMORY_MS: u64 = 600_000;
+
+/// How long connections get to end when a controller starts again for another incarnation. Those of a silent data centre never do, and
+/// brokers wait meanwhile.
+pub const SWITCH_STOP_DEADLINE: Duration = Duration::from_millis(200);
+
 /// Longest wait for a member's description of itself.
 pub const MEMBER_ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 

@@ -8,12 +8,14 @@ use crate::decider::Decider;
 use crate::feed::Feed;
 use crate::format::read_first_voters;
 use crate::health::{self, Health};
-use crate::limits::{FEED_FOLLOWERS_MAX, HEALTH_CHECK, HEARTBEAT_STREAMS_MAX, STOP_DEADLINE};
+use crate::limits::{FEED_FOLLOWERS_MAX, HEALTH_CHECK, HEARTBEAT_STREAMS_MAX, STOP_DEADLINE, SWITCH_STOP_DEADLINE};
 use crate::quorum::transport::Transport;
 use crate::quorum::{Halt, Quorum, QuorumConfig, QuorumStartError, VoterId, VoterStatus};
 use crate::rpc::http::{not_ready, router};
 use crate::rpc::raft_client::GrpcTransport;
 use crate::rpc::{Context, ImageScans, IncomingSnapshot, routes};
+use crate::succession::files::Files;
+use crate::succession::{Succession, announce};
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use log::data_dir::{DataDir, DataDirError, Expected, Role};
 use log::storage::Storage;
@@ -98,8 +100,8 @@ impl Controller {
         render: Render,
         halt: Halt,
     ) -> Result<RunningController, StartError> {
-        let expected = Expected { cluster_id: None, node_id: config.node_id.0, role: Role::Controller };
-        let directory = DataDir::open(Arc::clone(&storage), &config.data_dir, &expected)?;
+        let files = Files::new(&storage, &config.data_dir);
+        let directory = open_directory(&config, &storage, &files)?;
         let identity = *directory.identity();
         let tls = certificates(&config, identity.cluster_id)?;
         let (listener, address) = listen("listen", &config.listen)?;
@@ -110,8 +112,10 @@ impl Controller {
         let me = VoterId { id: identity.node_id, directory: identity.directory };
         let feed = Arc::new(Feed::default());
         let dialer = tls.clone().map_or_else(Dialer::plain, Dialer::tls);
-        let transport = GrpcTransport::new(identity.cluster_id, me, dialer, Arc::clone(&feed));
-        let quorum = start_quorum(&config, me, storage, &directory, Arc::new(transport), &feed, halt).await?;
+        let transport = GrpcTransport::new(identity.cluster_id, me, dialer.clone(), Arc::clone(&feed));
+        let quorum = start_quorum(&config, me, storage, &directory, Arc::new(transport), &feed, halt.clone()).await?;
+        let succession = Succession::open(files, Arc::clone(&quorum), config.locality.clone(), halt);
+        let succession = succession.await.map_err(QuorumStartError::Disk)?;
         check_cluster(&config, &feed, identity.cluster_id)?;
         compare_address(&config, &quorum);
         let sessions = Sessions::new(config.timers);
@@ -128,6 +132,7 @@ impl Controller {
             health: Health::default(),
             reception: IncomingSnapshot::default(),
             consent: Consent::default(),
+            succession,
             performing: CommandRunner::default(),
             streams: AtomicU64::new(0),
             heartbeat_places: Arc::new(Semaphore::new(HEARTBEAT_STREAMS_MAX)),
@@ -146,6 +151,7 @@ impl Controller {
         loops.spawn(decider.run());
         loops.spawn(report_health(Arc::clone(&context), reporter));
         loops.spawn(health::watch(Arc::clone(&context)));
+        loops.spawn(announce::run(Arc::clone(&context), dialer));
         let reload = Arc::new(Notify::new());
         if let Some(tls) = tls {
             context.quorum.report_expiry_of(&tls);
@@ -153,6 +159,17 @@ impl Controller {
         }
         tracing::info!(%me, %address, %metrics_address, now = clock::wall(), "controller started");
         Ok(RunningController { context, metrics_address, listeners, loops, reload, directory })
+    }
+}
+
+/// Opens the data directory, and first completes a change of incarnation that was prepared in it.
+fn open_directory(config: &Config, storage: &Arc<dyn Storage>, files: &Files) -> Result<DataDir, DataDirError> {
+    let expected = Expected { cluster_id: None, node_id: config.node_id.0, role: Role::Controller };
+    loop {
+        let directory = DataDir::open(Arc::clone(storage), &config.data_dir, &expected)?;
+        if !files.finish_switch(&directory)? {
+            return Ok(directory);
+        }
     }
 }
 
@@ -244,10 +261,14 @@ impl RunningController {
         &self.context.quorum
     }
 
-    /// Resolves when this controller has to be stopped and started again, because its disk was replaced. Its directory then has a new id,
-    /// with which it joins its cluster.
+    /// Resolves when this controller has to be stopped and started again, because it changes its incarnation or its disk was replaced.
+    /// Its directory then has a new id, with which it joins its cluster.
     pub async fn starts_anew(&self) -> Result<(), DataDirError> {
-        self.context.quorum.wiped().await;
+        tokio::select! {
+            biased;
+            () = self.context.succession.restart.cancelled() => return Ok(()),
+            () = self.context.quorum.wiped() => {}
+        }
         let id = transport::machine::uuid_v4();
         tracing::info!(me = %self.context.quorum.me(), directory = %id, "the disk is new and gets another directory id");
         Ok(self.directory.rename(id)?)
@@ -269,8 +290,11 @@ impl RunningController {
             drop(self.loops);
             let mut listeners = self.listeners;
             let ended = async { while listeners.join_next().await.is_some() {} };
-            if tokio::time::timeout(STOP_DEADLINE, ended).await.is_err() {
+            let switches = self.context.succession.restart.is_cancelled();
+            if tokio::time::timeout(if switches { SWITCH_STOP_DEADLINE } else { STOP_DEADLINE }, ended).await.is_err() {
                 tracing::debug!("a listener did not end by itself and is aborted");
+                // The next start needs their ports.
+                listeners.shutdown().await;
             }
         })
     }

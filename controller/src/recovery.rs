@@ -3,10 +3,14 @@
 
 use crate::quorum::VoterSpec;
 use crate::quorum::recovery::{is_untouched, write_first_state};
+use crate::succession::files::Files;
+use crate::succession::lineage_of;
 use log::data_dir::{DataDir, DataDirError, Identity, Role};
 use log::storage::{Storage, create_dir_durably, remove_tree};
 use log::{LogError, StateFile};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::Endpoint;
+use protocol::rpc::pb::recovery::v1::Voter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -54,12 +58,13 @@ pub fn recovered_incarnation(storage: &Arc<dyn Storage>, root: &Path) -> Result<
 }
 
 /// Makes `root` the data directory of controller `me`, the only voter of the incarnation that begins with `image`.
-/// May be repeated after a failure.
+/// `former` are the addresses of the old controllers, which it is going to tell of that. May be repeated after a failure.
 pub fn format_recovered(
     storage: &Arc<dyn Storage>,
     root: &Path,
     me: &VoterSpec,
     image: &MetadataImage,
+    former: &[Endpoint],
 ) -> Result<(), RecoveryError> {
     if let Some(found) = DataDir::peek(storage, root)? {
         return Err(DataDirError::AlreadyFormatted { path: root.to_owned(), found }.into());
@@ -74,6 +79,8 @@ pub fn format_recovered(
     }
     mark(storage, &raft).store(&image.cluster.incarnation.to_le_bytes())?;
     write_first_state(storage, &raft, me, image)?;
+    let former = former.iter().map(|address| Voter { endpoint: Some(address.into()), ..Voter::default() });
+    Files::new(storage, root).store_lineage(&lineage_of(image, String::new(), former.collect()))?;
     let identity = Identity {
         cluster_id: image.cluster.cluster_id,
         node_id: me.voter.id,
@@ -106,10 +113,10 @@ mod tests {
         mark(&storage, raft).store(&[0; 8]).expect("a sound disk");
         write_first_state(&storage, raft, &me, &old).expect("a sound disk");
         assert_eq!(recovered_incarnation(&storage, root).expect("nothing is wrong"), None);
-        format_recovered(&storage, root, &me, &image).expect("the rest of the first run is deleted");
+        format_recovered(&storage, root, &me, &image, &[]).expect("the rest of the first run is deleted");
         let found = recovered_incarnation(&storage, root).expect("it was recovered");
         assert_eq!(found, Some(image.cluster.incarnation));
-        assert!(matches!(format_recovered(&storage, root, &me, &old), Err(RecoveryError::Directory(_))));
+        assert!(matches!(format_recovered(&storage, root, &me, &old, &[]), Err(RecoveryError::Directory(_))));
         // Months later the cluster needs another recovery. This directory is not its result.
         lead_again(&storage, raft, me.voter).expect("a sound disk");
         let refused = recovered_incarnation(&storage, root).expect_err("it is in use");
@@ -123,7 +130,7 @@ mod tests {
         let image = applied(&MetadataImage::default(), &FactGen::history(5, 50)).0;
         let me = VoterSpec { voter: VoterId { id: 2, directory: Uuid::from_u128(7) }, node: VoterNode::default() };
         create_dir_durably(&*storage, Path::new("/data/raft/log")).expect("a sound disk");
-        let refused = format_recovered(&storage, Path::new("/data"), &me, &image);
+        let refused = format_recovered(&storage, Path::new("/data"), &me, &image, &[]);
         assert!(matches!(refused, Err(RecoveryError::NotEmpty(_))), "{refused:?}");
     }
 }

@@ -2,7 +2,7 @@
 //! Nothing is written before all remaining nodes have consented. The command can be repeated.
 
 use crate::config;
-use client::cli::recover::{Arguments, prepare};
+use client::cli::recover::{Arguments, prepare_succession};
 use client::cli::{Exit, Failure, Globals};
 use controller::config::Config;
 use controller::quorum::{VoterId, VoterNode, VoterSpec};
@@ -38,14 +38,14 @@ pub(crate) fn run(arguments: &Arguments, globals: Globals) -> Result<Exit, Failu
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|e| Failure::new(Exit::Other, format!("cannot start: {e}")))?;
     let recovery = format!("controller {id} at {}:{}", node.host, node.port);
-    let mut image = runtime.block_on(prepare(arguments, globals, &recovery))?;
+    let (mut image, former) = runtime.block_on(prepare_succession(arguments, globals, &recovery))?;
     if image.cluster.former_voters == 0 {
         // No old controller is left, so the number of voters is taken from the configuration.
         image.cluster.former_voters = u16::try_from(config.voters.len()).unwrap_or(u16::MAX);
     }
     runtime.shutdown_background();
     let me = VoterSpec { voter: VoterId { id, directory: Uuid::new_v4() }, node };
-    format_recovered(&storage, &dir, &me, &image).map_err(refused)?;
+    format_recovered(&storage, &dir, &me, &image, &former).map_err(refused)?;
     eprintln!(
         "{} is prepared for incarnation {}. Next:\n  \
          1. start controller {id}; brokers join by themselves\n  \

@@ -32,6 +32,14 @@ pub const PARTITION_CHANGE_BYTES_MAX: usize = 32;
 /// out twice.
 pub const RECOVERY_GAP: u32 = 10_000;
 
+/// How much a failover adds instead: the first number if the name of the lost data centre sorts before that of the other, else the second.
+/// If both sides fail over, or one is recovered, they thus never write under the same epoch, and either can still overtake the other.
+pub const FAILOVER_GAPS: [u32; 2] = [3 * RECOVERY_GAP, 5 * RECOVERY_GAP];
+
+/// For this long after a surviving node last heard from a leader of the controllers, a failover assumes that it still leads, ms. With the
+/// default timers that is three election timeouts.
+pub const FAILOVER_QUIET_MS: u64 = 1_500;
+
 /// Chain hashes that a controller sends to a recovery, which compares histories by them.
 pub const SURVEY_HASHES_MAX: usize = 10_000;
 

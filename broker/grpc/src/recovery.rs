@@ -1,11 +1,15 @@
 //! Offers this broker's metadata to `seawall quorum recover`: its image, and when that was last known to be complete.
-//! The broker answers by itself, since there may be no controller left.
+//! The broker answers by itself, since there may be no controller left. It also takes the announcements of new incarnations.
 
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::record::Endpoint;
-use protocol::rpc::convert::{cluster_ref, status};
+use protocol::rpc::convert::{check_cluster, cluster_ref, endpoint, status};
 use protocol::rpc::pb::recovery::v1::recovery_server::Recovery;
-use protocol::rpc::pb::recovery::v1::{CopyImageRequest, SurveyRequest, SurveyResponse};
+use protocol::rpc::pb::recovery::v1::succession_server;
+use protocol::rpc::pb::recovery::v1::{
+    AnnounceRequest, AnnounceResponse, CopyImageRequest, DismissSetAsideRequest, DismissSetAsideResponse,
+    SurveyRequest, SurveyResponse,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -16,6 +20,7 @@ use crate::gate::caller;
 use engine::metadata::images::Images;
 use engine::time::lease_cell::LeaseCell;
 use membership::link::Controllers;
+use membership::succession::{Announced, Succession};
 use replica::lease::Now;
 use requests::Listener;
 use requests::commands::escalation::expect_super_user;
@@ -30,6 +35,9 @@ pub struct RecoveryService {
     pub controllers: Controllers,
     /// The one recovery that this node takes part in.
     pub consent: Arc<Consent>,
+    /// As `region/dc/rack`.
+    pub locality: String,
+    pub succession: Arc<Succession>,
 }
 
 /// Time since the last heartbeat that renewed the lease was sent, ms. The lease is renewed only if the active
@@ -49,6 +57,8 @@ impl Recovery for RecoveryService {
         let brokers = image.brokers.iter().map(|broker| broker.client.clone());
         let others: BTreeSet<Endpoint> = self.controllers.all().into_iter().chain(brokers).collect();
         let complete = complete_ms_ago(self.lease.now(), self.lease_ms).and_then(|ms| i64::try_from(ms).ok());
+        let history = &self.controllers.history;
+        let newest = history.next().unwrap_or_else(|| history.incarnation());
         Ok(Response::new(SurveyResponse {
             cluster: Some(cluster_ref(self.cluster_id, image.cluster.incarnation)),
             broker_id: self.me.0,
@@ -58,6 +68,9 @@ impl Recovery for RecoveryService {
             complete_ms_ago: complete.unwrap_or(-1),
             others: others.iter().map(Into::into).collect(),
             consented_to: self.consent.ask(&request.into_inner().recovery),
+            locality: self.locality.clone(),
+            successor: if newest == image.cluster.incarnation { 0 } else { newest },
+            set_aside: history.set_aside(),
             ..SurveyResponse::default()
         }))
     }
@@ -70,6 +83,27 @@ impl Recovery for RecoveryService {
         // grant themselves every permission.
         expect_super_user(&caller, &image, "copy the metadata").map_err(status)?;
         send_image(image).await
+    }
+
+    async fn dismiss_set_aside(
+        &self,
+        request: Request<DismissSetAsideRequest>,
+    ) -> Result<Response<DismissSetAsideResponse>, Status> {
+        caller(Listener::Client, request.extensions()).check_cluster(&self.images.load()).map_err(status)?;
+        Ok(Response::new(DismissSetAsideResponse { directory: self.succession.dismiss().await.map_err(status)? }))
+    }
+}
+
+/// Only for controllers, on the listener for nodes.
+#[tonic::async_trait]
+impl succession_server::Succession for RecoveryService {
+    async fn announce(&self, request: Request<AnnounceRequest>) -> Result<Response<AnnounceResponse>, Status> {
+        let AnnounceRequest { cluster, voters, .. } = request.into_inner();
+        let incarnation = cluster.as_ref().map_or(0, |cluster| cluster.incarnation);
+        check_cluster(cluster.as_ref(), self.cluster_id, incarnation).map_err(status)?;
+        let controllers = voters.into_iter().map(|voter| endpoint("voters.endpoint", voter.endpoint));
+        let announced = Announced { incarnation, controllers: controllers.collect::<Result<_, _>>().map_err(status)? };
+        Ok(Response::new(AnnounceResponse { incarnation: self.succession.hear(announced).await.map_err(status)? }))
     }
 }
 

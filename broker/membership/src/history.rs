@@ -3,8 +3,10 @@
 //! that two histories are never mixed. If the same incarnation was recovered twice, the broker follows the recovery
 //! that it learned of first.
 
+use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::recovery::follows;
+use protocol::rpc::pb::common::v1::SetAside;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio_util::sync::CancellationToken;
@@ -21,6 +23,7 @@ struct State {
     next: AtomicU64,
     ended: CancellationToken,
     diverged: AtomicBool,
+    set_aside: Mutex<Option<SetAside>>,
 }
 
 impl History {
@@ -82,6 +85,15 @@ impl History {
     /// The incarnation to store in the data directory before this process ends, if it joins another one.
     pub fn next(&self) -> Option<u64> {
         Some(self.0.next.load(Ordering::Acquire)).filter(|next| *next > 0)
+    }
+
+    /// The records of earlier incarnations that this broker has set aside, and that nobody has dismissed.
+    pub fn set_aside(&self) -> Option<SetAside> {
+        self.0.set_aside.lock().clone()
+    }
+
+    pub(crate) fn report_set_aside(&self, records: Option<SetAside>) {
+        *self.0.set_aside.lock() = records;
     }
 
     pub(crate) fn set_diverged(&self, diverged: bool) {

@@ -13,3 +13,4 @@ pub mod limits;
 pub mod link;
 pub mod metadata_follower;
 mod metrics;
+pub mod succession;

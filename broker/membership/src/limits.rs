@@ -4,6 +4,13 @@ use protocol::ids::Millis;
 
 /// Controllers remembered at most, configured and learned: a quorum has five or seven; hints must not fill memory.
 pub const CONTROLLERS_MAX: usize = 32;
+
+/// How long a broker that hears of a newer incarnation waits for its disk to record that, before it stops serving anyway, ms.
+pub const ANNOUNCEMENT_STORE_MS: u64 = 500;
+/// Time between two counts of the records that were set aside after a recovery, ms: how late health may learn of them.
+pub const SET_ASIDE_CHECK_MS: u64 = 1_000;
+/// Partitions with such records that are reported by name. Every heartbeat repeats them.
+pub const SET_ASIDE_EXAMPLES: usize = 3;
 /// Items of the metadata feed folded into one image: a busy broker plans once for what came meanwhile, and a thread is
 /// not held for long.
 pub const FEED_GROUP_MAX: usize = 64;

@@ -46,10 +46,16 @@ impl Follower {
     pub async fn run(self, stop: CancellationToken) {
         let mut turn = usize::try_from(self.node.0).unwrap_or(0);
         let mut pause = Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MIN);
+        let mut last = None;
         while !stop.is_cancelled() {
             let sources = self.controllers.all();
-            let Some(source) = sources.get(turn % sources.len().max(1)).cloned() else { return };
-            turn = turn.wrapping_add(1);
+            // After a recovery, the controller that has announced it is known to run, while most others are lost.
+            let is_new = |active: &Endpoint| !self.images.load().cluster.is_formed() && last.as_ref() != Some(active);
+            let announced = self.controllers.active().filter(is_new);
+            let in_turn = sources.get(turn % sources.len().max(1)).cloned();
+            turn = turn.wrapping_add(usize::from(announced.is_none()));
+            let Some(source) = announced.or(in_turn) else { return };
+            last = Some(source.clone());
             let before = self.images.load().batch_no;
             let fault = tokio::select! {
                 () = stop.cancelled() => return,

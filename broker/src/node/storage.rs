@@ -19,7 +19,7 @@ use engine::disk::restart_state::RestartState;
 use engine::disk::room::DiskRoom;
 use engine::limits::{DISK_RESERVE_BYTES, RECOVERY_THREADS};
 use engine::partition::Opened;
-use membership::history::History;
+use membership::succession::Announced;
 
 pub(super) struct OpenedStorage {
     pub(super) data: Arc<DataDir>,
@@ -28,7 +28,7 @@ pub(super) struct OpenedStorage {
     pub(super) restart_state: Arc<RestartState>,
     pub(super) disk: Arc<DiskRoom>,
     pub(super) checkpoints: Box<dyn Checkpoints>,
-    pub(super) history: History,
+    pub(super) announced: Announced,
 }
 
 impl OpenedStorage {
@@ -51,7 +51,7 @@ impl OpenedStorage {
         let threads = if transport::machine::simulated().is_some() { 1 } else { RECOVERY_THREADS };
         let recovered = recover(&data, &mut registry, &*checkpoints, threads)?;
         restart_state.found = recovered.found;
-        let history = History::of(data.incarnation()?.unwrap_or_default());
+        let announced = Announced::load(&data)?;
         tracing::info!(
             partitions = recovered.partitions.len(),
             clean = restart_state.clean.is_some(),
@@ -65,7 +65,7 @@ impl OpenedStorage {
             restart_state: Arc::new(restart_state),
             disk: DiskRoom::new(reserve),
             checkpoints,
-            history,
+            announced,
         })
     }
 }

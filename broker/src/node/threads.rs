@@ -50,6 +50,7 @@ pub(super) fn listeners<H: Health>(
     let groups = GroupsService { me: kafka.me, admin: kafka.admin.clone(), coordinators: kafka.groups.clone() };
     let txn = TxnService { groups: groups.clone(), transactions: kafka.transactions.clone() };
     let transactions = server::transactions(TransactionsService::new(kafka.clone()));
+    let succession = guard.only(Some(NodeRole::Controller), server::succession(recovery.clone()));
     let for_nodes = DataService { listener: Listener::Internal, ..data.clone() };
     let for_clients = ClientServices { data, groups, txn, admin, recovery };
     let configured = config.clients.iter().zip(clients).enumerate();
@@ -85,6 +86,7 @@ pub(super) fn listeners<H: Health>(
         limits: ConnectionLimits::nodes("internal", NODE_CONNECTIONS_MAX),
         acceptor: certificates.internal(),
         routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, kafka.admin.scout.clone(), guard)
+            .add_service(succession)
             .add_service(guard.only(Some(NodeRole::Broker), transactions)),
         kafka: None,
         opens: None,

@@ -2,7 +2,7 @@
 
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
-use super::{dc_status, maintenance};
+use super::{dc_dismiss, dc_failover, dc_status, maintenance};
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
@@ -12,11 +12,17 @@ pub enum Verb {
     Status(dc_status::Arguments),
     /// Move all leaders out of a data centre or rack, for maintenance
     Evacuate(maintenance::Evacuate),
+    /// Go on without one of two data centres, when half of the controllers were lost with it
+    Failover(dc_failover::Arguments),
+    /// Stop reporting the acknowledged records that a recovery has set aside; they stay on disk
+    Dismiss(dc_dismiss::Arguments),
 }
 
 pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> {
     match verb {
         Verb::Status(arguments) => dc_status::run(arguments, context).await,
+        Verb::Failover(arguments) => dc_failover::run(arguments, context).await,
+        Verb::Dismiss(arguments) => dc_dismiss::run(arguments, context).await,
         Verb::Evacuate(arguments) => maintenance::evacuate(arguments, context).await,
     }
 }

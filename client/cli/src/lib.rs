@@ -11,6 +11,8 @@ mod configs;
 mod consume;
 mod context;
 mod dc;
+mod dc_dismiss;
+mod dc_failover;
 mod dc_status;
 pub mod discover;
 mod exit;

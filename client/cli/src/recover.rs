@@ -267,6 +267,15 @@ fn allowed(survivors: &Survivors, recovery: &str) -> Result<Plan, Failure> {
 /// `recovery` names the controller that recovers; calling this again with the same name is allowed. Fails without changing anything
 /// if the controllers still work, another recovery is running, or no metadata is left.
 pub async fn prepare(arguments: &Arguments, globals: Globals, recovery: &str) -> Result<MetadataImage, Failure> {
+    Ok(prepare_succession(arguments, globals, recovery).await?.0)
+}
+
+/// Like [`prepare`]. Also returns the addresses of the former controllers, which have to be told of the new incarnation.
+pub async fn prepare_succession(
+    arguments: &Arguments,
+    globals: Globals,
+    recovery: &str,
+) -> Result<(MetadataImage, Vec<Endpoint>), Failure> {
     let context = Context { out: Output::new(globals.output), globals };
     let config = context.client_config()?;
     let view = gather(&config).await?;
@@ -286,7 +295,10 @@ pub async fn prepare(arguments: &Arguments, globals: Globals, recovery: &str) ->
     }
     let nodes: Vec<_> = survivors.answers.iter().map(survivor).collect();
     let incarnation = next_incarnation(image.cluster.incarnation, Uuid::new_v4().as_u64_pair().0);
-    Ok(begin_again(&image, incarnation, voters(&nodes)))
+    let others = survivors.answers.iter().flat_map(|(_, answer)| &answer.others);
+    let mut former: BTreeSet<Endpoint> = others.filter_map(|other| Endpoint::try_from(other.clone()).ok()).collect();
+    former.retain(|address| image.brokers.iter().all(|broker| broker.client != *address));
+    Ok((begin_again(&image, incarnation, voters(&nodes)), former.into_iter().collect()))
 }
 
 #[cfg(test)]

@@ -222,6 +222,18 @@ pub const HEALTH_NAMED_MAX: usize = 5;
 /// Longest wait for one node's answer to `quorum recover`, in ms: a controller reads the end of its log for it.
 pub const RECOVERY_TIMEOUT_MS: u64 = 5_000;
 
+/// How long `dc failover` waits for a node to answer its survey, ms. A lost site is often silent, so this wait is part of every failover.
+pub const FAILOVER_SURVEY_MS: u64 = 1_500;
+
+/// How long `dc failover` watches a quorum that still seems to work while some controllers are silent, ms. It may have stopped a moment ago.
+pub const FAILOVER_DOUBT_MS: u64 = 3_000;
+
+/// How long `dc failover` waits for each step, and then for the survivors to join, ms. Both take seconds with the largest metadata.
+pub const FAILOVER_STEP_MS: u64 = 30_000;
+
+/// Time between two surveys while `dc failover` waits, ms.
+pub const FAILOVER_POLL_MS: u64 = 200;
+
 /// Number of nodes that `quorum recover` asks at most: every controller and broker of a large cluster.
 pub const RECOVERY_NODES_MAX: usize = 1_000;
 

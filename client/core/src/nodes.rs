@@ -1,7 +1,7 @@
 //! Connections to nodes and the gRPC calls over them. Every call has a deadline. Which node to ask, and whether to ask again,
 //! is decided elsewhere.
 //!
-//! The module is public for `seawall quorum recover`, which has to ask single nodes while the cluster cannot route requests.
+//! The module is public for `seawall quorum recover` and `dc failover`, which have to ask single nodes while the cluster cannot route requests.
 
 use crate::config::show_address;
 use crate::limits::STREAM_QUEUE;
@@ -149,6 +149,35 @@ impl Node {
     ) -> Result<recovery::SurveyResponse, ApiError> {
         let mut client = channel::recovery_client(self.calls.channel());
         self.answer(within, client.survey(timed(request, within))).await
+    }
+
+    /// Makes a controller stop voting and acknowledging in its incarnation.
+    pub async fn seal(
+        &self,
+        request: recovery::SealRequest,
+        within: Duration,
+    ) -> Result<recovery::SurveyResponse, ApiError> {
+        let mut client = channel::failover_client(self.calls.channel());
+        self.answer(within, client.seal(timed(request, within))).await
+    }
+
+    /// Sends a sealed controller back to its incarnation.
+    pub async fn unseal(&self, request: recovery::UnsealRequest, within: Duration) -> Result<(), ApiError> {
+        let mut client = channel::failover_client(self.calls.channel());
+        self.answer(within, client.unseal(timed(request, within))).await.map(drop)
+    }
+
+    /// Makes a sealed controller begin a new incarnation, and returns its number.
+    pub async fn begin(&self, request: recovery::BeginRequest, within: Duration) -> Result<u64, ApiError> {
+        let mut client = channel::failover_client(self.calls.channel());
+        Ok(self.answer(within, client.begin(timed(request, within))).await?.incarnation)
+    }
+
+    /// Makes a broker stop reporting the records that it has set aside, and returns the directory in which they stay.
+    pub async fn dismiss_set_aside(&self, within: Duration) -> Result<String, ApiError> {
+        let mut client = channel::recovery_client(self.calls.channel());
+        let request = timed(recovery::DismissSetAsideRequest {}, within);
+        Ok(self.answer(within, client.dismiss_set_aside(request)).await?.directory)
     }
 
     /// Copies the newest metadata image that the node has.

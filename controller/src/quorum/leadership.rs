@@ -58,7 +58,8 @@ pub(super) async fn watch_lead(
 fn lead_of(me: VoterId, metrics: &RaftMetrics<TypeConfig>) -> Lead {
     let term = metrics.current_term;
     match metrics.current_leader {
-        Some(voter) if voter == me && metrics.state.is_leader() && metrics.running_state.is_ok() => Lead::Me { term },
+        _ if metrics.running_state.is_err() => Lead::Nobody,
+        Some(voter) if voter == me && metrics.state.is_leader() => Lead::Me { term },
         Some(voter) if voter != me => match metrics.membership_config.membership().get_node(&voter) {
             Some(node) => Lead::Other { term, voter, node: node.clone() },
             None => Lead::Nobody,

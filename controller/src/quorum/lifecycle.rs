@@ -120,6 +120,7 @@ impl Quorum {
             resource_usage: ResourceUsage::default(),
             certificates: std::sync::OnceLock::new(),
             freshness: Freshness::new(),
+            awaited: Mutex::default(),
             peers,
             tasks: Mutex::default(),
         });
@@ -160,12 +161,17 @@ impl Quorum {
         self.end().await;
     }
 
-    /// Stops without a hand-over.
-    pub(super) async fn end(&self) {
+    /// Stops Raft without a hand-over: this member votes and acknowledges no more, and its log does not change. The log stays readable.
+    pub(crate) async fn stop_raft(&self) {
         self.stopping.cancel();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not shut down in order");
         }
+    }
+
+    /// Stops without a hand-over.
+    pub(super) async fn end(&self) {
+        self.stop_raft().await;
         if let Err(error) = self.store.close().await {
             tracing::warn!(%error, "raft log was not closed cleanly");
         }

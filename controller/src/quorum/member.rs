@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
 use protocol::timers::Timers;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -88,6 +89,8 @@ pub struct Quorum {
     /// The certificates whose expiry this member reports, set by [`Quorum::report_expiry_of`].
     pub(super) certificates: OnceLock<Arc<Credentials>>,
     pub(super) freshness: Freshness,
+    /// The ids of the controllers that voted before a failover. They may come back without an operator.
+    pub(super) awaited: Mutex<BTreeSet<u32>>,
     pub(super) peers: Factory,
     pub(super) tasks: Mutex<JoinSet<()>>,
 }
@@ -127,6 +130,11 @@ impl Quorum {
     pub(super) fn hear_leader(&self, arrived: Instant) {
         let mut heard = self.heard_leader.lock();
         *heard = (*heard).max(Some(arrived));
+    }
+
+    /// Time since Raft last accepted a leader's message.
+    pub(crate) fn leader_heard_ago(&self) -> Option<Duration> {
+        self.heard_leader.lock().map(|heard| heard.elapsed())
     }
 
     /// Sets the smallest `max.inter.dc.rtt.ms` of any member. If it is below this node's own value, the node derives

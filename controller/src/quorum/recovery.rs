@@ -38,11 +38,20 @@ pub struct Survivor {
 }
 
 impl Quorum {
+    /// Takes the lead without the usual wait after a start, if this member is the only voter. Nobody else can then hold a lease.
+    pub(crate) async fn lead_if_alone(&self) {
+        let status = self.status();
+        let is_alone = !status.joint && status.voters.iter().map(|member| member.voter).eq([self.me]);
+        if is_alone && let Err(error) = self.raft.trigger().elect(false).await {
+            tracing::warn!(%error, "the only voter cannot stand for election");
+        }
+    }
+
     /// What this member knows.
     pub async fn survivor(&self) -> io::Result<Survivor> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
-        let node = |voter| membership.get_node(voter).cloned().unwrap_or_default();
+        let node = |voter| self.peers.addresses.get(voter).or(membership.get_node(voter)).cloned().unwrap_or_default();
         let sets = membership.get_joint_config().iter();
         let voter_sets =
             sets.map(|set| set.iter().map(|voter| VoterSpec { voter: *voter, node: node(voter) }).collect()).collect();

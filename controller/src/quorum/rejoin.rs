@@ -1,7 +1,8 @@
 //! Lets a controller with a new disk vote again. The controller asks the leader, which replaces the old voter entry
 //! with the new one, unless the node with the old disk still answers. This is an ordinary change of voters: the new
 //! disk catches up before it votes, and a majority of intact voters has to agree. A controller whose id is not among
-//! the voters is refused, because an operator has removed it and has to add it again.
+//! the voters is refused, because an operator has removed it and has to add it again. The exception are those that
+//! voted before a failover, which are let in until there are as many voters as before.
 
 use super::describe;
 use super::halt::Halt;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use prost::Message;
 use protocol::rpc::pb::common::v1::Endpoint;
 use protocol::rpc::pb::raft::v1::{JoinAnswer, JoinOutcome, JoinRequest};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 fn answer(outcome: JoinOutcome, reason: impl Into<String>) -> JoinAnswer {
@@ -46,9 +48,16 @@ impl Quorum {
             }
         }
         let id = newcomer.voter.id;
-        let old = match self.status().voters.into_iter().find(|known| known.voter.id == id) {
+        let voters = self.status().voters;
+        let is_awaited = self.is_awaited(id, voters.len());
+        let old = match voters.into_iter().find(|known| known.voter.id == id) {
             Some(known) if known.voter == newcomer.voter => return answer(JoinOutcome::Votes, ""),
             Some(known) => known,
+            None if is_awaited => {
+                tracing::info!(voter = %newcomer.voter, "a controller rejoins after the failover");
+                // They come one at a time, so one data centre has a majority until the last is back.
+                return self.admit(VoterChange { add: vec![newcomer], force: true, ..VoterChange::default() }).await;
+            }
             None => {
                 let reason =
                     format!("controller {id} is not a voter of this cluster: add it with `seawall quorum add`");
@@ -65,7 +74,20 @@ impl Quorum {
         // With the same locality the voters survive the same losses as before, even if an operator had to force their layout.
         let force = old.node.locality == newcomer.node.locality;
         tracing::info!(old = %old.voter, new = %newcomer.voter, "a controller's disk was replaced: adding the new one");
-        let change = VoterChange { add: vec![newcomer], remove: vec![old.voter], force, dry_run: false };
+        self.admit(VoterChange { add: vec![newcomer], remove: vec![old.voter], force, dry_run: false }).await
+    }
+
+    /// Names the controllers that voted before a failover.
+    pub(crate) fn await_voters(&self, ids: BTreeSet<u32>) {
+        *self.awaited.lock() = ids;
+    }
+
+    fn is_awaited(&self, id: u32, voters: usize) -> bool {
+        let awaited = self.awaited.lock();
+        awaited.contains(&id) && voters < awaited.len()
+    }
+
+    async fn admit(self: &Arc<Self>, change: VoterChange) -> JoinAnswer {
         // After this deadline the change continues by itself.
         let changing = self.change_voters(change, MEMBERSHIP_DEADLINE);
         match tokio::time::timeout(JOIN_ANSWER_DEADLINE, changing).await {

@@ -4,6 +4,7 @@
 mod admin;
 pub(crate) mod admin_wire;
 pub(crate) mod derived;
+mod failover;
 pub(crate) mod forecasts;
 pub(crate) mod http;
 mod lifecycle;
@@ -18,6 +19,7 @@ use crate::decider::DeciderHandle;
 use crate::feed::Feed;
 use crate::health::Health;
 use crate::quorum::Quorum;
+use crate::succession::Succession;
 use admin_wire::ClusterCounts;
 use derived::CachedScan;
 use protocol::error::{ApiError, ErrorCode};
@@ -54,6 +56,7 @@ pub(crate) struct Context {
     pub(crate) reception: IncomingSnapshot,
     /// The recovery of lost controllers that this node has consented to.
     pub(crate) consent: Consent,
+    pub(crate) succession: Arc<Succession>,
     /// Carries out admin commands that come on streams.
     pub(crate) performing: CommandRunner,
     /// Number of the last heartbeat stream.
@@ -77,6 +80,11 @@ impl Context {
     fn check(&self, given: Option<&ClusterRef>, may_be_new: bool) -> Result<(), ApiError> {
         let ours = self.feed.image().cluster.incarnation;
         let theirs = given.map_or(0, |c| c.incarnation);
+        if let Some(successor) = self.succession.successor() {
+            // The refusal names the successor, so that brokers of the old incarnation stop serving.
+            convert::check_cluster(given, self.cluster_id, if theirs == 0 { 0 } else { successor })?;
+            return Err(ApiError::new(ErrorCode::NotController, "this controller's incarnation has ended"));
+        }
         let expected = if may_be_new && (ours == 0 || theirs == 0) { theirs } else { ours };
         convert::check_cluster(given, self.cluster_id, expected)
     }
@@ -110,6 +118,8 @@ pub(crate) fn routes<H: Serving>(context: &Arc<Context>, health: HealthServer<H>
         .add_service(only.only(controllers, server::raft(raft::RaftService(Arc::clone(context)))))
         .add_service(only.only(None, server::metadata(metadata::MetadataService(Arc::clone(context)))))
         .add_service(only.only(brokers, server::lifecycle(lifecycle::LifecycleService(Arc::clone(context)))))
+        .add_service(only.only(controllers, server::succession(failover::FailoverService(Arc::clone(context)))))
+        .add_service(server::failover(failover::FailoverService(Arc::clone(context))))
         .add_service(server::recovery(recovery::RecoveryService(Arc::clone(context))))
         .add_service(server::admin(admin::AdminService(Arc::clone(context))))
 }

@@ -81,7 +81,10 @@ pub(crate) fn wait_until<T>(what: &str, mut check: impl FnMut() -> Option<T>) ->
 impl Cluster {
     /// Formats the directories of new controllers.
     pub(crate) fn formatted(count: u32) -> Self {
-        let voters: Vec<_> = (1..=count).map(|id| voter(id, Uuid::new_v4())).collect();
+        Self::formatted_with((1..=count).map(|id| voter(id, Uuid::new_v4())).collect())
+    }
+
+    pub(crate) fn formatted_with(voters: Vec<VoterSpec>) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let cluster = Self {
             _panics: NoPanics::from_here(),

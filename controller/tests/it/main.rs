@@ -2,6 +2,7 @@
 
 mod broker;
 mod cluster;
+mod failover;
 #[path = "../../../integration-tests/shared/panics.rs"]
 mod panics;
 mod stories;

@@ -5,6 +5,7 @@ pub mod find;
 pub mod inspect;
 mod overlay;
 mod strays;
+mod tails;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -46,7 +47,7 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct DumpArgs {
-    /// Data directory, directory of a log, or a segment
+    /// Data directory, directory of a log, or a segment; or records that were set aside: a .batches file or its directory
     path: PathBuf,
     /// First offset to print
     #[arg(long, value_name = "OFFSET", default_value_t = 0)]
@@ -61,7 +62,10 @@ struct DumpArgs {
 
 pub(crate) fn run(args: &LogArgs, output: Format) -> Result<Exit, Failure> {
     match &args.verb {
-        Verb::Dump(args) => each(&args.path, |log| dump(log, args, output)),
+        Verb::Dump(args) => match tails::files(&args.path).as_slice() {
+            [] => each(&args.path, |log| dump(log, args, output)),
+            files => Ok(first_failure(files.iter().map(|file| dump_tail(file, args, output)).collect())),
+        },
         Verb::Verify { path } => each(path, |log| verify(log, output)),
         Verb::Strays { dir } => show_strays(dir, false, output).map(|_| Exit::Ok),
         Verb::PurgeStrays { dir, yes } => {
@@ -80,8 +84,29 @@ fn each(path: &Path, run: impl FnMut(&PathBuf) -> Exit) -> Result<Exit, Failure>
     if logs.is_empty() {
         return Err(Failure::new(Exit::NotFound, format!("there are no logs in {}", path.display())));
     }
-    let exits: Vec<Exit> = logs.iter().map(run).collect();
-    Ok(exits.into_iter().find(|exit| *exit != Exit::Ok).unwrap_or(Exit::Ok))
+    Ok(first_failure(logs.iter().map(run).collect()))
+}
+
+fn first_failure(exits: Vec<Exit>) -> Exit {
+    exits.into_iter().find(|exit| *exit != Exit::Ok).unwrap_or(Exit::Ok)
+}
+
+fn dump_tail(file: &Path, args: &DumpArgs, output: Format) -> Exit {
+    if output == Format::Table {
+        println!("{}:", file.display());
+    }
+    let mut left = args.count.unwrap_or(u64::MAX);
+    let read = tails::walk(file, |header, batch| {
+        if header.next_offset() <= args.from {
+            return true;
+        }
+        let is_wanted = left > 0;
+        left = left.saturating_sub(1);
+        is_wanted && print_batch(file, header, batch, args.records, output).is_ok()
+    });
+    let Err(error) = read else { return Exit::Ok };
+    eprintln!("error: {}: {error}", file.display());
+    Exit::ConditionFalse
 }
 
 /// Returns whether there are any.

@@ -9,6 +9,7 @@ mod deleted;
 mod diagnosis;
 mod disk;
 mod drain;
+mod failover;
 mod health;
 mod lines;
 mod main_job;

@@ -19,6 +19,7 @@ pub mod draft;
 pub mod durability;
 mod envelope;
 mod excerpt;
+pub mod failover;
 pub mod features;
 mod fold;
 pub mod image;

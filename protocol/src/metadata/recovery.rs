@@ -23,23 +23,39 @@ pub fn follows(new: u64, old: u64) -> bool {
     new / GENERATION > old / GENERATION || (old == 0 && new > 0)
 }
 
+/// Whether two recoveries began these incarnations without knowing of each other.
+pub fn are_rivals(one: u64, other: u64) -> bool {
+    one != other && !follows(one, other) && !follows(other, one)
+}
+
+/// Whether a recovery lies between two leader epochs of a partition. Only a recovery makes an epoch jump so far. Half its gap counts,
+/// because the earlier incarnation may have gone on with elections of its own.
+pub fn is_across_recovery(earlier: LeaderEpoch, later: LeaderEpoch) -> bool {
+    later.0.saturating_sub(earlier.0) >= RECOVERY_GAP / 2
+}
+
 /// The first image of `incarnation`. `voters`: how many controllers there were, 0 if that is not known.
 pub fn begin_again(survivor: &MetadataImage, incarnation: u64, voters: u16) -> MetadataImage {
+    begin_after_gap(survivor, incarnation, voters, RECOVERY_GAP)
+}
+
+/// Like [`begin_again`], with all counters skipping ahead by `gap`.
+pub(super) fn begin_after_gap(survivor: &MetadataImage, incarnation: u64, voters: u16, gap: u32) -> MetadataImage {
     let mut image = survivor.clone();
-    image.batch_no = BatchNo(survivor.batch_no.0 + u64::from(RECOVERY_GAP));
+    image.batch_no = BatchNo(survivor.batch_no.0 + u64::from(gap));
     image.chain_hash = chain(survivor.chain_hash, &incarnation.to_le_bytes());
     image.cluster.incarnation = incarnation;
     // If the quorum is lost again before all controllers were replaced, the number from the first time counts.
     image.cluster.former_voters = survivor.cluster.former_voters.max(voters);
-    image.cluster.last_broker_epoch = BrokerEpoch(survivor.cluster.last_broker_epoch.0 + u64::from(RECOVERY_GAP));
+    image.cluster.last_broker_epoch = BrokerEpoch(survivor.cluster.last_broker_epoch.0 + u64::from(gap));
     for broker in survivor.brokers.iter() {
         image.brokers.update(broker.id, |b| b.state = BrokerState::Fenced);
     }
     for topic in survivor.topics.iter() {
         for (at, old) in topic.numbered() {
             let new = Partition {
-                leader_epoch: LeaderEpoch(old.leader_epoch.0.saturating_add(RECOVERY_GAP)),
-                partition_epoch: PartitionEpoch(old.partition_epoch.0.saturating_add(RECOVERY_GAP)),
+                leader_epoch: LeaderEpoch(old.leader_epoch.0.saturating_add(gap)),
+                partition_epoch: PartitionEpoch(old.partition_epoch.0.saturating_add(gap)),
                 ..old.clone()
             };
             image.topics.set_partition(at, new);

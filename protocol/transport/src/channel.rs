@@ -223,6 +223,10 @@ clients! {
     diagnosis_client: pb::diagnosis::v1::diagnosis_client::DiagnosisClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Administration.
     admin_client: pb::admin::v1::admin_client::AdminClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// The steps of `dc failover`.
+    failover_client: pb::recovery::v1::failover_client::FailoverClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// Controller to the nodes of an earlier incarnation.
+    succession_client: pb::recovery::v1::succession_client::SuccessionClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_REQUEST_BYTES_MAX;
     /// What a node has of the metadata log, for `quorum recover`.
     recovery_client: pb::recovery::v1::recovery_client::RecoveryClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
 }

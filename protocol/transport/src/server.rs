@@ -152,7 +152,9 @@ use pb::groups::v1::groups_server::GroupsServer;
 use pb::lifecycle::v1::lifecycle_server::LifecycleServer;
 use pb::metadata::v1::metadata_server::MetadataServer;
 use pb::raft::v1::raft_server::RaftServer;
+use pb::recovery::v1::failover_server::FailoverServer;
 use pb::recovery::v1::recovery_server::RecoveryServer;
+use pb::recovery::v1::succession_server::SuccessionServer;
 use pb::transactions::v1::transactions_server::TransactionsServer;
 use pb::txn::v1::txn_server::TxnServer;
 
@@ -177,6 +179,10 @@ services! {
     diagnosis: pb::diagnosis::v1::diagnosis_server::Diagnosis => DiagnosisServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Administration.
     admin: pb::admin::v1::admin_server::Admin => AdminServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// The steps of `dc failover`.
+    failover: pb::recovery::v1::failover_server::Failover => FailoverServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// Controller to the nodes of an earlier incarnation.
+    succession: pb::recovery::v1::succession_server::Succession => SuccessionServer, FROM_NODES, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_REQUEST_BYTES_MAX;
     /// What a node has of the metadata log, for `quorum recover`.
     recovery: pb::recovery::v1::recovery_server::Recovery => RecoveryServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
 }

@@ -8,7 +8,6 @@ use protocol::ids::LeaderEpoch;
 use super::Partition;
 use super::io::{IsrProposal, Need, PartitionIo, RegistryEntry, Subscription};
 use crate::fatal::Fatal;
-use crate::partition::strays;
 use replica::effect::{Effect, FatalReason};
 use replica::input::Input;
 use replica::lease::Now;
@@ -209,7 +208,7 @@ impl Partition {
             Cut::All => keep_aside.then_some(start),
             Cut::ForCopy { overruled, .. } => overruled,
         };
-        let kept = overruled.map_or(Ok(()), |from| strays::keep_tail(&self.log, &self.data, self.at, from));
+        let kept = self.keep_cut(overruled, is_tail.then_some(to));
         let cut = kept.and_then(|()| match what {
             Cut::Tail => self.log.truncate(to).map(drop),
             Cut::All => self.log.reset(to),

@@ -14,6 +14,7 @@ pub mod markers;
 pub(crate) mod producers;
 mod pump;
 mod read;
+pub mod set_aside;
 mod stalled;
 pub mod strays;
 #[cfg(test)]

@@ -12,11 +12,21 @@ const COPY_BYTES: usize = 1 << 20;
 
 /// Copies the batches from `from` on into a file of their own, which `log dump` can read. It is durable on return.
 pub fn keep_tail(log: &Log, data: &DataDir, at: TopicPartition, from: u64) -> Result<(), LogError> {
+    keep_tail_in(&tails_dir(data), log, data, at, from)
+}
+
+/// Like [`keep_tail`], into the directory `aside`.
+pub(super) fn keep_tail_in(
+    aside: &Path,
+    log: &Log,
+    data: &DataDir,
+    at: TopicPartition,
+    from: u64,
+) -> Result<(), LogError> {
     let (mut next, end) = (from.max(log.start_offset()), log.end_offset());
     if next >= end {
         return Ok(());
     }
-    let aside = tails_dir(data);
     let storage = data.storage();
     let failed =
         |op: &'static str, path: &Path, source: std::io::Error| LogError::Io { op, path: path.to_owned(), source };
@@ -24,7 +34,7 @@ pub fn keep_tail(log: &Log, data: &DataDir, at: TopicPartition, from: u64) -> Re
     let room = |op: &'static str, path: &Path, wanted: usize, source: std::io::Error| {
         LogError::room(op, path, wanted as u64)(source)
     };
-    create_dir_durably(&**storage, &aside).map_err(|e| room("create directory", &aside, 0, e))?;
+    create_dir_durably(&**storage, aside).map_err(|e| room("create directory", aside, 0, e))?;
     let path = aside.join(format!("{}-{}.{next}-{end}.batches", at.topic, at.partition));
     let file = match storage.create(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => storage.open(&path),
@@ -50,7 +60,7 @@ pub fn keep_tail(log: &Log, data: &DataDir, at: TopicPartition, from: u64) -> Re
         return Err(error);
     }
     file.sync().map_err(|e| failed("sync", &path, e))?;
-    storage.sync_dir(&aside).map_err(|e| failed("sync of directory", &aside, e))
+    storage.sync_dir(aside).map_err(|e| failed("sync of directory", aside, e))
 }
 
 /// The directory of kept tails.

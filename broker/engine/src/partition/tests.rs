@@ -2,6 +2,7 @@
 
 mod compaction;
 mod producers;
+mod recoveries;
 mod transactions;
 
 use super::io::{IsrProposal, Need, PushedBatches, Subscription};

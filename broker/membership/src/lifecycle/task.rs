@@ -237,6 +237,7 @@ impl LifecycleTask {
             disk_full: !self.parts.handles.disk.has_room(),
             descriptors_used: open.0,
             descriptors_allowed: open.1,
+            set_aside: self.parts.handles.controllers.history.set_aside(),
             max_inter_dc_rtt_ms: self.parts.timers.rtt_ms,
             stalled_transactions: self.parts.handles.stalled.load(Ordering::Relaxed),
             certificates: self.parts.handles.certificates.iter().flat_map(|set| set.expiry_report()).collect(),

@@ -13,6 +13,7 @@ use crate::view::PartitionView;
 use log::epochs::EpochEnd;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::recovery::is_across_recovery;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Link {
@@ -261,7 +262,9 @@ impl Following {
     fn cut(&mut self, to: u64, reset: bool, own: &mut Own, effects: &mut Vec<Effect>) -> Option<LogOp> {
         let high_watermark = own.high_watermark.get();
         let overruled = to < high_watermark;
-        if overruled && self.is_member(own) {
+        // The metadata of a new incarnation does not know what the old one went on to commit.
+        let is_recovered = own.log.last_epoch().is_some_and(|last| is_across_recovery(last, self.epoch()));
+        if overruled && !is_recovered && self.is_member(own) {
             effects.push(Effect::Fatal(FatalReason::TruncateBelowHighWatermark { to, high_watermark }));
             return None;
         }

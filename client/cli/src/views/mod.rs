@@ -17,6 +17,7 @@ pub mod config_import;
 pub mod dc;
 pub mod deletion;
 pub mod explain;
+pub mod failover;
 pub mod group;
 pub mod health;
 pub mod metadata;

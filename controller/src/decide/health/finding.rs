@@ -53,6 +53,7 @@ macro_rules! kinds {
 }
 
 kinds! {
+    RivalIncarnation = "rival-incarnation", Broken;
     NoActiveBroker = "no-active-broker", Broken;
     PartitionsOffline = "partitions-offline", Broken;
     PartitionsUnderMinIsr = "partitions-under-min-isr", Broken;
@@ -65,6 +66,8 @@ kinds! {
     ControllerBehind = "controller-behind", Weak;
     ControllerDiskFull = "controller-disk-full", Weak;
     ControllersMissing = "controllers-missing", Weak;
+    VotersUneven = "voters-uneven", Weak;
+    RecordsSetAside = "records-set-aside", Weak;
     VotersChanging = "voters-changing", Weak;
     BrokerDown = "broker-down", Weak;
     BrokerBehind = "broker-behind", Weak;
@@ -87,6 +90,7 @@ kinds! {
     NoGoal = "no-survival-goal", Note;
     ObserversMissing = "observers-missing", Note;
     NoSpareController = "no-spare-controller", Note;
+    FailoverNeedsOperator = "failover-needs-operator", Note;
     VotersInOneCentre = "voters-in-one-data-centre", Note;
     CertificateShortLived = "certificate-short-lived", Note;
 }

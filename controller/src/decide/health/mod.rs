@@ -11,6 +11,7 @@ mod controllers;
 mod disk_trend;
 mod finding;
 mod goals;
+mod incarnations;
 mod nodes;
 mod partitions;
 mod reports;
@@ -18,6 +19,7 @@ mod unclean;
 
 pub(crate) use disk_trend::DiskTrend;
 pub(crate) use finding::{Finding, Kind};
+pub(crate) use incarnations::{Incarnations, SetAside};
 pub(crate) use partitions::is_under_replicated;
 pub(crate) use partitions::{PartitionProblems, problems};
 pub(crate) use reports::{BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Reports};
@@ -29,6 +31,7 @@ use protocol::metadata::image::MetadataImage;
 pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> Vec<Finding> {
     let mut found = Vec::new();
     controllers::findings(image, reports, now, &mut found);
+    incarnations::findings(image, reports, &mut found);
     brokers::findings(image, reports, now, &mut found);
     nodes::findings(image, reports, &mut found);
     found.extend(unclean::finding(image, reports.wall_ms));

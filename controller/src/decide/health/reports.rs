@@ -1,6 +1,7 @@
 //! What the active controller knows about the nodes, as input for the health verdict. After a failover, the new active
 //! controller collects it again.
 
+use super::incarnations::{Incarnations, SetAside};
 use super::partitions::PartitionProblems;
 use protocol::ids::{BrokerId, Millis};
 use protocol::timers::Timers;
@@ -18,6 +19,7 @@ pub(crate) struct Reports {
     pub(crate) controllers: Vec<ControllerReport>,
     /// A change of voters is not complete.
     pub(crate) joint: bool,
+    pub(crate) incarnations: Incarnations,
     /// Data centres whose loss would stop the controllers, each with the reason.
     pub(crate) critical_data_centres: Vec<(String, String)>,
     /// Brokers that have sent a heartbeat to this controller, and fenced ones.
@@ -64,6 +66,8 @@ pub(crate) struct Condition {
     pub(crate) rtt_ms: Option<Millis>,
     /// How many partitions led by the broker have a transaction that has been open for longer than the maximum timeout.
     pub(crate) stalled_transactions: u64,
+    /// Acknowledged records that a broker has set aside, and that nobody has dismissed.
+    pub(crate) set_aside: Option<SetAside>,
     /// Its certificates and CAs that have expired, or expire soon.
     pub(crate) certificates: Vec<Certificate>,
     /// Why a broker that accepts tokens has no keys to check them with.

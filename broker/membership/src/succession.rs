@@ -1,0 +1,240 @@
+//! What a broker does about recoveries of its cluster. It takes the announcements of a newer incarnation, and remembers where the
+//! controllers of that one are, because its own setting `controllers` may name none of them. It also watches the records that it had to
+//! set aside.
+
+use log::data_dir::DataDir;
+use log::{Damage, LogError, StateFile};
+use parking_lot::Mutex;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::record::Endpoint;
+use protocol::metadata::recovery::follows;
+use protocol::rpc::pb::common::v1::SetAside;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use transport::machine;
+
+use crate::limits::{ANNOUNCEMENT_STORE_MS, CONTROLLERS_MAX, SET_ASIDE_CHECK_MS, SET_ASIDE_EXAMPLES};
+use crate::link::Controllers;
+use engine::metadata::images::Images;
+use engine::partition::set_aside;
+
+/// The file in the data directory with the last announcement.
+const FILE: &str = "announced";
+const VERSION: &str = "1";
+
+/// An incarnation and its controllers, the leader first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Announced {
+    pub incarnation: u64,
+    pub controllers: Vec<Endpoint>,
+}
+
+impl Announced {
+    /// Lines of text: the version of the format, the incarnation, and `HOST PORT` for each controller.
+    fn encode(&self) -> String {
+        let controllers: String = self.controllers.iter().map(|at| format!("{} {}\n", at.host, at.port)).collect();
+        format!("{VERSION}\n{}\n{controllers}", self.incarnation)
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let mut lines = text.lines();
+        lines.next().filter(|version| *version == VERSION)?;
+        let incarnation = lines.next()?.parse().ok()?;
+        let endpoint = |line: &str| {
+            let (host, port) = line.rsplit_once(' ')?;
+            Some(Endpoint { host: host.to_owned(), port: port.parse().ok()? })
+        };
+        Some(Self { incarnation, controllers: lines.map(endpoint).collect::<Option<_>>()? })
+    }
+
+    fn file(data: &DataDir) -> StateFile {
+        StateFile::new(Arc::clone(data.storage()), data.root().join(FILE))
+    }
+
+    /// The newest incarnation that the directory knows of, 0 for none, with its controllers if they were announced.
+    pub fn load(data: &DataDir) -> Result<Self, LogError> {
+        let (file, followed) = (Self::file(data), data.incarnation()?.unwrap_or_default());
+        let damaged = || Damage::new(file.path(), 0, format!("it is no announcement of version {VERSION}"));
+        let decode = |bytes: Vec<u8>| Self::decode(&String::from_utf8_lossy(&bytes)).ok_or_else(damaged);
+        let stored = file.load()?.map(decode).transpose()?;
+        let current = stored.filter(|stored| stored.incarnation == followed || follows(stored.incarnation, followed));
+        Ok(current.unwrap_or(Self { incarnation: followed, controllers: Vec::new() }))
+    }
+}
+
+#[derive(Debug)]
+pub struct Succession {
+    controllers: Controllers,
+    data: Arc<DataDir>,
+    images: Arc<Images>,
+    /// What the file holds. Locked while it is written.
+    stored: Mutex<Announced>,
+    /// Locked while set-aside records are counted or dismissed, so that an old count never replaces a newer one.
+    counting: Mutex<()>,
+}
+
+fn disk_error(error: &LogError) -> ApiError {
+    ApiError::new(if error.shortage().is_some() { ErrorCode::DiskFull } else { ErrorCode::Internal }, error.to_string())
+}
+
+fn stopping(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(ErrorCode::ShuttingDown, error.to_string())
+}
+
+impl Succession {
+    /// `stored` is what [`Announced::load`] has returned.
+    pub fn new(controllers: Controllers, data: Arc<DataDir>, images: Arc<Images>, stored: Announced) -> Arc<Self> {
+        let succession = Self { controllers, data, images, stored: Mutex::default(), counting: Mutex::default() };
+        succession.use_controllers(&stored);
+        *succession.stored.lock() = stored;
+        Arc::new(succession)
+    }
+
+    /// Asks the leader first, since each controller of a silent data centre would cost a connection timeout.
+    fn use_controllers(&self, announced: &Announced) {
+        announced.controllers.iter().for_each(|address| self.controllers.learn(address.clone()));
+        if let (Some(leader), None) = (announced.controllers.first(), self.controllers.active()) {
+            self.controllers.set_active(leader);
+        }
+    }
+
+    /// Takes an announcement, and returns the incarnation that this process belongs to. A newer one makes the broker stop serving, and
+    /// restart to join it.
+    pub async fn hear(self: &Arc<Self>, mut announced: Announced) -> Result<u64, ApiError> {
+        let (history, theirs) = (&self.controllers.history, announced.incarnation);
+        let bound = history.next().unwrap_or_else(|| history.incarnation());
+        if theirs == 0 || (theirs != bound && !follows(theirs, bound)) {
+            return Ok(bound);
+        }
+        announced.controllers.truncate(CONTROLLERS_MAX);
+        let (succession, to_store) = (Arc::clone(self), announced.clone());
+        let storing = machine::blocking(move || succession.store(to_store));
+        // The broker has to stop serving even if its disk hangs or is full. It is then told again.
+        let stored = tokio::time::timeout(Duration::from_millis(ANNOUNCEMENT_STORE_MS), storing).await;
+        if history.takes(theirs) {
+            self.use_controllers(&announced);
+        }
+        let stored = stored.map_err(|_| ApiError::new(ErrorCode::Timeout, "the announcement is not stored yet"))?;
+        stored.map_err(stopping)?.map_err(|error| disk_error(&error))?;
+        Ok(history.incarnation())
+    }
+
+    fn store(&self, announced: Announced) -> Result<(), LogError> {
+        let mut stored = self.stored.lock();
+        let is_current =
+            announced.incarnation == stored.incarnation || follows(announced.incarnation, stored.incarnation);
+        if is_current && *stored != announced {
+            Announced::file(&self.data).store(announced.encode().as_bytes())?;
+            *stored = announced;
+        }
+        Ok(())
+    }
+
+    /// Counts the set-aside records for heartbeats to report, after dismissing them if `dismiss` is set. Blocks.
+    fn count(&self, dismiss: bool) -> Result<(), LogError> {
+        let _counting = self.counting.lock();
+        if dismiss {
+            set_aside::dismiss(&self.data)?;
+        }
+        let (found, image) = (set_aside::acknowledged(&self.data)?, self.images.load());
+        let examples = found.keys().take(SET_ASIDE_EXAMPLES).map(|at| match image.topics.get(at.topic) {
+            Some(topic) => format!("{}/{}", topic.name, at.partition),
+            None => format!("{}/{}", at.topic, at.partition),
+        });
+        let report = SetAside {
+            partitions: found.len() as u64,
+            records: found.values().sum(),
+            directory: set_aside::acknowledged_dir(&self.data).display().to_string(),
+            examples: examples.collect(),
+        };
+        self.controllers.history.report_set_aside(Some(report).filter(|report| report.partitions > 0));
+        Ok(())
+    }
+
+    /// Stops reporting the records that are set aside now, and returns the directory in which they stay.
+    pub async fn dismiss(self: &Arc<Self>) -> Result<String, ApiError> {
+        let succession = Arc::clone(self);
+        machine::blocking(move || succession.count(true))
+            .await
+            .map_err(stopping)?
+            .map_err(|error| disk_error(&error))?;
+        Ok(set_aside::dismissed_dir(&self.data).display().to_string())
+    }
+
+    /// Keeps the count of set-aside records current. A cluster that was never recovered has none.
+    pub async fn watch_set_aside(self: Arc<Self>, stop: CancellationToken) {
+        let mut checks = tokio::time::interval(Duration::from_millis(SET_ASIDE_CHECK_MS));
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        while stop.run_until_cancelled(checks.tick()).await.is_some() {
+            match self.controllers.history.incarnation() {
+                0 => {}
+                1 => return,
+                _ => {
+                    let succession = Arc::clone(&self);
+                    if let Ok(Err(error)) = machine::blocking(move || succession.count(false)).await {
+                        tracing::warn!(%error, "the records that were set aside cannot be listed");
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::History;
+    use log::data_dir::{Expected, Identity, Role};
+    use log::storage::Storage;
+    use log::storage::memory::MemStorage;
+    use protocol::metadata::recovery::next_incarnation;
+    use std::path::Path;
+    use transport::channel::Dialer;
+    use uuid::Uuid;
+
+    fn formatted() -> Arc<DataDir> {
+        let (storage, root): (Arc<dyn Storage>, _) = (Arc::new(MemStorage::new()), Path::new("/data"));
+        let identity = Identity { cluster_id: Uuid::nil(), node_id: 1, role: Role::Broker, directory: Uuid::nil() };
+        DataDir::format(&storage, root, &identity).expect("an empty disk");
+        let expected = Expected { cluster_id: None, node_id: 1, role: Role::Broker };
+        Arc::new(DataDir::open(storage, root, &expected).expect("formatted"))
+    }
+
+    fn start(data: &Arc<DataDir>) -> Arc<Succession> {
+        let stored = Announced::load(data).expect("a sound disk");
+        let controllers = Controllers::new(Vec::new(), Dialer::plain(), History::of(stored.incarnation.max(1)));
+        Succession::new(controllers, Arc::clone(data), Arc::default(), stored)
+    }
+
+    fn announced(incarnation: u64, host: &str) -> Announced {
+        Announced { incarnation, controllers: vec![Endpoint { host: host.to_owned(), port: 9093 }] }
+    }
+
+    #[tokio::test]
+    async fn a_broker_that_hears_of_a_newer_incarnation_never_returns_to_its_own() {
+        let (data, newer, rival) = (formatted(), next_incarnation(1, 7), next_incarnation(1, 8));
+        let old = start(&data);
+        assert_eq!(old.hear(announced(newer, "c4")).await, Ok(1), "it has not joined yet");
+        assert_eq!(old.controllers.history.next(), Some(newer));
+        assert_eq!(old.hear(announced(rival, "c5")).await, Ok(newer));
+
+        // It was killed before it could stop in order.
+        let new = start(&data);
+        assert_eq!(
+            (new.controllers.history.incarnation(), new.controllers.all()),
+            (newer, announced(0, "c4").controllers)
+        );
+        assert_eq!(new.hear(announced(1, "c1")).await, Ok(newer));
+        assert_eq!(new.hear(announced(rival, "c5")).await, Ok(newer));
+        assert_eq!((new.controllers.history.next(), new.controllers.all().len()), (None, 1));
+    }
+
+    #[test]
+    fn version_1_of_the_file_stays_readable() {
+        let text = "1\n1000000008\n::1 9093\n";
+        assert_eq!(Announced::decode(text), Some(announced(1_000_000_008, "::1")));
+        assert_eq!(announced(1_000_000_008, "::1").encode(), text);
+        assert_eq!(Announced::decode("2\n1000000008\n"), None);
+    }
+}

@@ -1,0 +1,62 @@
+//! `seawall dc dismiss`: makes brokers stop reporting the acknowledged records that they have set aside after a recovery. It deletes
+//! nothing.
+
+use super::context::Context;
+use super::dc_failover::survey::{Survey, name};
+use super::exit::{Exit, Failure, exit_of};
+use super::output::confirm;
+use crate::views::failover::Dismissed;
+use clap::Args;
+use client_core::limits::FAILOVER_STEP_MS;
+use std::time::Duration;
+
+/// Options of `dc dismiss`.
+#[derive(Debug, Clone, Args)]
+pub struct Arguments {
+    /// Only the records of this broker [default: all brokers]
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u32).range(1..))]
+    broker: Option<u32>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<Exit, Failure> {
+    let mut survey = Survey::take(context).await?;
+    if let Some(id) = arguments.broker {
+        survey.answers.retain(|(_, answer)| answer.broker_id == id);
+        if survey.answers.is_empty() {
+            return Err(Failure::new(Exit::NotFound, format!("no broker {id} answers")));
+        }
+    }
+    let found: Vec<_> =
+        survey.answers.iter().filter_map(|(node, answer)| Some((node, answer, answer.set_aside.as_ref()?))).collect();
+    if !found.is_empty() {
+        let brokers: Vec<String> = found.iter().map(|(_, answer, _)| name(answer)).collect();
+        confirm(
+            &format!("health will no longer report the records set aside by {}", brokers.join(", ")),
+            arguments.yes,
+        )?;
+    }
+    let mut view = Vec::new();
+    for (node, answer, aside) in found {
+        let dismissed = node.dismiss_set_aside(Duration::from_millis(FAILOVER_STEP_MS)).await;
+        let directory = dismissed
+            .map_err(|error| Failure::new(exit_of(error.code), format!("{}: {}", name(answer), error.message)))?;
+        view.push(Dismissed {
+            broker: answer.broker_id,
+            partitions: aside.partitions,
+            records: aside.records,
+            directory,
+        });
+    }
+    context.done(&view, || {
+        let line =
+            |done: &Dismissed| format!("broker {}: dismissed; the records stay in {}\n", done.broker, done.directory);
+        if view.is_empty() {
+            "no broker that answers has records to dismiss".to_owned()
+        } else {
+            view.iter().map(line).collect()
+        }
+    })
+}

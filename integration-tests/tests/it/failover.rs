@@ -1,0 +1,103 @@
+//! A cluster in two data centres loses one, fails over with one command, and gets it back.
+
+use crate::program;
+use deploy::dev::layout::NodeName;
+use integration_tests::cluster::{Options, TestCluster};
+use integration_tests::wait::eventually;
+use serde_json::Value;
+
+fn two_sites(options: Options) -> TestCluster {
+    let cluster = TestCluster::start(program(), &Options { controllers: 4, brokers: 4, dcs: 2, ..options });
+    cluster.cli_ok(&["topic", "create", "events", "--partitions", "4"]);
+    cluster.produce("events", 0..1_000);
+    await_healthy(&cluster);
+    cluster
+}
+
+/// Waits until health, as this broker reports it, has this text, and returns all of it.
+fn await_finding(cluster: &TestCluster, broker: u32, text: &str) -> String {
+    let address = cluster.node(NodeName::broker(broker)).address();
+    eventually(text, || {
+        let output = cluster.cli(&["-b", &address, "cluster", "health", "-o", "json", "--timeout", "3s"]);
+        let health = String::from_utf8_lossy(&output.stdout).into_owned();
+        if health.contains(text) { Ok(health) } else { Err(format!("{output:?}")) }
+    })
+}
+
+fn await_healthy(cluster: &TestCluster) {
+    eventually("all controllers vote, and every partition has its full rule", || {
+        let output = cluster.cli(&["cluster", "health", "-o", "json", "--timeout", "3s"]);
+        let is_even = String::from_utf8_lossy(&output.stdout).contains("failover-needs-operator");
+        if output.status.success() && is_even { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}
+
+/// Kills the nodes of a data centre, and fails over from it.
+fn lose(cluster: &TestCluster, dc: &str) -> Value {
+    cluster.in_dc(dc).into_iter().for_each(|node| cluster.kill(node));
+    fail_over(cluster, dc, &[])
+}
+
+fn fail_over(cluster: &TestCluster, dc: &str, more: &[&str]) -> Value {
+    cluster.json(&[&["dc", "failover", "--lost", &format!("local/{dc}"), "--yes"], more].concat())
+}
+
+fn bring_back(cluster: &TestCluster, dc: &str) {
+    cluster.cluster.start(&cluster.in_dc(dc)).expect("they start");
+}
+
+#[test]
+fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
+    let cluster = two_sites(Options { tls: true, secure: true, ..Options::default() });
+    let needless = cluster.cli(&["dc", "failover", "--lost", "local/dc1", "--yes"]);
+    let said = String::from_utf8_lossy(&needless.stderr);
+    assert!(needless.status.code() == Some(6) && said.contains("no failover is needed"), "{needless:?}");
+
+    let first = lose(&cluster, "dc1");
+    assert_eq!((&first["provably_safe"], first["stranded"].as_array().map(Vec::len)), (&Value::Bool(true), Some(0)));
+    assert_eq!(fail_over(&cluster, "dc1", &[])["incarnation"], first["incarnation"], "it can be repeated");
+    cluster.produce("events", 1_000..1_100);
+    assert_eq!(cluster.consume("events"), (0..1_100).collect());
+    await_finding(&cluster, 2, "controllers-missing");
+
+    bring_back(&cluster, "dc1");
+    await_healthy(&cluster);
+    let second = lose(&cluster, "dc2");
+    assert!(second["incarnation"].as_u64() > first["incarnation"].as_u64(), "{second}");
+    cluster.produce("events", 1_100..1_200);
+    assert_eq!(cluster.consume("events"), (0..1_200).collect());
+}
+
+#[test]
+fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
+    let cluster = two_sites(Options::default());
+    lose(&cluster, "dc2");
+    cluster.produce_lines("events", "only in dc1\n", &["--partition", "0"]);
+    // The leader stops in order, so that it stores its high watermark.
+    let (controllers, brokers) = ([1, 3].map(NodeName::controller), [1, 3].map(NodeName::broker));
+    brokers.into_iter().for_each(|node| cluster.stop(node));
+    controllers.into_iter().for_each(|node| cluster.kill(node));
+    bring_back(&cluster, "dc2");
+    eventually("dc2 fails over, too", || {
+        let output = cluster.cli(&["dc", "failover", "--lost", "local/dc1", "--yes"]);
+        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+    cluster.produce("events", 1_000..1_100);
+
+    bring_back(&cluster, "dc1");
+    for broker in [1, 2] {
+        await_finding(&cluster, broker, "rival-incarnation");
+    }
+    fail_over(&cluster, "dc1", &["--overrule"]);
+    let health = await_finding(&cluster, 2, "records-set-aside");
+    let directory = health.split("log dump --records ").nth(1).and_then(|rest| rest.split('`').next());
+    let printed = cluster.cli_ok(&["log", "dump", "--records", directory.expect("health has the command")]);
+    assert!(printed.contains("only in dc1"), "{printed}");
+    assert_eq!(cluster.consume("events"), (0..1_100).collect());
+
+    eventually("nothing is left to report", || {
+        cluster.cli_ok(&["dc", "dismiss", "--yes"]);
+        let output = cluster.cli(&["cluster", "health", "--timeout", "3s"]);
+        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}

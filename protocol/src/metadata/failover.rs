@@ -1,0 +1,72 @@
+//! Going on without one of two data centres, after an operator has declared it lost: the first image of the new incarnation, and the
+//! partitions that cannot go on. `verdict` decides whether a failover is allowed.
+
+mod verdict;
+
+#[cfg(test)]
+mod tests;
+
+pub use verdict::{Doubt, Log, Plan, Refusal, Seal, Surveyed, Voter, cancellation, judge};
+
+use super::features::Feature;
+use super::image::MetadataImage;
+use super::record::{DataCentreLost, LossCause};
+use super::recovery::begin_after_gap;
+use super::topics::{Partition, Topic};
+use crate::ids::{BrokerId, TopicPartition};
+use crate::limits::FAILOVER_GAPS;
+use crate::locality::DataCentre;
+
+/// The two sides of a failover.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sites {
+    pub lost: DataCentre,
+    /// The data centre of the controller that begins the new incarnation.
+    pub kept: DataCentre,
+}
+
+/// The first image of `incarnation`. `survivor` has the whole log of the [founder](Plan::founder) applied, committed or not. `voters`: how
+/// many controllers there were. `at_ms`: the time, in ms since 1970.
+pub fn fail_over(survivor: &MetadataImage, incarnation: u64, voters: u16, sites: &Sites, at_ms: u64) -> MetadataImage {
+    let gap = FAILOVER_GAPS[usize::from(sites.lost > sites.kept)];
+    let mut image = begin_after_gap(survivor, incarnation, voters, gap);
+    if image.cluster.allows(Feature::DataCentreLoss) {
+        image.cluster.lose(DataCentreLost { dc: sites.lost.clone(), cause: LossCause::Failover, at_ms });
+    }
+    image
+}
+
+/// The replicas outside the lost data centre that have every committed record.
+fn complete_copies<'a>(
+    image: &'a MetadataImage,
+    partition: &'a Partition,
+    lost: &'a DataCentre,
+) -> impl Iterator<Item = BrokerId> + 'a {
+    let survives = |id: &BrokerId| image.brokers.get(*id).is_some_and(|broker| !lost.contains(&broker.locality));
+    partition.isr.iter().chain(&partition.elr).copied().filter(survives)
+}
+
+fn partitions_where(image: &MetadataImage, wanted: impl Fn(&Topic, &Partition) -> bool) -> Vec<TopicPartition> {
+    let mut found = Vec::new();
+    for topic in image.topics.iter().filter(|topic| topic.is_live()) {
+        found.extend(topic.numbered().filter(|(_, partition)| wanted(topic, partition)).map(|(at, _)| at));
+    }
+    found
+}
+
+/// The partitions that have no in-sync copy outside the lost data centre. They get no leader until it returns, or by an unclean election.
+pub fn stranded(image: &MetadataImage, lost: &DataCentre) -> Vec<TopicPartition> {
+    partitions_where(image, |_, partition| complete_copies(image, partition, lost).next().is_none())
+}
+
+/// The partitions that get a leader but refuse `acks=all`, because the remaining replicas cannot satisfy their rule and it may not be
+/// degraded.
+pub fn blocked(image: &MetadataImage, lost: &DataCentre) -> Vec<TopicPartition> {
+    let can_degrade = image.cluster.allows(Feature::DataCentreLoss);
+    let survives = |id: &BrokerId| image.brokers.get(*id).is_some_and(|broker| !lost.contains(&broker.locality));
+    partitions_where(image, |topic, partition| {
+        let left: Vec<BrokerId> = partition.hosts().filter(survives).collect();
+        let goes_on = (can_degrade && image.may_degrade(topic.id)) || image.satisfies(topic, partition, &left);
+        !goes_on && complete_copies(image, partition, lost).next().is_some()
+    })
+}
