@@ -19,6 +19,7 @@ ADDRESSES = {f"{role}{n}": f"127.0.{net}.{n}" for role, net in [("c", 1), ("b", 
 OWN_FOLDERS = ["/etc/seawall", "/var/lib/seawall"]
 TOOLS = [
     *["sudo", "systemctl", "journalctl"],
+    "start-two-sites",
     *["start-cluster", "secure-cluster", "add-node", "roll", "crash", "lose-disk", "small-disk", "open-transaction", "wait-for"],
 ]
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1

@@ -27,6 +27,7 @@ DIRECTORY_IDS = [
     "1d0b7c52-93ae-4f68-b1c4-07e5a2d9f311",
     "2a94e6f0-5c1b-47d3-8e72-b6f3c0a41d22",
     "3c57f8b1-e20d-4a96-a5b8-49d1e7c6f033",
+    "4e81a2d7-6b3f-4c05-9d27-f8a0b5c3e144",
 ]
 FIRST_MACHINES = ["c1", "c2", "c3", "b1", "b2", "b3"]
 BOOTSTRAP = "b1.example:9092,b2.example:9092,b3.example:9092"
@@ -122,30 +123,35 @@ def journalctl(arguments: list[str]) -> None:
     sys.stdout.writelines(unit_file(MACHINE, "log").read_text().splitlines(keepends=True)[-options.n :])
 
 
-def configure(machine: str) -> None:
+def locality(number: int, dcs: int) -> str:
+    return f"eu/dc{(number - 1) % dcs + 1}/rack{(number - 1) // dcs + 1}"
+
+
+def configure(machine: str, dcs: int = 3) -> None:
     """Writes the configuration that docs/operations/install.md shows. Machines 4 to 6 are in data centres 1 to 3 again."""
     role, number = ROLES[machine[0]], int(machine[1])
+    controllers = range(1, 5 if dcs == 2 else 4)
     lines = [
         f"node.id = {number}",
-        f'node.locality = "eu/dc{(number - 1) % 3 + 1}/rack{(number - 1) // 3 + 1}"',
+        f'node.locality = "{locality(number, dcs)}"',
         f'data.dir = "/var/lib/seawall/{role}"',
         f'metrics.listen = "0.0.0.0:{METRICS_PORTS[machine[0]]}"',
     ]
     if role == "controller":
-        voters = [f"{n}@c{n}.example:9093@eu/dc{n}/rack1#{id_}" for n, id_ in enumerate(DIRECTORY_IDS, 1)]
+        voters = [f"{n}@c{n}.example:9093@{locality(n, dcs)}#{DIRECTORY_IDS[n - 1]}" for n in controllers]
         lines += ['listen = "0.0.0.0:9093"', f'advertise = "{machine}.example:9093"', f"voters = {voters}"]
     else:
         for listener, port in [("client", 9092), ("internal", 9094)]:
             lines += [f'{listener}.listen = "0.0.0.0:{port}"', f'{listener}.advertise = "{machine}.example:{port}"']
-        lines.append(f"controllers = {[f'c{n}.example:9093' for n in (1, 2, 3)]}")
+        lines.append(f"controllers = {[f'c{n}.example:9093' for n in controllers]}")
     text = "".join(f"{line}\n" for line in lines).replace("'", '"')
     (folder(SCRATCH, machine) / f"etc/seawall/{role}.toml").write_text(text)
 
 
-def add_node(machines: list[str]) -> None:
+def add_node(machines: list[str], dcs: int = 3) -> None:
     for machine in machines:
         role = ROLES[machine[0]]
-        configure(machine)
+        configure(machine, dcs)
         script = f"sudo seawall format {role} --config /etc/seawall/{role}.toml --cluster-id {CLUSTER_ID}"
         subprocess.run(on_machine(SCRATCH, machine, script), check=True)
     for machine in machines:
@@ -158,10 +164,14 @@ def wait_until_healthy(machines: list[str]) -> None:
     wait_for(["seawall", "-b", os.environ.get("SEAWALL_BOOTSTRAP", BOOTSTRAP), "cluster", "health"])
 
 
-def start_cluster(more_brokers: list[str]) -> None:
-    add_node(FIRST_MACHINES + more_brokers)
-    wait_until_healthy(FIRST_MACHINES + more_brokers)
+def start_cluster(more_machines: list[str], dcs: int = 3) -> None:
+    add_node(FIRST_MACHINES + more_machines, dcs)
+    wait_until_healthy(FIRST_MACHINES + more_machines)
     (SCRATCH / "profile").write_text(f"export SEAWALL_BOOTSTRAP={BOOTSTRAP}\n")
+
+
+def start_two_sites(_: list[str]) -> None:
+    start_cluster(["c4", "b4"], dcs=2)
 
 
 def secure_cluster(_: list[str]) -> None:
@@ -246,6 +256,7 @@ COMMANDS: dict[str, Callable[[list[str]], None]] = {
     "systemctl": systemctl,
     "journalctl": journalctl,
     "start-cluster": start_cluster,
+    "start-two-sites": start_two_sites,
     "secure-cluster": secure_cluster,
     "add-node": add_node,
     "roll": roll,
