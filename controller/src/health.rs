@@ -159,6 +159,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         },
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
         brokers: brokers.collect(),
+        unwell: sessions.unwell(),
         problems,
     }
 }

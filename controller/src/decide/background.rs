@@ -5,7 +5,9 @@
 
 use super::changes::{Budget, Work};
 use super::command::Now;
+use super::review::review;
 use super::sessions::Sessions;
+use super::standing;
 use super::{deleted, demotion, drain, elections, fencing, grace, moves, replication, unclean};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
@@ -14,7 +16,11 @@ use protocol::metadata::image::MetadataImage;
 pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Sessions, now: Now, bytes: usize) -> bool {
     let work = &mut Work { draft, sessions, now, budget: Budget::new(bytes) };
     fencing::fence_expired(work);
+    standing::update(work);
     if !(demotion::demote(work) && elections::elect_leaderless(work) && moves::finish(work)) {
+        return true;
+    }
+    if !review(work) {
         return true;
     }
     drain::drain(work);

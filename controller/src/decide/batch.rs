@@ -97,6 +97,7 @@ fn too_large(bytes: usize) -> ApiError {
 fn record(committed: &MetadataImage, draft: &Draft<MetadataImage>, sessions: &mut Sessions, from: usize, now: Now) {
     let batch = committed.batch_no.next();
     for fact in &draft.facts()[from..] {
+        sessions.progress.review.note(fact);
         match fact {
             Fact::BrokerFenced(at) => sessions.fenced(*at, batch),
             Fact::BrokerRegistered(new) => sessions.registered(new.broker, new.epoch, batch, now.mono),

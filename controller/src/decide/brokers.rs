@@ -135,7 +135,7 @@ pub(super) fn prove(
     if !broker.proved {
         let admissible = broker.proof_admissible;
         let holds = |at: &protocol::ids::TopicPartition| {
-            admissible && image.topics.partition(*at).is_some_and(|p| p.replicas.contains(&command.broker))
+            admissible && image.topics.partition(*at).is_some_and(|p| p.is_electable(command.broker))
         };
         let proved = command.proved.iter().copied().filter(holds);
         sessions.progress.rescan_broker(command.broker);

@@ -39,7 +39,7 @@ impl Budget {
     pub(super) fn count_change(&mut self, change: &PartitionChange) {
         let list = |list: &Option<Vec<BrokerId>>| list.as_ref().map_or(1, |l| 2 + 5 * l.len());
         let lists = [&change.isr, &change.elr, &change.replicas, &change.adding, &change.removing];
-        let bytes = CHANGE_BYTES + lists.into_iter().map(list).sum::<usize>();
+        let bytes = CHANGE_BYTES + lists.into_iter().chain([&change.promoted]).map(list).sum::<usize>();
         self.bytes = self.bytes.saturating_sub(bytes);
         self.changes = self.changes.saturating_sub(1);
     }

@@ -1,24 +1,32 @@
-//! Who leads a partition, and who is in its ISR and ELR. These three change together, and only here.
+//! Who leads a partition, and who is in its ISR and ELR. These three change together with its rule, and only here.
+//!
+//! This file keeps each change safe. `fitness`, `protection` and `promotion` say which of the safe changes is wanted.
 
 use super::partition_factors::factor_after_move;
-use protocol::ids::BrokerId;
+use super::standing::{Fitness, Standing};
+use protocol::ids::{BrokerId, Millis, TopicId};
 use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{LeaderChange, PartitionChange, RecoveryState};
+use protocol::metadata::survival::Protection;
 use protocol::metadata::topics::{Partition, Topic, changed};
-use std::collections::BTreeSet;
 
-static NOBODY: BTreeSet<BrokerId> = BTreeSet::new();
+static UNKNOWN: Standing = Standing::unknown();
 
 /// Decides on the partitions of one topic.
 #[derive(Clone, Copy)]
 pub(super) struct Electorate<'a> {
-    image: &'a MetadataImage,
+    pub(super) image: &'a MetadataImage,
+    pub(super) topic: TopicId,
     /// The durability rule from the topic's configs. `topic_factor` applies to partitions without a replication factor
     /// of their own.
-    configured: DurabilityRule,
-    topic_factor: u16,
-    avoided: &'a BTreeSet<BrokerId>,
+    pub(super) configured: DurabilityRule,
+    pub(super) topic_factor: u16,
+    pub(super) standing: &'a Standing,
+    /// The time, in ms since 1970. Without it no rule is newly degraded.
+    pub(super) wall_ms: Option<Millis>,
+    /// Every inactive broker counts as gone, as it will once the controller has stopped waiting for it.
+    pub(super) is_forecast: bool,
 }
 
 /// The leader, ISR and ELR that a partition should have after a decision.
@@ -32,14 +40,23 @@ impl<'a> Electorate<'a> {
     pub(super) fn new(image: &'a MetadataImage, topic: &Topic) -> Self {
         Self {
             image,
+            topic: topic.id,
             configured: image.configured_rule(topic),
             topic_factor: topic.replication_factor,
-            avoided: &NOBODY,
+            standing: &UNKNOWN,
+            wall_ms: None,
+            is_forecast: false,
         }
     }
 
-    fn rule(&self, partition: &Partition) -> DurabilityRule {
-        self.configured.for_factor(partition.own_factor.unwrap_or(self.topic_factor)).with(partition.protection)
+    /// Takes into account which brokers are unwell, lag or are gone.
+    pub(super) fn knowing(self, standing: &'a Standing) -> Self {
+        Self { standing, ..self }
+    }
+
+    /// Like [`Self::knowing`], for changes that are written at this time and may degrade a rule.
+    pub(super) fn deciding(self, standing: &'a Standing, wall_ms: Millis) -> Self {
+        Self { wall_ms: Some(wall_ms), ..self.knowing(standing) }
     }
 
     /// The rule that the partition will have once its move has ended.
@@ -47,17 +64,12 @@ impl<'a> Electorate<'a> {
         self.configured.for_factor(factor_after_move(partition).unwrap_or(self.topic_factor)).with(partition.protection)
     }
 
-    /// Makes these brokers become or stay leader only if no other replica can lead.
-    pub(super) fn avoiding(self, avoided: &'a BTreeSet<BrokerId>) -> Self {
-        Self { avoided, ..self }
-    }
-
     /// Adapts leader, ISR and ELR to the state of the brokers (docs/design.md, "In-sync replicas"; KIP-966). None:
     /// nothing changes.
     ///
     /// * A broker that is fenced or shutting down is in no ISR and leads nothing. So a leader that restarts loses its
     ///   leadership, and the leader epoch rises before anybody leads again.
-    /// * The leader is the present one if it may stay, else the first active replica of the ISR, else the first active
+    /// * The leader is the present one if it may stay, else the fittest active replica of the ISR, else the fittest active
     ///   one of the ELR, which then is the whole ISR. Nobody else is elected.
     /// * The ELR is empty while the ISR satisfies the durability rule. Else it holds every replica that has left the
     ///   ISR since, except those that cannot prove their data after a restart, such as `unproved`.
@@ -66,16 +78,83 @@ impl<'a> Electorate<'a> {
         let stays = |b: &BrokerId| self.image.brokers.is_active(*b) && !lost(*b);
         let mut isr: Vec<_> = old.isr.iter().copied().filter(stays).collect();
         let leader = self.isr_candidate(old, &isr).or_else(|| self.elr_candidate(old, lost));
-        if let Some(leader) = leader.filter(|l| !isr.contains(l)) {
+        let Some(mut leader) = leader else {
+            let elr = self.elr(old, &isr, lost);
+            return self.change(number, old, NewState { isr, elr, leader: None });
+        };
+        leader = self.relief(old, leader, stays).unwrap_or(leader);
+        if !isr.contains(&leader) {
             isr = vec![leader];
         }
-        let elr = self.elr(old, &isr, lost);
-        self.change(number, old, NewState { isr, elr, leader })
+        let mut ruled = self.with_rule_for(old, &isr, leader);
+        if let Some(successor) = self.leader_after_demotion(old, &isr, leader) {
+            leader = successor;
+            isr.retain(|b| !old.promoted.contains(b));
+            ruled.promoted.clear();
+        }
+        self.conclude(number, old, ruled, isr, leader, lost)
     }
 
-    /// The partition after [`Self::elect`].
+    /// A member of the ELR that takes over from a leader which hangs or is cut off, and has no good follower left in its ISR.
+    ///
+    /// This is a clean election. There is an ELR only while the ISR is below the rule, and then nothing is committed. So the old leader has
+    /// no committed record that the ELR lacks, and it joins the ELR itself.
+    fn relief(&self, old: &Partition, leader: BrokerId, may_lead: impl Fn(&BrokerId) -> bool) -> Option<BrokerId> {
+        if old.elr.is_empty() || self.health(leader) != Fitness::Blocked {
+            return None;
+        }
+        let eligible: Vec<_> = old.elr.iter().copied().filter(may_lead).collect();
+        let successor = self.successor(old, leader, &eligible)?;
+        let ruled = self.with_rule_for(old, &[successor], successor);
+        self.rule(&ruled).holds(self.image, &self.usable(&ruled, &[successor])).then_some(successor)
+    }
+
+    /// The partition with the promoted observers and the rule that it needs to go on with this ISR and leader.
+    fn with_rule_for(&self, old: &Partition, isr: &[BrokerId], leader: BrokerId) -> Partition {
+        let mut ruled = old.clone();
+        let full = self.full_rule(old);
+        if isr.iter().all(|b| self.health(*b) != Fitness::Blocked) && full.holds(self.image, isr) {
+            return ruled;
+        }
+        self.promote(&mut ruled, isr, full);
+        ruled.protection.degraded = self.degradation(&ruled, isr, leader);
+        let rule = self.rule(&ruled);
+        self.promote(&mut ruled, isr, rule);
+        ruled
+    }
+
+    /// The change to this leader and ISR, less the followers that are unfit. `ruled` is from [`Self::with_rule_for`].
+    ///
+    /// The ELR is worked out under the new rule: as soon as that holds, records are committed that the ELR lacks. The full rule returns in
+    /// the very change in which the ISR satisfies it.
+    fn conclude(
+        &self,
+        number: u32,
+        old: &Partition,
+        mut ruled: Partition,
+        mut isr: Vec<BrokerId>,
+        leader: BrokerId,
+        lost: impl Fn(BrokerId) -> bool,
+    ) -> Option<PartitionChange> {
+        self.drop_unfit(&ruled, &mut isr, leader);
+        if ruled.protection.degraded.is_some() && self.full_rule(&ruled).holds(self.image, &isr) {
+            ruled.protection.degraded = None;
+        }
+        let elr = self.elr(&ruled, &isr, lost);
+        let change = self.change(number, &ruled, NewState { isr, elr, leader: Some(leader) });
+        let protection = (ruled.protection != old.protection).then_some(ruled.protection);
+        let promoted = (ruled.promoted != old.promoted).then_some(ruled.promoted);
+        if protection.is_none() && promoted.is_none() {
+            return change;
+        }
+        Some(PartitionChange { partition: number, protection, promoted, ..change.unwrap_or_default() })
+    }
+
+    /// The partition after [`Self::elect`], once the controller has stopped waiting for inactive brokers. This is a forecast: a rule that it
+    /// degrades has no valid date.
     pub(super) fn after_election(&self, number: u32, old: &Partition) -> Partition {
-        self.elect(number, old, None).map_or_else(|| old.clone(), |change| changed(old, &change))
+        let forecast = Self { is_forecast: true, wall_ms: self.wall_ms.or(Some(0)), ..*self };
+        forecast.elect(number, old, None).map_or_else(|| old.clone(), |change| changed(old, &change))
     }
 
     /// Moves leadership to this broker. Returns None if it already leads, or is not an active member of the ISR.
@@ -88,13 +167,14 @@ impl<'a> Electorate<'a> {
         self.change(number, old, new)
     }
 
-    /// Adopts an ISR that the leader has proposed and that has been validated. Proposing the current ISR also counts as
-    /// a change: it raises the partition epoch, so that earlier proposals fail. Leaders use this to resolve a proposal
-    /// whose outcome they do not know.
+    /// Adopts an ISR that the leader has proposed and that has been validated, less the followers that are unfit. Proposing
+    /// the current ISR also counts as a change: it raises the partition epoch, so that earlier proposals fail. Leaders use
+    /// this to resolve a proposal whose outcome they do not know.
     pub(super) fn adopt(&self, number: u32, old: &Partition, isr: Vec<BrokerId>) -> PartitionChange {
-        let elr = self.elr(old, &isr, |b| self.cannot_prove(b));
-        let same = PartitionChange { partition: number, isr: Some(isr.clone()), ..PartitionChange::default() };
-        self.change(number, old, NewState { isr, elr, leader: old.leader }).unwrap_or(same)
+        let same = PartitionChange { partition: number, isr: Some(old.isr.clone()), ..PartitionChange::default() };
+        let Some(leader) = old.leader else { return same };
+        let ruled = self.with_rule_for(old, &isr, leader);
+        self.conclude(number, old, ruled, isr, leader, |b| self.cannot_prove(b)).unwrap_or(same)
     }
 
     /// Completes a move once all new replicas are in the ISR, and the ISR satisfies the durability rule without the
@@ -106,13 +186,18 @@ impl<'a> Electorate<'a> {
         }
         let target = old.target();
         let active = |b: &&BrokerId| self.image.brokers.is_active(**b);
-        let isr: Vec<_> = target.iter().filter(|b| old.isr.contains(b)).filter(active).copied().collect();
+        let isr: Vec<_> =
+            target.iter().chain(&old.promoted).filter(|b| old.isr.contains(b)).filter(active).copied().collect();
         let arrived = old.adding.iter().all(|b| isr.contains(b));
         let safe = self.rule_after_move(old).holds(self.image, &isr);
         let leader = self.isr_candidate(old, &isr)?;
         if !arrived || !safe {
             return None;
         }
+        let factor = factor_after_move(old).unwrap_or(self.topic_factor);
+        let full = Protection { degraded: None, ..old.protection };
+        let is_restored =
+            full != old.protection && self.configured.for_factor(factor).with(full).holds(self.image, &isr);
         let none = Some(Vec::new());
         let change = self.change(number, old, NewState { isr, elr: Vec::new(), leader: Some(leader) });
         let change = change.unwrap_or(PartitionChange { partition: number, ..PartitionChange::default() });
@@ -122,6 +207,7 @@ impl<'a> Electorate<'a> {
             adding: none.clone(),
             removing: none,
             bump_leader_epoch,
+            protection: is_restored.then_some(full),
             ..change
         })
     }
@@ -131,19 +217,18 @@ impl<'a> Electorate<'a> {
         old.isr.iter().chain(&old.elr).any(|b| self.image.brokers.is_active(*b) && !self.cannot_prove(*b))
     }
 
-    /// The current leader if it is in `isr`, otherwise the first member of `isr` in preference order. Avoided brokers
-    /// are chosen only if there is no other member.
+    /// The current leader if it is in `isr` and need not give way, otherwise the fittest member of `isr`.
     fn isr_candidate(&self, old: &Partition, isr: &[BrokerId]) -> Option<BrokerId> {
-        let present = old.leader.filter(|l| isr.contains(l));
-        let wanted = present.filter(|l| !self.avoided.contains(l));
-        wanted
-            .or_else(|| in_order(old, isr).find(|b| !self.avoided.contains(b)))
-            .or(present)
-            .or_else(|| in_order(old, isr).next())
+        match old.leader.filter(|l| isr.contains(l)) {
+            Some(present) => self.successor(old, present, isr).or(Some(present)),
+            None => self.fittest(old, isr),
+        }
     }
 
     fn elr_candidate(&self, old: &Partition, lost: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
-        in_order(old, &old.elr).find(|b| self.image.brokers.is_active(*b) && !lost(*b))
+        let eligible: Vec<_> =
+            old.elr.iter().copied().filter(|b| self.image.brokers.is_active(*b) && !lost(*b)).collect();
+        self.fittest(old, &eligible)
     }
 
     fn elr(&self, old: &Partition, isr: &[BrokerId], lost: impl Fn(BrokerId) -> bool) -> Vec<BrokerId> {
@@ -194,7 +279,7 @@ impl<'a> Electorate<'a> {
 }
 
 /// These members in the partition's preference order.
-fn in_order<'p>(old: &'p Partition, members: &'p [BrokerId]) -> impl Iterator<Item = BrokerId> + 'p {
+pub(super) fn in_order<'p>(old: &'p Partition, members: &'p [BrokerId]) -> impl Iterator<Item = BrokerId> + 'p {
     old.electable().filter(|b| members.contains(b))
 }
 

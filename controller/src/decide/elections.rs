@@ -4,12 +4,13 @@
 use super::admin::error_and_text;
 use super::changes::{Work, push_changes, scan};
 use super::election::Electorate;
+use super::leader_preference::{area_rank, best_leader, preferred_leader};
 use super::limits::{ELECTIONS_MAX, PREFERRED_CHECK_MS, PREFERRED_MOVES_MAX, PREFERRED_SCAN_MAX};
 use super::lookup::{self, live};
 use super::progress::ScanPosition;
 use super::{Decide, Deciding, unclean};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::TopicPartition;
+use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::{Partition, Topic};
@@ -32,6 +33,7 @@ impl Decide for wire::ElectLeadersRequest {
 
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::ElectLeadersResponse, ApiError> {
         let mut scope = in_scope(on.draft.state(), self)?.into_iter();
+        let avoided = on.sessions.avoided(on.draft.state(), on.now.mono);
         let mut results = Vec::new();
         for at in scope.by_ref().take(ELECTIONS_MAX) {
             let (survivors, outcome) = if self.unclean {
@@ -40,7 +42,7 @@ impl Decide for wire::ElectLeadersRequest {
                 let survivors = unclean::survivors(on.draft.state(), on.sessions, at);
                 (survivors, unclean::elect(on.draft, on.sessions, on.now, at, self, on.request.at_ms))
             } else {
-                (Vec::new(), elect_preferred(on.draft, at, self.dry_run))
+                (Vec::new(), elect_preferred(on.draft, &avoided, at, self.dry_run))
             };
             results.push(result(on.draft.state(), at, survivors, outcome));
         }
@@ -54,12 +56,12 @@ impl Decide for wire::ElectLeadersRequest {
 }
 
 fn in_scope(image: &MetadataImage, request: &wire::ElectLeadersRequest) -> Result<Vec<TopicPartition>, ApiError> {
-    let needed = |p: &Partition| match request.unclean {
+    let needed = |topic: &Topic, p: &Partition| match request.unclean {
         true => p.leader.is_none(),
-        false => p.leader.is_some() && p.leader != p.replicas.first().copied(),
+        false => p.leader.is_some() && p.leader != preferred_leader(image, topic, p),
     };
     let of = |topic: &Topic| -> Vec<TopicPartition> {
-        let numbered = (0_u32..).zip(topic.partitions.iter()).filter(|(_, p)| needed(p));
+        let numbered = (0_u32..).zip(topic.partitions.iter()).filter(|(_, p)| needed(topic, p));
         numbered.map(|(partition, _)| TopicPartition { topic: topic.id, partition }).collect()
     };
     if request.topic.is_empty() {
@@ -71,15 +73,25 @@ fn in_scope(image: &MetadataImage, request: &wire::ElectLeadersRequest) -> Resul
     Ok(vec![TopicPartition { topic: topic.id, partition }])
 }
 
-fn elect_preferred(draft: &mut Draft<MetadataImage>, at: TopicPartition, dry_run: bool) -> Result<String, ApiError> {
+fn elect_preferred(
+    draft: &mut Draft<MetadataImage>,
+    avoided: &BTreeSet<BrokerId>,
+    at: TopicPartition,
+    dry_run: bool,
+) -> Result<String, ApiError> {
     let image = draft.state();
     let (topic, old) = lookup::live_partition(image, at)?;
-    let first = old.replicas.first().copied().unwrap_or_default();
+    let first = preferred_leader(image, topic, old).unwrap_or_default();
     if old.leader == Some(first) {
         return Err(ApiError::new(ErrorCode::ElectionNotNeeded, format!("broker {first} leads already")));
     }
-    let change = Electorate::new(image, topic).prefer(at.partition, old, first).ok_or_else(|| {
-        let why = if image.brokers.is_active(first) { "is not in the ISR yet" } else { "is not active" };
+    let change = Electorate::new(image, topic).prefer(at.partition, old, first);
+    let change = change.filter(|_| !avoided.contains(&first)).ok_or_else(|| {
+        let why = match (image.brokers.is_active(first), avoided.contains(&first)) {
+            (false, _) => "is not active",
+            (true, true) => "is unwell, demoted or behind the metadata; see `seawall cluster health`",
+            (true, false) => "is not in the ISR yet",
+        };
         ApiError::new(ErrorCode::EligibleLeadersNotAvailable, format!("the preferred leader, broker {first}, {why}"))
     })?;
     if !dry_run {
@@ -119,11 +131,12 @@ pub(super) fn elect_leaderless(work: &mut Work<'_>) -> bool {
     if position.done {
         return true;
     }
+    let electorate = |topic| Electorate::new(image, topic).deciding(work.sessions.standing(), work.now.wall);
     let leaderless = |after| image.topics.leaderless_after(after);
     let (changes, position) = scan(&mut work.budget, position.last, leaderless, |at| {
         let (topic, old) = live(image, at)?;
         let may_have_candidate = old.isr.iter().chain(&old.elr).any(|b| image.brokers.is_active(*b));
-        may_have_candidate.then(|| Electorate::new(image, topic).elect(at.partition, old, None))?
+        may_have_candidate.then(|| electorate(topic).elect(at.partition, old, None))?
     });
     push_changes(work.draft, changes);
     work.sessions.progress.leaderless = Some((active, position));
@@ -138,7 +151,9 @@ pub(super) fn return_leadership(work: &mut Work<'_>) {
     }
     work.sessions.progress.preferred_check_at = now + PREFERRED_CHECK_MS;
     let image = work.draft.state();
-    let steady: BTreeSet<_> = image.brokers.iter().filter(|b| work.sessions.is_steady(b, now)).map(|b| b.id).collect();
+    let avoided = work.sessions.avoided(image, now);
+    let steady = image.brokers.iter().filter(|b| work.sessions.is_steady(b, now) && !avoided.contains(&b.id));
+    let steady: BTreeSet<_> = steady.map(|b| b.id).collect();
     let from = work.sessions.progress.preferred_from;
     let (mut changes, mut seen, mut next) = (Vec::new(), 0_usize, None);
     'topics: for topic in image.topics.iter_from(from.map(|at| at.topic)).filter(|t| t.is_live()) {
@@ -151,7 +166,7 @@ pub(super) fn return_leadership(work: &mut Work<'_>) {
                 break 'topics;
             }
             seen += 1;
-            let preferred = old.replicas.first().copied().filter(|b| old.leader.is_some() && steady.contains(b));
+            let preferred = better_leader(image, topic, old, &steady);
             if let Some(change) = preferred.and_then(|b| electorate.prefer(partition, old, b)) {
                 work.budget.count_change(&change);
                 changes.push((at, change));
@@ -160,6 +175,24 @@ pub(super) fn return_leadership(work: &mut Work<'_>) {
     }
     push_changes(work.draft, changes);
     work.sessions.progress.preferred_from = next;
+}
+
+/// The steady replica that should lead instead of the present leader: the preferred one, or while that cannot, one in a more wanted area.
+fn better_leader(
+    image: &MetadataImage,
+    topic: &Topic,
+    old: &Partition,
+    steady: &BTreeSet<BrokerId>,
+) -> Option<BrokerId> {
+    let leader = old.leader?;
+    let is_ready = |b: &BrokerId| steady.contains(b) && old.isr.contains(b) && !old.removing.contains(b);
+    let preferred = preferred_leader(image, topic, old)?;
+    if preferred == leader || is_ready(&preferred) {
+        return Some(preferred).filter(|_| preferred != leader);
+    }
+    let areas = image.leader_areas(topic.id);
+    best_leader(image, topic.id, old.replicas.iter().copied().filter(is_ready))
+        .filter(|b| area_rank(image, &areas, *b) < area_rank(image, &areas, leader))
 }
 
 #[cfg(test)]

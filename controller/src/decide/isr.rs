@@ -1,13 +1,14 @@
-//! ISR changes, which leaders propose (KIP-497, KIP-903). The controller only checks them.
+//! ISR changes, which leaders propose (KIP-497, KIP-903). The controller checks them, and keeps unwell brokers out.
 //!
 //! A proposal must name the current leader epoch and partition epoch. So a delayed or repeated proposal never brings a
 //! former member back into the ISR.
 
 use super::changes::push_changes;
-use super::command::{AlterPartition, AlterPartitions, AlterResult, Reply};
+use super::command::{AlterPartition, AlterPartitions, AlterResult, Now, Reply};
 use super::election::Electorate;
 use super::limits::ALTERATIONS_MAX;
 use super::lookup::{self, live};
+use super::sessions::Sessions;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use protocol::metadata::draft::Draft;
@@ -18,14 +19,19 @@ use std::collections::BTreeSet;
 
 /// Decides on each proposal separately. If a partition is named twice, the second proposal has an outdated partition
 /// epoch.
-pub(super) fn alter(draft: &mut Draft<MetadataImage>, command: &AlterPartitions) -> Result<Reply, ApiError> {
+pub(super) fn alter(
+    draft: &mut Draft<MetadataImage>,
+    sessions: &Sessions,
+    now: Now,
+    command: &AlterPartitions,
+) -> Result<Reply, ApiError> {
     lookup::registration(draft.state(), command.broker, command.epoch)?;
     if command.partitions.len() > ALTERATIONS_MAX {
         let (count, limit) = (command.partitions.len(), format!("at most {ALTERATIONS_MAX}"));
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "partitions", count, limit));
     }
     let results = command.partitions.iter().map(|proposal| {
-        let checked = check(draft.state(), command.broker, proposal);
+        let checked = check(draft.state(), sessions, now, command.broker, proposal);
         let done = checked.map(|change| push_changes(draft, vec![(proposal.at, change)]));
         result(draft.state(), proposal, done.err())
     });
@@ -33,7 +39,13 @@ pub(super) fn alter(draft: &mut Draft<MetadataImage>, command: &AlterPartitions)
 }
 
 /// Checks a proposal, in the same order as Kafka (KIP-497). The first error counts.
-fn check(image: &MetadataImage, asker: BrokerId, proposal: &AlterPartition) -> Result<PartitionChange, ErrorCode> {
+fn check(
+    image: &MetadataImage,
+    sessions: &Sessions,
+    now: Now,
+    asker: BrokerId,
+    proposal: &AlterPartition,
+) -> Result<PartitionChange, ErrorCode> {
     if image.topics.get(proposal.at.topic).is_none_or(|t| !t.is_live()) {
         return Err(ErrorCode::UnknownTopic);
     }
@@ -56,8 +68,17 @@ fn check(image: &MetadataImage, asker: BrokerId, proposal: &AlterPartition) -> R
     if !proposal.isr.iter().all(|(broker, epoch)| is_eligible(image, *broker, *epoch)) {
         return Err(ErrorCode::IneligibleReplica);
     }
-    let isr = proposal.isr.iter().map(|(broker, _)| *broker).collect();
-    Ok(Electorate::new(image, topic).adopt(proposal.at.partition, old, isr))
+    let isr: Vec<_> = proposal.isr.iter().map(|(broker, _)| *broker).collect();
+    let grows = isr.iter().any(|b| !old.isr.contains(b));
+    let electorate = Electorate::new(image, topic).deciding(sessions.standing(), now.wall);
+    let change = electorate.adopt(proposal.at.partition, old, isr);
+    // The rest of a proposal is adopted without its unwell newcomers. If there is no rest, a refusal makes the leader pause before it
+    // asks again.
+    let is_same = |new: &Vec<BrokerId>| new.len() == old.isr.len() && new.iter().all(|b| old.isr.contains(b));
+    if grows && change.isr.as_ref().is_none_or(is_same) {
+        return Err(ErrorCode::IneligibleReplica);
+    }
+    Ok(change)
 }
 
 /// Whether the proposed members are distinct replicas of the partition, include the leader, and include no observer that is not promoted.

@@ -27,6 +27,31 @@ pub const ELECTIONS_MAX: usize = 5_000;
 /// How long a broker must have been active before leadership returns to it. Without this wait, a broker in a restart
 /// loop would interrupt its partitions each time.
 pub const PREFERRED_HOLD_MS: Millis = 30_000;
+/// How long a stall, a broken link, or a full disk must last before the broker is avoided. The session timeout applies instead if
+/// it is longer. Healthy disks pause for up to a second, and leaders must move before `replica.lag.max.ms` makes them shrink their ISRs.
+pub const UNWELL_AFTER_MS_MIN: Millis = 2_000;
+/// A broker or a data centre is taken back once it has been well for this many times as long as it takes to be avoided. A fault that goes
+/// on shows again well within that time.
+pub const UNWELL_HOLD_FACTOR: Millis = 5;
+/// How often relapses can double that time: up to about ten minutes, so that a repaired broker is not kept out for hours.
+pub const UNWELL_HOLD_DOUBLINGS_MAX: u32 = 6;
+/// Trouble counts as a relapse if it begins this soon after the broker or data centre was taken back: several times the longest hold.
+pub const RELAPSE_WINDOW_MS: Millis = 3_600_000;
+/// Syncs that are faster than this never count as slow. Moving leaders would cost clients more than it saves.
+pub const SLOW_SYNC_MS: Millis = 200;
+/// A slow disk is avoided after this many times as long as a hanging one. Brokers report the median of their last five seconds, so it takes
+/// that long to see whether all disks have become slow.
+pub const SLOW_DISK_WAIT_FACTOR: Millis = 3;
+/// How many times slower than the others a disk must be to stand out. Uneven load alone explains a factor of two or three.
+pub const SLOW_DISK_FACTOR: Millis = 5;
+/// Partitions of each broker that are examined to find out with whom it replicates. This is repeated for as long as a link is broken.
+pub const LINK_SAMPLE_MAX: usize = 64;
+/// How long the first brokers of a cluster that starts as a whole wait for the others, before those count as gone.
+pub const CLUSTER_START_MS: Millis = 10_000;
+/// A degraded rule asks for at least this many replicas, unless the full rule asks for fewer. One disk is never enough.
+pub const DEGRADED_REPLICAS_MIN: usize = 2;
+/// Partitions whose leader, ISR and rule one batch reviews. A review costs about as much as a change.
+pub const REVIEW_SCAN_MAX: usize = 5_000;
 /// Time between two checks for partitions whose leader is not the preferred replica.
 pub const PREFERRED_CHECK_MS: Millis = 5_000;
 /// Leaderships that one check moves back to preferred replicas. Each move briefly interrupts its partition.

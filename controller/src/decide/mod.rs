@@ -7,6 +7,7 @@
 mod access;
 pub(crate) mod admin;
 mod assignment;
+mod avoidance;
 mod background;
 pub mod batch;
 pub mod brokers;
@@ -20,12 +21,14 @@ mod election;
 mod elections;
 pub(crate) mod explain;
 mod fencing;
+mod fitness;
 pub mod foresight;
 mod goal_settings;
 pub mod goals;
 mod grace;
 pub(crate) mod health;
 mod isr;
+pub(crate) mod leader_preference;
 mod leaving;
 pub mod limits;
 pub(crate) mod lookup;
@@ -35,9 +38,14 @@ mod observers;
 mod partition_factors;
 mod placement;
 mod progress;
+mod promotion;
+mod protection;
 mod reassign;
 mod replication;
+mod review;
 pub mod sessions;
+mod sites;
+mod standing;
 mod text;
 mod topics;
 mod unclean;
@@ -66,7 +74,7 @@ pub fn decide(
         Command::Register(c) => brokers::register(draft, sessions, now.mono, c),
         Command::ProveRestart(c) => brokers::prove(draft, sessions, c),
         Command::Heartbeat(c) => brokers::heartbeat(draft, sessions, now.mono, c),
-        Command::AlterPartitions(c) => isr::alter(draft, c),
+        Command::AlterPartitions(c) => isr::alter(draft, sessions, now, c),
         Command::ReportLogEnds(c) => unclean::report(draft.state(), sessions, c),
         Command::Execute(request) => execute(&mut Deciding { draft, sessions, now, request }).map(Reply::Executed),
     }

@@ -34,6 +34,10 @@ pub(super) fn begin(number: u32, old: &Partition, to: &[BrokerId]) -> Option<Par
     // Dropping a replica starts a new leader epoch. If the replica is added again with an empty log, the positions that
     // it reported before must not count.
     let leaves = old.replicas.iter().any(|b| !replicas.contains(b));
+    // An observer that becomes a replica keeps its log, and its place in the ISR if it was promoted.
+    let without_targets = |list: &[BrokerId]| {
+        list.iter().any(|b| to.contains(b)).then(|| list.iter().copied().filter(|b| !to.contains(b)).collect())
+    };
     let same = replicas == old.replicas && adding == old.adding && removing == old.removing;
     (!same).then_some(PartitionChange {
         partition: number,
@@ -41,6 +45,8 @@ pub(super) fn begin(number: u32, old: &Partition, to: &[BrokerId]) -> Option<Par
         adding: Some(adding),
         removing: Some(removing),
         bump_leader_epoch: leaves,
+        observers: without_targets(&old.observers),
+        promoted: without_targets(&old.promoted),
         ..PartitionChange::default()
     })
 }
@@ -62,11 +68,11 @@ fn paired(before: &[BrokerId], to: &[BrokerId], adding: &[BrokerId]) -> Vec<Brok
 /// Ends moves whose new replicas are in sync. Returns false if the budget is spent.
 pub(super) fn finish(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
-    let lagging = work.sessions.lagging(image, work.now.mono);
+    let standing = work.sessions.standing();
     let moving = |after| image.topics.moving_after(after);
     let (changes, position) = scan(&mut work.budget, work.sessions.progress.moving, moving, |at| {
         let (topic, old) = live(image, at)?;
-        Electorate::new(image, topic).avoiding(&lagging).finish_move(at.partition, old)
+        Electorate::new(image, topic).knowing(standing).finish_move(at.partition, old)
     });
     let ended: Vec<_> = changes.iter().map(|(at, _)| *at).collect();
     push_changes(work.draft, changes);

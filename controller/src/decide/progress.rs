@@ -3,6 +3,7 @@
 //! The progress is reset after a takeover, and after a batch that was not applied. A reset only repeats some scans; it
 //! never changes a decision.
 
+use super::review::ReviewProgress;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::record::BrokerRef;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +15,6 @@ pub(super) enum ScanReason {
     Unproved,
     /// Like `Unproved`, for the partitions of deleted topics.
     UnprovedDeleted,
-    /// The broker has not applied recent metadata, and should give up its leaderships.
-    Lagging,
 }
 
 /// How far a scan over partitions has got.
@@ -37,6 +36,7 @@ pub(super) struct ScanProgress {
     pub(super) leaderless: Option<(Vec<(BrokerId, BrokerEpoch)>, ScanPosition)>,
     /// The last partition whose move was checked.
     pub(super) moving: Option<TopicPartition>,
+    pub(super) review: ReviewProgress,
     pub(super) preferred_check_at: Millis,
     /// The partition with which the check for preferred leaders continues.
     pub(super) preferred_from: Option<TopicPartition>,
@@ -90,11 +90,6 @@ impl ScanProgress {
 
     pub(super) fn set_scan_of(&mut self, at: BrokerRef, reason: ScanReason, position: ScanPosition) {
         self.brokers.insert((at.broker, at.epoch, reason), position);
-    }
-
-    /// Forgets the scans of brokers that lagged and no longer do.
-    pub(super) fn keep_lagging(&mut self, lagging: &BTreeSet<BrokerId>) {
-        self.brokers.retain(|(id, _, reason), _| *reason != ScanReason::Lagging || lagging.contains(id));
     }
 
     /// Restarts the scans of this broker's partitions, because it has sent another proof or is being removed.

@@ -16,6 +16,7 @@ use super::command::{Heartbeat, HeartbeatAnswer, ReportedEnd};
 use super::limits::{BROKERS_MAX, PREFERRED_HOLD_MS};
 use super::lookup;
 use super::progress::ScanProgress;
+use super::standing::Watch;
 use clocks::Clocks;
 use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicPartition};
@@ -81,6 +82,7 @@ pub struct Sessions {
     /// The log ends that replicas of leaderless partitions have reported. Brokers repeat these reports, so a new
     /// controller gets them too.
     pub(super) log_ends: BTreeMap<TopicPartition, BTreeMap<BrokerId, ReportedEnd>>,
+    pub(super) watch: Watch,
     pub(super) progress: ScanProgress,
 }
 
@@ -319,6 +321,7 @@ impl Sessions {
         self.contacts.remove(&broker);
         self.clocks.forget(ClockOwner::Broker(broker));
         self.reports.forget(broker);
+        self.watch.presence.forget(broker);
         self.fenced_in.remove(&broker);
         self.forget_reports(broker);
         self.progress.rescan_broker(broker);
@@ -338,6 +341,12 @@ impl Sessions {
 
     /// A batch that is being written unfences the broker.
     pub(super) fn unfenced(&mut self, broker: BrokerId, now: Millis) {
+        self.watch.presence.unfenced(broker, now);
+        self.restart_hold(broker, now);
+    }
+
+    /// Makes the broker wait for the whole hold time again before leadership returns to it.
+    pub(super) fn restart_hold(&mut self, broker: BrokerId, now: Millis) {
         if let Some(contact) = self.contacts.get_mut(&broker) {
             contact.active_since = Some(now);
         }
@@ -372,6 +381,12 @@ impl Sessions {
             self.fences_from = self.fences_from.max(now + self.timers.lease_ms);
         }
         self.last_awake = self.last_awake.max(now);
+    }
+
+    /// Whether the broker is demonstrably running: its stream is open, and it has sent a heartbeat within a lease.
+    pub(super) fn is_heard(&self, broker: &Broker, now: Millis) -> bool {
+        let contact = self.contact(broker.id, broker.epoch);
+        contact.is_some_and(|c| !c.reset && now.saturating_sub(c.last) <= self.timers.lease_ms)
     }
 
     /// Whether the broker has been behind the committed metadata for a session timeout.

@@ -136,13 +136,13 @@ fn a_requested_leader_must_be_an_active_isr_member() {
 #[test]
 fn avoided_brokers_lead_only_if_no_other_can() {
     let (mut world, at) = world();
-    let avoid = BTreeSet::from([b(1)]);
+    let standing = Standing { lagging: [b(1)].into(), ..Standing::default() };
     let (topic, old) = live(&world.image, at).expect("live");
-    let change = Electorate::new(&world.image, topic).avoiding(&avoid).elect(0, old, None).expect("moved");
+    let change = Electorate::new(&world.image, topic).knowing(&standing).elect(0, old, None).expect("moved");
     assert!(matches!(change.leader, LeaderChange::Broker(l) if l != b(1)) && change.isr.is_none());
     world.set_isr(at, &[1]);
     let (topic, old) = live(&world.image, at).expect("live");
-    assert_eq!(Electorate::new(&world.image, topic).avoiding(&avoid).elect(0, old, None), None);
+    assert_eq!(Electorate::new(&world.image, topic).knowing(&standing).elect(0, old, None), None);
 }
 
 #[test]

@@ -58,6 +58,7 @@ kinds! {
     PartitionsOffline = "partitions-offline", Broken;
     PartitionsUnderMinIsr = "partitions-under-min-isr", Broken;
     BrokerDiskFull = "broker-disk-full", Broken;
+    BrokerStalled = "broker-stalled", Broken;
     AddressUnreachable = "address-unreachable", Broken;
     AddressShared = "address-shared", Broken;
     CertificateExpired = "certificate-expired", Broken;
@@ -69,6 +70,9 @@ kinds! {
     VotersUneven = "voters-uneven", Weak;
     RecordsSetAside = "records-set-aside", Weak;
     VotersChanging = "voters-changing", Weak;
+    DataCentreLost = "data-centre-lost", Weak;
+    PartitionsDegraded = "partitions-degraded", Weak;
+    BrokerUnwell = "broker-unwell", Weak;
     BrokerDown = "broker-down", Weak;
     BrokerBehind = "broker-behind", Weak;
     PartitionsUnderReplicated = "partitions-under-replicated", Weak;
@@ -89,6 +93,7 @@ kinds! {
     GoalOverridden = "goal-overridden", Note;
     NoGoal = "no-survival-goal", Note;
     ObserversMissing = "observers-missing", Note;
+    BrokerDemoted = "broker-demoted", Note;
     NoSpareController = "no-spare-controller", Note;
     FailoverNeedsOperator = "failover-needs-operator", Note;
     VotersInOneCentre = "voters-in-one-data-centre", Note;

@@ -15,7 +15,9 @@ mod incarnations;
 mod nodes;
 mod partitions;
 mod reports;
+mod sites;
 mod unclean;
+mod unwell;
 
 pub(crate) use disk_trend::DiskTrend;
 pub(crate) use finding::{Finding, Kind};
@@ -33,6 +35,8 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     controllers::findings(image, reports, now, &mut found);
     incarnations::findings(image, reports, &mut found);
     brokers::findings(image, reports, now, &mut found);
+    unwell::findings(image, &reports.unwell, &mut found);
+    sites::findings(image, &reports.problems.exposure, &mut found);
     nodes::findings(image, reports, &mut found);
     found.extend(unclean::finding(image, reports.wall_ms));
     addresses::findings(image, reports, &mut found);

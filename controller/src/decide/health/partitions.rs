@@ -2,6 +2,7 @@
 //! image.
 
 use super::finding::{Finding, Kind};
+use super::sites::Exposure;
 use crate::decide::limits::HEALTH_NAMED_MAX;
 use crate::decide::text::some_of;
 use crate::decide::{drain, moves};
@@ -34,6 +35,7 @@ pub(crate) struct PartitionProblems {
     under_replicated: PartitionSample,
     /// How many of the under-replicated partitions would refuse `acks=all` if they lost another replica.
     at_the_limit: usize,
+    pub(super) exposure: Exposure,
     stuck_moves: PartitionSample,
     /// What the first stuck move is waiting for.
     stuck_on: String,
@@ -55,6 +57,7 @@ pub(crate) fn is_under_replicated(topic: &Topic, partition: &Partition, brokers:
 pub(crate) fn problems(image: &MetadataImage) -> PartitionProblems {
     let (mut found, brokers) = (PartitionProblems::default(), image.brokers.iter().count());
     for topic in image.topics.iter().filter(|t| t.is_live()) {
+        found.exposure.add(topic);
         for (number, partition) in (0u32..).zip(topic.partitions.iter()) {
             let name = || format!("{}/{number}", topic.name);
             if partition.leader.is_none() {

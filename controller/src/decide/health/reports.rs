@@ -3,6 +3,7 @@
 
 use super::incarnations::{Incarnations, SetAside};
 use super::partitions::PartitionProblems;
+use crate::decide::avoidance::Unwell;
 use protocol::ids::{BrokerId, Millis};
 use protocol::timers::Timers;
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ pub(crate) struct Reports {
     pub(crate) critical_data_centres: Vec<(String, String)>,
     /// Brokers that have sent a heartbeat to this controller, and fenced ones.
     pub(crate) brokers: BTreeMap<BrokerId, BrokerReport>,
+    /// Brokers whose vitals are bad, or were a short while ago.
+    pub(crate) unwell: Vec<Unwell>,
     /// Problems with partitions and moves in the same image.
     pub(crate) problems: Arc<PartitionProblems>,
 }

@@ -4,6 +4,8 @@
 //! it. ISR proposals arrive late, controllers change, and batches are lost. The model knows which records are
 //! committed, which the decisions cannot see. So it detects elections that lose some.
 
+mod sites;
+
 use super::world::*;
 use crate::decide::batch::run_batch;
 use crate::decide::command::*;
@@ -91,6 +93,8 @@ struct Model {
     dropped: usize,
     restored: usize,
     made: u32,
+    /// Set in histories of two and a half data centres, which have faults of their own.
+    stretch: Option<sites::Stretch>,
 }
 
 impl Model {
@@ -125,6 +129,7 @@ impl Model {
             dropped: 0,
             restored: 0,
             made: 0,
+            stretch: None,
         }
     }
 
@@ -146,7 +151,7 @@ impl Model {
         }
         self.commit_records();
         self.leaders_propose(faults);
-        if faults {
+        if faults && self.stretch.is_none() {
             self.fault();
         }
         let fate = match self.dice.below(80) {
@@ -166,7 +171,8 @@ impl Model {
         let Some(known) = known else {
             if node.epoch.is_none() {
                 let mut command = register(id, node.process);
-                command.locality = format!("eu/dc{}/r{}", (id - 1) % 3 + 1, id).parse().expect("legal");
+                let site = if self.stretch.is_some() { sites::site_of(id) } else { (id - 1) % 3 + 1 };
+                command.locality = format!("eu/dc{site}/r{id}").parse().expect("legal");
                 command.directories = vec![Uuid::from_u128(u128::from(node.directory))];
                 command.previous_epoch = node.durable_epoch;
                 command.seen = self.image.brokers.view(b(id));
@@ -238,6 +244,9 @@ impl Model {
             let maximal: BTreeSet<BrokerId> = state.isr.iter().copied().chain::<Vec<_>>(proposed).collect();
             let reachable = maximal.iter().all(|b| self.follows(*b));
             if self.follows(leader) && reachable && self.image.satisfies(topic, state, &state.isr) {
+                if self.stretch.is_some() {
+                    sites::check_commit(&self.image, state);
+                }
                 let end = self.committed.entry(at).or_default();
                 *end += 1;
                 let end = *end;
@@ -264,7 +273,7 @@ impl Model {
             }
             let mut isr: Vec<BrokerId> =
                 state.isr.iter().copied().filter(|b| *b == leader || self.follows(*b)).collect();
-            let out: Vec<_> = state.replicas.iter().copied().filter(|b| !isr.contains(b) && self.follows(*b)).collect();
+            let out: Vec<_> = state.electable().filter(|b| !isr.contains(b) && self.follows(*b)).collect();
             if !out.is_empty() && self.dice.one_in(2) {
                 let joins = out[self.dice.below(out.len() as u64) as usize];
                 // It has caught up with the leader.
@@ -542,7 +551,7 @@ impl Model {
             if self.committed.contains_key(&at) {
                 continue;
             }
-            for replica in &self.image.topics.partition(at).expect("live").replicas {
+            for replica in self.image.topics.partition(at).expect("live").hosts() {
                 let node = self.nodes.get_mut(&replica.0).expect("known");
                 node.ends.insert(at, 0);
             }
@@ -559,6 +568,7 @@ impl Model {
             };
             let new = changed(old, change);
             check_shape(&new);
+            self.stretch.iter_mut().for_each(|stretch| stretch.count(image, old, &new));
             if image.satisfies(topic, &new, &new.isr) {
                 assert!(new.elr.is_empty(), "{at}: ELR {:?} beside a satisfying ISR", new.elr);
                 assert!(new.recovery == RecoveryState::Recovered || change.recovery.is_some(), "{at}: {new:?}");
@@ -629,7 +639,7 @@ fn check_shape(state: &Partition) {
     let isr: BTreeSet<_> = state.isr.iter().collect();
     assert!(state.leader.is_none_or(|l| isr.contains(&l)), "{state:?}");
     assert!(state.elr.iter().all(|b| !isr.contains(b)), "{state:?}");
-    assert!(state.isr.iter().chain(&state.elr).all(|b| state.replicas.contains(b)), "{state:?}");
+    assert!(state.isr.iter().chain(&state.elr).all(|b| state.is_electable(*b)), "{state:?}");
 }
 
 /// While its topic is deleted, a partition only loses members.

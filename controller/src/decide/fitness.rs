@@ -1,0 +1,86 @@
+//! What a broker's fitness means for a partition: whether it should lead, and whether it should be in the ISR.
+//!
+//! These are preferences among replicas that all hold every committed record. `election` decides which replicas those are.
+
+use super::election::{Electorate, in_order};
+use super::leader_preference::area_rank;
+use super::standing::Fitness;
+use protocol::ids::BrokerId;
+use protocol::metadata::topics::Partition;
+
+impl Electorate<'_> {
+    /// How well the broker stores and replicates records.
+    pub(super) fn health(&self, broker: BrokerId) -> Fitness {
+        match self.image.loss_around(broker) {
+            Some(_) => Fitness::Blocked,
+            None => self.standing.unwell.get(&broker).copied().unwrap_or(Fitness::Well),
+        }
+    }
+
+    fn is_reluctant(&self, broker: BrokerId) -> bool {
+        self.standing.lagging.contains(&broker) || self.image.is_demoted(broker)
+    }
+
+    /// How fit the broker is to lead.
+    pub(super) fn fitness(&self, broker: BrokerId) -> Fitness {
+        self.health(broker).max(if self.is_reluctant(broker) { Fitness::Reluctant } else { Fitness::Well })
+    }
+
+    /// The best leader among these members: by fitness, replicas before observers, by `leader.locality`, then in the order of the replicas.
+    pub(super) fn fittest(&self, old: &Partition, members: &[BrokerId]) -> Option<BrokerId> {
+        let areas = self.image.leader_areas(self.topic);
+        in_order(old, members)
+            .min_by_key(|b| (self.fitness(*b), old.promoted.contains(b), area_rank(self.image, &areas, *b)))
+    }
+
+    /// The member that should take over from this leader, if any should. A leader that takes no writes gives way to any broker that does.
+    /// Others give way only to one that is well, so that leadership never goes back and forth between two avoided brokers.
+    pub(super) fn successor(&self, old: &Partition, leader: BrokerId, members: &[BrokerId]) -> Option<BrokerId> {
+        let worst = match self.health(leader) {
+            Fitness::Blocked | Fitness::Full => Fitness::Reluctant,
+            health if health == Fitness::Slow || self.is_reluctant(leader) => Fitness::Well,
+            _ => return None,
+        };
+        self.fittest(old, members).filter(|b| self.fitness(*b) <= worst)
+    }
+
+    /// Whether the partition has to do without this broker for now. A broker with a full disk counts for as long as it stays in the ISR.
+    pub(super) fn is_out(&self, broker: BrokerId, isr: &[BrokerId]) -> bool {
+        let health = self.health(broker);
+        let is_gone = || self.is_forecast || self.standing.absent.contains(&broker);
+        health == Fitness::Blocked
+            || (health == Fitness::Full && !isr.contains(&broker))
+            || (!self.image.brokers.is_active(broker) && is_gone())
+    }
+
+    /// The brokers that are in this ISR and work, or can be expected to join it soon.
+    pub(super) fn usable(&self, partition: &Partition, isr: &[BrokerId]) -> Vec<BrokerId> {
+        let can_join =
+            |b: &BrokerId| isr.contains(b) || (self.image.brokers.is_active(*b) && !partition.is_copying(*b));
+        partition.electable().filter(|b| can_join(b) && !self.is_out(*b, isr)).collect()
+    }
+
+    /// Takes unwell followers out of the ISR that the partition is about to get.
+    ///
+    /// One that blocks commits leaves if the rule can be satisfied without it, even if another replica has yet to catch up. One that is only
+    /// slow or full leaves if the others satisfy the full rule now. The same goes for one that is recovering, unless it is a member already.
+    pub(super) fn drop_unfit(&self, partition: &Partition, isr: &mut Vec<BrokerId>, leader: BrokerId) {
+        let is_blocked = |b: &BrokerId| self.health(*b) == Fitness::Blocked;
+        let blocks = |b: &BrokerId| *b != leader && is_blocked(b);
+        if isr.iter().any(blocks) && self.rule(partition).holds(self.image, &self.usable(partition, isr)) {
+            isr.retain(|b| !blocks(b));
+        }
+        let is_burden = |b: &BrokerId| match self.health(*b) {
+            Fitness::Slow | Fitness::Full => *b != leader,
+            Fitness::Recovering => *b != leader && !partition.isr.contains(b),
+            _ => false,
+        };
+        let burdens: Vec<_> = isr.iter().copied().filter(is_burden).collect();
+        for burden in burdens {
+            let others: Vec<_> = isr.iter().copied().filter(|b| *b != burden && !is_blocked(b)).collect();
+            if self.full_rule(partition).holds(self.image, &others) {
+                isr.retain(|b| *b != burden);
+            }
+        }
+    }
+}

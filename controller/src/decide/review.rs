@@ -1,0 +1,116 @@
+//! Keeps leaders, ISRs, rules and promoted observers in line with the brokers' standing and with the settings.
+//!
+//! All partitions are examined when something about the brokers has changed. Otherwise only those are examined that a fact has touched,
+//! so an idle cluster costs nothing. A new controller begins with all of them.
+
+use super::changes::{Work, push_changes};
+use super::election::Electorate;
+use super::goals::is_automatic;
+use super::limits::REVIEW_SCAN_MAX;
+use super::lookup::live;
+use super::standing::Standing;
+use protocol::ids::{BrokerId, TopicId, TopicPartition};
+use protocol::metadata::configs::{DC_LOSS_POLICY, LEADERSHIP, PLACEMENT, SURVIVE};
+use protocol::metadata::durability::RULE_KEYS;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::{ConfigResource, DataCentreLost, Fact};
+use protocol::metadata::survival::Goal;
+use protocol::metadata::topics::Topic;
+use std::collections::BTreeSet;
+
+/// What remains to be examined.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ReviewProgress {
+    /// The active brokers, the lost data centres and the standing with which the pass over all topics began.
+    inputs: Option<(Vec<BrokerId>, Vec<DataCentreLost>, Standing)>,
+    /// The last topic that this pass has queued.
+    last: Option<TopicId>,
+    is_pass_done: bool,
+    topics: BTreeSet<TopicId>,
+    partitions: BTreeSet<TopicPartition>,
+}
+
+impl ReviewProgress {
+    /// Queues whatever this fact may have put out of line.
+    pub(super) fn note(&mut self, fact: &Fact) {
+        match fact {
+            Fact::PartitionsChanged(f) => {
+                let changed = f.changes.iter().map(|c| TopicPartition { topic: f.topic, partition: c.partition });
+                self.partitions.extend(changed);
+            }
+            Fact::PartitionReplicationChanged(f) => _ = self.partitions.insert(f.at),
+            Fact::PartitionsCreated(f) => _ = self.topics.insert(f.topic),
+            Fact::TopicReplicationChanged(f) => _ = self.topics.insert(f.topic),
+            Fact::TopicUndeleted(f) => _ = self.topics.insert(f.topic),
+            Fact::ConfigSet(f) => self.note_config(f.resource, &f.key),
+            Fact::ConfigUnset(f) => self.note_config(f.resource, &f.key),
+            Fact::BrokerRegistered(_) | Fact::BrokerRemoved(_) => self.inputs = None,
+            _ => {}
+        }
+    }
+
+    fn note_config(&mut self, resource: ConfigResource, key: &str) {
+        if !RULE_KEYS.contains(&key) && ![SURVIVE, DC_LOSS_POLICY, LEADERSHIP, PLACEMENT].contains(&key) {
+            return;
+        }
+        match resource {
+            ConfigResource::Topic(topic) => _ = self.topics.insert(topic),
+            ConfigResource::Cluster | ConfigResource::Broker(_) => self.inputs = None,
+        }
+    }
+
+    /// Starts a new pass if the brokers have changed, and queues topics until there is enough for one batch.
+    fn refill(&mut self, image: &MetadataImage, standing: &Standing) {
+        let active = image.brokers.iter().filter(|b| b.is_active()).map(|b| b.id).collect();
+        let inputs = Some((active, image.cluster.lost_dcs.clone(), standing.clone()));
+        if self.inputs != inputs {
+            (self.inputs, self.last, self.is_pass_done) = (inputs, None, false);
+        }
+        while self.partitions.len() < REVIEW_SCAN_MAX {
+            let Some(id) = self.topics.pop_first().or_else(|| self.next_in_pass(image)) else { return };
+            let count = image.topics.get(id).filter(|t| t.is_live()).map_or(0, |t| t.partitions.len());
+            self.partitions.extend((0..).take(count).map(|partition| TopicPartition { topic: id, partition }));
+        }
+    }
+
+    fn next_in_pass(&mut self, image: &MetadataImage) -> Option<TopicId> {
+        if self.is_pass_done {
+            return None;
+        }
+        self.last = image.topics.iter_from(self.last).map(|topic| topic.id).find(|id| Some(*id) != self.last);
+        self.is_pass_done = self.last.is_none();
+        self.last
+    }
+}
+
+/// Examines the next partitions. Returns false if more are waiting.
+pub(super) fn review(work: &mut Work<'_>) -> bool {
+    let image = work.draft.state();
+    let (progress, standing) = (&mut work.sessions.progress.review, &work.sessions.watch.standing);
+    progress.refill(image, standing);
+    if progress.partitions.is_empty() {
+        return true;
+    }
+    let widest = image.widest_goal();
+    let goal = |topic: &Topic| match is_automatic(image, topic.id) {
+        true => widest,
+        false => image.goal(ConfigResource::Topic(topic.id)),
+    };
+    let mut changes = Vec::new();
+    let mut of_topic: Option<(Electorate<'_>, Option<Goal>)> = None;
+    for _ in 0..REVIEW_SCAN_MAX {
+        let next = if work.budget.is_spent() { None } else { progress.partitions.pop_first() };
+        let Some(at) = next else { break };
+        let Some((topic, old)) = live(image, at) else { continue };
+        of_topic = of_topic.filter(|(electorate, _)| electorate.topic == at.topic);
+        let (electorate, goal) = of_topic
+            .get_or_insert_with(|| (Electorate::new(image, topic).deciding(standing, work.now.wall), goal(topic)));
+        if let Some(change) = electorate.review(at.partition, old, *goal) {
+            work.budget.count_change(&change);
+            changes.push((at, change));
+        }
+    }
+    let is_done = progress.is_pass_done && progress.topics.is_empty() && progress.partitions.is_empty();
+    push_changes(work.draft, changes);
+    is_done
+}
