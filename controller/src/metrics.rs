@@ -23,7 +23,7 @@ pub(crate) const DISK_FREE_BYTES: &str = "seawall_controller_disk_free_bytes";
 pub(crate) const DISK_TOTAL_BYTES: &str = "seawall_controller_disk_total_bytes";
 /// Findings of the cluster's health by `kind` and `severity`, on the active controller; 0 on others.
 pub(crate) const HEALTH_FINDINGS: &str = "seawall_controller_health_findings";
-/// Partitions led by another than their first replica.
+/// Partitions led by another than their preferred replica.
 pub(crate) const PREFERRED_REPLICA_IMBALANCE: &str = "seawall_controller_preferred_replica_imbalance_count";
 pub(crate) const METADATA_APPLIED_BATCH: &str = "seawall_controller_metadata_applied_batch";
 /// Batches that were dropped because they had been decided on another image.

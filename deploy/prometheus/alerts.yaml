@@ -92,7 +92,7 @@ groups:
         for: 1h
         labels: {severity: info}
         annotations:
-          summary: "{{ $value }} partitions are led by another than their first replica"
+          summary: "{{ $value }} partitions are led by another than their preferred replica"
       - alert: SeawallDiskFull
         expr: max by (node) (seawall_broker_disk_full{job="seawall"}) == 1
         for: 10s

@@ -5,6 +5,7 @@ use super::admin::partition_state;
 use super::command::Now;
 use super::foresight::sites::{self, Voter};
 use super::foresight::{self, PartitionForecast, Writes};
+use super::leader_preference::preferred_leader;
 use super::limits::VERDICTS_MAX;
 use super::sessions::Sessions;
 use super::{lookup, moves, placement};
@@ -53,7 +54,7 @@ fn findings(image: &MetadataImage, topic: &Topic, state: &Partition) -> Vec<Stri
     let absent = state.replicas.iter().filter(|b| !state.isr.contains(b));
     found.extend(absent.map(|b| why_absent(image, state, *b)));
     found.extend(state.observers.iter().map(|b| observer(image, state, *b)));
-    if let (Some(leader), Some(first)) = (state.leader, state.replicas.first().copied())
+    if let (Some(leader), Some(first)) = (state.leader, preferred_leader(image, topic, state))
         && leader != first
     {
         let text = "leadership returns to it once it is in the ISR and has been active for a while";

@@ -227,7 +227,7 @@ impl Admin for AdminService {
 
     async fn list_demotions(&self, _: Request<ListDemotionsRequest>) -> Answer<ListDemotionsResponse> {
         let image = self.0.readable()?;
-        let avoided = std::collections::BTreeSet::new();
+        let avoided = self.0.decider.sessions().lock().avoided(&image, transport::clock::now());
         let described = machine::blocking(move || crate::decide::maintenance::describe(&image, &avoided));
         Ok(Response::new(ListDemotionsResponse { demotions: described.await.map_err(forecasts::stopped)? }))
     }

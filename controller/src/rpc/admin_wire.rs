@@ -3,6 +3,7 @@
 use crate::decide::admin::{partition_states, to_u32};
 use crate::decide::brokers::why_fenced;
 use crate::decide::health::{Finding, is_under_replicated};
+use crate::decide::leader_preference::preferred_leader;
 use crate::decide::sessions::Sessions;
 use crate::decide::{drain, goals, moves};
 use crate::quorum::guard::DcVerdict;
@@ -135,7 +136,7 @@ pub(crate) fn cluster_counts(image: &MetadataImage) -> ClusterCounts {
             found.under_replicated += u32::from(is_under_replicated(topic, partition, brokers));
             found.under_min_isr += u32::from(!image.satisfies(topic, partition, &partition.isr));
             found.degraded += u32::from(partition.protection.degraded.is_some());
-            let preferred = partition.replicas.first().copied();
+            let preferred = preferred_leader(image, topic, partition);
             found.not_preferred += u32::from(partition.leader.is_some() && partition.leader != preferred);
         }
     }
