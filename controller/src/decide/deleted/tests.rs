@@ -95,6 +95,7 @@ fn a_topic_is_restored_without_replicas_on_removed_brokers_if_others_are_left() 
     let gone = BrokerRef { broker: b(host), epoch: world.epoch(host) };
     world.apply(vec![Fact::BrokerRemoved(gone)]);
     world.sessions.progress = Default::default();
+    world.work();
     assert_names(&world.refused(restore("alone")), ErrorCode::InvalidRequest, "topic", "alone/0");
     // A new broker with the same id has none of the data.
     world.start(host, "eu/dc1/r1", 9);

@@ -117,8 +117,7 @@ fn a_registration_that_can_prove_nothing_is_never_eligible() {
     let mut command = world.registration(1, 2);
     command.previous_epoch = None;
     world.run(crate::decide::command::Command::Register(Box::new(command))).expect("registered");
-    let new = elect(&world, at, None).expect("a change");
-    assert_eq!(new.elr, vec![]);
+    assert_eq!(world.roles(at), (None, vec![], vec![]));
 }
 
 #[test]

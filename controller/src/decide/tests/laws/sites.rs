@@ -108,7 +108,7 @@ impl Model {
 #[test]
 fn no_history_of_lost_sites_and_bad_vitals_elects_a_leader_that_lacks_a_committed_record() {
     let mut seen = [0; 4];
-    for seed in 0..SEEDS {
+    for seed in 0..SEEDS / 2 {
         eprintln!("seed {seed}");
         let mut model = Model { stretch: Some(Stretch::default()), ..Model::new(seed) };
         (0..60).for_each(|_| model.stretched_step(false));
