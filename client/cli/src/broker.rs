@@ -6,7 +6,7 @@ use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
 use super::maintenance::{self, Demote};
 use super::moves::{await_moves, blocked_text, cancel_moves};
-use super::output::{cells, confirm, known, table};
+use super::output::{cells, confirm, counted, known, table};
 use crate::views::broker::{Broker, BrokerChange, BrokerList, DrainResult, UndrainResult};
 use clap::{Args, Subcommand};
 use client_core::Error;
@@ -123,8 +123,10 @@ async fn shutdown(id: u32, wait: Option<u64>, force: bool, yes: bool, context: &
     let admin = context.admin()?;
     let before = admin.describe_cluster().await?;
     let broker = before.brokers.iter().find(|b| b.id == id).ok_or_else(|| unknown("shut down broker", id))?;
-    let plan =
-        format!("This stops broker {id}. Other brokers take over the {} partitions that it leads.", broker.leaders);
+    let plan = format!(
+        "This stops broker {id}. Other brokers take over the {} that it leads.",
+        counted(broker.leaders, "partition")
+    );
     confirm(&plan, yes)?;
     let answer = match force {
         false => admin.shutdown_broker(id).await?,
@@ -139,7 +141,11 @@ async fn shutdown(id: u32, wait: Option<u64>, force: bool, yes: bool, context: &
                 None => break,
                 Some(broker) if broker.state == "fenced" => break,
                 Some(broker) if Instant::now() >= deadline => {
-                    let text = format!("broker {id} is still {} and leads {} partitions", broker.state, broker.leaders);
+                    let text = format!(
+                        "broker {id} is still {} and leads {}",
+                        broker.state,
+                        counted(broker.leaders, "partition")
+                    );
                     return Err(Failure::new(Exit::Unreachable, text).advise("`seawall broker list` says why"));
                 }
                 Some(_) => tokio::time::sleep(Duration::from_millis(POLL_PAUSE_MS)).await,
@@ -184,7 +190,7 @@ async fn drain(arguments: Drain, context: &Context) -> Result<Exit, Failure> {
     let Drain { id, no_wait, wait, yes } = arguments;
     let admin = context.admin()?;
     let before = replicas(&admin, id).await?;
-    confirm(&format!("This moves the {before} replicas of broker {id} to other brokers."), yes)?;
+    confirm(&format!("This moves the {} of broker {id} to other brokers.", counted(before, "replica")), yes)?;
     set_placement(&admin, id, Some("drain")).await?;
     if !no_wait {
         let leaves = |m: &wire::Moving| m.state.as_ref().is_some_and(|s| s.removing.contains(&id));
@@ -202,9 +208,13 @@ async fn drain(arguments: Drain, context: &Context) -> Result<Exit, Failure> {
         let text = match (left, no_wait) {
             (0, _) => format!("broker {id} has no replicas left; `seawall broker shutdown {id}` stops it"),
             (_, true) => {
-                format!("{left} replicas of broker {id} are being moved; `seawall partition status` shows the progress")
+                let moving = if left == 1 { "is" } else { "are" };
+                format!(
+                    "{} of broker {id} {moving} being moved; `seawall partition status` shows the progress",
+                    counted(left, "replica")
+                )
             }
-            _ => format!("broker {id} still has {left} replicas"),
+            _ => format!("broker {id} still has {}", counted(left, "replica")),
         };
         text + &blocked_text(&view.blocked)
     })?;

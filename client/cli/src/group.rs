@@ -3,7 +3,7 @@
 use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
 use super::group_reset;
-use super::output::{cells, confirm, facts, known, table};
+use super::output::{cells, confirm, counted, facts, known, table};
 use crate::views::group::{Gap, Group, GroupDeletion, GroupDescriptions, GroupDetails, GroupList, LagList, TopicLag};
 use clap::{Args, Subcommand};
 use client_core::limits::CLI_TIMEOUT_MS;
@@ -193,7 +193,9 @@ async fn delete_one(admin: &Admin, name: &str, topic: Option<&str>) -> Result<St
     };
     match admin.delete_offsets(name, topic).await? {
         0 => Err(Failure::new(Exit::NotFound, format!("group {name} has committed nothing for topic {topic}"))),
-        partitions => Ok(format!("offsets of group {name} in {partitions} partitions of topic {topic} deleted")),
+        partitions => {
+            Ok(format!("offsets of group {name} in {} of topic {topic} deleted", counted(partitions, "partition")))
+        }
     }
 }
 

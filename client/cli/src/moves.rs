@@ -3,7 +3,7 @@
 use super::arguments::{TopicPartition, duration_ms, partition};
 use super::context::Context;
 use super::exit::{Exit, Failure, exit_of, exit_of_all};
-use super::output::{cells, id, ids, size, table};
+use super::output::{cells, counted, id, ids, size, table};
 use super::status_line::StatusLine;
 use crate::views::moves::{
     self as views, BlockedReplica, Copied, FinishedMove, MoveResult, MoveResults, MoveStatus, Progress, bytes_left,
@@ -214,10 +214,15 @@ fn status_text(view: &MoveStatus) -> String {
         let table = table(&columns, view.moving.iter().map(row));
         let speed = view.bytes_per_second.map(|rate| format!(", {}/s", size(rate))).unwrap_or_default();
         let left = view.seconds_left.map(|s| format!(", about {s} s left")).unwrap_or_default();
-        format!("{table}\n\n{} partitions are moving{speed}{left}", view.total)
+        let are = if view.total == 1 { "is" } else { "are" };
+        format!("{table}\n\n{} {are} moving{speed}{left}", counted(view.total, "partition"))
     };
     for drain in &view.draining {
-        text.push_str(&format!("\nbroker {} is being drained: {} replicas left", drain.broker, drain.replicas));
+        text.push_str(&format!(
+            "\nbroker {} is being drained: {} left",
+            drain.broker,
+            counted(drain.replicas, "replica")
+        ));
         text.push_str(&blocked_text(&drain.blocked));
     }
     text
@@ -249,7 +254,7 @@ pub(super) async fn await_moves(
                 if Instant::now() >= deadline {
                     let why = moving.iter().take(3).map(|m| format!("{} waits for {}", name(m), m.waits_for));
                     let why = why.collect::<Vec<_>>().join("; ");
-                    let text = format!("{} partitions are still moving: {why}", moving.len());
+                    let text = format!("{} still moving: {why}", counted(moving.len(), "partition"));
                     return Err(Failure::new(Exit::Unreachable, text)
                         .advise("they continue; `seawall partition status` shows the progress"));
                 }

@@ -151,7 +151,7 @@ fn configs_of_a_group_stay_within_the_bounds_of_the_cluster() {
     assert_eq!(world.image.consumer_timing("g").session_timeout_ms, 10_000, "the new bound applies");
     world.run(change(ResourceGroup, "g", &[], &[SESSION, HEARTBEAT])).expect("unset");
     assert_eq!(world.image.group_configs.group_count(), 0);
-    world.image.cluster.metadata_version -= 1;
+    world.image.cluster.metadata_version = protocol::metadata::features::Feature::GroupConfigs.since() - 1;
     assert_eq!(world.refused(short()).code, ErrorCode::UnsupportedVersion);
 }
 

@@ -47,7 +47,11 @@ fn inactive(image: &MetadataImage, reports: &Reports, broker: &Broker) -> Findin
     let kind = if replicas == 0 { Kind::EmptyBrokerDown } else { Kind::BrokerDown };
     Finding {
         why: why.unwrap_or_else(|| if leaves { "it was asked to stop" } else { "it does not answer" }.to_owned()),
-        cost: if replicas == 0 { String::new() } else { format!("its {replicas} replicas are not available") },
+        cost: match replicas {
+            0 => String::new(),
+            1 => "its replica is not available".to_owned(),
+            _ => format!("its {replicas} replicas are not available"),
+        },
         next: match (leaves, replicas) {
             (true, _) => "it stops once other brokers lead its partitions".to_owned(),
             (_, 0) => format!("nothing depends on it; if it is gone for good, `seawall broker remove {}`", broker.id),

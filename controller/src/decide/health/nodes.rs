@@ -89,7 +89,7 @@ fn descriptors(name: &str, condition: &Condition) -> Option<Finding> {
 fn transactions(name: &str, condition: &Condition) -> Option<Finding> {
     let partitions = condition.stalled_transactions;
     (partitions > 0).then(|| Finding {
-        why: format!("{partitions} partitions have one that is older than the longest timeout"),
+        why: format!("one is older than the longest timeout in {}", counted(partitions as usize, "partition")),
         cost: "consumers of committed records wait there".to_owned(),
         next: "`kafka-transactions find-hanging` names them, and `kafka-transactions abort` ends them".to_owned(),
         ..Finding::of(Kind::TransactionsStalled, name, "leads partitions with transactions that do not end")

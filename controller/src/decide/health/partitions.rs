@@ -4,7 +4,7 @@
 use super::finding::{Finding, Kind};
 use super::sites::Exposure;
 use crate::decide::limits::HEALTH_NAMED_MAX;
-use crate::decide::text::some_of;
+use crate::decide::text::{counted, some_of};
 use crate::decide::{drain, moves};
 use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
@@ -111,7 +111,15 @@ pub(super) fn findings(problems: &PartitionProblems, found: &mut Vec<Finding>) {
     found.extend(missing.map(|f| Finding { cost: "their records have fewer copies".to_owned(), next_loss, ..f }));
     let stuck = about(Kind::ReassignmentsStuck, &problems.stuck_moves, &format!("waits for {}", problems.stuck_on));
     found.extend(stuck.map(|f| Finding {
-        what: format!("{} reassignments are stuck: {}", problems.stuck_moves.count, f.what),
+        what: format!(
+            "{} stuck: {}",
+            if problems.stuck_moves.count == 1 {
+                "1 reassignment is".to_owned()
+            } else {
+                format!("{} reassignments are", problems.stuck_moves.count)
+            },
+            f.what
+        ),
         next: format!("start the missing brokers, or `seawall partition cancel {}`", first(&problems.stuck_moves)),
         ..f
     }));
@@ -122,9 +130,13 @@ pub(super) fn findings(problems: &PartitionProblems, found: &mut Vec<Finding>) {
 fn drained(drain: &wire::Draining) -> Finding {
     let first = drain.blocked.first();
     let why = first.map(|wire::BlockedReplica { topic, partition, why }| {
-        format!("{} replicas cannot move, such as that of {topic}/{partition}: {why}", drain.blocked_total)
+        format!(
+            "{} cannot move, such as that of {topic}/{partition}: {why}",
+            counted(drain.blocked_total as usize, "replica")
+        )
     });
-    let (id, what) = (drain.broker_id, format!("is being drained, {} replicas left", drain.replicas));
+    let (id, what) =
+        (drain.broker_id, format!("is being drained, {} left", counted(drain.replicas as usize, "replica")));
     Finding {
         why: why.unwrap_or_else(|| "its config `placement` is `drain`".to_owned()),
         next: match (drain.replicas, first) {
