@@ -80,7 +80,9 @@ async fn describe(wanted: TopicPartition, context: &Context) -> Result<Exit, Fai
         let state = &view.state;
         let (leader, epoch, isr, elr) = (id(state.leader), state.leader_epoch, ids(&state.isr), ids(&state.elr));
         let replicas = replicas_text(&view.replica_states);
-        format!("{wanted}: leader {leader}, epoch {epoch}, isr {isr}, elr {elr}\n\n{replicas}")
+        let observers =
+            if state.observers.is_empty() { String::new() } else { format!(", observers {}", ids(&state.observers)) };
+        format!("{wanted}: leader {leader}, epoch {epoch}, isr {isr}, elr {elr}{observers}\n\n{replicas}")
     })
 }
 

@@ -132,11 +132,12 @@ impl Replica {
         Self { broker, answer }
     }
 
-    /// Asks the brokers of all replicas of a partition at the same time.
+    /// Asks the brokers of all replicas and observers of a partition at the same time.
     pub async fn gather_all(admin: &Admin, topic_id: &[u8], state: &Partition) -> Vec<Self> {
+        let hosts = || state.replicas.iter().chain(&state.observers).copied();
         let routing = match admin.routing().await {
             Ok(routing) => routing,
-            Err(error) => return state.replicas.iter().map(|id| Self::new(*id, Err(error.to_string()))).collect(),
+            Err(error) => return hosts().map(|id| Self::new(id, Err(error.to_string()))).collect(),
         };
         let ask = |broker: u32| {
             let address = routing.brokers().get(&broker).map(|broker| broker.address.clone());
@@ -148,7 +149,7 @@ impl Replica {
                 Self::new(broker, answer.map_err(|error| format!("{}: {error}", show_address(&address))))
             }
         };
-        futures_util::future::join_all(state.replicas.iter().copied().map(ask)).await
+        futures_util::future::join_all(hosts().map(ask)).await
     }
 }
 
