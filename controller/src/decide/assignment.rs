@@ -4,15 +4,17 @@
 //! that is created during a restart would be badly spread from the start.
 
 use super::goals;
+use super::leader_preference::best_leader;
 use super::observers;
 use super::placement::{Candidate, coverage, place};
+use super::protection::degraded_limits;
 use super::topics::{is_open, takes_replicas};
 use protocol::ids::BrokerId;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Assignment, ConfigResource};
-use protocol::metadata::survival::{Degraded, Goal};
+use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::{Partition, Topic};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -114,13 +116,10 @@ impl NewPartitions<'_> {
         let (image, topic) = (self.image, self.topic);
         let isr: Vec<_> = replicas.iter().copied().filter(|b| image.brokers.is_active(*b)).collect();
         let spread = goals::spread_for(image, topic.id, goal, &replicas);
-        let mut partition = Partition::from(Assignment { replicas, isr, spread, ..Assignment::default() });
-        partition.own_factor = Some(self.factor);
-        if let Some(without_lost) = self.without_lost_dcs(&partition) {
-            partition = without_lost;
-        }
-        partition.leader = self.first_leader(&partition);
-        partition
+        let leader = best_leader(image, topic.id, isr.iter().copied());
+        let assignment = Assignment { replicas, isr, leader, spread, ..Assignment::default() };
+        let partition = Partition { own_factor: Some(self.factor), ..Partition::from(assignment) };
+        self.without_lost_dcs(&partition).unwrap_or(partition)
     }
 
     /// The partition as it goes on without the data centres that are lost. None if it has no replica there, or cannot go on.
@@ -130,28 +129,11 @@ impl NewPartitions<'_> {
         let mut new = partition.clone();
         // The brokers of a data centre that is cut off are active, but cannot follow.
         new.isr.retain(|b| image.loss_around(*b).is_none());
+        new.leader = best_leader(image, topic.id, new.isr.iter().copied());
         if !image.satisfies(topic, &new, &new.isr) {
-            new.protection.degraded = self.degraded(&new);
+            new.protection.degraded = degraded_limits(image, topic, &new, self.at_ms);
         }
         image.satisfies(topic, &new, &new.isr).then_some(new)
-    }
-
-    fn degraded(&self, partition: &Partition) -> Option<Degraded> {
-        let left: Vec<_> =
-            partition.replicas.iter().copied().filter(|b| self.image.loss_around(*b).is_none()).collect();
-        let limit = |count: usize| u16::try_from(count).ok().filter(|count| *count > 0);
-        let (min_replicas, min_dcs) = (limit(left.len())?, limit(coverage(self.image, &left))?);
-        self.image.may_degrade(self.topic.id).then_some(Degraded { min_replicas, min_dcs, since_ms: self.at_ms })
-    }
-
-    /// The first member of the ISR, unless it is demoted or another one is in an area that `leader.locality` prefers.
-    fn first_leader(&self, partition: &Partition) -> Option<BrokerId> {
-        let areas = self.image.leader_areas(self.topic.id);
-        let rank = |id: &BrokerId| {
-            let is_within = |area: &&str| self.image.brokers.get(*id).is_some_and(|b| b.locality.is_within(area));
-            (self.image.is_demoted(*id), areas.iter().position(is_within).unwrap_or(areas.len()))
-        };
-        partition.isr.iter().copied().min_by_key(rank)
     }
 }
 

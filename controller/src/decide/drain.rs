@@ -10,9 +10,8 @@ use super::limits::{
     DRAIN_BLOCKED_MS, DRAIN_CHECK_MS, DRAIN_COUNTED_MAX, DRAIN_MOVES_MAX, DRAIN_SCAN_MAX, MOVES_LISTED_MAX,
 };
 use super::lookup::live;
-use super::moves::{is_gone, under_way};
+use super::moves::{begin, is_gone, under_way};
 use super::placement::{choose_for_topic, coverage};
-use super::reassign::begin_move;
 use super::sessions::Sessions;
 use super::topics::takes_replicas;
 use super::{goals, observers};
@@ -89,7 +88,7 @@ fn next_move(
         }
     }
     let to = targets.without(image, topic, old, at.partition, broker).ok()?;
-    begin_move(image, at.partition, old, &to)
+    begin(at.partition, old, &to)
 }
 
 /// The brokers that accept new replicas, by data centre.

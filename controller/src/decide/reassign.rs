@@ -18,7 +18,6 @@ use protocol::metadata::draft::Draft;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::PartitionChange;
-use protocol::metadata::survival::Protection;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -82,7 +81,7 @@ fn decide_move(
         return Err(ApiError::new(ErrorCode::NoReassignment, text));
     };
     let change = match wanted.take_back {
-        true => begin_move(image, at.partition, old, &to),
+        true => begin(at.partition, old, &to),
         false => move_by_hand(image, at.partition, old, &to, !request.unpin),
     };
     if change.as_ref().is_none_or(|change| change.replicas.is_none()) {
@@ -112,7 +111,7 @@ fn unpin(draft: &mut Draft<MetadataImage>, at: TopicPartition) -> String {
     "unpinned".to_owned()
 }
 
-/// [`begin_move`] for brokers that somebody has chosen. The partition is pinned or unpinned even if it is there already.
+/// [`begin`] for brokers that somebody has chosen. The partition is pinned or unpinned even if it is there already.
 pub(super) fn move_by_hand(
     image: &MetadataImage,
     number: u32,
@@ -120,35 +119,11 @@ pub(super) fn move_by_hand(
     to: &[BrokerId],
     pin: bool,
 ) -> Option<PartitionChange> {
-    let change = begin_move(image, number, old, to);
+    let change = begin(number, old, to);
     if old.is_pinned == pin || !image.cluster.allows(Feature::Balancer) {
         return change;
     }
     Some(PartitionChange { partition: number, is_pinned: Some(pin), ..change.unwrap_or_default() })
-}
-
-/// [`begin`], and what the new replicas mean for the rest of the partition. An observer among them becomes a replica and keeps its log. If
-/// they cannot have the partition's spread, that is lowered now: otherwise the move might never end.
-pub(super) fn begin_move(
-    image: &MetadataImage,
-    number: u32,
-    old: &Partition,
-    to: &[BrokerId],
-) -> Option<PartitionChange> {
-    let mut change = begin(number, old, to)?;
-    if old.observers.iter().any(|b| to.contains(b)) {
-        let others = |list: &[BrokerId]| Some(list.iter().copied().filter(|b| !to.contains(b)).collect());
-        (change.observers, change.promoted) = (others(&old.observers), others(&old.promoted));
-        // So that the leader begins anew with this follower, in its new role.
-        change.bump_leader_epoch = true;
-    }
-    let spread = goals::met_by(image, Some(old.protection.spread), to).unwrap_or_default();
-    if spread < old.protection.spread {
-        change.protection = Some(Protection { spread, ..old.protection });
-        // From now on records may be committed that the ELR lacks.
-        change.elr = old.leader.map(|_| Vec::new());
-    }
-    Some(change)
 }
 
 fn describe_cancelled(image: &MetadataImage, topic: &Topic, new: &Partition, draining: Option<BrokerId>) -> String {

@@ -9,9 +9,9 @@ use super::changes::{Work, push_changes};
 use super::goals::{self, Growth};
 use super::limits::{DRAIN_MOVES_MAX, MOVES_MAX, REPLICATION_CHECK_MS, REPLICATION_LISTED_MAX};
 use super::lookup::{self, live};
-use super::moves::{is_gone, under_way};
+use super::moves::{begin, is_gone, under_way};
 use super::placement::{choose_for_topic, coverage};
-use super::reassign::{begin_move, check_target, move_by_hand};
+use super::reassign::{check_target, move_by_hand};
 use super::sessions::Sessions;
 use super::text::{broker_list, counted};
 use super::topics::{self, is_open, takes_replicas};
@@ -322,7 +322,7 @@ pub(super) fn next(
     while to.len() < wanted {
         to.push(next_to_join(image, topic, number, &to)?);
     }
-    begin_move(image, number, old, &to)
+    begin(number, old, &to)
 }
 
 /// Chooses the broker for one more replica, an active one if possible. A topic that grows for the sake of its goal rather waits for a
