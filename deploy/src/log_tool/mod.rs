@@ -62,10 +62,7 @@ struct DumpArgs {
 
 pub(crate) fn run(args: &LogArgs, output: Format) -> Result<Exit, Failure> {
     match &args.verb {
-        Verb::Dump(args) => match tails::files(&args.path).as_slice() {
-            [] => each(&args.path, |log| dump(log, args, output)),
-            files => Ok(first_failure(files.iter().map(|file| dump_tail(file, args, output)).collect())),
-        },
+        Verb::Dump(args) => dump_all(args, output),
         Verb::Verify { path } => each(path, |log| verify(log, output)),
         Verb::Strays { dir } => show_strays(dir, false, output).map(|_| Exit::Ok),
         Verb::PurgeStrays { dir, yes } => {
@@ -89,6 +86,16 @@ fn each(path: &Path, run: impl FnMut(&PathBuf) -> Exit) -> Result<Exit, Failure>
 
 fn first_failure(exits: Vec<Exit>) -> Exit {
     exits.into_iter().find(|exit| *exit != Exit::Ok).unwrap_or(Exit::Ok)
+}
+
+/// Prints the kept tails at the path, and the logs at or below it.
+fn dump_all(args: &DumpArgs, output: Format) -> Result<Exit, Failure> {
+    let tails = tails::files(&args.path);
+    let mut exits: Vec<Exit> = tails.iter().map(|file| dump_tail(file, args, output)).collect();
+    if tails.is_empty() || find::logs(&args.path).is_ok_and(|logs| !logs.is_empty()) {
+        exits.push(each(&args.path, |log| dump(log, args, output))?);
+    }
+    Ok(first_failure(exits))
 }
 
 fn dump_tail(file: &Path, args: &DumpArgs, output: Format) -> Exit {

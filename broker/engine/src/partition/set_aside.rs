@@ -1,15 +1,18 @@
-//! Records that a replica cuts from its log because a recovery of the cluster has overruled them. Those that were committed go to
-//! `strays/acknowledged/`, and are reported for as long as they are there. Dismissing them moves them to `strays/tails/`.
+//! Records that a recovery of the cluster has overruled: the ends of logs, and whole partitions that the new incarnation never knew. Those
+//! that were committed go to `strays/acknowledged/`, and are reported for as long as they are there. Dismissing them moves them to
+//! `strays/tails/`.
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
 use log::storage::create_dir_durably;
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
+use protocol::limits::RECOVERY_GAP;
 use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 
-use super::{Partition, strays};
+use super::{Opened, Partition, strays};
 
 impl Partition {
     /// Keeps what is about to be cut. `overruled`: the records from this offset on include committed ones. `tail`: the offset to which
@@ -31,6 +34,33 @@ impl Partition {
     }
 }
 
+/// The offsets of a log, if it has committed records.
+pub(crate) fn committed_log(opened: &Opened) -> Option<Range<u64>> {
+    let offsets = opened.log.start_offset()..opened.log.end_offset();
+    opened.checkpoint.is_some_and(|checkpoint| checkpoint.high_watermark > offsets.start).then_some(offsets)
+}
+
+/// Reports the `stray` directory of a partition that the image does not know, if this broker has just come through a recovery. Its broker
+/// epoch shows that, because a recovery makes it jump.
+pub(crate) fn report_unknown(
+    data: &DataDir,
+    at: TopicPartition,
+    stray: &Path,
+    offsets: Range<u64>,
+) -> Result<(), LogError> {
+    let jump = data.broker_state()?.and_then(|state| state.broker_epoch.checked_sub(state.earlier_epoch?));
+    if jump.is_none_or(|jump| jump < u64::from(RECOVERY_GAP / 2)) {
+        return Ok(());
+    }
+    let (storage, dir) = (data.storage(), acknowledged_dir(data));
+    let to = dir.join(format!("{}-{}.{}-{}.partition", at.topic, at.partition, offsets.start, offsets.end));
+    create_dir_durably(&**storage, &dir).map_err(LogError::room("create directory", &dir, 0))?;
+    storage.rename(stray, &to).map_err(LogError::room("rename", stray, 0))?;
+    tracing::warn!(partition = %at, to = %to.display(), "the recovered cluster lacks this partition, which has acknowledged records");
+    let mut changed = [dir.as_path()].into_iter().chain(stray.parent());
+    changed.try_for_each(|dir| storage.sync_dir(dir).map_err(LogError::room("sync directory", dir, 0)))
+}
+
 /// The directory of acknowledged records that nobody has dismissed.
 pub fn acknowledged_dir(data: &DataDir) -> PathBuf {
     data.root().join("strays").join("acknowledged")
@@ -50,9 +80,9 @@ fn names(data: &DataDir) -> Result<Vec<String>, LogError> {
     }
 }
 
-/// The partition and the number of offsets of a file named `TOPIC-PARTITION.FROM-END.batches`.
+/// The partition and the number of offsets in a name `TOPIC-PARTITION.FROM-END.KIND`.
 fn parse(name: &str) -> Option<(TopicPartition, u64)> {
-    let (partition, offsets) = name.strip_suffix(".batches")?.split_once('.')?;
+    let (partition, offsets) = name.rsplit_once('.')?.0.split_once('.')?;
     let ((topic, partition), (from, end)) = (parse_partition(partition)?, offsets.split_once('-')?);
     let count = end.parse::<u64>().ok()?.checked_sub(from.parse().ok()?)?;
     Some((TopicPartition { topic: TopicId(topic), partition }, count))

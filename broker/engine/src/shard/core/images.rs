@@ -15,7 +15,7 @@ use crate::fatal::Fatal;
 use crate::mailbox::owner;
 use crate::metadata::feed::Change;
 use crate::metadata::reconcile::{Local, Me, Op, Scope, plan};
-use crate::partition::{Opened, Partition, log_config};
+use crate::partition::{Opened, Partition, log_config, set_aside};
 use replica::input::Input;
 use replica::lease::Now;
 use replica::producers::Producers;
@@ -104,12 +104,15 @@ impl<Io: CoreIo> ShardCore<Io> {
                 self.local.insert(at, Local::Leaving);
             }
             Op::SetAside(at) => {
+                let unknown = self.recovered.get(&at).filter(|_| self.image.topics.partition(at).is_none());
+                let committed = unknown.and_then(set_aside::committed_log);
                 self.end(at, now)?;
                 let dir = self.data.partition_dir(at.topic.0, at.partition);
                 let exists = self.data.storage().exists(&dir);
                 if exists.map_err(|source| LogError::Io { op: "look for", path: dir, source })? {
                     let to = self.data.set_aside(at.topic.0, at.partition)?;
                     tracing::warn!(partition = %at, to = %to.display(), "the image has no replica of this partition here: set aside");
+                    committed.map_or(Ok(()), |offsets| set_aside::report_unknown(&self.data, at, &to, offsets))?;
                 }
                 self.io.set_aside(at);
             }
