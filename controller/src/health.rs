@@ -157,6 +157,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
             failed_over_from: context.succession.failed_over_from(),
             rivals: context.succession.rivals(now),
         },
+        stuck_repairs: context.balancer.stuck(),
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
         brokers: brokers.collect(),
         unwell: sessions.unwell(),

@@ -4,6 +4,7 @@
 
 #![allow(missing_docs, reason = "the crate is internal, and a comment that only repeats a name helps nobody")]
 
+mod balancer;
 mod clock;
 pub mod config;
 pub mod decide;

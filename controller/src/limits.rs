@@ -240,6 +240,16 @@ pub const FORECAST_REST_FACTOR: u64 = 10;
 /// Longest time between the beginnings of two forecasts that are asked for, in ms. One of twice this age is not shown.
 pub const FORECAST_AGE_MS_MAX: u64 = 120_000;
 
+/// Time between two plans of the balancer. Brokers report their loads about as often.
+pub const BALANCE_PLAN_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After a plan, the balancer rests for at least this many times as long as the plan took, so that a large cluster does not keep a
+/// processor busy.
+pub const BALANCE_REST_FACTOR: u32 = 9;
+
+/// Time between two checks for steps of a plan that can begin. It is short because it limits how fast many small partitions move.
+pub const BALANCE_STEP_INTERVAL: Duration = Duration::from_millis(250);
+
 // Connections and services.
 
 /// Loads of replicas in one heartbeat. Brokers send far fewer, and the sessions are locked while these are recorded.

@@ -25,6 +25,12 @@ pub(crate) const DISK_TOTAL_BYTES: &str = "seawall_controller_disk_total_bytes";
 pub(crate) const HEALTH_FINDINGS: &str = "seawall_controller_health_findings";
 /// Partitions led by another than their preferred replica.
 pub(crate) const PREFERRED_REPLICA_IMBALANCE: &str = "seawall_controller_preferred_replica_imbalance_count";
+/// Steps that the balancer has begun, by `reason`.
+pub(crate) const BALANCER_MOVES: &str = "seawall_controller_balancer_moves_total";
+pub(crate) const BALANCER_MOVES_LEFT: &str = "seawall_controller_balancer_moves_left";
+pub(crate) const BALANCER_BYTES_LEFT: &str = "seawall_controller_balancer_bytes_left";
+pub(crate) const BALANCER_STUCK: &str = "seawall_controller_balancer_stuck_repairs";
+pub(crate) const BALANCER_PLAN_SECONDS: &str = "seawall_controller_balancer_last_plan_seconds";
 pub(crate) const METADATA_APPLIED_BATCH: &str = "seawall_controller_metadata_applied_batch";
 /// Batches that were dropped because they had been decided on another image.
 pub(crate) const BATCHES_DROPPED: &str = "seawall_controller_batches_dropped_total";

@@ -130,6 +130,7 @@ impl Controller {
             scans: ImageScans::default(),
             forecasts: Default::default(),
             health: Health::default(),
+            balancer: crate::balancer::Balancer::default(),
             reception: IncomingSnapshot::default(),
             consent: Consent::default(),
             succession,
@@ -152,6 +153,7 @@ impl Controller {
         loops.spawn(report_health(Arc::clone(&context), reporter));
         loops.spawn(health::watch(Arc::clone(&context)));
         loops.spawn(announce::run(Arc::clone(&context), dialer));
+        loops.spawn(crate::balancer::run(Arc::clone(&context)));
         let reload = Arc::new(Notify::new());
         if let Some(tls) = tls {
             context.quorum.report_expiry_of(&tls);

@@ -305,6 +305,31 @@ pub const CONTROLLERS: &[Metric] = &[
         "Partitions whose leader is not their preferred replica, the first in their list.",
     ),
     metric(
+        "seawall_controller_balancer_moves_total",
+        Kind::Counter,
+        &["reason"],
+        "Moves and changes of leader that the balancer has begun.",
+    ),
+    metric(
+        "seawall_controller_balancer_moves_left",
+        Kind::Gauge,
+        &[],
+        "Moves that the balancer has planned, and all moves in progress. 0 while it is off, and on a standby.",
+    ),
+    metric("seawall_controller_balancer_bytes_left", Kind::Gauge, &[], "Bytes that those moves still have to copy."),
+    metric(
+        "seawall_controller_balancer_stuck_repairs",
+        Kind::Gauge,
+        &[],
+        "Repairs that the balancer cannot make. `seawall balance status` says why.",
+    ),
+    metric(
+        "seawall_controller_balancer_last_plan_seconds",
+        Kind::Gauge,
+        &[],
+        "How long the balancer took to make its latest plan.",
+    ),
+    metric(
         "seawall_controller_metadata_applied_batch",
         Kind::Gauge,
         &[],

@@ -220,6 +220,7 @@ methods! {
         describe_cluster: DescribeClusterRequest => DescribeClusterResponse, lookup(), |_| THE_CLUSTER;
         describe_quorum: DescribeQuorumRequest => DescribeQuorumResponse, question(), |_| THE_CLUSTER;
         list_reassignments: ListReassignmentsRequest => ListReassignmentsResponse, lookup(), |_| THE_CLUSTER;
+        describe_balance: DescribeBalanceRequest => DescribeBalanceResponse, lookup(), |_| THE_CLUSTER;
         explain_partition: ExplainPartitionRequest => ExplainPartitionResponse, lookup(),
             |request| (ResourceType::Topic, &request.topic);
         describe_sites: DescribeSitesRequest => DescribeSitesResponse, lookup(), |_| THE_CLUSTER;

@@ -5,6 +5,7 @@
 
 mod access;
 mod arguments;
+mod balance;
 mod broker;
 mod cluster;
 mod configs;
@@ -79,6 +80,9 @@ pub enum Command {
     /// Describe and move partitions, and elect their leaders
     #[command(subcommand, alias = "partitions")]
     Partition(partition::Verb),
+    /// Show what the balancer plans and how far it has got, and pause it
+    #[command(subcommand)]
+    Balance(balance::Verb),
     /// Create and remove users, and change their passwords
     #[command(subcommand, alias = "users")]
     User(access::user::Verb),
@@ -131,6 +135,7 @@ pub async fn perform(command: Command, globals: Globals) -> Exit {
         Command::Broker(verb) => broker::run(verb, &context).await,
         Command::Dc(verb) => dc::run(verb, &context).await,
         Command::Partition(verb) => partition::run(verb, &context).await,
+        Command::Balance(verb) => balance::run(verb, &context).await,
         Command::User(verb) => access::user::run(verb, &context).await,
         Command::Acl(verb) => access::acl::run(verb, &context).await,
         Command::Quota(verb) => access::quota::run(verb, &context).await,

@@ -193,6 +193,12 @@ pub const MOVE_LOOK_MS: u64 = 1_000;
 /// Partitions that one request unpins: well below the number of moves that controllers accept in one.
 pub const UNPINS_PER_REQUEST: usize = 1_000;
 
+/// How often a command that waits prints its progress if there is no terminal, in ms. More lines would flood a log.
+pub const PROGRESS_LINE_MS: u64 = 10_000;
+
+/// Characters of a progress bar. With its text it should fit into a line of 80.
+pub const PROGRESS_BAR_WIDTH: usize = 20;
+
 /// A controller counts as active if a majority has answered it within this many ms: several heartbeats at any setting.
 pub const LEAD_CONFIRMED_MS: i64 = 5_000;
 

@@ -128,6 +128,7 @@ calls! {
     admin::describe_quorum via admin_client(DescribeQuorumRequest) -> DescribeQuorumResponse;
     admin::change_voters via admin_client(ChangeVotersRequest) -> ChangeVotersResponse;
     admin::list_reassignments via admin_client(ListReassignmentsRequest) -> ListReassignmentsResponse;
+    admin::describe_balance via admin_client(DescribeBalanceRequest) -> DescribeBalanceResponse;
     admin::explain_partition via admin_client(ExplainPartitionRequest) -> ExplainPartitionResponse;
     admin::describe_sites via admin_client(DescribeSitesRequest) -> DescribeSitesResponse;
     admin::list_demotions via admin_client(ListDemotionsRequest) -> ListDemotionsResponse;

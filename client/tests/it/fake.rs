@@ -704,6 +704,7 @@ impl Admin for Node {
         shutdown_broker(ShutdownBrokerRequest) -> ShutdownBrokerResponse;
         reassign(ReassignRequest) -> ReassignResponse;
         list_reassignments(ListReassignmentsRequest) -> ListReassignmentsResponse;
+        describe_balance(DescribeBalanceRequest) -> DescribeBalanceResponse;
         explain_partition(ExplainPartitionRequest) -> ExplainPartitionResponse;
         describe_sites(DescribeSitesRequest) -> DescribeSitesResponse;
         list_demotions(ListDemotionsRequest) -> ListDemotionsResponse;

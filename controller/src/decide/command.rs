@@ -35,6 +35,8 @@ pub enum Command {
     AlterPartitions(AlterPartitions),
     /// A broker reports the log ends of its replicas of leaderless partitions.
     ReportLogEnds(ReportLogEnds),
+    /// The balancer hands in the next steps of its plan.
+    Balance(Vec<super::balance::Step>),
     /// An admin command as it came over gRPC.
     Execute(Box<Execute>),
 }

@@ -119,6 +119,68 @@ pub const DRAIN_SCAN_MAX: usize = 1_000;
 /// Moves, and replicas that cannot move, named in one reply.
 pub const MOVES_LISTED_MAX: usize = 5_000;
 /// Time between two checks for partitions to recover under their `unclean.recovery.policy`.
+/// The balancer relieves a disk that is fuller than this, and no repair fills one further.
+pub const BALANCE_DISK_MAX_PERCENT: u64 = 80;
+/// A disk is relieved down to this, and neither relieving nor evening out fills one further. The gap to the limit keeps replicas from
+/// going back and forth.
+pub const BALANCE_DISK_TARGET_PERCENT: u64 = 75;
+/// How far copies may fill a file system that several brokers share. There a move needs its space only until it has ended.
+pub const BALANCE_SHARED_DISK_PERCENT: u64 = 95;
+/// Smaller replicas are not moved to relieve a disk, because that would gain next to nothing.
+pub const BALANCE_RELIEF_BYTES_MIN: u64 = 1 << 20;
+/// How long a broker may take to delete a replica that has moved away, and to report the space as free.
+pub const BALANCE_DELETION_MS: Millis = 30_000;
+/// How long a broker must have been active before repairs copy to it. Brokers that start together should all be there by then.
+pub const BALANCE_REPAIR_SETTLE_MS: Millis = 5_000;
+/// How long every broker must have been active before the load is evened out, so that one plan fills all brokers that are added together.
+pub const BALANCE_SETTLE_MS: Millis = 20_000;
+/// How long leaders must stay uneven before they are changed. Brokers average their rates over about this long.
+pub const BALANCE_HOLD_MS: Millis = 60_000;
+/// A broker that is within this fraction of its fair share starts no evening out.
+pub const BALANCE_TOLERANCE: f64 = 0.10;
+/// Traffic this close to the fair share is not worth a copy, and a copy for the sake of traffic leaves the disks this close to theirs. It
+/// is below the tolerance, so that neither sets off the other.
+pub const BALANCE_NEARLY_EVEN: f64 = 0.07;
+/// Evening out starts only if it brings some broker closer to its fair share by this fraction.
+pub const BALANCE_GAIN_MIN: f64 = 0.05;
+/// Once started, evening out goes on until brokers differ by about this fraction. That is far inside the tolerance, so the cluster then
+/// stands still.
+pub const BALANCE_MARGIN: f64 = 0.03;
+/// The fraction by which a measured load may be wrong without turning a good move into a bad one.
+pub const BALANCE_NOISE: f64 = 0.2;
+/// How much the numbers of replicas and leaders count beside bytes and traffic, which are what really loads a broker.
+pub const BALANCE_COUNT_WEIGHT: f64 = 0.1;
+/// A broker's fair share of bytes counts as at least this much, so that nearly empty clusters stand still.
+pub const BALANCE_BYTES_FLOOR: u64 = 128 << 20;
+/// The same for its leaders' traffic, in bytes a second.
+pub const BALANCE_TRAFFIC_FLOOR: u64 = 256 << 10;
+/// The same for its replicas and its leaderships: with the tolerance, three more or fewer than the mean never matter.
+pub const BALANCE_COUNT_FLOOR: u64 = 32;
+/// A larger size or rate of one replica counts as this much, so that sums over all replicas cannot overflow.
+pub const BALANCE_LOAD_MAX: u64 = 1 << 46;
+/// Up to this many replicas, placements of the same rank survive the same failures, and the planner need not work that out.
+pub const BALANCE_SHAPE_REPLICAS_MAX: usize = 4;
+/// Passes over all partitions in one search. Hardly anything changes after the first few.
+pub const BALANCE_SWEEPS_MAX: usize = 12;
+/// The busiest partitions for which the planner tries a leader that is worse at first. Others are too small to be in the way.
+pub const BALANCE_DETOURS_MAX: usize = 32;
+/// Limits those partitions times all partitions, because each try passes over all of them.
+pub const BALANCE_DETOUR_VISITS_MAX: usize = 50_000;
+/// By how much such a try must lower the cost: as much as levelling two brokers that are 6 % apart.
+pub const BALANCE_DETOUR_GAIN_MIN: f64 = 0.002;
+/// The balancer begins no copy while this many moves are copying. It is below [`DRAIN_MOVES_MAX`], so that a drain can still start.
+pub const BALANCE_MOVES_MAX: usize = 40;
+/// Evening out begins no copy from or to a broker that is sending or receiving this many. More would only share the same throttle.
+pub const BALANCE_COPIES_PER_BROKER: usize = 2;
+/// The same for repairs. It is higher, so that a repair never waits for evening out.
+pub const BALANCE_REPAIRS_PER_BROKER: usize = 4;
+/// Leaders that the balancer changes at a time. Each change briefly interrupts its partition.
+pub const BALANCE_LEADER_CHANGES_MAX: usize = 5;
+/// Brokers or partitions named in one line of the balancer's status.
+pub const BALANCE_NAMED_MAX: usize = 5;
+/// Moves in progress that the balancer's status lists. `partition status` lists more.
+pub const BALANCE_MOVING_LISTED_MAX: usize = 100;
+/// Time between two checks for partitions to recover under `unclean.recovery.policy=longest`.
 pub const UNCLEAN_CHECK_MS: Millis = 500;
 /// Partitions that one check for unclean recovery decides on.
 pub const UNCLEAN_MAX: usize = 1_000;

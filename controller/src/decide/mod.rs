@@ -9,6 +9,7 @@ pub(crate) mod admin;
 mod assignment;
 mod avoidance;
 mod background;
+pub mod balance;
 pub mod batch;
 pub mod brokers;
 mod changes;
@@ -76,6 +77,7 @@ pub fn decide(
         Command::Heartbeat(c) => brokers::heartbeat(draft, sessions, now.mono, c),
         Command::AlterPartitions(c) => isr::alter(draft, sessions, now, c),
         Command::ReportLogEnds(c) => unclean::report(draft.state(), sessions, c),
+        Command::Balance(steps) => Ok(balance::begin::begin(draft, sessions, now.mono, steps)),
         Command::Execute(request) => execute(&mut Deciding { draft, sessions, now, request }).map(Reply::Executed),
     }
 }

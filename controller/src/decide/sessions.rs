@@ -6,6 +6,7 @@
 
 mod clocks;
 mod contact;
+mod presence;
 mod reports;
 
 pub use clocks::ClockOwner;

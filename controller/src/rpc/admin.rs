@@ -200,6 +200,13 @@ impl Admin for AdminService {
         }))
     }
 
+    async fn describe_balance(&self, request: Request<DescribeBalanceRequest>) -> Answer<DescribeBalanceResponse> {
+        self.0.readable()?;
+        let described = crate::balancer::status(&self.0, request.into_inner().preview).await?;
+        self.0.readable()?;
+        Ok(Response::new(described))
+    }
+
     async fn list_reassignments(&self, _: Request<ListReassignmentsRequest>) -> Answer<ListReassignmentsResponse> {
         let image = self.0.readable()?;
         let moves = machine::blocking(move || admin_wire::reassignments(&image)).await;

@@ -90,6 +90,7 @@ gated!(
     shutdown_broker: ShutdownBrokerRequest -> ShutdownBrokerResponse,
     reassign: ReassignRequest -> ReassignResponse,
     list_reassignments: ListReassignmentsRequest -> ListReassignmentsResponse,
+    describe_balance: DescribeBalanceRequest -> DescribeBalanceResponse,
     explain_partition: ExplainPartitionRequest -> ExplainPartitionResponse,
     describe_sites: DescribeSitesRequest -> DescribeSitesResponse,
     list_demotions: ListDemotionsRequest -> ListDemotionsResponse,

@@ -5,6 +5,7 @@
 //! topic of that name.
 
 mod access;
+mod balance;
 mod calls;
 mod diagnosis;
 mod groups;

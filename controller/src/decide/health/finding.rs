@@ -78,6 +78,7 @@ kinds! {
     PartitionsUnderReplicated = "partitions-under-replicated", Weak;
     ReassignmentsStuck = "reassignments-stuck", Weak;
     GoalNotMet = "goal-not-met", Weak;
+    RepairStuck = "repair-stuck", Weak;
     ClockWrong = "clock-wrong", Weak;
     SettingsDiffer = "settings-differ", Weak;
     DiskLow = "disk-low", Weak;

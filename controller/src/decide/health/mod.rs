@@ -5,6 +5,7 @@
 //! cluster is healthy.
 
 mod addresses;
+mod balancer;
 mod brokers;
 mod certificates;
 mod controllers;
@@ -40,6 +41,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     nodes::findings(image, reports, &mut found);
     found.extend(unclean::finding(image, reports.wall_ms));
     addresses::findings(image, reports, &mut found);
+    balancer::findings(reports, &mut found);
     partitions::findings(&reports.problems, &mut found);
     found.sort_by_key(|finding| (finding.kind.severity(), finding.kind));
     found

@@ -23,6 +23,8 @@ pub(crate) struct Reports {
     pub(crate) incarnations: Incarnations,
     /// Data centres whose loss would stop the controllers, each with the reason.
     pub(crate) critical_data_centres: Vec<(String, String)>,
+    /// The repairs that the balancer's latest plan could not make.
+    pub(crate) stuck_repairs: Vec<crate::decide::balance::Stuck>,
     /// Brokers that have sent a heartbeat to this controller, and fenced ones.
     pub(crate) brokers: BTreeMap<BrokerId, BrokerReport>,
     /// Brokers whose vitals are bad, or were a short while ago.

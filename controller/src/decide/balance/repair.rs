@@ -1,0 +1,278 @@
+//! Plans repairs: replaces replicas on brokers that are gone, restores survival goals, and relieves disks that are too full. It also
+//! cancels moves to brokers that have died, so that they are planned again.
+
+use super::gauge::Gauge;
+use super::model::{Model, Part};
+use super::waits::is_gone;
+use super::{Plan, Reason, Stuck};
+use crate::decide::limits::{
+    BALANCE_DISK_MAX_PERCENT, BALANCE_DISK_TARGET_PERCENT, BALANCE_NAMED_MAX, BALANCE_RELIEF_BYTES_MIN,
+    BALANCE_REPAIR_SETTLE_MS, MOVE_REDIRECT_MS,
+};
+use crate::decide::placement::{choose, spread_rank};
+use crate::decide::text::{counted, some_of};
+use protocol::ids::BrokerId;
+use protocol::metadata::configs::Placement;
+use protocol::metadata::survival::Goal;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Why a replica cannot be replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Obstacle {
+    NoLeader,
+    NoBroker,
+    NoRoom,
+    /// The partition's size is not known yet, or the brokers that could take it have only just become active.
+    TooEarly,
+}
+
+impl Obstacle {
+    /// None if waiting is all that it takes.
+    fn stuck(self, what: String) -> Option<Stuck> {
+        let (why, next) = match self {
+            Self::NoLeader => {
+                ("there is no leader to copy from".to_owned(), "`seawall explain partition` says how to get one")
+            }
+            Self::NoBroker => (
+                "no other broker can take them without lowering what they survive".to_owned(),
+                "add a broker in the same rack or data centre",
+            ),
+            Self::NoRoom => (
+                format!("the other disks would come too close to being {BALANCE_DISK_MAX_PERCENT} % full"),
+                "add brokers or disk space, or shorten the retention",
+            ),
+            Self::TooEarly => return None,
+        };
+        Some(Stuck { what, why, next: next.to_owned() })
+    }
+}
+
+/// Partitions that cannot be repaired, by the broker that is gone (None for a survival goal) and by what is in the way.
+type Blocked = BTreeMap<(Option<BrokerId>, Obstacle), Vec<usize>>;
+
+pub(super) fn repair(model: &mut Model<'_>, previous: &Plan, plan: &mut Plan) {
+    let gauge = model.size_gauge();
+    let mut blocked = Blocked::new();
+    cancel_moves_to_dead_brokers(model);
+    // Gone brokers come first: goals are restored only for partitions whose brokers are all active.
+    for node in 0..model.nodes.len() {
+        if is_gone(model, &model.nodes[node]) {
+            replace_broker(model, &gauge, node, &mut blocked);
+        }
+    }
+    let mut pinned = Vec::new();
+    for index in 0..model.parts.len() {
+        restore_goal(model, &gauge, index, &mut blocked, &mut pinned);
+    }
+    report(model, blocked, &pinned, plan);
+    for step in previous.steps.iter().filter(|step| step.reason == Reason::DiskFull) {
+        let sources = step.removed().filter_map(|broker| model.index(broker));
+        if sources.map(|node| model.nodes[node].excess(BALANCE_DISK_TARGET_PERCENT)).sum::<u64>() > 0 {
+            model.keep_step(step);
+        }
+    }
+    for node in 0..model.nodes.len() {
+        if model.nodes[node].broker.is_active() && model.nodes[node].excess(BALANCE_DISK_MAX_PERCENT) > 0 {
+            relieve_disk(model, &gauge, node, plan);
+        }
+    }
+}
+
+fn keeps_count(part: &Part<'_>) -> bool {
+    !part.state.is_moving() || part.state.before_move().len() == part.from.len()
+}
+
+/// Drains and changes of the replication factor redirect their own moves, and moves that somebody asked for are left to them.
+fn cancel_moves_to_dead_brokers(model: &mut Model<'_>) {
+    for index in 0..model.parts.len() {
+        let (part, image) = (&model.parts[index], model.image);
+        let is_dead = |broker: &BrokerId| {
+            let is_silent = |node: usize| model.nodes[node].presence.silent_for >= MOVE_REDIRECT_MS;
+            !image.brokers.is_active(*broker) && model.index(*broker).is_some_and(is_silent)
+        };
+        if !part.state.adding.iter().any(is_dead) || !keeps_count(part) {
+            continue;
+        }
+        let is_drain = part.state.removing.iter().any(|broker| image.placement(*broker) == Placement::Drain);
+        let is_own = !part.state.is_pinned || part.state.removing.iter().any(is_dead);
+        if let Some(before) = model.indexes(&part.state.before_move()).filter(|_| is_own && !is_drain) {
+            model.set_for(index, before, Reason::TargetAway);
+        }
+    }
+}
+
+/// The partitions that are planned to have a replica on this broker, the largest first.
+fn largest_on(model: &Model<'_>, node: usize) -> Vec<usize> {
+    let mut found: Vec<_> = (0..model.parts.len()).filter(|index| model.parts[*index].to.contains(&node)).collect();
+    found.sort_by_key(|index| Reverse(model.parts[*index].weight.bytes));
+    found
+}
+
+/// The partition's replicas with `old` replaced by one of the brokers that `is_wanted` accepts, whose disk stays below `percent`.
+fn replacement(
+    model: &Model<'_>,
+    gauge: &Gauge,
+    part: &Part<'_>,
+    (old, percent): (usize, u64),
+    is_wanted: impl Fn(usize) -> bool,
+) -> Result<Vec<usize>, Obstacle> {
+    part.state.leader.ok_or(Obstacle::NoLeader)?;
+    let mut nodes: Vec<_> = (0..model.nodes.len()).filter(|new| is_wanted(*new)).collect();
+    let mut narrow = |obstacle: Obstacle, keeps: &dyn Fn(usize) -> bool| {
+        nodes.retain(|new| keeps(*new));
+        if nodes.is_empty() { Err(obstacle) } else { Ok(()) }
+    };
+    narrow(Obstacle::NoBroker, &|new| model.is_candidate(part, new) && model.may_keep_spread(part, old, new))?;
+    narrow(Obstacle::TooEarly, &|new| {
+        part.is_weighed && model.has_settled(&model.nodes[new], BALANCE_REPAIR_SETTLE_MS)
+    })?;
+    narrow(Obstacle::NoRoom, &|new| model.nodes[new].has_room(part.weight.bytes, percent))?;
+    let rules = model.rules(part);
+    let kept: Vec<_> = part.to.iter().filter(|node| **node != old).map(|node| model.id(*node)).collect();
+    let pick = |beside_observers: bool| {
+        let allowed = nodes.iter().filter(|new| beside_observers || !rules.is_for_observers[**new]);
+        let loads: Vec<_> = allowed.map(|new| (model.id(*new), gauge.load(&model.held, *new))).collect();
+        let new = choose(model.image, rules.goal, &kept, &loads, u64::from(part.at.partition))?;
+        Some(part.replacing(old, model.index(new)?)).filter(|to| model.keeps_survival(part, to))
+    };
+    // An area for observers gets a replica only if there is no other way to meet the goal.
+    match pick(false) {
+        Some(to) if meets_goal(model, part, &to) => Ok(to),
+        Some(to) => Ok(pick(true).filter(|other| meets_goal(model, part, other)).unwrap_or(to)),
+        None => pick(true).ok_or(Obstacle::NoBroker),
+    }
+}
+
+fn meets_goal(model: &Model<'_>, part: &Part<'_>, replicas: &[usize]) -> bool {
+    let localities = replicas.iter().map(|node| &model.nodes[*node].broker.locality);
+    model.rules(part).goal.is_none_or(|goal| goal.is_met_by(localities))
+}
+
+/// Makes the replicas of a broker that is gone again elsewhere. If together they would fill the other disks, none is copied.
+fn replace_broker(model: &mut Model<'_>, gauge: &Gauge, gone: usize, blocked: &mut Blocked) {
+    let attempt = |model: &Model<'_>, index: usize| {
+        replacement(model, gauge, &model.parts[index], (gone, BALANCE_DISK_MAX_PERCENT), |_| true)
+    };
+    let id = model.id(gone);
+    let mut block = |obstacle, index| blocked.entry((Some(id), obstacle)).or_default().push(index);
+    let mut possible = largest_on(model, gone);
+    possible
+        .retain(|index| model.parts[*index].reason != Some(Reason::TargetAway) && keeps_count(&model.parts[*index]));
+    // A partition that fits nowhere even by itself does not hold up the others.
+    possible.retain(|index| attempt(model, *index).map_err(|obstacle| block(obstacle, *index)).is_ok());
+    let mark = model.mark();
+    for index in &possible {
+        match attempt(model, *index) {
+            Ok(to) => model.set_for(*index, to, Reason::BrokerGone),
+            Err(Obstacle::NoRoom) => {
+                model.roll_back(mark);
+                return possible.iter().for_each(|index| block(Obstacle::NoRoom, *index));
+            }
+            Err(obstacle) => block(obstacle, *index),
+        }
+    }
+}
+
+/// Spreads a partition that is short of its goal as well as the brokers allow.
+fn restore_goal(model: &mut Model<'_>, gauge: &Gauge, index: usize, blocked: &mut Blocked, pinned: &mut Vec<usize>) {
+    let part = &model.parts[index];
+    let is_here =
+        |node: &usize| model.nodes[*node].broker.is_active() && model.nodes[*node].placement != Placement::Drain;
+    // The goal `broker` asks only for a number of replicas, which no move changes.
+    let needs_spread = model.rules(part).goal > Some(Goal::Broker);
+    if !needs_spread || part.state.is_moving() || part.reason.is_some() || !part.to.iter().all(is_here) {
+        return;
+    }
+    while !meets_goal(model, &model.parts[index], &model.parts[index].to) {
+        match better_spread(model, gauge, &model.parts[index]) {
+            Ok(_) if model.parts[index].state.is_pinned => return pinned.push(index),
+            Ok(to) => model.set_for(index, to, Reason::Goal),
+            // Health reports goals that the brokers do not allow, and partitions without a leader.
+            Err(Obstacle::NoBroker | Obstacle::NoLeader) => return,
+            Err(_) if model.parts[index].state.is_pinned => return,
+            Err(obstacle) => return blocked.entry((None, obstacle)).or_default().push(index),
+        }
+    }
+}
+
+/// The replicas with one of them replaced, so that they are spread better. The one with the most neighbours is tried first.
+fn better_spread(model: &Model<'_>, gauge: &Gauge, part: &Part<'_>) -> Result<Vec<usize>, Obstacle> {
+    let mut crowded: Vec<_> = part.to.iter().map(|old| (model.neighbours(part, *old, *old), *old)).collect();
+    crowded.retain(|(neighbours, _)| *neighbours > (0, 0));
+    crowded.sort_by_key(|(neighbours, old)| Reverse((*neighbours, gauge.load(&model.held, *old))));
+    let rank = |replicas: &[usize]| spread_rank(model.image, &model.ids(replicas));
+    let mut obstacle = Obstacle::NoBroker;
+    for (neighbours, old) in crowded {
+        let is_lonelier = |new: usize| model.neighbours(part, old, new) < neighbours;
+        match replacement(model, gauge, part, (old, BALANCE_DISK_MAX_PERCENT), is_lonelier) {
+            Ok(to) if rank(&to) > rank(&part.to) => return Ok(to),
+            Ok(_) => {}
+            Err(other) => obstacle = obstacle.max(other),
+        }
+    }
+    Err(obstacle)
+}
+
+/// Moves replicas off a disk until it is clearly below the limit, so that it does not cross the limit again at once.
+fn relieve_disk(model: &mut Model<'_>, gauge: &Gauge, node: usize, plan: &mut Plan) {
+    let id = model.id(node);
+    let what = format!("the disk of broker {id} is more than {BALANCE_DISK_MAX_PERCENT} % full");
+    if model.nodes[node].shares_disk {
+        return plan.notes.push(format!("{what}, but other brokers use the same file system, so moving does not help"));
+    }
+    if plan.shrank_at.contains_key(&id) {
+        return plan.waits_for.push(format!("broker {id} to delete the replicas that have moved away"));
+    }
+    let is_movable = |part: &Part<'_>| {
+        !part.state.is_pinned && !part.state.is_moving() && part.weight.bytes >= BALANCE_RELIEF_BYTES_MIN
+    };
+    let mut movable = largest_on(model, node);
+    let mut obstacle = movable.iter().any(|index| model.parts[*index].awaits_report()).then_some(Obstacle::TooEarly);
+    movable.retain(|index| is_movable(&model.parts[*index]) && model.parts[*index].reason.is_none());
+    // First the largest replicas that do not overshoot, then the smallest one that is enough.
+    let order = movable.iter().map(|index| (*index, false)).chain(movable.iter().rev().map(|index| (*index, true)));
+    for (index, may_overshoot) in order {
+        let (part, excess) = (&model.parts[index], model.nodes[node].excess(BALANCE_DISK_TARGET_PERCENT));
+        if excess > 0 && part.reason.is_none() && (may_overshoot || part.weight.bytes <= excess) {
+            match replacement(model, gauge, part, (node, BALANCE_DISK_TARGET_PERCENT), |_| true) {
+                Ok(to) => model.set_for(index, to, Reason::DiskFull),
+                Err(other) => obstacle = obstacle.max(Some(other)),
+            }
+        }
+    }
+    let excess = model.nodes[node].excess(BALANCE_DISK_MAX_PERCENT);
+    let staying = movable.iter().map(|index| &model.parts[*index]).filter(|part| part.reason.is_none());
+    let would_suffice = staying.map(|part| part.weight.bytes).sum::<u64>() >= excess;
+    match obstacle {
+        _ if excess == 0 => {}
+        Some(Obstacle::TooEarly) => plan.waits_for.push(format!("brokers to settle and report, because {what}")),
+        Some(obstacle) if would_suffice => {
+            plan.stuck.extend(obstacle.stuck(format!("{what}, and its replicas cannot move")))
+        }
+        _ => plan.notes.push(format!("{what} of pinned or tiny replicas, or of other files")),
+    }
+}
+
+fn report(model: &Model<'_>, blocked: Blocked, pinned: &[usize], plan: &mut Plan) {
+    let named = |indexes: &[usize]| {
+        let name = |index: &usize| format!("{}/{}", model.parts[*index].topic.name, model.parts[*index].at.partition);
+        let names: Vec<_> = indexes.iter().take(BALANCE_NAMED_MAX).map(name).collect();
+        format!("{} ({})", counted(indexes.len(), "partition"), some_of(&names, indexes.len()))
+    };
+    for ((gone, obstacle), indexes) in blocked {
+        let what = match gone {
+            Some(broker) => {
+                format!("broker {broker} is gone, and the replicas of {} cannot be made again", named(&indexes))
+            }
+            None => format!("the replicas of {} cannot be spread as the survival goal asks", named(&indexes)),
+        };
+        match obstacle.stuck(what) {
+            Some(stuck) => plan.stuck.push(stuck),
+            None => plan.waits_for.push(format!("brokers to settle and report, to repair {}", named(&indexes))),
+        }
+    }
+    if !pinned.is_empty() {
+        plan.notes.push(format!("{} stay short of the survival goal, because they were placed by hand", named(pinned)));
+    }
+}

@@ -1,0 +1,80 @@
+//! Picks the steps of a plan that may begin now. Few copies run at a time, so that each ends soon, producers hardly notice them, and a plan
+//! that changes wastes little.
+
+use super::begin::is_allowed;
+use super::{Plan, Reason, is_paused};
+use crate::decide::command::Command;
+use crate::decide::limits::{
+    BALANCE_COPIES_PER_BROKER, BALANCE_LEADER_CHANGES_MAX, BALANCE_MOVES_MAX, BALANCE_REPAIRS_PER_BROKER,
+};
+use crate::decide::lookup::live;
+use crate::decide::moves::is_stuck;
+use protocol::ids::BrokerId;
+use protocol::metadata::image::MetadataImage;
+use std::collections::BTreeMap;
+
+/// The moves in progress, whoever began them.
+#[derive(Default)]
+struct Copies {
+    moves: usize,
+    sending: BTreeMap<BrokerId, usize>,
+    receiving: BTreeMap<BrokerId, usize>,
+}
+
+impl Copies {
+    fn of(image: &MetadataImage) -> Self {
+        let mut copies = Self::default();
+        let moving = image.topics.moving().filter_map(|at| live(image, at));
+        // A stuck move copies nothing, and must not keep the others from beginning.
+        for (_, partition) in moving.filter(|(_, p)| !is_stuck(image, p) && p.adding.iter().any(|b| p.is_copying(*b))) {
+            copies.add(partition.leader, partition.adding.iter().copied());
+        }
+        copies
+    }
+
+    fn add(&mut self, leader: Option<BrokerId>, targets: impl Iterator<Item = BrokerId>) {
+        self.moves += 1;
+        for target in targets {
+            *self.receiving.entry(target).or_default() += 1;
+            *self.sending.entry(leader.unwrap_or_default()).or_default() += 1;
+        }
+    }
+}
+
+impl Plan {
+    /// The command that begins the next steps, if any may begin in this image. Ask again when moves have ended: steps that have begun are
+    /// not returned twice.
+    pub fn next_command(&self, image: &MetadataImage) -> Option<Command> {
+        if self.steps.is_empty() || is_paused(image) {
+            return None;
+        }
+        let (mut copies, mut changes, mut chosen) = (Copies::of(image), 0, Vec::new());
+        for step in &self.steps {
+            let copies_nothing = matches!(step.reason, Reason::Leader | Reason::TargetAway);
+            let limit = if step.reason.is_repair() { BALANCE_REPAIRS_PER_BROKER } else { BALANCE_COPIES_PER_BROKER };
+            let is_free =
+                |busy: &BTreeMap<BrokerId, usize>, broker: BrokerId| busy.get(&broker).is_none_or(|n| *n < limit);
+            let has_turn = match copies_nothing {
+                true => changes < BALANCE_LEADER_CHANGES_MAX,
+                false => {
+                    copies.moves < BALANCE_MOVES_MAX && step.added().all(|broker| is_free(&copies.receiving, broker))
+                }
+            };
+            if !has_turn {
+                continue;
+            }
+            let leader = image.topics.partition(step.at).and_then(|partition| partition.leader);
+            let can_send = copies_nothing || leader.is_some_and(|leader| is_free(&copies.sending, leader));
+            if !can_send || !is_allowed(image, step) {
+                continue;
+            }
+            if copies_nothing {
+                changes += 1
+            } else {
+                copies.add(leader, step.added())
+            }
+            chosen.push(step.clone());
+        }
+        (!chosen.is_empty()).then_some(Command::Balance(chosen))
+    }
+}

@@ -1,0 +1,153 @@
+//! Tests of repairs, and of the decider's checks.
+
+use super::cluster::{Cluster, GIB, MIB, ONE_RACK, THREE_DCS};
+use crate::decide::balance::{Reason, Step};
+use crate::decide::command::Command;
+use crate::decide::placement::coverage;
+use crate::decide::tests::world::{b, bs};
+use protocol::ids::TopicPartition;
+
+/// Six brokers in three data centres, each with six replicas of 100 MiB.
+fn stretched() -> (Cluster, TopicPartition) {
+    let mut cluster = Cluster::at(&THREE_DCS, 0);
+    let first = cluster.topic("orders", &[(100 * MIB, 0); 12]);
+    cluster.tick_ms = 10_000;
+    (cluster, first)
+}
+
+#[test]
+fn nothing_is_copied_while_a_data_centre_is_away_for_an_hour_or_comes_back_slowly() {
+    let (mut cluster, _) = stretched();
+    cluster.add(&["eu/d/1"]);
+    cluster.kill(&[3, 6]);
+    cluster.run(3_600);
+    assert_eq!(cluster.plan.waits_for, ["data centre eu/c, which is away; its replicas are not made again"]);
+    cluster.revive(3);
+    cluster.run(600);
+    assert_eq!(
+        (cluster.begun.len(), cluster.copied),
+        (0, 0),
+        "broker 6 gets its full time from the return of broker 3"
+    );
+}
+
+#[test]
+fn the_replicas_of_a_gone_broker_are_made_again_even_if_pinned() {
+    let (mut cluster, first) = stretched();
+    cluster.set("balance.mode", "repair");
+    cluster.put(first, &[1, 2, 3], true);
+    cluster.kill(&[1]);
+    cluster.run(880);
+    assert_eq!((cluster.state(), cluster.begun.len()), ("waiting", 0));
+    cluster.run_until("balanced");
+    assert_eq!([1, 4].map(|id| cluster.replicas_on(id)), [0, 12]);
+    assert!(cluster.world.partition(first).is_pinned);
+}
+
+#[test]
+fn a_gone_broker_is_not_replaced_if_that_lowers_what_partitions_survive() {
+    let mut cluster = Cluster::at(&["eu/a/1", "eu/a/2", "eu/a/3", "eu/a/1"], 0);
+    cluster.topic("orders", &[(MIB, 0); 4]);
+    cluster.set("broker.gone.ms", "10000");
+    cluster.kill(&[3]);
+    cluster.run(60);
+    assert_eq!((cluster.state(), cluster.begun.len()), ("stuck", 0));
+    assert!(cluster.plan.stuck[0].what.starts_with("broker 3 is gone, and the replicas of 4 partitions (orders/0"));
+    cluster.add(&["eu/a/3"]);
+    cluster.run_until("balanced");
+    assert_eq!([3, 5].map(|id| cluster.replicas_on(id)), [0, 4]);
+}
+
+#[test]
+fn a_gone_broker_is_not_replaced_if_the_rest_would_fill_up() {
+    let (mut cluster, _) = stretched();
+    cluster.disks.insert(4, 1_300 * MIB);
+    cluster.kill(&[1]);
+    cluster.run(1_000);
+    assert_eq!((cluster.state(), cluster.begun.len()), ("stuck", 0));
+    assert!(cluster.plan.stuck[0].why.contains("80 % full"), "{:?}", cluster.plan.stuck);
+}
+
+#[test]
+fn partitions_that_are_short_of_their_goal_are_spread_unless_pinned() {
+    let mut cluster = Cluster::at(&["eu/a/1", "eu/a/2", "eu/a/3"], 0);
+    cluster.set("balance.mode", "repair");
+    let first = cluster.topic("orders", &[(100 * MIB, 0); 6]);
+    cluster.put(first, &[1, 2, 3], true);
+    cluster.add(&["eu/b/1", "eu/c/1"]);
+    cluster.run_until("balanced");
+    let dcs = |at: &TopicPartition| coverage(&cluster.world.image, &cluster.world.partition(*at).replicas);
+    assert_eq!(cluster.weights.keys().map(dcs).collect::<Vec<_>>(), [1, 3, 3, 3, 3, 3]);
+    assert_eq!((cluster.begun.len(), cluster.copied), (5, 1_000 * MIB), "each goes straight to its final place");
+    assert!(cluster.plan.notes[0].contains("orders/0"), "{:?}", cluster.plan.notes);
+}
+
+#[test]
+fn a_full_disk_is_relieved_once_although_space_is_freed_late() {
+    let mut cluster = Cluster::at(&ONE_RACK[..3], 0);
+    cluster.set("balance.mode", "repair");
+    cluster.topic("orders", &[(100 * MIB, 0); 45]);
+    cluster.disks.insert(1, 5_000 * MIB);
+    cluster.run(10);
+    assert_eq!(cluster.state(), "stuck", "every other broker has every partition");
+    cluster.add(&ONE_RACK[3..4]);
+    cluster.run(200);
+    assert_eq!((cluster.state(), cluster.bytes_on(1)), ("balanced", 3_700 * MIB));
+}
+
+#[test]
+fn brokers_on_one_crowded_file_system_are_evened_out_but_not_relieved() {
+    let mut cluster = Cluster::at(&THREE_DCS[..3], 0);
+    cluster.shared_use = Some(900 * GIB);
+    cluster.topic("orders", &[(100 * MIB, 0); 12]);
+    cluster.add(&THREE_DCS[3..]);
+    cluster.run_until("balanced");
+    assert_eq!((1..=6).map(|id| cluster.replicas_on(id)).collect::<Vec<_>>(), [6; 6]);
+    assert!(cluster.begun.iter().all(|step| !step.reason.is_repair()) && cluster.plan.notes.len() == 6);
+}
+
+#[test]
+fn a_move_whose_target_has_died_is_cancelled_and_planned_again() {
+    let mut cluster = Cluster::at(&ONE_RACK[..3], 0);
+    let at = cluster.topic("orders", &[(GIB, 0)]);
+    cluster.add(&ONE_RACK[3..5]);
+    cluster.set("broker.gone.ms", "100000");
+    cluster.kill(&[1]);
+    cluster.run_until("moving");
+    let target = cluster.world.partition(at).adding[0];
+    cluster.kill(&[target.0]);
+    cluster.run_until("balanced");
+    let reasons: Vec<_> = cluster.begun.iter().map(|step| step.reason).collect();
+    assert_eq!(reasons, [Reason::BrokerGone, Reason::TargetAway, Reason::BrokerGone]);
+    assert!(cluster.world.partition(at).replicas.iter().all(|broker| ![b(1), target].contains(broker)));
+}
+
+#[test]
+fn the_decider_drops_steps_that_are_outdated_or_unsafe() {
+    type Spoil = fn(&mut Cluster, &mut Step);
+    let cases: [(&str, Spoil); 11] = [
+        ("", |_, _| {}),
+        ("fewer data centres", |_, step| step.to = bs(&[1, 2, 4])),
+        ("a broker twice", |_, step| step.to = bs(&[2, 2, 3])),
+        ("another number of replicas", |_, step| step.to = bs(&[1, 2, 3, 4])),
+        ("a broker that is not gone", |_, step| step.reason = Reason::BrokerGone),
+        ("an old partition epoch", |cluster, step| cluster.world.set_isr(step.at, &[1, 2, 3])),
+        ("paused", |cluster, _| cluster.set("balance.paused", "true")),
+        ("only repairs", |cluster, _| cluster.set("balance.mode", "repair")),
+        ("a closed target", |cluster, _| cluster.world.place(4, "closed")),
+        ("a dead target", |cluster, _| cluster.kill(&[4])),
+        ("pinned", |cluster, step| {
+            cluster.put(step.at, &[1, 2, 3], true);
+            step.partition_epoch = cluster.world.partition(step.at).partition_epoch;
+        }),
+    ];
+    for (flaw, spoil) in cases {
+        let (mut cluster, at) = stretched();
+        cluster.put(at, &[1, 2, 3], false);
+        let (partition_epoch, from) = (cluster.world.partition(at).partition_epoch, bs(&[1, 2, 3]));
+        let mut step = Step { at, partition_epoch, from, to: bs(&[4, 2, 3]), reason: Reason::Size, bytes: 0 };
+        spoil(&mut cluster, &mut step);
+        cluster.world.run(Command::Balance(vec![step])).expect("decided");
+        assert_eq!(cluster.world.partition(at).replicas != bs(&[1, 2, 3]), flaw.is_empty(), "{flaw}");
+    }
+}
