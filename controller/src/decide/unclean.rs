@@ -15,7 +15,7 @@ use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, UncleanRecoveryPolicy};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{Fact, UncleanElection};
+use protocol::metadata::record::{Fact, PartitionChange, UncleanElection};
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -31,7 +31,7 @@ pub(super) fn report(
     lookup::registration(image, command.broker, command.epoch)?;
     for end in &command.ends {
         let wanted = live(image, end.at).is_some_and(|(_, p)| {
-            p.leader.is_none() && p.leader_epoch == end.leader_epoch && p.is_electable(command.broker)
+            p.leader.is_none() && p.leader_epoch == end.leader_epoch && p.hosts().any(|b| b == command.broker)
         });
         if wanted {
             sessions.log_ends.entry(end.at).or_default().insert(command.broker, *end);
@@ -70,7 +70,9 @@ pub(super) fn elect(
     }
     let (leader, end, forced_now) = choose(image, sessions, now, old, at, request)?;
     if !request.dry_run {
-        push_changes(draft, vec![(at, Electorate::unclean(at.partition, leader))]);
+        // An observer may have the only copy that is left. It can lead only as a promoted one.
+        let promoted = (!old.is_electable(leader)).then(|| [&old.promoted[..], &[leader]].concat());
+        push_changes(draft, vec![(at, PartitionChange { promoted, ..Electorate::unclean(at.partition, leader) })]);
         draft.push(Fact::UncleanElection(UncleanElection {
             topic: at.topic,
             partition: at.partition,
@@ -107,14 +109,14 @@ fn choose(
     let refused = |text: String| Err(ApiError::new(ErrorCode::RefusedBySafetyRule, text));
     let reported = |b: BrokerId| reported(sessions, at, old, b).map(|end| (b, end));
     let found = match u32::try_from(request.chosen).ok().and_then(convert::maybe_broker) {
-        Some(chosen) if !old.is_electable(chosen) => {
-            let replicas: Vec<u32> = old.electable().map(|b| b.0).collect();
+        Some(chosen) if !old.hosts().any(|b| b == chosen) => {
+            let replicas: Vec<u32> = old.hosts().map(|b| b.0).collect();
             let limit = format!("one of the replicas {replicas:?}");
             return Err(ApiError::bad(ErrorCode::InvalidRequest, "chosen", chosen, limit));
         }
         Some(chosen) => reported(chosen),
         None => {
-            let replicas: Vec<_> = old.electable().collect();
+            let replicas: Vec<_> = old.hosts().collect();
             let undamaged = replicas.iter().rev().filter_map(|b| reported(*b)).filter(|(_, end)| !end.damaged);
             undamaged.max_by_key(|(b, end)| (end.last_epoch, end.log_end, image.brokers.is_active(*b)))
         }
@@ -165,7 +167,7 @@ fn waits(
     old.electable().filter_map(|b| left(&b)).collect()
 }
 
-/// Every replica of a leaderless partition, with what it has reported. Replicas do not report while the partition has a leader.
+/// Every replica and observer of a leaderless partition, with what it has reported. Replicas do not report while the partition has a leader.
 pub(super) fn survivors(image: &MetadataImage, sessions: &Sessions, at: TopicPartition) -> Vec<wire::Survivor> {
     let Some((_, partition)) = live(image, at).filter(|(_, p)| p.leader.is_none()) else { return Vec::new() };
     let survivor = |broker: &BrokerId| {
@@ -179,7 +181,7 @@ pub(super) fn survivors(image: &MetadataImage, sessions: &Sessions, at: TopicPar
             answered: end.is_some(),
         }
     };
-    partition.electable().map(|b| survivor(&b)).collect()
+    partition.hosts().map(|b| survivor(&b)).collect()
 }
 
 /// Whether the policy `auto` elects the longest log: only if all that can be lost is what no replica had synced.

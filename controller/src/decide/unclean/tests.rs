@@ -430,3 +430,17 @@ fn partitions_that_have_to_wait_do_not_hold_up_the_recovery_of_others() {
     world.pass(4_000, &[1]);
     assert_eq!((world.roles(first).0, world.roles(last).0), (None, Some(1)));
 }
+
+#[test]
+fn an_observer_with_the_only_copy_is_elected_and_promoted() {
+    let mut world = World::of(3);
+    let at = world.topic("t", 1, 2, &[("observers", "eu:1")]);
+    world.pass(5_000, &[1, 2, 3]);
+    let Partition { replicas, observers, .. } = world.partition(at).clone();
+    world.kill(&[replicas[0].0, replicas[1].0]);
+    assert_eq!((world.roles(at).0, observers.len()), (None, 1));
+    report_end(&mut world, observers[0].0, at, Some(0), 9, false);
+    let result = world.elect(forced("t"));
+    assert_eq!((result.error, result.leader_id), (None, observers[0].0));
+    assert_eq!(world.partition(at).promoted, observers);
+}
