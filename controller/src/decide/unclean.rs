@@ -150,7 +150,7 @@ fn choose(
 /// The replicas that an unclean election has to wait for, each with the ms until its lease and grace time must have
 /// expired. Until then, a former leader may still accept `acks=all`, and a former ISR member may still serve reads.
 /// There is no need to wait for a replica that has reported in this leader epoch, because it knows that the partition
-/// has no leader.
+/// has no leader. Nor is there for an observer, which serves reads only under its short lease.
 fn waits(
     image: &MetadataImage,
     sessions: &Sessions,
@@ -199,6 +199,10 @@ fn is_safe_to_recover(
     let back =
         |id: BrokerId| Some((image.brokers.get(id).filter(|b| b.is_active())?, reported(sessions, at, old, id)?));
     let Some(replicas) = old.electable().map(back).collect::<Option<Vec<_>>>() else { return false };
+    // An observer elsewhere may have kept its power, and every record. One that is away is not waited for.
+    if old.observers.iter().any(|id| image.brokers.is_active(*id) && reported(sessions, at, old, *id).is_none()) {
+        return false;
+    }
     let longest = |damaged: bool| {
         let ends = replicas.iter().filter(|(_, end)| end.damaged == damaged);
         ends.map(|(_, end)| (end.last_epoch, end.log_end)).max()

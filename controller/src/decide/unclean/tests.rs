@@ -444,3 +444,23 @@ fn an_observer_with_the_only_copy_is_elected_and_promoted() {
     assert_eq!((result.error, result.leader_id), (None, observers[0].0));
     assert_eq!(world.partition(at).promoted, observers);
 }
+
+#[test]
+fn recovery_from_a_power_cut_takes_the_log_of_an_observer_that_kept_running() {
+    let mut world = World::of(3);
+    let at = world.topic("t", 1, 2, &[UNSYNCED, ("observers", "eu:1")]);
+    world.pass(5_000, &[1, 2, 3]);
+    let Partition { replicas, observers, .. } = world.partition(at).clone();
+    world.kill(&[replicas[0].0, replicas[1].0]);
+    for replica in &replicas {
+        world.restart(replica.0, 2);
+        world.prove(replica.0, &[]);
+        world.unfence(replica.0);
+    }
+    replicas.iter().for_each(|replica| report_end(&mut world, replica.0, at, Some(0), 5, false));
+    world.pass(3_000, &[1, 2, 3]);
+    assert_eq!(world.roles(at).0, None);
+    report_end(&mut world, observers[0].0, at, Some(0), 9, false);
+    world.pass(1_000, &[1, 2, 3]);
+    assert_eq!(world.partition(at).leader, Some(observers[0]));
+}
