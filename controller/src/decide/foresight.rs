@@ -84,7 +84,7 @@ pub struct Forecast {
 /// What the loss of all brokers in a region, data centre or rack would do, if the controllers keep their majority or get it back.
 ///
 /// Followers that are behind are expected to stay behind, so the outcome may be better than the forecast. Promoted observers, and active
-/// members of the ELR, are expected to join the ISR.
+/// members of the ELR, are expected to join the ISR unless they are unwell.
 pub fn foresee(image: &MetadataImage, sessions: &Sessions, now: Now, area: &str) -> Forecast {
     let gone = brokers_within(image, area);
     decided(image, sessions, now, &gone, &hosted_on(image, &gone))
@@ -140,7 +140,8 @@ pub(super) fn decided(
     trial.fence(gone);
     forecast.waited_ms = trial.run();
     for (partition, (_, topic, new)) in forecast.partitions.iter_mut().zip(all_partitions(&trial.image)) {
-        partition.after = Writes::of(&trial.image, topic, new);
+        let least = if trial.is_held_up(topic, new) { Writes::Refused } else { Writes::Continue };
+        partition.after = Writes::of(&trial.image, topic, new).max(least);
         partition.leader = new.leader;
         partition.needs_observer = new.promoted.iter().any(|observer| new.isr.contains(observer));
     }
@@ -223,7 +224,14 @@ impl Trial {
         }
     }
 
-    /// Keeps the other brokers' sessions alive while the time of the trial passes.
+    /// Whether the ISR has a member that hangs or is cut off. The rule may hold then, but nothing is committed.
+    fn is_held_up(&self, topic: &Topic, partition: &Partition) -> bool {
+        let standing = self.sessions.standing();
+        let is_out = |b: &BrokerId| Electorate::new(&self.image, topic).knowing(standing).is_out(*b, &partition.isr);
+        partition.isr.iter().filter(|b| standing.unwell.contains_key(*b)).any(is_out)
+    }
+
+    /// Keeps the other brokers' sessions alive, and their vitals as they are, while the time of the trial passes.
     fn hear_survivors(&mut self) {
         for broker in self.image.brokers.iter().filter(|broker| !broker.is_fenced()) {
             let reported = self.sessions.contact(broker.id, broker.epoch).map(|contact| contact.applied);
@@ -236,19 +244,27 @@ impl Trial {
                 wants_shutdown: false,
             };
             self.sessions.on_heartbeat(&self.image, &heartbeat, self.now.mono);
+            let (now, timeout) = (self.now.mono, self.sessions.timers().session_timeout_ms);
+            let recent = self.sessions.vitals(broker).filter(|(_, at)| now.saturating_sub(*at) < timeout);
+            if let Some(vitals) = recent.map(|(vitals, _)| vitals.clone()) {
+                self.sessions.on_vitals(&self.image, BrokerRef { broker: broker.id, epoch: broker.epoch }, vitals, now);
+            }
         }
     }
 
     /// Adds promoted observers and members of the ELR to the ISR, as their leader would. Returns whether there were any.
     fn grow_isrs(&mut self) -> bool {
-        let image = &self.image;
+        let (image, standing, wall) = (&self.image, self.sessions.standing(), self.now.wall);
         let grown = |(at, topic, old): (TopicPartition, &Topic, &Partition)| {
-            let may_join = |b: &BrokerId| old.promoted.contains(b) || old.elr.contains(b);
-            let joining =
-                old.electable().filter(|b| may_join(b) && !old.isr.contains(b) && image.brokers.is_active(*b));
+            if old.leader.is_none() || (old.promoted.is_empty() && old.elr.is_empty()) {
+                return None;
+            }
+            let electorate = Electorate::new(image, topic).deciding(standing, wall);
+            let is_candidate = |b: &BrokerId| old.promoted.contains(b) || old.elr.contains(b);
+            let works = |b: &BrokerId| image.brokers.is_active(*b) && !electorate.is_out(*b, &old.isr);
+            let joining = old.electable().filter(|b| is_candidate(b) && !old.isr.contains(b) && works(b));
             let isr: Vec<_> = old.isr.iter().copied().chain(joining).collect();
-            let has_grown = old.leader.is_some() && isr.len() > old.isr.len();
-            has_grown.then(|| (at, Electorate::new(image, topic).adopt(at.partition, old, isr)))
+            (isr.len() > old.isr.len()).then(|| (at, electorate.adopt(at.partition, old, isr)))
         };
         let changes: Vec<_> = all_partitions(image).filter_map(grown).collect();
         let has_changes = !changes.is_empty();

@@ -46,7 +46,7 @@ mod replication;
 mod review;
 pub mod sessions;
 mod sites;
-mod standing;
+pub(crate) mod standing;
 mod text;
 mod topics;
 mod unclean;

@@ -5,6 +5,7 @@ use super::Context;
 use crate::clock;
 use crate::decide::foresight::sites::{Losses, Voter};
 use crate::decide::limits::CONTROLLER_SILENT_MS;
+use crate::decide::standing::Standing;
 use crate::limits::{FORECAST_AGE_MS_MAX, FORECAST_QUICK_MS, FORECAST_REST_FACTOR};
 use crate::metrics as name;
 use parking_lot::Mutex;
@@ -25,16 +26,25 @@ pub(crate) struct Forecasts {
 
 struct Made {
     losses: Losses,
-    /// Batch number and chain hash of its image.
-    image: (BatchNo, u64),
-    voters: Vec<Voter>,
+    basis: Basis,
     began: Millis,
     took_ms: Millis,
 }
 
-impl Made {
-    fn is_of(&self, image: &MetadataImage, voters: &[Voter]) -> bool {
-        self.image == (image.batch_no, image.chain_hash) && self.voters == voters
+/// What a forecast depends on. It is current for as long as this stays the same.
+#[derive(Clone, PartialEq, Eq)]
+struct Basis {
+    /// Batch number and chain hash.
+    image: (BatchNo, u64),
+    voters: Vec<Voter>,
+    /// A broker can become unwell without any change of the image.
+    standing: Standing,
+}
+
+impl Basis {
+    fn of(context: &Context, image: &MetadataImage) -> Self {
+        let standing = context.decider.sessions().lock().standing().clone();
+        Self { image: (image.batch_no, image.chain_hash), voters: voters(context), standing }
     }
 }
 
@@ -59,16 +69,15 @@ pub(super) fn voters(context: &Context) -> Vec<Voter> {
 /// Makes a forecast, unless the latest is current or the rest after it is not over.
 async fn refresh(context: Arc<Context>) -> Result<(), ApiError> {
     let _alone = context.forecasts.making.lock().await;
-    let (image, voters, now) = (context.feed.image(), voters(&context), clock::now());
-    let latest = context.forecasts.latest.lock().clone();
-    if latest.is_some_and(|made| made.is_of(&image, &voters) || now.mono < rests_until(made.began, made.took_ms)) {
+    let (image, now) = (context.feed.image(), clock::now());
+    let (basis, latest) = (Basis::of(&context, &image), context.forecasts.latest.lock().clone());
+    if latest.is_some_and(|made| made.basis == basis || now.mono < rests_until(made.began, made.took_ms)) {
         return Ok(());
     }
-    let sessions = context.decider.sessions().lock().clone();
-    let (which, asked) = ((image.batch_no, image.chain_hash), voters.clone());
-    let losses = machine::blocking(move || Losses::foresee(&image, &sessions, now, &asked)).await.map_err(stopped)?;
+    let (sessions, voters) = (context.decider.sessions().lock().clone(), basis.voters.clone());
+    let losses = machine::blocking(move || Losses::foresee(&image, &sessions, now, &voters)).await.map_err(stopped)?;
     let took_ms = transport::clock::now().saturating_sub(now.mono);
-    *context.forecasts.latest.lock() = Some(Arc::new(Made { losses, image: which, voters, began: now.mono, took_ms }));
+    *context.forecasts.latest.lock() = Some(Arc::new(Made { losses, basis, began: now.mono, took_ms }));
     Ok(())
 }
 
@@ -85,14 +94,15 @@ pub(super) async fn describe(
     if let Ok(finished) = tokio::time::timeout(patience, tokio::spawn(refresh(Arc::clone(context)))).await {
         finished.map_err(stopped)??;
     }
-    let (image, voters, now) = (context.feed.image(), voters(context), transport::clock::now());
-    let age_ms = |made: &Made| if made.is_of(&image, &voters) { 0 } else { now.saturating_sub(made.began).max(1) };
+    let (image, now) = (context.feed.image(), transport::clock::now());
+    let basis = Basis::of(context, &image);
+    let age_ms = |made: &Made| if made.basis == basis { 0 } else { now.saturating_sub(made.began).max(1) };
     let latest = context.forecasts.latest.lock().clone().map(|made| (age_ms(&made), made));
     let Some((age_ms, made)) = latest.filter(|(age_ms, _)| *age_ms <= 2 * FORECAST_AGE_MS_MAX) else {
         return Err(ApiError::new(ErrorCode::Overloaded, "the forecast is not finished yet; ask again in a moment"));
     };
     let described =
-        machine::blocking(move || made.losses.describe(&image, &voters, &area)).await.map_err(stopped)??;
+        machine::blocking(move || made.losses.describe(&image, &basis.voters, &area)).await.map_err(stopped)??;
     Ok(wire::DescribeSitesResponse { age_ms, ..described })
 }
 

@@ -2,6 +2,7 @@
 
 use super::sites::{Losses, Voter};
 use super::*;
+use crate::decide::tests::scene::{Scene, THREE_SITES};
 use crate::decide::tests::world::{World, timers};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -131,6 +132,18 @@ fn an_observer_in_a_third_site_keeps_the_full_rule() {
     assert_eq!(world.partition(at).observers, [BrokerId(3)]);
     let foreseen = foresee(&world.image, &world.sessions, world.now(), "eu/a").partitions[0];
     assert_eq!((foreseen.after, foreseen.needs_observer, foreseen.is_only_copy), (Writes::Continue, true, false));
+}
+
+#[test]
+fn a_replica_whose_disk_hangs_is_not_counted_on() {
+    let mut scene = Scene::at(&THREE_SITES);
+    scene.topic("t", &[1, 2, 3], &[("min.insync.replicas", "2")]);
+    let after = |world: &World| foresee(&world.image, &world.sessions, world.now(), "eu/dc1").partitions[0].after;
+    assert_eq!(after(&scene.world), Writes::Continue);
+    scene.behind.insert(3);
+    scene.hang(3);
+    scene.pass(3_000);
+    assert_eq!(after(&scene.world), Writes::Refused);
 }
 
 /// Prints how long the forecast for all sites takes. Run it with `--release --ignored --nocapture`.
