@@ -20,9 +20,7 @@ pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Session
     if !(demotion::demote(work) && elections::elect_leaderless(work) && moves::finish(work)) {
         return true;
     }
-    if !review(work) {
-        return true;
-    }
+    let is_reviewed = review(work);
     drain::drain(work);
     replication::continue_changes(work);
     super::observers::maintain(work);
@@ -30,7 +28,7 @@ pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Session
         return true;
     }
     elections::return_leadership(work);
-    !(deleted::discard_for_disk_space(work) && deleted::purge(work) && grace::end(work))
+    !(deleted::discard_for_disk_space(work) && deleted::purge(work) && grace::end(work) && is_reviewed)
 }
 
 #[cfg(test)]

@@ -21,11 +21,12 @@ use std::collections::BTreeSet;
 /// What remains to be examined.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ReviewProgress {
-    /// The active brokers, the lost data centres and the standing with which the pass over all topics began.
+    /// The active brokers, the lost data centres and the standing for which the latest pass over all topics was scheduled.
     inputs: Option<(Vec<BrokerId>, Vec<DataCentreLost>, Standing)>,
     /// The last topic that this pass has queued.
     last: Option<TopicId>,
-    is_pass_done: bool,
+    /// How many passes remain, including the one under way.
+    passes: u8,
     topics: BTreeSet<TopicId>,
     partitions: BTreeSet<TopicPartition>,
 }
@@ -59,12 +60,13 @@ impl ReviewProgress {
         }
     }
 
-    /// Starts a new pass if the brokers have changed, and queues topics until there is enough for one batch.
+    /// Schedules a new pass if the brokers have changed, and queues topics until there is enough for one batch.
     fn refill(&mut self, image: &MetadataImage, standing: &Standing) {
         let active = image.brokers.iter().filter(|b| b.is_active()).map(|b| b.id).collect();
         let inputs = Some((active, image.cluster.lost_dcs.clone(), standing.clone()));
         if self.inputs != inputs {
-            (self.inputs, self.last, self.is_pass_done) = (inputs, None, false);
+            // A pass that is under way is finished first. If it began again, brokers that keep changing could starve the last topics.
+            (self.inputs, self.passes) = (inputs, 1 + u8::from(self.last.is_some()));
         }
         while self.partitions.len() < REVIEW_SCAN_MAX {
             let Some(id) = self.topics.pop_first().or_else(|| self.next_in_pass(image)) else { return };
@@ -74,12 +76,14 @@ impl ReviewProgress {
     }
 
     fn next_in_pass(&mut self, image: &MetadataImage) -> Option<TopicId> {
-        if self.is_pass_done {
-            return None;
+        while self.passes > 0 {
+            self.last = image.topics.iter_from(self.last).map(|topic| topic.id).find(|id| Some(*id) != self.last);
+            if self.last.is_some() {
+                return self.last;
+            }
+            self.passes -= 1;
         }
-        self.last = image.topics.iter_from(self.last).map(|topic| topic.id).find(|id| Some(*id) != self.last);
-        self.is_pass_done = self.last.is_none();
-        self.last
+        None
     }
 }
 
@@ -110,7 +114,7 @@ pub(super) fn review(work: &mut Work<'_>) -> bool {
             changes.push((at, change));
         }
     }
-    let is_done = progress.is_pass_done && progress.topics.is_empty() && progress.partitions.is_empty();
+    let is_done = progress.passes == 0 && progress.topics.is_empty() && progress.partitions.is_empty();
     push_changes(work.draft, changes);
     is_done
 }

@@ -1,6 +1,6 @@
 //! Brokers that hang, are cut off, slow, full or demoted, and where leaders go because of that.
 
-use crate::decide::limits::{PREFERRED_CHECK_MS, PREFERRED_HOLD_MS};
+use crate::decide::limits::{PREFERRED_CHECK_MS, PREFERRED_HOLD_MS, REVIEW_SCAN_MAX};
 use crate::decide::sessions::HeartbeatDecision;
 use crate::decide::tests::scene::*;
 use crate::decide::tests::world::*;
@@ -190,6 +190,20 @@ fn a_broker_is_taken_back_only_on_recent_good_vitals_and_leads_again_later() {
     assert_eq!((scene.roles(at), scene.avoided()), ((Some(2), vec![1, 2, 3], vec![]), vec![]));
     scene.pass(PREFERRED_HOLD_MS + PREFERRED_CHECK_MS);
     assert_eq!(scene.roles(at).0, Some(1));
+}
+
+#[test]
+fn brokers_that_keep_changing_do_not_starve_the_last_topics() {
+    let mut scene = Scene::of(World::of(4));
+    let partitions = u32::try_from(REVIEW_SCAN_MAX).expect("small");
+    scene.world.topic("a", partitions, 1, &[]);
+    let last = scene.topic("b", &[1, 2, 3], &[]);
+    let demote = |id: &str, value| execute(configs(ResourceBroker, id, &[("leadership", value)], &[]));
+    scene.world.batch(&[demote("1", "demoted")]);
+    for value in ["demoted", "normal", "demoted"] {
+        scene.world.batch(&[demote("4", value)]);
+    }
+    assert_eq!(scene.roles(last).0, Some(2));
 }
 
 #[test]

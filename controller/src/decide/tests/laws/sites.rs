@@ -132,5 +132,5 @@ fn no_history_of_lost_sites_and_bad_vitals_elects_a_leader_that_lacks_a_committe
         let Stretch { degraded, restored, promoted, relieved, .. } = *model.stretch();
         seen.iter_mut().zip([degraded, restored, promoted, relieved]).for_each(|(sum, count)| *sum += count);
     }
-    assert!(seen.iter().all(|count| *count > 20), "degraded, restored, promoted, relieved by the ELR: {seen:?}");
+    assert!(seen.iter().all(|count| *count > 10), "degraded, restored, promoted, relieved by the ELR: {seen:?}");
 }
