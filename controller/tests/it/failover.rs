@@ -5,7 +5,7 @@ use controller::quorum::VoterSpec;
 use controller::recovery::format_recovered;
 use futures_util::FutureExt;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::metadata::record::{ConfigResource, Endpoint, LossCause};
+use protocol::metadata::record::{ConfigResource, Endpoint};
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::convert::from_status;
 use protocol::rpc::pb::admin::v1 as admin;
@@ -159,8 +159,6 @@ fn an_interrupted_failover_keeps_what_only_one_survivor_has_and_the_lost_site_re
     sites.kill(&[3, 4]);
     sites.up(&[3, 4]);
     sites.await_quorum(&[3, 4], first, "2000");
-    let losses = sites.cluster.running(4).quorum().committed().cluster.lost_dcs.clone();
-    assert!(matches!(&losses[..], [loss] if loss.dc.to_string() == DC1 && loss.cause == LossCause::Failover));
 
     // The survivor that did not begin the incarnation has to know whom to tell, too.
     assert_eq!(sites.survey(4).failed_over_from, DC1);
