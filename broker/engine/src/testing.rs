@@ -48,8 +48,7 @@ pub(crate) fn register(image: &mut MetadataImage, id: u32, epoch: u64) {
     register_at(image, id, epoch, Endpoint { host: "h".into(), port: 1 });
 }
 
-/// The same for a broker that listens at this endpoint.
-pub fn register_at(image: &mut MetadataImage, id: u32, epoch: u64, endpoint: Endpoint) {
+fn register_at(image: &mut MetadataImage, id: u32, epoch: u64, endpoint: Endpoint) {
     registered_at(image, id, epoch, endpoint);
     let (broker, epoch) = (BrokerId(id), BrokerEpoch(epoch));
     image.fold(&Fact::BrokerProved(BrokerRef { broker, epoch }));
@@ -85,6 +84,14 @@ pub fn brokers() -> MetadataImage {
 pub fn image() -> MetadataImage {
     let mut image = brokers();
     create(&mut image, 10, &[&[1, 2], &[2], &[1]]);
+    image
+}
+
+/// Brokers 1 to 3, and a partition on brokers 1 and 3. Broker 3 listens at this endpoint.
+pub fn shared_with_third(endpoint: Endpoint) -> MetadataImage {
+    let mut image = brokers();
+    register_at(&mut image, 3, 3, endpoint);
+    create(&mut image, 10, &[&[1, 3]]);
     image
 }
 

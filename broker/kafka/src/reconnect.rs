@@ -97,8 +97,8 @@ mod tests {
 
     #[test]
     fn only_the_fencing_of_another_running_broker_counts() {
-        let mut restarted = brokers();
-        registered(&mut restarted, 2, 7);
+        let mut restarted = fenced(2);
+        registered(&mut restarted, 2, 3);
         let counts =
             [fenced(2), fenced(1), restarted, brokers()].map(|after| newly_fenced(&brokers(), &after, ME).len());
         assert_eq!(counts, [1, 0, 0, 0]);

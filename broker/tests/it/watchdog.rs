@@ -1,8 +1,8 @@
-//! The watchdog of broker 1, with real sockets and the real replication service of broker 2.
+//! The watchdog of broker 1, with real sockets and the real replication service of broker 3.
 
 use engine::mailbox::{ShardSender, Shards};
 use engine::metadata::images::Images;
-use engine::testing::{image, register_at};
+use engine::testing::shared_with_third;
 use engine::vitals::Monitor;
 use engine::watchdog::Watchdog;
 use futures_util::StreamExt;
@@ -24,14 +24,14 @@ use transport::peer::Guard;
 use transport::server::{self, ServerOptions};
 use transport::socket::Socket;
 
-const PEER: BrokerId = BrokerId(2);
+const PEER: BrokerId = BrokerId(3);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Brokers {
     monitor: Arc<Monitor>,
     /// Broker 1's listener, which accepts connections only while a test polls it.
     clients: (Incoming, SocketAddr),
-    /// Closes broker 2's connections.
+    /// Closes broker 3's connections.
     peer: Cutoff,
     _stop: DropGuard,
 }
@@ -47,8 +47,8 @@ fn listen(cutoff: &Cutoff) -> (Socket, Incoming, SocketAddr) {
 fn start() -> Brokers {
     let (stop, cutoff, peer) = (CancellationToken::new(), Cutoff::default(), Cutoff::default());
     let ((socket, clients, address), (_, nodes, peer_address)) = (listen(&cutoff), listen(&peer));
-    let (mut image, images) = (image(), Arc::new(Images::default()));
-    register_at(&mut image, PEER.0, 7, Endpoint { host: "127.0.0.1".into(), port: peer_address.port() });
+    let mut image = shared_with_third(Endpoint { host: "127.0.0.1".into(), port: peer_address.port() });
+    let images = Arc::new(Images::default());
     image.batch_no = BatchNo(1);
     images.publish(Arc::new(image));
     let service = ReplicationService::new(PEER, images.clone(), Shards::new(vec![ShardSender::new().0]), Guard::open());

@@ -442,7 +442,8 @@ fn an_observer_follows_and_its_directory_is_removed_when_it_stops_observing() {
     take(&mut core, observed.clone());
     let role = core.partition(at(10, 0)).map(|partition| partition.replica().role());
     assert!(matches!(role, Some(RoleName::Follower(BrokerId(2), _))), "{role:?}");
-    take(&mut core, with_change(observed, observers(Vec::new())));
+    let ended = PartitionChange { leader: LeaderChange::Broker(BrokerId(2)), ..observers(Vec::new()) };
+    take(&mut core, with_change(observed, ended));
     let directory = core.data.partition_dir(at(10, 0).topic.0, 0);
     assert!(!core.data.storage().exists(&directory).expect("a sound disk"));
     assert_eq!(core.io.loads, [(at(10, 0), None)]);
