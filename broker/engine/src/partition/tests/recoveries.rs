@@ -11,11 +11,12 @@ fn overrule(commits: bool) -> Arc<DataDir> {
     trio.produce(1, "shared", 3, Acks::All);
     trio.settle();
     trio.cut_off = [BrokerId(3)].into();
-    if commits {
-        trio.commit(|view| view.isr = [BrokerId(1), BrokerId(2)].into());
-    }
     trio.produce(1, "old side", 2, Acks::All);
     trio.settle();
+    if commits {
+        // Broker 3 leaves the ISR.
+        trio.wait(600);
+    }
     assert_eq!(trio.written(1), 1 + usize::from(commits));
     trio.commit(|view| {
         view.leader = Some(BrokerId(3));
