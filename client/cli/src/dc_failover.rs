@@ -198,7 +198,10 @@ fn text(view: &FailoverReport) -> String {
         lines.push(("partitions", format!("all have an in-sync copy outside {}", view.lost)));
     }
     if !view.blocked.is_empty() {
-        lines.push(("partitions", list(&view.blocked, "refusing acks=all, because their rule may not be degraded")));
+        lines.push((
+            "partitions",
+            list(&view.blocked, "refusing acks=all, because the remaining replicas cannot meet their rule"),
+        ));
     }
     let row = |n: &FailoverNode| {
         let log = n.last_term.zip(n.last_index).map_or("-".to_owned(), |(term, at)| format!("term {term}, entry {at}"));

@@ -8,9 +8,10 @@ mod tests;
 
 pub use verdict::{Doubt, Log, Plan, Refusal, Seal, Surveyed, Voter, cancellation, judge};
 
+use super::configs::DC_LOSS_POLICY;
 use super::features::Feature;
 use super::image::MetadataImage;
-use super::record::{DataCentreLost, LossCause};
+use super::record::{ConfigResource, DataCentreLost, LossCause};
 use super::recovery::begin_after_gap;
 use super::topics::{Partition, Topic};
 use crate::ids::{BrokerId, TopicPartition};
@@ -59,14 +60,19 @@ pub fn stranded(image: &MetadataImage, lost: &DataCentre) -> Vec<TopicPartition>
     partitions_where(image, |_, partition| complete_copies(image, partition, lost).next().is_none())
 }
 
-/// The partitions that get a leader but refuse `acks=all`, because the remaining replicas cannot satisfy their rule and it may not be
-/// degraded.
+/// The partitions that get a leader but refuse `acks=all`, because the remaining replicas cannot satisfy their rule, even as far as it may
+/// be degraded.
 pub fn blocked(image: &MetadataImage, lost: &DataCentre) -> Vec<TopicPartition> {
     let can_degrade = image.cluster.allows(Feature::DataCentreLoss);
     let survives = |id: &BrokerId| image.brokers.get(*id).is_some_and(|broker| !lost.contains(&broker.locality));
     partitions_where(image, |topic, partition| {
         let left: Vec<BrokerId> = partition.hosts().filter(survives).collect();
-        let goes_on = (can_degrade && image.may_degrade(topic.id)) || image.satisfies(topic, partition, &left);
+        // Degrading gives up the spread. It lowers the number of replicas only if the policy is set explicitly, and not below two.
+        let is_explicit = image.config_value(ConfigResource::Topic(topic.id), DC_LOSS_POLICY) == Some("degrade");
+        let full = image.partition_rule(topic, partition).min_replicas;
+        let needed = if is_explicit { full.min(2) } else { full };
+        let degrades = can_degrade && image.may_degrade(topic.id) && left.len() >= needed;
+        let goes_on = degrades || image.satisfies(topic, partition, &left);
         !goes_on && complete_copies(image, partition, lost).next().is_some()
     })
 }
