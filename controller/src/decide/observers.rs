@@ -4,6 +4,7 @@
 //! A broker that has a replica cannot also observe the partition. So an area gets fewer observers if too many of its brokers have one.
 
 use super::changes::Work;
+use super::goals::is_repairing;
 use super::limits::{OBSERVER_CHANGES_MAX, OBSERVER_CHECK_MS, OBSERVER_PASS_MS, OBSERVER_SCAN_MAX};
 use super::placement::choose;
 use super::topics::takes_replicas;
@@ -37,8 +38,19 @@ impl ObserverProgress {
     }
 
     /// Notes which brokers are away, and returns those that have been away for `broker.gone.ms`.
+    ///
+    /// An outage must not start a storm of copies. So the time does not run while a whole data centre is away, and begins again when a
+    /// broker there returns, because the others are probably about to.
     fn gone(&mut self, image: &MetadataImage, now: Millis) -> BTreeSet<BrokerId> {
-        let since = |b: &Broker| (b.id, self.away_since.get(&b.id).copied().unwrap_or(now));
+        let mut is_steady = BTreeMap::new();
+        for broker in image.brokers.iter().filter(|b| b.is_active()) {
+            *is_steady.entry(broker.locality.data_centre()).or_insert(true) &=
+                !self.away_since.contains_key(&broker.id);
+        }
+        let since = |b: &Broker| {
+            let runs = is_steady.get(&b.locality.data_centre()) == Some(&true);
+            (b.id, self.away_since.get(&b.id).copied().filter(|_| runs).unwrap_or(now))
+        };
         self.away_since = image.brokers.iter().filter(|b| !b.is_active()).map(since).collect();
         let limit = image.config_number(ConfigResource::Cluster, BROKER_GONE).unwrap_or(Millis::MAX);
         self.away_since.iter().filter(|(_, since)| now.saturating_sub(**since) >= limit).map(|(id, _)| *id).collect()
@@ -126,7 +138,8 @@ pub(super) fn maintain(work: &mut Work<'_>) {
     }
     progress.check_at = now + OBSERVER_CHECK_MS;
     let image = work.draft.state().clone();
-    let (from, mut hosts) = (progress.from, Hosts::new(&image, progress.gone(&image, now)));
+    let gone = Some(progress.gone(&image, now)).filter(|_| is_repairing(&image)).unwrap_or_default();
+    let (from, mut hosts) = (progress.from, Hosts::new(&image, gone));
     let (mut scans_left, mut changes_left) = (OBSERVER_SCAN_MAX, OBSERVER_CHANGES_MAX);
     for topic in image.topics.iter_from(from.map(|at| at.topic)).filter(|topic| topic.is_live()) {
         let areas = image.wanted_observers(topic.id);

@@ -140,6 +140,9 @@ fn describe_cancelled(image: &MetadataImage, topic: &Topic, new: &Partition, dra
              (`topic alter --replicas`)"
         ));
     }
+    if new.is_pinned && goals::is_repairing(image) {
+        text.push_str("; it stays pinned (`partition move --unpin` hands it back to the balancer)");
+    }
     if let Some(broker) = draining {
         text.push_str(&format!(
             "; broker {broker} is being drained and will move it again (`broker undrain {broker}` ends that)"

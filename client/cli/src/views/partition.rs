@@ -29,7 +29,7 @@ pub struct Partition {
     /// Brokers that copy the records without being among the replicas.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub observers: Vec<u32>,
-    /// Observers that may join the ISR for now.
+    /// Observers that may join the ISR, because the replicas alone cannot satisfy the rule.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub promoted: Vec<u32>,
     /// Since when it goes on without a data centre that its rule asks for, in ms since 1970.

@@ -8,6 +8,7 @@ use crate::decide::goal_settings::missing_brokers;
 use crate::decide::goals::{self, Growth};
 use crate::decide::limits::HEALTH_TOPICS_NAMED_MAX;
 use crate::decide::text::some_of;
+use crate::decide::topics::takes_replicas;
 use protocol::locality::Locality;
 use protocol::metadata::configs::{BALANCE_MODE, SURVIVE};
 use protocol::metadata::features::Feature;
@@ -21,6 +22,8 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     FewBrokers,
+    /// Replicas are badly spread, and the brokers that could take them are down or closed.
+    BrokersAway,
     BadlySpread,
     /// Replicas are being added or moved.
     BeingRepaired,
@@ -40,13 +43,16 @@ struct Cluster<'i> {
     image: &'i MetadataImage,
     brokers: Vec<&'i Locality>,
     widest: Option<Goal>,
+    /// The widest goal that the brokers allow which take replicas now.
+    within_reach: Option<Goal>,
     growth: Growth,
 }
 
 /// Checks every topic.
 pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
     let (brokers, widest, growth) = (goals::staying(image), image.widest_goal(), Growth::of(image));
-    let cluster = Cluster { image, brokers, widest, growth };
+    let taking: Vec<_> = image.brokers.iter().filter(|b| takes_replicas(image, b)).map(|b| &b.locality).collect();
+    let cluster = Cluster { image, brokers, widest, within_reach: Goal::DataCentre.widest_met_by(&taking), growth };
     let needs = Goal::WIDEST_FIRST.map(|goal| (goal, cluster.needs(goal)));
     let (mut short, mut unobserved) = (BTreeMap::<_, Vec<&str>>::new(), Vec::new());
     for topic in image.topics.iter().filter(|topic| topic.is_live()) {
@@ -132,6 +138,8 @@ impl Cluster<'_> {
             Cause::FewReplicas
         } else if partition.is_pinned {
             Cause::Pinned
+        } else if self.within_reach < Some(goal) {
+            Cause::BrokersAway
         } else {
             Cause::BadlySpread
         }
@@ -157,6 +165,10 @@ impl Cluster<'_> {
                 let next = "add brokers, or set `survive` to auto where it is set".to_owned();
                 return (format!("survive={goal} needs {missing}"), next);
             }
+            Cause::BrokersAway => (
+                "their replicas are not spread widely enough, and brokers that could take them are down or closed",
+                "start or open those brokers; `seawall broker list` shows them".to_owned(),
+            ),
             Cause::BadlySpread => ("their replicas are not spread widely enough", self.about_balancer().to_owned()),
             Cause::BeingRepaired => (
                 "their new replicas are not in sync yet",

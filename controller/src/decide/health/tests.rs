@@ -188,7 +188,7 @@ const TABLE: &[(&str, Change, &[Expected])] = &[
             let asks = TopicReplicationChanged { topic, replication_factor: 3 };
             case.world.image.fold(&Fact::TopicReplicationChanged(asks));
         },
-        &[(Kind::PartitionsUnderReplicated, &[])],
+        &[(Kind::PartitionsUnderReplicated, &[]), (Kind::NoGoal, &[])],
     ),
     (
         "every broker is dead",

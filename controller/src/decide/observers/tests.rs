@@ -78,6 +78,22 @@ fn an_observer_whose_broker_is_gone_is_replaced_unless_its_whole_area_is_away() 
 }
 
 #[test]
+fn brokers_that_return_from_an_outage_one_by_one_keep_their_observers() {
+    let (mut world, at) = observed("eu/c:1");
+    set(&mut world, "", &[("broker.gone.ms", "12000")]).expect("set");
+    let before = world.partition(at).observers.clone();
+    world.kill(&[5, 6]);
+    world.pass(20_000, &[1, 2, 3, 4]);
+    let other = 11 - before[0].0;
+    world.restart(other, 2);
+    world.prove(other, &[]);
+    world.unfence(other);
+    assert!(world.broker(other).is_active(), "{:?}", world.why(other));
+    settle(&mut world);
+    assert_eq!(world.partition(at).observers, before);
+}
+
+#[test]
 fn a_replica_can_move_to_the_broker_that_observes_the_partition() {
     let (mut world, at) = observed("eu/c:1");
     let observer = world.partition(at).observers[0].0;

@@ -26,6 +26,8 @@ fn a_topic_from_before_the_third_data_centre_is_named_with_what_repairs_it() {
     assert!(only(&world).next.contains("balance resume"));
     set(&mut world, "", &[("balance.mode", "off")]).expect("set");
     assert!(only(&world).next.contains("balance.mode=repair"));
+    world.kill(&[4]);
+    assert!(only(&world).next.starts_with("start or open those brokers"));
 }
 
 #[test]
