@@ -4,7 +4,7 @@
 use integration_tests::service_sim::old_disk;
 use integration_tests::sim::regressions::{Regression, built_in_folder};
 use integration_tests::sim::runner::combine_features;
-use integration_tests::sim::{Feature, Plan, run};
+use integration_tests::sim::{Feature, Plan, Sometimes, run};
 
 /// `seawall-sim regressions` also checks that each of them fails with its bug planted.
 #[test]
@@ -23,6 +23,13 @@ fn every_pair_of_the_main_features_does_its_work_in_the_same_run() {
     let features = [Groups, Transactions, Compaction, Retention, DeleteRecords, Moves, Administration, Recoveries];
     let runs = combine_features(&features).unwrap_or_else(|why| panic!("{why}"));
     println!("{}", runs.join("\n"));
+}
+
+#[test]
+fn nothing_is_copied_while_a_data_centre_is_away_for_an_hour() {
+    let plan = Plan::from_toml(include_str!("plans/an-hour-without-a-data-centre.toml")).expect("a valid plan");
+    let tally = run(plan).unwrap_or_else(|why| panic!("{why}"));
+    assert!(tally.simulated_ms > 3_600_000 && tally.seen.contains_key(&Sometimes::NothingCopiedInOutage), "{tally:?}");
 }
 
 /// `SEAWALL_SEED` chooses another seed.

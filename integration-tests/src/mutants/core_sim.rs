@@ -76,8 +76,21 @@ const BUGS: &[Bug] = &[
 ];
 
 /// Features that make a run slower or its checks weaker. A hunt has them only if its bug needs them.
-const ONLY_IF_NEEDED: [Feature; 5] =
-    [Feature::Groups, Feature::Transactions, Feature::Compaction, Feature::Recoveries, Feature::Hopeless];
+const ONLY_IF_NEEDED: [Feature; 13] = [
+    Feature::Groups,
+    Feature::Transactions,
+    Feature::Compaction,
+    Feature::Recoveries,
+    Feature::Hopeless,
+    Feature::Layout,
+    Feature::Balancer,
+    Feature::SurvivalGoal,
+    Feature::LossPolicy,
+    Feature::Observers,
+    Feature::LeaderLocality,
+    Feature::SiteFaults,
+    Feature::GreyFailures,
+];
 
 /// The feature without which a bug shows rarely or never.
 fn needed_feature(bug: Bug) -> Option<Feature> {

@@ -227,6 +227,23 @@ impl World {
         self.to_broker(id, life, delay, ToBroker::Ask { op, at, ask });
     }
 
+    /// Sends a record with acks=all straight to the leader of each partition that is due, whatever the applications are waiting for.
+    pub(super) fn probe(&mut self) -> Result<(), String> {
+        for at in self.due.clone() {
+            let leader = self.quorum.image.topics.partition(at).and_then(|partition| partition.leader);
+            let Some((to, life)) = leader.and_then(|id| self.nodes.get(&id)).map(|node| (node.id, node.life)) else {
+                continue;
+            };
+            let values = vec![self.values];
+            (self.values, self.next_op) = (self.values + 1, self.next_op + 1);
+            self.laws.observe(self.now, &Told::Asked { at, to, acks: Acks::All, values: &values })?;
+            self.ops.insert(self.next_op, Op { client: 0, at, all: true });
+            let ask = Ask::Produce { acks: Acks::All, epoch: None, values, patience: 3_000 };
+            self.to_broker(to, life, 1, ToBroker::Ask { op: self.next_op, at, ask });
+        }
+        Ok(())
+    }
+
     /// A broker answered: the answer travels, and may be lost.
     pub(super) fn answered(&mut self, op: u64, answer: Answer) {
         if let Some(worker) = self.worker_who_asked(op) {

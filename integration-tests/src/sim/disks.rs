@@ -3,6 +3,7 @@
 
 use super::buggify::Point;
 use super::faults::Fault;
+use super::laws::Rule;
 use super::sometimes::Sometimes;
 use super::wire::Event;
 use super::world::{World, uuid};
@@ -162,22 +163,20 @@ impl World {
 
     /// Whether the loss of this disk loses no record that must survive: no other disk is tainted, and each synced partition on
     /// it requires two copies and has another member in its ISR.
-    fn has_other_copies(&self, id: BrokerId) -> bool {
-        if self.nodes.values().any(|n| n.tainted && n.id != id) || self.fewer_copies_are_on_their_way() {
+    pub(super) fn has_other_copies(&self, id: BrokerId) -> bool {
+        let is_other_hurt = self.nodes.values().any(|n| n.tainted && n.id != id) || self.misses_a_broker();
+        if is_other_hurt || self.fewer_copies_are_on_their_way() {
             return false;
         }
         let image = &self.quorum.image;
         let spared = |p: &Partition, rule: usize| {
-            let holds = p.replicas.contains(&id);
+            let holds = p.is_electable(id);
             !holds || (rule >= 2 && p.isr.iter().any(|b| *b != id))
         };
         image.topics.iter().filter(|t| t.is_live()).all(|topic| {
             let config = image.topic_config(topic.id);
             let strict = config.flush_policy == FlushPolicy::Sync;
-            topic.partitions.iter().all(|p| {
-                let rule = usize::from(config.min_insync_replicas).min(p.replicas.len());
-                !strict || spared(p, rule)
-            })
+            topic.numbered().all(|(at, p)| !strict || spared(p, Rule::of(image, at).replicas.min(p.replicas.len())))
         })
     }
 
@@ -186,7 +185,8 @@ impl World {
         let image = &self.quorum.image;
         for node in self.nodes.values_mut().filter(|n| n.tainted && n.process.is_some()) {
             let mut places = image.topics.replicas_on(node.id);
-            let whole = places.all(|at| image.topics.partition(at).is_some_and(|p| p.isr.contains(&node.id)));
+            let is_back = |p: &Partition| p.isr.contains(&node.id) || p.observers.contains(&node.id);
+            let whole = places.all(|at| image.topics.partition(at).is_some_and(is_back));
             let admitted = image.brokers.get(node.id).is_some_and(protocol::metadata::brokers::Broker::is_active);
             let epoch = node.process.as_ref().and_then(super::process::Process::epoch);
             let waits = node.armed.as_ref().is_some_and(|(fault, _)| fault.is_of_reads());
@@ -303,8 +303,21 @@ impl World {
         Ok(true)
     }
 
+    /// No flush of this disk ends until then.
+    pub(super) fn hang_disk(&mut self, id: BrokerId, until: Millis) -> bool {
+        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.process.is_some()) else { return false };
+        node.hangs_until = node.hangs_until.max(until);
+        node.monitor.hang(self.now, until);
+        true
+    }
+
     /// How long a flush takes on this disk.
     pub(super) fn flush_delay(&mut self, id: BrokerId) -> Millis {
+        if let Some((sync_ms, _)) =
+            self.nodes.get(&id).and_then(|n| n.slow_syncs).filter(|(_, until)| *until > self.now)
+        {
+            return self.rng.between(sync_ms * 3 / 4, sync_ms);
+        }
         let slow = self.nodes.get(&id).map_or(0, |n| n.flush_ms);
         let usual = if Point::SlowFlush.is_on(self.plan.buggify) && self.rng.chance(10) { 300 } else { 12 };
         if Point::FlushAtOnce.is_on(self.plan.buggify) && self.rng.chance(30) {

@@ -6,9 +6,12 @@
 use super::buggify::Point;
 use super::faults::Fault;
 use super::plan::{LoadPlan, MAIN, NetPlan, Plan, TopicPlan};
-use super::quorum::CONTROLLERS;
+
 use crate::random::Random;
 use std::collections::BTreeMap;
+
+/// Controllers of a basic plan.
+const CONTROLLERS: usize = 3;
 
 /// The random stream with this name of a seed.
 pub(super) fn stream(seed: u64, name: &str) -> Random {
@@ -30,12 +33,17 @@ pub(super) fn basic_plan(seed: u64) -> Plan {
         seed,
         rtt_ms: 20,
         brokers,
+        racks: Vec::new(),
+        spare_brokers: 0,
+        vitals: stream(seed, "vitals").chance(70),
+        configs_at_ms: 0,
         controllers,
         clocks,
         faults_from_ms: 2_500,
         faults_until_ms: 46_000,
         fault_pause_ms: *stream(seed, "fault pause").one_of(&[(800, 5_000), (1_500, 8_000), (200, 2_500)]),
-        heal_ms: 90_000,
+        // A broker that was unwell several times is avoided for minutes.
+        heal_ms: 200_000,
         until_ms: 60_000,
         recovery_percent: 0,
         hopeless: false,
@@ -45,6 +53,8 @@ pub(super) fn basic_plan(seed: u64) -> Plan {
         load: load(&mut stream(seed, "load")),
         topics: topics(&mut stream(seed, "topics"), dcs),
         groups: Vec::new(),
+        configs: BTreeMap::new(),
+        drills: Vec::new(),
     }
 }
 
@@ -60,7 +70,12 @@ fn faults(seed: u64) -> BTreeMap<Fault, u64> {
         };
         (fault, drawn + always)
     };
-    Fault::ALL.into_iter().map(weight).filter(|(_, weight)| *weight > 0).collect()
+    Fault::ALL
+        .into_iter()
+        .filter(|fault| !fault.is_for_features())
+        .map(weight)
+        .filter(|(_, weight)| *weight > 0)
+        .collect()
 }
 
 fn network(rng: &mut Random, dcs: u32) -> NetPlan {
@@ -84,6 +99,7 @@ fn load(rng: &mut Random) -> LoadPlan {
         transactions: 0,
         admin_ms: None,
         moves_ms: None,
+        demotions_ms: None,
     }
 }
 
@@ -132,7 +148,7 @@ mod tests {
     #[test]
     fn every_fault_and_every_number_of_data_centres_is_drawn() {
         let plans: Vec<_> = (1..200).map(basic_plan).collect();
-        for fault in Fault::ALL {
+        for fault in Fault::ALL.into_iter().filter(|fault| !fault.is_for_features()) {
             let with = plans.iter().filter(|plan| plan.faults.contains_key(&fault)).count();
             assert!(with > 20, "{fault:?} is in {with} of {} plans", plans.len());
         }

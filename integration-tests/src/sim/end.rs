@@ -1,13 +1,15 @@
 //! How a run ends: faults stop, everything heals, and the logs of all replicas are compared.
 
-use super::laws::{Law, holds};
+use super::laws::{Law, Rule, holds, setting};
 use super::process::Process;
 use super::sometimes::Sometimes;
 use super::tally::Tally;
 use super::wire::Event;
 use super::world::World;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::{Partition, Topic};
+use std::collections::BTreeSet;
 
 /// How long clients go on writing after the faults, so that writes during the healing are checked as well.
 const WRITES_AFTER_MS: Millis = 3_000;
@@ -28,9 +30,10 @@ impl World {
         self.trace.note(self.now, None, format_args!("faults end, everything heals"));
         self.heal().map_err(|e| at(&self, e))?;
         self.go(self.now + WRITES_AFTER_MS).map_err(|e| at(&self, e))?;
+        self.drills().map_err(|e| at(&self, e))?;
         self.settle_workers().map_err(|e| at(&self, e))?;
         self.settling_writes = false;
-        let end = plan.faults_until_ms + plan.heal_ms;
+        let end = self.healed_at + plan.heal_ms;
         while self.now < plan.until_ms || (!plan.hopeless && self.now < end && !self.is_settled()) {
             self.go(self.now + 200).map_err(|e| at(&self, e))?;
         }
@@ -38,6 +41,7 @@ impl World {
             self.write_everywhere().map_err(|e| at(&self, e))?;
             self.settle_groups().map_err(|e| at(&self, e))?;
         }
+        self.count_balanced();
         self.measures.end(self.now, &mut self.laws.tally);
         let judged = if plan.hopeless { self.judge_hopeless() } else { self.judge() };
         judged.map_err(|e| format!("seed {seed} at the end: {e}"))?;
@@ -127,29 +131,36 @@ impl World {
 
     /// Everybody is back, every partition is led and fully in sync, and nothing is on its way.
     pub(super) fn is_settled(&self) -> bool {
-        let image = &self.quorum.image;
-        let active = image.brokers.iter().filter(|b| b.is_active()).count();
         let level = |(at, p): &(TopicPartition, Partition)| {
             let process = |b: &BrokerId| self.nodes.get(b).and_then(|n| n.process.as_ref());
-            let mut ends = p.replicas.iter().map(|b| process(b).and_then(|p| p.ends(*at)));
+            let mut ends = p.hosts().map(|b| process(&b).and_then(|p| p.ends(*at)));
             let Some(Some(first)) = ends.next() else { return false };
             first.0 == first.1 && ends.all(|e| e == Some(first))
         };
-        let there = self.plan.topics.iter().all(|t| image.topics.by_name(&t.name).is_some());
-        if active != self.nodes.len() || !there {
-            return false;
-        }
-        let partitions = self.partitions();
-        partitions.iter().all(|(_, p)| p.leader.is_some() && p.isr.len() == p.replicas.len())
-            && partitions.iter().all(level)
+        self.is_healed() && self.partitions().iter().all(level)
     }
 
-    fn unsettled(&self) -> String {
+    /// Everybody is back, and every partition is fully in sync, under its full rule and with its leader where it belongs.
+    pub(super) fn is_healed(&self) -> bool {
+        let image = &self.quorum.image;
+        let active = image.brokers.iter().filter(|b| b.is_active()).count();
+        let there = self.plan.topics.iter().all(|t| image.topics.by_name(&t.name).is_some());
+        let is_whole = |(at, p): &(TopicPartition, Partition)| {
+            p.leader.is_some()
+                && p.isr.len() == p.replicas.len()
+                && p.promoted.is_empty()
+                && has_full_rule(image, *at, p)
+                && has_wanted_leader(image, *at, p)
+        };
+        active == self.nodes.len()
+            && there
+            && image.cluster.lost_dcs.is_empty()
+            && self.partitions().iter().all(is_whole)
+    }
+
+    pub(super) fn unsettled(&self) -> String {
         let partitions = self.partitions();
-        let states: Vec<_> = partitions
-            .iter()
-            .map(|(at, p)| format!("{at}: leader {:?} isr {:?} elr {:?} of {:?}", p.leader, p.isr, p.elr, p.replicas))
-            .collect();
+        let states: Vec<_> = partitions.iter().map(|(at, p)| format!("{at}: {p:?}")).collect();
         let brokers = self.quorum.image.brokers.iter();
         let brokers: Vec<_> = brokers
             .map(|b| {
@@ -161,7 +172,8 @@ impl World {
         let processes = self.nodes.values().filter_map(|n| n.process.as_ref());
         let replicas: Vec<_> = processes.flat_map(|p| p.describe(self.now)).collect();
         let (states, replicas) = (states.join("\n  "), replicas.join("\n  "));
-        format!("not healed after {} ms: {brokers:?}\n  {states}\n  {replicas}", self.plan.heal_ms)
+        let (lost, avoided) = (&self.quorum.image.cluster.lost_dcs, self.avoided());
+        format!("lost: {lost:?}, avoided: {avoided:?}, brokers: {brokers:?}\n  {states}\n  {replicas}")
     }
 
     /// The end of a run in which the last copy of a record may have been destroyed. A partition may be without a leader, and
@@ -189,7 +201,7 @@ impl World {
     }
 
     fn judge_compacted(&self, at: TopicPartition, partition: &Partition) -> Result<(), String> {
-        for id in &partition.replicas {
+        for id in &partition.hosts().collect::<Vec<_>>() {
             let node = self.nodes.get(id);
             let found = node.and_then(|node| node.process.as_ref()).and_then(|process| process.partition(at));
             match found.map(|found| self.laws.compacted(*id, found)) {
@@ -204,7 +216,11 @@ impl World {
 
     fn judge(&mut self) -> Result<(), String> {
         if !self.is_settled() {
-            return Err(Law::EverythingHeals.broken(self.unsettled()));
+            return Err(Law::EverythingHeals.broken(format!(
+                "not healed after {} ms; {}",
+                self.plan.heal_ms,
+                self.unsettled()
+            )));
         }
         for (at, partition) in &self.partitions() {
             if self.laws.is_compacted(*at) {
@@ -212,7 +228,7 @@ impl World {
                 continue;
             }
             let (mut replicas, mut start) = (Vec::new(), 0);
-            for id in &partition.replicas {
+            for id in &partition.hosts().collect::<Vec<_>>() {
                 let node = self.nodes.get(id);
                 let process = node.and_then(|n| n.process.as_ref());
                 let process = process.ok_or_else(|| format!("broker {id} does not run"))?;
@@ -241,4 +257,23 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// Whether a partition's rule is not degraded, and asks for two data centres if its goal and its replicas call for that.
+fn has_full_rule(image: &MetadataImage, at: TopicPartition, partition: &Partition) -> bool {
+    let places = image.localities(&partition.replicas);
+    let dcs: BTreeSet<_> = places.iter().map(|place| &place.dc).collect();
+    let survives_a_site = dcs.iter().all(|lost| places.iter().filter(|place| place.dc != **lost).count() >= 2);
+    let is_set = |key| setting(image, at.topic, key);
+    let has_goal = matches!(is_set("survive"), Some("auto" | "dc")) && is_set("min.insync.dcs").is_none();
+    let rule = Rule::of(image, at);
+    partition.protection.degraded.is_none() && (rule.dcs >= 2 || !(has_goal && survives_a_site && rule.replicas >= 2))
+}
+
+/// Whether the leader is not demoted and is in the most wanted area, as far as some replica is.
+fn has_wanted_leader(image: &MetadataImage, at: TopicPartition, partition: &Partition) -> bool {
+    let wanted = setting(image, at.topic, "leader.locality").and_then(|areas| areas.split(',').next());
+    let is_there = |id: BrokerId| image.brokers.get(id).zip(wanted).is_some_and(|(b, area)| b.locality.is_within(area));
+    let rank = |id: BrokerId| (!image.is_demoted(id), !image.is_demoted(id) && is_there(id));
+    partition.leader.map(rank) == partition.replicas.iter().copied().map(rank).max()
 }

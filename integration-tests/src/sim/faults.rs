@@ -48,10 +48,42 @@ planted::listed! {
         DiskReplaced,
         OldDisk,
         WallClockJump,
+        SiteKilled,
+        SiteFrozen,
+        SiteCutOff,
+        LinkCut,
+        LinkCutOneWay,
+        LeaderCutOff,
+        HangingDisk,
+        AllDisksSlow,
+        NewBroker,
+        BrokerGone,
     }
 }
 
 impl Fault {
+    /// The faults that last for a given time, and that a drill can have.
+    pub(super) const DRILLS: [Self; 8] = [
+        Self::SiteKilled,
+        Self::SiteFrozen,
+        Self::SiteCutOff,
+        Self::LinkCut,
+        Self::LinkCutOneWay,
+        Self::LeaderCutOff,
+        Self::HangingDisk,
+        Self::AllDisksSlow,
+    ];
+
+    /// Whether a plan has it only with a [`super::Feature`].
+    pub(super) fn is_for_features(self) -> bool {
+        Self::DRILLS.contains(&self) || matches!(self, Self::NewBroker | Self::BrokerGone)
+    }
+
+    /// Whether a whole data centre goes away.
+    pub(super) fn is_loss_of_site(self) -> bool {
+        matches!(self, Self::SiteKilled | Self::SiteFrozen | Self::SiteCutOff)
+    }
+
     /// Whether a read of a disk fails or lies.
     pub(super) fn is_of_reads(self) -> bool {
         matches!(self, Fault::ReadError | Fault::ReadFlip)
@@ -91,6 +123,16 @@ impl Fault {
             Fault::DiskReplaced => "disk replaced",
             Fault::OldDisk => "old copy of a disk",
             Fault::WallClockJump => "wall clock jump",
+            Fault::SiteKilled => "outage: data centre killed",
+            Fault::SiteFrozen => "outage: data centre frozen",
+            Fault::SiteCutOff => "outage: data centre cut off",
+            Fault::LinkCut => "outage: link between data centres cut",
+            Fault::LinkCutOneWay => "outage: link between data centres cut one way",
+            Fault::LeaderCutOff => "broker cut off from the other brokers",
+            Fault::HangingDisk => "hanging disk",
+            Fault::AllDisksSlow => "all disks slow",
+            Fault::NewBroker => "new broker",
+            Fault::BrokerGone => "broker gone for good",
         }
     }
 }
@@ -172,6 +214,19 @@ impl World {
                 Ok(false)
             }
             Fault::WallClockJump => Ok(self.jump(id)),
+            Fault::NewBroker => Ok(self.add_broker()),
+            Fault::BrokerGone => self.lose_broker(id),
+            Fault::SiteKilled
+            | Fault::SiteFrozen
+            | Fault::SiteCutOff
+            | Fault::LinkCut
+            | Fault::LinkCutOneWay
+            | Fault::LeaderCutOff
+            | Fault::HangingDisk
+            | Fault::AllDisksSlow => {
+                let lasts = self.rng.between(2_000, 14_000);
+                self.inflict_for(fault, id, lasts)
+            }
             Fault::SickSync
             | Fault::SickSyncEverywhere
             | Fault::WriteError
@@ -183,6 +238,40 @@ impl World {
             | Fault::MisdirectedWrite
             | Fault::DiskReplaced
             | Fault::OldDisk => self.hurt_disk(fault, id),
+        }
+    }
+
+    /// Inflicts one of [`Fault::DRILLS`] on a broker, or on its data centre. Returns whether it took effect.
+    pub(super) fn inflict_for(&mut self, fault: Fault, id: BrokerId, lasts: Millis) -> Result<bool, String> {
+        let until = self.now + lasts;
+        match fault {
+            Fault::LeaderCutOff => {
+                let others: Vec<_> =
+                    self.nodes.keys().filter(|other| **other != id).map(|other| self.net.broker(*other)).collect();
+                let (me, directions) = ([self.net.broker(id)], self.rng.below(4));
+                if directions < 3 {
+                    self.cut_ways(fault, &me, &others, until);
+                }
+                if directions > 0 {
+                    self.cut_ways(fault, &others, &me, until);
+                }
+                Ok(false)
+            }
+            Fault::HangingDisk => Ok(self.hang_disk(id, until)),
+            Fault::AllDisksSlow => {
+                let sync_ms = self.rng.between(300, 2_000);
+                self.nodes.values_mut().for_each(|node| node.slow_syncs = Some((sync_ms, until)));
+                Ok(true)
+            }
+            _ => self.begin_outage(fault, self.net.dc(self.net.broker(id)), until),
+        }
+    }
+
+    /// Closes every way from some nodes to others.
+    pub(super) fn cut_ways(&mut self, fault: Fault, from: &[Site], to: &[Site], until: Millis) {
+        let cause = self.cause(fault);
+        for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))) {
+            self.net.cut(from, to, until, cause);
         }
     }
 
@@ -305,7 +394,7 @@ impl World {
         true
     }
 
-    fn depose(&mut self) -> bool {
+    pub(super) fn depose(&mut self) -> bool {
         let any = self.quorum.active.is_some();
         let answers = self.quorum.depose(self.now, &mut self.rng, &mut self.laws);
         self.send(answers);
@@ -418,6 +507,9 @@ impl World {
     /// Faults end: ways open, disks are well, and whoever is down starts.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.count_felt();
+        self.end_outage()?;
+        while self.add_broker() {}
+        self.healed_at = self.now;
         self.net.heal();
         self.net.calm();
         for member in &mut self.quorum.members {
@@ -429,7 +521,7 @@ impl World {
         for id in ids {
             self.disk_well(id, true);
             if let Some(node) = self.nodes.get_mut(&id) {
-                node.flush_ms = 0;
+                (node.flush_ms, node.slow_syncs, node.down_until) = (0, None, 0);
                 node.clock.wall_error = 0;
                 if let Some(process) = node.process.as_mut() {
                     process.setup.clock.wall_error = 0;

@@ -7,6 +7,7 @@
 use super::buggify::Point;
 use super::draw::{basic_plan, durable_topic, stream, topic};
 use super::faults::Fault;
+use super::layouts;
 use super::plan::{GroupPlan, LEDGER, Plan, Protocol, TABLE, TopicPlan};
 use super::sometimes::Sometimes;
 use super::tally::Tally;
@@ -28,6 +29,8 @@ planted::listed! {
     /// Something that a run may have or lack. On the command line its name is in kebab case.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Feature {
+        /// One of the layouts with 3, 2.5 or 2 data centres, and a drill after the faults.
+        Layout,
         /// Two consumer groups, one for each protocol.
         Groups,
         /// Transactional producers, and consumers that read only committed records.
@@ -58,6 +61,22 @@ planted::listed! {
         WeakenedFlushPolicy,
         /// Controllers lag and feeds break, so that a broker follows a controller that is behind it.
         LaggingControllers,
+        /// The balancer runs, brokers are added, and brokers are gone for good.
+        Balancer,
+        /// The cluster has a survival goal, and topics leave their replicas and their rule to it.
+        SurvivalGoal,
+        /// `dc.loss.policy` is set, and data centres lose power.
+        LossPolicy,
+        /// Topics have observers.
+        Observers,
+        /// `leader.locality` is set.
+        LeaderLocality,
+        /// Operators demote brokers and evacuate data centres.
+        Demotions,
+        /// Whole data centres are killed, frozen and cut off, and links between them are cut.
+        SiteFaults,
+        /// Brokers answer heartbeats but are useless: they are cut off from the other brokers, or their disks hang.
+        GreyFailures,
     }
 }
 
@@ -71,7 +90,10 @@ impl Feature {
     /// The percentage of seeds that have it.
     fn percent(self) -> u64 {
         match self {
-            Self::DeleteRecords | Self::Moves | Self::Administration => 50,
+            Self::SurvivalGoal => 60,
+            Self::DeleteRecords | Self::Moves | Self::Administration | Self::Layout => 50,
+            Self::Balancer | Self::SiteFaults | Self::GreyFailures => 40,
+            Self::LossPolicy | Self::Observers | Self::LeaderLocality | Self::Demotions => 25,
             Self::Groups | Self::Retention => 30,
             Self::Transactions | Self::Compaction => 25,
             Self::Recoveries => 15,
@@ -102,6 +124,15 @@ impl Feature {
             Self::LateFlushes => saw(Sometimes::FlushReportedLate),
             Self::WeakenedFlushPolicy => saw(Sometimes::PowerCutAfterWeakerPolicy),
             Self::LaggingControllers => saw(Sometimes::OlderSnapshotSent),
+            Self::Layout => tally.acked > 0,
+            Self::Balancer => saw(Sometimes::BalancerMoved),
+            Self::SurvivalGoal => saw(Sometimes::RuleSpansRacksOrSites),
+            Self::LossPolicy => saw(Sometimes::SiteLost),
+            Self::Observers => saw(Sometimes::PartitionHadObservers),
+            Self::LeaderLocality => saw(Sometimes::LeaderElectedInWantedArea),
+            Self::Demotions => saw(Sometimes::DemotedLeaderGaveWay),
+            Self::SiteFaults => saw(Sometimes::SiteOutage),
+            Self::GreyFailures => saw(Sometimes::BrokerAvoided),
         }
     }
 
@@ -150,7 +181,15 @@ impl Feature {
                 add_topic(plan, topic("unsynced-3", 3, 3, "os", 2));
                 plan.load.pause_ms = BUSY_PAUSE_MS;
             }
-            Self::LateIsrChanges | Self::LaggingControllers => {}
+            Self::Layout => layouts::add_layout(plan, &mut rng),
+            Self::Balancer => layouts::add_balancer(plan, &mut rng),
+            Self::SurvivalGoal => layouts::add_goal(plan, &mut rng),
+            Self::LossPolicy => layouts::add_loss_policy(plan, &mut rng),
+            Self::Observers => layouts::add_observers(plan, &mut rng),
+            Self::LeaderLocality => layouts::add_leader_locality(plan, &mut rng),
+            Self::Demotions => plan.load.demotions_ms = Some(*rng.one_of(&[4_000, 10_000])),
+            Self::GreyFailures => plan.vitals = true,
+            Self::LateIsrChanges | Self::LaggingControllers | Self::SiteFaults => {}
         }
         let (points, faults) = self.points_and_faults();
         plan.buggify |= Point::bits(points.iter().copied());
@@ -179,6 +218,21 @@ impl Feature {
                 &[Point::OldSnapshots, Point::FeedBreaks, Point::FeedStalls, Point::StandbysLag],
                 &[(Fault::LagController, 20)],
             ),
+            Self::Balancer => (&[], &[(Fault::NewBroker, 4), (Fault::BrokerGone, 4)]),
+            Self::LossPolicy => (&[], &[(Fault::SiteKilled, 10)]),
+            Self::SiteFaults => (
+                &[],
+                &[
+                    (Fault::SiteKilled, 6),
+                    (Fault::SiteFrozen, 4),
+                    (Fault::SiteCutOff, 6),
+                    (Fault::LinkCut, 6),
+                    (Fault::LinkCutOneWay, 4),
+                ],
+            ),
+            Self::GreyFailures => {
+                (&[], &[(Fault::LeaderCutOff, 10), (Fault::HangingDisk, 10), (Fault::AllDisksSlow, 3)])
+            }
             _ => (&[], &[]),
         }
     }

@@ -37,7 +37,7 @@ pub(super) struct Measures {
 
 impl Measures {
     pub(super) fn fault(&mut self, now: Millis, fault: Fault) {
-        let acts = if LASTING.contains(&fault) { LASTS_MS } else { BEFORE_MS };
+        let acts = if LASTING.contains(&fault) || Fault::DRILLS.contains(&fault) { LASTS_MS } else { BEFORE_MS };
         self.faults.push_back((now, now + acts, fault));
         while self.faults.len() > 200 {
             self.faults.pop_front();

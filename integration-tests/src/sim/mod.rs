@@ -4,17 +4,20 @@
 //! A [`Plan`] decides a run completely. The simulation owns time, the event queue and the faults. The outcome is judged by
 //! `laws`, which knows nothing of how the cores work.
 
+mod balancing;
 mod buggify;
 pub mod cli;
 mod clients;
 mod clock;
 mod disks;
 mod draw;
+mod drills;
 mod end;
 mod faults;
 mod features;
 mod follow;
 mod laws;
+mod layouts;
 mod measures;
 mod members;
 mod moves;
@@ -29,11 +32,13 @@ mod quorum;
 mod recovery;
 pub mod regressions;
 pub mod runner;
+mod sites;
 mod sometimes;
 mod tally;
 mod told;
 mod trace;
 mod traffic;
+mod vitals;
 mod watch;
 mod wire;
 mod workers;

@@ -73,8 +73,19 @@ impl World {
         }
     }
 
-    /// After the faults every broker takes replicas again, so that every topic finds room.
+    /// After the faults every broker takes replicas again, so that every topic finds room. The operator also cancels
+    /// moves by hand to a broker that is gone.
     pub(super) fn end_drains(&mut self) {
+        let waits_for_ever = |at| {
+            self.quorum
+                .image
+                .topics
+                .partition(at)
+                .is_some_and(|p| p.is_pinned && p.adding.iter().any(|id| self.gone.contains(id)))
+        };
+        if self.quorum.image.topics.moving().any(waits_for_ever) {
+            self.take_moves_back();
+        }
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             if self.quorum.image.placement(id) != Placement::Open {
                 self.place(id, "open");

@@ -93,6 +93,11 @@ impl Network {
         until
     }
 
+    /// Whether messages pass in both directions. Asking this does not count as feeling a cut.
+    pub(super) fn connects(&self, a: Site, b: Site, now: Millis) -> bool {
+        self.ways[a.0][b.0].cut_until <= now && self.ways[b.0][a.0].cut_until <= now
+    }
+
     /// How long a message takes that is not lost.
     pub(super) fn delay(&self, from: Site, to: Site, rng: &mut Random) -> Millis {
         let far = if self.dc(from) == self.dc(to) { 0 } else { self.plan.far_ms };

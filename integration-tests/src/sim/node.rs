@@ -4,6 +4,7 @@ use super::clock::Clock;
 use super::faults::Fault;
 use super::follow::Following;
 use super::process::Process;
+use super::vitals::Monitor;
 use broker::checkpoints::Checkpoints;
 use broker::replica::Checkpoint;
 use log::data_dir::{DataDir, Identity, Role};
@@ -67,12 +68,19 @@ pub(super) struct Node {
     pub(super) life: u64,
     pub(super) process: Option<Process>,
     pub(super) following: Following,
+    pub(super) monitor: Monitor,
     /// It does not run until then: what comes waits.
     pub(super) frozen_until: Millis,
     /// When the next wake-up is due.
     pub(super) wakes_at: Millis,
     /// Flushes take that long at most.
     pub(super) flush_ms: Millis,
+    /// Every flush takes about that long, and until when.
+    pub(super) slow_syncs: Option<(Millis, Millis)>,
+    /// No flush ends until then.
+    pub(super) hangs_until: Millis,
+    /// No process starts until then.
+    pub(super) down_until: Millis,
     /// No room for records until then.
     pub(super) full_until: Millis,
     /// High watermarks that processes here have remembered, newest last. No write of them is durable.
@@ -100,9 +108,13 @@ impl Node {
             life: 0,
             process: None,
             following: Following::default(),
+            monitor: Monitor::default(),
             frozen_until: 0,
             wakes_at: Millis::MAX,
             flush_ms: 0,
+            slow_syncs: None,
+            hangs_until: 0,
+            down_until: 0,
             full_until: 0,
             remembered: Arc::default(),
             armed: None,

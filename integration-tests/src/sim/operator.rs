@@ -12,6 +12,8 @@ use crate::sim::plan::{LEDGER, MAIN, TABLE, TopicPlan};
 use access::Secret;
 use controller::decide::command::{Command, Execute};
 use protocol::ids::{BrokerId, Millis};
+use protocol::metadata::configs::LEADERSHIP;
+use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::commands::AdminRequest;
 use protocol::rpc::convert::broker_wire;
@@ -64,12 +66,40 @@ impl World {
         self.set(wire::ResourceKind::ResourceTopic, topic, key, value);
     }
 
+    /// Asks for the planned configs of the cluster until it has them. A goal that the brokers cannot meet is refused every time.
+    fn want_configs(&mut self) {
+        if self.now < self.plan.configs_at_ms {
+            return;
+        }
+        for (key, value) in self.plan.configs.clone() {
+            if self.quorum.image.configs.get(ConfigResource::Cluster, &key) != Some(value.as_str()) {
+                self.set(wire::ResourceKind::ResourceCluster, "", &key, value);
+            }
+        }
+    }
+
+    /// Demotes a broker or all brokers of its data centre, or takes all demotions back.
+    fn change_demotions(&mut self) {
+        let ids: Vec<_> = self.nodes.keys().copied().collect();
+        let demoted: Vec<_> = ids.iter().copied().filter(|id| self.quorum.image.is_demoted(*id)).collect();
+        let one = *self.rng.one_of(&ids);
+        let (brokers, value) = match self.rng.below(4) {
+            0 | 1 if !demoted.is_empty() => (demoted, "normal"),
+            2 => (self.brokers_in(self.net.dc(self.net.broker(one))), "demoted"),
+            _ => (vec![one], "demoted"),
+        };
+        for id in brokers {
+            self.set(wire::ResourceKind::ResourceBroker, &id.to_string(), LEADERSHIP, value.to_owned());
+        }
+    }
+
     /// Makes the planned topics as soon as enough brokers are active, and asks again until they are there.
     pub(super) fn want_topics(&mut self) {
         let active = self.quorum.image.brokers.iter().filter(|b| b.is_active()).count();
-        if active < self.plan.brokers.len().min(3) {
+        if active < 3 {
             return;
         }
+        self.want_configs();
         if !std::mem::replace(&mut self.configured, true) {
             // Compaction has to run more often, because only the second one that meets a tombstone removes it.
             let retention_ms =
@@ -101,6 +131,8 @@ impl World {
         self.after(1_000, Event::Operator);
         self.want_topics();
         self.untaint();
+        self.balance();
+        self.count_avoided();
         if !self.faults {
             self.end_drains();
             return self.recover_unclean();
@@ -112,6 +144,9 @@ impl World {
                 2 => self.take_moves_back(),
                 _ => self.change_placement(),
             }
+        }
+        if self.is_time_for(self.plan.load.demotions_ms) {
+            self.change_demotions();
         }
         if self.is_time_for(self.plan.load.admin_ms) {
             self.administer();
@@ -129,8 +164,8 @@ impl World {
         let topic = self.rng.one_of(&plans).clone();
         match self.rng.below(7) {
             // Fewer copies are asked for only while no disk is known to be bad.
-            0 if self.nodes.values().all(|n| !n.tainted) => {
-                let value = self.rng.between(1, u64::from(topic.replicas));
+            0 if self.nodes.values().all(|n| !n.tainted) && !self.misses_a_broker() => {
+                let value = self.rng.between(1, if topic.replicas == 0 { 3 } else { topic.replicas.into() });
                 self.fewer_asked_at = Some(self.now);
                 self.set_on_topic(&topic.name, "min.insync.replicas", value.to_string());
             }
@@ -188,7 +223,7 @@ impl World {
     /// Asks for unclean elections, some time after the faults. A partition of a topic that does not sync may have no replica
     /// left that is known to be complete. If it has one, the controllers must have elected that by now.
     fn recover_unclean(&mut self) -> Result<(), String> {
-        if self.now < self.plan.faults_until_ms + UNCLEAN_AFTER_MS {
+        if self.now < self.healed_at.saturating_add(UNCLEAN_AFTER_MS) {
             return Ok(());
         }
         let image = &self.quorum.image;

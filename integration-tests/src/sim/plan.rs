@@ -4,8 +4,9 @@
 //! Plans are drawn from a seed (`draw`, `features`) or read from a TOML file. A run never looks at how its plan was made,
 //! so a stored plan is not affected by changes to the drawing.
 
+use super::drills::DRILL_MS_MIN;
 use super::faults::Fault;
-use super::quorum::CONTROLLERS;
+
 use protocol::ids::Millis;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,7 @@ const DURATION_MAX_MS: Millis = 3_600_000;
 pub(super) struct TopicPlan {
     pub(super) name: String,
     pub(super) partitions: u32,
+    /// 0 leaves the number to the topic's survival goal.
     pub(super) replicas: u32,
     /// The configs that the topic is created with.
     pub(super) configs: BTreeMap<String, String>,
@@ -98,6 +100,19 @@ pub(super) struct LoadPlan {
     pub(super) admin_ms: Option<Millis>,
     /// The mean time between two commands that move replicas or drain brokers.
     pub(super) moves_ms: Option<Millis>,
+    /// The mean time between two commands that demote brokers or evacuate a data centre, or undo that.
+    pub(super) demotions_ms: Option<Millis>,
+}
+
+/// A fault that strikes the healed cluster alone, so that what has to follow from it can be checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Drill {
+    /// One of [`Fault::DRILLS`].
+    pub(super) fault: Fault,
+    pub(super) lasts_ms: Millis,
+    /// A broker elsewhere is already down when a data centre is lost.
+    pub(super) one_broker_down: bool,
 }
 
 /// Everything that decides a run.
@@ -110,6 +125,18 @@ pub struct Plan {
     pub(super) rtt_ms: Millis,
     /// The data centre of each broker, beginning with broker 1.
     pub(super) brokers: Vec<u32>,
+    /// The rack of each broker within its data centre. If it is empty, each broker has a rack of its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) racks: Vec<u32>,
+    /// So many of the last brokers are added to the cluster during the run.
+    #[serde(default)]
+    pub(super) spare_brokers: usize,
+    /// Whether brokers report their vitals and loads. Those of earlier releases do not.
+    #[serde(default)]
+    pub(super) vitals: bool,
+    /// When the operator sets `configs`.
+    #[serde(default)]
+    pub(super) configs_at_ms: Millis,
     /// The data centre of each controller.
     pub(super) controllers: Vec<u32>,
     /// The rate of each clock in thousandths: first those of the brokers, then those of the controllers.
@@ -134,11 +161,16 @@ pub struct Plan {
     pub(super) buggify: u64,
     /// The kinds of faults, with their relative frequencies.
     pub(super) faults: BTreeMap<Fault, u64>,
+    /// The configs of the cluster.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) configs: BTreeMap<String, String>,
     pub(super) net: NetPlan,
     pub(super) load: LoadPlan,
     pub(super) topics: Vec<TopicPlan>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) groups: Vec<GroupPlan>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) drills: Vec<Drill>,
 }
 
 impl Plan {
@@ -177,11 +209,33 @@ impl Plan {
         self.topics.iter().any(|topic| topic.name == name)
     }
 
+    /// The brokers that the cluster begins with.
+    pub(super) fn first_brokers(&self) -> &[u32] {
+        &self.brokers[..self.brokers.len() - self.spare_brokers]
+    }
+
+    /// Whether the controllers are split evenly between two data centres, so that neither goes on without an operator.
+    pub(super) fn needs_failover(&self) -> bool {
+        self.controllers
+            .iter()
+            .all(|dc| 2 * self.controllers.iter().filter(|other| *other == dc).count() == self.controllers.len())
+    }
+
     /// Refuses values with which the simulator would panic or never end. The controllers check the topics' configs.
     fn validate(&self) -> Result<(), String> {
-        let (brokers, nodes) = (self.brokers.len() as u64, (self.brokers.len() + CONTROLLERS) as u64);
+        let (brokers, nodes) = (self.brokers.len() as u64, (self.brokers.len() + self.controllers.len()) as u64);
         within("the number of brokers", brokers, 3..=9)?;
-        within("the number of controllers", self.controllers.len() as u64, CONTROLLERS as u64..=CONTROLLERS as u64)?;
+        within("the number of controllers", self.controllers.len() as u64, 3..=6)?;
+        within("spare_brokers", self.spare_brokers as u64, 0..=brokers - 3)?;
+        if !self.racks.is_empty() {
+            within("the number of racks", self.racks.len() as u64, brokers..=brokers)?;
+        }
+        for drill in &self.drills {
+            within("drills.lasts_ms", drill.lasts_ms, DRILL_MS_MIN..=DURATION_MAX_MS)?;
+            if !Fault::DRILLS.contains(&drill.fault) {
+                return Err(format!("drills.fault is {:?}, allowed: {:?}", drill.fault, Fault::DRILLS));
+            }
+        }
         within("the number of clocks", self.clocks.len() as u64, nodes..=nodes)?;
         self.clocks.iter().try_for_each(|rate| within("a rate in clocks", *rate, 960..=1_040))?;
         within("rtt_ms", self.rtt_ms, 1..=1_000)?;
@@ -201,7 +255,7 @@ impl Plan {
         within("load.consumers", self.load.consumers.into(), 0..=100)?;
         within("load.transactions", self.load.transactions as u64, 0..=100)?;
         within("the number of topics", self.topics.len() as u64, 1..=100)?;
-        self.topics.iter().try_for_each(|topic| within("topics.replicas", topic.replicas.into(), 1..=brokers))?;
+        self.topics.iter().try_for_each(|topic| within("topics.replicas", topic.replicas.into(), 0..=brokers))?;
         self.groups.iter().try_for_each(|group| within("groups.members", group.members, 1..=100))?;
         let for_groups = self.groups.iter().map(|_| OFFSETS_TOPIC);
         let for_transactions = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, LEDGER].into_iter();

@@ -1,4 +1,4 @@
-//! A model of the controllers: one linear log, and three controllers with their own images and broker sessions. At most one
+//! A model of the controllers: one linear log, and some controllers with their own images and broker sessions. At most one
 //! of them is active.
 //!
 //! A batch in flight commits after a while. When its controller is deposed first, the batch is lost, or commits later
@@ -11,7 +11,7 @@ use super::sometimes::Sometimes;
 use super::told::Told;
 use super::traffic::number;
 use super::watch::watch;
-use super::wire::Origin;
+use super::wire::{Origin, Report};
 use crate::random::Random;
 use bytes::Bytes;
 use controller::decide::batch::{Plan, run_batch};
@@ -23,12 +23,10 @@ use protocol::ids::{BatchNo, BrokerId, Millis};
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::{ApplyError, MetadataImage};
-use protocol::metadata::record::Fact;
+use protocol::metadata::record::{BrokerRef, Fact};
 use protocol::timers::Timers;
 use std::collections::VecDeque;
 
-/// Controllers of the model.
-pub(super) const CONTROLLERS: usize = 3;
 /// Commands that wait at most.
 const QUEUE_MAX: usize = 64;
 
@@ -59,6 +57,12 @@ pub(super) struct Controller {
     pub(super) frozen_until: Millis,
     /// It applies nothing until then.
     pub(super) lags_until: Millis,
+    /// It counts for the majority. Those of a data centre that was declared lost do not, until they have joined again.
+    pub(super) is_voter: bool,
+    /// It reaches a majority of the voters, so it can be elected.
+    pub(super) has_majority: bool,
+    /// It hears what is committed.
+    pub(super) is_connected: bool,
 }
 
 #[derive(Debug)]
@@ -96,6 +100,9 @@ impl Quorum {
             feed_from: 0,
             frozen_until: 0,
             lags_until: 0,
+            is_voter: true,
+            has_majority: true,
+            is_connected: true,
         };
         let slow = if Point::RareTicks.is_on(buggify) { 3 } else { 1 };
         Self {
@@ -212,14 +219,39 @@ impl Quorum {
         self.log.resize(length, Bytes::new());
         self.images.resize(length + 1, first.clone());
         self.image = first;
-        (self.active, self.zombie, self.in_flight, self.unheard) = (None, None, None, None);
+        self.end_zombie();
+        (self.active, self.in_flight, self.unheard) = (None, None, None);
         (self.depose_in_flight, self.more, self.next_active_at) = (false, false, active_at);
         self.queue.clear();
-        for member in &mut self.members {
+        for member in self.members.iter_mut().filter(|member| member.is_voter) {
             member.sessions = Sessions::new(timers);
             (member.applied, member.feed_from) = (length, length);
             (member.frozen_until, member.lags_until) = (0, 0);
         }
+    }
+
+    /// The controllers that were left out of a recovery set their directories aside, and join as new voters.
+    pub(super) fn rejoin(&mut self, timers: Timers) {
+        for member in self.members.iter_mut().filter(|member| !member.is_voter) {
+            (member.sessions, member.is_voter) = (Sessions::new(timers), true);
+            (member.applied, member.feed_from) = (self.log.len(), self.log.len());
+        }
+    }
+
+    /// The sessions of the active controller, and the time on its clocks.
+    pub(super) fn active_sessions(&self, now: Millis) -> Option<(&Sessions, Now)> {
+        let member = &self.members[self.active?];
+        let wall = u64::try_from(member.clock.wall(now)).unwrap_or(0);
+        Some((&member.sessions, Now { mono: member.clock.shows(now), wall }))
+    }
+
+    /// The vitals and loads in a heartbeat reach a controller.
+    pub(super) fn report(&mut self, to: usize, heartbeat: &Heartbeat, report: Report, now: Millis) {
+        let member = &mut self.members[to];
+        let (image, from) =
+            (&self.images[member.applied], BrokerRef { broker: heartbeat.broker, epoch: heartbeat.epoch });
+        member.sessions.on_vitals(image, from, report.vitals, member.clock.shows(now));
+        member.sessions.on_loads(image, from, report.loads);
     }
 
     /// Queues a command; refused when the asked controller is not the active one, or the queue is full.
@@ -276,7 +308,12 @@ impl Quorum {
         let applies_late = self.active == Some(controller) && self.is_applying();
         let (newest, member) = (self.log.len(), &mut self.members[controller]);
         let cut_off = applies_late || self.zombie.is_some_and(|(zombie, _, _)| zombie == controller);
-        if cut_off || member.applied == newest || member.lags_until > now || member.frozen_until > now {
+        if cut_off
+            || !member.is_connected
+            || member.applied == newest
+            || member.lags_until > now
+            || member.frozen_until > now
+        {
             return false;
         }
         if Point::StandbysLag.is_on(self.buggify) && self.active != Some(controller) && rng.chance(95) {
@@ -294,8 +331,9 @@ impl Quorum {
             self.end_zombie();
         }
         let zombie = self.zombie.map(|(member, _, _)| member);
-        let awake = |c: &usize| self.members[*c].frozen_until <= now && zombie != Some(*c);
-        let able: Vec<usize> = (0..CONTROLLERS).filter(awake).collect();
+        let awake =
+            |c: &usize| self.members[*c].frozen_until <= now && self.members[*c].has_majority && zombie != Some(*c);
+        let able: Vec<usize> = (0..self.members.len()).filter(awake).collect();
         if self.active.is_some() || now < self.next_active_at || able.is_empty() {
             return Ok(());
         }

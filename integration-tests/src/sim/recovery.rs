@@ -16,7 +16,7 @@ use protocol::metadata::topics::{Partition, Topic};
 impl World {
     /// Draws whether the controllers are lost now, and if so recovers them. Returns whether that happened.
     pub(super) fn controllers_lost(&mut self) -> Result<bool, String> {
-        if !self.rng.chance(self.plan.recovery_percent) {
+        if !self.rng.chance(self.plan.recovery_percent) || self.outage.is_some() {
             return Ok(false);
         }
         let running = self.nodes.values().filter_map(|node| node.process.as_ref());
@@ -57,8 +57,8 @@ impl World {
 /// operator would have to create again, and a broker whose registration is lost cannot prove its restart.
 fn comparable(image: &MetadataImage, newest: &MetadataImage) -> bool {
     let brokers = |image: &MetadataImage| image.brokers.iter().map(|b| (b.id, b.epoch, b.proved)).collect::<Vec<_>>();
-    let places = |image: &MetadataImage| -> Vec<(String, Vec<[Vec<BrokerId>; 3]>)> {
-        let of = |p: &Partition| [&p.replicas, &p.adding, &p.removing].map(Clone::clone);
+    let places = |image: &MetadataImage| -> Vec<(String, Vec<[Vec<BrokerId>; 4]>)> {
+        let of = |p: &Partition| [&p.replicas, &p.adding, &p.removing, &p.observers].map(Clone::clone);
         image
             .topics
             .iter()

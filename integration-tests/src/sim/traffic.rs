@@ -4,7 +4,8 @@ use super::buggify::Point;
 use super::laws::Law;
 use super::node::Node;
 use super::outbox::Out;
-use super::quorum::{Answered, CONTROLLERS};
+use super::quorum::Answered;
+use super::sites::area;
 use super::sometimes::Sometimes;
 use super::told::Told;
 use super::wire::{Attempt, Event, MarkersAnswer, MarkersCall, Origin, ToBroker, ToController, Wish};
@@ -239,7 +240,8 @@ impl World {
     }
 
     pub(super) fn register(&mut self, id: BrokerId, life: u64) {
-        let dc = self.net.dc(self.net.broker(id));
+        let place = self.net.broker(id);
+        let (dc, rack) = (area(self.net.dc(place)), self.plan.racks.get(place.0).copied().unwrap_or(id.0));
         let Some(process) = self.nodes.get_mut(&id).and_then(|n| n.process.as_mut()) else { return };
         let (claim, seen) = process.claim();
         let endpoint = |port: u16| Endpoint { host: format!("b{id}"), port };
@@ -249,7 +251,7 @@ impl World {
             internal: endpoint(1),
             client: endpoint(2),
             listeners: Vec::new(),
-            locality: format!("r/dc{dc}/k{id}").parse().expect("three legal parts"),
+            locality: format!("{dc}/k{rack}").parse().expect("three legal parts"),
             directories: vec![process.directory()],
             min_metadata_version: 1,
             max_metadata_version: METADATA_VERSION_MAX,
@@ -305,7 +307,8 @@ impl World {
     }
 
     pub(super) fn beat(&mut self, id: BrokerId, life: u64, beat: broker::lifecycle::state::Heartbeat) {
-        for to in (0..CONTROLLERS).filter(|to| beat.only.is_none_or(|only| only == number(*to))) {
+        let report = self.report(id).map(Box::new);
+        for to in (0..self.quorum.members.len()).filter(|to| beat.only.is_none_or(|only| only == number(*to))) {
             let (from, site) = (self.net.broker(id), self.net.controller(to));
             let Some(delay) = self.net.send(from, site, self.now, &mut self.rng) else { continue };
             let heartbeat = Heartbeat {
@@ -318,7 +321,8 @@ impl World {
             };
             // A stream keeps its order.
             let arrives = self.beats.arrives((id, to), self.now + delay);
-            self.at(arrives, Event::Controller(ToController::Heartbeat { to, life, seq: beat.seq, heartbeat }));
+            let message = ToController::Heartbeat { to, life, seq: beat.seq, heartbeat, report: report.clone() };
+            self.at(arrives, Event::Controller(message));
         }
     }
 
@@ -344,7 +348,12 @@ impl World {
                 self.quorum.stream_reset(to, broker, stream);
                 Ok(())
             }
-            ToController::Heartbeat { to, life, seq, heartbeat } => self.heartbeat(to, life, seq, &heartbeat),
+            ToController::Heartbeat { to, life, seq, heartbeat, report } => {
+                if let Some(report) = report {
+                    self.quorum.report(to, &heartbeat, *report, self.now);
+                }
+                self.heartbeat(to, life, seq, &heartbeat)
+            }
         }
     }
 

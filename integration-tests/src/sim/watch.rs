@@ -3,11 +3,13 @@
 use super::laws::Laws;
 use super::sometimes::Sometimes;
 use super::tally::Tally;
+use protocol::ids::TopicId;
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::brokers::BrokerState;
 use protocol::metadata::configs::Placement;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::Fact;
+use protocol::metadata::record::{Fact, LossCause};
+use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::Partition;
 
 /// Counts what this batch shows.
@@ -19,6 +21,13 @@ pub(super) fn watch(before: &MetadataImage, after: &MetadataImage, batch: &Metad
             Fact::TopicDeleted(_) => tally.sometimes(Sometimes::TopicDeleted),
             Fact::TopicUndeleted(_) => tally.sometimes(Sometimes::TopicRestored),
             Fact::ConfigSet(_) => tally.sometimes(Sometimes::ConfigsAltered),
+            Fact::DataCentreLost(loss) => {
+                tally.sometimes(Sometimes::SiteLost);
+                if loss.cause == LossCause::CutOff {
+                    tally.sometimes(Sometimes::SiteLostByCut);
+                }
+            }
+            Fact::DataCentreReturned(_) => tally.sometimes(Sometimes::SiteReturned),
             _ => {}
         }
     }
@@ -55,11 +64,41 @@ pub(super) fn watch(before: &MetadataImage, after: &MetadataImage, batch: &Metad
                 tally.sometimes(Sometimes::IsrShrank);
             }
             moves(was, is, tally);
+            protection(was, is, tally);
+            leadership(after, topic.id, was, is, tally);
             let rule = (config.min_insync_replicas as usize).min(is.replicas.len());
             if is.isr.len() < rule && was.isr.len() >= rule {
                 tally.sometimes(Sometimes::IsrBelowMinimum);
             }
         }
+    }
+}
+
+/// What became of a partition's rule and of its observers.
+fn protection(was: &Partition, is: &Partition, tally: &mut Tally) {
+    let is_in_sync = |p: &Partition| p.promoted.iter().any(|observer| p.isr.contains(observer));
+    let (was_degraded, is_degraded) = (was.protection.degraded.is_some(), is.protection.degraded.is_some());
+    let events = [
+        (is.protection.spread > Goal::Broker, Sometimes::RuleSpansRacksOrSites),
+        (is_degraded && !was_degraded, Sometimes::RuleDegraded),
+        (was_degraded && !is_degraded, Sometimes::FullRuleRestored),
+        (!is.observers.is_empty(), Sometimes::PartitionHadObservers),
+        (is.promoted.len() > was.promoted.len(), Sometimes::ObserverPromoted),
+        (is.promoted.len() < was.promoted.len(), Sometimes::ObserverDemoted),
+        (is_in_sync(is) && !is_in_sync(was), Sometimes::ObserverInIsr),
+    ];
+    events.into_iter().filter(|(is_seen, _)| *is_seen).for_each(|(_, what)| tally.sometimes(what));
+}
+
+/// Why leadership went from one broker to another.
+fn leadership(image: &MetadataImage, topic: TopicId, was: &Partition, is: &Partition, tally: &mut Tally) {
+    let Some((old, new)) = was.leader.zip(is.leader).filter(|(old, new)| old != new) else { return };
+    if image.is_demoted(old) && image.brokers.is_active(old) {
+        tally.sometimes(Sometimes::DemotedLeaderGaveWay);
+    }
+    let wanted = image.leader_areas(topic).first().copied();
+    if wanted.zip(image.brokers.get(new)).is_some_and(|(area, broker)| broker.locality.is_within(area)) {
+        tally.sometimes(Sometimes::LeaderElectedInWantedArea);
     }
 }
 

@@ -15,6 +15,7 @@ use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::rpc::pb::metadata::v1::FeedItem;
+use protocol::vitals::{Load, Vitals};
 use std::collections::VecDeque;
 
 /// One attempt to change one ISR, so that every attempt gets exactly one answer.
@@ -196,11 +197,18 @@ pub(super) enum Origin {
     Alter(BrokerId, u64, Vec<Attempt>),
 }
 
+/// What a broker says about itself in a heartbeat.
+#[derive(Debug, Clone)]
+pub(super) struct Report {
+    pub(super) vitals: Vitals,
+    pub(super) loads: Vec<(TopicPartition, Load)>,
+}
+
 /// To the controllers.
 #[derive(Debug)]
 pub(super) enum ToController {
     Command(Box<Command>, Origin),
-    Heartbeat { to: usize, life: u64, seq: u64, heartbeat: Heartbeat },
+    Heartbeat { to: usize, life: u64, seq: u64, heartbeat: Heartbeat, report: Option<Box<Report>> },
     StreamReset { to: usize, broker: BrokerId, stream: u64 },
 }
 
@@ -302,6 +310,8 @@ pub(super) enum Event {
     },
     /// A disk has room again, or is fast again.
     DiskWell(BrokerId),
+    /// The outage of a data centre is due for its failover, or for its end.
+    Outage,
 }
 
 /// What a process asks of the world after a turn.
@@ -397,6 +407,7 @@ impl Event {
             Self::Workers => (40, None),
             Self::Worker(_) => (41, None),
             Self::WorkerHears { .. } => (42, None),
+            Self::Outage => (43, None),
         }
     }
 

@@ -12,10 +12,12 @@ use super::peers::{Beats, Links};
 use super::plan::Plan;
 use super::process::{Process, Setup};
 use super::quorum::Quorum;
+use super::sites::Outage;
 use super::sometimes::Sometimes;
 use super::tally::Tally;
 use super::told::Told;
 use super::trace::Trace;
+use super::vitals::Monitor;
 use super::wire::{Asks, CoordinatorsAnswers, Event, Heard, ToBroker};
 use super::workers::Workers;
 use crate::random::Random;
@@ -92,6 +94,16 @@ pub(super) struct World {
     pub(super) fewer_asked_at: Option<Millis>,
     /// Brokers whose metadata feed is held up, and until when.
     pub(super) slow_feeds: BTreeMap<BrokerId, Millis>,
+    /// Machines that have not joined the cluster yet.
+    pub(super) spares: Vec<Node>,
+    /// Brokers that are gone for good.
+    pub(super) gone: BTreeSet<BrokerId>,
+    /// The last plan of the balancer.
+    pub(super) balancer: controller::decide::balance::Plan,
+    /// The fault of a whole data centre that is going on.
+    pub(super) outage: Option<Outage>,
+    /// When the last faults ended. `Millis::MAX` during a drill.
+    pub(super) healed_at: Millis,
 }
 
 /// Runs a plan to its end.
@@ -127,7 +139,9 @@ impl World {
         let formed = ClusterFormed { cluster_id: cluster, incarnation: 1, metadata_version: METADATA_VERSION_MAX };
         quorum.seed(vec![Fact::ClusterFormed(formed)], &mut laws);
         let ids = (1u32..).map(BrokerId).zip(clocks);
-        let nodes = ids.map(|(id, clock)| (id, Node::new(id, cluster, uuid(&mut rng), clock))).collect();
+        let mut nodes: Vec<_> = ids.map(|(id, clock)| Node::new(id, cluster, uuid(&mut rng), clock)).collect();
+        let spares = nodes.split_off(plan.first_brokers().len());
+        let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
         let net = Network::new(plan.net.clone(), &plan.brokers, &plan.controllers);
         let (writers, readers) = (plan.load.producers, plan.load.consumers);
         let clients = (0..writers + readers).map(|n| Client::new(n >= writers)).collect();
@@ -162,6 +176,11 @@ impl World {
             deleted: BTreeSet::new(),
             fewer_asked_at: None,
             slow_feeds: BTreeMap::new(),
+            spares,
+            gone: BTreeSet::new(),
+            balancer: Default::default(),
+            outage: None,
+            healed_at: 0,
         }
     }
 
@@ -252,6 +271,7 @@ impl World {
                 self.noticed((follower, leader), life, at, subscription);
             }
             Event::DiskWell(id) => self.disk_well(id, false),
+            Event::Outage => return self.outage_goes_on(),
         }
         Ok(())
     }
@@ -263,7 +283,13 @@ impl World {
         if node.process.is_some() {
             return Ok(());
         }
+        if node.down_until > self.now {
+            let at = node.down_until;
+            self.at(at, Event::Start(id));
+            return Ok(());
+        }
         node.life += 1;
+        node.monitor = Monitor::default();
         // A flipped bit above the end mark cannot be told from an unfinished write, so a start is spared that fault.
         if node.armed.as_ref().is_some_and(|(fault, _)| *fault == super::faults::Fault::ReadFlip) {
             node.unhook();
@@ -289,9 +315,12 @@ impl World {
         let is_waited_for = self.is_waited_for(&message);
         let Some(node) = self.nodes.get_mut(&id).filter(|n| n.life == life) else { return Ok(()) };
         let Some(process) = node.process.as_mut() else { return Ok(()) };
-        if node.frozen_until > now {
-            let wakes = node.frozen_until;
-            self.laws.tally.sometimes(Sometimes::FrozenBrokerWoke);
+        let hangs_until = if matches!(message, ToBroker::RunFlush(_)) { node.hangs_until } else { 0 };
+        let wakes = node.frozen_until.max(hangs_until);
+        if wakes > now {
+            if node.frozen_until > now {
+                self.laws.tally.sometimes(Sometimes::FrozenBrokerWoke);
+            }
             self.at(wakes, Event::Broker { id, life, message });
             return Ok(());
         }
@@ -319,6 +348,11 @@ impl World {
         }
         process.take(message, now, &mut self.laws)?;
         self.laws.after(now, id, &self.nodes)?;
+        self.carry_out_turn(id, life)
+    }
+
+    /// Carries out what a process has asked for in its turn.
+    fn carry_out_turn(&mut self, id: BrokerId, life: u64) -> Result<(), String> {
         let Some(process) = self.nodes.get_mut(&id).and_then(|n| n.process.as_mut()) else { return Ok(()) };
         process.seen.drain(..).for_each(|what| self.laws.tally.sometimes(what));
         let outgoing = std::mem::take(&mut process.outgoing);
@@ -329,7 +363,7 @@ impl World {
         let answers = std::mem::take(&mut process.answers);
         let (coordinators, markers) = (process.take_coordinators_answers(), process.take_markers());
         for number in started {
-            let delay = self.flush_delay(id);
+            let delay = self.begin_sync(id);
             self.to_broker(id, life, delay, ToBroker::RunFlush(number));
         }
         finished.into_iter().for_each(|number| self.report_flush(id, life, number));
@@ -415,6 +449,7 @@ impl World {
 
     fn quorum_turn(&mut self) -> Result<(), String> {
         self.count_felt();
+        self.find_majority();
         let answers = self.quorum.turn(self.now, &mut self.rng, &mut self.laws)?;
         self.laws.after_commits(self.now, &self.nodes)?;
         self.send(answers);

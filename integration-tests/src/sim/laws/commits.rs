@@ -4,6 +4,8 @@
 //! decision is made; it looks at the image before and after each fact.
 
 use super::law::{Law, holds};
+use super::rule::satisfied;
+use super::sites::degraded_by_policy;
 use crate::sim::told::Who;
 use controller::decide::command::{Command, Reply};
 use protocol::error::ApiError;
@@ -162,6 +164,7 @@ impl Commits {
                         elected(at, old, new)?;
                         eligible(at, old, new, before, after)?;
                         moved(at, old, new, before, after)?;
+                        degraded_by_policy(at, old, new, after)?;
                     }
                     let joined = new.isr.iter().filter(|b| !old.isr.contains(b));
                     self.gained.extend(joined.map(|b| (at, *b)));
@@ -259,16 +262,6 @@ fn with_next_factor(
     let factor = later.find(|later| matches!(later, Fact::PartitionReplicationChanged(f) if f.at == at))?;
     let step = MetadataBatch { base: image.batch_no, facts: vec![factor.clone()] };
     image.apply(&step, &[]).ok().map(|(next, _)| next)
-}
-
-/// Spelled out once more, for it is what the deciders must not get wrong: enough members and enough data centres.
-pub(super) fn satisfied(image: &MetadataImage, at: TopicPartition, isr: &[BrokerId]) -> bool {
-    let config = image.topic_config(at.topic);
-    let own = image.topics.partition(at).and_then(|partition| partition.own_factor);
-    let replicas = image.topics.get(at.topic).map_or(1, |t| usize::from(own.unwrap_or(t.replication_factor)));
-    let dcs: BTreeSet<_> = isr.iter().filter_map(|b| image.brokers.get(*b)).map(|b| b.locality.data_centre()).collect();
-    isr.len() >= usize::from(config.min_insync_replicas).min(replicas)
-        && dcs.len() >= usize::from(config.min_insync_dcs)
 }
 
 /// Replicas came or went: whoever was in sync enough is so still, and a newcomer became a replica only in the ISR.

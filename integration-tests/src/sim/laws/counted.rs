@@ -24,8 +24,8 @@ pub(super) struct Wanted {
 
 #[derive(Debug, Default)]
 pub(super) struct Counted {
-    /// End of the leader's log when it began to lead in the epoch.
-    begun: BTreeMap<(TopicPartition, LeaderEpoch), u64>,
+    /// The leader of each epoch, and the end of its log when it began to lead.
+    begun: BTreeMap<(TopicPartition, LeaderEpoch), (BrokerId, u64)>,
     /// Leaders whose high watermark has just risen.
     pub(super) risen: Vec<(Who, TopicPartition)>,
     pub(super) wanted: Vec<Wanted>,
@@ -44,8 +44,22 @@ fn leader(nodes: &Nodes, who: Who) -> Option<&Process> {
 
 impl Counted {
     /// A replica leads, and its log ends there.
-    pub(super) fn leads(&mut self, at: TopicPartition, epoch: LeaderEpoch, end: u64) {
-        self.begun.entry((at, epoch)).or_insert(end);
+    pub(super) fn leads(&mut self, at: TopicPartition, epoch: LeaderEpoch, id: BrokerId, end: u64) {
+        self.begun.entry((at, epoch)).or_insert((id, end));
+    }
+
+    /// A leader commits up to an offset. No later leader in another data centre has begun its own records below that.
+    fn is_alone(&self, process: &Process, at: TopicPartition, epoch: LeaderEpoch, upto: u64) -> Result<(), String> {
+        let (me, image) = (process.who().id, process.image());
+        let dc = |id: BrokerId| image.brokers.get(id).map(|broker| broker.locality.data_centre());
+        let mut later = self.begun.range((at, epoch)..=(at, LeaderEpoch(u32::MAX))).map(|(_, begun)| begun);
+        let rival = later.find(|(id, from)| *from < upto && dc(*id) != dc(me));
+        let what = || {
+            format!(
+                "{at}: broker {me} commits {upto} in epoch {epoch}; (broker, first offset) {rival:?} leads elsewhere"
+            )
+        };
+        holds(Law::OneSiteCommits, rival.is_none(), what)
     }
 
     /// High watermarks that rose in the last turn.
@@ -56,6 +70,7 @@ impl Counted {
                 continue;
             };
             let needed = partition.replica().high_watermark();
+            self.is_alone(process, at, place.leader_epoch, needed)?;
             let strict = process.image().topic_config(at.topic).flush_policy == FlushPolicy::Sync;
             for id in &place.isr {
                 let Some(epoch) = process.image().brokers.get(*id).map(|b| b.epoch) else { continue };
@@ -78,7 +93,7 @@ impl Counted {
                 continue;
             };
             let RoleName::Leader(leads) = partition.replica().role() else { continue };
-            let begun = self.begun.get(&(at, leads)).copied().unwrap_or_default();
+            let begun = self.begun.get(&(at, leads)).map_or(0, |(_, end)| *end);
             let needed = partition.replica().high_watermark().max(begun);
             let strict = process.image().topic_config(at.topic).flush_policy == FlushPolicy::Sync;
             for (id, epoch) in isr.iter().filter(|(id, _)| !place.isr.contains(id)) {

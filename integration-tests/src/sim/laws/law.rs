@@ -92,6 +92,22 @@ planted::listed! {
         LatestValuesStay,
         /// Every offset of a compacted log can be read from.
         EveryOffsetIsReadable,
+        /// While a partition's rule asks for two data centres and is not degraded, brokers in two of them hold what is acknowledged.
+        AckedSurvivesASite,
+        /// A leader never commits an offset that a later leader in another data centre gives to records of its own.
+        OneSiteCommits,
+        /// A rule is degraded only as far as `dc.loss.policy` allows, and never from two copies to one.
+        DegradedByPolicy,
+        /// No move of the balancer lowers what a partition survives.
+        BalancerKeepsSurvival,
+        /// What `dc status` says about the loss of a data centre is what happens when it is lost.
+        ForecastComesTrue,
+        /// While a single fault lasts, partitions with enough good replicas take writes again without an operator.
+        WritesResume,
+        /// When all disks are slow, no leader moves.
+        LeadersStayOnSlowDisks,
+        /// While a whole data centre is away, no replica is made anywhere.
+        OutageCopiesNothing,
         /// The metadata log never stops the nodes.
         LogIsLegal,
         /// A broker whose disk is sound starts.

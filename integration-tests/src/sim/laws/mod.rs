@@ -8,6 +8,7 @@
 //! * `replicas`, with `history` and `values`: logs, acknowledgements, reads, and what members of the ISR hold
 //! * `counted`: the replicas that a leader counts for its high watermark
 //! * `alters`: requests to change the ISR
+//! * `rule` and `sites`: the durability rule, and what survives the loss of a data centre
 //! * `groups`, `transactions` and `tables`: consumer groups, transactions and compacted partitions
 
 mod alters;
@@ -17,12 +18,15 @@ mod groups;
 mod history;
 mod law;
 mod replicas;
+mod rule;
+mod sites;
 mod tables;
 mod transactions;
 mod values;
 
 use self::groups::Groups;
 pub(super) use super::node::Node;
+use super::sometimes::Sometimes;
 use super::tally::Tally;
 use super::told::{Told, Who};
 use alters::Alters;
@@ -35,10 +39,12 @@ pub use law::Law;
 pub(super) use law::holds;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::batch::MetadataBatch;
+use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Fact;
 use protocol::rpc::pb::metadata::v1::{FeedBatch, FeedItem, feed_item::Item};
 use replicas::{Ack, Replicas};
+pub(super) use rule::{Rule, may_degrade, setting};
 use std::collections::{BTreeMap, BTreeSet};
 use transactions::Transactions;
 use values::Values;
@@ -61,6 +67,7 @@ pub(super) struct Laws {
     replicas: Replicas,
     values: Values,
     alters: Alters,
+    balancer: sites::BalancerMoves,
     groups: Groups,
     pub(super) transactions: Transactions,
     /// How long a lease lasts on the slowest broker's clock, ms.
@@ -82,7 +89,10 @@ impl Laws {
                 self.commits.nobody_answers();
                 Ok(())
             }
-            Told::Decided { facts, decided } => self.commits.decided(now, self.lease_ms, facts, decided),
+            Told::Decided { facts, decided } => {
+                self.balancer.decided(decided.iter().map(|(command, _)| command));
+                self.commits.decided(now, self.lease_ms, facts, decided)
+            }
             Told::Recovered { lost, newest, first } => {
                 self.recovered_controllers(now, lost, newest, first);
                 Ok(())
@@ -148,7 +158,10 @@ impl Laws {
         for fact in &batch.facts {
             if let Fact::UncleanElection(unclean) = fact {
                 let at = TopicPartition { topic: unclean.topic, partition: unclean.partition };
-                let asked = self.unclean_asked.contains(&at);
+                // A topic that does not sync comes back by itself once it has no replica that is known to be complete.
+                let is_by_policy = before.topic_config(at.topic).flush_policy != FlushPolicy::Sync
+                    || after.topic_config(at.topic).flush_policy != FlushPolicy::Sync;
+                let asked = self.unclean_asked.contains(&at) || is_by_policy;
                 let what = || format!("{at}: an unclean election that nobody asked for");
                 holds(Law::ElectedFromMembers, asked, what)?;
                 self.give_up(at);
@@ -157,6 +170,7 @@ impl Laws {
                 self.groups.topic_deleted(deleted.topic);
             }
         }
+        self.balancer.committed(before, after, &mut self.tally)?;
         self.replicas.retained(after);
         if batch.facts.iter().any(|fact| matches!(fact, Fact::ConfigSet(_) | Fact::ConfigUnset(_))) {
             self.replicas.configured(after);
@@ -323,6 +337,10 @@ impl Laws {
     /// An acknowledgement left the leader. No offset is acknowledged with two values.
     pub(super) fn acknowledged(&mut self, at: TopicPartition, base: u64, values: &[u64]) -> Result<(), String> {
         self.tally.acked += values.len() as u64;
+        let partition = self.commits.image().and_then(|image| image.topics.partition(at));
+        if partition.is_some_and(|partition| partition.protection.degraded.is_some()) {
+            self.tally.sometimes(Sometimes::AckedWhileDegraded);
+        }
         let known = self.acked.entry(at).or_default();
         for (offset, value) in (base..).zip(values) {
             if let Some(before) = known.insert(offset, *value)

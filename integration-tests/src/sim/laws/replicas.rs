@@ -5,10 +5,12 @@
 //! A tainted disk may lack any record until it has caught up. The exception is a replaced disk whose restart proof was
 //! accepted: the proof claims that it has the records.
 
-use super::commits::{Commits, satisfied};
+use super::commits::Commits;
 use super::counted::{Counted, Wanted};
 use super::history::History;
 use super::law::{Law, holds};
+use super::rule::satisfied;
+use super::sites::survives_a_site;
 use super::values::Values;
 use crate::sim::node::Node;
 use crate::sim::process::Process;
@@ -214,7 +216,7 @@ impl Replicas {
         if let RoleName::Leader(epoch) = partition.replica().role() {
             // In its first turn it may have appended something.
             let first = log.epochs().last().filter(|last| last.epoch == epoch.0);
-            self.counted.leads(at, epoch, first.map_or(log.end_offset(), |first| first.start));
+            self.counted.leads(at, epoch, id, first.map_or(log.end_offset(), |first| first.start));
         }
         let (slot, generation) = (partition.instance().slot, log.generation());
         let before = self.seen.get(&(id, at)).copied().filter(|s| (s.life, s.slot) == (who.life, slot));
@@ -280,6 +282,9 @@ impl Replicas {
         let Some(topic) = process.image().topics.get(at.topic).filter(|_| !self.unclean.contains(&at)) else {
             return Ok(());
         };
+        if let Some(image) = commits.image() {
+            survives_a_site(at, end, image, nodes)?;
+        }
         let isr = topic.partition(at.partition).map_or(&[][..], |p| &p.isr);
         let what = || format!("{at}: broker {} acknowledged {base}..{end}, its image has ISR {isr:?}", who.id);
         holds(Law::AckNeedsTheRule, ack.is_retry || satisfied(process.image(), at, isr), what)?;
@@ -386,7 +391,7 @@ impl Replicas {
 }
 
 fn placed(process: &Process, id: BrokerId, at: TopicPartition) -> bool {
-    process.image().topics.partition(at).is_some_and(|p| p.replicas.contains(&id))
+    process.image().topics.partition(at).is_some_and(|p| p.hosts().any(|host| host == id))
 }
 
 /// What a log that was cut in this life calls durable is there after a power cut that keeps nothing else. Of other logs

@@ -1,0 +1,231 @@
+//! Drills: once the cluster has healed, one fault strikes it alone. So what has to happen while the fault lasts can be checked:
+//! writes resume, the forecast comes true, and nothing moves that should not.
+//!
+//! Groups and transactional producers go on during a drill, and all other laws hold as always.
+
+use super::faults::Fault;
+use super::laws::{Law, Rule, holds, may_degrade};
+use super::plan::Drill;
+use super::sites::area;
+use super::sometimes::Sometimes;
+use super::world::World;
+use controller::decide::foresight::{Forecast, Writes, foresee};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::configs::BALANCE_PAUSED;
+use protocol::metadata::topics::{Partition, Topic};
+use protocol::rpc::pb::admin::v1::ResourceKind;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long the cluster has to find its way around a fault. It includes the operator's failover, and controllers that take a second
+/// for each batch.
+const RESUMES_IN_MS: Millis = 15_000;
+/// For how long each partition is then offered records.
+const PROBES_MS: Millis = 4_000;
+/// The shortest drill.
+pub(super) const DRILL_MS_MIN: Millis = RESUMES_IN_MS + PROBES_MS + 1_000;
+/// How long a broker has been down when the data centre is lost.
+const DOWN_BEFORE_MS: Millis = 6_000;
+/// Leaders that have not moved for this long are not about to return to their preferred brokers.
+const LEADERS_REST_MS: Millis = 45_000;
+
+impl World {
+    /// Runs the plan's drills. Damage that nobody has read yet could strike as a second fault, so such a run has none.
+    pub(super) fn drills(&mut self) -> Result<(), String> {
+        for drill in self.plan.drills.clone() {
+            self.settling_writes = false;
+            if self.plan.hopeless || self.nodes.values().any(|node| node.latent) || !self.wait_until_calm()? {
+                break;
+            }
+            self.trace.note(self.now, None, format_args!("drill: {drill:?}"));
+            if drill.fault == Fault::AllDisksSlow {
+                self.slow_all_disks(drill)?
+            } else {
+                self.drill(drill)?
+            }
+            self.heal()?;
+        }
+        self.settling_writes = true;
+        Ok(())
+    }
+
+    /// Returns whether the cluster became calm. If it did not, the end of the run says why.
+    fn wait_until_calm(&mut self) -> Result<bool, String> {
+        while self.now < self.healed_at + self.plan.heal_ms {
+            let awake = self.nodes.values().all(|node| node.frozen_until.max(node.hangs_until) <= self.now)
+                && self.quorum.members.iter().all(|member| member.frozen_until <= self.now);
+            let rests = self.quorum.active.is_some()
+                && !self.quorum.is_writing()
+                && self.quorum.image.topics.moving().next().is_none();
+            if awake && rests && self.is_healed() && self.avoided().is_empty() && self.are_all_logs_open() {
+                return Ok(true);
+            }
+            self.go(self.now + 200)?;
+        }
+        Ok(false)
+    }
+
+    /// Whether every replica and every observer runs.
+    fn are_all_logs_open(&self) -> bool {
+        let has = |id: BrokerId, at| self.nodes.get(&id).and_then(|node| node.process.as_ref()?.ends(at)).is_some();
+        self.partitions().iter().all(|(at, partition)| partition.hosts().all(|id| has(id, *at)))
+    }
+
+    fn leaders(&self) -> BTreeMap<TopicPartition, Option<BrokerId>> {
+        self.partitions().into_iter().map(|(at, partition)| (at, partition.leader)).collect()
+    }
+
+    fn slow_all_disks(&mut self, drill: Drill) -> Result<(), String> {
+        // The balancer moves leaders when their traffic changes, which it does here.
+        self.set(ResourceKind::ResourceCluster, "", BALANCE_PAUSED, "true".to_owned());
+        let mut leaders = BTreeMap::new();
+        while leaders != self.leaders() {
+            let what = || format!("leaders keep moving without a fault; {}", self.unsettled());
+            holds(Law::EverythingHeals, self.now < self.healed_at + 2 * self.plan.heal_ms, what)?;
+            leaders = self.leaders();
+            self.go(self.now + LEADERS_REST_MS)?;
+        }
+        self.settling_writes = true;
+        self.inflict_for(drill.fault, BrokerId(1), drill.lasts_ms)?;
+        self.struck(drill.fault);
+        // The disks do not all seem well again at the same moment.
+        let until = self.now + drill.lasts_ms + RESUMES_IN_MS;
+        while self.now < until {
+            self.go(self.now + 100)?;
+            let what = || format!("leaders were {leaders:?}; {}", self.unsettled());
+            holds(Law::LeadersStayOnSlowDisks, leaders == self.leaders(), what)?;
+        }
+        self.laws.tally.sometimes(Sometimes::LeadersStayedOnSlowDisks);
+        self.set(ResourceKind::ResourceCluster, "", BALANCE_PAUSED, "false".to_owned());
+        Ok(())
+    }
+
+    fn drill(&mut self, drill: Drill) -> Result<(), String> {
+        let ids: Vec<_> = self.nodes.keys().copied().collect();
+        let victim = *self.rng.one_of(&ids);
+        let dc = self.net.dc(self.net.broker(victim));
+        let site = self.brokers_in(dc);
+        (self.healed_at, self.settling_writes) = (Millis::MAX, true);
+        let elsewhere: Vec<_> = ids.into_iter().filter(|id| drill.one_broker_down && !site.contains(id)).collect();
+        let down = (!elsewhere.is_empty()).then(|| *self.rng.one_of(&elsewhere));
+        if let Some(id) = down {
+            self.hold_down(id, self.now + DOWN_BEFORE_MS + drill.lasts_ms)?;
+            self.go(self.now + DOWN_BEFORE_MS)?;
+        }
+        let sessions = self.quorum.active_sessions(self.now).filter(|_| drill.fault.is_loss_of_site());
+        let forecast = sessions.map(|(sessions, now)| foresee(&self.quorum.image, sessions, now, &area(dc)));
+        let promised = self.promised(drill.fault, victim, down);
+        let (began, first_image) = (self.now, self.quorum.images.len());
+        if self.inflict_for(drill.fault, victim, drill.lasts_ms)? {
+            self.struck(drill.fault);
+        }
+        self.go(began + RESUMES_IN_MS)?;
+        let writes = self.try_writes()?;
+        let stopped: Vec<_> =
+            promised.iter().filter(|at| writes.get(at).is_some_and(|writes| !writes.go_on())).collect();
+        let what = || format!("{drill:?} on broker {victim}: {stopped:?} take no writes; {}", self.unsettled());
+        holds(Law::WritesResume, stopped.is_empty(), what)?;
+        if !promised.is_empty() {
+            self.laws.tally.sometimes(Sometimes::WritesResumedInDrill);
+        }
+        if let Some(forecast) = forecast {
+            // The balancer replaces a broker that is down, which no forecast counts on.
+            self.judge_forecast(&forecast, &writes, down.is_some() && self.has_balancer())?;
+        }
+        self.settling_writes = false;
+        self.go(began + drill.lasts_ms)?;
+        if drill.fault.is_loss_of_site() && down.is_none() { self.judge_copies(&site, first_image) } else { Ok(()) }
+    }
+
+    /// The partitions that have enough replicas left, whichever side of a cut the controllers give up.
+    fn promised(&self, fault: Fault, victim: BrokerId, down: Option<BrokerId>) -> Vec<TopicPartition> {
+        let losses: Vec<Vec<BrokerId>> = match fault {
+            Fault::LeaderCutOff | Fault::HangingDisk => vec![vec![victim]],
+            Fault::LinkCut | Fault::LinkCutOneWay => self.plan.brokers.iter().map(|dc| self.brokers_in(*dc)).collect(),
+            _ => vec![self.brokers_in(self.net.dc(self.net.broker(victim)))],
+        };
+        let image = &self.quorum.image;
+        let survives = |at: TopicPartition, partition: &Partition, lost: &[BrokerId]| {
+            let is_left = |id: &BrokerId| !lost.contains(id) && Some(*id) != down;
+            let in_sync: Vec<_> = partition.isr.iter().copied().filter(is_left).collect();
+            let with_observers: Vec<_> = partition
+                .observers
+                .iter()
+                .copied()
+                .filter(|id| is_left(id) && !in_sync.contains(id))
+                .chain(in_sync.clone())
+                .collect();
+            let rule = Rule::full(image, at);
+            let is_enough = rule.is_met_by(image, &with_observers)
+                || (may_degrade(image, at.topic) && in_sync.len() >= rule.replicas);
+            !in_sync.is_empty() && is_enough
+        };
+        let partitions = self.partitions().into_iter();
+        partitions
+            .filter(|(at, partition)| losses.iter().all(|lost| survives(*at, partition, lost)))
+            .map(|(at, _)| at)
+            .collect()
+    }
+
+    /// What becomes of writes to each partition. Only coordinators write to internal topics, so those are judged by their ISR.
+    fn try_writes(&mut self) -> Result<BTreeMap<TopicPartition, Writes>, String> {
+        let is_internal =
+            |world: &Self, at: TopicPartition| world.quorum.image.topics.get(at.topic).is_some_and(Topic::is_internal);
+        self.due = self.leaders().into_keys().filter(|at| !is_internal(self, *at)).collect();
+        let until = self.now + PROBES_MS;
+        while self.now < until && !self.due.is_empty() {
+            self.probe()?;
+            self.go(self.now + 500)?;
+        }
+        let (refused, image) = (std::mem::take(&mut self.due), &self.quorum.image);
+        let writes = |at: TopicPartition, partition: &Partition| {
+            let is_short = is_internal(self, at) && !Rule::of(image, at).is_met_by(image, &partition.isr);
+            match partition.leader {
+                None => Writes::Offline,
+                Some(_) if is_short || refused.contains(&at) => Writes::Refused,
+                Some(_) if partition.protection.degraded.is_some() => Writes::Degraded,
+                Some(_) => Writes::Continue,
+            }
+        };
+        Ok(self.partitions().iter().map(|(at, partition)| (*at, writes(*at, partition))).collect())
+    }
+
+    fn judge_forecast(
+        &mut self,
+        forecast: &Forecast,
+        writes: &BTreeMap<TopicPartition, Writes>,
+        may_be_better: bool,
+    ) -> Result<(), String> {
+        for foretold in &forecast.partitions {
+            let Some(found) = writes.get(&foretold.at).copied() else { continue };
+            let is_right = found == foretold.after || (may_be_better && found < foretold.after);
+            let what = || format!("foretold: {foretold:?}, found: {found:?}; {}", self.unsettled());
+            holds(Law::ForecastComesTrue, is_right && (found == Writes::Offline || !foretold.is_only_copy), what)?;
+            if !found.go_on() {
+                let what = if foretold.is_only_copy { Sometimes::OnlyCopyForetold } else { Sometimes::StopForetold };
+                self.laws.tally.sometimes(what);
+            }
+        }
+        Ok(())
+    }
+
+    /// No partition has got a new host since the controllers fenced the last broker of the lost data centre.
+    fn judge_copies(&mut self, site: &[BrokerId], first_image: usize) -> Result<(), String> {
+        let images = self.quorum.images.iter().skip(first_image);
+        let mut images = images.skip_while(|image| site.iter().any(|id| image.brokers.is_active(*id)));
+        let Some(mut before) = images.next() else { return Ok(()) };
+        let partitions: BTreeSet<_> = self.leaders().into_keys().collect();
+        for after in images {
+            // A recovery repeats its first image for all the batch numbers that it leaves out.
+            for at in partitions.iter().filter(|_| after.batch_no != before.batch_no) {
+                let Some((old, new)) = before.topics.partition(*at).zip(after.topics.partition(*at)) else { continue };
+                let what = || format!("{at} is copied while {site:?} are away: {old:?} to {new:?}");
+                holds(Law::OutageCopiesNothing, new.hosts().all(|host| old.hosts().any(|was| was == host)), what)?;
+            }
+            before = after;
+        }
+        if self.has_balancer() {
+            self.laws.tally.sometimes(Sometimes::NothingCopiedInOutage);
+        }
+        Ok(())
+    }
+}

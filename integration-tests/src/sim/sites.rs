@@ -1,0 +1,183 @@
+//! Faults of whole data centres, and which controllers have a majority meanwhile. One outage goes on at a time.
+//!
+//! With two data centres neither half has a majority. The operator then declares one of them lost, and the other goes on in a new
+//! incarnation. The lost half keeps running on its old metadata, if it runs at all, until the outage ends.
+
+use super::clock::wall;
+use super::faults::Fault;
+use super::network::Site;
+use super::sometimes::Sometimes;
+use super::told::Told;
+use super::wire::Event;
+use super::world::World;
+use protocol::ids::{BrokerId, Millis};
+use protocol::metadata::failover::{Sites, fail_over};
+use protocol::metadata::recovery::next_incarnation;
+
+/// How long the operator takes to declare a data centre lost. What was sent before the outage has arrived by then.
+const FAILOVER_AFTER_MS: Millis = 4_000;
+
+/// A fault of a data centre, or of the link from it to another one.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Outage {
+    dc: u32,
+    until: Millis,
+    /// When the operator will declare the data centre lost.
+    failover_at: Option<Millis>,
+}
+
+/// The name of a data centre in localities and configs.
+pub(super) fn area(dc: u32) -> String {
+    format!("r/dc{dc}")
+}
+
+impl World {
+    pub(super) fn brokers_in(&self, dc: u32) -> Vec<BrokerId> {
+        self.nodes.keys().copied().filter(|id| self.net.dc(self.net.broker(*id)) == dc).collect()
+    }
+
+    fn controllers_in(&self, dc: u32) -> Vec<usize> {
+        (0..self.quorum.members.len()).filter(|c| self.net.dc(self.net.controller(*c)) == dc).collect()
+    }
+
+    /// Works out which controllers reach a majority, and deposes an active one that does not.
+    pub(super) fn find_majority(&mut self) {
+        let (count, now) = (self.quorum.members.len(), self.now);
+        let voters = self.quorum.members.iter().filter(|member| member.is_voter).count();
+        for a in 0..count {
+            let members = &self.quorum.members;
+            let connects = |b: usize| self.net.connects(self.net.controller(a), self.net.controller(b), now);
+            let answers = |b: &usize| members[*b].is_voter && members[*b].frozen_until <= now && connects(*b);
+            let has_majority = members[a].is_voter && 2 * (0..count).filter(answers).count() > voters;
+            let is_connected = members[a].is_voter && self.quorum.active.map_or(has_majority, connects);
+            let member = &mut self.quorum.members[a];
+            (member.has_majority, member.is_connected) = (has_majority, is_connected);
+        }
+        if self.quorum.active.is_some_and(|active| !self.quorum.members[active].has_majority) {
+            self.depose();
+        }
+    }
+
+    /// Begins an outage, unless one is going on or the cluster has one data centre only. Returns whether it counts as a fault already:
+    /// a cut counts once it has held up a message.
+    pub(super) fn begin_outage(&mut self, fault: Fault, dc: u32, until: Millis) -> Result<bool, String> {
+        let other_dcs: Vec<u32> = self.plan.first_brokers().iter().copied().filter(|other| *other != dc).collect();
+        if self.outage.is_some() || other_dcs.is_empty() {
+            return Ok(false);
+        }
+        let failover_at = Some(self.now + FAILOVER_AFTER_MS).filter(|at| *at < until && self.plan.needs_failover());
+        self.outage = Some(Outage { dc, until, failover_at });
+        failover_at.into_iter().chain([until]).for_each(|at| self.at(at, Event::Outage));
+        self.laws.tally.sometimes(Sometimes::SiteOutage);
+        self.trace.note(self.now, None, format_args!("{}: {} until {until}", fault.name(), area(dc)));
+        let (here, mut there): (Vec<Site>, Vec<Site>) = self.net.sites().partition(|site| self.net.dc(*site) == dc);
+        match fault {
+            Fault::SiteKilled => self.kill_site(dc, until)?,
+            Fault::SiteFrozen => self.freeze_site(dc, until),
+            Fault::LinkCut | Fault::LinkCutOneWay => {
+                let other = *self.rng.one_of(&other_dcs);
+                there.retain(|site| self.net.dc(*site) == other);
+            }
+            _ => {}
+        }
+        let is_cut = !matches!(fault, Fault::SiteKilled | Fault::SiteFrozen);
+        if is_cut || failover_at.is_some() {
+            self.cut_ways(fault, &here, &there, until);
+            if fault != Fault::LinkCutOneWay {
+                self.cut_ways(fault, &there, &here, until);
+            }
+        }
+        Ok(!is_cut && failover_at.is_none())
+    }
+
+    fn kill_site(&mut self, dc: u32, until: Millis) -> Result<(), String> {
+        for id in self.brokers_in(dc) {
+            self.hold_down(id, until)?;
+        }
+        for which in self.controllers_in(dc) {
+            if self.quorum.active == Some(which) {
+                self.depose();
+            }
+            self.quorum.restart(which, self.timers);
+            let dead = self.net.controller(which);
+            for other in self.net.sites().filter(|site| *site != dead) {
+                self.net.cut(dead, other, until, 0);
+                self.net.cut(other, dead, until, 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Cuts a broker's power until then.
+    pub(super) fn hold_down(&mut self, id: BrokerId, until: Millis) -> Result<(), String> {
+        self.nodes.entry(id).and_modify(|node| node.down_until = until);
+        self.strike(id, true).map(drop)
+    }
+
+    /// What is frozen already keeps its time to wake, because messages are queued for that moment.
+    fn freeze_site(&mut self, dc: u32, until: Millis) {
+        let now = self.now;
+        for id in self.brokers_in(dc) {
+            if let Some(node) = self.nodes.get_mut(&id).filter(|n| n.process.is_some() && n.frozen_until <= now) {
+                node.frozen_until = until;
+            }
+        }
+        for which in self.controllers_in(dc) {
+            if self.quorum.members[which].frozen_until <= now {
+                self.quorum.members[which].frozen_until = until;
+            }
+            if self.quorum.active == Some(which) {
+                self.depose();
+            }
+        }
+    }
+
+    /// Does what is due in the present outage.
+    pub(super) fn outage_goes_on(&mut self) -> Result<(), String> {
+        match self.outage {
+            Some(Outage { until, .. }) if until <= self.now => self.end_outage(),
+            Some(Outage { dc, until, failover_at }) if failover_at == Some(self.now) => {
+                self.outage = Some(Outage { dc, until, failover_at: None });
+                self.fail_over(dc, until)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// `seawall dc failover`. Every committed batch needed a controller of each half, so the survivors have them all.
+    fn fail_over(&mut self, dc: u32, until: Millis) -> Result<(), String> {
+        let (here, there): (Vec<Site>, Vec<Site>) = self.net.sites().partition(|site| self.net.dc(*site) == dc);
+        // The halves no longer talk to each other, even in a direction that was open.
+        self.cut_ways(Fault::SiteCutOff, &there, &here, until);
+        let named = |dc: u32| area(dc).parse().expect("an area of two parts names a data centre");
+        let kept = self.plan.controllers.iter().copied().find(|other| *other != dc).unwrap_or(dc);
+        let (sites, survivor) = (Sites { lost: named(dc), kept: named(kept) }, &self.quorum.image);
+        let incarnation = next_incarnation(survivor.cluster.incarnation, self.rng.number());
+        let (voters, at_ms) =
+            (u16::try_from(self.quorum.members.len()).unwrap_or(0), u64::try_from(wall(self.now)).unwrap_or(0));
+        let first = fail_over(survivor, incarnation, voters, &sites, at_ms);
+        self.trace.note(self.now, None, format_args!("{} is declared lost", area(dc)));
+        let lost = &self.quorum.image;
+        self.laws.observe(self.now, &Told::Recovered { lost, newest: lost, first: &first })?;
+        self.laws.tally.sometimes(Sometimes::SiteFailedOver);
+        self.controllers_in(dc).into_iter().for_each(|which| self.quorum.members[which].is_voter = false);
+        let back_at = self.now + self.rng.between(100, 1_500);
+        self.quorum.begin_again(first, self.timers, back_at);
+        let lost_brokers = self.brokers_in(dc);
+        for id in self.nodes.keys().copied().filter(|id| !lost_brokers.contains(id)).collect::<Vec<_>>() {
+            self.stopped(id, false)?;
+        }
+        self.forget_controllers();
+        Ok(())
+    }
+
+    /// After a failover, the controllers of the lost data centre join again, and its brokers restart in the new incarnation.
+    pub(super) fn end_outage(&mut self) -> Result<(), String> {
+        let Some(Outage { dc, .. }) = self.outage.take() else { return Ok(()) };
+        if self.quorum.members.iter().all(|member| member.is_voter) {
+            return Ok(());
+        }
+        self.quorum.rejoin(self.timers);
+        self.brokers_in(dc).into_iter().try_for_each(|id| self.stopped(id, false))
+    }
+}
