@@ -190,6 +190,22 @@ listed! {
         LostRegistrationRemembered,
         /// A broker that is not registered yet stays with a metadata feed that has fallen behind.
         StalledFeedKept,
+        /// A leader checks the ISR against the `min.insync.*` settings only, without what the survival goal adds.
+        LeaderIgnoresSpread,
+        /// A leader without a lease commits alone once its followers in other data centres have been silent for long.
+        LeaderDegradesAlone,
+        /// Rules are degraded although `dc.loss.policy` says to wait.
+        DegradedAgainstPolicy,
+        /// The balancer does not check how the replicas are spread after a move.
+        BalancerIgnoresSpread,
+        /// `dc status` takes every partition that keeps a leader for one that takes writes.
+        ForecastIgnoresRule,
+        /// The controller takes every broker that sends heartbeats to be well.
+        VitalsIgnored,
+        /// A slow disk counts against its broker although the other disks are as slow.
+        SlowDisksNotCompared,
+        /// The balancer replaces the brokers of a data centre that is away.
+        OutageCountsAsGone,
     }
 }
 

@@ -73,6 +73,14 @@ const BUGS: &[Bug] = &[
     Bug::UnconfirmedBatchesServed,
     Bug::LostRegistrationRemembered,
     Bug::StalledFeedKept,
+    Bug::LeaderIgnoresSpread,
+    Bug::LeaderDegradesAlone,
+    Bug::DegradedAgainstPolicy,
+    Bug::BalancerIgnoresSpread,
+    Bug::ForecastIgnoresRule,
+    Bug::VitalsIgnored,
+    Bug::SlowDisksNotCompared,
+    Bug::OutageCountsAsGone,
 ];
 
 /// Features that make a run slower or its checks weaker. A hunt has them only if its bug needs them.
@@ -124,6 +132,21 @@ fn needed_feature(bug: Bug) -> Option<Feature> {
     })
 }
 
+/// The features that a bug about data centres needs.
+fn needed_for_sites(bug: Bug) -> &'static [Feature] {
+    match bug {
+        Bug::LeaderIgnoresSpread | Bug::LeaderDegradesAlone => {
+            &[Feature::Layout, Feature::SurvivalGoal, Feature::SiteFaults]
+        }
+        Bug::DegradedAgainstPolicy | Bug::ForecastIgnoresRule => {
+            &[Feature::Layout, Feature::SurvivalGoal, Feature::LossPolicy]
+        }
+        Bug::BalancerIgnoresSpread | Bug::OutageCountsAsGone => &[Feature::Layout, Feature::Balancer],
+        Bug::VitalsIgnored | Bug::SlowDisksNotCompared => &[Feature::Layout],
+        _ => &[],
+    }
+}
+
 /// The plan of a hunt's run, which is counted from 1. A bug with a regression plan is too rare for drawn plans, so its hunt
 /// uses that plan, beginning with the stored seed.
 fn plan(bug: Bug, number: u64) -> Result<Plan, String> {
@@ -131,7 +154,8 @@ fn plan(bug: Bug, number: u64) -> Result<Plan, String> {
     if let Some(Regression { plan, .. }) = regressions.iter().find(|regression| regression.bug == bug) {
         return Ok(plan.with_seed(plan.seed + number - 1));
     }
-    let selection = Selection { with: needed_feature(bug).into_iter().collect(), without: ONLY_IF_NEEDED.into() };
+    let with = needed_feature(bug).into_iter().chain(needed_for_sites(bug).iter().copied()).collect();
+    let selection = Selection { with, without: ONLY_IF_NEEDED.into() };
     let plan = selection.plan(number);
     Ok(if bug == Bug::MoveEndsInOldEpoch { plan.with_reversed_moves() } else { plan })
 }

@@ -40,9 +40,9 @@ impl World {
         let (image, dc) = (&self.quorum.image, |id: BrokerId| self.net.dc(self.net.broker(id)));
         let has_spare = self.spares.iter().any(|spare| dc(spare.id) == dc(id));
         let has_copy = |partition: &Partition| partition.isr.iter().any(|member| *member != id);
-        let mut hosted = image.topics.replicas_on(id).chain(image.topics.deleted_replicas_on(id)).peekable();
+        let hosted: Vec<_> = image.topics.replicas_on(id).chain(image.topics.deleted_replicas_on(id)).collect();
         let is_replaceable =
-            hosted.peek().is_some() && hosted.all(|at| image.topics.partition(at).is_some_and(has_copy));
+            !hosted.is_empty() && hosted.iter().all(|at| image.topics.partition(*at).is_some_and(has_copy));
         if !(self.has_balancer() && self.gone.is_empty() && has_spare && is_replaceable && self.has_other_copies(id)) {
             return Ok(false);
         }

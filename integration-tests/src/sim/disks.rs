@@ -9,7 +9,7 @@ use super::wire::Event;
 use super::world::{World, uuid};
 use crate::random::Random;
 use log::storage::memory::{self, Call, Op};
-use protocol::ids::{BrokerId, Millis};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::topics::Partition;
 use std::io;
@@ -176,7 +176,10 @@ impl World {
         image.topics.iter().filter(|t| t.is_live()).all(|topic| {
             let config = image.topic_config(topic.id);
             let strict = config.flush_policy == FlushPolicy::Sync;
-            topic.numbered().all(|(at, p)| !strict || spared(p, Rule::of(image, at).replicas.min(p.replicas.len())))
+            (0..).zip(topic.partitions.iter()).all(|(partition, p)| {
+                let rule = Rule::of(image, TopicPartition { topic: topic.id, partition });
+                !strict || spared(p, rule.replicas.min(p.replicas.len()))
+            })
         })
     }
 

@@ -121,7 +121,7 @@ impl World {
         self.go(began + RESUMES_IN_MS)?;
         let writes = self.try_writes()?;
         let stopped: Vec<_> =
-            promised.iter().filter(|at| writes.get(at).is_some_and(|writes| !writes.go_on())).collect();
+            promised.iter().filter(|at| writes.get(*at).is_some_and(|writes| !writes.go_on())).collect();
         let what = || format!("{drill:?} on broker {victim}: {stopped:?} take no writes; {}", self.unsettled());
         holds(Law::WritesResume, stopped.is_empty(), what)?;
         if !promised.is_empty() {

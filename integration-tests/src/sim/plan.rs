@@ -6,7 +6,6 @@
 
 use super::drills::DRILL_MS_MIN;
 use super::faults::Fault;
-
 use protocol::ids::Millis;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use serde::{Deserialize, Serialize};

@@ -282,8 +282,8 @@ impl Replicas {
         let Some(topic) = process.image().topics.get(at.topic).filter(|_| !self.unclean.contains(&at)) else {
             return Ok(());
         };
-        if let Some(image) = commits.image() {
-            survives_a_site(at, end, image, nodes)?;
+        if let Some(image) = commits.image().filter(|_| !ack.is_retry) {
+            survives_a_site(at, end, image, process.image(), nodes)?;
         }
         let isr = topic.partition(at.partition).map_or(&[][..], |p| &p.isr);
         let what = || format!("{at}: broker {} acknowledged {base}..{end}, its image has ISR {isr:?}", who.id);

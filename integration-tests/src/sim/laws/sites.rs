@@ -14,19 +14,27 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Records below `end` have just been acknowledged. `image` is the controllers', which is what an operator is shown.
+/// Records below `end` have just been acknowledged. `image` is the controllers', which is what an operator is shown, and
+/// `known` is the leader's.
 pub(super) fn survives_a_site(
     at: TopicPartition,
     end: u64,
     image: &MetadataImage,
+    known: &MetadataImage,
     nodes: &BTreeMap<BrokerId, Node>,
 ) -> Result<(), String> {
     let Some(partition) = image.topics.partition(at).filter(|_| Rule::of(image, at).dcs >= 2) else { return Ok(()) };
-    // A broker that has died or restarted since it confirmed the records may have lost them. Other laws say when that is allowed.
+    let was_counted = |id: &BrokerId| {
+        partition.isr.contains(id)
+            || partition.elr.contains(id)
+            || known.topics.partition(at).is_some_and(|p| p.isr.contains(id))
+    };
     let may_hold = |id: &BrokerId| {
         let process = nodes.get(id).filter(|node| !node.tainted).and_then(|node| node.process.as_ref());
-        let serving = process.filter(|process| process.epoch().is_some_and(|_| image.brokers.is_active(*id)));
-        serving.is_none_or(|process| process.log_of(at).is_some_and(|log| log.end_offset() >= end))
+        let has_them = process.and_then(|process| process.log_of(at)).is_some_and(|log| log.end_offset() >= end);
+        // A member that has died or restarted since it confirmed the records may have lost them. Other laws say when it may.
+        let epoch = known.brokers.get(*id).map(|broker| broker.epoch);
+        has_them || (was_counted(id) && process.is_none_or(|process| process.epoch() != epoch))
     };
     let holders: Vec<BrokerId> = partition.hosts().filter(may_hold).collect();
     let dcs: BTreeSet<_> = image.localities(&holders).into_iter().map(|locality| locality.data_centre()).collect();
