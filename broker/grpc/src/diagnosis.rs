@@ -9,8 +9,8 @@ use transport::machine;
 
 use crate::data::DataService;
 use crate::gate::caller;
-use requests::diagnosis::scout::{Scout, lease_state};
 use requests::diagnosis::{deletion, inspection};
+use requests::scout::{Scout, lease_state};
 
 /// The service of one listener. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -14,7 +14,7 @@ use crate::groups::GroupsService;
 use crate::recovery::RecoveryService;
 use crate::replication::ReplicationService;
 use crate::txn::TxnService;
-use requests::diagnosis::scout::Scout;
+use requests::scout::Scout;
 use requests::transaction_coordinators::Transactions;
 
 /// Services for applications.

@@ -15,8 +15,8 @@ use tonic::Response;
 use transport::channel::admin_client;
 use transport::commands::Calls;
 
-use crate::diagnosis::scout::Scout;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX};
+use crate::scout::Scout;
 use crate::{Caller, commands};
 use engine::disk::room::DiskRoom;
 use engine::metadata::images::Images;

@@ -31,6 +31,7 @@ pub mod producer_ids;
 pub mod producers;
 pub mod quotas;
 pub mod routing;
+pub mod scout;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod transaction_coordinators;

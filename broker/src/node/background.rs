@@ -26,7 +26,7 @@ use membership::lifecycle::state::Phase;
 use membership::lifecycle::task::{LifecycleParts, LifecycleTask};
 use membership::link::{CallOptions, Controllers};
 use membership::metadata_follower::Follower;
-use requests::diagnosis::scout::Scout;
+use requests::scout::Scout;
 
 pub(super) struct Tasks {
     pub(super) lifecycle: JoinHandle<bool>,

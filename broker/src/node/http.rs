@@ -17,7 +17,7 @@ use engine::metadata::images::Images;
 use engine::time::lease_cell::LeaseCell;
 use engine::vitals::Monitor;
 use membership::lifecycle::state::Phase;
-use requests::diagnosis::scout::Scout;
+use requests::scout::Scout;
 
 #[derive(Clone)]
 pub(crate) struct Pages {

@@ -9,7 +9,7 @@ use protocol::rpc::pb::diagnosis::v1::Contact;
 
 use membership::lifecycle::state::Phase;
 use replica::lease::{Guard, Now};
-use requests::diagnosis::scout::{Survey, lease_state};
+use requests::scout::{Survey, lease_state};
 
 /// Says for how long the broker has had no lease, once that is longer than a failover of the controllers takes.
 pub(super) fn without_lease(now: Now, patience_ms: Millis) -> Option<String> {

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use super::answer::{Batches, PartitionAnswer, ReplicaState};
 use super::room::Room;
 use crate::metadata::feed::Change;
-use crate::partition::expiring::Expiring;
+use crate::partition::expiring::{Expiring, Retention};
 use crate::partition::io::{PartitionInstance, RegistryEntry};
 use crate::partition::{FoundOffset, OffsetQuestion};
 use crate::replication::follower::LeaderStream;
@@ -65,9 +65,6 @@ pub enum Control {
         done: oneshot::Sender<bool>,
     },
 }
-
-/// Values of `retention.ms` and `retention.bytes`. None: no limit.
-pub type Retention = (Option<u64>, Option<u64>);
 
 /// Requests of clients, and events of replication streams.
 #[derive(Debug)]

@@ -3,7 +3,9 @@
 use log::retention::{self, RetentionLimits, SegmentMeta};
 
 use super::Partition;
-use crate::mailbox::message::Retention;
+
+/// Values of `retention.ms` and `retention.bytes`. None: no limit.
+pub type Retention = (Option<u64>, Option<u64>);
 
 /// The part of a log that is beyond some retention limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

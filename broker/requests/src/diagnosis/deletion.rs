@@ -24,7 +24,8 @@ use crate::commands::config_resource;
 use crate::context::stopping;
 use crate::limits::DELETION_PREVIEW_MS;
 use crate::{Caller, Context};
-use engine::mailbox::message::{Request, Retention};
+use engine::mailbox::message::Request;
+use engine::partition::expiring::Retention;
 
 /// How a change makes a topic lose records that it would have kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

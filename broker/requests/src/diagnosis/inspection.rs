@@ -10,8 +10,8 @@ use protocol::rpc::pb::admin::v1::{BrokerDescription, DescribeClusterResponse};
 use protocol::rpc::pb::diagnosis::v1::{Contact, InspectResponse, InspectedBroker, Partitions};
 use std::collections::BTreeSet;
 
-use super::scout::{Survey, lease_state};
 use crate::limits::INSPECTION_NAMED_MAX;
+use crate::scout::{Survey, lease_state};
 use replica::lease::Now;
 
 /// Scans all partitions. `listener` is the name of the one that the caller uses.
