@@ -260,7 +260,9 @@ fn report(model: &Model<'_>, blocked: Blocked, pinned: &[usize], plan: &mut Plan
         let names: Vec<_> = indexes.iter().take(BALANCE_NAMED_MAX).map(name).collect();
         format!("{} ({})", counted(indexes.len(), "partition"), some_of(&names, indexes.len()))
     };
-    for ((gone, obstacle), indexes) in blocked {
+    for ((gone, obstacle), mut indexes) in blocked {
+        // Otherwise the text would change whenever the sizes do.
+        indexes.sort_unstable();
         let what = match gone {
             Some(broker) => {
                 format!("broker {broker} is gone, and the replicas of {} cannot be made again", named(&indexes))

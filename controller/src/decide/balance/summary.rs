@@ -9,6 +9,9 @@ use protocol::metadata::configs::REASSIGNMENT_RATE;
 use protocol::metadata::record::ConfigResource;
 use std::collections::BTreeMap;
 
+/// The sort key of a step.
+type Urgency = (Reason, usize, u64);
+
 /// The brokers that have lost a replica so recently that their disks may not show it yet.
 pub(super) fn shrank_at(model: &Model<'_>, previous: &Plan) -> BTreeMap<BrokerId, Millis> {
     let now = model.snapshot.now;
@@ -22,7 +25,7 @@ pub(super) fn shrank_at(model: &Model<'_>, previous: &Plan) -> BTreeMap<BrokerId
 
 /// Fills in the steps and the figures of a plan.
 pub(super) fn finish(model: &Model<'_>, previous: &Plan, plan: Plan) -> Plan {
-    let mut steps = Vec::new();
+    let mut steps: Vec<(Urgency, Step)> = Vec::new();
     let mut left = Effort::default();
     let mut to_send: BTreeMap<BrokerId, u64> = BTreeMap::new();
     for part in &model.parts {
@@ -70,7 +73,7 @@ fn step(model: &Model<'_>, part: &Part<'_>) -> Option<Step> {
 
 /// The lowest comes first. Partitions with the fewest copies are repaired first, and of those the quickest. Otherwise the largest moves
 /// come first, because they help the most.
-fn urgency(part: &Part<'_>, step: &Step) -> (Reason, usize, u64) {
+fn urgency(part: &Part<'_>, step: &Step) -> Urgency {
     match step.reason {
         Reason::BrokerGone | Reason::Goal => (step.reason, part.state.isr.len(), step.bytes),
         reason => (reason, 0, u64::MAX - step.bytes),
