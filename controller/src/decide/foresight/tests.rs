@@ -2,6 +2,7 @@
 
 use super::sites::{Losses, Voter};
 use super::*;
+use crate::decide::limits::WORK_PARTITIONS_MAX;
 use crate::decide::tests::scene::{Scene, THREE_SITES};
 use crate::decide::tests::world::{World, timers};
 use protocol::metadata::names::OFFSETS_TOPIC;
@@ -146,18 +147,12 @@ fn a_replica_whose_disk_hangs_is_not_counted_on() {
     assert_eq!(after(&scene.world), Writes::Refused);
 }
 
-/// Prints how long the forecast for all sites takes. Run it with `--release --ignored --nocapture`.
 #[test]
-#[ignore = "a measurement"]
-#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it measures real time")]
-fn the_largest_cluster_is_foreseen() {
-    let localities: Vec<_> = (0..99).map(|n| format!("eu/dc{}/r{}", n % 3, n / 3)).collect();
-    let mut world = World::at(&localities.iter().map(String::as_str).collect::<Vec<_>>());
-    for number in 0..100 {
-        world.topic(&format!("t{number}"), 1_000, 3, &[("survive", "dc")]);
-    }
-    let began = std::time::Instant::now();
-    let sites = described(&world, &voters(&["eu/dc0/r0", "eu/dc1/r0", "eu/dc2/r0"]), "").sites;
-    println!("{} sites in {:?}", sites.len(), began.elapsed());
-    assert!(sites.iter().flat_map(|site| &site.loss).all(|loss| names(&loss.offline).is_empty()));
+fn a_loss_that_takes_several_batches_is_foreseen_to_its_end() {
+    let mut world = World::of(3);
+    let count = WORK_PARTITIONS_MAX + 100;
+    world.topic("t", u32::try_from(count).expect("it is small"), 3, &[("survive", "dc")]);
+    let forecast = foresee(&world.image, &world.sessions, world.now(), "eu/dc1");
+    let goes_on = |p: &&PartitionForecast| p.after == Writes::Continue && p.leader != Some(BrokerId(1));
+    assert_eq!(forecast.partitions.iter().filter(goes_on).count(), count);
 }
