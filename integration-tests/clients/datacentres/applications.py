@@ -46,12 +46,13 @@ def persistently(call: Callable[[], object]) -> None:
 
 
 class Applications:
-    def __init__(self, brokers: str, victim: int, use_documented_settings: bool) -> None:
+    def __init__(self, brokers: str, victim: int, use_documented_settings: bool, debug: str | None) -> None:
         """The groups and the transactional id get names whose coordinators are on the broker `victim`, which is the worst case."""
         self.plain: Settings = {"bootstrap.servers": brokers, "log_level": 0}
         self.for_producers = self.plain | (DOCUMENTED if use_documented_settings else {})
         self.for_consumers = self.plain | (DOCUMENTED_FOR_CONSUMERS if use_documented_settings else {})
         self.for_consumers |= {"auto.offset.reset": "earliest", "enable.auto.commit": False}
+        self.debug: Settings = {"debug": debug, "log_level": 7} if debug else {}
         self.create_internal_topics()
         self.group = self.coordinated_by(victim, "__consumer_offsets", "billing")
         self.pipeline_group = self.coordinated_by(victim, "__consumer_offsets", "copier")
@@ -121,7 +122,7 @@ class Applications:
             uncommitted = []
 
     def copy(self) -> None:
-        producer = Producer(self.for_producers | {"transactional.id": self.transactional_id})
+        producer = Producer(self.for_producers | self.debug | {"transactional.id": self.transactional_id})
         persistently(lambda: producer.init_transactions(CALL_TIMEOUT))
         consumer = Consumer(self.for_consumers | {"group.id": self.pipeline_group})
         consumer.subscribe(["orders"])

@@ -28,6 +28,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--patience", type=float, default=90, help="seconds that the applications may pause")
     parser.add_argument("--quiet-seconds", type=float, default=600, help="how long nothing may move at the end of grow")
     parser.add_argument("--verbose", action="store_true", help="print what health says during the failure, and keep the logs")
+    parser.add_argument("--debug", metavar="CONTEXTS", help="librdkafka's debug contexts for the transactional producer, such as eos,broker")
     options = parser.parse_args()
     for unknown in set(options.events) - set(names):
         parser.error(f"there is no event {unknown}; the events are: {', '.join(names)}")

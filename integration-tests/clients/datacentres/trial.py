@@ -35,7 +35,7 @@ def try_event(cluster: Cluster, event: Event, number: int, options: argparse.Nam
     for topic in ("orders", "copies"):
         cluster.command(f"topic create {topic} --partitions {PARTITIONS}")
     victim = choose_victim(cluster, event, number)
-    applications = Applications(cluster.bootstrap(), victim.id, event.is_silent and not options.default_clients)
+    applications = Applications(cluster.bootstrap(), victim.id, event.is_silent and not options.default_clients, options.debug)
     applications.await_steady(60)
     began = time.monotonic()
     with event.fault(cluster, victim):
