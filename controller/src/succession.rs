@@ -54,7 +54,7 @@ fn data_centre(text: &str) -> Result<DataCentre, ApiError> {
     text.parse().map_err(|_| ApiError::bad(ErrorCode::InvalidRequest, "lost", text, "region/dc"))
 }
 
-fn is_in(locality: &str, dc: &DataCentre) -> bool {
+pub(crate) fn is_in(locality: &str, dc: &DataCentre) -> bool {
     locality.parse::<Locality>().is_ok_and(|locality| dc.contains(&locality))
 }
 

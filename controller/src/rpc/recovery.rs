@@ -1,9 +1,10 @@
 //! Tells a recovery of lost controllers what this one has of the metadata log. Every controller answers, active or not.
 
 use super::{Answer, Context};
-use crate::quorum::VoterSpec;
-use crate::succession::voter_wire;
+use crate::quorum::{Lead, VoterSpec};
+use crate::succession::{is_in, voter_wire};
 use protocol::error::{ApiError, ErrorCode};
+use protocol::locality::DataCentre;
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::convert;
 use protocol::rpc::pb::recovery::v1::recovery_server::Recovery;
@@ -12,10 +13,23 @@ use protocol::rpc::pb::recovery::v1::{
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::{Request, Response};
 use transport::recovery::{ImageStream, send_image};
 
 pub(super) struct RecoveryService(pub(super) Arc<Context>);
+
+/// Time since this controller heard from a leader in another data centre. One in its own goes on sending heartbeats after it has lost its
+/// majority, so they prove nothing; that leader says itself whether it is active.
+fn distant_leader_heard_ago(context: &Context) -> Option<Duration> {
+    let here = DataCentre::of(&context.succession.locality);
+    let is_here = match &*context.quorum.lead().borrow() {
+        Lead::Other { node, .. } => is_in(&node.locality, &here),
+        Lead::Me { .. } => true,
+        Lead::Nobody => false,
+    };
+    context.quorum.leader_heard_ago().filter(|_| !is_here)
+}
 
 /// What this controller has. If `recovery` is not empty, it is asked for its consent to that recovery.
 pub(super) async fn survey(context: &Context, recovery: &str) -> Result<SurveyResponse, ApiError> {
@@ -56,7 +70,7 @@ pub(super) async fn survey(context: &Context, recovery: &str) -> Result<SurveyRe
         consented_to: context.consent.ask(recovery),
         chain_hashes: survivor.hashes,
         locality: succession.locality.to_string(),
-        leader_heard_ms_ago: context.quorum.leader_heard_ago().and_then(|ago| u64::try_from(ago.as_millis()).ok()),
+        leader_heard_ms_ago: distant_leader_heard_ago(context).and_then(|ago| u64::try_from(ago.as_millis()).ok()),
         seal: standing.seal,
         successor,
         failed_over_from,

@@ -192,6 +192,15 @@ fn sealed_controllers_give_the_lost_site_no_majority_even_after_a_restart() {
 }
 
 #[test]
+fn heartbeats_of_a_leader_in_the_same_site_do_not_count_as_a_working_quorum() {
+    let mut sites = Sites::start();
+    sites.until("only the other site reports hearing the leader", |sites| {
+        let [leader] = sites.active()[..] else { return false };
+        (1..=4).all(|id| sites.survey(id).leader_heard_ms_ago.is_some() == ((id <= 2) != (leader <= 2)))
+    });
+}
+
+#[test]
 fn rivals_both_report_it_until_one_overrules_the_other() {
     let mut sites = Sites::start();
     sites.kill(&[1, 2]);
