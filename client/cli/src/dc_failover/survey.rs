@@ -134,7 +134,10 @@ impl Survey {
 
     /// The answers as the verdict takes them, in the same order.
     pub(super) fn nodes(&self) -> Result<Vec<Surveyed>, Failure> {
-        self.answers.iter().map(|(_, answer)| surveyed(answer).ok_or_else(|| too_old(&name(answer)))).collect()
+        let leader_answers =
+            self.answers.iter().any(|(_, answer)| answer.controller_id > 0 && answer.complete_ms_ago >= 0);
+        let node = |answer: &SurveyResponse| surveyed(answer, leader_answers).ok_or_else(|| too_old(&name(answer)));
+        self.answers.iter().map(|(_, answer)| node(answer)).collect()
     }
 }
 
@@ -142,10 +145,11 @@ fn is_at(node: &Node, address: &protocol::rpc::pb::common::v1::Endpoint) -> bool
     Endpoint::try_from(address.clone()).is_ok_and(|address| show_address(&address) == node.address())
 }
 
-/// None if the node does not say where it is.
-fn surveyed(answer: &SurveyResponse) -> Option<Surveyed> {
+/// None if the node does not say where it is. If the Raft leader answers, its heartbeats do not count: it knows better whether it has a
+/// majority.
+fn surveyed(answer: &SurveyResponse, leader_answers: bool) -> Option<Surveyed> {
     let is_controller = answer.controller_id > 0;
-    let heard = [answer.leader_heard_ms_ago, u64::try_from(answer.complete_ms_ago).ok()];
+    let heard = [answer.leader_heard_ms_ago.filter(|_| !leader_answers), u64::try_from(answer.complete_ms_ago).ok()];
     Some(Surveyed {
         name: name(answer),
         dc: data_centre(&answer.locality)?,
