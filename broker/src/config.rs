@@ -106,7 +106,7 @@ pub struct Config {
     pub audit_log: Option<PathBuf>,
     /// Whether the audit log is written to its topic.
     pub audit_topic: bool,
-    /// Whether Kafka clients are made to reconnect after a silent broker was fenced.
+    /// Whether Kafka clients are made to reconnect after another broker was fenced.
     pub reconnects_on_fence: bool,
     /// Threads that own partitions.
     pub shards: usize,

@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use transport::machine;
+use transport::{clock, machine};
 
 use crate::closed::Closed;
 use crate::fetch::FetchState;
@@ -25,6 +25,7 @@ use crate::frames::{Expected, Frame, Frames};
 use crate::limits::{LAST_ANSWER_MS, PRODUCE_ANSWER_BYTES, RECONNECT_LINGER_MS, RECONNECT_SPREAD_MS};
 use crate::outgoing::{Answer, Outgoing};
 use crate::produce::Producing;
+use crate::stranded::Stranded;
 
 /// Handles the requests of a connection.
 pub(crate) trait Requests: Sync {
@@ -88,24 +89,31 @@ impl Pipeline {
 }
 
 /// Serves a connection until the client closes it or violates the protocol, or until `stop`. Requests that have already
-/// arrived are still answered. `reconnect`, which `stop` must cancel too, ends the connection between two requests.
+/// arrived are still answered. `reconnect`, which `stop` must cancel too, and `stranded` end the connection between two
+/// requests.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
     stream: S,
     requests: &impl Requests,
     stop: &CancellationToken,
     reconnect: &CancellationToken,
+    stranded: &Stranded,
 ) -> Result<(), Closed> {
     let (mut reader, writer) = tokio::io::split(stream);
-    let (pipeline, may_end) = (Pipeline::default(), AtomicBool::new(false));
+    let (pipeline, may_end, is_ending) = (Pipeline::default(), AtomicBool::new(false), AtomicBool::new(false));
     // Poll only one token while all is well, because each poll takes its lock.
     let ending = async {
-        reconnect.cancelled().await;
-        stop.run_until_cancelled(moment_to_end(&may_end)).await;
+        let delay_ms = tokio::select! {
+            biased;
+            () = reconnect.cancelled() => machine::random() % RECONNECT_SPREAD_MS,
+            () = stranded.recognised() => 0,
+        };
+        is_ending.store(true, Ordering::Relaxed);
+        stop.run_until_cancelled(moment_to_end(delay_ms, &may_end)).await;
     };
     let receiving = async {
         let received = tokio::select! {
             biased;
-            received = receive(&mut reader, requests, &pipeline, &may_end) => received,
+            received = receive(&mut reader, requests, &pipeline, &may_end, stranded) => received,
             () = ending => Ok(()),
         };
         pipeline.end();
@@ -123,7 +131,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
         return Err(error.into());
     }
     answering.await?;
-    if received.is_ok() && reconnect.is_cancelled() {
+    if received.is_ok() && is_ending.load(Ordering::Relaxed) {
         let mut discarded = tokio::io::sink();
         let until_closed =
             timeout(Duration::from_millis(RECONNECT_LINGER_MS), tokio::io::copy(&mut reader, &mut discarded));
@@ -132,10 +140,10 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
     received
 }
 
-/// Waits for a random part of the time over which reconnects are spread, and then until the connection may end. It is
-/// polled after the receiving half, which sets the flag, so no waker is needed.
-async fn moment_to_end(may_end: &AtomicBool) {
-    sleep(Duration::from_millis(machine::random() % RECONNECT_SPREAD_MS)).await;
+/// Waits out the delay, and then until the connection may end. It is polled after the receiving half, which sets the
+/// flag, so no waker is needed.
+async fn moment_to_end(delay_ms: u64, may_end: &AtomicBool) {
+    sleep(Duration::from_millis(delay_ms)).await;
     poll_fn(|_| if may_end.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
@@ -145,6 +153,7 @@ async fn receive<S: AsyncRead>(
     requests: &impl Requests,
     pipeline: &Pipeline,
     may_end: &AtomicBool,
+    stranded: &Stranded,
 ) -> Result<(), Closed> {
     let (mut frames, turn) = (Frames::new(reader), Arc::new(Semaphore::new(1)));
     // A producer with acks=0 would not learn which of its requests were left unread, so it is never made to reconnect.
@@ -168,6 +177,9 @@ async fn receive<S: AsyncRead>(
             // A small request may name many partitions.
             frames.turn.spend(answers);
             continue;
+        }
+        if !frame.is_bare {
+            stranded.observe(&frame.bytes, clock::now);
         }
         let frame = frame.alone();
         // Queue only one such request at a time. More would take memory, and be served no sooner.
@@ -343,7 +355,8 @@ mod tests {
         story: impl AsyncFnOnce(DuplexStream),
     ) -> Result<(), Closed> {
         let (client, server) = duplex(1 << 16);
-        tokio::join!(serve(server, fake, stop, stop), story(client)).0
+        let stranded = Stranded::default();
+        tokio::join!(serve(server, fake, stop, stop, &stranded), story(client)).0
     }
 
     #[tokio::test]
@@ -411,7 +424,8 @@ mod tests {
         let ((client, server), stop) = (duplex(1 << 16), CancellationToken::new());
         let reconnect = stop.child_token();
         reconnect.cancel();
-        let ((), ended) = tokio::join!(story(client), serve(server, fake, &stop, &reconnect));
+        let stranded = Stranded::default();
+        let ((), ended) = tokio::join!(story(client), serve(server, fake, &stop, &reconnect, &stranded));
         ended.expect("nothing was wrong");
     }
 

@@ -22,6 +22,7 @@ mod reconnect;
 mod serve;
 mod service;
 mod sessions;
+mod stranded;
 mod table;
 #[cfg(test)]
 mod tests;

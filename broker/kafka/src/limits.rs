@@ -49,6 +49,18 @@ pub const RECONNECT_PAUSE_MS: u64 = 15_000;
 /// Time for a client to read its last responses and close its side, ms. Closing first would reset the connection if a
 /// request is still arriving, and so discard responses that are on their way.
 pub const RECONNECT_LINGER_MS: u64 = 5_000;
+/// Time from a fencing until a librdkafka producer that may wait for the fenced coordinator is woken, ms. It looks a
+/// coordinator up at most once a second, and ignores an earlier reason to do so.
+pub const STRANDED_AFTER_FENCING_MS: u64 = 1_100;
+/// Time after which a transaction that has added offsets and has not ended counts as waiting, ms: the steps in between
+/// take a few round trips.
+pub const STRANDED_AFTER_OFFSETS_MS: u64 = 500;
+/// For how long after a fencing that applies, ms. Slow transactions cost a reconnect each meanwhile.
+pub const STRANDED_WINDOW_MS: u64 = 60_000;
+/// For how long a request counts as a sign that its client waits, ms: longer than it takes to fence a silent broker.
+pub const STRANDED_SIGN_MS: u64 = 15_000;
+/// Time between checks of a connection with such a sign, ms: short against the times above.
+pub const STRANDED_CHECK_MS: u64 = 100;
 /// Time within which a Kafka client has to log in, ms. Its password check may be queued behind other clients' attempts.
 pub const LOGIN_MS_MAX: u64 = 60_000;
 /// Time between a refused login and the end of its connection, ms: its client reads the refusal first.

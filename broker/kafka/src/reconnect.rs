@@ -4,18 +4,21 @@
 //! protocol cannot tell it sooner. But clients ask for metadata whenever they lose a connection, and the response no
 //! longer lists the fenced broker. So healthy brokers close their connections, once.
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
 use protocol::ids::BrokerId;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use transport::clock;
 use transport::socket::is_closed_port;
 
 use crate::limits::{RECONNECT_DELAY_MS, RECONNECT_PAUSE_MS};
+use crate::stranded::Stranded;
 use engine::metadata::images::Images;
 
 /// Tells the open connections to close. Cheap to clone.
@@ -24,11 +27,13 @@ pub struct Reconnects {
     stop: CancellationToken,
     /// The parent of the signals of all connections that have begun since the last round.
     round: Arc<Mutex<CancellationToken>>,
+    /// When a broker was last fenced, for whatever reason. 0: never.
+    fenced_at: Arc<AtomicU64>,
 }
 
 impl Reconnects {
     pub fn new(stop: CancellationToken) -> Self {
-        Self { round: Arc::new(Mutex::new(stop.child_token())), stop }
+        Self { round: Arc::new(Mutex::new(stop.child_token())), stop, fenced_at: Arc::default() }
     }
 
     /// The signal for a new connection. It is also cancelled when the broker stops.
@@ -36,12 +41,30 @@ impl Reconnects {
         self.round.lock().child_token()
     }
 
+    /// What tells whether a new connection has to be closed outside the rounds.
+    pub(crate) fn stranded(&self) -> Stranded {
+        Stranded::new(self.fenced_at.clone())
+    }
+
     /// Starts a round whenever silent brokers were fenced, until this broker stops.
     pub async fn after_fencing(self, me: BrokerId, images: Arc<Images>) {
         let delay = Duration::from_millis(RECONNECT_DELAY_MS);
         let has_ended =
             |broker: Broker| async move { is_closed_port(&broker.internal.host, broker.internal.port, delay).await };
-        self.stop.run_until_cancelled(self.follow(me, &images, has_ended)).await;
+        let both = join(self.follow(me, &images, has_ended), self.time_fencings(&images));
+        self.stop.run_until_cancelled(both).await;
+    }
+
+    /// Keeps `fenced_at` current. Brokers that were killed or shut down count too, because Metadata omits them as well.
+    async fn time_fencings(&self, images: &Images) {
+        let (mut applied, mut known) = (images.subscribe(), images.load());
+        while applied.changed().await.is_ok() {
+            let before = std::mem::replace(&mut known, images.load());
+            let was_listed = |id: BrokerId| before.brokers.get(id).is_some_and(|then| !then.is_fenced());
+            if known.brokers.iter().any(|broker| broker.is_fenced() && was_listed(broker.id)) {
+                self.fenced_at.store(clock::now(), Ordering::Relaxed);
+            }
+        }
     }
 
     /// `has_ended`: whether a broker's process has ended while its host runs. Its clients have then noticed by themselves.

@@ -41,10 +41,11 @@ impl Service {
         connection.responses_hold(&self.context.fetch_budget);
         // Use a child token: every poll takes a token's lock, and all connections share the parent.
         let (stop, reconnect) = (self.stop.child_token(), self.reconnects.signal());
+        let stranded = self.reconnects.stranded();
         let peer = connection.peer().clone();
         let address = peer.address;
         let client = Client::new(self, &policy, peer);
-        if let Err(closed) = connection::serve(connection, &client, &stop, &reconnect).await {
+        if let Err(closed) = connection::serve(connection, &client, &stop, &reconnect, &stranded).await {
             tracing::debug!(client = ?address, %closed, "the connection of a Kafka client is closed");
             if let Some(reason) = closed.reason() {
                 closures::report(reason, address, closed);

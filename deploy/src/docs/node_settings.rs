@@ -252,7 +252,7 @@ const BROKER: &[Setting] = &[
         "kafka.reconnect.on.fence",
         Word("true"),
         Words(&["false", "true"]),
-        "Whether the broker closes its Kafka connections once after a silent broker was fenced, so that clients refresh their metadata",
+        "Whether the broker closes Kafka connections after another broker was fenced, so that their clients stop waiting for it",
     ),
 ];
 
