@@ -23,7 +23,12 @@ fn active_brokers(cluster: &TestCluster) -> Result<Value, String> {
     let status: Value = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
     let brokers = status["brokers"].as_array().cloned().unwrap_or_default();
     let active = brokers.iter().filter(|broker| broker["state"] == "active").count();
-    if active == 3 && status["under_replicated"] == 0 { Ok(status) } else { Err(status.to_string()) }
+    // Without a controller the command fails, but still prints what the brokers last knew.
+    if output.status.success() && active == 3 && status["under_replicated"] == 0 {
+        Ok(status)
+    } else {
+        Err(status.to_string())
+    }
 }
 
 #[test]

@@ -48,7 +48,7 @@ fn wait_until_in_sync(cluster: &TestCluster) {
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
         let active = status["brokers"].as_array().map_or(0, |b| b.iter().filter(|b| b["state"] == "active").count());
         match (active, status["under_replicated"].as_u64()) {
-            (3, Some(0)) => Ok(()),
+            (3, Some(0)) if output.status.success() => Ok(()),
             _ => Err(status.to_string()),
         }
     });
