@@ -1,11 +1,12 @@
 //! Runs the balancer's rounds, as the active controller's shell does, and gives it work: new brokers, and brokers that are gone for good.
 
+use super::sites::area;
 use super::sometimes::Sometimes;
 use super::wire::{Event, Origin, ToController};
 use super::world::World;
 use controller::decide::balance::{self, Snapshot};
 use protocol::ids::BrokerId;
-use protocol::metadata::configs::BALANCE_MODE;
+use protocol::metadata::configs::{BALANCE_MODE, OBSERVERS};
 use protocol::metadata::topics::Partition;
 
 impl World {
@@ -38,7 +39,13 @@ impl World {
     /// Takes a machine away for good. That happens only if no record is lost with it, and a spare can take its place.
     pub(super) fn lose_broker(&mut self, id: BrokerId) -> Result<bool, String> {
         let (image, dc) = (&self.quorum.image, |id: BrokerId| self.net.dc(self.net.broker(id)));
-        let has_spare = self.spares.iter().any(|spare| dc(spare.id) == dc(id));
+        // A spare that observers are wanted on becomes one, and the balancer puts no replica in the place of an observer.
+        let is_for_observers = self
+            .plan
+            .configs
+            .get(OBSERVERS)
+            .is_some_and(|wanted| area(dc(id)).starts_with(wanted.trim_end_matches(":1")));
+        let has_spare = !is_for_observers && self.spares.iter().any(|spare| dc(spare.id) == dc(id));
         let has_copy = |partition: &Partition| partition.isr.iter().any(|member| *member != id);
         let hosted: Vec<_> = image.topics.replicas_on(id).chain(image.topics.deleted_replicas_on(id)).collect();
         let is_replaceable =

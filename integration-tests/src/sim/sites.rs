@@ -17,10 +17,14 @@ use protocol::metadata::recovery::next_incarnation;
 /// How long the operator takes to declare a data centre lost. What was sent before the outage has arrived by then.
 const FAILOVER_AFTER_MS: Millis = 4_000;
 
+/// For how long a TCP connection still delivers in one direction when the other is cut, before it runs out of acknowledgements.
+const WINDOW_LASTS_MS: Millis = 1_000;
+
 /// A fault of a data centre, or of the link from it to another one.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Outage {
     dc: u32,
+    since: Millis,
     until: Millis,
     /// When the operator will declare the data centre lost.
     failover_at: Option<Millis>,
@@ -38,6 +42,13 @@ impl World {
 
     fn controllers_in(&self, dc: u32) -> Vec<usize> {
         (0..self.quorum.members.len()).filter(|c| self.net.dc(self.net.controller(*c)) == dc).collect()
+    }
+
+    /// Whether a connection has stalled because one of its directions has been cut for long. Shorter cuts let messages through in the
+    /// other direction, which is the harder case for safety.
+    pub(super) fn has_stalled(&self, a: Site, b: Site) -> bool {
+        self.outage.is_some_and(|outage| outage.since + WINDOW_LASTS_MS <= self.now)
+            && !self.net.connects(a, b, self.now)
     }
 
     /// Works out which controllers reach a majority, and deposes an active one that does not.
@@ -66,7 +77,7 @@ impl World {
             return Ok(false);
         }
         let failover_at = Some(self.now + FAILOVER_AFTER_MS).filter(|at| *at < until && self.plan.needs_failover());
-        self.outage = Some(Outage { dc, until, failover_at });
+        self.outage = Some(Outage { dc, since: self.now, until, failover_at });
         failover_at.into_iter().chain([until]).for_each(|at| self.at(at, Event::Outage));
         self.laws.tally.sometimes(Sometimes::SiteOutage);
         self.trace.note(self.now, None, format_args!("{}: {} until {until}", fault.name(), area(dc)));
@@ -136,9 +147,9 @@ impl World {
     pub(super) fn outage_goes_on(&mut self) -> Result<(), String> {
         match self.outage {
             Some(Outage { until, .. }) if until <= self.now => self.end_outage(),
-            Some(Outage { dc, until, failover_at }) if failover_at == Some(self.now) => {
-                self.outage = Some(Outage { dc, until, failover_at: None });
-                self.fail_over(dc, until)
+            Some(outage) if outage.failover_at == Some(self.now) => {
+                self.outage = Some(Outage { failover_at: None, ..outage });
+                self.fail_over(outage.dc, outage.until)
             }
             _ => Ok(()),
         }

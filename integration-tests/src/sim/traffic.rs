@@ -310,7 +310,8 @@ impl World {
         let report = self.report(id).map(Box::new);
         for to in (0..self.quorum.members.len()).filter(|to| beat.only.is_none_or(|only| only == number(*to))) {
             let (from, site) = (self.net.broker(id), self.net.controller(to));
-            let Some(delay) = self.net.send(from, site, self.now, &mut self.rng) else { continue };
+            let delay = self.net.send(from, site, self.now, &mut self.rng);
+            let Some(delay) = delay.filter(|_| !self.has_stalled(from, site)) else { continue };
             let heartbeat = Heartbeat {
                 broker: id,
                 epoch: beat.epoch,
