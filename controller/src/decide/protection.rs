@@ -87,7 +87,7 @@ impl Electorate<'_> {
         if survivors.len() == members.len() || !survives(&leader) || full.holds(self.image, &survivors) {
             return None;
         }
-        if self.standing.awaits_observers && full.holds(self.image, &self.usable(partition, isr)) {
+        if self.standing.expects_observers && full.holds(self.image, &self.usable(partition, isr)) {
             return None;
         }
         let remaining = members.iter().filter(|b| self.image.loss_around(**b).is_none()).count();

@@ -17,6 +17,7 @@ use protocol::metadata::record::{ConfigResource, DataCentreLost, Fact};
 use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::Topic;
 use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
 
 /// What remains to be examined.
 #[derive(Debug, Clone, Default)]
@@ -29,6 +30,8 @@ pub(super) struct ReviewProgress {
     passes: u8,
     topics: BTreeSet<TopicId>,
     partitions: BTreeSet<TopicPartition>,
+    /// The partition that was examined last.
+    examined: Option<TopicPartition>,
 }
 
 impl ReviewProgress {
@@ -75,6 +78,15 @@ impl ReviewProgress {
         }
     }
 
+    /// Takes the queued partitions in a circle, so that those which are queued again and again do not keep the others waiting.
+    fn take_partition(&mut self) -> Option<TopicPartition> {
+        let later = self.examined.and_then(|at| self.partitions.range((Excluded(at), Unbounded)).next());
+        let next = *later.or(self.partitions.first())?;
+        self.partitions.remove(&next);
+        self.examined = Some(next);
+        Some(next)
+    }
+
     fn next_in_pass(&mut self, image: &MetadataImage) -> Option<TopicId> {
         while self.passes > 0 {
             self.last = image.topics.iter_from(self.last).map(|topic| topic.id).find(|id| Some(*id) != self.last);
@@ -103,7 +115,7 @@ pub(super) fn review(work: &mut Work<'_>) -> bool {
     let mut changes = Vec::new();
     let mut of_topic: Option<(Electorate<'_>, Option<Goal>)> = None;
     for _ in 0..REVIEW_SCAN_MAX {
-        let next = if work.budget.is_spent() { None } else { progress.partitions.pop_first() };
+        let next = if work.budget.is_spent() { None } else { progress.take_partition() };
         let Some(at) = next else { break };
         let Some((topic, old)) = live(image, at) else { continue };
         of_topic = of_topic.filter(|(electorate, _)| electorate.topic == at.topic);

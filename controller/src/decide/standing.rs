@@ -36,13 +36,13 @@ pub(crate) struct Standing {
     pub(super) unwell: BTreeMap<BrokerId, Fitness>,
     pub(super) lagging: BTreeSet<BrokerId>,
     /// Brokers failed a moment ago, so observers that were promoted in their place still have time to join the ISR.
-    pub(super) awaits_observers: bool,
+    pub(super) expects_observers: bool,
 }
 
 impl Standing {
     /// Nothing is known against any broker.
     pub(super) const fn unknown() -> Self {
-        Self { absent: BTreeSet::new(), unwell: BTreeMap::new(), lagging: BTreeSet::new(), awaits_observers: false }
+        Self { absent: BTreeSet::new(), unwell: BTreeMap::new(), lagging: BTreeSet::new(), expects_observers: false }
     }
 }
 
@@ -77,7 +77,7 @@ pub(super) fn update(work: &mut Work<'_>) {
         work.sessions.restart_hold(*broker, now);
     }
     let lagging = work.sessions.lagging(image, now);
-    watch.standing = Standing { absent, unwell, lagging, awaits_observers: now < watch.observers_due_at };
+    watch.standing = Standing { absent, unwell, lagging, expects_observers: now < watch.observers_due_at };
     watch.failed = failed;
     work.sessions.watch = watch;
 }
