@@ -62,13 +62,14 @@ impl Electorate<'_> {
 
     /// Takes unwell followers out of the ISR that the partition is about to get.
     ///
-    /// One that blocks commits leaves if the rule can be satisfied without it, even if another replica has yet to catch up. One that is only
-    /// slow or full leaves if the others satisfy the full rule now. The same goes for one that is recovering, unless it is a member already.
+    /// Those that hang or are cut off leave if the others satisfy the rule, degraded or not. Until then nothing is gained by it, and they may
+    /// well reach this leader. One that is only slow or full leaves if the others satisfy the full rule. The same goes for one that is
+    /// recovering, unless it is a member already.
     pub(super) fn drop_unfit(&self, partition: &Partition, isr: &mut Vec<BrokerId>, leader: BrokerId) {
         let is_blocked = |b: &BrokerId| self.health(*b) == Fitness::Blocked;
-        let blocks = |b: &BrokerId| *b != leader && is_blocked(b);
-        if isr.iter().any(blocks) && self.rule(partition).holds(self.image, &self.usable(partition, isr)) {
-            isr.retain(|b| !blocks(b));
+        let working: Vec<_> = isr.iter().copied().filter(|b| *b == leader || !is_blocked(b)).collect();
+        if working.len() < isr.len() && self.rule(partition).holds(self.image, &working) {
+            *isr = working;
         }
         let is_burden = |b: &BrokerId| match self.health(*b) {
             Fitness::Slow | Fitness::Full => *b != leader,

@@ -63,6 +63,21 @@ fn one_broker_that_is_cut_off_does_not_cost_its_data_centre() {
 }
 
 #[test]
+fn a_cut_off_broker_stays_in_an_isr_that_works_and_needs_it_until_another_replica_has_caught_up() {
+    let mut scene = Scene::of(World::of(4));
+    let at = scene.topic("t", &[3, 1, 2], &[]);
+    scene.topic("other", &[1, 2, 4], &[]);
+    scene.behind.insert(2);
+    scene.world.set_isr(at, &[3, 1]);
+    scene.cut(&[1], &[2, 4]);
+    scene.pass(3_000);
+    assert_eq!((scene.avoided(), scene.roles(at).1, scene.takes_writes(at)), (vec![1], vec![1, 3], true));
+    scene.behind.clear();
+    scene.pass(100);
+    assert_eq!(scene.roles(at).1, [2, 3]);
+}
+
+#[test]
 fn a_cut_off_leader_that_has_shrunk_the_isr_to_itself_gives_way_to_the_elr() {
     let (mut scene, at) = three();
     scene.cut(&[1], &[2, 3]);
