@@ -111,10 +111,17 @@ impl Cluster {
         push_changes(&mut draft, vec![(at, PartitionChange { is_pinned: Some(is_pinned), ..change })]);
         self.world.apply(draft.into_facts());
         let all: Vec<_> = self.world.partition(at).replicas.iter().map(|broker| broker.0).collect();
-        self.world.set_isr(at, &all);
+        self.propose(at, &all);
         self.world.work();
         assert_eq!(self.world.partition(at).replicas, bs(brokers));
         self.set("balance.mode", mode.name());
+    }
+
+    /// Unlike `World::set_isr`, this allows for a move that ends in the same batch.
+    fn propose(&mut self, at: TopicPartition, isr: &[u32]) {
+        let leader = self.world.partition(at).leader.expect("led").0;
+        let proposal = self.world.proposal(at, isr);
+        assert_eq!(self.world.alter(leader, proposal).error, None);
     }
 
     pub(super) fn kill(&mut self, dead: &[u32]) {
@@ -239,7 +246,7 @@ impl Cluster {
                 }
             }
             if isr != old.isr && old.leader.is_some() {
-                self.world.set_isr(at, &isr.iter().map(|broker| broker.0).collect::<Vec<_>>());
+                self.propose(at, &isr.iter().map(|broker| broker.0).collect::<Vec<_>>());
                 let left = old.removing.iter().filter(|b| !self.world.partition(at).replicas.contains(b));
                 let until = self.world.mono + DELETION_MS;
                 self.leftovers.extend(left.map(|broker| (*broker, size, until)));
