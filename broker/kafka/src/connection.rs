@@ -169,6 +169,9 @@ async fn receive<S: AsyncRead>(
         };
         let Some(frame) = next? else { return Ok(()) };
         may_end.store(false, Ordering::Relaxed);
+        if !frame.is_bare {
+            stranded.observe(&frame.bytes, clock::now);
+        }
         if frame.is_produce() {
             let producing = requests.produce(frame).await?;
             retries &= producing.is_answered;
@@ -177,9 +180,6 @@ async fn receive<S: AsyncRead>(
             // A small request may name many partitions.
             frames.turn.spend(answers);
             continue;
-        }
-        if !frame.is_bare {
-            stranded.observe(&frame.bytes, clock::now);
         }
         let frame = frame.alone();
         // Queue only one such request at a time. More would take memory, and be served no sooner.

@@ -49,14 +49,18 @@ pub const RECONNECT_PAUSE_MS: u64 = 15_000;
 /// Time for a client to read its last responses and close its side, ms. Closing first would reset the connection if a
 /// request is still arriving, and so discard responses that are on their way.
 pub const RECONNECT_LINGER_MS: u64 = 5_000;
-/// Time from a fencing until a librdkafka producer that may wait for the fenced coordinator is woken, ms. It looks a
+/// Time after which a librdkafka producer that may be waiting for a fenced coordinator is woken, ms. It looks a
 /// coordinator up at most once a second, and ignores an earlier reason to do so.
-pub const STRANDED_AFTER_FENCING_MS: u64 = 1_100;
-/// Time after which a transaction that has added offsets and has not ended counts as waiting, ms: the steps in between
-/// take a few round trips.
-pub const STRANDED_AFTER_OFFSETS_MS: u64 = 500;
-/// For how long after a fencing that applies, ms. Slow transactions cost a reconnect each meanwhile.
-pub const STRANDED_WINDOW_MS: u64 = 60_000;
+pub const STRANDED_WAIT_MS: u64 = 1_100;
+/// The same right after the fencing, when most such producers do wait, ms: one that does not goes on within a few round
+/// trips.
+pub const STRANDED_QUICK_MS: u64 = 500;
+/// For how long after a fencing librdkafka may have the broker in its cache, ms: the default of `metadata.max.age.ms`.
+/// Meanwhile, a transaction that is slow to end costs a reconnect.
+pub const STRANDED_CACHE_MS: u64 = 900_000;
+/// For how long after a fencing a new connection that is not used counts as a sign, ms: clients have found their
+/// coordinators by then. An idle transactional producer reconnects about once a second meanwhile.
+pub const STRANDED_FAILOVER_MS: u64 = 5_000;
 /// For how long a request counts as a sign that its client waits, ms: longer than it takes to fence a silent broker.
 pub const STRANDED_SIGN_MS: u64 = 15_000;
 /// Time between checks of a connection with such a sign, ms: short against the times above.

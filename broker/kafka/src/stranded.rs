@@ -3,13 +3,16 @@
 //! librdkafka caches the group coordinator to which it sends a transaction's offsets. When a Metadata response no longer
 //! lists that broker, it stops dialling it but keeps the cache entry, and `send_offsets_to_transaction` hangs, whatever
 //! its timeout (<https://github.com/confluentinc/librdkafka/issues/5511>). It looks the coordinator up again only when
-//! another of its connections opens or closes. So after a broker was fenced, the connections that show these signs are
-//! closed. For a client that was not waiting, that costs one reconnect.
+//! another of its connections opens or closes.
+//!
+//! So after a broker was fenced, such a producer's connection to its transaction coordinator is closed. That leaves it
+//! its other connections for the lookup, and aborts no transaction. For a client that was not waiting, it costs a
+//! reconnect.
 
 use bytes::Bytes;
 use kafka::frame::{Request, RequestHeader};
 use kafka::messages::{
-    AddOffsetsToTxnRequest, ApiVersionsRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest,
+    AddOffsetsToTxnRequest, ApiVersionsRequest, EndTxnRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka::wire::Field;
 use protocol::ids::Millis;
@@ -22,7 +25,7 @@ use std::time::Duration;
 use transport::clock;
 
 use crate::limits::{
-    STRANDED_AFTER_FENCING_MS, STRANDED_AFTER_OFFSETS_MS, STRANDED_CHECK_MS, STRANDED_SIGN_MS, STRANDED_WINDOW_MS,
+    STRANDED_CACHE_MS, STRANDED_CHECK_MS, STRANDED_FAILOVER_MS, STRANDED_QUICK_MS, STRANDED_SIGN_MS, STRANDED_WAIT_MS,
 };
 
 /// The signs on one connection. A time of 0 stands for none.
@@ -31,10 +34,11 @@ pub(crate) struct Stranded {
     /// When a broker was last fenced. All connections share it.
     fenced_at: Arc<AtomicU64>,
     is_librdkafka: AtomicBool,
-    /// When the client looked up a coordinator. If a broker is fenced soon afterwards, the answer may have named it.
-    looked_up_at: AtomicU64,
-    /// When it added offsets to a transaction that has not ended since. Its next step is to call the group coordinator.
+    /// When the client added offsets to a transaction that has not ended since. It calls the group coordinator next.
     added_offsets_at: AtomicU64,
+    /// When it connected during a failover, if it has asked for nothing since. If the transaction coordinator has failed
+    /// too, this is all that its successor sees of a producer that waits.
+    unused_since: AtomicU64,
 }
 
 impl Stranded {
@@ -42,28 +46,24 @@ impl Stranded {
         Self { fenced_at, ..Self::default() }
     }
 
-    /// Looks at a request. `now` is called only for the few that are signs.
+    /// Looks at a request. `now` is called only for the few that can be signs.
     pub(crate) fn observe(&self, frame: &Bytes, now: impl FnOnce() -> Millis) {
-        let Ok((key, _, _)) = RequestHeader::read_fixed(frame) else { return };
+        let Some(key) = frame.first_chunk::<2>().map(|key| i16::from_be_bytes(*key)) else { return };
         if key == ApiVersionsRequest::KEY {
             let name = software_name(frame).unwrap_or_default();
-            self.is_librdkafka.store(name.contains("rdkafka") || name.starts_with("confluent-kafka"), Relaxed);
-        }
-        if !self.is_librdkafka.load(Relaxed) {
-            return;
-        }
-        if key == FindCoordinatorRequest::KEY {
-            // Keep a lookup from before the fencing. A later one may be for another coordinator.
-            if !(1..=self.fenced_at.load(Relaxed)).contains(&self.looked_up_at.load(Relaxed)) {
-                self.looked_up_at.store(now(), Relaxed);
+            let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
+            self.is_librdkafka.store(is_librdkafka, Relaxed);
+            let (now, fenced) = (now(), self.fenced_at.load(Relaxed));
+            if is_librdkafka && fenced > 0 && now <= fenced + STRANDED_FAILOVER_MS {
+                self.unused_since.store(now, Relaxed);
             }
-        } else if key == FetchRequest::KEY {
-            // Consumers find their coordinators in another way, which works.
-            self.looked_up_at.store(0, Relaxed);
-        } else if key == AddOffsetsToTxnRequest::KEY {
-            self.added_offsets_at.store(now(), Relaxed);
-        } else if key == EndTxnRequest::KEY {
-            self.added_offsets_at.store(0, Relaxed);
+        } else if key != SaslHandshakeRequest::KEY && key != SaslAuthenticateRequest::KEY {
+            self.unused_since.store(0, Relaxed);
+            if key == AddOffsetsToTxnRequest::KEY && self.is_librdkafka.load(Relaxed) {
+                self.added_offsets_at.store(now(), Relaxed);
+            } else if key == EndTxnRequest::KEY {
+                self.added_offsets_at.store(0, Relaxed);
+            }
         }
     }
 
@@ -80,23 +80,28 @@ impl Stranded {
     }
 
     fn has_signs(&self) -> bool {
-        self.looked_up_at.load(Relaxed) > 0 || self.added_offsets_at.load(Relaxed) > 0
+        self.unused_since.load(Relaxed) > 0 || self.added_offsets_at.load(Relaxed) > 0
     }
 
     /// Forgets old signs, and returns whether the others are reason to close the connection now.
     fn check(&self, now: Millis) -> bool {
-        let [looked_up, added_offsets] = [&self.looked_up_at, &self.added_offsets_at].map(|sign| {
-            if now.saturating_sub(sign.load(Relaxed)) > STRANDED_SIGN_MS {
-                sign.store(0, Relaxed);
-            }
-            sign.load(Relaxed)
-        });
         let fenced = self.fenced_at.load(Relaxed);
-        let is_before = |sign: Millis| (1..=fenced).contains(&sign);
-        let is_soon_after = fenced > 0 && (fenced + 1..=fenced + STRANDED_WINDOW_MS).contains(&added_offsets);
-        ((is_before(looked_up) || is_before(added_offsets)) && now >= fenced + STRANDED_AFTER_FENCING_MS)
-            || (is_soon_after && now >= added_offsets + STRANDED_AFTER_OFFSETS_MS)
+        [&self.unused_since, &self.added_offsets_at].into_iter().any(|sign| {
+            let since = sign.load(Relaxed);
+            if since == 0 || now.saturating_sub(since) > STRANDED_SIGN_MS {
+                sign.store(0, Relaxed);
+                return false;
+            }
+            fenced > 0 && since <= fenced + STRANDED_CACHE_MS && now >= due(since, fenced)
+        })
     }
+}
+
+/// When a connection with a sign from this time is closed. Up to the fencing, the client may have been told of the old
+/// coordinator again, and it makes no other lookup for a second after that.
+fn due(sign: Millis, fenced: Millis) -> Millis {
+    let earliest = fenced + STRANDED_WAIT_MS;
+    if sign < earliest { earliest.max(sign + STRANDED_QUICK_MS) } else { sign + STRANDED_WAIT_MS }
 }
 
 /// How a client names its software in an ApiVersions request. None if the request cannot be read.
@@ -109,6 +114,7 @@ fn software_name(frame: &Bytes) -> Option<String> {
 mod tests {
     use super::*;
     use crate::frames::LENGTH_BYTES;
+    use kafka::messages::HeartbeatRequest;
 
     const FENCED: Millis = 100_000;
 
@@ -118,45 +124,44 @@ mod tests {
         connection.observe(&frame, || at);
     }
 
-    fn connected(software: &str) -> Stranded {
-        let connection = Stranded::default();
-        send(&connection, ApiVersionsRequest { client_software_name: software.to_owned(), ..Default::default() }, 1);
+    fn connected(software: &str, fenced: Millis, at: Millis) -> Stranded {
+        let connection = Stranded::new(Arc::new(AtomicU64::new(fenced)));
+        send(&connection, ApiVersionsRequest { client_software_name: software.to_owned(), ..Default::default() }, at);
         connection
     }
 
-    #[test]
-    fn a_client_that_may_have_been_told_of_the_fenced_coordinator_is_woken_once_it_would_ask_again() {
-        let due = FENCED + STRANDED_AFTER_FENCING_MS;
-        for (software, is_woken) in [("librdkafka", true), ("confluent-kafka-go", true), ("apache-kafka-java", false)] {
-            let connection = connected(software);
-            send(&connection, FindCoordinatorRequest::default(), FENCED - 200);
-            assert!(!connection.check(FENCED - 100));
-            connection.fenced_at.store(FENCED, Relaxed);
-            send(&connection, FindCoordinatorRequest::default(), FENCED + 300);
-            assert_eq!([connection.check(due - 1), connection.check(due)], [false, is_woken], "{software}");
-        }
+    /// How long after this time the connection is closed, if its client sends nothing more.
+    fn closed_after(connection: &Stranded, at: Millis) -> Option<Millis> {
+        (0..600).map(|checks| checks * STRANDED_CHECK_MS).find(|ms| connection.check(at + ms))
     }
 
     #[test]
-    fn a_transaction_that_stops_after_adding_offsets_is_woken_only_soon_after_a_fencing() {
-        let late = FENCED + STRANDED_WINDOW_MS + 1;
-        for (fenced, at, is_woken) in [(FENCED, FENCED + 700, true), (FENCED, late, false), (0, 700, false)] {
-            let (connection, due) = (connected("librdkafka"), at + STRANDED_AFTER_OFFSETS_MS);
-            connection.fenced_at.store(fenced, Relaxed);
+    fn a_transaction_that_stops_after_adding_offsets_is_woken_while_its_client_may_cache_a_fenced_broker() {
+        let cases = [
+            (FENCED, FENCED - 2_000, Some(2_000 + STRANDED_WAIT_MS)),
+            (FENCED, FENCED + 700, Some(STRANDED_QUICK_MS)),
+            (FENCED, FENCED + STRANDED_CACHE_MS, Some(STRANDED_WAIT_MS)),
+            (FENCED, FENCED + STRANDED_CACHE_MS + 1, None),
+            (0, 700, None),
+        ];
+        for (fenced, at, expected) in cases {
+            let connection = connected("librdkafka", fenced, 1);
             send(&connection, AddOffsetsToTxnRequest::default(), at);
-            assert_eq!([connection.check(due - 1), connection.check(due)], [false, is_woken], "at {at}");
-            send(&connection, EndTxnRequest::default(), due);
-            assert!(!connection.check(due) && !connection.has_signs());
+            assert_eq!(closed_after(&connection, at), expected, "at {at}");
+            send(&connection, EndTxnRequest::default(), at);
+            assert!(!connection.has_signs());
         }
     }
 
     #[test]
-    fn a_lookup_long_before_the_fencing_or_after_it_is_no_sign() {
-        for at in [FENCED - STRANDED_SIGN_MS, FENCED + 1] {
-            let connection = connected("librdkafka");
-            send(&connection, FindCoordinatorRequest::default(), at);
-            connection.fenced_at.store(FENCED, Relaxed);
-            assert!(!connection.check(FENCED + STRANDED_AFTER_FENCING_MS), "at {at}");
-        }
+    fn a_connection_of_librdkafka_that_is_opened_during_a_failover_and_never_used_is_closed() {
+        let (soon, late) = (FENCED + 300, FENCED + STRANDED_FAILOVER_MS + 1);
+        let closed = |software, at| closed_after(&connected(software, FENCED, at), at);
+        assert_eq!(closed("confluent-kafka-go", soon), Some(STRANDED_WAIT_MS - 300));
+        assert_eq!(closed("librdkafka", late), None, "so an idle client stops reconnecting");
+        assert_eq!(closed("apache-kafka-java", soon), None);
+        let used = connected("librdkafka", FENCED, soon);
+        send(&used, HeartbeatRequest::default(), soon);
+        assert_eq!(closed_after(&used, soon), None);
     }
 }
