@@ -174,6 +174,13 @@ pub const BALANCE_MOVES_MAX: usize = 40;
 pub const BALANCE_COPIES_PER_BROKER: usize = 2;
 /// The same for repairs. It is higher, so that a repair never waits for evening out.
 pub const BALANCE_REPAIRS_PER_BROKER: usize = 4;
+/// Evening out takes this long to get through partitions that carry all of a cluster's traffic. A step delays a partition's records for up
+/// to a second, so about one record in 200 is delayed, and the producers' p99 does not show it.
+pub const BALANCE_PACE_MS: Millis = 200_000;
+/// The longest rest after one step, so that a very busy partition does not hold up the others for minutes.
+pub const BALANCE_REST_MAX_MS: Millis = 20_000;
+/// How much rest evening out can save up: the time between two plans.
+pub const BALANCE_CREDIT_MS: Millis = 2_000;
 /// Leaders that the balancer changes at a time. Each change briefly interrupts its partition.
 pub const BALANCE_LEADER_CHANGES_MAX: usize = 5;
 /// Brokers or partitions named in one line of the balancer's status.

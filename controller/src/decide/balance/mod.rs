@@ -120,6 +120,8 @@ pub struct Step {
     pub reason: Reason,
     /// How much has to be copied.
     pub bytes: u64,
+    /// For how long evening out rests after this step has begun. It grows with the partition's share of all traffic.
+    pub rest_ms: Millis,
 }
 
 impl Step {
@@ -183,8 +185,11 @@ pub struct Plan {
     pub left: Effort,
     /// All work since there was last nothing to do, including what is left.
     pub total: Effort,
-    /// How long copying what is left takes at `reassignment.bytes.per.second`.
+    /// How long what is left takes, at `reassignment.bytes.per.second` and with the rests between steps.
     pub seconds_left: u64,
+    /// For how many milliseconds of rest steps may begin. Negative while evening out rests.
+    credit_ms: i64,
+    made_at: Millis,
     /// Since when every plan has found the leaders uneven.
     leaders_uneven_since: Option<Millis>,
     /// When each broker was last seen to have lost a replica. Its disk shows that only a while later.
@@ -211,7 +216,8 @@ pub fn preview(image: &MetadataImage, snapshot: &Snapshot, previous: &Plan) -> P
 
 fn plan_for(image: &MetadataImage, snapshot: &Snapshot, previous: &Plan, mode: Mode, timing: Timing) -> Plan {
     let mut model = Model::new(image, snapshot, timing);
-    let mut plan = Plan { shrank_at: summary::shrank_at(&model, previous), ..Plan::default() };
+    let (shrank_at, credit_ms) = (summary::shrank_at(&model, previous), previous.credit_at(image, snapshot.now));
+    let mut plan = Plan { shrank_at, credit_ms, made_at: snapshot.now, ..Plan::default() };
     if mode != Mode::Off {
         plan.waits_for = waits::absences(&model);
         repair::repair(&mut model, previous, &mut plan);

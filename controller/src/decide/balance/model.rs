@@ -196,17 +196,20 @@ impl<'i> Model<'i> {
         self.count(self.parts.len() - 1, true);
     }
 
-    /// Brokers on one file system report the same size and nearly the same free space, and it has room for the replicas of both.
+    /// Brokers on one file system report the same size and nearly the same free space. Separate disks that were filled alike do so too, so
+    /// the brokers must also be on one host, or else hold so little that a mistake does no harm.
     fn find_shared_disks(&mut self) {
         let crowded = |node: usize| {
             let disk = self.nodes[node].disk().filter(|_| self.nodes[node].broker.is_active())?;
             (disk.used > disk.part(BALANCE_DISK_TARGET_PERCENT)).then_some((node, disk, self.held.amounts[node]))
         };
         let crowded: Vec<_> = (0..self.nodes.len()).filter_map(crowded).collect();
+        let hosts: Vec<&'i str> = self.image.brokers.iter().map(|broker| broker.internal.host.as_str()).collect();
         for (node, disk, bytes) in &crowded {
             self.nodes[*node].shares_disk = crowded.iter().any(|(other, theirs, their_bytes)| {
                 let looks_alike = theirs.total == disk.total && theirs.used.abs_diff(disk.used) <= disk.part(1);
-                other != node && looks_alike && bytes + their_bytes <= disk.used
+                let room = if hosts[*other] == hosts[*node] { disk.used } else { disk.part(1) };
+                other != node && looks_alike && bytes + their_bytes <= room
             });
         }
     }

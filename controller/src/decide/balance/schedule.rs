@@ -1,15 +1,19 @@
 //! Picks the steps of a plan that may begin now. Few copies run at a time, so that each ends soon, producers hardly notice them, and a plan
 //! that changes wastes little.
+//!
+//! Every step briefly interrupts its partition's producers. So evening out rests after each one, long enough that far fewer than one record
+//! in a hundred is delayed. Repairs never rest.
 
 use super::begin::is_allowed;
-use super::{Plan, Reason, is_paused};
+use super::{Plan, Reason, Step, is_paused};
 use crate::decide::command::Command;
 use crate::decide::limits::{
-    BALANCE_COPIES_PER_BROKER, BALANCE_LEADER_CHANGES_MAX, BALANCE_MOVES_MAX, BALANCE_REPAIRS_PER_BROKER,
+    BALANCE_COPIES_PER_BROKER, BALANCE_CREDIT_MS, BALANCE_LEADER_CHANGES_MAX, BALANCE_MOVES_MAX,
+    BALANCE_REPAIRS_PER_BROKER,
 };
 use crate::decide::lookup::live;
 use crate::decide::moves::is_stuck;
-use protocol::ids::BrokerId;
+use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeMap;
 
@@ -41,7 +45,26 @@ impl Copies {
     }
 }
 
+fn signed(ms: Millis) -> i64 {
+    i64::try_from(ms).unwrap_or(i64::MAX)
+}
+
 impl Plan {
+    /// The credit that is left after the steps that have begun in this image.
+    fn credit_left(&self, image: &MetadataImage) -> i64 {
+        let has_begun = |step: &&Step| {
+            step.rest_ms > 0 && image.topics.partition(step.at).is_some_and(|partition| partition.target() == step.to)
+        };
+        self.credit_ms - signed(self.steps.iter().filter(has_begun).map(|step| step.rest_ms).sum())
+    }
+
+    /// The credit of the plan that follows this one. Only little can be saved up, or many steps would begin at once.
+    pub(super) fn credit_at(&self, image: &MetadataImage, now: Millis) -> i64 {
+        let passed = now.saturating_sub(self.made_at);
+        let most = if self.steps.is_empty() { BALANCE_CREDIT_MS } else { passed.max(BALANCE_CREDIT_MS) };
+        self.credit_left(image).saturating_add(signed(passed)).min(signed(most))
+    }
+
     /// The command that begins the next steps, if any may begin in this image. Ask again when moves have ended: steps that have begun are
     /// not returned twice.
     pub fn next_command(&self, image: &MetadataImage) -> Option<Command> {
@@ -49,6 +72,7 @@ impl Plan {
             return None;
         }
         let (mut copies, mut changes, mut chosen) = (Copies::of(image), 0, Vec::new());
+        let mut credit_ms = self.credit_left(image);
         for step in &self.steps {
             let copies_nothing = matches!(step.reason, Reason::Leader | Reason::TargetAway);
             let limit = if step.reason.is_repair() { BALANCE_REPAIRS_PER_BROKER } else { BALANCE_COPIES_PER_BROKER };
@@ -60,7 +84,7 @@ impl Plan {
                     copies.moves < BALANCE_MOVES_MAX && step.added().all(|broker| is_free(&copies.receiving, broker))
                 }
             };
-            if !has_turn {
+            if !has_turn || (step.rest_ms > 0 && credit_ms <= 0) {
                 continue;
             }
             let leader = image.topics.partition(step.at).and_then(|partition| partition.leader);
@@ -73,6 +97,7 @@ impl Plan {
             } else {
                 copies.add(leader, step.added())
             }
+            credit_ms -= signed(step.rest_ms);
             chosen.push(step.clone());
         }
         (!chosen.is_empty()).then_some(Command::Balance(chosen))

@@ -3,7 +3,7 @@
 use super::gauge::Tally;
 use super::model::{Model, Part};
 use super::{BrokerShare, Effort, Plan, Reason, Share, Step};
-use crate::decide::limits::BALANCE_DELETION_MS;
+use crate::decide::limits::{BALANCE_DELETION_MS, BALANCE_PACE_MS, BALANCE_REST_MAX_MS, BALANCE_TRAFFIC_FLOOR};
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::configs::REASSIGNMENT_RATE;
 use protocol::metadata::record::ConfigResource;
@@ -28,8 +28,9 @@ pub(super) fn finish(model: &Model<'_>, previous: &Plan, plan: Plan) -> Plan {
     let mut steps: Vec<(Urgency, Step)> = Vec::new();
     let mut left = Effort::default();
     let mut to_send: BTreeMap<BrokerId, u64> = BTreeMap::new();
+    let traffic = model.led.amounts.iter().sum::<u64>().max(BALANCE_TRAFFIC_FLOOR);
     for part in &model.parts {
-        let step = step(model, part);
+        let step = step(model, part, traffic);
         if step.is_none() && !part.state.is_moving() {
             continue;
         }
@@ -40,6 +41,7 @@ pub(super) fn finish(model: &Model<'_>, previous: &Plan, plan: Plan) -> Plan {
         steps.extend(step.map(|step| (urgency(part, &step), step)));
     }
     steps.sort_by_key(|(urgency, _)| *urgency);
+    let resting: Millis = steps.iter().map(|(_, step)| step.rest_ms).sum();
     let seconds = |(broker, bytes): (&BrokerId, &u64)| {
         let rate = model.image.config_number(ConfigResource::Broker(*broker), REASSIGNMENT_RATE);
         bytes.div_ceil(rate.unwrap_or(u64::MAX))
@@ -52,14 +54,15 @@ pub(super) fn finish(model: &Model<'_>, previous: &Plan, plan: Plan) -> Plan {
     Plan {
         steps: steps.into_iter().map(|(_, step)| step).collect(),
         shares: shares(model),
-        seconds_left: to_send.iter().map(seconds).max().unwrap_or(0),
+        seconds_left: to_send.iter().map(seconds).max().unwrap_or(0).max(resting / 1_000),
         total: if left.moves == 0 { Effort::default() } else { total },
         left,
         ..plan
     }
 }
 
-fn step(model: &Model<'_>, part: &Part<'_>) -> Option<Step> {
+/// `traffic`: that of the whole cluster.
+fn step(model: &Model<'_>, part: &Part<'_>, traffic: u64) -> Option<Step> {
     let reason = match part.reason {
         reason if part.is_copied() => reason.unwrap_or(Reason::Size),
         _ if model.leader(part) != model.rules(part).leader_of(&part.from) => Reason::Leader,
@@ -68,14 +71,17 @@ fn step(model: &Model<'_>, part: &Part<'_>) -> Option<Step> {
     let to = model.ids(&part.to);
     let copies = to.iter().filter(|broker| !part.state.replicas.contains(broker)).count() as u64;
     let (at, partition_epoch, from) = (part.at, part.state.partition_epoch, model.ids(&part.from));
-    Some(Step { at, partition_epoch, from, to, reason, bytes: copies * part.weight.bytes })
+    let share = if reason.is_repair() { 0.0 } else { part.weight.traffic as f64 / traffic as f64 };
+    let rest_ms = ((share * BALANCE_PACE_MS as f64) as Millis).min(BALANCE_REST_MAX_MS);
+    Some(Step { at, partition_epoch, from, to, reason, bytes: copies * part.weight.bytes, rest_ms })
 }
 
 /// The lowest comes first. Partitions with the fewest copies are repaired first, and of those the quickest. Otherwise the largest moves
-/// come first, because they help the most.
+/// come first, because they help the most. Changes of leader come last, because they are planned for the placement after all moves.
 fn urgency(part: &Part<'_>, step: &Step) -> Urgency {
     match step.reason {
         Reason::BrokerGone | Reason::Goal => (step.reason, part.state.isr.len(), step.bytes),
+        Reason::Leader => (Reason::Traffic, 1, 0),
         reason => (reason, 0, u64::MAX - step.bytes),
     }
 }

@@ -53,13 +53,23 @@ fn from_three_brokers_to_six_the_load_ends_even_and_then_stands_still() {
 fn a_new_controller_carries_on_without_planning_anything_twice() {
     let mut cluster = grown(&THREE_DCS, 1);
     cluster.run(40);
-    assert!(cluster.world.image.topics.moving_count() > 0);
+    assert!(cluster.copied > 0 && !cluster.plan.steps.is_empty());
     cluster.world.sessions = Sessions::new(timers());
     cluster.world.sessions.takeover(&cluster.world.image, cluster.world.mono);
     cluster.plan = Plan::default();
     cluster.run_until("balanced");
     cluster.run(40);
     assert_even_at_little_cost(&cluster, 1);
+}
+
+#[test]
+fn evening_out_interrupts_only_a_small_share_of_the_traffic_at_a_time() {
+    let mut cluster = Cluster::at(&THREE_DCS[..3], 0);
+    cluster.topic("orders", &[(20 * MIB, MIB); 50]);
+    cluster.add(&THREE_DCS[3..]);
+    cluster.run_until("moving");
+    cluster.run(40);
+    assert!((9..=13).contains(&cluster.begun.len()), "one partition of 50 every 4 s, not {}", cluster.begun.len());
 }
 
 #[test]
@@ -155,7 +165,7 @@ fn leaders_stay_in_their_preferred_area_and_off_demoted_brokers() {
 
     let mut cluster = with_busy_leader();
     cluster.world.execute(configs(ResourceKind::ResourceBroker, "3", &[("leadership", "demoted")], &[])).expect("set");
-    cluster.run(180);
+    cluster.run_until("balanced");
     assert_eq!([1, 2, 3].map(|id| cluster.traffic_of(id)), [3 * MIB, 3 * MIB, 0]);
 }
 

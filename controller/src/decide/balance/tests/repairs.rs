@@ -145,7 +145,8 @@ fn the_decider_drops_steps_that_are_outdated_or_unsafe() {
         let (mut cluster, at) = stretched();
         cluster.put(at, &[1, 2, 3], false);
         let (partition_epoch, from) = (cluster.world.partition(at).partition_epoch, bs(&[1, 2, 3]));
-        let mut step = Step { at, partition_epoch, from, to: bs(&[4, 2, 3]), reason: Reason::Size, bytes: 0 };
+        let mut step =
+            Step { at, partition_epoch, from, to: bs(&[4, 2, 3]), reason: Reason::Size, bytes: 0, rest_ms: 0 };
         spoil(&mut cluster, &mut step);
         cluster.world.run(Command::Balance(vec![step])).expect("decided");
         assert_eq!(cluster.world.partition(at).replicas != bs(&[1, 2, 3]), flaw.is_empty(), "{flaw}");
