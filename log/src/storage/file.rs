@@ -252,7 +252,9 @@ impl Storage for FileStorage {
 
     fn total_space(&self, path: &Path) -> io::Result<u64> {
         let stat = fs::statvfs(self.inside(path)?)?;
-        Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
+        // Blocks that are reserved for root are left out, so that the share of free space agrees with that of `df`.
+        let reserved = stat.f_bfree.saturating_sub(stat.f_bavail);
+        Ok(stat.f_blocks.saturating_sub(reserved).saturating_mul(stat.f_frsize))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
