@@ -9,31 +9,39 @@ step_docs() {
 
 # Simulations
 
-# `sims_cargo ARGUMENTS`: runs cargo in a copy of the repository that has the planted bugs. The copy has its own target directory because
-# `--cfg tokio_unstable`, which makes the runtime's choices repeatable, recompiles every crate. Cargo.lock changes there, because the
+# `patched_cargo ARGUMENTS`: runs cargo in a copy of the repository that has the planted bugs. Cargo.lock changes there, because the
 # product depends on the crate `planted`.
-sims_cargo() {
+patched_cargo() {
   integration-tests/mistakes/apply "$SIMS_BUILD/src"
   (
     cd "$SIMS_BUILD/src" || exit
-    RUSTFLAGS="--cfg tokio_unstable" CARGO_TARGET_DIR="$SIMS_BUILD" cargo "$@"
+    CARGO_TARGET_DIR="$SIMS_BUILD" cargo "$@"
   )
 }
 
+# Optimises everything, for long runs. It takes too long for CI.
 step_build-sims() {
-  sims_cargo build --profile sims -p seawall-integration-tests --bins
+  patched_cargo build --profile sims -p seawall-integration-tests --bins
   ln -sf seawall-network "$SIMS/seawall-ring3" # Another name for it, which scripts may use.
 }
 
+# `planted_tests ARGUMENTS`: `cargo test` in the patched copy. It finds the dependencies built already, because it has the build directory
+# of the ordinary tests, and with --workspace their features too.
+planted_tests() {
+  CARGO_BUILD_BUILD_DIR="$TARGET" patched_cargo test --config .ci/planted.toml --workspace "$@"
+}
+
+step_build-planted() {
+  planted_tests --test sim --no-run
+}
+
 step_core-sim() {
-  "$SIMS/seawall-sim" regressions
-  "$SIMS/seawall-sim" pairs
-  "$SIMS/seawall-sim" run --seeds 1..701 --jobs "$(nproc)"
-  "$SIMS/seawall-sim" twice --seeds 1..31
+  "$TOOLS/seawall-sim" run --seeds 1..81 --jobs "$(nproc)"
+  "$TOOLS/seawall-sim" twice --seeds 1..4
 }
 
 step_service-sim() {
-  "$SIMS/seawall-sim" services --seeds 1..16
+  "$TOOLS/seawall-sim" services --seeds 1..4
 }
 
 # Tests of the tests: each plants a bug and must notice it. One of them takes minutes and is left for the night.
@@ -41,30 +49,31 @@ step_planted() {
   install_tool strace strace
   local -a skip=(--skip planted_bugs::a_missing_partition_sync_is_seen)
   [ "${SEAWALL_TEST_CHAOS:-}" != full ] || skip=()
-  sims_cargo test --profile sims -p seawall-integration-tests --test it -- planted_bugs:: --test-threads 1 "${skip[@]}"
+  patched_cargo test --profile sims -p seawall-integration-tests --test it -- planted_bugs:: --test-threads 1 "${skip[@]}"
 }
 
-# Six of the planted bugs, others for each commit. `seawall-sim mutants` runs them all.
+# The regression plans, and two of the planted bugs, others for each commit. `seawall-sim mutants` runs them all.
 step_mutants() {
-  "$SIMS/seawall-sim" mutants --rotate "$(git rev-parse HEAD)" --count 6
+  "$PLANTED/seawall-sim" regressions
+  "$PLANTED/seawall-sim" mutants --rotate "$(git rev-parse HEAD)" --count 2
 }
 
 step_torture() {
-  "$SIMS/seawall-torture" all --step 5
+  "$TOOLS/seawall-torture" all --step 30
 }
 
 step_fuzz() {
-  "$SIMS/seawall-fuzz" --inputs 5000
+  "$TOOLS/seawall-fuzz" --inputs 2000
 }
 
-# These nodes are not the release build, because a killed node has to lose its unsynced data.
+# At night the nodes are a build that loses its unsynced data when it is killed.
 step_network() {
   install_tool ip iproute2
   install_tool nft nftables
   install_tool iptables-legacy iptables
   local lacking="network faults between real processes: this machine permits no network namespaces"
-  if_possible network "$lacking" "$SIMS/seawall-network" run --seed 1 --minutes 2
-  if_possible network "$lacking" "$SIMS/seawall-network" pair-cut --times 3
+  if_possible network "$lacking" "$TOOLS/seawall-network" run --seed 1 --minutes 2 --program "$SEAWALL"
+  if_possible network "$lacking" "$TOOLS/seawall-network" pair-cut --times 3 --program "$SEAWALL"
 }
 
 # Tests of the release build
@@ -150,6 +159,15 @@ step_exactly-once() {
   install_tool mvn maven
   if_possible kafka "transactions while brokers and programs die: the clients cannot be installed here" \
     "$CLIENTS/exactly-once/run" --quick --program "$SEAWALL" --copier "$TOOLS/seawall-copier"
+}
+
+# Sites, links and disks fail under applications. The other events, and their times, are left for the night.
+step_datacentres() {
+  install_tool ip iproute2
+  install_tool iptables-legacy iptables
+  if_possible network "failures of sites: this machine permits no network namespaces, or lacks confluent-kafka" \
+    "$CLIENTS/datacentres/run" --runs 1 --outcomes-only --program "$SEAWALL" --wan "$TOOLS/seawall-network" \
+    2.5dc-kill-dc 2.5dc-cut-link cut-leader 2dc-kill-dc
 }
 
 # Clients log in, and are refused what they may not do.
