@@ -25,6 +25,10 @@ pub const REFUSED_FOLLOWER_PAUSE_MS_MAX: Millis = 5_000;
 /// The same while the ISR does not satisfy the durability rule, ms. Writes then wait for the follower anyway.
 pub const NEEDED_FOLLOWER_PAUSE_MS_MAX: Millis = 500;
 
+/// An observer that lacks more records than this when it first subscribes to a leader is throttled like a new one. It
+/// was probably still on its first copy when the leader changed.
+pub const OBSERVER_BACKLOG_RECORDS_MIN: u64 = 100_000;
+
 /// A leader sends consumers to an observer only if that was caught up within this time, ms: several round trips to the
 /// other side of the world.
 pub const OBSERVER_CHOSEN_LAG_MS_MAX: Millis = 2_000;

@@ -190,7 +190,8 @@ fn work(lane: &Lane, progress: &Progress) {
             Set::Journal(batch) => progress.sync(|| sync_together(lane, batch)),
             Set::Files(batch) => sync(batch, progress),
         };
-        unfinished = last.or(unfinished).filter(|owner| progress.during(|| maintain_journal(&lane.journal, owner)));
+        // Upkeep is not watched: it makes dozens of syncs in a row, which would look like one that hangs.
+        unfinished = last.or(unfinished).filter(|owner| maintain_journal(&lane.journal, owner));
     }
 }
 

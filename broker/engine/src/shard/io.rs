@@ -381,7 +381,7 @@ impl CoreIo for ShardIo {
     }
 
     fn progressed(&self) {
-        self.progress.step();
+        self.progress.part();
     }
 
     fn report_load(&mut self, at: TopicPartition, load: Option<Load>) {

@@ -15,6 +15,8 @@ use crate::limits::{PEER_SILENCE_MS, SYNC_KEPT_MS, SYNC_WINDOW_MS, VITALS_SAMPLE
 pub struct Reading {
     /// Rises whenever the thread begins or ends a piece of work.
     pub steps: u64,
+    /// Rises within a long piece of work, such as applying an image with thousands of new partitions.
+    pub parts: u64,
     /// The thread has nothing to do before this time. 0 while it works.
     pub idle_until: Millis,
     /// How many syncs it has finished, and how long they took together.
@@ -51,6 +53,8 @@ pub struct Meter {
     sampled_at: Millis,
     disk: Vec<Standstill>,
     shards: Vec<Standstill>,
+    /// The same if parts count as progress too.
+    hangs: Vec<Standstill>,
     peers: BTreeMap<BrokerId, Standstill>,
     /// The number and the total duration of all syncs so far.
     syncs: (u64, Millis),
@@ -66,13 +70,21 @@ impl Meter {
         let silence =
             |(id, answers): (&BrokerId, &u64)| (*id, self.peers.entry(*id).or_default().observe(*answers, elapsed));
         let unreachable = sample.answers.iter().map(silence).filter(|(_, ms)| *ms >= PEER_SILENCE_MS).collect();
+        longest_stall(&mut self.hangs, &sample.shards, |shard| shard.steps.wrapping_add(shard.parts), elapsed, now);
         Vitals {
-            disk_stall_ms: longest_stall(&mut self.disk, &sample.disk, elapsed, now),
-            shard_stall_ms: longest_stall(&mut self.shards, &sample.shards, elapsed, now),
+            disk_stall_ms: longest_stall(&mut self.disk, &sample.disk, |thread| thread.steps, elapsed, now),
+            // A shard answers neither clients nor probes during one long piece of work. Reporting that keeps the
+            // controller from taking its silence for a broken link.
+            shard_stall_ms: longest_stall(&mut self.shards, &sample.shards, |shard| shard.steps, elapsed, now),
             sync_ms: self.typical_sync(&sample.disk, now),
             unreachable,
             ..Vitals::default()
         }
+    }
+
+    /// For how long a shard has not even finished a part of its work, as of the last sample.
+    pub fn shard_hang_ms(&self) -> Millis {
+        self.hangs.iter().map(|shard| shard.ms).max().unwrap_or(0)
     }
 
     fn typical_sync(&mut self, threads: &[Reading], now: Millis) -> Millis {
@@ -90,10 +102,16 @@ impl Meter {
     }
 }
 
-fn longest_stall(known: &mut Vec<Standstill>, threads: &[Reading], elapsed: Millis, now: Millis) -> Millis {
+fn longest_stall(
+    known: &mut Vec<Standstill>,
+    threads: &[Reading],
+    count: fn(&Reading) -> u64,
+    elapsed: Millis,
+    now: Millis,
+) -> Millis {
     known.resize(threads.len(), Standstill::default());
     let stall = |(known, thread): (&mut Standstill, &Reading)| {
-        known.observe(thread.steps, elapsed.min(now.saturating_sub(thread.idle_until)))
+        known.observe(count(thread), elapsed.min(now.saturating_sub(thread.idle_until)))
     };
     known.iter_mut().zip(threads).map(stall).max().unwrap_or(0)
 }
@@ -152,6 +170,17 @@ mod tests {
         let mut rig = Rig::new();
         rig.sample.shards[0].idle_until = rig.now + 600;
         assert_eq!(rig.run(2_000).shard_stall_ms, 1_400);
+    }
+
+    #[test]
+    fn a_shard_that_gets_on_with_one_long_piece_of_work_stalls_but_does_not_hang() {
+        let mut rig = Rig::new();
+        rig.sample.shards[0].idle_until = 0;
+        rig.run(2_000);
+        assert_eq!(rig.meter.shard_hang_ms(), 2_000);
+        rig.sample.shards[0].parts += 1;
+        assert_eq!(rig.run(VITALS_SAMPLE_MS).shard_stall_ms, 2_000 + VITALS_SAMPLE_MS);
+        assert_eq!(rig.meter.shard_hang_ms(), 0);
     }
 
     #[test]

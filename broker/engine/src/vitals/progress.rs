@@ -15,6 +15,7 @@ use super::meter::Reading;
 #[repr(align(128))]
 struct Counters {
     steps: AtomicU64,
+    parts: AtomicU64,
     idle_until: AtomicU64,
     syncs: AtomicU64,
     sync_ms: AtomicU64,
@@ -41,6 +42,7 @@ impl Threads {
         let read = |counters: &Arc<Counters>| Reading {
             idle_until: counters.idle_until.load(Acquire),
             steps: counters.steps.load(Relaxed),
+            parts: counters.parts.load(Relaxed),
             syncs: counters.syncs.load(Relaxed),
             sync_ms: counters.sync_ms.load(Relaxed),
         };
@@ -61,6 +63,11 @@ impl Progress {
     /// The thread begins another piece of work.
     pub fn step(&self) {
         self.idle_until(0);
+    }
+
+    /// The thread has finished a part of a long piece of work.
+    pub(crate) fn part(&self) {
+        add(&self.0.parts, 1);
     }
 
     /// The thread waits for work, and will run again at this time at the latest.

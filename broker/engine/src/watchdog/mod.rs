@@ -7,6 +7,7 @@ mod peers;
 mod stuck;
 
 use protocol::ids::BrokerId;
+use protocol::vitals::Vitals;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -56,7 +57,9 @@ impl Watchdog {
             let answers = probes.answers(now);
             let sample = Sample { disk: self.monitor.disk.read(), shards: self.monitor.shards.read(), answers };
             let vitals = meter.measure(now, &sample);
-            let is_stuck = rule.judge(&vitals, sample.answers.len(), now);
+            // A shard that is only busy will come back to its connections.
+            let hanging = Vitals { shard_stall_ms: meter.shard_hang_ms(), ..vitals.clone() };
+            let is_stuck = rule.judge(&hanging, sample.answers.len(), now);
             if is_stuck && !self.monitor.is_stuck() {
                 self.cutoff.cut();
                 for socket in &self.sockets {

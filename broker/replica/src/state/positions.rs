@@ -3,6 +3,7 @@
 //! earlier process nor a late message can vouch for records.
 
 use crate::input::{FollowerLog, SubscriptionId};
+use crate::limits::OBSERVER_BACKLOG_RECORDS_MIN;
 use crate::small_map::SmallMap;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis};
 use protocol::metadata::configs::FlushPolicy;
@@ -32,7 +33,8 @@ pub(super) struct Follower {
     /// Set if the follower started from an empty log under this leadership. All tombstones that the leader has
     /// forgotten since then were below this offset.
     copied: Option<u64>,
-    /// Set by its first subscription under this leadership: the leader's log end if its own log was empty, else 0.
+    /// Set by its first subscription under this leadership: the leader's log end if its own log was empty or far
+    /// behind, else 0.
     backlog_end: Option<u64>,
 }
 
@@ -41,7 +43,7 @@ impl Follower {
         Self { reported: None, newest: None, caught_up_at: now, goal: None, copied: None, backlog_end: None }
     }
 
-    /// Whether it began with an empty log, and still lacks records that the leader had then.
+    /// Whether it began with an empty log or far behind, and still lacks records that the leader had then.
     pub(super) fn has_backlog(&self) -> bool {
         self.reported.zip(self.backlog_end).is_some_and(|(reported, end)| reported.log_end < end)
     }
@@ -130,7 +132,8 @@ impl Positions {
     /// The logs agree: from now on, what the follower reports under this subscription counts.
     pub(super) fn start(&mut self, s: &FollowerLog, synced_only: bool, leader_end: u64, now: Millis) {
         if let Some(follower) = self.followers.get_mut(&s.follower) {
-            follower.backlog_end.get_or_insert(if s.is_empty() { leader_end } else { 0 });
+            let is_far_behind = leader_end.saturating_sub(s.log_end) > OBSERVER_BACKLOG_RECORDS_MIN;
+            follower.backlog_end.get_or_insert(if s.is_empty() || is_far_behind { leader_end } else { 0 });
             if s.is_empty() {
                 follower.copied = Some(0);
             }

@@ -3,7 +3,7 @@
 use super::harness::*;
 use crate::RecoveredLog;
 use crate::input::{Acks, FollowerLog, Input, IsrOutcome, SubscriptionId, ToFollower};
-use crate::limits::{OBSERVER_CHOSEN_LAG_MS_MAX, OBSERVER_SERVING_LAG_MS_MAX};
+use crate::limits::{OBSERVER_BACKLOG_RECORDS_MIN, OBSERVER_CHOSEN_LAG_MS_MAX, OBSERVER_SERVING_LAG_MS_MAX};
 use crate::read::{FetchQuery, ReadRefusal};
 use crate::view::PartitionView;
 use protocol::error::ErrorCode;
@@ -62,6 +62,15 @@ fn a_new_observer_is_throttled_only_for_the_records_from_before_it_came() {
     assert!(rig.replica.is_copying(THREE));
     rig.acked(THREE, 2, 10);
     assert!(!rig.replica.is_copying(THREE), "although it is still behind");
+}
+
+#[test]
+fn a_new_leader_throttles_an_observer_only_if_that_is_far_behind() {
+    for (log_end, is_throttled) in [(9, true), (10, false)] {
+        let mut rig = leader(Rig::log(&[(0, OBSERVER_BACKLOG_RECORDS_MIN + 10, 1)]));
+        rig.subscribe(THREE, 1, log_end, Some(1));
+        assert_eq!(rig.replica.is_copying(THREE), is_throttled);
+    }
 }
 
 #[test]
