@@ -100,11 +100,18 @@ async fn fail_over(
 ) -> Result<(), Failure> {
     let lost = &arguments.lost;
     let incarnation = match verdict {
+        Err(Refusal::Done(_)) if arguments.overrule => {
+            let text = format!("nothing was overruled: no rival in {lost} answers");
+            return Err(Failure::new(Exit::Refused, text).advise("run this on a machine that reaches both sides"));
+        }
         Err(Refusal::Done(incarnation)) => incarnation,
         verdict => {
-            let plan = allowed(verdict, arguments)?;
+            allowed(verdict, arguments)?;
             let question = format!("this declares {lost} lost, and goes on with copies in one data centre");
             confirm(&question, arguments.yes)?;
+            // The quorum may have come back while the question was open.
+            survey.refresh().await;
+            let plan = allowed(judge(lost, &survey.nodes()?, arguments.overrule), arguments)?;
             steps::seal(survey, &plan, lost).await?;
             // Only now are the logs final.
             let plan = allowed(judge(lost, &survey.nodes()?, arguments.overrule), arguments)?;

@@ -84,7 +84,9 @@ async fn round(context: &Context, dialer: &Dialer, followed: &mut BTreeSet<Targe
         succession.note(&target.address, ours, theirs);
         if theirs == ours {
             followed.insert(target);
-        } else if follows(theirs, ours)
+        } else if target.broker.is_none()
+            // Only a controller's word can end an incarnation.
+            && follows(theirs, ours)
             && let Err(error) = succession.leave_for(theirs).await
         {
             tracing::warn!(%error, theirs, "this controller has yet to record that a newer incarnation exists");
