@@ -84,9 +84,10 @@ enum Domain<'a> {
     Broker(BrokerId),
 }
 
-/// Returns the function that gives each broker of this cluster its failure domain.
+/// Returns the function that gives each broker its failure domain. Only active brokers count, so that those of the one data centre that
+/// is left are compared with each other.
 fn domains<'a>(image: &'a MetadataImage) -> impl Fn(&'a Broker) -> Domain<'a> {
-    let racks: BTreeSet<_> = image.brokers.iter().map(|b| &b.locality).collect();
+    let racks: BTreeSet<_> = image.brokers.iter().filter(|b| b.is_active()).map(|b| &b.locality).collect();
     let dcs: BTreeSet<_> = racks.iter().map(|locality| locality.data_centre()).collect();
     let counts = (dcs.len(), racks.len());
     move |broker| match counts {

@@ -44,12 +44,12 @@ impl Electorate<'_> {
         self.fittest(old, members).filter(|b| self.fitness(*b) <= worst)
     }
 
-    /// Whether the partition has to do without this broker. A broker with a full disk counts for as long as it stays in the ISR.
+    /// Whether the partition has to do without this broker. A broker with a slow or full disk counts for as long as it stays in the ISR.
     pub(super) fn is_out(&self, broker: BrokerId, isr: &[BrokerId]) -> bool {
         let health = self.health(broker);
         let is_gone = || self.is_forecast || self.standing.absent.contains(&broker);
         health == Fitness::Blocked
-            || (health == Fitness::Full && !isr.contains(&broker))
+            || (matches!(health, Fitness::Slow | Fitness::Full) && !isr.contains(&broker))
             || (!self.image.brokers.is_active(broker) && is_gone())
     }
 

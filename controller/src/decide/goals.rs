@@ -7,7 +7,7 @@ use super::topics::is_open;
 use protocol::ids::{BrokerId, TopicId};
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
-use protocol::metadata::configs::{BALANCE_MODE, BALANCE_PAUSED, Placement, SURVIVE};
+use protocol::metadata::configs::{BALANCE_MODE, BALANCE_PAUSED, DC_LOSS_POLICY, Placement, SURVIVE};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::image::MetadataImage;
@@ -193,9 +193,11 @@ pub(super) fn full_rule(image: &MetadataImage, topic: &Topic, partition: &Partit
 pub(crate) fn survived(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<Goal> {
     let (rule, replicas) = (full_rule(image, topic, partition), partition.before_move());
     let localities = image.localities(&replicas);
+    let may_lower_replicas = image.config_value(ConfigResource::Topic(topic.id), DC_LOSS_POLICY) == Some("degrade");
     let survives_loss = |goal: Goal, lost: BrokerId| {
         let (gone, left): (Vec<_>, Vec<_>) = replicas.iter().partition(|b| fail_together(image, goal, lost, **b));
-        let goes_on = rule.holds(image, &left) || (goal == Goal::DataCentre && image.may_degrade(topic.id));
+        let degrades = image.may_degrade(topic.id) && (left.len() >= rule.min_replicas || may_lower_replicas);
+        let goes_on = rule.holds(image, &left) || (goal == Goal::DataCentre && degrades);
         // If the lost replicas satisfy the rule by themselves, they may be the only ones that have a record.
         goes_on && !rule.holds(image, &gone)
     };

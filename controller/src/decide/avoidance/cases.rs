@@ -81,6 +81,8 @@ pub(in crate::decide) struct Cases {
     /// Since when each broker has had some symptom.
     suspected_since: BTreeMap<BrokerId, Millis>,
     symptoms: BTreeMap<BrokerId, Symptom>,
+    /// The brokers that have reported a long stall lately, each with the time of its last such report.
+    stalled_at: BTreeMap<BrokerId, Millis>,
     /// The brokers that have a symptom, and give way because of it.
     avoided: BTreeSet<BrokerId>,
     brokers: BTreeMap<BrokerId, Case>,
@@ -117,11 +119,25 @@ impl Cases {
             culprits.extend(reports.values().filter(|r| site.contains(&r.broker.locality)).map(|r| r.broker.id));
         }
         let mut symptoms = disk_symptoms(&reports, self.patience_ms);
+        self.excuse_shared_stalls(&reports, &mut symptoms, now);
         for culprit in culprits {
             let cause = Cause::CutOff { peers: links.lost_peers(culprit) };
             symptoms.insert(culprit, Symptom { cause, stands_out: true });
         }
         self.follow_brokers(image, &reports, symptoms, now);
+    }
+
+    /// When a stall of all disks ends, some broker is the last to say so. For a moment it would stand out, although nothing is wrong with it.
+    fn excuse_shared_stalls(&mut self, reports: &Reports<'_>, symptoms: &mut BTreeMap<BrokerId, Symptom>, now: Millis) {
+        let half = self.patience_ms / 2;
+        let stalled = reports.values().filter(|r| r.vitals.disk_stall_ms.max(r.vitals.shard_stall_ms) >= half);
+        self.stalled_at.extend(stalled.map(|report| (report.broker.id, now)));
+        self.stalled_at.retain(|_, at| now.saturating_sub(*at) < half);
+        for (id, symptom) in symptoms.iter_mut().filter(|(_, symptom)| symptom.cause.is_stall()) {
+            let others = || reports.values().filter(|other| other.domain != reports[id].domain);
+            let shared = others().filter(|other| self.stalled_at.contains_key(&other.broker.id)).count();
+            symptom.stands_out &= 2 * shared <= others().count();
+        }
     }
 
     /// Continues from the image. What happened while this controller was not active is unknown, so the holds start again.

@@ -163,6 +163,29 @@ fn when_all_disks_are_slow_full_or_hang_no_leader_moves() {
 }
 
 #[test]
+fn the_broker_that_is_last_to_report_the_end_of_a_shared_stall_keeps_its_leaderships() {
+    let (mut scene, _) = three();
+    let before = scene.world.image.batch_no;
+    (1..=3).for_each(|id| scene.hang(id));
+    scene.pass(3_000);
+    scene.hangs.retain(|id, _| *id == 1);
+    scene.pass(500);
+    scene.hangs.clear();
+    scene.pass(5_000);
+    assert_eq!((scene.world.image.batch_no, scene.avoided()), (before, vec![]));
+}
+
+#[test]
+fn a_hanging_leader_gives_way_within_the_only_data_centre_that_is_left() {
+    let mut scene = Scene::at(&["eu/a/1", "eu/a/2", "eu/a/3", "eu/b/1"]);
+    let at = scene.topic("a", &[1, 2, 3], &[]);
+    scene.kill(&[4]);
+    scene.hang(1);
+    scene.pass(2_500);
+    assert_eq!((scene.roles(at).0, scene.avoided()), (Some(2), vec![1]));
+}
+
+#[test]
 fn only_the_failure_domain_with_the_worst_trouble_gives_way() {
     let mut scene = Scene::of(World::of(9));
     let (first, second) = (scene.topic("a", &[1, 5, 6], &[]), scene.topic("b", &[2, 7, 9], &[]));

@@ -84,6 +84,7 @@ fn what_a_partition_survives_depends_on_its_rule_as_well_as_on_its_replicas() {
         ("the setting wins", 4, &[("survive", "dc"), ("min.insync.dcs", "1")], Some(Goal::Rack)),
         ("one replica is alone", 3, &[("min.insync.dcs", "2")], None),
         ("one copy is enough", 4, &[("survive", "dc"), ("min.insync.replicas", "1")], None),
+        ("two are too few", 4, &[("survive", "dc"), ("min.insync.replicas", "3")], Some(Goal::Rack)),
         ("none may be missing", 4, &[("survive", "dc"), ("min.insync.replicas", "4")], None),
     ] {
         let name = name.replace(' ', "-");
