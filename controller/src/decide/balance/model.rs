@@ -123,7 +123,7 @@ impl Part<'_> {
     }
 
     /// Whether its load is unknown, although it has a leader that will report it.
-    pub(super) fn awaits_report(&self) -> bool {
+    pub(super) fn lacks_report(&self) -> bool {
         !self.is_weighed && self.state.leader.is_some()
     }
 

@@ -228,7 +228,7 @@ fn relieve_disk(model: &mut Model<'_>, gauge: &Gauge, node: usize, plan: &mut Pl
         !part.state.is_pinned && !part.state.is_moving() && part.weight.bytes >= BALANCE_RELIEF_BYTES_MIN
     };
     let mut movable = largest_on(model, node);
-    let mut obstacle = movable.iter().any(|index| model.parts[*index].awaits_report()).then_some(Obstacle::TooEarly);
+    let mut obstacle = movable.iter().any(|index| model.parts[*index].lacks_report()).then_some(Obstacle::TooEarly);
     movable.retain(|index| is_movable(&model.parts[*index]) && model.parts[*index].reason.is_none());
     // First the largest replicas that do not overshoot, then the smallest one that is enough.
     let order = movable.iter().map(|index| (*index, false)).chain(movable.iter().rev().map(|index| (*index, true)));

@@ -74,6 +74,6 @@ pub(super) fn unrest(model: &Model<'_>) -> Vec<String> {
 
 /// Says so if the loads of some partitions are unknown. Taking them for empty would make their brokers look light.
 pub(super) fn unknown_loads(model: &Model<'_>) -> Option<String> {
-    let unknown = model.parts.iter().filter(|part| part.awaits_report()).count();
+    let unknown = model.parts.iter().filter(|part| part.lacks_report()).count();
     (unknown > 0).then(|| format!("brokers to report the sizes of {}", counted(unknown, "partition")))
 }
