@@ -182,7 +182,7 @@ fn a_hanging_leader_gives_way_within_the_only_data_centre_that_is_left() {
     scene.kill(&[4]);
     scene.hang(1);
     scene.pass(2_500);
-    assert_eq!((scene.roles(at).0, scene.avoided()), (Some(2), vec![1]));
+    assert_eq!((scene.roles(at).0, scene.avoided()), (Some(2), vec![1, 4]));
 }
 
 #[test]
