@@ -40,8 +40,9 @@ step_core-sim() {
   "$TOOLS/seawall-sim" twice --seeds 1..4
 }
 
+# Unoptimised, a single seed takes over a minute.
 step_service-sim() {
-  "$TOOLS/seawall-sim" services --seeds 1..4
+  "$SIMS/seawall-sim" services --seeds 1..16
 }
 
 # Tests of the tests: each plants a bug and must notice it. One of them takes minutes and is left for the night.
