@@ -4,7 +4,7 @@ use super::buggify::Point;
 use super::sometimes::Sometimes;
 use super::world::World;
 use protocol::ids::BrokerId;
-use protocol::metadata::configs::{PLACEMENT, Placement};
+use protocol::metadata::configs::{LEADERSHIP, PLACEMENT, Placement};
 use protocol::rpc::convert::brokers_wire;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -89,6 +89,10 @@ impl World {
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             if self.quorum.image.placement(id) != Placement::Open {
                 self.place(id, "open");
+            }
+            // The balancer copies nothing to a demoted broker.
+            if self.misses_a_broker() && self.quorum.image.is_demoted(id) {
+                self.set(wire::ResourceKind::ResourceBroker, &id.to_string(), LEADERSHIP, "normal".to_owned());
             }
         }
     }
