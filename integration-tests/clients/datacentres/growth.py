@@ -70,12 +70,13 @@ def grow(cluster: Cluster, quiet_seconds: float) -> dict[str, tuple[float, float
     baseline = load.p99(began, time.monotonic())
     placement, copied = load.placement(), 0
     changes: list[float] = []
-    necessary = 3 * sum(load.records) / 2
+    # Partitions grow meanwhile, each by its weight. So what is copied is counted in weights, too: half of all three replicas is necessary.
+    necessary = 3 * sum(WEIGHTS) / 2
 
     def is_finished() -> bool:
         nonlocal placement, copied
         now = load.placement()
-        copied += sum(len(new - old) * records for (_, old), (_, new), records in zip(placement, now, load.records, strict=True))
+        copied += sum(len(new - old) * weight for (_, old), (_, new), weight in zip(placement, now, WEIGHTS, strict=True))
         if now != placement:
             changes.append(time.monotonic())
         placement = now
@@ -89,8 +90,8 @@ def grow(cluster: Cluster, quiet_seconds: float) -> dict[str, tuple[float, float
     brokers = [broker.id for broker in cluster.brokers]
     sizes = [sum(records for (_, replicas), records in zip(placement, load.records, strict=True) if id in replicas) for id in brokers]
     traffic = [sum(weight for (leader, _), weight in zip(placement, WEIGHTS, strict=True) if leader == id) for id in brokers]
-    megabytes, seconds = copied * len(RECORD) / 1e6, changes[-1] - changes[0]
-    print(f"{megabytes:.0f} MB were copied in {seconds:.0f} s. Before, p99 was {baseline * 1000:.0f} ms.", file=sys.stderr)
+    megabytes, seconds = copied / sum(WEIGHTS) * sum(load.records) * len(RECORD) / 1e6, changes[-1] - changes[0]
+    print(f"Up to {megabytes:.0f} MB were copied in {seconds:.0f} s. Before, p99 was {baseline * 1000:.0f} ms.", file=sys.stderr)
     return {
         "largest deviation of disks": (deviation(sizes), 0.1),
         "largest deviation of leaders' traffic": (deviation(traffic), 0.1),
