@@ -19,7 +19,10 @@ const TOO_LITTLE: u64 = 100 << 20;
 /// A topic of which retention may delete nearly everything.
 const OLD: &str = "old";
 
-/// Size of that topic, MiB: more than the broker needs to accept records again.
+/// A topic with one replica, so that the full broker has nobody to hand its partition over to.
+const ALONE: &str = "alone";
+
+/// Size of [`OLD`], MiB: more than the broker needs to accept records again.
 const OLD_MIB: usize = 240;
 
 /// Metrics of a controller: its Raft term, and whether it is active.
@@ -35,7 +38,7 @@ impl Run {
         let (broker, controller) = (NodeName::broker(1), NodeName::controller(1));
         let disks = [self.move_to_small_disk(broker)?, self.move_to_small_disk(controller)?];
         self.wait_until_in_sync()?;
-        let led = self.led_by(broker, TOPIC)?;
+        let led = self.partition_only_on(broker)?;
         let segments = "segment.bytes=16777216";
         self.cluster.cli_ok(&["topic", "create", OLD, "--partitions", "3", "--replicas", "1", "--config", segments]);
         let old = self.led_by(broker, OLD)?;
@@ -49,7 +52,8 @@ impl Run {
             disk.fill()?;
         }
         self.wait_until_refused(broker, led)?;
-        println!("full: the broker refuses records as DISK_FULL");
+        self.wait_until_replaced(broker)?;
+        println!("full: the broker refuses records as DISK_FULL, and leads only what no other broker can");
         self.cluster.cli_ok(&["topic", "create", "while-full", "--partitions", "3", "--replicas", "2"]);
         self.cluster.cli_ok(&["topic", "delete", "while-full", "--yes"]);
         println!("full: topics are created and deleted");
@@ -83,6 +87,27 @@ impl Run {
         Ok(())
     }
 
+    /// Creates [`ALONE`], and returns the number of the broker's partition, which has one record.
+    fn partition_only_on(&self, broker: NodeName) -> Result<u32, String> {
+        // The balancer would move the partition off the full disk.
+        self.cluster.cli_ok(&["config", "set", "balance.mode=off"]);
+        self.cluster.cli_ok(&["topic", "create", ALONE, "--partitions", "3", "--replicas", "1"]);
+        let partition = self.led_by(broker, ALONE)?;
+        within_patience("the broker takes a record", || match self.send_record(broker, partition)? {
+            None => Ok(partition),
+            other => Err(format!("it answers {other:?}")),
+        })
+    }
+
+    /// Waits until other brokers lead all partitions that have other replicas.
+    fn wait_until_replaced(&self, broker: NodeName) -> Result<(), String> {
+        within_patience("the full broker gives way", || {
+            let topics = self.routing(TOPIC)?.topics;
+            let leads = topics.iter().flat_map(|topic| &topic.partitions).any(|one| one.leader_id == broker.id);
+            if leads { Err("it still leads".to_owned()) } else { Ok(()) }
+        })
+    }
+
     fn move_to_small_disk(&self, name: NodeName) -> Result<SmallDisk, String> {
         self.cluster.kill(name);
         let small = SmallDisk::mount(&self.folder().join(format!("{name}.image")), &self.cluster.data_dir(name))?;
@@ -93,7 +118,7 @@ impl Run {
     }
 
     fn topic(&self) -> Result<RoutingTopic, String> {
-        self.routing(TOPIC)?.topics.into_iter().next().ok_or_else(|| "the topic is unknown".to_owned())
+        self.routing(ALONE)?.topics.into_iter().next().ok_or_else(|| "the topic is unknown".to_owned())
     }
 
     /// A partition that the broker leads. Waits until there is one.
@@ -109,7 +134,6 @@ impl Run {
     /// Sends a record and returns the error, if there is one.
     fn send_record(&self, broker: NodeName, partition: u32) -> Result<Option<ErrorCode>, String> {
         let mut builder = BatchBuilder::new(Compression::None);
-        // The value is a record number far above the victim's, so the two cannot be confused.
         builder.push(1, None, Some(&u64::MAX.to_be_bytes()), &[]).map_err(|error| error.to_string())?;
         let batch = builder.build().map_err(|error| error.to_string())?.into();
         let (address, topic) = (self.cluster.node(broker).address(), self.topic()?.topic_id);
@@ -131,13 +155,9 @@ impl Run {
         self.wait_until_refused(broker, partition)?;
         self.cluster.cli_ok(&["config", "set", "retention.check.interval.ms=1000"]);
         self.cluster.cli_ok(&["topic", "alter", OLD, "--config", "retention.bytes=1048576"]);
-        within_patience("retention has made room", || {
-            // The broker may have lost its leadership while it lagged behind.
-            self.led_by(broker, TOPIC)?;
-            match self.send_record(broker, partition)? {
-                None => Ok(()),
-                other => Err(format!("it answers {other:?}, {} bytes are free", disk.available()?)),
-            }
+        within_patience("retention has made room", || match self.send_record(broker, partition)? {
+            None => Ok(()),
+            other => Err(format!("it answers {other:?}, {} bytes are free", disk.available()?)),
         })?;
         println!("full: retention removed what it may, and the broker takes records again");
         Ok(())
