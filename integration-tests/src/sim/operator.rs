@@ -14,7 +14,7 @@ use controller::decide::command::{Command, Execute};
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::configs::LEADERSHIP;
 use protocol::metadata::record::ConfigResource;
-use protocol::metadata::topics::Topic;
+use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::commands::AdminRequest;
 use protocol::rpc::convert::broker_wire;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -220,6 +220,14 @@ impl World {
         }
     }
 
+    /// Whether a partition has a replica on a broker that is gone for good, and all its other brokers are active. The operator
+    /// knows that the process has ended, and adds `--now` instead of waiting for its grace time, which outlasts a run.
+    fn waits_only_for_the_gone(&self, partition: &Partition) -> bool {
+        let is_gone = |id: BrokerId| self.gone.contains(&id);
+        partition.electable().any(is_gone)
+            && partition.hosts().all(|id| is_gone(id) || self.quorum.image.brokers.is_active(id))
+    }
+
     /// Asks for unclean elections, some time after the faults. A partition of a topic that does not sync may have no replica
     /// left that is known to be complete. If it has one, the controllers must have elected that by now.
     fn recover_unclean(&mut self) -> Result<(), String> {
@@ -245,6 +253,7 @@ impl World {
                         topic: topic.name.clone(),
                         partition: number.into(),
                         unclean: true,
+                        now: self.waits_only_for_the_gone(p),
                         chosen: broker_wire(chosen).into(),
                         ..Default::default()
                     };
