@@ -49,8 +49,10 @@ impl Electorate<'_> {
         if !self.full_rule(old).holds(self.image, &replicas) {
             return None;
         }
+        // A demoted replica will do, or else the observer would stay promoted for as long as the demotion lasts.
+        let can_lead = |b: &BrokerId| self.health(*b) == Fitness::Well && !self.standing.lagging.contains(b);
         match old.promoted.contains(&leader) {
-            true => self.fittest(old, &replicas).filter(|b| self.fitness(*b) == Fitness::Well),
+            true => self.fittest(old, &replicas).filter(can_lead),
             false => Some(leader),
         }
     }
