@@ -78,8 +78,10 @@ fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
     brokers.into_iter().for_each(|node| cluster.stop(node));
     controllers.into_iter().for_each(|node| cluster.kill(node));
     bring_back(&cluster, "dc2");
+    // Brokers that start without a quorum have no metadata, so they cannot say where the controllers are.
+    let survivor = cluster.node(NodeName::controller(2)).address();
     eventually("dc2 fails over, too", || {
-        let output = cluster.cli(&["dc", "failover", "--lost", "local/dc1", "--yes"]);
+        let output = cluster.cli(&["-b", &survivor, "dc", "failover", "--lost", "local/dc1", "--yes"]);
         if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
     });
     cluster.produce("events", 1_000..1_100);
