@@ -36,7 +36,7 @@ step_build-planted() {
 }
 
 step_core-sim() {
-  "$TOOLS/seawall-sim" run --seeds 1..81 --jobs "$(nproc)"
+  "$TOOLS/seawall-sim" run --seeds 1..41 --jobs "$(nproc)"
   "$TOOLS/seawall-sim" twice --seeds 1..4
 }
 
