@@ -67,13 +67,12 @@ step_fuzz() {
   "$TOOLS/seawall-fuzz" --inputs 2000
 }
 
-# At night the nodes are a build that loses its unsynced data when it is killed.
+# The runs with random faults are left for the night: they need optimised nodes that lose their unsynced data when they are killed.
 step_network() {
   install_tool ip iproute2
   install_tool nft nftables
   install_tool iptables-legacy iptables
   local lacking="network faults between real processes: this machine permits no network namespaces"
-  if_possible network "$lacking" "$TOOLS/seawall-network" run --seed 1 --minutes 2 --program "$SEAWALL"
   if_possible network "$lacking" "$TOOLS/seawall-network" pair-cut --times 3 --program "$SEAWALL"
 }
 
