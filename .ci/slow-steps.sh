@@ -60,7 +60,7 @@ step_mutants() {
 }
 
 step_torture() {
-  "$TOOLS/seawall-torture" all --step 30
+  "$SIMS/seawall-torture" all --step 5
 }
 
 step_fuzz() {
