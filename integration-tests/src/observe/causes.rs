@@ -20,8 +20,8 @@ use std::time::Duration;
 const SOCKETS: usize = transport::limits::HTTP_CONNECTIONS_MAX + 20;
 
 /// Size of the small disk, and how much of it is filled. The remainder is less than a broker needs to accept records.
-const DISK: &str = "size=400m";
-const FILLED: &str = "300M";
+const DISK: &str = "size=1200m";
+const FILLED: &str = "1100M";
 
 /// How long a broker is frozen at a time: long enough for the alert, too short for the session timeout.
 const STALL: Duration = Duration::from_millis(1_600);
