@@ -280,7 +280,7 @@ mod tests {
             ("run --seeds 3", "A..B"),
             ("--planted z", "known"),
             ("--q 1", "--q"),
-            ("--with z", "known: groups"),
+            ("--with z", "known: layout, groups"),
             ("--with moves --without moves", "both"),
         ] {
             let error = words(wrong).expect_err(wrong);
