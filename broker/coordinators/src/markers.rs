@@ -21,6 +21,11 @@ use crate::limits::{MARKER_CALLS_APART, MARKER_CALLS_MAX, MARKER_RETRY_MS, MARKE
 /// Bits of a marker's coordinator epoch that count failed calls. The others are the leader epoch of the coordinator.
 const FAILURE_BITS: u32 = 12;
 
+/// From this leader epoch on, only [`LATE_FAILURE_BITS`] count failed calls. Every failover adds tens of thousands to the leader epoch,
+/// and a coordinator epoch that no longer rises refuses no delayed marker. This makes it last for 150 failovers instead of 17.
+const LATE_EPOCH: u32 = 3 << 17;
+const LATE_FAILURE_BITS: u32 = 7;
+
 /// A partition that lacks its marker.
 #[derive(Debug, Clone)]
 struct Missing {
@@ -159,8 +164,11 @@ impl Markers {
     }
 
     fn coordinator_epoch(&self) -> i32 {
-        let failures = self.failures.min((1 << FAILURE_BITS) - 1);
-        let epoch = u64::from(self.leader_epoch.0) << FAILURE_BITS | u64::from(failures);
+        let early = self.leader_epoch.0.min(LATE_EPOCH);
+        let late = self.leader_epoch.0 - early;
+        let bits = if early < LATE_EPOCH { FAILURE_BITS } else { LATE_FAILURE_BITS };
+        let first = (u64::from(early) << FAILURE_BITS) + (u64::from(late) << LATE_FAILURE_BITS);
+        let epoch = first + u64::from(self.failures.min((1 << bits) - 1));
         i32::try_from(epoch).unwrap_or(i32::MAX)
     }
 }
@@ -317,5 +325,14 @@ mod tests {
         let call = calls.remove(0);
         let response = answer(&call.request, KafkaError::None);
         assert_eq!(markers.answered(call, Ok(response), 0).len(), 1);
+    }
+
+    #[test]
+    fn the_coordinator_epoch_still_rises_after_many_failovers() {
+        let epoch = |leader, failures| Markers { failures, ..Markers::new(LeaderEpoch(leader)) }.coordinator_epoch();
+        assert_eq!(epoch(3, 5), (3 << 12) + 5, "as released programs have stored it");
+        for leader in [0, LATE_EPOCH - 1, LATE_EPOCH, 1 << 19, 150 * 30_000] {
+            assert!(epoch(leader, 0) < epoch(leader, 1) && epoch(leader, u32::MAX) < epoch(leader + 1, 0), "{leader}");
+        }
     }
 }
