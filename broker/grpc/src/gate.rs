@@ -36,6 +36,8 @@ pub(crate) struct Authenticated {
     pub(crate) method: Method,
     pub(crate) listener_name: Option<Arc<str>>,
     pub(crate) audit: Audit,
+    /// Whether the listener has any way to log in.
+    pub(crate) has_logins: bool,
 }
 
 /// Who sends a request with these extensions.
@@ -48,7 +50,7 @@ pub(crate) fn caller(listener: Listener, extensions: &Extensions) -> Caller {
         ..Caller::own()
     };
     match extensions.get::<Authenticated>().cloned() {
-        Some(Authenticated { session, method, listener_name, audit }) => {
+        Some(Authenticated { session, method, listener_name, audit, .. }) => {
             Caller { session, method, listener_name, audit, ..caller }
         }
         None => caller,
@@ -137,7 +139,9 @@ where
         let method = method(request.uri().path());
         let peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
         let (listener_name, audit) = (self.gate.policy.name.clone(), self.gate.logins.audit().clone());
-        let entered = move |session| Authenticated { session, method, listener_name, audit };
+        let authentication = &self.gate.policy.authentication;
+        let has_logins = authentication.certificates.is_some() || !authentication.mechanisms.is_empty();
+        let entered = move |session| Authenticated { session, method, listener_name, audit, has_logins };
         let Some(authorization) = request.headers_mut().remove(AUTHORIZATION) else {
             return match self.gate.logins.at_once(&self.gate.policy, &peer) {
                 Some(session) => {

@@ -1,6 +1,7 @@
 //! Offers this broker's metadata to `seawall quorum recover`: its image, and when that was last known to be complete.
 //! The broker answers by itself, since there may be no controller left. It also takes the announcements of new incarnations.
 
+use protocol::error::ApiError;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::convert::{check_cluster, cluster_ref, endpoint, status};
@@ -16,7 +17,7 @@ use tonic::{Request, Response, Status};
 use transport::recovery::{Consent, ImageStream, send_image};
 use uuid::Uuid;
 
-use crate::gate::caller;
+use crate::gate::{Authenticated, caller};
 use engine::metadata::images::Images;
 use engine::time::lease_cell::LeaseCell;
 use membership::link::Controllers;
@@ -47,13 +48,34 @@ fn complete_ms_ago(now: Now, lease_ms: Millis) -> Option<Millis> {
     Some(now.at.saturating_sub(sent))
 }
 
+/// Adds the controllers' addresses to the refusal of a broker without metadata, so that the caller can go on with them. Such a broker has
+/// no ACLs to check, so it names them only on a listener without logins.
+fn refer(refusal: ApiError, controllers: &[Endpoint], has_logins: bool) -> ApiError {
+    if has_logins {
+        return refusal;
+    }
+    let show = |Endpoint { host, port }: &Endpoint| match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    };
+    let value = controllers.iter().map(show).collect::<Vec<_>>().join(",");
+    ApiError { field: "controllers".to_owned(), value, ..refusal }
+}
+
 #[tonic::async_trait]
 impl Recovery for RecoveryService {
     type CopyImageStream = ImageStream;
 
     async fn survey(&self, request: Request<SurveyRequest>) -> Result<Response<SurveyResponse>, Status> {
         let image = self.images.load();
-        caller(Listener::Client, request.extensions()).check_cluster(&image).map_err(status)?;
+        let has_logins = request.extensions().get::<Authenticated>().is_none_or(|entered| entered.has_logins);
+        caller(Listener::Client, request.extensions()).check_cluster(&image).map_err(|refusal| {
+            status(if image.cluster.is_formed() {
+                refusal
+            } else {
+                refer(refusal, &self.controllers.all(), has_logins)
+            })
+        })?;
         let brokers = image.brokers.iter().map(|broker| broker.client.clone());
         let others: BTreeSet<Endpoint> = self.controllers.all().into_iter().chain(brokers).collect();
         let complete = complete_ms_ago(self.lease.now(), self.lease_ms).and_then(|ms| i64::try_from(ms).ok());
@@ -110,7 +132,16 @@ impl succession_server::Succession for RecoveryService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::error::ErrorCode;
     use replica::lease::Lease;
+
+    #[test]
+    fn a_broker_without_metadata_names_its_controllers_only_on_a_listener_without_logins() {
+        let refusal = ApiError::new(ErrorCode::LeaderNotAvailable, "no metadata");
+        let controllers = ["c1", "::1"].map(|host| Endpoint { host: host.to_owned(), port: 9093 });
+        assert_eq!(refer(refusal.clone(), &controllers, false).value, "c1:9093,[::1]:9093");
+        assert_eq!(refer(refusal.clone(), &controllers, true), refusal);
+    }
 
     #[test]
     fn an_image_was_complete_when_the_heartbeat_that_renewed_the_lease_was_sent() {

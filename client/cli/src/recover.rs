@@ -11,7 +11,7 @@ use crate::views::uuid;
 use clap::Args;
 use client_core::config::{ClientConfig, show_address};
 use client_core::limits::{RECOVERY_NODES_MAX, RECOVERY_QUIET_MS, RECOVERY_TIMEOUT_MS};
-use client_core::nodes::{Node, Nodes};
+use client_core::nodes::{Node, Nodes, referrals};
 use protocol::error::ErrorCode;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Endpoint;
@@ -77,13 +77,19 @@ async fn ask_survivors(config: &ClientConfig, recovery: &str) -> Survivors {
             }
         });
         for outcome in futures_util::future::join_all(requests).await {
+            let others = match &outcome {
+                Ok((_, answer)) => {
+                    answer.others.iter().filter_map(|o| endpoint("others", Some(o.clone())).ok()).collect()
+                }
+                Err((_, error)) => referrals(error),
+            };
+            for other in others {
+                if known.len() < RECOVERY_NODES_MAX && known.insert(other.clone()) {
+                    next.push(other);
+                }
+            }
             match outcome {
                 Ok((node, answer)) => {
-                    for other in answer.others.iter().filter_map(|o| endpoint("others", Some(o.clone())).ok()) {
-                        if known.len() < RECOVERY_NODES_MAX && known.insert(other.clone()) {
-                            next.push(other);
-                        }
-                    }
                     // A node may have answered before at another of its addresses.
                     let same = |(_, other): &(Node, SurveyResponse)| {
                         (other.controller_id, other.broker_id, &other.directory)

@@ -3,7 +3,7 @@
 //!
 //! The module is public for `seawall quorum recover` and `dc failover`, which have to ask single nodes while the cluster cannot route requests.
 
-use crate::config::show_address;
+use crate::config::{parse_address, show_address};
 use crate::limits::STREAM_QUEUE;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -217,6 +217,14 @@ impl Node {
             }
         }
     }
+}
+
+/// The controllers that a broker without metadata has named when it refused a [survey](Node::survey).
+pub fn referrals(refusal: &ApiError) -> Vec<Endpoint> {
+    if refusal.field != "controllers" {
+        return Vec::new();
+    }
+    refusal.value.split(',').filter_map(parse_address).collect()
 }
 
 fn timed<Q>(request: Q, within: Duration) -> Request<Q> {

@@ -6,7 +6,7 @@ use crate::exit::{Exit, Failure};
 use crate::views::recovery::SilentNode;
 use client_core::config::show_address;
 use client_core::limits::{FAILOVER_SURVEY_MS, RECOVERY_NODES_MAX};
-use client_core::nodes::{Node, Nodes};
+use client_core::nodes::{Node, Nodes, referrals};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -71,15 +71,17 @@ impl Survey {
         let mut asked: FuturesUnordered<_> = known.iter().cloned().map(ask).collect();
         let mut survey = Self { answers: Vec::new(), silent: Vec::new(), within };
         while let Some((address, outcome)) = asked.next().await {
-            match outcome {
-                Ok((node, answer)) => {
-                    for other in answer.others.iter().filter_map(|other| Endpoint::try_from(other.clone()).ok()) {
-                        if known.len() < RECOVERY_NODES_MAX && known.insert(other.clone()) {
-                            asked.push(ask(other));
-                        }
-                    }
-                    survey.add(node, answer);
+            let others = match &outcome {
+                Ok((_, answer)) => answer.others.iter().filter_map(|at| Endpoint::try_from(at.clone()).ok()).collect(),
+                Err(error) => referrals(error),
+            };
+            for other in others {
+                if known.len() < RECOVERY_NODES_MAX && known.insert(other.clone()) {
+                    asked.push(ask(other));
                 }
+            }
+            match outcome {
+                Ok((node, answer)) => survey.add(node, answer),
                 Err(error) if matches!(error.code, ErrorCode::NotAuthorized | ErrorCode::NotLoggedIn) => {
                     let text = format!("the node at {address} refuses: {}", error.message);
                     return Err(Failure::new(Exit::Denied, text).advise("log in as a super user"));
@@ -106,8 +108,9 @@ impl Survey {
     fn checked(self) -> Result<Self, Failure> {
         let Some((_, first)) = self.answers.first() else {
             let why: Vec<_> = self.silent.iter().map(|node| format!("{}: {}", node.address, node.why)).collect();
-            return Err(Failure::new(Exit::Unreachable, format!("no node answers: {}", why.join("; ")))
-                .advise("give -b the address of a broker or controller that runs"));
+            return Err(Failure::new(Exit::Unreachable, format!("no node answers: {}", why.join("; "))).advise(
+                "give -b the address of a controller that runs: brokers have them in their setting `controllers`",
+            ));
         };
         let cluster = |answer: &SurveyResponse| answer.cluster.as_ref().map(|cluster| cluster.cluster_id.clone());
         if let Some((node, _)) = self.answers.iter().find(|(_, answer)| cluster(answer) != cluster(first)) {
