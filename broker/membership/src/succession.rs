@@ -125,6 +125,8 @@ impl Succession {
         let is_current =
             announced.incarnation == stored.incarnation || follows(announced.incarnation, stored.incarnation);
         if is_current && *stored != announced {
+            // Older programs know only this file. With it, they too stay away from the old controllers.
+            self.data.store_incarnation(announced.incarnation)?;
             Announced::file(&self.data).store(announced.encode().as_bytes())?;
             *stored = announced;
         }
@@ -220,6 +222,7 @@ mod tests {
         assert_eq!(old.hear(announced(rival, "c5")).await, Ok(newer));
 
         // It was killed before it could stop in order.
+        assert_eq!(data.incarnation().expect("a sound disk"), Some(newer), "for a program that ignores announcements");
         let new = start(&data);
         assert_eq!(
             (new.controllers.history.incarnation(), new.controllers.all()),
