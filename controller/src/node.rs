@@ -79,7 +79,7 @@ pub struct RunningController {
     loops: JoinSet<()>,
     /// Makes the certificate task check the files at once.
     reload: Arc<Notify>,
-    directory: DataDir,
+    directory: Arc<DataDir>,
 }
 
 impl Controller {
@@ -101,7 +101,7 @@ impl Controller {
         halt: Halt,
     ) -> Result<RunningController, StartError> {
         let files = Files::new(&storage, &config.data_dir);
-        let directory = open_directory(&config, &storage, &files)?;
+        let directory = Arc::new(open_directory(&config, &storage, &files)?);
         let identity = *directory.identity();
         let tls = certificates(&config, identity.cluster_id)?;
         let (listener, address) = listen("listen", &config.listen)?;
@@ -114,7 +114,7 @@ impl Controller {
         let dialer = tls.clone().map_or_else(Dialer::plain, Dialer::tls);
         let transport = GrpcTransport::new(identity.cluster_id, me, dialer.clone(), Arc::clone(&feed));
         let quorum = start_quorum(&config, me, storage, &directory, Arc::new(transport), &feed, halt.clone()).await?;
-        let succession = Succession::open(files, Arc::clone(&quorum), config.locality.clone(), halt);
+        let succession = Succession::open(files, &directory, Arc::clone(&quorum), config.locality.clone(), halt);
         let succession = succession.await.map_err(QuorumStartError::Disk)?;
         check_cluster(&config, &feed, identity.cluster_id)?;
         compare_address(&config, &quorum);
@@ -170,6 +170,7 @@ fn open_directory(config: &Config, storage: &Arc<dyn Storage>, files: &Files) ->
     loop {
         let directory = DataDir::open(Arc::clone(storage), &config.data_dir, &expected)?;
         if !files.finish_switch(&directory)? {
+            files.settle_format(&directory)?;
             return Ok(directory);
         }
     }

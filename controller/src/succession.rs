@@ -15,24 +15,27 @@ use crate::quorum::recovery::Survivor;
 use crate::quorum::{Halt, Quorum, VoterId, VoterNode, VoterSpec};
 use files::{Files, Standing};
 use log::LogError;
+use log::data_dir::DataDir;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
 use protocol::locality::{DataCentre, Locality};
-use protocol::metadata::failover::{Sites, fail_over};
+use protocol::metadata::failover::{Sites, fail_over, record_lossless};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Endpoint;
-use protocol::metadata::recovery::{are_rivals, follows, next_incarnation};
+use protocol::metadata::recovery::{are_rivals, follows};
 use protocol::rpc::convert;
 use protocol::rpc::pb::recovery::v1::{AnnounceRequest, BeginRequest, FormerBroker, Lineage, SealRequest, Voter};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::sync::MutexGuard;
 use tokio_util::sync::CancellationToken;
 use transport::machine;
 
 pub(crate) struct Succession {
     files: Files,
+    /// Weak, so that the lock on the directory ends with the controller, whatever tasks are left.
+    directory: Weak<DataDir>,
     quorum: Arc<Quorum>,
     halt: Halt,
     pub(crate) locality: Locality,
@@ -81,6 +84,7 @@ impl Succession {
     /// Reads the files, and stops Raft if this controller is sealed or has left its incarnation. Call it before any message is served.
     pub(crate) async fn open(
         files: Files,
+        directory: &Arc<DataDir>,
         quorum: Arc<Quorum>,
         locality: Locality,
         halt: Halt,
@@ -101,6 +105,7 @@ impl Succession {
         }
         let succession = Self {
             files,
+            directory: Arc::downgrade(directory),
             quorum,
             halt,
             locality,
@@ -204,10 +209,13 @@ impl Succession {
     }
 
     /// Writes files. On a full disk the step can be tried again; any other error halts the controller.
-    async fn write(&self, work: impl FnOnce(&Files) -> Result<(), LogError> + Send + 'static) -> Result<(), ApiError> {
+    async fn write<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Files) -> Result<T, LogError> + Send + 'static,
+    ) -> Result<T, ApiError> {
         let files = self.files.clone();
         match machine::blocking(move || work(&files)).await {
-            Ok(Ok(())) => Ok(()),
+            Ok(Ok(done)) => Ok(done),
             Ok(Err(error)) if error.shortage().is_some() => Err(ApiError::new(ErrorCode::DiskFull, error.to_string())),
             Ok(Err(error)) => Err(ApiError::new(ErrorCode::Internal, self.halt.now(&error).to_string())),
             Err(error) => Err(ApiError::new(ErrorCode::ShuttingDown, error.to_string())),
@@ -215,8 +223,9 @@ impl Succession {
     }
 
     async fn stand(&self, standing: Standing) -> Result<(), ApiError> {
-        let stored = standing.clone();
-        self.write(move |files| files.store_standing(&stored)).await?;
+        let stopped = || ApiError::new(ErrorCode::ShuttingDown, "this controller is stopping");
+        let (stored, directory) = (standing.clone(), self.directory.upgrade().ok_or_else(stopped)?);
+        self.write(move |files| files.store_standing(&directory, &stored)).await?;
         *self.standing.lock() = standing;
         Ok(())
     }
@@ -236,9 +245,8 @@ impl Succession {
             seal.survivors.sort_unstable();
             seal.survivors.dedup();
         }
-        // Controllers that have failed over before work without the lost site. They do it again to overrule a rival.
-        let overrules = self.failed_over_from().is_some_and(|from| from == seal.lost)
-            && !self.quorum.status().voters.iter().any(|voter| is_in(&voter.node.locality, &lost));
+        // Controllers that have failed over before are working. They do it again to overrule a rival.
+        let overrules = seal.overrules && self.failed_over_from().is_some_and(|from| from == seal.lost);
         if is_active && !overrules {
             return Err(refused("no failover is needed: this controller is active".to_owned()));
         }
@@ -278,17 +286,29 @@ impl Succession {
         let me = VoterSpec { voter: VoterId { directory: machine::uuid_v4(), ..old.voter }, node: old.node.clone() };
         let controllers = self.former_controllers(&survivor, &lost);
         let voters = u16::try_from(controllers.len()).unwrap_or(u16::MAX);
-        let successor = next_incarnation(incarnation, machine::random());
-        let (sites, at_ms) = (Sites { lost, kept: DataCentre::of(&self.locality) }, clock::wall());
-        self.write(move |files| {
-            let image = fail_over(&survivor.image, successor, voters, &sites, at_ms);
-            files.prepare_founder(&me, &image, &lineage_of(&image, sites.lost.to_string(), controllers))
-        })
-        .await?;
+        let is_lossless = request.lossless && !self.may_have_rival(&survivor);
+        let sites = Sites { lost, kept: DataCentre::of(&self.locality) };
+        let (random, at_ms) = (machine::random(), clock::wall());
+        let preparing = self.write(move |files| {
+            let mut image = fail_over(&survivor.image, random, voters, &sites, at_ms);
+            if is_lossless {
+                record_lossless(&mut image, &survivor.image);
+            }
+            files.prepare_founder(&me, &image, &lineage_of(&image, sites.lost.to_string(), controllers))?;
+            Ok(image.cluster.incarnation)
+        });
+        let successor = preparing.await?;
         tracing::warn!(lost = request.lost, incarnation = successor, "this controller begins a new incarnation");
         *self.standing.lock() = Standing { seal: None, successor, failed_over_from: request.lost };
         self.restart.cancel();
         Ok(successor)
+    }
+
+    /// Whether a rival was heard of, or controllers that the last failover left behind could have begun one unnoticed.
+    fn may_have_rival(&self, survivor: &Survivor) -> bool {
+        let failover = self.lineage().filter(|lineage| !lineage.lost.is_empty());
+        let votes = |former: &Voter| survivor.voter_sets.iter().flatten().any(|spec| spec.voter.id == former.id);
+        !self.rivals.lock().is_empty() || failover.is_some_and(|lineage| !lineage.controllers.iter().all(votes))
     }
 
     /// The voters, and those in the lost data centre that have not come back since an earlier failover.

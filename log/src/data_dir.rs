@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use crate::error::{Damage, LogError};
 use crate::journal::{Journal, JournalConfig};
-use crate::limits::{BROKER_DIRECTORY_VERSION, COMPACTED_DIRECTORY_VERSION, FORMAT_VERSION};
+use crate::limits::{BROKER_DIRECTORY_VERSION, COMPACTED_DIRECTORY_VERSION, FORMAT_VERSION, SEALED_DIRECTORY_VERSION};
 use crate::registry::Registry;
 use crate::spares::{Spares, SparesConfig};
 use crate::state_file::StateFile;
@@ -132,7 +132,7 @@ pub struct DataDir {
 /// The formats that this build reads. A new directory gets the first one.
 fn formats_of(role: Role) -> RangeInclusive<u32> {
     match role {
-        Role::Controller => FORMAT_VERSION..=FORMAT_VERSION,
+        Role::Controller => FORMAT_VERSION..=SEALED_DIRECTORY_VERSION,
         Role::Broker => BROKER_DIRECTORY_VERSION..=COMPACTED_DIRECTORY_VERSION,
     }
 }
@@ -278,6 +278,12 @@ impl DataDir {
     /// refuse the directory. Durable on return.
     pub fn allow_compaction(&self) -> Result<(), LogError> {
         self.change_stored(|stored| stored.format = stored.format.max(COMPACTED_DIRECTORY_VERSION))
+    }
+
+    /// Sets whether builds without failovers refuse this directory, which has to be a controller's. Durable on return.
+    pub fn shut_out_older_builds(&self, shut: bool) -> Result<(), LogError> {
+        assert_eq!(self.identity.role, Role::Controller, "only controllers are sealed");
+        self.change_stored(|stored| stored.format = if shut { SEALED_DIRECTORY_VERSION } else { FORMAT_VERSION })
     }
 
     fn change_stored(&self, change: impl FnOnce(&mut Stored)) -> Result<(), LogError> {

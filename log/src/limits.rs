@@ -18,6 +18,10 @@ pub const BROKER_DIRECTORY_VERSION: u32 = 3;
 /// [`COMPACTED_SEGMENT_VERSION`] would mistake them for damage, so they must not open the directory.
 pub const COMPACTED_DIRECTORY_VERSION: u32 = 4;
 
+/// Version of a controller's data directory while the controller is sealed or has left its incarnation. Builds without
+/// failovers would vote in spite of that, so they must not open the directory.
+pub const SEALED_DIRECTORY_VERSION: u32 = 2;
+
 /// Page of memory, and block of usual file systems, in bytes. Writing a part of a page that is not in memory first
 /// reads it from the disk.
 pub const PAGE_BYTES: u64 = 4096;

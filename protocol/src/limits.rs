@@ -28,13 +28,12 @@ pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// them.
 pub const PARTITION_CHANGE_BYTES_MAX: usize = 32;
 
-/// How much a recovery of the quorum adds to epochs and batch numbers. The surviving image may lack the latest ones, and none may be given
-/// out twice.
+/// The least that a recovery of the quorum or a failover adds to epochs and batch numbers. The surviving image may lack the latest ones,
+/// and none may be given out twice.
 pub const RECOVERY_GAP: u32 = 10_000;
 
-/// How much a failover adds instead: the first number if the name of the lost data centre sorts before that of the other, else the second.
-/// If both sides fail over, or one is recovered, they thus never write under the same epoch, and either can still overtake the other.
-pub const FAILOVER_GAPS: [u32; 2] = [3 * RECOVERY_GAP, 5 * RECOVERY_GAP];
+/// The highest epoch floor of an incarnation, reached after 35,000 recoveries. It leaves half of Kafka's `i32` for elections.
+pub const EPOCH_FLOOR_MAX: u32 = 1 << 30;
 
 /// For this long after a surviving node last heard from a leader of the controllers, a failover assumes that it still leads, ms. With the
 /// default timers that is three election timeouts.

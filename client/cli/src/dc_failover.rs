@@ -14,7 +14,6 @@ use client_core::limits::{FAILOVER_DOUBT_MS, FAILOVER_POLL_MS};
 use protocol::ids::TopicPartition;
 use protocol::locality::DataCentre;
 use protocol::metadata::failover::{Plan, Refusal, Surveyed, blocked, judge, stranded};
-use protocol::metadata::recovery::are_rivals;
 use std::time::Duration;
 use survey::Survey;
 use tokio::time::Instant;
@@ -140,7 +139,9 @@ fn advice(refusal: &Refusal) -> &'static str {
             "start them; with TLS, give --tls-cert and --tls-key; if there are none, use `seawall quorum recover`"
         }
         Refusal::Superseded { .. } => "start the controllers of that incarnation; the others then follow",
-        Refusal::Rivals { .. } => "choose one side, name the other with --lost, and add --overrule",
+        Refusal::Rivals { .. } => {
+            "choose one side, name the other with --lost, and add --overrule; stop the rival's nodes in the site that you keep"
+        }
         Refusal::OtherFailover { .. } => "finish that failover, or undo it with --cancel",
         Refusal::Behind(_) => "start the other surviving controllers, or use `seawall quorum recover`",
     }
@@ -183,7 +184,7 @@ fn verdict_text(plan: &Plan, nodes: &[Surveyed], arguments: &Arguments) -> Strin
     let founder = &nodes[plan.founder];
     if !doubts.is_empty() {
         format!("NOT PROVABLY SAFE: {}", doubts.join("; "))
-    } else if nodes.iter().any(|node| are_rivals(node.incarnation, founder.incarnation)) {
+    } else if plan.overrules {
         format!("{} is overruled: it loses its own changes of metadata, and sets its own records aside", arguments.lost)
     } else {
         format!("safe: every committed change is on a survivor, and {} has the newest log", founder.name)

@@ -7,6 +7,9 @@
 //! switch             the next start puts raft-next in the place of raft
 //! raft-before-N/     the Raft directory that was set aside for incarnation N; only an operator deletes it
 //! ```
+//!
+//! Older programs do not know these files, and would vote in the old incarnation. So while a controller must not vote, its directory has a
+//! format that they refuse. Only such a controller prepares a switch.
 
 use crate::format::write_first_voters;
 use crate::quorum::VoterSpec;
@@ -89,8 +92,16 @@ impl Files {
         Ok(self.load(STANDING)?.unwrap_or_default())
     }
 
-    pub(super) fn store_standing(&self, standing: &Standing) -> Result<(), LogError> {
+    pub(super) fn store_standing(&self, directory: &DataDir, standing: &Standing) -> Result<(), LogError> {
+        if *standing != Standing::default() {
+            directory.shut_out_older_builds(true)?;
+        }
         self.file(STANDING).store(&encode(standing))
+    }
+
+    /// Opens the directory to older programs again once its controller may vote. Call it at the start, after [`Self::finish_switch`].
+    pub(crate) fn settle_format(&self, directory: &DataDir) -> Result<(), LogError> {
+        directory.shut_out_older_builds(self.standing()? != Standing::default())
     }
 
     pub(super) fn lineage(&self) -> Result<Option<Lineage>, LogError> {

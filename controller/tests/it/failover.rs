@@ -105,8 +105,9 @@ impl Sites {
         self.call(id, survey).expect("every controller answers")
     }
 
-    fn seal(&mut self, id: u32, lost: &str) -> SurveyResponse {
-        let request = SealRequest { cluster: self.survey(id).cluster, lost: lost.to_owned(), survivors: vec![id] };
+    fn seal(&self, id: u32, lost: &str, overrules: bool) -> SurveyResponse {
+        let request =
+            SealRequest { cluster: self.survey(id).cluster, lost: lost.to_owned(), survivors: vec![id], overrules };
         let seal = |channel| async { failover_client(channel).seal(request.clone()).await };
         // A leader refuses until it has noticed that its majority is gone.
         wait_until("it is sealed", || self.call(id, seal).ok())
@@ -114,15 +115,27 @@ impl Sites {
 
     fn begin(&self, seen: &SurveyResponse, lost: &str) -> Result<u64, ApiError> {
         let (cluster, last_term, last_index) = (seen.cluster.clone(), seen.last_term, seen.last_index);
-        let request = BeginRequest { cluster, lost: lost.to_owned(), last_term, last_index };
+        let request = BeginRequest { cluster, lost: lost.to_owned(), last_term, last_index, lossless: true };
         let begun = self.call(seen.controller_id, |channel| async { failover_client(channel).begin(request).await });
         begun.map(|answer| answer.incarnation)
     }
 
     /// Returns the founder and the new incarnation. The founder has not started again yet.
-    fn fail_over(&mut self, survivors: [u32; 2], lost: &str) -> (u32, u64) {
-        let sealed = survivors.map(|id| self.seal(id, lost));
-        let newest = sealed.iter().max_by_key(|seen| (seen.last_term, seen.last_index)).expect("two survivors");
+    fn fail_over(&self, survivors: [u32; 2], lost: &str) -> (u32, u64) {
+        self.begin_on_newest(&survivors.map(|id| self.seal(id, lost, false)), lost)
+    }
+
+    /// Makes dc2 fail over again, although its controllers work. Returns the new incarnation.
+    fn overrule(&self) -> u64 {
+        self.begin_on_newest(&[3, 4].map(|id| self.seal(id, DC1, true)), DC1).1
+    }
+
+    fn lossless_since(&self, id: u32) -> Option<u32> {
+        self.cluster.running(id).quorum().committed().cluster.lossless_since.map(|epoch| epoch.0)
+    }
+
+    fn begin_on_newest(&self, sealed: &[SurveyResponse], lost: &str) -> (u32, u64) {
+        let newest = sealed.iter().max_by_key(|seen| (seen.last_term, seen.last_index)).expect("a survivor");
         (newest.controller_id, self.begin(newest, lost).expect("it is sealed"))
     }
 
@@ -171,6 +184,7 @@ fn an_interrupted_failover_keeps_what_only_one_survivor_has_and_the_lost_site_re
     sites.kill(&[3, 4]);
     let (_, second) = sites.fail_over([1, 2], DC2);
     sites.await_quorum(&[1, 2], second, "4000");
+    assert_eq!(sites.lossless_since(1), Some(0));
 }
 
 #[test]
@@ -179,7 +193,7 @@ fn sealed_controllers_give_the_lost_site_no_majority_even_after_a_restart() {
     sites.kill(&[1, 2]);
     let unsealed = sites.begin(&sites.survey(3), DC1).expect_err("it is not sealed");
     assert_eq!(unsealed.code, ErrorCode::RefusedBySafetyRule, "{unsealed}");
-    let seen = [3, 4].map(|id| sites.seal(id, DC1));
+    let seen = [3, 4].map(|id| sites.seal(id, DC1, false));
     let other_log = SurveyResponse { last_index: seen[0].last_index + 1, ..seen[0].clone() };
     assert_eq!(sites.begin(&other_log, DC1).map_err(|error| error.code), Err(ErrorCode::RefusedBySafetyRule));
     sites.kill(&[4]);
@@ -216,7 +230,7 @@ fn rivals_both_report_it_until_one_overrules_the_other() {
         sites.active().into_iter().filter(|id| sites.health(*id).contains("rival-incarnation")).count() == 2
     });
 
-    let (_, newest) = sites.fail_over([3, 4], DC1);
+    let newest = sites.overrule();
     sites.await_quorum(&[1, 2, 3, 4], newest, "2000");
     sites.until("it is over", |sites| {
         sites
@@ -225,6 +239,27 @@ fn rivals_both_report_it_until_one_overrules_the_other() {
             .map(|id| sites.health(id))
             .any(|health| health.starts_with("Ok") && !health.contains("rival"))
     });
+}
+
+#[test]
+fn a_rival_is_overruled_although_a_controller_of_its_site_votes_on_this_side() {
+    let mut sites = Sites::start();
+    sites.kill(&[1, 2]);
+    let (_, ours) = sites.fail_over([3, 4], DC1);
+    sites.await_quorum(&[3, 4], ours, "1000");
+    sites.set("2000");
+    sites.kill(&[3, 4]);
+    sites.up(&[1]);
+    let (_, theirs) = sites.begin_on_newest(&[sites.seal(1, DC2, false)], DC2);
+    sites.await_quorum(&[1], theirs, "1000");
+    sites.kill(&[1]);
+    sites.up(&[2, 3, 4]);
+    sites.await_quorum(&[2, 3, 4], ours, "2000");
+
+    sites.up(&[1]);
+    let newest = sites.overrule();
+    sites.await_quorum(&[1, 2, 3, 4], newest, "2000");
+    assert_eq!(sites.lossless_since(3), None, "controller 1 had not rejoined, whatever the command claims");
 }
 
 #[test]

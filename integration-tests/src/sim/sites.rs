@@ -11,8 +11,7 @@ use super::told::Told;
 use super::wire::Event;
 use super::world::World;
 use protocol::ids::{BrokerId, Millis};
-use protocol::metadata::failover::{Sites, fail_over};
-use protocol::metadata::recovery::next_incarnation;
+use protocol::metadata::failover::{Sites, fail_over, record_lossless};
 
 /// How long the operator takes to declare a data centre lost. What was sent before the outage has arrived by then.
 const FAILOVER_AFTER_MS: Millis = 4_000;
@@ -163,10 +162,10 @@ impl World {
         let named = |dc: u32| area(dc).parse().expect("an area of two parts names a data centre");
         let kept = self.plan.controllers.iter().copied().find(|other| *other != dc).unwrap_or(dc);
         let (sites, survivor) = (Sites { lost: named(dc), kept: named(kept) }, &self.quorum.image);
-        let incarnation = next_incarnation(survivor.cluster.incarnation, self.rng.number());
         let (voters, at_ms) =
             (u16::try_from(self.quorum.members.len()).unwrap_or(0), u64::try_from(wall(self.now)).unwrap_or(0));
-        let first = fail_over(survivor, incarnation, voters, &sites, at_ms);
+        let mut first = fail_over(survivor, self.rng.number(), voters, &sites, at_ms);
+        record_lossless(&mut first, survivor);
         self.trace.note(self.now, None, format_args!("{} is declared lost", area(dc)));
         let lost = &self.quorum.image;
         self.laws.observe(self.now, &Told::Recovered { lost, newest: lost, first: &first })?;

@@ -68,23 +68,32 @@ fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
     assert_eq!(cluster.consume("events"), (0..1_200).collect());
 }
 
+/// Gives the topic `grown` its second partition, and writes one line to that.
+fn grow(cluster: &TestCluster, line: &str) {
+    cluster.cli_ok(&["topic", "alter", "grown", "--partitions", "2"]);
+    cluster.produce_lines("grown", line, &["--partition", "1"]);
+}
+
 #[test]
 fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
     let cluster = two_sites(Options::default());
+    cluster.cli_ok(&["topic", "create", "grown", "--partitions", "1"]);
     lose(&cluster, "dc2");
+    grow(&cluster, "added in dc1\n");
     cluster.produce_lines("events", "only in dc1\n", &["--partition", "0"]);
     // The leader stops in order, so that it stores its high watermark.
     let (controllers, brokers) = ([1, 3].map(NodeName::controller), [1, 3].map(NodeName::broker));
     brokers.into_iter().for_each(|node| cluster.stop(node));
     controllers.into_iter().for_each(|node| cluster.kill(node));
     bring_back(&cluster, "dc2");
-    // Brokers that start without a quorum have no metadata, so they cannot say where the controllers are.
-    let survivor = cluster.node(NodeName::controller(2)).address();
+    // A broker that starts without a quorum has no metadata, and can only say where the controllers are.
+    let survivor = cluster.node(NodeName::broker(2)).address();
     eventually("dc2 fails over, too", || {
         let output = cluster.cli(&["-b", &survivor, "dc", "failover", "--lost", "local/dc1", "--yes"]);
         if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
     });
     cluster.produce("events", 1_000..1_100);
+    grow(&cluster, "added in dc2\n");
 
     bring_back(&cluster, "dc1");
     for broker in [1, 2] {
@@ -93,8 +102,15 @@ fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
     fail_over(&cluster, "dc1", &["--overrule"]);
     let health = await_finding(&cluster, 2, "records-set-aside");
     let directory = health.split("log dump --records ").nth(1).and_then(|rest| rest.split('`').next());
-    let printed = cluster.cli_ok(&["log", "dump", "--records", directory.expect("health has the command")]);
-    assert!(printed.contains("only in dc1"), "{printed}");
+    eventually("the records of both topics are set aside", || {
+        let printed = cluster.cli_ok(&["log", "dump", "--records", directory.expect("health has the command")]);
+        if printed.contains("only in dc1") && printed.contains("added in dc1") { Ok(()) } else { Err(printed) }
+    });
+    assert_eq!(
+        cluster.consume_lines("grown"),
+        "added in dc2
+"
+    );
     assert_eq!(cluster.consume("events"), (0..1_100).collect());
 
     eventually("nothing is left to report", || {

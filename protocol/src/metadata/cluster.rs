@@ -1,7 +1,7 @@
 //! The cluster as a whole: identity, incarnation, finalized version, counters.
 
 use super::record::DataCentreLost;
-use crate::ids::BrokerEpoch;
+use crate::ids::{BrokerEpoch, LeaderEpoch};
 use crate::locality::DataCentre;
 use uuid::Uuid;
 
@@ -23,6 +23,10 @@ pub struct ClusterImage {
     /// The data centres that count as lost, ordered by name.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub lost_dcs: Vec<DataCentreLost>,
+    /// The failovers since this leader epoch were provably safe, so they lost no committed record of it or a later one. None: the latest
+    /// recovery or failover was not, or there was none.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub lossless_since: Option<LeaderEpoch>,
 }
 
 impl ClusterImage {

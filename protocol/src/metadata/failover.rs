@@ -12,10 +12,9 @@ use super::configs::DC_LOSS_POLICY;
 use super::features::Feature;
 use super::image::MetadataImage;
 use super::record::{ConfigResource, DataCentreLost, LossCause};
-use super::recovery::begin_after_gap;
+use super::recovery::{Origin, begin_again, epoch_floor, next_incarnation_of};
 use super::topics::{Partition, Topic};
 use crate::ids::{BrokerId, TopicPartition};
-use crate::limits::FAILOVER_GAPS;
 use crate::locality::DataCentre;
 
 /// The two sides of a failover.
@@ -26,15 +25,23 @@ pub struct Sites {
     pub kept: DataCentre,
 }
 
-/// The first image of `incarnation`. `survivor` has the whole log of the [founder](Plan::founder) applied, committed or not. `voters`: how
-/// many controllers there were. `at_ms`: the time, in ms since 1970.
-pub fn fail_over(survivor: &MetadataImage, incarnation: u64, voters: u16, sites: &Sites, at_ms: u64) -> MetadataImage {
-    let gap = FAILOVER_GAPS[usize::from(sites.lost > sites.kept)];
-    let mut image = begin_after_gap(survivor, incarnation, voters, gap);
+/// The first image of a new incarnation, whose number `random` makes unique. `survivor` has the whole log of the
+/// [founder](Plan::founder) applied, committed or not. `voters`: how many controllers there were. `at_ms`: the time, in ms since 1970.
+pub fn fail_over(survivor: &MetadataImage, random: u64, voters: u16, sites: &Sites, at_ms: u64) -> MetadataImage {
+    let origin = if sites.lost > sites.kept { Origin::SecondSiteLost } else { Origin::FirstSiteLost };
+    let mut image = begin_again(survivor, next_incarnation_of(origin, survivor.cluster.incarnation, random), voters);
     if image.cluster.allows(Feature::DataCentreLoss) {
         image.cluster.lose(DataCentreLost { dc: sites.lost.clone(), cause: LossCause::Failover, at_ms });
     }
     image
+}
+
+/// Records in `first`, which [`fail_over`] has made of `survivor`, that the failover was provably safe and replaces no rival.
+pub fn record_lossless(first: &mut MetadataImage, survivor: &MetadataImage) {
+    if first.cluster.allows(Feature::DataCentreLoss) {
+        let before = &survivor.cluster;
+        first.cluster.lossless_since = Some(before.lossless_since.unwrap_or(epoch_floor(before.incarnation)));
+    }
 }
 
 /// The replicas outside the lost data centre that have every committed record.

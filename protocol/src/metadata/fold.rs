@@ -12,7 +12,7 @@ use super::record::{
     BrokerRef, BrokerRegistered, ConfigResource, Fact, GroupConfigChanged, LeaderChange, PartitionChange,
     PartitionReplicationChanged, PartitionsCreated, TopicFollowsGoal, TopicReplicationChanged, UncleanElection,
 };
-use super::topics::Topic;
+use super::topics::{Partition, Topic};
 use crate::ids::{TopicId, TopicPartition};
 
 impl MetadataImage {
@@ -103,8 +103,9 @@ impl MetadataImage {
     }
 
     fn fold_new_partitions(&mut self, fact: &PartitionsCreated, delta: &mut Delta) {
+        let leader_epoch = self.cluster.first_leader_epoch();
         for (partition, assignment) in (fact.first..).zip(&fact.assignments) {
-            self.topics.restore_partition(fact.topic, assignment.clone().into());
+            self.topics.restore_partition(fact.topic, Partition { leader_epoch, ..assignment.clone().into() });
             delta.partitions.insert(TopicPartition { topic: fact.topic, partition });
         }
     }

@@ -2,20 +2,58 @@
 //!
 //! The survivor may lack the last facts. So all counters skip ahead, or an epoch from a lost fact could be given out again and two leaders
 //! could write under it. Every broker begins fenced and has to prove what it kept.
+//!
+//! How far they skip follows from the number of the incarnation alone, see [`epoch_floor`]. So incarnations that know nothing of each other
+//! still use different epochs, and a later generation uses higher ones than every earlier one.
 
 use super::batch::chain;
 use super::brokers::BrokerState;
+use super::cluster::ClusterImage;
+use super::features::Feature;
 use super::image::MetadataImage;
 use super::topics::Partition;
 use crate::ids::{BatchNo, BrokerEpoch, LeaderEpoch, PartitionEpoch};
-use crate::limits::RECOVERY_GAP;
+use crate::limits::{EPOCH_FLOOR_MAX, RECOVERY_GAP};
 
 /// The number of an incarnation is its generation times this, plus a random part, so that two recoveries of a cluster begin different ones.
 const GENERATION: u64 = 1_000_000_000;
 
+/// How an incarnation began. Within a generation, each origin has its own range of numbers and its own epoch floor.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Origin {
+    Recovery = 0,
+    /// A failover from the data centre whose name sorts first.
+    FirstSiteLost = 1,
+    SecondSiteLost = 2,
+}
+
+const ORIGINS: u64 = 3;
+const NUMBERS_PER_ORIGIN: u64 = GENERATION.div_ceil(ORIGINS);
+
 /// The number of the incarnation that a recovery of `old` begins. `random` makes it unique.
 pub fn next_incarnation(old: u64, random: u64) -> u64 {
-    (old / GENERATION + 1) * GENERATION + 1 + random % (GENERATION - 1)
+    next_incarnation_of(Origin::Recovery, old, random)
+}
+
+pub(super) fn next_incarnation_of(origin: Origin, old: u64, random: u64) -> u64 {
+    let first = (old / GENERATION + 1) * GENERATION + origin as u64 * NUMBERS_PER_ORIGIN;
+    first + 1 + random % (NUMBERS_PER_ORIGIN - ORIGINS)
+}
+
+/// How far the counters of an incarnation have skipped ahead in all: one [`RECOVERY_GAP`] more than those of the origin before it, and 0
+/// in a cluster that was never recovered.
+pub fn epoch_floor(incarnation: u64) -> LeaderEpoch {
+    let Some(earlier) = (incarnation / GENERATION).checked_sub(1) else { return LeaderEpoch(0) };
+    let gaps = earlier * ORIGINS + incarnation % GENERATION / NUMBERS_PER_ORIGIN + 1;
+    LeaderEpoch(u32::try_from(gaps * u64::from(RECOVERY_GAP)).unwrap_or(u32::MAX).min(EPOCH_FLOOR_MAX))
+}
+
+impl ClusterImage {
+    /// The leader epoch of a new partition. Another incarnation may have added a partition with the same number, and only the epochs
+    /// tell the two logs apart. Older programs start at 0, and all nodes have to build the same image.
+    pub(super) fn first_leader_epoch(&self) -> LeaderEpoch {
+        if self.allows(Feature::DataCentreLoss) { epoch_floor(self.incarnation) } else { LeaderEpoch(0) }
+    }
 }
 
 /// Whether a node of incarnation `old` may join `new`. If an incarnation was recovered twice, neither result follows the other.
@@ -36,26 +74,27 @@ pub fn is_across_recovery(earlier: LeaderEpoch, later: LeaderEpoch) -> bool {
 
 /// The first image of `incarnation`. `voters`: how many controllers there were, 0 if that is not known.
 pub fn begin_again(survivor: &MetadataImage, incarnation: u64, voters: u16) -> MetadataImage {
-    begin_after_gap(survivor, incarnation, voters, RECOVERY_GAP)
-}
-
-/// Like [`begin_again`], with all counters skipping ahead by `gap`.
-pub(super) fn begin_after_gap(survivor: &MetadataImage, incarnation: u64, voters: u16, gap: u32) -> MetadataImage {
+    let floor = epoch_floor(survivor.cluster.incarnation).0;
+    let gap = epoch_floor(incarnation).0.saturating_sub(floor).max(RECOVERY_GAP);
+    // A counter is below its floor if an older program made the last recovery, or at an older `metadata.version`.
+    let skip = |counter: u32| counter.max(floor).saturating_add(gap);
+    let skip_wide = |counter: u64| counter.max(floor.into()) + u64::from(gap);
     let mut image = survivor.clone();
-    image.batch_no = BatchNo(survivor.batch_no.0 + u64::from(gap));
+    image.batch_no = BatchNo(skip_wide(survivor.batch_no.0));
     image.chain_hash = chain(survivor.chain_hash, &incarnation.to_le_bytes());
     image.cluster.incarnation = incarnation;
     // If the quorum is lost again before all controllers were replaced, the number from the first time counts.
     image.cluster.former_voters = survivor.cluster.former_voters.max(voters);
-    image.cluster.last_broker_epoch = BrokerEpoch(survivor.cluster.last_broker_epoch.0 + u64::from(gap));
+    image.cluster.last_broker_epoch = BrokerEpoch(skip_wide(survivor.cluster.last_broker_epoch.0));
+    image.cluster.lossless_since = None;
     for broker in survivor.brokers.iter() {
         image.brokers.update(broker.id, |b| b.state = BrokerState::Fenced);
     }
     for topic in survivor.topics.iter() {
         for (at, old) in topic.numbered() {
             let new = Partition {
-                leader_epoch: LeaderEpoch(old.leader_epoch.0.saturating_add(gap)),
-                partition_epoch: PartitionEpoch(old.partition_epoch.0.saturating_add(gap)),
+                leader_epoch: LeaderEpoch(skip(old.leader_epoch.0)),
+                partition_epoch: PartitionEpoch(skip(old.partition_epoch.0)),
                 ..old.clone()
             };
             image.topics.set_partition(at, new);
@@ -77,6 +116,16 @@ mod tests {
         assert!(!follows(one, other) && !follows(other, one) && !follows(1, one) && !follows(one, one));
         assert!(follows(next_incarnation(one, 7), other), "a recovery after both");
         assert!(next_incarnation(u64::from(u32::MAX), u64::MAX) > u64::from(u32::MAX));
+    }
+
+    #[test]
+    fn the_floor_rises_with_origin_and_generation_whatever_the_random_part_and_fits_an_i32() {
+        for random in [0, NUMBERS_PER_ORIGIN - ORIGINS - 1, NUMBERS_PER_ORIGIN, u64::MAX] {
+            let origins = [Origin::Recovery, Origin::FirstSiteLost, Origin::SecondSiteLost];
+            let after = |old| origins.map(|origin| epoch_floor(next_incarnation_of(origin, old, random)).0);
+            assert_eq!((after(1), after(2 * GENERATION - 1)), ([10_000, 20_000, 30_000], [40_000, 50_000, 60_000]));
+        }
+        assert_eq!([0, 1, u64::MAX].map(|incarnation| epoch_floor(incarnation).0), [0, 0, EPOCH_FLOOR_MAX]);
     }
 
     #[test]

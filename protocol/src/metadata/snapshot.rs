@@ -5,7 +5,9 @@
 mod restored;
 mod stream;
 
-pub use restored::{PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded, records};
+pub use restored::{
+    LosslessRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded, records,
+};
 pub use stream::{SnapshotDecoder, SnapshotError};
 
 use super::image::MetadataImage;

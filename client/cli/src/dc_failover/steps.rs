@@ -27,8 +27,12 @@ pub(super) async fn seal(survey: &mut Survey, plan: &Plan, lost: &DataCentre) ->
     let survivors: Vec<u32> = plan.survivors.iter().map(|index| survey.answers[*index].1.controller_id).collect();
     for index in &plan.survivors {
         let (node, answer) = &mut survey.answers[*index];
-        let request =
-            SealRequest { cluster: answer.cluster.clone(), lost: lost.to_string(), survivors: survivors.clone() };
+        let request = SealRequest {
+            cluster: answer.cluster.clone(),
+            lost: lost.to_string(),
+            survivors: survivors.clone(),
+            overrules: plan.overrules,
+        };
         let sealed = node.seal(request, STEP).await;
         *answer = sealed.map_err(|error| interrupted(failed("was not sealed", answer, &error)))?;
     }
@@ -39,7 +43,9 @@ pub(super) async fn seal(survey: &mut Survey, plan: &Plan, lost: &DataCentre) ->
 pub(super) async fn begin(survey: &Survey, plan: &Plan, lost: &DataCentre) -> Result<u64, Failure> {
     let (node, answer) = &survey.answers[plan.founder];
     let (cluster, last_term, last_index) = (answer.cluster.clone(), answer.last_term, answer.last_index);
-    let begun = node.begin(BeginRequest { cluster, lost: lost.to_string(), last_term, last_index }, STEP).await;
+    let lossless = plan.doubts.is_empty() && !plan.overrules;
+    let begun =
+        node.begin(BeginRequest { cluster, lost: lost.to_string(), last_term, last_index, lossless }, STEP).await;
     begun.map_err(|error| interrupted(failed("has not confirmed the new incarnation", answer, &error)))
 }
 

@@ -21,8 +21,32 @@ fn start(files: &Files) -> Option<DataDir> {
     loop {
         let directory = DataDir::open(Arc::clone(&files.storage), &files.root, &expected).ok()?;
         if !files.finish_switch(&directory).ok()? {
+            files.settle_format(&directory).ok()?;
             return Some(directory);
         }
+    }
+}
+
+/// Released programs open a controller's directory only if it has format 1.
+fn is_open_to_older_programs(files: &Files) -> bool {
+    files.file("identity").load().expect("readable").expect("it is formatted")[0] == 1
+}
+
+#[test]
+fn older_programs_refuse_the_directory_for_as_long_as_its_controller_must_not_vote() {
+    let (storage, root): (Arc<dyn Storage>, _) = (Arc::new(MemStorage::new()), Path::new("/data"));
+    format_controller(&storage, root, Uuid::nil(), ControllerId(3), OLD, &voters(OLD)).expect("an empty disk");
+    let files = Files::new(&storage, root);
+    let sealed = Standing { seal: Some(SealRequest::default()), ..Standing::default() };
+    for standing in [sealed, Standing { successor: 7, ..Standing::default() }] {
+        let directory = start(&files).expect("it starts");
+        assert!(is_open_to_older_programs(&files));
+        files.store_standing(&directory, &standing).expect("a sound disk");
+        assert!(!is_open_to_older_programs(&files));
+        drop(directory);
+        let directory = start(&files).expect("this program still starts");
+        assert!(!is_open_to_older_programs(&files));
+        files.store_standing(&directory, &Standing::default()).expect("a sound disk");
     }
 }
 
@@ -35,7 +59,7 @@ fn a_power_cut_during_a_switch_leaves_the_sealed_old_incarnation_or_the_whole_ne
         let (storage, root): (Arc<dyn Storage>, _) = (Arc::new(disk.clone()), Path::new("/data"));
         format_controller(&storage, root, Uuid::nil(), ControllerId(3), OLD, &voters(OLD)).expect("an empty disk");
         let files = Files::new(&storage, root);
-        files.store_standing(&sealed).expect("a sound disk");
+        files.store_standing(&start(&files).expect("it starts"), &sealed).expect("a sound disk");
         files.file(RAFT_BEGAN).store(b"began").expect("a sound disk");
 
         let cut_at = disk.calls() + calls;
@@ -47,7 +71,10 @@ fn a_power_cut_during_a_switch_leaves_the_sealed_old_incarnation_or_the_whole_ne
         disk.set_hook(None);
         disk.crash(&mut || keeps);
 
+        let was_open = is_open_to_older_programs(&files);
+        assert!(!was_open || !files.exists(&root.join(SWITCH)).expect("readable"), "after {calls} calls");
         let directory = start(&files).expect("it starts").identity().directory;
+        assert_eq!(is_open_to_older_programs(&files), directory == NEW, "after {calls} calls");
         let began = files.file(RAFT_BEGAN).load().expect("readable").is_some();
         let found = (files.standing().expect("readable"), files.lineage().expect("readable"), began);
         if directory == NEW {
@@ -64,7 +91,7 @@ fn a_power_cut_during_a_switch_leaves_the_sealed_old_incarnation_or_the_whole_ne
 
 #[test]
 fn version_1_of_the_files_stays_readable() {
-    let seal = SealRequest { cluster: None, lost: "e/a".to_owned(), survivors: vec![3, 4] };
+    let seal = SealRequest { cluster: None, lost: "e/a".to_owned(), survivors: vec![3, 4], overrules: false };
     let standing = Standing { seal: Some(seal), successor: 7, failed_over_from: "e/b".to_owned() };
     assert_eq!(encode(&standing), b"\x01\x0a\x09\x12\x03e/a\x1a\x02\x03\x04\x10\x07\x1a\x03e/b");
     assert_eq!(encode(&Switch { incarnation: 7, directory: Bytes::from_static(b"d") }), b"\x01\x08\x07\x12\x01d");

@@ -1,8 +1,10 @@
 //! Verdicts on surveys, and the first image after a failover.
 
 use super::*;
+use crate::ids::LeaderEpoch;
 use crate::limits::FAILOVER_QUIET_MS;
-use crate::metadata::recovery::{begin_again, is_across_recovery, next_incarnation};
+use crate::metadata::record::{Assignment, Fact, PartitionsCreated};
+use crate::metadata::recovery::{is_across_recovery, next_incarnation};
 use crate::metadata::snapshot;
 use crate::testing::{FactGen, applied};
 use uuid::Uuid;
@@ -65,7 +67,10 @@ fn a_failover_without_doubts_has_a_survivor_in_every_majority() {
 #[test]
 fn the_newest_log_begins_the_incarnation() {
     let mut nodes = dc2();
-    assert_eq!(judge(&dc(1), &nodes, false), Ok(Plan { survivors: vec![1, 0], founder: 1, doubts: Vec::new() }));
+    assert_eq!(
+        judge(&dc(1), &nodes, false),
+        Ok(Plan { survivors: vec![1, 0], founder: 1, doubts: Vec::new(), overrules: false })
+    );
     log(&mut nodes[0]).last = (5, 19);
     assert_eq!(judge(&dc(1), &nodes, false).map(|plan| plan.founder), Ok(0), "a later term beats more entries");
     nodes[2].batch_no = 11;
@@ -126,9 +131,30 @@ fn a_rival_is_overruled_only_on_request_and_only_in_the_lost_site() {
     let mut nodes = vec![failed_over(3, ours), failed_over(1, theirs)];
     log(&mut nodes[0]).is_active = true;
     assert!(matches!(judge(&dc(1), &nodes, false), Err(Refusal::Rivals { .. })));
-    assert_eq!(judge(&dc(1), &nodes, true), Ok(Plan { survivors: vec![0], founder: 0, doubts: Vec::new() }));
+    assert_eq!(
+        judge(&dc(1), &nodes, true),
+        Ok(Plan { survivors: vec![0], founder: 0, doubts: Vec::new(), overrules: true })
+    );
     nodes.push(Surveyed { incarnation: theirs, ..broker(3, 2) });
     assert!(matches!(judge(&dc(1), &nodes, true), Err(Refusal::Rivals { node, .. }) if node == "broker 3"));
+}
+
+#[test]
+fn a_rival_is_overruled_after_a_controller_of_its_site_has_joined_this_side() {
+    let (ours, theirs) = (next_incarnation(1, 7), next_incarnation(1, 8));
+    let member = |id| {
+        let mut node = Surveyed { incarnation: ours, ..controller(id, 2, (2, 5)) };
+        log(&mut node).voter_sets[0].retain(|voter| voter.id != 1);
+        (log(&mut node).failed_over_from, log(&mut node).is_active) = (Some(dc(1)), id == 2);
+        node
+    };
+    let nodes = [member(3), member(4), member(2), failed_over(1, theirs)];
+    assert!(matches!(judge(&dc(1), &nodes, false), Err(Refusal::Rivals { .. })));
+    let plan = Plan { survivors: vec![0, 1], founder: 0, doubts: Vec::new(), overrules: true };
+    assert_eq!(judge(&dc(1), &nodes, true), Ok(plan));
+    assert!(matches!(judge(&dc(1), &nodes[..3], true), Err(Refusal::Alive(_))), "there is no rival");
+    let doubts = judge(&dc(1), &nodes[1..], true).map(|plan| plan.doubts);
+    assert_eq!(doubts, Ok(vec![Doubt::MajorityMissing { missing: 2, voters: 3 }]), "controllers 2 and 3 could go on");
 }
 
 fn survivor() -> MetadataImage {
@@ -137,31 +163,92 @@ fn survivor() -> MetadataImage {
     image
 }
 
+fn side(image: &MetadataImage, lost: u32, kept: u32) -> MetadataImage {
+    fail_over(image, 7, 4, &Sites { lost: dc(lost), kept: dc(kept) }, 5)
+}
+
+/// What a recovery, and a failover to either side, make of the image.
+fn successors(old: &MetadataImage) -> [MetadataImage; 3] {
+    [begin_again(old, next_incarnation(old.cluster.incarnation, 7), 4), side(old, 1, 2), side(old, 2, 1)]
+}
+
+/// Checks that a recovery seems to lie between any two incarnations of two generations, whichever of the first the second began from.
+fn assert_rises(old: &MetadataImage, epoch: impl Fn(&MetadataImage) -> LeaderEpoch) {
+    let first = successors(old);
+    for source in &first {
+        let second = successors(source);
+        let rising: Vec<LeaderEpoch> = [old].into_iter().chain(&first).chain(&second).map(&epoch).collect();
+        assert!(rising.windows(2).all(|pair| is_across_recovery(pair[0], pair[1])), "{rising:?}");
+    }
+}
+
+fn epoch_of_an_old_partition(image: &MetadataImage) -> LeaderEpoch {
+    image.topics.iter().flat_map(|topic| topic.partitions.iter()).next().expect("a partition").leader_epoch
+}
+
+fn epoch_of_an_added_partition(image: &MetadataImage) -> LeaderEpoch {
+    let topic = image.topics.iter().find(|topic| topic.is_live()).expect("a topic");
+    let first = u32::try_from(topic.partitions.len()).expect("a few partitions");
+    let replicas = vec![image.brokers.iter().next().expect("a broker").id];
+    let assignments = vec![Assignment { replicas, ..Assignment::default() }];
+    let added = applied(image, &[Fact::PartitionsCreated(PartitionsCreated { topic: topic.id, first, assignments })]).0;
+    added.topics.partition(TopicPartition { topic: topic.id, partition: first }).expect("it was added").leader_epoch
+}
+
+#[test]
+fn partitions_that_both_sides_add_never_start_at_the_same_epoch() {
+    let mut old = survivor();
+    assert_rises(&old, epoch_of_an_added_partition);
+    old.cluster.metadata_version = 5;
+    assert_eq!(epoch_of_an_added_partition(&side(&old, 1, 2)), LeaderEpoch(0), "as released programs apply the fact");
+}
+
 #[test]
 fn the_two_sides_of_a_failover_never_write_under_the_same_epoch() {
+    assert_rises(&survivor(), epoch_of_an_old_partition);
+    // Producer ids are made of broker epochs.
+    assert_rises(&survivor(), |image| LeaderEpoch(u32::try_from(image.cluster.last_broker_epoch.0).expect("small")));
+}
+
+#[test]
+fn an_incarnation_that_a_released_program_began_is_followed_above_all_its_rivals() {
     let old = survivor();
-    let side = |image: &MetadataImage, lost, kept| {
-        let incarnation = next_incarnation(image.cluster.incarnation, 7);
-        fail_over(image, incarnation, 4, &Sites { lost: dc(lost), kept: dc(kept) }, 5)
+    let [mut released, _, rival] = successors(&old);
+    // Released programs skip one gap, and draw the number from the whole generation.
+    released.cluster.incarnation = 1_999_999_999;
+    for next in successors(&released) {
+        assert!(is_across_recovery(epoch_of_an_old_partition(&rival), epoch_of_an_old_partition(&next)));
+    }
+}
+
+#[test]
+fn safe_failovers_are_remembered_until_one_may_have_lost_records() {
+    let safely = |old: &MetadataImage| {
+        let mut new = side(old, 1, 2);
+        record_lossless(&mut new, old);
+        new
     };
-    let epoch = |image: &MetadataImage| {
-        image.topics.iter().flat_map(|topic| topic.partitions.iter()).next().expect("a partition").leader_epoch
-    };
-    let (one, other) = (side(&old, 1, 2), side(&old, 2, 1));
-    let recovered = begin_again(&old, next_incarnation(1, 7), 4);
-    let rising = [&old, &recovered, &one, &other, &side(&one, 1, 2), &side(&other, 2, 1)].map(epoch);
-    assert!(rising.windows(2).all(|pair| is_across_recovery(pair[0], pair[1])), "{rising:?}");
+    let mut old = survivor();
+    let twice = safely(&safely(&old));
+    assert_eq!(twice.cluster.lossless_since, Some(LeaderEpoch(0)));
+    assert_eq!(snapshot::decode(snapshot::encode(&twice)).as_ref(), Ok(&twice));
+    for lossy in successors(&twice) {
+        assert_eq!(lossy.cluster.lossless_since, None);
+        assert_eq!(safely(&lossy).cluster.lossless_since, Some(epoch_floor(lossy.cluster.incarnation)));
+    }
+    old.cluster.metadata_version = 5;
+    assert_eq!(safely(&old).cluster.lossless_since, None);
 }
 
 #[test]
 fn the_loss_is_recorded_once_the_metadata_version_allows_it() {
     let (mut old, sites) = (survivor(), Sites { lost: dc(1), kept: dc(2) });
     old.cluster.lost_dcs.clear();
-    let new = fail_over(&old, next_incarnation(1, 7), 4, &sites, 5);
+    let new = fail_over(&old, 7, 4, &sites, 5);
     assert_eq!(new.cluster.lost_dcs, [DataCentreLost { dc: dc(1), cause: LossCause::Failover, at_ms: 5 }]);
     assert_eq!(snapshot::decode(snapshot::encode(&new)).as_ref(), Ok(&new));
     old.cluster.metadata_version = 5;
-    assert_eq!(fail_over(&old, next_incarnation(1, 7), 4, &sites, 5).cluster.lost_dcs, []);
+    assert_eq!(fail_over(&old, 7, 4, &sites, 5).cluster.lost_dcs, []);
 }
 
 #[test]

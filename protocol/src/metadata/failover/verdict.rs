@@ -67,6 +67,8 @@ pub struct Plan {
     pub founder: usize,
     /// Empty if the failover is provably safe.
     pub doubts: Vec<Doubt>,
+    /// Whether it replaces a rival. The survivors are then sealed although they work.
+    pub overrules: bool,
 }
 
 /// Why a failover is not provably safe.
@@ -107,7 +109,7 @@ pub enum Refusal {
 type Survivor<'a> = (usize, &'a Surveyed, &'a Log);
 
 /// Decides on the failover from `lost`. With `overrule`, survivors that have failed over before do so again if the other side has too, so
-/// that it has to follow them.
+/// that it has to follow them. Controllers of that side that have joined them since count as missing, as in any failover.
 pub fn judge(lost: &DataCentre, nodes: &[Surveyed], overrule: bool) -> Result<Plan, Refusal> {
     let survivors = survivors(lost, nodes);
     let Some(&(founder, source, log)) = survivors.first() else {
@@ -120,9 +122,10 @@ pub fn judge(lost: &DataCentre, nodes: &[Surveyed], overrule: bool) -> Result<Pl
     }
     let is_resumed = seals().next().is_some();
     let has_voters_there = log.voter_sets.iter().flatten().any(|voter| voter.dc == *lost);
-    let has_failed_over = !has_voters_there && log.failed_over_from.as_ref() == Some(lost);
+    let began_without = log.failed_over_from.as_ref() == Some(lost);
+    let has_failed_over = began_without && !has_voters_there;
     let rivals = || nodes.iter().filter(|node| are_rivals(node.incarnation, source.incarnation));
-    let overrules = has_failed_over && (is_resumed || (overrule && rivals().next().is_some()));
+    let overrules = (has_failed_over && is_resumed) || (began_without && overrule && rivals().next().is_some());
     if let Some(rival) = rivals().find(|rival| !overrules || rival.dc != *lost) {
         return Err(Refusal::Rivals { node: rival.name.clone(), theirs: rival.incarnation, ours: source.incarnation });
     }
@@ -146,7 +149,7 @@ pub fn judge(lost: &DataCentre, nodes: &[Surveyed], overrule: bool) -> Result<Pl
         }
     }
     let doubts = doubts(&survivors, log);
-    Ok(Plan { survivors: survivors.iter().map(|(index, ..)| *index).collect(), founder, doubts })
+    Ok(Plan { survivors: survivors.iter().map(|(index, ..)| *index).collect(), founder, doubts, overrules })
 }
 
 /// The controllers to unseal in order to undo an interrupted failover, and a doubt if it may have gone too far for that. The founder comes

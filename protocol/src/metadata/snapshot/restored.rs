@@ -12,7 +12,7 @@ use super::super::record::{
     METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, TopicFollowsGoal, UncleanElection,
 };
 use super::super::topics::{Partition, Topic, number};
-use crate::ids::{BatchNo, TopicId, TopicPartition};
+use crate::ids::{BatchNo, LeaderEpoch, TopicId, TopicPartition};
 use crate::limits::SNAPSHOT_PARTITIONS_PER_FACT;
 use access::{Access, Change};
 use rpds::VectorSync;
@@ -50,6 +50,8 @@ pub enum Restored {
     LossRestored(DataCentreLost),
     /// A topic whose replication factor follows its survival goal.
     FollowsGoalRestored(TopicFollowsGoal),
+    /// Only written if the latest failover was provably safe.
+    LosslessRestored(LosslessRestored),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,6 +81,13 @@ pub struct RecoveryRestored {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct LosslessRestored {
+    /// See [`ClusterImage::lossless_since`].
+    pub since: LeaderEpoch,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct PartitionsRestored {
     pub topic: TopicId,
     /// Number of the first one. Equals the number of partitions restored before.
@@ -99,7 +108,8 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     let recovery = RecoveryRestored { former_voters: cluster.former_voters };
     let recovery = (recovery.former_voters > 0).then_some(Restored::RecoveryRestored(recovery));
     let losses = cluster.lost_dcs.iter().cloned().map(Restored::LossRestored);
-    let cluster = Restored::ClusterRestored(ClusterImage { former_voters: 0, lost_dcs: Vec::new(), ..cluster.clone() });
+    let lossless = cluster.lossless_since.map(|since| Restored::LosslessRestored(LosslessRestored { since }));
+    let cluster = ClusterImage { former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, ..cluster.clone() };
     let listeners = brokers.values().filter(|broker| !broker.listeners.is_empty()).map(|broker| {
         let at = BrokerRef { broker: broker.id, epoch: broker.epoch };
         Restored::ListenersRestored(ListenersAnnounced { at, listeners: broker.listeners.clone() })
@@ -112,9 +122,10 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     let configs = configs.iter().map(|(resource, key, value)| {
         Restored::ConfigRestored(ConfigSet { resource, key: key.to_owned(), value: value.to_owned() })
     });
-    std::iter::once(cluster)
+    std::iter::once(Restored::ClusterRestored(cluster))
         .chain(recovery)
         .chain(losses)
+        .chain(lossless)
         .chain(brokers)
         .chain(topics)
         .chain(configs)
@@ -184,6 +195,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             Ok(())
         }
         Restored::LossRestored(f) => restore_loss(&mut image.cluster, f),
+        Restored::LosslessRestored(f) => restore_lossless(&mut image.cluster, f.since),
         Restored::FollowsGoalRestored(f) => restore_follows_goal(image, f),
         Restored::ConfigRestored(f) => restore_config(image, &f),
         Restored::UncleanRestored(f) => {
@@ -241,6 +253,12 @@ fn restore_config(image: &mut MetadataImage, f: &ConfigSet) -> Verdict {
 fn restore_loss(cluster: &mut ClusterImage, loss: DataCentreLost) -> Verdict {
     ensure(cluster.is_formed() && cluster.loss_of(&loss.dc).is_none(), || format!("the loss of {}", loss.dc))?;
     cluster.lose(loss);
+    Ok(())
+}
+
+fn restore_lossless(cluster: &mut ClusterImage, since: LeaderEpoch) -> Verdict {
+    ensure(cluster.is_formed() && cluster.lossless_since.is_none(), || format!("safe failovers since epoch {since}"))?;
+    cluster.lossless_since = Some(since);
     Ok(())
 }
 

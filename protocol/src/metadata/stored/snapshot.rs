@@ -13,7 +13,9 @@ use crate::metadata::brokers::{Broker, BrokerState};
 use crate::metadata::cluster::ClusterImage;
 use crate::metadata::envelope::kinds;
 use crate::metadata::features::Feature;
-use crate::metadata::snapshot::{PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded};
+use crate::metadata::snapshot::{
+    LosslessRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded,
+};
 use crate::metadata::survival::Protection;
 use crate::metadata::topics::{Partition, Topic, TopicState};
 use rpds::VectorSync;
@@ -35,6 +37,7 @@ kinds! { pub Restored, values need feature_of_value;
     1013 FactorRestored [1: PartitionReplicationChangedV1, PartitionReplicationFactor];
     1014 LossRestored [1: DataCentreLostV1, DataCentreLoss];
     1015 FollowsGoalRestored [1: TopicFollowsGoalV1, SurvivalGoals];
+    1016 LosslessRestored [1: LosslessRestoredV1, DataCentreLoss];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -49,15 +52,17 @@ stored_structs! {
 
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 
-    /// `RecoveryRestored` stores the number of former voters, and `LossRestored` the lost data centres.
+    /// `RecoveryRestored` stores the number of former voters, `LossRestored` the lost data centres, and `LosslessRestored` the rest.
     struct ClusterV1 for ClusterImage {
         cluster_id: Uuid,
         incarnation: u64,
         metadata_version: u16,
         last_broker_epoch: u64,
-    } without { former_voters: 0, lost_dcs: Vec::new() }
+    } without { former_voters: 0, lost_dcs: Vec::new(), lossless_since: None }
 
     struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }
+
+    struct LosslessRestoredV1 for LosslessRestored { since: u32 }
 
     /// `ListenersRestored` stores the named listeners.
     struct BrokerV1 for Broker {

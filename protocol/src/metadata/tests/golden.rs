@@ -215,6 +215,7 @@ fn restored() -> Vec<Restored> {
             last_broker_epoch: BrokerEpoch(70_001),
             former_voters: 0,
             lost_dcs: Vec::new(),
+            lossless_since: None,
         }),
         Restored::BrokerRestored(Broker {
             id: f.broker,
@@ -261,6 +262,7 @@ fn restored() -> Vec<Restored> {
         Restored::FactorRestored(own_factor()),
         Restored::LossRestored(loss()),
         Restored::FollowsGoalRestored(TopicFollowsGoal { topic: topic(), follows: true }),
+        Restored::LosslessRestored(LosslessRestored { since: LeaderEpoch(300) }),
     ]
 }
 
@@ -341,7 +343,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_015, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_016, .. })), "{error:?}");
 }
 
 #[test]
