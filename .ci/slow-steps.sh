@@ -19,25 +19,20 @@ patched_cargo() {
   )
 }
 
-# Optimises everything, for long runs. It takes too long for CI.
+# Optimises everything, which makes the simulations about eight times as fast.
 step_build-sims() {
   patched_cargo build --profile sims -p seawall-integration-tests --bins
   ln -sf seawall-network "$SIMS/seawall-ring3" # Another name for it, which scripts may use.
 }
 
-# `planted_tests ARGUMENTS`: `cargo test` in the patched copy. It finds the dependencies built already, because it has the build directory
-# of the ordinary tests, and with --workspace their features too.
-planted_tests() {
-  CARGO_BUILD_BUILD_DIR="$TARGET" patched_cargo test --config .ci/planted.toml --workspace "$@"
-}
-
-step_build-planted() {
-  planted_tests --test sim --no-run
+# A few seeds with the unoptimised program, for machines that have no time to build the optimised one.
+step_few-seeds() {
+  "$TOOLS/seawall-sim" run --seeds 1..21 --jobs "$(nproc)"
 }
 
 step_core-sim() {
-  "$TOOLS/seawall-sim" run --seeds 1..41 --jobs "$(nproc)"
-  "$TOOLS/seawall-sim" twice --seeds 1..4
+  "$SIMS/seawall-sim" run --seeds 1..701 --jobs "$(nproc)"
+  "$SIMS/seawall-sim" twice --seeds 1..11
 }
 
 # Unoptimised, a single seed takes over a minute.
@@ -55,8 +50,8 @@ step_planted() {
 
 # The regression plans, and two of the planted bugs, others for each commit. `seawall-sim mutants` runs them all.
 step_mutants() {
-  "$PLANTED/seawall-sim" regressions
-  "$PLANTED/seawall-sim" mutants --rotate "$(git rev-parse HEAD)" --count 2
+  "$SIMS/seawall-sim" regressions
+  "$SIMS/seawall-sim" mutants --rotate "$(git rev-parse HEAD)" --count 2
 }
 
 step_torture() {
