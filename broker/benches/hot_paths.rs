@@ -205,6 +205,7 @@ fn view() -> PartitionView {
         members: (1..=3).map(|id| (BrokerId(id), member(id))).collect(),
         adding: BTreeSet::default(),
         recovering: false,
+        lossless_since: None,
         rule: DurabilityRule { min_replicas: 2, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {
             flush_policy: FlushPolicy::Sync,

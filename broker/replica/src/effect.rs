@@ -111,7 +111,8 @@ pub enum Effect {
     Truncate {
         /// First offset to remove.
         to: u64,
-        /// Keep the removed bytes beside the log: an unclean election overruled what this replica held as committed.
+        /// Keep the removed bytes beside the log: they were committed, or may have been, and an unclean election or a
+        /// recovery of the cluster has overruled them.
         keep_aside: bool,
     },
     /// Remove the whole log and begin an empty one. Answered by `Cut` or `CutFailed`.

@@ -43,6 +43,7 @@ pub fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
         members: ids.into_iter().map(|id| (id, member(id))).collect(),
         adding: Default::default(),
         recovering: false,
+        lossless_since: None,
         rule: DurabilityRule { min_replicas: 2, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {
             flush_policy: FlushPolicy::Sync,

@@ -8,6 +8,7 @@ use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{ConfigResource, RecoveryState};
+use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeSet;
 
 /// The broker of one replica.
@@ -64,6 +65,9 @@ pub struct PartitionView {
     pub adding: BTreeSet<BrokerId>,
     /// The last election was unclean, and no ISR has satisfied the durability rule since.
     pub recovering: bool,
+    /// No recovery of the cluster and no unclean election has lost a committed record of this epoch or a later one.
+    /// None: the latest recovery may have, or there was none.
+    pub lossless_since: Option<LeaderEpoch>,
     /// The durability rule.
     pub rule: DurabilityRule,
     /// Configs in force.
@@ -90,6 +94,7 @@ impl PartitionView {
         let lag_max_ms = image
             .config_number(ConfigResource::Broker(me), "replica.lag.max.ms")
             .expect("values were checked against the schema before they entered the log");
+        let unclean = partition.unclean_epoch.unwrap_or_default();
         Some(Self {
             leader: partition.leader,
             leader_epoch: partition.leader_epoch,
@@ -99,6 +104,7 @@ impl PartitionView {
             members: partition.replicas.iter().chain(&partition.observers).map(|id| (*id, member(id))).collect(),
             adding: partition.adding.iter().copied().collect(),
             recovering: partition.recovery == RecoveryState::Recovering,
+            lossless_since: image.cluster.lossless_since.map(|since| since.max(unclean)),
             rule: image.partition_rule(topic, partition),
             config: ReplicaConfig {
                 flush_policy: config.flush_policy,
@@ -126,6 +132,11 @@ impl PartitionView {
     pub fn is_proved(&self, id: BrokerId) -> bool {
         let is_member = self.isr.contains(&id) || self.elr.contains(&id);
         is_member && self.members.get(&id).is_some_and(|member| !member.fenced)
+    }
+
+    /// Whether the leader may lack records that an earlier incarnation of the cluster committed up to this epoch.
+    pub fn may_lack(&self, epoch: LeaderEpoch) -> bool {
+        is_across_recovery(epoch, self.leader_epoch) && self.lossless_since.is_none_or(|since| epoch < since)
     }
 
     /// Whether broker `id` is an observer that is not promoted.

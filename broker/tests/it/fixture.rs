@@ -129,6 +129,7 @@ pub(crate) fn view(leader: BrokerId, epoch: u32, isr: &[BrokerId], policy: Flush
         members: [(ME, member()), (OTHER, member())].into_iter().collect(),
         adding: Default::default(),
         recovering: false,
+        lossless_since: None,
         rule: DurabilityRule { min_replicas: 1, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {
             flush_policy: policy,

@@ -1,6 +1,7 @@
 //! `seawall log strays` and `purge-strays`: lists and deletes what a broker has set aside in its data directory. The broker must not run:
 //! its lock is taken.
 
+use broker::partition::set_aside::acknowledged_dir;
 use client::cli::{Exit, Failure};
 use log::data_dir::{DataDir, DataDirError, Expected, Role};
 use log::storage::Storage;
@@ -43,17 +44,19 @@ fn open(dir: &Path) -> Result<DataDir, Failure> {
     DataDir::open(storage, &root, &expected).map_err(refused)
 }
 
-/// The strays in the data directory of a stopped broker. They are deleted if `purge` is set. If this fails, some may have been deleted.
+/// The strays in the data directory of a stopped broker. They are deleted if `purge` is set, except for acknowledged records that nobody
+/// has dismissed. If this fails, some may have been deleted.
 pub(super) fn set_aside(dir: &Path, purge: bool) -> Result<Vec<Stray>, Failure> {
     let failed = |error: log::LogError| Failure::new(Exit::Other, error.to_string());
     let data = open(dir)?;
     let mut found = Vec::new();
     for path in data.strays().map_err(failed)? {
         let bytes = size_of(&path).map_err(unreadable(&path))?;
-        if purge {
+        let deleted = purge && (bytes == 0 || path != acknowledged_dir(&data));
+        if deleted {
             data.delete_stray(&path).map_err(failed)?;
         }
-        found.push(Stray { path, bytes, deleted: purge });
+        found.push(Stray { path, bytes, deleted });
     }
     Ok(found)
 }
@@ -106,6 +109,16 @@ mod tests {
         assert_eq!(purged, [Stray { path: aside.clone(), bytes: 100, deleted: true }]);
         assert!(!aside.exists() && keep.join("00000000000000000000.log").exists());
         assert_eq!(set_aside(folder.path(), true).expect("nothing is left"), []);
+    }
+
+    #[test]
+    fn acknowledged_records_are_not_purged_before_they_are_dismissed() {
+        let (folder, _, aside) = with_stray();
+        let acknowledged = aside.with_file_name("acknowledged");
+        std::fs::rename(&aside, &acknowledged).expect("a free name");
+        let purged = set_aside(folder.path(), true).expect("lists");
+        assert_eq!(purged, [Stray { path: acknowledged.clone(), bytes: 100, deleted: false }]);
+        assert!(acknowledged.exists());
     }
 
     #[test]

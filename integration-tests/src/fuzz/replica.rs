@@ -126,6 +126,7 @@ fn view(leader: u32) -> PartitionView {
         members: (1..=3).map(|id| (BrokerId(id), member(id))).collect(),
         adding: Default::default(),
         recovering: false,
+        lossless_since: None,
         rule: DurabilityRule { min_replicas: 2, min_dcs: 2, min_racks: 1 },
         config: ReplicaConfig {
             flush_policy: FlushPolicy::Sync,

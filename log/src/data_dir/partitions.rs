@@ -72,15 +72,19 @@ impl DataDir {
     /// Moves a partition's directory to `strays/` durably and returns its new path. The log must be closed. Nothing is
     /// deleted.
     pub fn set_aside(&self, topic: Uuid, partition: u32) -> Result<PathBuf, LogError> {
-        let from = self.partition_dir(topic, partition);
-        self.journal.release(&from)?;
         let strays = self.root.join(STRAYS);
         let taken = self.storage.list(&strays).map_err(LogError::read(&strays))?;
         let name = |n: u64| format!("{topic}-{partition}.{n}");
         let free = (0..).find(|n| taken.iter().all(|e| e.name != name(*n))).expect("the numbers do not run out");
-        let to = strays.join(name(free));
+        self.set_aside_as(topic, partition, &strays, &name(free))
+    }
+
+    /// Like [`DataDir::set_aside`], to a name that is free in the directory `aside`, which must exist.
+    pub fn set_aside_as(&self, topic: Uuid, partition: u32, aside: &Path, name: &str) -> Result<PathBuf, LogError> {
+        let (from, to) = (self.partition_dir(topic, partition), aside.join(name));
+        self.journal.release(&from)?;
         self.storage.rename(&from, &to).map_err(LogError::io("rename", &from))?;
-        for dir in [&strays, &self.root.join(PARTITIONS)] {
+        for dir in [aside, self.root.join(PARTITIONS).as_path()] {
             self.storage.sync_dir(dir).map_err(LogError::io("sync of directory", dir))?;
         }
         Ok(to)

@@ -208,7 +208,12 @@ impl Partition {
             Cut::All => keep_aside.then_some(start),
             Cut::ForCopy { overruled, .. } => overruled,
         };
-        let kept = self.keep_cut(overruled, is_tail.then_some(to));
+        let unsure = match what {
+            Cut::Tail => Some(to),
+            Cut::All => Some(self.replica.high_watermark()),
+            Cut::ForCopy { .. } => None,
+        };
+        let kept = self.keep_cut(overruled, unsure);
         let cut = kept.and_then(|()| match what {
             Cut::Tail => self.log.truncate(to).map(drop),
             Cut::All => self.log.reset(to),

@@ -1,6 +1,6 @@
-//! Records that a recovery of the cluster has overruled: the ends of logs, and whole partitions that the new incarnation never knew. Those
-//! that were committed go to `strays/acknowledged/`, and are reported for as long as they are there. Dismissing them moves them to
-//! `strays/tails/`.
+//! Records that a recovery of the cluster has overruled: the ends of logs, and whole logs that the new incarnation never knew, has moved
+//! away, or cannot compare with its own. Those that may have been committed go to `strays/acknowledged/`, and are reported for as long as
+//! they are there. Dismissing them moves them to `strays/tails/`.
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
@@ -10,55 +10,53 @@ use protocol::limits::RECOVERY_GAP;
 use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use super::{Opened, Partition, strays};
+use super::{Partition, strays};
 
 impl Partition {
-    /// Keeps what is about to be cut. `overruled`: the records from this offset on include committed ones. `tail`: the offset to which
-    /// the log is truncated, unless it is replaced as a whole.
-    pub(super) fn keep_cut(&self, overruled: Option<u64>, tail: Option<u64>) -> Result<(), LogError> {
+    /// Keeps what is about to be cut. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
+    /// never have had the records from this offset on.
+    pub(super) fn keep_cut(&self, overruled: Option<u64>, unsure: Option<u64>) -> Result<(), LogError> {
         let now = self.replica.wire_state().leader_epoch;
-        let is_recovered =
-            self.log.epochs().last().is_some_and(|last| is_across_recovery(LeaderEpoch(last.epoch), now));
-        match (overruled, tail) {
-            (Some(from), _) if is_recovered => {
-                tracing::warn!(partition = %self.at, from, "a recovery has overruled acknowledged records: setting them aside");
-                strays::keep_tail_in(&acknowledged_dir(&self.data), &self.log, &self.data, self.at, from)
+        let before_recovery = self.log.epochs().last().filter(|last| is_across_recovery(LeaderEpoch(last.epoch), now));
+        match (overruled, unsure, before_recovery) {
+            (Some(from), _, Some(last)) => {
+                tracing::warn!(partition = %self.at, from, "a recovery may have overruled acknowledged records: setting them aside");
+                // With the epoch in its name, the file cannot replace other records that once had the same offsets.
+                let suffix = format!("{}.batches", last.epoch);
+                strays::keep_tail_in(&acknowledged_dir(&self.data), &suffix, &self.log, &self.data, self.at, from)
             }
-            (Some(from), _) => strays::keep_tail(&self.log, &self.data, self.at, from),
-            // After a crash the high watermark is a few seconds old, so even these records may have been acknowledged.
-            (None, Some(from)) if is_recovered => strays::keep_tail(&self.log, &self.data, self.at, from),
-            (None, _) => Ok(()),
+            // Records that were never committed are kept after a recovery, too: `acks=1` may have acknowledged them.
+            (Some(from), _, None) | (None, Some(from), Some(_)) => {
+                strays::keep_tail(&self.log, &self.data, self.at, from)
+            }
+            (None, ..) => Ok(()),
         }
     }
 }
 
-/// The offsets of a log, if it has committed records.
-pub(crate) fn committed_log(opened: &Opened) -> Option<Range<u64>> {
-    let offsets = opened.log.start_offset()..opened.log.end_offset();
-    opened.checkpoint.is_some_and(|checkpoint| checkpoint.high_watermark > offsets.start).then_some(offsets)
+/// Whether this broker has just come through a recovery. Its broker epoch shows that, because a recovery makes it jump.
+pub(crate) fn has_just_recovered(data: &DataDir) -> Result<bool, LogError> {
+    let jump = data.broker_state()?.and_then(|state| state.broker_epoch.checked_sub(state.earlier_epoch?));
+    Ok(jump.is_some_and(|jump| jump >= u64::from(RECOVERY_GAP / 2)))
 }
 
-/// Reports the `stray` directory of a partition that the image does not know, if this broker has just come through a recovery. Its broker
-/// epoch shows that, because a recovery makes it jump.
-pub(crate) fn report_unknown(
-    data: &DataDir,
-    at: TopicPartition,
-    stray: &Path,
-    offsets: Range<u64>,
-) -> Result<(), LogError> {
-    let jump = data.broker_state()?.and_then(|state| state.broker_epoch.checked_sub(state.earlier_epoch?));
-    if jump.is_none_or(|jump| jump < u64::from(RECOVERY_GAP / 2)) {
-        return Ok(());
+/// Moves the directory of a closed log with these offsets to the acknowledged records, and returns its new path. That takes one rename,
+/// so no crash leaves it set aside without a report.
+pub(crate) fn keep_log(data: &DataDir, at: TopicPartition, offsets: &Range<u64>) -> Result<PathBuf, LogError> {
+    let dir = acknowledged_dir(data);
+    create_dir_durably(&**data.storage(), &dir).map_err(LogError::room("create directory", &dir, 0))?;
+    let exists = |path: PathBuf| data.storage().exists(&path).map_err(|source| LogError::Read { path, source });
+    let mut number = 0_u64;
+    loop {
+        let name = format!("{}-{}.{}-{}.{number}.partition", at.topic, at.partition, offsets.start, offsets.end);
+        // The name has to be free for dismissing, too.
+        if !exists(dir.join(&name))? && !exists(dismissed_dir(data).join(&name))? {
+            return data.set_aside_as(at.topic.0, at.partition, &dir, &name);
+        }
+        number += 1;
     }
-    let (storage, dir) = (data.storage(), acknowledged_dir(data));
-    let to = dir.join(format!("{}-{}.{}-{}.partition", at.topic, at.partition, offsets.start, offsets.end));
-    create_dir_durably(&**storage, &dir).map_err(LogError::room("create directory", &dir, 0))?;
-    storage.rename(stray, &to).map_err(LogError::room("rename", stray, 0))?;
-    tracing::warn!(partition = %at, to = %to.display(), "the recovered cluster lacks this partition, which has acknowledged records");
-    let mut changed = [dir.as_path()].into_iter().chain(stray.parent());
-    changed.try_for_each(|dir| storage.sync_dir(dir).map_err(LogError::room("sync directory", dir, 0)))
 }
 
 /// The directory of acknowledged records that nobody has dismissed.
@@ -80,9 +78,10 @@ fn names(data: &DataDir) -> Result<Vec<String>, LogError> {
     }
 }
 
-/// The partition and the number of offsets in a name `TOPIC-PARTITION.FROM-END.KIND`.
+/// The partition and the number of offsets in a name `TOPIC-PARTITION.FROM-END.NUMBER.KIND`.
 fn parse(name: &str) -> Option<(TopicPartition, u64)> {
-    let (partition, offsets) = name.rsplit_once('.')?.0.split_once('.')?;
+    let mut parts = name.split('.');
+    let (partition, offsets) = (parts.next()?, parts.next()?);
     let ((topic, partition), (from, end)) = (parse_partition(partition)?, offsets.split_once('-')?);
     let count = end.parse::<u64>().ok()?.checked_sub(from.parse().ok()?)?;
     Some((TopicPartition { topic: TopicId(topic), partition }, count))

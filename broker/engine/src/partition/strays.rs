@@ -12,12 +12,13 @@ const COPY_BYTES: usize = 1 << 20;
 
 /// Copies the batches from `from` on into a file of their own, which `log dump` can read. It is durable on return.
 pub fn keep_tail(log: &Log, data: &DataDir, at: TopicPartition, from: u64) -> Result<(), LogError> {
-    keep_tail_in(&tails_dir(data), log, data, at, from)
+    keep_tail_in(&tails_dir(data), "batches", log, data, at, from)
 }
 
-/// Like [`keep_tail`], into the directory `aside`.
+/// Like [`keep_tail`], into the directory `aside`, under a name that ends with `suffix`.
 pub(super) fn keep_tail_in(
     aside: &Path,
+    suffix: &str,
     log: &Log,
     data: &DataDir,
     at: TopicPartition,
@@ -35,7 +36,7 @@ pub(super) fn keep_tail_in(
         LogError::room(op, path, wanted as u64)(source)
     };
     create_dir_durably(&**storage, aside).map_err(|e| room("create directory", aside, 0, e))?;
-    let path = aside.join(format!("{}-{}.{next}-{end}.batches", at.topic, at.partition));
+    let path = aside.join(format!("{}-{}.{next}-{end}.{suffix}", at.topic, at.partition));
     let file = match storage.create(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => storage.open(&path),
         other => other,

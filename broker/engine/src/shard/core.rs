@@ -20,6 +20,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
 use protocol::vitals::Load;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
@@ -108,6 +109,8 @@ pub struct ShardCore<Io> {
     postponed: bool,
     /// Purged topics whose deletion was postponed. They are remembered here because no later image names them.
     unpurged: BTreeSet<TopicId>,
+    /// The offsets of closed logs that a recovery may have overruled, and whose move to the strays was postponed.
+    overruled: BTreeMap<TopicPartition, Range<u64>>,
     /// Partitions to look at when the turn ends.
     touched: BTreeSet<TopicPartition>,
     deadlines: BTreeSet<(Millis, TopicPartition)>,
@@ -148,6 +151,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             planned: false,
             postponed: false,
             unpurged: BTreeSet::new(),
+            overruled: BTreeMap::new(),
             touched: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             deadline_of: BTreeMap::new(),

@@ -71,6 +71,7 @@ impl Replica {
             return leadership.apply(view, &self.own, now, effects);
         }
         self.become_idle(effects);
+        self.own.agreed_in = Some(view.leader_epoch);
         self.role = Role::Leader(Box::new(Leadership::new(view, &self.own, now)));
     }
 

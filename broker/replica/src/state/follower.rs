@@ -2,7 +2,8 @@
 //! truncates to the divergence point by (epoch, offset), never to its high watermark. If a member of the ISR or ELR
 //! would have to truncate below its high watermark, the process stops. For any other replica, an unclean election has
 //! overruled those records, and they are kept aside. A compacted log is then copied anew instead of truncated, because
-//! it has dropped the older records of the overruled keys.
+//! it has dropped the older records of the overruled keys. After a recovery of the cluster that may have lost records,
+//! whatever is cut is kept aside, because another replica may have had a higher high watermark.
 
 use super::own::{LogOp, Own};
 use crate::effect::{Effect, FatalReason, ToLeader};
@@ -203,6 +204,7 @@ impl Following {
                 if self.link == Link::Subscribing(subscription) && leader_epoch == self.epoch() =>
             {
                 if from == own.log.end {
+                    own.agreed_in = Some(leader_epoch);
                     self.link = Link::Copying(subscription);
                     self.lags_from = 0;
                     self.track_lag(high_watermark, own, now);
@@ -216,6 +218,10 @@ impl Following {
                 let theirs = EpochEnd { epoch: epoch.map(|e| e.0), end };
                 let to = own.log.epochs.truncation_point(theirs, own.log.end);
                 if to < own.log.end {
+                    // If the logs have nothing in common, the leader's may start earlier than this one.
+                    if to <= own.log.start && self.may_be_overruled(own) {
+                        return self.cut(0, true, own, effects);
+                    }
                     return self.cut(to, to < own.log.start, own, effects);
                 }
                 self.give_up(now, effects);
@@ -241,6 +247,11 @@ impl Following {
     /// Whether this replica is in the ISR or ELR.
     fn is_member(&self, own: &Own) -> bool {
         self.view.isr.contains(&own.id.me) || self.view.elr.contains(&own.id.me)
+    }
+
+    /// Whether this log may have records that an earlier incarnation acknowledged, and that the leader never had.
+    fn may_be_overruled(&self, own: &Own) -> bool {
+        own.agreed_epoch().is_some_and(|epoch| self.view.may_lack(epoch))
     }
 
     /// Resets the log, in order to copy a leader's log that has forgotten tombstones below `forgotten`.
@@ -275,11 +286,8 @@ impl Following {
             own.log.request_saves(true, effects);
         }
         self.link = Link::Cutting;
-        effects.push(if reset {
-            Effect::Reset { start: to, keep_aside: overruled }
-        } else {
-            Effect::Truncate { to, keep_aside: overruled }
-        });
+        let keep_aside = overruled || self.may_be_overruled(own);
+        effects.push(if reset { Effect::Reset { start: to, keep_aside } } else { Effect::Truncate { to, keep_aside } });
         Some(LogOp::Cut { reset, forgotten: 0 })
     }
 

@@ -18,6 +18,7 @@ use log::epochs::EpochEnd;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::recovery::is_across_recovery;
 
 #[derive(Debug, Clone)]
 pub(super) struct Leadership {
@@ -455,11 +456,20 @@ impl Leadership {
         }
     }
 
-    /// Compares the follower's log with this one.
+    /// Compares the follower's log with this one. A follower keeps nothing when it is told to copy anew, so one that may
+    /// have overruled records is first told to cut those.
     fn compare(&self, s: &FollowerLog, own: &Own) -> ToFollower {
-        if self.must_copy_anew(s, own) {
-            return self.copy_anew(own);
-        }
+        let answer = self.compare_epochs(s, own);
+        let cuts_first = s.last_epoch.is_some_and(|last| match answer {
+            ToFollower::Diverged { .. } => true,
+            ToFollower::BeginAt { .. } => is_across_recovery(last, self.epoch()),
+            _ => false,
+        });
+        if !cuts_first && self.must_copy_anew(s, own) { self.copy_anew(own) } else { answer }
+    }
+
+    /// Where this log continues the follower's, if it does.
+    fn compare_epochs(&self, s: &FollowerLog, own: &Own) -> ToFollower {
         let (leader_epoch, log) = (self.epoch(), &own.log);
         // The answer if this log cannot continue the follower's at any offset.
         let unconnected = ToFollower::BeginAt { leader_epoch, log_start: log.start };

@@ -372,6 +372,11 @@ impl Replica {
         }
     }
 
+    /// The latest epoch whose leader is known to have had all records of this log. None if the log has no epochs.
+    pub fn agreed_epoch(&self) -> Option<LeaderEpoch> {
+        self.own.agreed_epoch()
+    }
+
     /// How often the log was cut. [`Input::Flushed`] names the generation in which the flush began.
     pub fn generation(&self) -> u64 {
         self.own.log.generation()

@@ -30,6 +30,8 @@ pub(super) struct Own {
     pub(super) log: OwnLog,
     pub(super) producers: Producers,
     pub(super) high_watermark: HighWatermark,
+    /// The latest epoch in which this process has led, or has found that its log is a prefix of the leader's.
+    pub(super) agreed_in: Option<LeaderEpoch>,
     subscriptions: u32,
     /// Counts ISR proposals. It survives changes of leadership, so that a late answer to an earlier attempt matches no
     /// later one.
@@ -40,7 +42,20 @@ impl Own {
     pub(super) fn new(id: Identity, mut log: RecoveredLog, high_watermark: HighWatermark) -> Self {
         let mut producers = std::mem::take(&mut log.producers);
         producers.transactions_mut().committed(high_watermark.get());
-        Self { id, log: OwnLog::recovered(log), producers, high_watermark, subscriptions: 0, isr_attempts: 0 }
+        Self {
+            id,
+            log: OwnLog::recovered(log),
+            producers,
+            high_watermark,
+            agreed_in: None,
+            subscriptions: 0,
+            isr_attempts: 0,
+        }
+    }
+
+    /// The latest epoch whose leader is known to have had all records of this log. None if the log has no epochs.
+    pub(super) fn agreed_epoch(&self) -> Option<LeaderEpoch> {
+        self.log.last_epoch().map(|last| last.max(self.agreed_in.unwrap_or_default()))
     }
 
     /// Batches were appended to the log.

@@ -67,7 +67,7 @@ fn set_aside(broker: BrokerId, aside: &SetAside) -> Finding {
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Finding {
         why: format!(
-            "an earlier incarnation of the cluster acknowledged them, and this one lacks them: up to {records} in {}{more}",
+            "an earlier incarnation of the cluster may have acknowledged them, and this one may lack them: up to {records} in {}{more}",
             examples.join(", ")
         ),
         cost: "consumers do not get them".to_owned(),

@@ -194,6 +194,27 @@ fn a_deleted_key_does_not_come_back_with_a_replica_that_was_away_for_too_long() 
 }
 
 #[test]
+fn overruled_records_are_reported_though_the_leader_has_forgotten_later_tombstones() {
+    let mut trio = Trio::compacted();
+    trio.put("deleted", Some("old"));
+    trio.lose_3();
+    trio.put("overruled", Some("old"));
+    trio.recover_with_3(None);
+    trio.commit(|view| view.elr.clear());
+    trio.put("kept", Some("new"));
+    trio.put("deleted", None);
+    for wall_ms in [1, 2] {
+        trio.seal();
+        trio.compact(3, wall_ms);
+    }
+    assert_eq!((trio.forgotten(3), trio.log(1).1), (3, 2));
+    trio.reconnect();
+    (0..3).for_each(|_| trio.wait(1_000));
+    trio.assert_same_values();
+    assert_eq!(trio.kept(1), (1, 0));
+}
+
+#[test]
 fn a_replica_that_comes_back_in_time_goes_on_where_it_was() {
     let mut trio = Trio::deleted_without_3();
     trio.compact(1, 1);

@@ -1,47 +1,137 @@
 //! A replica returns after a recovery of the cluster, with records that the new leader lacks.
 
-use super::super::set_aside::{acknowledged, dismiss, dismissed_dir};
+use super::super::set_aside::{acknowledged, acknowledged_dir, dismiss, dismissed_dir};
 use super::*;
 use protocol::limits::RECOVERY_GAP;
 
-/// Broker 1 leads, and writes two more records while broker 3 is cut off. A recovery then makes broker 3 the leader, and leaves broker 1 in
-/// the ELR. Returns the data directory of broker 1 once it has followed.
-fn overrule(commits: bool) -> Arc<DataDir> {
-    let mut trio = Trio::new();
-    trio.produce(1, "shared", 3, Acks::All);
-    trio.settle();
-    trio.cut_off = [BrokerId(3)].into();
-    trio.produce(1, "old side", 2, Acks::All);
-    trio.settle();
-    if commits {
-        // Broker 3 leaves the ISR.
-        trio.wait(600);
-    }
-    assert_eq!(trio.written(1), 1 + usize::from(commits));
-    trio.commit(|view| {
-        view.leader = Some(BrokerId(3));
-        view.leader_epoch.0 += RECOVERY_GAP;
-        (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
-    });
-    trio.reconnect();
-    trio.assert_equal(3);
-    trio.with(1, |partition, _, _| Arc::clone(&partition.data))
-}
+/// What the image says after a failover that was provably safe.
+const LOSSLESS: Option<LeaderEpoch> = Some(LeaderEpoch(0));
 
-fn dismissed_files(data: &DataDir) -> usize {
-    data.storage().list(&dismissed_dir(data)).map_or(0, |files| files.len())
+impl Trio {
+    /// Broker 1 leads, and writes two more records while broker 3 is cut off.
+    fn split(commits: bool) -> Self {
+        let mut trio = Self::new();
+        trio.produce(1, "shared", 3, Acks::All);
+        trio.settle();
+        trio.cut_off = [BrokerId(3)].into();
+        trio.produce(1, "old side", 2, Acks::All);
+        trio.settle();
+        if commits {
+            // Broker 3 leaves the ISR.
+            trio.wait(600);
+        }
+        assert_eq!(trio.written(1), 1 + usize::from(commits));
+        trio
+    }
+
+    /// A recovery makes broker 3 the leader. It goes on alone, and the others stay in the ELR.
+    pub(super) fn recover_with_3(&mut self, lossless_since: Option<LeaderEpoch>) {
+        self.cut_off = [BrokerId(1), BrokerId(2)].into();
+        self.commit(|view| {
+            view.leader = Some(BrokerId(3));
+            view.leader_epoch.0 += RECOVERY_GAP;
+            (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
+            (view.rule.min_replicas, view.lossless_since) = (1, lossless_since);
+        });
+    }
+
+    /// Broker 3 writes up to offset 8, and its retention deletes everything below 7.
+    fn outrun(&mut self) {
+        self.produce(3, "deleted", 4, Acks::All);
+        self.produce(3, "newest", 1, Acks::All);
+        self.settle();
+        self.with(3, |p, now, out| p.step(Input::Retain { upto: 7 }, now, out));
+        assert_eq!(self.log(3).0, 7);
+    }
+
+    fn data(&self, id: u32) -> &DataDir {
+        &self.nodes[&BrokerId(id)].partition.data
+    }
+
+    /// How many offsets this broker reports, and how many files it keeps without a report.
+    pub(super) fn kept(&self, id: u32) -> (u64, usize) {
+        let data = self.data(id);
+        let unreported = data.storage().list(&dismissed_dir(data)).map_or(0, |files| files.len());
+        (acknowledged(data).expect("a sound disk").values().sum(), unreported)
+    }
+
+    /// The batches that this broker reports.
+    fn reported(&self, id: u32) -> Vec<u8> {
+        let storage = &self.nodes[&BrokerId(id)].storage;
+        let files = storage.files_below(&acknowledged_dir(self.data(id))).expect("listable");
+        files.into_iter().flat_map(|file| storage.contents(&file).expect("readable")).collect()
+    }
 }
 
 #[test]
 fn acknowledged_records_that_a_recovery_overrules_are_reported_until_dismissed() {
-    let data = overrule(true);
-    assert_eq!(acknowledged(&data).expect("a sound disk"), [(AT, 2)].into());
-    dismiss(&data).expect("a sound disk");
-    assert_eq!((acknowledged(&data).expect("a sound disk").len(), dismissed_files(&data)), (0, 1));
+    let mut trio = Trio::split(true);
+    trio.recover_with_3(None);
+    trio.reconnect();
+    trio.assert_equal(3);
+    assert_eq!(acknowledged(trio.data(1)).expect("a sound disk"), [(AT, 2)].into());
+    dismiss(trio.data(1)).expect("a sound disk");
+    assert_eq!(trio.kept(1), (0, 1));
 }
 
 #[test]
 fn a_tail_that_was_not_acknowledged_is_kept_without_an_alarm() {
-    let data = overrule(false);
-    assert_eq!((acknowledged(&data).expect("a sound disk").len(), dismissed_files(&data)), (0, 1));
+    let mut trio = Trio::split(false);
+    trio.power_cycle(1);
+    trio.recover_with_3(LOSSLESS);
+    trio.reconnect();
+    trio.assert_equal(3);
+    assert_eq!([trio.kept(1), trio.kept(2)], [(0, 1); 2]);
+}
+
+#[test]
+fn a_broker_that_lost_its_high_watermark_reports_what_may_have_been_acknowledged() {
+    let mut trio = Trio::split(true);
+    trio.power_cycle(1);
+    trio.recover_with_3(None);
+    trio.reconnect();
+    trio.assert_equal(3);
+    assert_eq!(trio.kept(1), (2, 0));
+}
+
+#[test]
+fn overruled_records_are_reported_though_the_leaders_retention_has_passed_them() {
+    let mut trio = Trio::split(true);
+    let before = trio.log(1).2;
+    trio.recover_with_3(None);
+    trio.outrun();
+    trio.reconnect();
+    trio.assert_equal(8);
+    assert_eq!(trio.kept(1), (5, 0), "nobody knows any more where the logs diverged");
+    assert_eq!(trio.reported(1), before.to_vec());
+}
+
+#[test]
+fn a_log_that_retention_has_passed_after_a_lossless_failover_raises_no_alarm() {
+    let mut trio = Trio::split(false);
+    trio.recover_with_3(LOSSLESS);
+    trio.outrun();
+    trio.reconnect();
+    trio.assert_equal(8);
+    assert_eq!(trio.kept(1), (0, 1), "the tail that was never committed is kept");
+}
+
+/// Both sides have added a partition with the same number.
+#[test]
+fn a_log_that_shares_no_epoch_with_the_leaders_is_reported_as_a_whole() {
+    let mut trio = Trio::new();
+    trio.produce(1, "old side", 2, Acks::All);
+    trio.settle();
+    let before = trio.log(1).2;
+    trio.power_cycle(1);
+    trio.format(BrokerId(3));
+    trio.view.leader_epoch.0 = 2_000_000_000;
+    trio.recover_with_3(None);
+    trio.produce(3, "new side", 4, Acks::All);
+    trio.settle();
+    trio.reconnect();
+    trio.assert_equal(4);
+    for id in [1, 2] {
+        assert_eq!((trio.kept(id), trio.reported(id)), ((2, 0), before.to_vec()), "broker {id}");
+    }
 }

@@ -4,9 +4,10 @@
 
 use log::LogError;
 use log::storage::Shortage;
-use protocol::ids::{BrokerEpoch, TopicId, TopicPartition};
+use protocol::ids::{BrokerEpoch, LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -19,6 +20,7 @@ use crate::partition::{Opened, Partition, log_config, set_aside};
 use replica::input::Input;
 use replica::lease::Now;
 use replica::producers::Producers;
+use replica::view::PartitionView;
 
 impl<Io: CoreIo> ShardCore<Io> {
     /// This process is registered under this epoch.
@@ -104,27 +106,60 @@ impl<Io: CoreIo> ShardCore<Io> {
                 self.local.insert(at, Local::Leaving);
             }
             Op::SetAside(at) => {
-                let unknown = self.recovered.get(&at).filter(|_| self.image.topics.partition(at).is_none());
-                let committed = unknown.and_then(set_aside::committed_log);
-                self.end(at, now)?;
-                let dir = self.data.partition_dir(at.topic.0, at.partition);
-                let exists = self.data.storage().exists(&dir);
-                if exists.map_err(|source| LogError::Io { op: "look for", path: dir, source })? {
-                    let to = self.data.set_aside(at.topic.0, at.partition)?;
-                    tracing::warn!(partition = %at, to = %to.display(), "the image has no replica of this partition here: set aside");
-                    committed.map_or(Ok(()), |offsets| set_aside::report_unknown(&self.data, at, &to, offsets))?;
+                let overruled = self.overruled_offsets(at)?;
+                self.set_aside(at, overruled, now)?;
+            }
+            Op::Remove(at) => match self.overruled_offsets(at)? {
+                None => {
+                    self.remove(at, now)?;
+                    tracing::info!(partition = %at, "its replica here was moved to another broker: removed");
                 }
-                self.io.set_aside(at);
-            }
-            Op::Remove(at) => {
-                self.remove(at, now)?;
-                tracing::info!(partition = %at, "its replica here was moved to another broker: removed");
-            }
+                overruled => self.set_aside(at, overruled, now)?,
+            },
             Op::Purge(at) => {
                 self.remove(at, now)?;
                 tracing::info!(partition = %at, "purged");
             }
         }
+        Ok(())
+    }
+
+    /// The offsets of a log that leaves this broker, if it may have acknowledged records that a recovery has lost. No
+    /// leader will compare it with its own any more, so all of it counts.
+    fn overruled_offsets(&self, at: TopicPartition) -> Result<Option<Range<u64>>, LogError> {
+        let Some(log) = self.log_of(at) else { return Ok(self.overruled.get(&at).cloned()) };
+        let offsets = log.start_offset()..log.end_offset();
+        let agreed = match self.partition(at) {
+            Some(partition) => partition.replica().agreed_epoch(),
+            None => log.epochs().last().map(|last| LeaderEpoch(last.epoch)),
+        };
+        let Some(agreed) = agreed.filter(|_| !offsets.is_empty()) else { return Ok(None) };
+        let may_be_lost = match PartitionView::of(&self.image, at, self.me) {
+            Some(view) => view.may_lack(agreed),
+            // If no recovery has lost the partition, its topic was purged.
+            None => {
+                self.image.cluster.lossless_since.is_none_or(|since| agreed < since)
+                    && set_aside::has_just_recovered(&self.data)?
+            }
+        };
+        Ok(may_be_lost.then_some(offsets))
+    }
+
+    /// Closes the partition and moves its directory to the strays. If it has `overruled` offsets, health reports it.
+    fn set_aside(&mut self, at: TopicPartition, overruled: Option<Range<u64>>, now: Now) -> Result<(), LogError> {
+        self.overruled.extend(overruled.clone().map(|offsets| (at, offsets)));
+        self.end(at, now)?;
+        let dir = self.data.partition_dir(at.topic.0, at.partition);
+        let exists = self.data.storage().exists(&dir);
+        if exists.map_err(|source| LogError::Io { op: "look for", path: dir, source })? {
+            let to = match overruled {
+                Some(offsets) => set_aside::keep_log(&self.data, at, &offsets)?,
+                None => self.data.set_aside(at.topic.0, at.partition)?,
+            };
+            tracing::warn!(partition = %at, to = %to.display(), "the image has no replica of this partition here: set aside");
+        }
+        self.overruled.remove(&at);
+        self.io.set_aside(at);
         Ok(())
     }
 
@@ -149,6 +184,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             let slot = self.slots.fetch_add(1, Ordering::Relaxed);
             let partition = Partition::new(self.me, epoch, slot, opened, self.data.clone());
             self.partitions.insert(at, Box::new(partition));
+            self.overruled.remove(&at);
         }
         self.local.insert(at, Local::Open);
         Ok(())

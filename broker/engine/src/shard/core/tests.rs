@@ -1,5 +1,7 @@
 //! A shard's partitions over a simulated disk, without threads: images, housekeeping, removal.
 
+mod recoveries;
+
 use super::*;
 use crate::fatal::Fatal;
 use crate::metadata::feed::Change;
@@ -213,31 +215,6 @@ fn a_turn_returns_partitions_that_were_set_aside_before_they_ran() {
     take(&mut core, image());
     assert_eq!(core.data.strays().expect("lists").len(), 1);
     assert!(core.finish_turn(NOW).contains(&gone));
-}
-
-#[test]
-fn a_partition_with_committed_records_that_a_recovery_lost_is_reported() {
-    for (earlier, epoch, high_watermark, reported) in [(1, 10_002, 1, 1), (1, 10_002, 0, 0), (1, 2, 1, 0)] {
-        let (mut core, gone) = (core(&MemStorage::new()), at(12, 0));
-        write(&core, gone);
-        crate::disk::recovery::store_epoch(&core.data, BrokerEpoch(epoch), BrokerEpoch(earlier)).expect("a sound disk");
-        let (log, _) =
-            core.data.open_partition(gone.topic.0, gone.partition, LogConfig::default()).expect("a whole log");
-        let opened = crate::partition::Opened {
-            at: gone,
-            log,
-            saved_policy: None,
-            directory_saved: true,
-            producers: replica::producers::Producers::default(),
-            damaged: false,
-            checkpoint: Some(Checkpoint { high_watermark, epoch: protocol::ids::LeaderEpoch(1) }),
-        };
-        core.recovered.insert(gone, opened);
-        core.local.insert(gone, Local::Closed);
-        take(&mut core, image());
-        let found = crate::partition::set_aside::acknowledged(&core.data).expect("a sound disk");
-        assert_eq!(found.values().sum::<u64>(), reported, "epoch {epoch}, high watermark {high_watermark}");
-    }
 }
 
 /// A busy broker may get its registration and the purge of a topic in one image.

@@ -13,6 +13,7 @@ mod model_disk;
 mod observers;
 mod producers;
 mod read;
+mod recoveries;
 mod sim;
 mod sim_laws;
 mod transactions;

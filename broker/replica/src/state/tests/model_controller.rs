@@ -59,6 +59,7 @@ impl Controller {
             members: (0..3).map(|n| (BROKERS[n], member(n))).collect(),
             adding: Default::default(),
             recovering: false,
+            lossless_since: None,
             rule,
             config,
         };

@@ -1,0 +1,110 @@
+//! Logs from before a recovery of the cluster that the new incarnation does not place on this broker.
+
+use super::*;
+use crate::disk::recovery::store_epoch;
+use crate::partition::set_aside::{acknowledged, dismiss};
+use protocol::metadata::recovery::{begin_again, next_incarnation};
+use replica::producers::Producers;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// What the image says after a failover that was provably safe.
+const LOSSLESS: Option<LeaderEpoch> = Some(LeaderEpoch(0));
+
+fn recovered_image(lossless_since: Option<LeaderEpoch>) -> MetadataImage {
+    let mut image = begin_again(&image(), next_incarnation(1, 7), 3);
+    image.cluster.lossless_since = lossless_since;
+    image
+}
+
+/// Gives the shard a log with one record, as a start after a crash finds it: without a high watermark.
+fn find(core: &mut Core, at: TopicPartition) {
+    write(core, at);
+    let (log, _) = core.data.open_partition(at.topic.0, at.partition, LogConfig::default()).expect("a whole log");
+    let producers = Producers::default();
+    let opened =
+        Opened { at, log, saved_policy: None, directory_saved: true, producers, damaged: false, checkpoint: None };
+    core.recovered.insert(at, opened);
+    core.local.insert(at, Local::Closed);
+}
+
+fn reported(core: &Core) -> u64 {
+    acknowledged(&core.data).expect("a sound disk").values().sum()
+}
+
+#[test]
+fn a_partition_that_a_recovery_may_have_lost_is_reported_and_a_purged_one_is_not() {
+    for (epoch, lossless_since, expected) in [(10_002, None, 1), (10_002, LOSSLESS, 0), (2, None, 0)] {
+        let mut core = core(&MemStorage::new());
+        find(&mut core, at(12, 0));
+        store_epoch(&core.data, BrokerEpoch(epoch), EPOCH).expect("a sound disk");
+        take(&mut core, recovered_image(lossless_since));
+        assert_eq!(reported(&core), expected, "broker epoch {epoch}, lossless since {lossless_since:?}");
+        assert_eq!(core.data.strays().expect("lists").len(), 1, "it is kept in any case");
+    }
+}
+
+#[test]
+fn a_replica_that_was_moved_away_is_reported_if_a_recovery_may_have_overruled_it() {
+    for (image, expected) in [(recovered_image(None), 1), (recovered_image(LOSSLESS), 0), (image(), 0)] {
+        let mut core = core(&MemStorage::new());
+        find(&mut core, at(10, 1));
+        take(&mut core, image);
+        assert_eq!(reported(&core), expected);
+    }
+}
+
+#[test]
+fn a_replica_that_is_moved_before_a_leader_has_compared_it_is_not_deleted() {
+    for (lossless_since, expected) in [(None, (1, 0)), (LOSSLESS, (0, 1))] {
+        let mut core = core(&MemStorage::new());
+        find(&mut core, at(10, 0));
+        take(&mut core, recovered_image(lossless_since));
+        core.carry_out(Op::Remove(at(10, 0)), EPOCH, NOW).expect("a sound disk");
+        assert_eq!((reported(&core), core.data.removed().expect("lists").len()), expected);
+    }
+}
+
+#[test]
+fn a_log_stays_in_place_or_is_reported_wherever_the_process_dies() {
+    let moved = at(10, 1);
+    for calls in 0..1_000 {
+        let disk = MemStorage::new();
+        let mut core = core(&disk);
+        find(&mut core, moved);
+        core.image = Arc::new(recovered_image(None));
+        let made = AtomicUsize::new(0);
+        disk.set_hook(Some(Box::new(move |_: &Call<'_>| {
+            (made.fetch_add(1, Ordering::Relaxed) >= calls).then(|| Fault::Fail(std::io::Error::other("dead")))
+        })));
+        let is_done = core.carry_out(Op::SetAside(moved), EPOCH, NOW).is_ok();
+        disk.set_hook(None);
+        let in_place = core.data.partitions().expect("lists").len() as u64;
+        assert_eq!(in_place + reported(&core), 1, "after {calls} calls");
+        if is_done {
+            assert_eq!(in_place, 0);
+            return;
+        }
+    }
+    panic!("the log is never set aside");
+}
+
+#[test]
+fn a_report_waits_for_room_and_never_replaces_an_earlier_one() {
+    let (disk, moved) = (MemStorage::new(), at(10, 1));
+    let mut core = core(&disk);
+    find(&mut core, moved);
+    disk.set_hook(Some(Box::new(|call: &Call<'_>| {
+        (call.op == DiskOp::CreateDir).then(|| Fault::Fail(std::io::Error::from_raw_os_error(28)))
+    })));
+    take(&mut core, recovered_image(None));
+    assert_eq!((core.postponed, reported(&core)), (true, 0));
+    disk.set_hook(None);
+    core.plan_everything(NOW);
+    assert_eq!((core.postponed, reported(&core)), (false, 1));
+
+    dismiss(&core.data).expect("a sound disk");
+    find(&mut core, moved);
+    core.plan_everything(NOW);
+    assert_eq!(reported(&core), 1);
+    dismiss(&core.data).expect("the name is free");
+}
