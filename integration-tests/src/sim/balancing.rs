@@ -1,12 +1,11 @@
 //! Runs the balancer's rounds, as the active controller's shell does, and gives it work: new brokers, and brokers that are gone for good.
 
-use super::sites::area;
 use super::sometimes::Sometimes;
 use super::wire::{Event, Origin, ToController};
 use super::world::World;
 use controller::decide::balance::{self, Snapshot};
-use protocol::ids::BrokerId;
-use protocol::metadata::configs::{BALANCE_MODE, OBSERVERS};
+use protocol::ids::{BrokerId, TopicId};
+use protocol::metadata::configs::BALANCE_MODE;
 use protocol::metadata::topics::Partition;
 
 impl World {
@@ -39,13 +38,7 @@ impl World {
     /// Takes a machine away for good. That happens only if no record is lost with it, and a spare can take its place.
     pub(super) fn lose_broker(&mut self, id: BrokerId) -> Result<bool, String> {
         let (image, dc) = (&self.quorum.image, |id: BrokerId| self.net.dc(self.net.broker(id)));
-        // A spare that observers are wanted on becomes one, and the balancer puts no replica in the place of an observer.
-        let is_for_observers = self
-            .plan
-            .configs
-            .get(OBSERVERS)
-            .is_some_and(|wanted| area(dc(id)).starts_with(wanted.trim_end_matches(":1")));
-        let has_spare = !is_for_observers && self.spares.iter().any(|spare| dc(spare.id) == dc(id));
+        let has_spare = self.spares.iter().any(|spare| dc(spare.id) == dc(id));
         let has_copy = |partition: &Partition| partition.isr.iter().any(|member| *member != id);
         let hosted: Vec<_> = image.topics.replicas_on(id).chain(image.topics.deleted_replicas_on(id)).collect();
         let is_replaceable =
@@ -62,6 +55,21 @@ impl World {
     /// Whether some partition still counts on a broker that is gone.
     pub(super) fn misses_a_broker(&self) -> bool {
         self.gone.iter().any(|id| self.quorum.image.topics.replica_count_on(*id) > 0)
+    }
+
+    /// Whether a broker that is gone has only observers left, and one of them stays because every other broker of its area has that
+    /// partition already.
+    pub(super) fn has_only_stranded_observers(&self, id: BrokerId) -> bool {
+        let image = &self.quorum.image;
+        let hosted = image.topics.replicas_on(id).filter_map(|at| Some((at.topic, image.topics.partition(at)?)));
+        let hosted: Vec<_> = hosted.collect();
+        let is_stranded = |topic: TopicId, partition: &Partition| {
+            let areas = image.wanted_observers(topic);
+            let mut within = image.brokers.iter().filter(|b| areas.iter().any(|(area, _)| b.locality.is_within(area)));
+            within.all(|broker| partition.hosts().any(|host| host == broker.id))
+        };
+        hosted.iter().all(|(_, partition)| partition.observers.contains(&id))
+            && hosted.iter().any(|(topic, partition)| is_stranded(*topic, partition))
     }
 
     /// Counts what the balancer has achieved by the end of the run.

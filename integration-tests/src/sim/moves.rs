@@ -4,7 +4,7 @@ use super::buggify::Point;
 use super::sometimes::Sometimes;
 use super::world::World;
 use protocol::ids::BrokerId;
-use protocol::metadata::configs::{LEADERSHIP, PLACEMENT, Placement};
+use protocol::metadata::configs::{PLACEMENT, Placement};
 use protocol::rpc::convert::brokers_wire;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -74,7 +74,7 @@ impl World {
     }
 
     /// After the faults every broker takes replicas again, so that every topic finds room. The operator also cancels
-    /// moves by hand to a broker that is gone.
+    /// moves by hand to a broker that is gone, and drains it of observers that no other broker can take over.
     pub(super) fn end_drains(&mut self) {
         let waits_for_ever = |at| {
             self.quorum
@@ -90,9 +90,10 @@ impl World {
             if self.quorum.image.placement(id) != Placement::Open {
                 self.place(id, "open");
             }
-            // The balancer copies nothing to a demoted broker.
-            if self.misses_a_broker() && self.quorum.image.is_demoted(id) {
-                self.set(wire::ResourceKind::ResourceBroker, &id.to_string(), LEADERSHIP, "normal".to_owned());
+        }
+        for id in self.gone.clone() {
+            if self.quorum.image.placement(id) != Placement::Drain && self.has_only_stranded_observers(id) {
+                self.place(id, "drain");
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Begins the steps that the planner hands in. They were planned on an older image, so each is checked again. A step that no longer fits
 //! is dropped without an error, because the next plan starts from what has really happened.
 
+use super::snapshot::unfit;
 use super::survival::keeps_survival;
 use super::{Mode, Reason, Step, is_paused};
 use crate::decide::changes::push_changes;
@@ -24,25 +25,27 @@ pub(in crate::decide) fn begin(
     now: Millis,
     steps: &[Step],
 ) -> Reply {
-    let avoided = sessions.avoided(draft.state(), now);
+    let (avoided, unfit) = (sessions.avoided(draft.state(), now), unfit(draft.state(), sessions, now));
     for step in steps {
-        if let Some(change) = change(draft.state(), &avoided, step) {
+        let barred = if step.reason.is_repair() { &unfit } else { &avoided };
+        if let Some(change) = change(draft.state(), barred, step) {
             push_changes(draft, vec![(step.at, change)]);
         }
     }
     Reply::Done
 }
 
-fn change(image: &MetadataImage, avoided: &BTreeSet<BrokerId>, step: &Step) -> Option<PartitionChange> {
+/// `barred`: the brokers to which this step must give neither a replica nor the leadership.
+fn change(image: &MetadataImage, barred: &BTreeSet<BrokerId>, step: &Step) -> Option<PartitionChange> {
     let (topic, old) = live(image, step.at).filter(|_| is_allowed(image, step))?;
-    if step.added().any(|broker| avoided.contains(&broker) && !old.replicas.contains(&broker)) {
+    if step.added().any(|broker| barred.contains(&broker) && !old.replicas.contains(&broker)) {
         return None;
     }
     let change = moves::begin(step.at.partition, old, &step.to)?;
     if step.reason != Reason::Leader {
         return Some(change);
     }
-    let leader = preferred_leader(image, topic, &changed(old, &change)).filter(|leader| !avoided.contains(leader))?;
+    let leader = preferred_leader(image, topic, &changed(old, &change)).filter(|leader| !barred.contains(leader))?;
     let election = Electorate::new(image, topic).prefer(step.at.partition, old, leader);
     Some(election.map_or(change, |election| PartitionChange { replicas: Some(step.to.clone()), ..election }))
 }
@@ -60,7 +63,8 @@ pub(super) fn is_allowed(image: &MetadataImage, step: &Step) -> bool {
     let can_take = |broker: BrokerId| {
         image.brokers.is_active(broker)
             && image.placement(broker) == Placement::Open
-            && old.hosts().all(|host| host != broker)
+            && !old.replicas.contains(&broker)
+            && (step.reason.may_take_observer() || !old.observers.contains(&broker))
     };
     let distinct: BTreeSet<_> = step.to.iter().collect();
     old.leader.is_some()

@@ -105,6 +105,11 @@ impl Reason {
     pub fn is_repair(self) -> bool {
         self < Self::Leader
     }
+
+    /// Whether an observer of the partition may become a replica. That would not relieve a full disk, whose broker may get the next observer.
+    fn may_take_observer(self) -> bool {
+        matches!(self, Self::BrokerGone | Self::Goal)
+    }
 }
 
 /// One planned change of one partition.

@@ -65,6 +65,16 @@ impl Node<'_> {
     }
 }
 
+/// Which brokers may get a replica. Each includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pool {
+    Usual,
+    /// Also demoted brokers. They follow as well as any, but may soon be stopped.
+    Demoted,
+    /// Also the partition's observers.
+    Observers,
+}
+
 /// What a topic's settings mean for its partitions. Topics with the same settings share it.
 pub(super) struct Rules {
     pub(super) goal: Option<Goal>,
@@ -265,6 +275,10 @@ impl<'i> Model<'i> {
         let update = |sum: &mut u64| *sum = if adds { *sum + bytes } else { *sum - bytes };
         tally(&mut self.led, self.rules[part.rules].leader_of(&part.to), part.weight.traffic);
         for node in &part.to {
+            // An observer that becomes a replica keeps its copy, which is counted already.
+            if part.state.observers.contains(&self.nodes[*node].broker.id) {
+                continue;
+            }
             tally(&mut self.held, *node, bytes);
             if !part.from.contains(node) {
                 update(&mut self.nodes[*node].arriving);
@@ -330,13 +344,19 @@ impl<'i> Model<'i> {
     }
 
     /// Whether the broker may get a replica of this partition, leaving aside where it is and how full.
-    pub(super) fn is_candidate(&self, part: &Part<'_>, new: usize) -> bool {
-        let Partition { observers, removing, .. } = part.state;
-        let id = self.id(new);
-        self.nodes[new].takes_replicas()
+    pub(super) fn is_candidate(&self, part: &Part<'_>, new: usize, pool: Pool) -> bool {
+        let Node { broker, presence, placement, .. } = self.nodes[new];
+        let is_barred = if pool == Pool::Usual { presence.is_avoided } else { presence.is_unfit };
+        broker.is_active()
+            && placement == Placement::Open
+            && !is_barred
             && !part.to.contains(&new)
-            && !observers.contains(&id)
-            && !removing.contains(&id)
+            && !part.state.removing.contains(&broker.id)
+            && (pool == Pool::Observers || !self.observes(part, new))
+    }
+
+    pub(super) fn observes(&self, part: &Part<'_>, node: usize) -> bool {
+        part.state.observers.contains(&self.id(node))
     }
 
     /// Whether `new` may replace `old` just to even out the load. That never takes a leader out of its preferred area.
@@ -344,7 +364,7 @@ impl<'i> Model<'i> {
         let Rules { leader_ranks: ranks, is_for_observers, .. } = self.rules(part);
         let can_lead_as_well = |other: &usize| *other != old && ranks[*other] <= ranks[old];
         self.may_keep_spread(part, old, new)
-            && self.is_candidate(part, new)
+            && self.is_candidate(part, new, Pool::Usual)
             && (ranks[new] <= ranks[old] || part.to.iter().any(can_lead_as_well))
             && (!is_for_observers[new] || is_for_observers[old])
             && (part.from.contains(&new) || self.nodes[new].has_room(part.weight.bytes, BALANCE_DISK_TARGET_PERCENT))
@@ -354,8 +374,10 @@ impl<'i> Model<'i> {
     pub(super) fn keep_step(&mut self, step: &Step) {
         let Ok(index) = self.parts.binary_search_by_key(&step.at, |part| part.at) else { return };
         let (part, Some(to)) = (&self.parts[index], self.indexes(&step.to)) else { return };
+        let pool = if step.reason.is_repair() { Pool::Demoted } else { Pool::Usual };
         let fits = |new: &usize| {
-            self.is_candidate(part, *new) && self.nodes[*new].has_room(part.weight.bytes, BALANCE_DISK_TARGET_PERCENT)
+            self.is_candidate(part, *new, pool)
+                && self.nodes[*new].has_room(part.weight.bytes, BALANCE_DISK_TARGET_PERCENT)
         };
         let is_possible = part.is_free()
             && part.state.replicas == step.from

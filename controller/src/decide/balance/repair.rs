@@ -2,7 +2,7 @@
 //! cancels moves to brokers that have died, so that they are planned again.
 
 use super::gauge::Gauge;
-use super::model::{Model, Part};
+use super::model::{Model, Part, Pool};
 use super::waits::is_gone;
 use super::{Plan, Reason, Stuck};
 use crate::decide::limits::{
@@ -109,25 +109,55 @@ fn largest_on(model: &Model<'_>, node: usize) -> Vec<usize> {
     found
 }
 
-/// The partition's replicas with `old` replaced by one of the brokers that `is_wanted` accepts, whose disk stays below `percent`.
+/// The partition's replicas with `old` replaced by one of the brokers that `is_wanted` accepts. A demoted broker, and after that an
+/// observer of the partition, is taken only if no other broker can have the replica, or if no other meets the goal.
 fn replacement(
     model: &Model<'_>,
     gauge: &Gauge,
     part: &Part<'_>,
-    (old, percent): (usize, u64),
+    (old, reason): (usize, Reason),
     is_wanted: impl Fn(usize) -> bool,
 ) -> Result<Vec<usize>, Obstacle> {
     part.state.leader.ok_or(Obstacle::NoLeader)?;
-    let mut nodes: Vec<_> = (0..model.nodes.len()).filter(|new| is_wanted(*new)).collect();
+    let percent = if reason == Reason::DiskFull { BALANCE_DISK_TARGET_PERCENT } else { BALANCE_DISK_MAX_PERCENT };
+    let among = |pool: Pool| {
+        let nodes = (0..model.nodes.len()).filter(|new| is_wanted(*new) && model.is_candidate(part, *new, pool));
+        replacement_among(model, gauge, part, (old, percent), nodes.collect())
+    };
+    let mut best = among(Pool::Usual);
+    for pool in [Pool::Demoted].into_iter().chain(reason.may_take_observer().then_some(Pool::Observers)) {
+        best = match best {
+            Ok(to) if !meets_goal(model, part, &to) => {
+                Ok(among(pool).ok().filter(|other| meets_goal(model, part, other)).unwrap_or(to))
+            }
+            Err(Obstacle::NoBroker) => among(pool),
+            // An observer that became a replica would be replaced, on one of the very disks that have no room.
+            Err(Obstacle::NoRoom) if pool == Pool::Demoted => among(pool),
+            settled => return settled,
+        };
+    }
+    best
+}
+
+/// The partition's replicas with `old` replaced by one of these brokers, whose disk stays below `percent`.
+fn replacement_among(
+    model: &Model<'_>,
+    gauge: &Gauge,
+    part: &Part<'_>,
+    (old, percent): (usize, u64),
+    mut nodes: Vec<usize>,
+) -> Result<Vec<usize>, Obstacle> {
     let mut narrow = |obstacle: Obstacle, keeps: &dyn Fn(usize) -> bool| {
         nodes.retain(|new| keeps(*new));
         if nodes.is_empty() { Err(obstacle) } else { Ok(()) }
     };
-    narrow(Obstacle::NoBroker, &|new| model.is_candidate(part, new) && model.may_keep_spread(part, old, new))?;
+    narrow(Obstacle::NoBroker, &|new| model.may_keep_spread(part, old, new))?;
     narrow(Obstacle::TooEarly, &|new| {
         part.is_weighed && model.has_settled(&model.nodes[new], BALANCE_REPAIR_SETTLE_MS)
     })?;
-    narrow(Obstacle::NoRoom, &|new| model.nodes[new].has_room(part.weight.bytes, percent))?;
+    narrow(Obstacle::NoRoom, &|new| {
+        model.observes(part, new) || model.nodes[new].has_room(part.weight.bytes, percent)
+    })?;
     let rules = model.rules(part);
     let kept: Vec<_> = part.to.iter().filter(|node| **node != old).map(|node| model.id(*node)).collect();
     let pick = |beside_observers: bool| {
@@ -152,7 +182,7 @@ fn meets_goal(model: &Model<'_>, part: &Part<'_>, replicas: &[usize]) -> bool {
 /// Makes the replicas of a broker that is gone again elsewhere. If together they would fill the other disks, none is copied.
 fn replace_broker(model: &mut Model<'_>, gauge: &Gauge, gone: usize, blocked: &mut Blocked) {
     let attempt = |model: &Model<'_>, index: usize| {
-        replacement(model, gauge, &model.parts[index], (gone, BALANCE_DISK_MAX_PERCENT), |_| true)
+        replacement(model, gauge, &model.parts[index], (gone, Reason::BrokerGone), |_| true)
     };
     let id = model.id(gone);
     let mut block = |obstacle, index| blocked.entry((Some(id), obstacle)).or_default().push(index);
@@ -205,7 +235,7 @@ fn better_spread(model: &Model<'_>, gauge: &Gauge, part: &Part<'_>) -> Result<Ve
     let mut obstacle = Obstacle::NoBroker;
     for (neighbours, old) in crowded {
         let is_lonelier = |new: usize| model.neighbours(part, old, new) < neighbours;
-        match replacement(model, gauge, part, (old, BALANCE_DISK_MAX_PERCENT), is_lonelier) {
+        match replacement(model, gauge, part, (old, Reason::Goal), is_lonelier) {
             Ok(to) if rank(&to) > rank(&part.to) => return Ok(to),
             Ok(_) => {}
             Err(other) => obstacle = obstacle.max(other),
@@ -235,7 +265,7 @@ fn relieve_disk(model: &mut Model<'_>, gauge: &Gauge, node: usize, plan: &mut Pl
     for (index, may_overshoot) in order {
         let (part, excess) = (&model.parts[index], model.nodes[node].excess(BALANCE_DISK_TARGET_PERCENT));
         if excess > 0 && part.reason.is_none() && (may_overshoot || part.weight.bytes <= excess) {
-            match replacement(model, gauge, part, (node, BALANCE_DISK_TARGET_PERCENT), |_| true) {
+            match replacement(model, gauge, part, (node, Reason::DiskFull), |_| true) {
                 Ok(to) => model.set_for(index, to, Reason::DiskFull),
                 Err(other) => obstacle = obstacle.max(Some(other)),
             }

@@ -8,7 +8,7 @@ use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::Partition;
 use protocol::vitals::Load;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What the active controller knows beside the image, at one moment.
 #[derive(Debug, Clone)]
@@ -23,7 +23,10 @@ pub struct Snapshot {
 pub(super) struct Presence {
     pub(super) active_for: Millis,
     pub(super) silent_for: Millis,
+    /// It should get no leaderships.
     pub(super) is_avoided: bool,
+    /// It is avoided for another reason than a demotion, so it should not even follow.
+    pub(super) is_unfit: bool,
     /// None until the broker has reported its vitals.
     pub(super) disk: Option<Disk>,
 }
@@ -51,13 +54,20 @@ pub(super) struct Weight {
     pub(super) traffic: u64,
 }
 
+/// The brokers that get no replicas even in a repair: those that lag, are unwell, or are in a lost data centre.
+pub(super) fn unfit(image: &MetadataImage, sessions: &Sessions, now: Millis) -> BTreeSet<BrokerId> {
+    let is_unfit = |b: &BrokerId| sessions.standing().unwell.contains_key(b) || image.loss_around(*b).is_some();
+    image.brokers.iter().map(|b| b.id).filter(is_unfit).chain(sessions.lagging(image, now)).collect()
+}
+
 impl Snapshot {
     pub fn take(image: &MetadataImage, sessions: &Sessions, now: Millis) -> Self {
-        let avoided = sessions.avoided(image, now);
+        let (avoided, unfit) = (sessions.avoided(image, now), unfit(image, sessions, now));
         let presence = |broker: &Broker| Presence {
             active_for: sessions.active_for(broker, now),
             silent_for: sessions.silent_for(broker, now),
             is_avoided: avoided.contains(&broker.id),
+            is_unfit: unfit.contains(&broker.id),
             disk: sessions.vitals(broker).map(|(vitals, _)| Disk {
                 used: vitals.disk_total_bytes.saturating_sub(vitals.disk_free_bytes),
                 total: vitals.disk_total_bytes,

@@ -69,7 +69,7 @@ fn step(model: &Model<'_>, part: &Part<'_>, traffic: u64) -> Option<Step> {
         _ => return None,
     };
     let to = model.ids(&part.to);
-    let copies = to.iter().filter(|broker| !part.state.replicas.contains(broker)).count() as u64;
+    let copies = to.iter().filter(|broker| part.state.hosts().all(|host| host != **broker)).count() as u64;
     let (at, partition_epoch, from) = (part.at, part.state.partition_epoch, model.ids(&part.from));
     let share = if reason.is_repair() { 0.0 } else { part.weight.traffic as f64 / traffic as f64 };
     let rest_ms = ((share * BALANCE_PACE_MS as f64) as Millis).min(BALANCE_REST_MAX_MS);

@@ -57,7 +57,10 @@ pub(super) fn unrest(model: &Model<'_>) -> Vec<String> {
         (!ids.is_empty()).then(|| text.replace("BROKERS", &names))
     };
     let is_drained = |node: &Node<'_>| node.placement == Placement::Drain && has_replicas(model, node);
-    let is_replaced = |node: &Node<'_>| is_gone(model, node) && has_replicas(model, node);
+    // Observers do not count: one that no other broker can take over stays on the broker that is gone.
+    let is_replaced = |node: &Node<'_>| {
+        is_gone(model, node) && model.parts.iter().any(|part| part.state.replicas.contains(&node.broker.id))
+    };
     let is_unwell = |node: &Node<'_>| {
         let is_avoided = node.presence.is_avoided && !model.image.is_demoted(node.broker.id);
         node.broker.is_active() && is_avoided && has_replicas(model, node)

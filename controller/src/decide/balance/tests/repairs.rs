@@ -4,8 +4,9 @@ use super::cluster::{Cluster, GIB, MIB, ONE_RACK, THREE_DCS};
 use crate::decide::balance::{Reason, Step};
 use crate::decide::command::Command;
 use crate::decide::placement::coverage;
-use crate::decide::tests::world::{b, bs};
+use crate::decide::tests::world::{b, bs, configs};
 use protocol::ids::TopicPartition;
+use protocol::rpc::pb::admin::v1::{AlterReplicationRequest, ResourceKind};
 
 /// Six brokers in three data centres, each with six replicas of 100 MiB.
 fn stretched() -> (Cluster, TopicPartition) {
@@ -15,12 +16,133 @@ fn stretched() -> (Cluster, TopicPartition) {
     (cluster, first)
 }
 
+fn demote(cluster: &mut Cluster, id: u32) {
+    let demoted = configs(ResourceKind::ResourceBroker, &id.to_string(), &[("leadership", "demoted")], &[]);
+    cluster.world.execute(demoted).expect("set");
+}
+
+/// The replicas of a partition, which must all be in sync, ordered by id.
+fn in_sync(cluster: &Cluster, at: TopicPartition) -> Vec<u32> {
+    let (state, (_, isr, _)) = (cluster.world.partition(at), cluster.world.roles(at));
+    assert!(!state.is_moving() && state.replicas.iter().all(|broker| state.isr.contains(broker)), "{state:?}");
+    isr
+}
+
+/// One partition on brokers 1 to 3, and the brokers at the other localities beside them. Only repairs move it.
+fn with_spares(localities: &[&str]) -> (Cluster, TopicPartition) {
+    let mut cluster = Cluster::at(&localities[..3], 0);
+    cluster.set("balance.mode", "repair");
+    cluster.set("broker.gone.ms", "10000");
+    let at = cluster.topic("orders", &[(100 * MIB, 0)]);
+    cluster.add(&localities[3..]);
+    (cluster, at)
+}
+
+/// Like [`with_spares`] with one spare, broker 4, which observes the partition or is demoted.
+fn with_last_resort(localities: &[&str; 4], observes: bool) -> (Cluster, TopicPartition) {
+    let (mut cluster, at) = with_spares(localities);
+    cluster.set("balance.mode", "off");
+    if observes {
+        cluster.set("observers", "eu:1");
+    } else {
+        demote(&mut cluster, 4);
+    }
+    cluster.run(10);
+    assert_eq!(cluster.world.partition(at).observers.len(), usize::from(observes));
+    cluster.set("balance.mode", "repair");
+    (cluster, at)
+}
+
+const SPARE_IN_A: [&str; 4] = ["eu/a/1", "eu/b/1", "eu/c/1", "eu/a/2"];
+
+#[test]
+fn an_observer_or_a_demoted_broker_replaces_a_gone_broker_if_no_other_can() {
+    for observes in [true, false] {
+        let (mut cluster, at) = with_last_resort(&SPARE_IN_A, observes);
+        cluster.kill(&[1]);
+        cluster.run(60);
+        assert_eq!((cluster.state(), in_sync(&cluster, at)), ("balanced", vec![2, 3, 4]), "{observes}");
+        let begun: Vec<_> = cluster.begun.iter().map(|step| (step.reason, step.bytes == 0)).collect();
+        assert_eq!(begun, [(Reason::BrokerGone, observes)], "an observer has the records already");
+        assert!(observes || cluster.world.partition(at).leader != Some(b(4)), "a demoted broker does not lead");
+    }
+}
+
+#[test]
+fn an_observer_or_a_demoted_broker_restores_the_goal_if_no_other_can() {
+    for observes in [true, false] {
+        let (mut cluster, at) = with_last_resort(&["eu/a/1", "eu/a/2", "eu/b/1", "eu/c/1"], observes);
+        cluster.run(60);
+        assert_eq!(in_sync(&cluster, at)[1..], [3, 4], "{observes}");
+        assert_eq!(cluster.begun.iter().map(|step| step.reason).collect::<Vec<_>>(), [Reason::Goal]);
+    }
+}
+
+#[test]
+fn observers_and_demoted_brokers_are_the_last_choice_of_a_repair() {
+    for observes in [true, false] {
+        let (mut cluster, at) = with_last_resort(&SPARE_IN_A, observes);
+        cluster.add(&["eu/a/3"]);
+        cluster.kill(&[1]);
+        cluster.run(60);
+        assert_eq!(in_sync(&cluster, at), [2, 3, 5], "{observes}");
+    }
+}
+
+#[test]
+fn drains_and_higher_replication_factors_use_observers_and_demoted_brokers_too() {
+    for observes in [true, false] {
+        let (mut cluster, at) = with_last_resort(&SPARE_IN_A, observes);
+        cluster.world.place(1, "drain");
+        cluster.run(30);
+        assert_eq!(in_sync(&cluster, at), [2, 3, 4], "{observes}");
+
+        let (mut cluster, at) = with_last_resort(&SPARE_IN_A, observes);
+        let alter = AlterReplicationRequest { topic: "orders".to_owned(), replicas: 4, ..Default::default() };
+        cluster.world.execute(alter).expect("altered");
+        cluster.run(30);
+        assert_eq!(in_sync(&cluster, at), [1, 2, 3, 4], "{observes}");
+    }
+}
+
+#[test]
+fn a_gone_observer_that_nobody_can_replace_does_not_hold_up_evening_out() {
+    let (mut cluster, at) = with_last_resort(&SPARE_IN_A, true);
+    cluster.set("balance.mode", "continuous");
+    cluster.kill(&[4]);
+    cluster.run(60);
+    assert_eq!((cluster.state(), in_sync(&cluster, at)), ("balanced", vec![1, 2, 3]));
+}
+
+#[test]
+fn a_lost_data_centre_is_drained_into_its_replacement_whatever_that_is_called() {
+    for replacement in [["eu/d/1", "eu/d/2"], ["eu/c/1", "eu/c/2"]] {
+        let (mut cluster, _) = stretched();
+        cluster.kill(&[3, 6]);
+        cluster.run(60);
+        assert_eq!(cluster.world.image.cluster.lost_dcs.len(), 1);
+        cluster.add(&replacement);
+        [3, 6].into_iter().for_each(|id| cluster.world.place(id, "drain"));
+        cluster.run(120);
+        assert_eq!([3, 6, 7, 8].map(|id| cluster.replicas_on(id)), [0, 0, 6, 6], "{replacement:?}");
+        assert_eq!((cluster.state(), cluster.copied), ("balanced", 1_200 * MIB), "each replica is copied once");
+        for at in cluster.weights.keys() {
+            assert_eq!(coverage(&cluster.world.image, &bs(&in_sync(&cluster, *at))), 3);
+        }
+    }
+}
+
 #[test]
 fn nothing_is_copied_while_a_data_centre_is_away_for_an_hour_or_comes_back_slowly() {
     let (mut cluster, _) = stretched();
     cluster.add(&["eu/d/1"]);
+    let placement = |cluster: &Cluster| -> Vec<_> {
+        cluster.weights.keys().map(|at| cluster.world.partition(*at).replicas.clone()).collect()
+    };
+    let before = placement(&cluster);
     cluster.kill(&[3, 6]);
     cluster.run(3_600);
+    assert_eq!((placement(&cluster), cluster.copied), (before, 0));
     assert_eq!(cluster.plan.waits_for, ["data centre eu/c, which is away; its replicas are not made again"]);
     cluster.revive(3);
     cluster.run(600);
