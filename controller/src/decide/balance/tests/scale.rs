@@ -1,9 +1,14 @@
-//! Measures the balancer on the largest clusters.
+//! Measures the balancer, health and forecasts on the largest clusters.
 
 #![allow(clippy::disallowed_methods, reason = "this measures how long deciding takes")]
 
 use super::cluster::{Cluster, GIB, MIB, scaled};
 use crate::decide::balance::{Plan, Snapshot, plan};
+use crate::decide::command::Command;
+use crate::decide::foresight::sites::{Losses, Voter};
+use crate::decide::health::problems;
+use crate::decide::tests::world::{World, b};
+use protocol::metadata::record::BrokerRef;
 use std::time::Instant;
 
 fn timed<T>(what: &str, work: impl FnOnce() -> T) -> T {
@@ -13,8 +18,8 @@ fn timed<T>(what: &str, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// With `BALANCE_PARTITIONS=100000` and `--nocapture` this is the measurement for the manual. An election can wait only for the snapshot and
-/// the batch, because nothing else holds the sessions' lock.
+/// With `BALANCE_PARTITIONS=100000` and `--nocapture` this is the measurement for the manual. An election can wait only for what holds
+/// the sessions' lock, and the output says what does.
 #[test]
 fn one_plan_fills_ten_new_brokers_beside_ninety() {
     let localities: Vec<_> = (0..100).map(|id| format!("eu/dc{}/r{}", id % 3, id % 4)).collect();
@@ -32,14 +37,31 @@ fn one_plan_fills_ten_new_brokers_beside_ninety() {
     cluster.set("balance.mode", "continuous");
 
     let world = &mut cluster.world;
-    let snapshot = timed("the snapshot", || Snapshot::take(&world.image, &world.sessions, world.mono));
+    let snapshot = timed("under the lock: the snapshot", || Snapshot::take(&world.image, &world.sessions, world.mono));
     let first = timed("filling 10 new brokers", || plan(&world.image, &snapshot, &Plan::default()));
     timed("planning that again", || plan(&world.image, &snapshot, &first));
     let command = timed("picking the next steps", || first.next_command(&world.image));
-    timed("the batch that begins them", || world.batch(&[command.expect("there are steps")]));
+    timed("under the lock: the batch that begins them", || world.batch(&[command.expect("there are steps")]));
     println!("{} steps, {} GiB to copy", first.steps.len(), first.left.bytes / GIB);
     assert!(first.shares[90..].iter().all(|share| share.planned.bytes * 5 > share_of_old(&first) * 4));
     assert!(world.image.topics.moving_count() > 0);
+    measure_reports(world);
+}
+
+/// What load reports, `cluster health` and `dc status` cost.
+fn measure_reports(world: &mut World) {
+    let from = BrokerRef { broker: b(1), epoch: world.epoch(1) };
+    let loads: Vec<_> = world.sessions.loads()[&b(1)].iter().map(|(at, load)| (*at, *load)).collect();
+    timed("under the lock: all loads of one broker", || world.sessions.on_loads(&world.image, from, loads));
+    timed("under the lock: the next batch", || world.batch(&[Command::Tick]));
+    let sessions =
+        timed("under the lock: the copy of the sessions for health or a forecast", || world.sessions.clone());
+    timed("health's scan of all partitions", || problems(&world.image));
+    let voter = |dc: u32| Voter { locality: format!("eu/dc{dc}/r0").parse().ok(), answers: true, is_active: dc == 0 };
+    let voters = [0, 1, 2].map(voter);
+    let losses = timed("the forecast for dc status", || Losses::foresee(&world.image, &sessions, world.now(), &voters));
+    let described = losses.describe(&world.image, &voters, "").expect("the cluster has sites");
+    assert_eq!(described.sites.len(), 3 + 12, "each data centre and each rack");
 }
 
 /// The mean of the bytes that the first 90 brokers are left with.
