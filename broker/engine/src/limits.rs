@@ -31,8 +31,8 @@ pub const CREDIT_BYTES_MAX: u64 = 64 << 20;
 /// Bytes in one push, one batch excepted: frames of 1 MiB cost a quarter less CPU than frames of 16 KiB.
 pub const PUSH_BYTES: usize = 1 << 20;
 /// The burst that an idle reassignment throttle allows, in ms at its rate: enough to bridge the turns of a shard's
-/// loop.
-pub const COPY_BURST_MS: u64 = 100;
+/// loop. At the default rate it is one push, because producers' batches for the same follower queue behind it.
+pub const COPY_BURST_MS: u64 = 20;
 /// Longest time until a throttled copy asks again, ms, so that a higher rate takes effect soon.
 pub const COPY_RECHECK_MS: u64 = 1_000;
 /// Bytes that a compaction reads in one step, which takes a few ms. Between steps it yields the core, and pauses as its

@@ -118,7 +118,6 @@ pub const DRAIN_COUNTED_MAX: usize = 200_000;
 pub const DRAIN_SCAN_MAX: usize = 1_000;
 /// Moves, and replicas that cannot move, named in one reply.
 pub const MOVES_LISTED_MAX: usize = 5_000;
-/// Time between two checks for partitions to recover under their `unclean.recovery.policy`.
 /// The balancer relieves a disk that is fuller than this, and no repair fills one further.
 pub const BALANCE_DISK_MAX_PERCENT: u64 = 80;
 /// A disk is relieved down to this, and neither relieving nor evening out fills one further. The gap to the limit keeps replicas from
@@ -175,8 +174,8 @@ pub const BALANCE_COPIES_PER_BROKER: usize = 2;
 /// The same for repairs. It is higher, so that a repair never waits for evening out.
 pub const BALANCE_REPAIRS_PER_BROKER: usize = 4;
 /// Evening out takes this long to get through partitions that carry all of a cluster's traffic. A step delays a partition's records for up
-/// to a second, so about one record in 200 is delayed, and the producers' p99 does not show it.
-pub const BALANCE_PACE_MS: Millis = 200_000;
+/// to half a second, in which clients back off twice. So at most one record in 200 is delayed, and the producers' p99 does not show it.
+pub const BALANCE_PACE_MS: Millis = 100_000;
 /// The longest rest after one step, so that a very busy partition does not hold up the others for minutes.
 pub const BALANCE_REST_MAX_MS: Millis = 20_000;
 /// How much rest evening out can save up: the time between two plans.

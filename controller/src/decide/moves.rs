@@ -6,15 +6,17 @@
 use super::admin::partition_state;
 use super::changes::{Work, push_changes, scan};
 use super::election::Electorate;
+use super::leader_preference::preferred_leader;
 use super::limits::{DRAIN_MOVES_MAX, MOVE_REDIRECT_MS, MOVES_LISTED_MAX};
 use super::lookup::live;
 use super::partition_factors;
 use super::sessions::Sessions;
+use super::standing::Fitness;
 use super::text::broker_list;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::PartitionChange;
-use protocol::metadata::topics::{Partition, Topic};
+use protocol::metadata::record::{LeaderChange, PartitionChange};
+use protocol::metadata::topics::{Partition, Topic, changed};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -68,11 +70,22 @@ fn paired(before: &[BrokerId], to: &[BrokerId], adding: &[BrokerId]) -> Vec<Brok
 /// Ends moves whose new replicas are in sync. Returns false if the budget is spent.
 pub(super) fn finish(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
-    let standing = work.sessions.standing();
+    let (sessions, now) = (&*work.sessions, work.now.mono);
     let moving = |after| image.topics.moving_after(after);
-    let (changes, position) = scan(&mut work.budget, work.sessions.progress.moving, moving, |at| {
+    let (changes, position) = scan(&mut work.budget, sessions.progress.moving, moving, |at| {
         let (topic, old) = live(image, at)?;
-        Electorate::new(image, topic).knowing(standing).finish_move(at.partition, old)
+        let electorate = Electorate::new(image, topic).knowing(sessions.standing());
+        let change = electorate.finish_move(at.partition, old)?;
+        let new = changed(old, &change);
+        let can_take_over = |b: &BrokerId| {
+            let is_steady = image.brokers.get(*b).is_some_and(|broker| sessions.is_steady(broker, now));
+            is_steady && old.leader != Some(*b) && new.isr.contains(b) && electorate.fitness(*b) == Fitness::Well
+        };
+        // The end of a move interrupts producers anyway. Returning the leadership a few seconds later would do so again.
+        Some(match preferred_leader(image, topic, &new).filter(can_take_over) {
+            Some(first) => PartitionChange { leader: LeaderChange::Broker(first), bump_leader_epoch: false, ..change },
+            None => change,
+        })
     });
     let ended: Vec<_> = changes.iter().map(|(at, _)| *at).collect();
     push_changes(work.draft, changes);

@@ -69,7 +69,21 @@ fn evening_out_interrupts_only_a_small_share_of_the_traffic_at_a_time() {
     cluster.add(&THREE_DCS[3..]);
     cluster.run_until("moving");
     cluster.run(40);
-    assert!((9..=13).contains(&cluster.begun.len()), "one partition of 50 every 4 s, not {}", cluster.begun.len());
+    assert!((18..=24).contains(&cluster.begun.len()), "one partition of 50 every 2 s, not {}", cluster.begun.len());
+}
+
+#[test]
+fn a_move_with_a_new_first_replica_interrupts_its_partition_only_once() {
+    let mut cluster = Cluster::at(&ONE_RACK[..3], 0);
+    let at = cluster.topic("orders", &[(MIB, 0)]);
+    cluster.add(&ONE_RACK[3..4]);
+    cluster.put(at, &[1, 2, 3], true);
+    cluster.run(60);
+    let before = cluster.world.partition(at).clone();
+    cluster.put(at, &[4, 1, 2], true);
+    let after = cluster.world.partition(at);
+    assert_eq!((before.leader, after.leader), (Some(b(1)), Some(b(4))));
+    assert_eq!(after.leader_epoch.0, before.leader_epoch.0 + 1);
 }
 
 #[test]
