@@ -362,6 +362,20 @@ impl TestCluster {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{arguments:?} printed no JSON: {error}\n{text}"))
     }
 
+    /// `cluster status` from the active controller. The command does not wait out a slow election, as others do: it reports an outage.
+    ///
+    /// # Panics
+    /// When no controller becomes active.
+    pub fn status(&self) -> Value {
+        crate::wait::eventually("a controller answers", || {
+            let output = self.cli(&["cluster", "status", "-o", "json"]);
+            if !output.status.success() {
+                return Err(format!("{output:?}"));
+            }
+            serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())
+        })
+    }
+
     /// Writes lines to a topic with the command line.
     ///
     /// # Panics
@@ -440,7 +454,7 @@ impl TestCluster {
     /// # Panics
     /// When there is none.
     pub fn active_controller(&self) -> NodeName {
-        let status = self.json(&["cluster", "status"]);
+        let status = self.status();
         let id = status["active_controller"].as_u64().and_then(|id| u32::try_from(id).ok());
         NodeName::controller(id.unwrap_or_else(|| panic!("no controller is active: {status}")))
     }

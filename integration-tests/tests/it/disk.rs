@@ -250,7 +250,7 @@ fn unsynced_topics_come_back_after_a_power_loss_and_one_command_elects_the_manua
     assert!(cluster.cli_or(&["explain", "partition", "fast/0"], &[0, 3]).contains("was elected uncleanly"));
     cluster.cli_or(&["partition", "elect", "--unclean"], &[2]);
     cluster.cli_ok(&["partition", "elect", "careful", "--unclean", "--yes"]);
-    assert_eq!(cluster.json(&["cluster", "status"])["offline_partitions"], 0);
+    assert_eq!(cluster.status()["offline_partitions"], 0);
     cluster.produce("fast", 0..100);
 }
 
@@ -267,7 +267,7 @@ fn manual_topics_stay_offline_after_a_power_loss_until_an_unclean_election() {
         let places = broker_ids(&now["isr"]).len() + broker_ids(&now["elr"]).len();
         if now["leader"].is_null() && places == 0 { Ok(()) } else { Err(now.to_string()) }
     });
-    let status = cluster.json(&["cluster", "status"]);
+    let status = cluster.status();
     assert_eq!(status["offline_partitions"], 1, "{status}");
 
     eventually("all brokers report the end of their logs", || {

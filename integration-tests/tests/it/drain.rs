@@ -180,7 +180,7 @@ fn a_drain_can_be_cancelled_at_any_time() {
     }
     cluster.cli_ok(&["config", "unset", "reassignment.bytes.per.second"]);
     eventually("nothing moves and all replicas are in sync", || {
-        let status = cluster.json(&["cluster", "status"]);
+        let status = cluster.status();
         let moving = cluster.json(&["partition", "status"])["total"].as_u64();
         let missing = status["under_replicated"].as_u64();
         if (moving, missing) == (Some(0), Some(0)) { Ok(()) } else { Err(format!("{moving:?}, {missing:?}")) }

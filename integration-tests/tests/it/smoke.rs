@@ -61,7 +61,7 @@ fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
     assert_eq!(cluster.state_of(paused), NodeState::Paused);
     cluster.cluster.signal(paused, deploy::dev::process::Signal::CONT).expect("our own process");
     eventually("every replica is in the ISR again", || {
-        let status = cluster.json(&["cluster", "status"]);
+        let status = cluster.status();
         if status["under_replicated"] == 0 { Ok(()) } else { Err(status.to_string()) }
     });
     assert_eq!(cluster.consume("events"), (0..2_000).collect());

@@ -107,17 +107,13 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
         wait_until_in_sync(&cluster);
         eprintln!("{name} is upgraded, {} lines sent", writer.sent());
     }
-    assert_eq!(
-        cluster.json(&["cluster", "status"])["metadata_version"],
-        version,
-        "a new build does not raise it by itself"
-    );
+    assert_eq!(cluster.status()["metadata_version"], version, "a new build does not raise it by itself");
     let large_batches = ["config", "set", "max.message.bytes=25000000", "--topic", "job"];
     let refusal = String::from_utf8_lossy(&cluster.cli(&large_batches).stderr).into_owned();
     assert!(refusal.contains("cluster upgrade"), "the released program could still come back: {refusal}");
     cluster.cli_ok(&["cluster", "upgrade", "--yes"]);
     cluster.cli_ok(&large_batches);
-    assert_eq!(cluster.json(&["cluster", "status"])["metadata_version"], METADATA_VERSION_MAX);
+    assert_eq!(cluster.status()["metadata_version"], METADATA_VERSION_MAX);
     writer.wait_until_sent(writer.sent() + lines / 20);
     upgraded.store(true, Ordering::Relaxed);
     writer.finish(&cluster);
@@ -138,7 +134,7 @@ fn unpack_cluster(packed: &Path, root: &Path) {
 /// After a crash of the whole machine no replica of `os` can prove that it has every record. An operator elects one.
 fn elect_unclean(cluster: &TestCluster) {
     eventually("all brokers are active", || {
-        let status = cluster.json(&["cluster", "status"]);
+        let status = cluster.status();
         let active = |b: &&serde_json::Value| b["state"] == "active";
         let active = status["brokers"].as_array().map_or(0, |brokers| brokers.iter().filter(active).count());
         if active == 3 { Ok(()) } else { Err(status.to_string()) }
