@@ -174,8 +174,9 @@ pub const SCHEMA: &[Definition] = &[
          the brokers allow (auto). It decides replicas, placement and the durability rule. New clusters start with auto")
         .needs(Feature::SurvivalGoals),
     topic(DC_LOSS_POLICY, Kind::Word(&["auto", "degrade", "block"]), "auto")
-        .doc("What happens when the durability rule needs a data centre that is lost: writes go on without it (degrade), \
-         or wait for it (block). With auto they wait only if min.insync.dcs is set")
+        .doc("What happens when the durability rule needs a data centre that is lost: with block, writes wait for it. \
+         With auto they go on in the others, unless min.insync.dcs is set or fewer replicas are left than \
+         min.insync.replicas. With degrade both settings are lowered as needed, but never to a single replica")
         .needs(Feature::DataCentreLoss),
     topic(LEADER_LOCALITY, Kind::Text { allowed: "up to 16 areas with commas between them, as eu/dc1,eu/dc2/r1", accepts: are_areas }, "")
         .doc("The regions, data centres or racks in which leaders should be, the most wanted first")

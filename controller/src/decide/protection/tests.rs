@@ -63,6 +63,14 @@ fn rules_that_somebody_has_set_are_degraded_only_on_request() {
 }
 
 #[test]
+fn the_policy_auto_gives_up_a_data_centre_but_no_replica_that_was_asked_for() {
+    let (mut scene, at) = two_sites(&[SURVIVE_DC, ("min.insync.replicas", "2")]);
+    let strict = scene.topic("strict", &[1, 3, 2, 4], &[SURVIVE_DC, ("min.insync.replicas", "3")]);
+    scene.kill(&[3, 4]);
+    assert_eq!([at, strict].map(|at| scene.takes_writes(at)), [true, false]);
+}
+
+#[test]
 fn no_rule_is_degraded_to_a_single_replica() {
     let mut scene = Scene::at(&THREE_SITES);
     let at = scene.topic("t", &[1, 2, 3], &[SURVIVE_DC, ("dc.loss.policy", "degrade")]);
