@@ -7,7 +7,7 @@
 use super::command::{Heartbeat, HeartbeatAnswer, ProveRestart, Register, Registered, Reply};
 use super::limits::{BROKERS_MAX, DIRECTORIES_MAX, LISTENERS_MAX};
 use super::sessions::{RestartProof, Sessions};
-use super::{fencing, lookup, position};
+use super::{fencing, lookup, position, replaced_disks};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerEpoch, Millis};
 use protocol::metadata::brokers::{Broker, BrokerState};
@@ -166,6 +166,7 @@ pub(super) fn heartbeat(
         BrokerState::Fenced if may_join && why_fenced(draft.state(), sessions, &broker, now).is_empty() => {
             draft.push(Fact::BrokerUnfenced(at));
             sessions.unfenced(broker.id, now);
+            replaced_disks::mark(draft, &broker);
         }
         BrokerState::Active if command.wants_shutdown => draft.push(Fact::BrokerShutdownBegan(at)),
         _ => {}

@@ -67,6 +67,7 @@ fn alter(draft: &mut Draft<MetadataImage>, request: &wire::AlterConfigsRequest) 
     let changes = asked(&request.set, &request.unset)?;
     check_internal(&request.name, &request.set, &request.unset)?;
     keys(request).try_for_each(|key| grace::check_key(key))?;
+    keys(request).try_for_each(|key| super::replaced_disks::check_key(key))?;
     let (grace_before, changes) = (grace::current(image), resolve(image, resource, changes)?);
     push(draft, resource, changes);
     grace::keep_larger(draft, grace_before);

@@ -42,6 +42,7 @@ mod progress;
 mod promotion;
 mod protection;
 mod reassign;
+mod replaced_disks;
 mod replication;
 mod review;
 pub mod sessions;

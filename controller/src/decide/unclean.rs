@@ -9,6 +9,7 @@ use super::election::Electorate;
 use super::grace;
 use super::limits::{UNCLEAN_CHECK_MS, UNCLEAN_MAX};
 use super::lookup::{self, live};
+use super::replaced_disks;
 use super::sessions::Sessions;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
@@ -207,8 +208,8 @@ fn is_safe_to_recover(
         let ends = replicas.iter().filter(|(_, end)| end.damaged == damaged);
         ends.map(|(_, end)| (end.last_epoch, end.log_end)).max()
     };
-    // A proof is admissible if the broker came back with the same disk, and not with an old copy of it.
-    let intact = replicas.iter().filter(|(broker, end)| broker.proof_admissible && !end.damaged).count();
+    let intact =
+        replicas.iter().filter(|(broker, end)| replaced_disks::has_own_disk(image, broker) && !end.damaged).count();
     // A restored topic lacks the replicas of brokers that were removed.
     let doubtful = replicas.len().max(topic.factor_of(old).into()) - intact;
     doubtful < image.partition_rule(topic, old).min_replicas && longest(true) <= longest(false)
@@ -254,6 +255,7 @@ pub(super) fn elect_by_policy(work: &mut Work<'_>) -> bool {
     if window.len() < UNCLEAN_MAX {
         work.sessions.progress.unclean_after = None;
     }
+    replaced_disks::unmark(work);
     work.sessions.progress.unclean_check_at = now.mono + UNCLEAN_CHECK_MS;
     true
 }

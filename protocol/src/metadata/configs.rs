@@ -156,6 +156,8 @@ pub const LEADER_LOCALITY: &str = "leader.locality";
 pub const OBSERVERS: &str = "observers";
 /// Whether a broker should lead partitions.
 pub const LEADERSHIP: &str = "leadership";
+/// Whether a broker has yet to catch up after it came back with another disk. Only the controller sets it.
+pub const DISK_REPLACED: &str = "disk.replaced";
 /// What the balancer does.
 pub const BALANCE_MODE: &str = "balance.mode";
 /// Whether the balancer is paused.
@@ -253,6 +255,10 @@ pub const SCHEMA: &[Definition] = &[
     broker_only(LEADERSHIP, Kind::Word(&["normal", "demoted"]), "normal")
         .doc("With demoted, the broker keeps its replicas but leads only partitions that no other broker can lead")
         .needs(Feature::LeaderPlacement),
+    broker_only(DISK_REPLACED, BOOLEAN, "false")
+        .doc("Only the controller sets this. The broker came back with another disk, or an old copy of its own, and has \
+         not caught up yet. Meanwhile unclean.recovery.policy=auto does not count on its logs")
+        .needs(Feature::AutomaticRecovery),
     cluster(BALANCE_MODE, Kind::Word(&["continuous", "repair", "off"]), "off")
         .doc("Whether the balancer only restores survival goals, replaces brokers that are gone and relieves full disks \
          (repair), also evens out the load (continuous), or does nothing (off). New clusters start with continuous")

@@ -416,6 +416,51 @@ fn recovery_waits_for_an_operator_if_every_copy_of_a_record_may_be_on_a_replaced
     assert!(leader("2", &[], [0, 0, 0], &[]).is_some(), "nothing had reached the disks");
 }
 
+/// Restarts all three brokers with the disks that they have now, under a controller that knows only the image.
+fn restart_again(world: &mut World) {
+    world.sessions = Sessions::new(timers());
+    world.sessions.takeover(&world.image, world.mono);
+    world.kill(&[1, 2, 3]);
+    for id in 1..=3 {
+        let (old, mut command) = (world.broker(id).clone(), world.registration(id, 3));
+        (command.locality, command.directories) = (old.locality, old.directories);
+        command.previous_epoch = old.last_unfenced_epoch;
+        world.run(Command::Register(Box::new(command))).expect("registered");
+        world.prove(id, &[]);
+        world.unfence(id);
+        assert!(world.broker(id).is_active() && world.broker(id).proof_admissible);
+    }
+}
+
+#[test]
+fn a_replaced_disk_is_not_forgotten_when_its_broker_restarts_again() {
+    let leader = |replaced: &[u32], ends| {
+        let (mut world, at) = after_power_cut(World::of(3), &[UNSYNCED], replaced);
+        restart_again(&mut world);
+        leader_after((world, at), ends, &[])
+    };
+    assert_eq!(leader(&[1, 2, 3], [0, 0, 0]), None);
+    assert_eq!(leader(&[1, 2], [0, 0, 7]), None);
+    assert_eq!(leader(&[1], [0, 9, 7]), Some(2));
+}
+
+#[test]
+fn a_replaced_disk_is_trusted_once_it_has_caught_up_and_not_on_request() {
+    let (mut world, at) = after_power_cut(World::of(3), &[UNSYNCED], &[1, 2]);
+    let marked = |world: &World| {
+        [1, 2, 3].map(|id| world.image.configs.get(ConfigResource::Broker(b(id)), "disk.replaced").is_some())
+    };
+    let unset = configs(wire::ResourceKind::ResourceBroker, "1", &[], &["disk.replaced"]);
+    assert_eq!(world.refused(execute(unset)).code, ErrorCode::InvalidConfig);
+    (1..=3).for_each(|id| report_end(&mut world, id, at, Some(0), u64::from(id), false));
+    assert_eq!(world.elect(forced("t")).leader_id, 3);
+    world.pass(1_000, &[1, 2, 3]);
+    assert_eq!(marked(&world), [true, true, false]);
+    world.set_isr(at, &[3, 1]);
+    world.pass(1_000, &[1, 2, 3]);
+    assert_eq!(marked(&world), [false, true, false]);
+}
+
 #[test]
 fn partitions_that_have_to_wait_do_not_hold_up_the_recovery_of_others() {
     let mut world = World::of(1);
