@@ -1,7 +1,8 @@
 //! Finds the brokers that answer heartbeats but cannot do their work, from the vitals that they report (docs/design.md, "Unwell brokers").
 //!
 //! Moving leaders helps only if the other brokers are better off. So each broker is compared with those in other failure domains, and only
-//! one domain is avoided at a time. A broker without recent vitals is neither blamed nor taken as well.
+//! one domain is avoided at a time. Other sick brokers give up only the partitions that can go on without them. A broker without
+//! recent vitals is neither blamed nor taken as well.
 
 mod cases;
 mod links;
@@ -10,6 +11,7 @@ pub(super) use cases::Cases;
 pub(crate) use cases::Unwell;
 
 use super::limits::{SLOW_DISK_FACTOR, SLOW_SYNC_MS};
+use super::standing::Fitness;
 use protocol::ids::{BrokerId, Millis};
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
@@ -50,9 +52,26 @@ impl Cause {
         }
     }
 
+    /// What it makes of a broker that is avoided.
+    fn fitness(&self) -> Fitness {
+        match self {
+            Self::SlowDisk { .. } => Fitness::Slow,
+            Self::FullDisk => Fitness::Full,
+            Self::CutOff { .. } | Self::HangingDisk { .. } | Self::StalledShard { .. } => Fitness::Blocked,
+        }
+    }
+
+    /// For how long the broker has been unable to store any record. None if it is able to.
+    pub(crate) fn stall_ms(&self) -> Option<Millis> {
+        match self {
+            Self::HangingDisk { for_ms } | Self::StalledShard { for_ms } => Some(*for_ms),
+            Self::SlowDisk { .. } | Self::FullDisk | Self::CutOff { .. } => None,
+        }
+    }
+
     /// Whether the broker can store no record at all.
     pub(crate) fn is_stall(&self) -> bool {
-        matches!(self, Self::HangingDisk { .. } | Self::StalledShard { .. })
+        self.stall_ms().is_some()
     }
 }
 
@@ -125,9 +144,14 @@ fn disk_symptom(reports: &Reports<'_>, report: &Report<'_>, patience_ms: Millis)
     Some(Symptom { cause: Cause::SlowDisk { sync_ms, usual_ms }, stands_out: true })
 }
 
+/// How long a broker waits for its disk or its shards.
+fn delay(vitals: &Vitals) -> Millis {
+    vitals.sync_ms.max(vitals.disk_stall_ms).max(vitals.shard_stall_ms)
+}
+
 /// How long these brokers typically wait for their disks and shards: the median, rounded up. None if there are no brokers.
 fn usual_delay<'a>(vitals: impl Iterator<Item = &'a Vitals>) -> Option<Millis> {
-    let mut delays: Vec<_> = vitals.map(|v| v.sync_ms.max(v.disk_stall_ms).max(v.shard_stall_ms)).collect();
+    let mut delays: Vec<_> = vitals.map(delay).collect();
     delays.sort_unstable();
     delays.get(delays.len() / 2).copied()
 }

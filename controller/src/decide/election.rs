@@ -100,7 +100,7 @@ impl<'a> Electorate<'a> {
     /// This is a clean election. There is an ELR only while the ISR is below the rule, and then nothing is committed. So the old leader has
     /// no committed record that the ELR lacks, and it joins the ELR itself.
     fn relief(&self, old: &Partition, leader: BrokerId, may_lead: impl Fn(&BrokerId) -> bool) -> Option<BrokerId> {
-        if old.elr.is_empty() || self.health(leader) != Fitness::Blocked {
+        if old.elr.is_empty() || !self.is_stuck(leader) {
             return None;
         }
         let eligible: Vec<_> = old.elr.iter().copied().filter(may_lead).collect();

@@ -26,6 +26,17 @@ impl Electorate<'_> {
         self.health(broker).max(if self.is_reluctant(broker) { Fitness::Reluctant } else { Fitness::Well })
     }
 
+    /// Whether the broker hangs or is cut off, so that nobody can catch up with it.
+    pub(super) fn is_stuck(&self, broker: BrokerId) -> bool {
+        self.health(broker) == Fitness::Blocked || self.standing.triage.stopped.get(&broker) == Some(&Fitness::Blocked)
+    }
+
+    /// Those of these brokers that are clearly better off than the ailing ones.
+    fn sound(&self, brokers: &[BrokerId]) -> Vec<BrokerId> {
+        let is_sound = |b: &BrokerId| self.standing.triage.sound.contains(b) && self.health(*b) != Fitness::Blocked;
+        brokers.iter().copied().filter(is_sound).collect()
+    }
+
     /// The best leader among these members: by fitness, replicas before observers, by `leader.locality`, then in the order of the replicas.
     pub(super) fn fittest(&self, old: &Partition, members: &[BrokerId]) -> Option<BrokerId> {
         let areas = self.image.leader_areas(self.topic);
@@ -38,10 +49,22 @@ impl Electorate<'_> {
     pub(super) fn successor(&self, old: &Partition, leader: BrokerId, members: &[BrokerId]) -> Option<BrokerId> {
         let worst = match self.health(leader) {
             Fitness::Blocked | Fitness::Full => Fitness::Reluctant,
+            Fitness::Ailing if self.standing.triage.stopped.contains_key(&leader) => {
+                match self.successor_of_ailing(old, members) {
+                    None if self.is_reluctant(leader) => Fitness::Well,
+                    successor => return successor,
+                }
+            }
             health if health == Fitness::Slow || self.is_reluctant(leader) => Fitness::Well,
             _ => return None,
         };
         self.fittest(old, members).filter(|b| self.fitness(*b) <= worst)
+    }
+
+    /// The member that takes over from an ailing leader. None unless the partition can then take writes again.
+    fn successor_of_ailing(&self, old: &Partition, members: &[BrokerId]) -> Option<BrokerId> {
+        let can_go_on = self.rule(old).holds(self.image, &self.sound(&self.usable(old, members)));
+        self.fittest(old, &self.sound(members)).filter(|_| can_go_on)
     }
 
     /// Whether the partition has to do without this broker. A broker with a slow or full disk counts for as long as it stays in the ISR.
@@ -66,6 +89,7 @@ impl Electorate<'_> {
     /// well reach this leader. One that is only slow or full leaves if the others satisfy the full rule. The same goes for one that is
     /// recovering, unless it is a member already.
     pub(super) fn drop_unfit(&self, partition: &Partition, isr: &mut Vec<BrokerId>, leader: BrokerId) {
+        self.drop_stopped(partition, isr, leader);
         let is_blocked = |b: &BrokerId| self.health(*b) == Fitness::Blocked;
         let working: Vec<_> = isr.iter().copied().filter(|b| *b == leader || !is_blocked(b)).collect();
         if working.len() < isr.len() && self.rule(partition).holds(self.image, &working) {
@@ -78,10 +102,23 @@ impl Electorate<'_> {
         };
         let burdens: Vec<_> = isr.iter().copied().filter(is_burden).collect();
         for burden in burdens {
-            let others: Vec<_> = isr.iter().copied().filter(|b| *b != burden && !is_blocked(b)).collect();
+            let works = |b: &BrokerId| !is_blocked(b) && !self.standing.triage.stopped.contains_key(b);
+            let others: Vec<_> = isr.iter().copied().filter(|b| *b != burden && works(b)).collect();
             if self.full_rule(partition).holds(self.image, &others) {
                 isr.retain(|b| *b != burden);
             }
+        }
+    }
+
+    /// The same for ailing followers that take no writes, except that only sound members count as the others.
+    fn drop_stopped(&self, partition: &Partition, isr: &mut Vec<BrokerId>, leader: BrokerId) {
+        let sound = self.sound(isr);
+        if sound.contains(&leader) {
+            isr.retain(|b| match self.standing.triage.stopped.get(b) {
+                None => true,
+                Some(Fitness::Full) => !self.full_rule(partition).holds(self.image, &sound),
+                Some(_) => !self.rule(partition).holds(self.image, &sound),
+            });
         }
     }
 }

@@ -20,12 +20,23 @@ pub(super) enum Fitness {
     Slow,
     /// It is demoted, or behind the metadata. It is as good a follower as any.
     Reluctant,
-    /// It is unwell, but so are too many others. It keeps what it has, and gains nothing.
+    /// It is unwell, but so are too many others. It gains nothing, and keeps what it has unless [`Triage`] finds a way without it.
     Ailing,
     /// Its disk is full.
     Full,
     /// It hangs or is cut off, so nothing is committed while it is in the ISR.
     Blocked,
+}
+
+/// The ailing brokers that take no writes, and the brokers that are clearly better off. Both are empty if either would be.
+///
+/// An ailing broker does not count as out, so no rule is degraded because of it. It only gives up partitions whose rule the sound brokers
+/// satisfy. Trouble that all brokers share therefore moves nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Triage {
+    /// Each with the fitness that it would have if it were the only one: [`Fitness::Full`] or [`Fitness::Blocked`].
+    pub(super) stopped: BTreeMap<BrokerId, Fitness>,
+    pub(super) sound: BTreeSet<BrokerId>,
 }
 
 /// The judgement about the brokers that one batch is decided on.
@@ -34,6 +45,7 @@ pub(crate) struct Standing {
     /// Inactive brokers that are gone while the cluster goes on. Others may be starting or stopping with the whole cluster.
     pub(super) absent: BTreeSet<BrokerId>,
     pub(super) unwell: BTreeMap<BrokerId, Fitness>,
+    pub(super) triage: Triage,
     pub(super) lagging: BTreeSet<BrokerId>,
     /// Brokers failed a moment ago, so observers that were promoted in their place still have time to join the ISR.
     pub(super) expects_observers: bool,
@@ -42,7 +54,13 @@ pub(crate) struct Standing {
 impl Standing {
     /// Nothing is known against any broker.
     pub(super) const fn unknown() -> Self {
-        Self { absent: BTreeSet::new(), unwell: BTreeMap::new(), lagging: BTreeSet::new(), expects_observers: false }
+        Self {
+            absent: BTreeSet::new(),
+            unwell: BTreeMap::new(),
+            triage: Triage { stopped: BTreeMap::new(), sound: BTreeSet::new() },
+            lagging: BTreeSet::new(),
+            expects_observers: false,
+        }
     }
 }
 
@@ -76,8 +94,8 @@ pub(super) fn update(work: &mut Work<'_>) {
     for broker in failed.iter().chain(unwell.keys()) {
         work.sessions.restart_hold(*broker, now);
     }
-    let lagging = work.sessions.lagging(image, now);
-    watch.standing = Standing { absent, unwell, lagging, expects_observers: now < watch.observers_due_at };
+    let (triage, lagging) = (watch.cases.triage().clone(), work.sessions.lagging(image, now));
+    watch.standing = Standing { absent, unwell, triage, lagging, expects_observers: now < watch.observers_due_at };
     watch.failed = failed;
     work.sessions.watch = watch;
 }

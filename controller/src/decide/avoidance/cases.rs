@@ -4,13 +4,14 @@
 //! moves leaders only a few times.
 
 use super::links::{Links, SiteCut, site_to_give_up};
-use super::{Cause, Report, Reports, Symptom, disk_symptoms, domains, to_avoid};
+use super::{Cause, Report, Reports, Symptom, delay, disk_symptoms, domains, to_avoid};
 use crate::decide::limits::{
-    RELAPSE_WINDOW_MS, SLOW_DISK_WAIT_FACTOR, UNWELL_AFTER_MS_MIN, UNWELL_HOLD_DOUBLINGS_MAX, UNWELL_HOLD_FACTOR,
+    RELAPSE_WINDOW_MS, SLOW_DISK_FACTOR, SLOW_DISK_WAIT_FACTOR, UNWELL_AFTER_MS_MIN, UNWELL_HOLD_DOUBLINGS_MAX,
+    UNWELL_HOLD_FACTOR,
 };
 use crate::decide::sessions::Sessions;
 use crate::decide::sites::Presence;
-use crate::decide::standing::Fitness;
+use crate::decide::standing::{Fitness, Triage};
 use protocol::ids::{BrokerEpoch, BrokerId, Millis};
 use protocol::locality::DataCentre;
 use protocol::metadata::features::Feature;
@@ -65,7 +66,7 @@ struct Case {
 pub(crate) struct Unwell {
     pub(crate) broker: BrokerId,
     pub(crate) cause: Cause,
-    /// Its leaderships are moved to other brokers. They are not if too many of those are unwell too.
+    /// All its leaderships are moved to other brokers. They are not if too many of those are unwell too.
     pub(crate) is_avoided: bool,
     /// If the trouble has ended, for how long the broker has to stay well to be taken back.
     pub(crate) hold_ms: Option<Millis>,
@@ -85,6 +86,7 @@ pub(in crate::decide) struct Cases {
     stalled_at: BTreeMap<BrokerId, Millis>,
     /// The brokers that have a symptom, and give way because of it.
     avoided: BTreeSet<BrokerId>,
+    triage: Triage,
     brokers: BTreeMap<BrokerId, Case>,
     cut_off: Option<DataCentre>,
     sites: BTreeMap<DataCentre, Hold>,
@@ -110,7 +112,8 @@ impl Cases {
         let reports = recent_reports(image, sessions, presence, self.patience_ms, now);
         let links = Links::new(image, &reports, self.patience_ms);
         let is_cut_off = |id: &&BrokerId| matches!(self.symptoms[*id].cause, Cause::CutOff { .. });
-        let blamed: BTreeSet<_> = self.avoided.iter().filter(is_cut_off).copied().collect();
+        let blamed: BTreeSet<_> =
+            self.avoided.iter().chain(self.triage.stopped.keys()).filter(is_cut_off).copied().collect();
         self.follow_sites(image, &reports, &links.site_cuts(self.cut_off.as_ref(), &blamed), now);
 
         let mut culprits = links.culprits(self.cut_off.as_ref(), &blamed);
@@ -182,6 +185,9 @@ impl Cases {
     ) {
         let since = |id: &BrokerId| (*id, self.suspected_since.get(id).copied().unwrap_or(now));
         self.suspected_since = symptoms.keys().map(since).collect();
+        let takes_no_writes =
+            |(id, symptom): (&BrokerId, &Symptom)| (symptom.cause.fitness() >= Fitness::Full).then_some(*id);
+        let failing: BTreeSet<_> = symptoms.iter().filter_map(takes_no_writes).collect();
         // Stalls and cuts report their own age. Disks that all become slow or full do not all say so at the same moment.
         symptoms.retain(|id, symptom| {
             let wait_ms = match symptom.cause {
@@ -192,7 +198,8 @@ impl Cases {
             now.saturating_sub(self.suspected_since[id]) >= wait_ms
         });
         self.avoided = to_avoid(reports, &symptoms, &self.avoided);
-        for id in &self.avoided {
+        self.triage = self.sort_out(reports, &symptoms, &failing, now);
+        for id in self.avoided.iter().chain(self.triage.stopped.keys()) {
             let mut hold = self.brokers.get(id).map(|case| case.hold).unwrap_or_default();
             // The peers of a broker that hung go on reporting it for a moment, which must not replace the real cause.
             let stall = self.brokers.get(id).filter(|case| case.hold.lasts() && case.cause.is_stall());
@@ -212,6 +219,41 @@ impl Cases {
         self.symptoms = symptoms;
     }
 
+    /// Sorts the brokers that are not avoided. `failing` are all that take no writes, however briefly.
+    ///
+    /// A broker counts as stopped only after it has been suspected for the whole patience. By then even an idle broker has tried its disk,
+    /// and has reported the trouble if it shares it.
+    fn sort_out(
+        &self,
+        reports: &Reports<'_>,
+        symptoms: &BTreeMap<BrokerId, Symptom>,
+        failing: &BTreeSet<BrokerId>,
+        now: Millis,
+    ) -> Triage {
+        let is_stopped = |id: &BrokerId| {
+            failing.contains(id)
+                && !self.avoided.contains(id)
+                && now.saturating_sub(self.suspected_since[id]) >= self.patience_ms
+        };
+        let causes: Vec<_> = symptoms.iter().filter(|(id, _)| is_stopped(id)).map(|(id, s)| (*id, &s.cause)).collect();
+        let shortest_stall = causes.iter().filter_map(|(_, cause)| cause.stall_ms()).min().unwrap_or(Millis::MAX);
+        let is_sound = |report: &&Report<'_>| {
+            !failing.contains(&report.broker.id)
+                && !self.stalled_at.contains_key(&report.broker.id)
+                && delay(report.vitals).saturating_mul(SLOW_DISK_FACTOR) <= shortest_stall
+        };
+        let sound: BTreeSet<_> = reports.values().filter(is_sound).map(|report| report.broker.id).collect();
+        if causes.is_empty() || sound.is_empty() {
+            return Triage::default();
+        }
+        Triage { stopped: causes.into_iter().map(|(id, cause)| (id, cause.fitness())).collect(), sound }
+    }
+
+    /// The ailing brokers that give way where they can, and those to which they do.
+    pub(in crate::decide) fn triage(&self) -> &Triage {
+        &self.triage
+    }
+
     /// The data centre that is given up because its link to another one is broken.
     pub(in crate::decide) fn cut_off_site(&self) -> Option<&DataCentre> {
         self.cut_off.as_ref()
@@ -223,9 +265,7 @@ impl Cases {
         let sick = self.symptoms.iter().filter_map(|(id, symptom)| match (&symptom.cause, self.avoided.contains(id)) {
             (Cause::SlowDisk { .. }, false) => None,
             (_, false) => Some((*id, Fitness::Ailing)),
-            (Cause::SlowDisk { .. }, true) => Some((*id, Fitness::Slow)),
-            (Cause::FullDisk, true) => Some((*id, Fitness::Full)),
-            (_, true) => Some((*id, Fitness::Blocked)),
+            (cause, true) => Some((*id, cause.fitness())),
         });
         let mut fitness: BTreeMap<_, _> = held.collect();
         fitness.extend(sick);

@@ -199,6 +199,68 @@ fn only_the_failure_domain_with_the_worst_trouble_gives_way() {
     assert!(scene.takes_writes(first) && scene.takes_writes(second));
 }
 
+/// Two data centres, in one of which broker 1 hangs. Broker 3, in the other, leads the partition.
+fn one_sick_already() -> (Scene, TopicPartition) {
+    let mut scene = Scene::at(&TWO_BY_TWO);
+    let at = scene.topic("t", &[3, 1, 4, 2], &[SURVIVE_DC]);
+    scene.hang(1);
+    scene.pass(2_500);
+    assert_eq!(scene.roles(at), (Some(3), vec![2, 3, 4], vec![]));
+    (scene, at)
+}
+
+#[test]
+fn a_second_sick_broker_gives_up_the_partitions_that_can_go_on_without_it() {
+    let faults: [fn(&mut Scene); 3] =
+        [|scene| scene.hang(3), |scene| _ = scene.full.insert(3), |scene| scene.cut(&[3], &[2, 4])];
+    for fault in faults {
+        let (mut scene, led) = one_sick_already();
+        let followed = scene.topic("u", &[2, 3, 4], &[]);
+        fault(&mut scene);
+        scene.pass(5_000);
+        let epochs = [led, followed].map(|at| scene.world.partition(at).partition_epoch);
+        assert_eq!(scene.roles(led), (Some(4), vec![2, 4], vec![]));
+        assert_eq!(scene.roles(followed), (Some(2), vec![2, 4], vec![]));
+        assert!(scene.takes_writes(led) && !scene.is_degraded(led));
+        scene.pass(2 * PREFERRED_HOLD_MS);
+        assert_eq!([led, followed].map(|at| scene.world.partition(at).partition_epoch), epochs);
+    }
+}
+
+#[test]
+fn a_second_sick_leader_that_has_shrunk_the_isr_to_itself_gives_way_to_the_elr() {
+    let (mut scene, at) = one_sick_already();
+    scene.cut(&[3], &[2, 4]);
+    scene.world.set_isr(at, &[3]);
+    scene.pass(5_000);
+    assert_eq!((scene.roles(at), scene.takes_writes(at)), ((Some(4), vec![2, 4], vec![]), true));
+}
+
+#[test]
+fn a_second_sick_broker_keeps_the_partitions_whose_rule_needs_it() {
+    let (mut scene, needs_two) = three();
+    let needs_one = scene.topic("u", &[1, 2, 3], &[("min.insync.replicas", "1")]);
+    scene.hang(1);
+    scene.pass(2_500);
+    scene.hang(2);
+    scene.pass(10_000);
+    assert_eq!((scene.roles(needs_two), scene.is_degraded(needs_two)), ((Some(2), vec![2, 3], vec![]), false));
+    assert_eq!(scene.roles(needs_one), (Some(3), vec![3], vec![]));
+}
+
+#[test]
+fn a_second_disk_that_flaps_moves_leaders_a_bounded_number_of_times() {
+    let (mut scene, at) = one_sick_already();
+    for _ in 0..10 {
+        scene.hang(3);
+        scene.pass(5_000);
+        scene.hangs.remove(&3);
+        scene.pass(55_000);
+    }
+    assert_eq!(scene.roles(at).0, Some(4));
+    assert!(scene.world.partition(at).leader_epoch.0 <= 5, "{:?}", scene.world.partition(at));
+}
+
 #[test]
 fn a_flapping_disk_moves_leaders_a_bounded_number_of_times() {
     let (mut scene, at) = three();

@@ -62,7 +62,13 @@ fn finding(image: &MetadataImage, unwell: &Unwell) -> Option<Finding> {
         (false, true) => {
             (Kind::BrokerUnwell, "other brokers lead its partitions, and it leaves ISRs that can spare it")
         }
-        (false, false) => (Kind::BrokerUnwell, "it keeps its leaderships, because other brokers are unwell too"),
+        (false, false) if matches!(unwell.cause, Cause::SlowDisk { .. }) => {
+            (Kind::BrokerUnwell, "it keeps its leaderships, because other brokers are unwell too")
+        }
+        (false, false) => (
+            Kind::BrokerUnwell,
+            "other brokers are unwell too, so it gives up only partitions that can go on without it",
+        ),
     };
     let finding = Finding::of(kind, &name, &format!("has {trouble}"));
     Some(Finding { why, cost: cost.to_owned(), next: next.to_owned(), ..finding })
