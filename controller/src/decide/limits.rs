@@ -44,6 +44,9 @@ pub const SLOW_SYNC_MS: Millis = 200;
 pub const SLOW_DISK_WAIT_FACTOR: Millis = 3;
 /// How many times slower than the others a disk must be to stand out. Uneven load alone explains a factor of two or three.
 pub const SLOW_DISK_FACTOR: Millis = 5;
+/// How long a stall that brokers share, or that cannot be compared with others, is only a note in health. Snapshots and the failovers of
+/// storage systems pause disks for some seconds, and clients wait longer than this before they give up.
+pub const SHARED_STALL_NOTED_MS: Millis = 10_000;
 /// Partitions of each broker that are examined to find out with whom it replicates. This is repeated for as long as a link is broken.
 pub const LINK_SAMPLE_MAX: usize = 64;
 /// How long the first brokers of a cluster that starts as a whole wait for the others, before those count as gone.

@@ -1,6 +1,6 @@
 //! Brokers that hang, are cut off, slow, full or demoted, and where leaders go because of that.
 
-use crate::decide::limits::{PREFERRED_CHECK_MS, PREFERRED_HOLD_MS, REVIEW_SCAN_MAX};
+use crate::decide::limits::{PREFERRED_CHECK_MS, PREFERRED_HOLD_MS, REVIEW_SCAN_MAX, SHARED_STALL_NOTED_MS};
 use crate::decide::sessions::HeartbeatDecision;
 use crate::decide::tests::scene::*;
 use crate::decide::tests::world::*;
@@ -160,6 +160,19 @@ fn when_all_disks_are_slow_full_or_hang_no_leader_moves() {
         scene.pass(60_000);
         assert_eq!(scene.world.image.batch_no, before);
     }
+}
+
+#[test]
+fn a_stall_of_all_disks_is_only_a_note_until_it_has_lasted_long() {
+    let (mut scene, _) = three();
+    let counts =
+        |scene: &Scene| ["broker-paused", "broker-unwell", "broker-stalled"].map(|name| scene.findings(name).len());
+    (1..=3).for_each(|id| scene.hang(id));
+    scene.pass(SHARED_STALL_NOTED_MS - 100);
+    assert_eq!(counts(&scene), [3, 0, 0]);
+    assert_eq!(scene.findings("broker-paused")[0].kind.severity().name(), "note");
+    scene.pass(100);
+    assert_eq!(counts(&scene), [0, 0, 3]);
 }
 
 #[test]

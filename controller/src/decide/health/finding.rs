@@ -90,6 +90,7 @@ kinds! {
     NotHeardYet = "not-heard-yet", Unknown;
     EmptyBrokerDown = "empty-broker-down", Note;
     UncleanElection = "unclean-election", Note;
+    BrokerPaused = "broker-paused", Note;
     BrokerDraining = "broker-draining", Note;
     GoalOverridden = "goal-overridden", Note;
     NoGoal = "no-survival-goal", Note;

@@ -2,6 +2,7 @@
 
 use super::finding::{Finding, Kind};
 use crate::decide::avoidance::{Cause, Unwell};
+use crate::decide::limits::SHARED_STALL_NOTED_MS;
 use crate::decide::text::{broker_list, counted};
 use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
@@ -55,6 +56,14 @@ fn finding(image: &MetadataImage, unwell: &Unwell) -> Option<Finding> {
     // A full disk has a finding of its own.
     if unwell.cause == Cause::FullDisk {
         return None;
+    }
+    if !unwell.is_avoided && unwell.cause.stall_ms().is_some_and(|ms| ms < SHARED_STALL_NOTED_MS) {
+        return Some(Finding {
+            why,
+            cost: "acks=all may wait meanwhile".to_owned(),
+            next: format!("nothing if it ends within {} s; otherwise {next}", SHARED_STALL_NOTED_MS / 1_000),
+            ..Finding::of(Kind::BrokerPaused, &name, &format!("has {trouble}"))
+        });
     }
     let is_needed = image.topics.in_sync_replicas_on(id).next().is_some();
     let (kind, cost) = match (unwell.cause.is_stall() && is_needed, unwell.is_avoided) {
