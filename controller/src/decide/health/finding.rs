@@ -71,6 +71,7 @@ kinds! {
     RecordsSetAside = "records-set-aside", Weak;
     VotersChanging = "voters-changing", Weak;
     DataCentreLost = "data-centre-lost", Weak;
+    DataCentreLags = "data-centre-lags", Weak;
     PartitionsDegraded = "partitions-degraded", Weak;
     BrokerUnwell = "broker-unwell", Weak;
     BrokerDown = "broker-down", Weak;

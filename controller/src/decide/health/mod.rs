@@ -16,6 +16,7 @@ mod incarnations;
 mod nodes;
 mod partitions;
 mod reports;
+mod site_lag;
 mod sites;
 mod unclean;
 mod unwell;
@@ -38,6 +39,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     brokers::findings(image, reports, now, &mut found);
     unwell::findings(image, &reports.unwell, &mut found);
     sites::findings(image, &reports.problems.exposure, &mut found);
+    found.extend(site_lag::finding(image, &reports.problems.site_lag, &reports.unwell));
     nodes::findings(image, reports, &mut found);
     found.extend(unclean::finding(image, reports.wall_ms));
     addresses::findings(image, reports, &mut found);

@@ -2,6 +2,7 @@
 //! image.
 
 use super::finding::{Finding, Kind};
+use super::site_lag::SiteLag;
 use super::sites::Exposure;
 use crate::decide::limits::HEALTH_NAMED_MAX;
 use crate::decide::text::{counted, some_of};
@@ -36,6 +37,7 @@ pub(crate) struct PartitionProblems {
     /// How many of the under-replicated partitions would refuse `acks=all` if they lost another replica.
     at_the_limit: usize,
     pub(super) exposure: Exposure,
+    pub(super) site_lag: SiteLag,
     stuck_moves: PartitionSample,
     /// What the first stuck move is waiting for.
     stuck_on: String,
@@ -64,6 +66,7 @@ pub(crate) fn problems(image: &MetadataImage) -> PartitionProblems {
                 found.offline.add(name);
             } else if !image.satisfies(topic, partition, &partition.isr) {
                 found.under_min_isr.add(name);
+                found.site_lag.add(image, topic, partition);
             } else if is_under_replicated(topic, partition, brokers) {
                 found.under_replicated.add(name);
                 found.at_the_limit += usize::from(is_at_the_limit(image, topic, partition));

@@ -1,0 +1,120 @@
+//! The finding about partitions that refuse writes because all their followers in another data centre run, but lag.
+//!
+//! No rule is degraded for that by itself (docs/decisions/0016-degrade-each-partition.md), so the finding gives the operator the command.
+
+use super::finding::{Finding, Kind};
+use crate::decide::avoidance::Unwell;
+use crate::decide::limits::HEALTH_NAMED_MAX;
+use crate::decide::text::{broker_list, counted};
+use protocol::ids::BrokerId;
+use protocol::locality::DataCentre;
+use protocol::metadata::configs::SURVIVE;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::ConfigResource;
+use protocol::metadata::survival::Goal;
+use protocol::metadata::topics::{Partition, Topic};
+use std::collections::BTreeSet;
+
+const MIN_DCS: &str = "min.insync.dcs";
+
+/// The partitions whose ISR has enough members, but lacks a data centre whose followers are active.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SiteLag {
+    partitions: usize,
+    followers: BTreeSet<BrokerId>,
+    /// The first few commands that let them take writes. Topics without settings of their own share one.
+    commands: BTreeSet<String>,
+}
+
+impl SiteLag {
+    /// Looks at a partition that has a leader, and whose ISR does not satisfy its rule.
+    pub(super) fn add(&mut self, image: &MetadataImage, topic: &Topic, partition: &Partition) {
+        let (rule, in_sync) = (image.partition_rule(topic, partition), image.localities(&partition.isr));
+        let lags_elsewhere = |id: &BrokerId| {
+            let running = image.brokers.get(*id).filter(|b| b.is_active() && image.loss_around(*id).is_none());
+            running.is_some_and(|b| in_sync.iter().all(|at| at.data_centre() != b.locality.data_centre()))
+        };
+        let followers: Vec<_> = partition.electable().filter(lags_elsewhere).collect();
+        let caught_up = [partition.isr.as_slice(), followers.as_slice()].concat();
+        if partition.isr.len() < rule.min_replicas || !rule.holds(image, &caught_up) {
+            return;
+        }
+        self.partitions += 1;
+        self.followers.extend(followers);
+        if self.commands.len() < HEALTH_NAMED_MAX {
+            self.commands.insert(command(image, topic, partition));
+        }
+    }
+}
+
+/// The command after which the partition's ISR satisfies its rule.
+fn command(image: &MetadataImage, topic: &Topic, partition: &Partition) -> String {
+    let is_one_rack = image.localities(&partition.isr).into_iter().collect::<BTreeSet<_>>().len() == 1;
+    // With one data centre allowed, a survival goal still asks for two racks.
+    let lowers_goal = is_one_rack && partition.protection.spread >= Goal::Rack;
+    let has_own = |key: &str| image.configs.get(ConfigResource::Topic(topic.id), key).is_some();
+    let is_own = has_own(MIN_DCS) || (lowers_goal && has_own(SURVIVE));
+    let scope = if is_own { format!("--topic {} ", topic.name) } else { String::new() };
+    format!("`seawall config set {scope}{MIN_DCS}=1{}`", if lowers_goal { " survive=broker" } else { "" })
+}
+
+pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -> Option<Finding> {
+    // A follower that is unwell has a finding that names the cause.
+    let is_well = |id: &BrokerId| unwell.iter().all(|other| other.broker != *id || other.hold_ms.is_some());
+    let followers: Vec<_> = lag.followers.iter().copied().filter(is_well).collect();
+    if followers.is_empty() {
+        return None;
+    }
+    let sites: BTreeSet<_> =
+        image.localities(&followers).into_iter().map(|at| DataCentre::of(at).to_string()).collect();
+    let (sites, commands) =
+        (Vec::from_iter(sites).join(" and "), Vec::from_iter(lag.commands.iter().cloned()).join(" and "));
+    Some(Finding {
+        why: format!(
+            "their followers there (broker {}) run, but are not in sync: the link between the data centres is too slow \
+             for the traffic, or they are still catching up",
+            broker_list(&followers)
+        ),
+        cost: "acks=all is refused there; no rule is degraded for lag, whatever `dc.loss.policy` says".to_owned(),
+        next: format!(
+            "repair the link or lower the traffic; to write to one data centre until then, {commands}, and undo that afterwards"
+        ),
+        ..Finding::new(Kind::DataCentreLags, format!("{sites} lags behind in {}", counted(lag.partitions, "partition")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::decide::tests::scene::*;
+    use protocol::rpc::pb::admin::v1::ResourceKind::{ResourceCluster, ResourceTopic};
+
+    #[test]
+    fn a_slow_link_degrades_nothing_and_health_names_the_command_that_lets_writes_go_on() {
+        let cases: [(&[(&str, &str)], _, _, _); 2] = [
+            (&[SURVIVE_DC, ("dc.loss.policy", "degrade")], "set min.insync.dcs=1`", ResourceCluster, ""),
+            (&[("min.insync.dcs", "2")], "set --topic t min.insync.dcs=1`", ResourceTopic, "t"),
+        ];
+        for (configs, command, kind, name) in cases {
+            let mut scene = Scene::at(&TWO_BY_TWO);
+            let at = scene.topic("t", &[1, 3, 2, 4], configs);
+            scene.behind.extend([3, 4]);
+            scene.world.set_isr(at, &[1, 2]);
+            scene.pass(60_000);
+            assert!(!scene.takes_writes(at) && !scene.is_degraded(at));
+            let found = scene.findings("data-centre-lags");
+            assert_eq!(found[0].what, "eu/dc2 lags behind in 1 partition");
+            assert!(found[0].next.contains(command), "{}", found[0].next);
+            scene.set(kind, name, "min.insync.dcs", "1");
+            scene.pass(100);
+            assert!(scene.takes_writes(at) && scene.findings("data-centre-lags").is_empty());
+        }
+    }
+
+    #[test]
+    fn followers_that_are_down_do_not_lag() {
+        let mut scene = Scene::at(&TWO_BY_TWO);
+        let at = scene.topic("t", &[1, 3, 2, 4], &[("min.insync.dcs", "2")]);
+        scene.kill(&[3, 4]);
+        assert!(!scene.takes_writes(at) && scene.findings("data-centre-lags").is_empty());
+    }
+}
