@@ -17,6 +17,7 @@ pub mod limits;
 mod login;
 mod muted;
 mod outgoing;
+mod probes;
 mod produce;
 mod reconnect;
 mod serve;

@@ -55,6 +55,9 @@ pub const STRANDED_WAIT_MS: u64 = 1_100;
 /// The same right after the fencing, when most such producers do wait, ms: one that does not goes on within a few round
 /// trips.
 pub const STRANDED_QUICK_MS: u64 = 500;
+/// The same for offsets that are added right after the fencing, ms. The client has made no lookup for those yet, so it
+/// can be woken at once. This only leaves time for a transaction that is not waiting to end.
+pub const STRANDED_FRESH_MS: u64 = 300;
 /// For how long after a fencing librdkafka may have the broker in its cache, ms: the default of `metadata.max.age.ms`.
 /// Meanwhile, a transaction that is slow to end costs a reconnect.
 pub const STRANDED_CACHE_MS: u64 = 900_000;
@@ -65,6 +68,15 @@ pub const STRANDED_FAILOVER_MS: u64 = 5_000;
 pub const STRANDED_SIGN_MS: u64 = 15_000;
 /// Time between checks of a connection with such a sign, ms: short against the times above.
 pub const STRANDED_CHECK_MS: u64 = 100;
+/// Longest wait for a transaction coordinator's host to accept or refuse a connection, ms: several round trips between
+/// data centres. A client's lookup waits meanwhile.
+pub const PROBE_DEADLINE_MS: u64 = 100;
+/// For how long the outcome answers other lookups too, ms: less than the 500 ms after which librdkafka looks for a
+/// coordinator that it has lost.
+pub const PROBE_KEPT_MS: u64 = 250;
+/// For how long a coordinator that refuses connections is not named, ms. If it is still not fenced by then, it probably
+/// runs behind a firewall, and clients may reach it.
+pub const PROBE_TRUSTED_MS: u64 = 3_000;
 /// Time within which a Kafka client has to log in, ms. Its password check may be queued behind other clients' attempts.
 pub const LOGIN_MS_MAX: u64 = 60_000;
 /// Time between a refused login and the end of its connection, ms: its client reads the refusal first.

@@ -18,6 +18,7 @@ use transport::clock;
 use transport::socket::is_closed_port;
 
 use crate::limits::{RECONNECT_DELAY_MS, RECONNECT_PAUSE_MS};
+use crate::probes::Probes;
 use crate::stranded::Stranded;
 use engine::metadata::images::Images;
 
@@ -29,11 +30,17 @@ pub struct Reconnects {
     round: Arc<Mutex<CancellationToken>>,
     /// When a broker was last fenced, for whatever reason. 0: never.
     fenced_at: Arc<AtomicU64>,
+    pub(crate) probes: Probes,
 }
 
 impl Reconnects {
     pub fn new(stop: CancellationToken) -> Self {
-        Self { round: Arc::new(Mutex::new(stop.child_token())), stop, fenced_at: Arc::default() }
+        Self {
+            round: Arc::new(Mutex::new(stop.child_token())),
+            stop,
+            fenced_at: Arc::default(),
+            probes: Probes::default(),
+        }
     }
 
     /// The signal for a new connection. It is also cancelled when the broker stops.

@@ -25,7 +25,8 @@ use std::time::Duration;
 use transport::clock;
 
 use crate::limits::{
-    STRANDED_CACHE_MS, STRANDED_CHECK_MS, STRANDED_FAILOVER_MS, STRANDED_QUICK_MS, STRANDED_SIGN_MS, STRANDED_WAIT_MS,
+    STRANDED_CACHE_MS, STRANDED_CHECK_MS, STRANDED_FAILOVER_MS, STRANDED_FRESH_MS, STRANDED_QUICK_MS, STRANDED_SIGN_MS,
+    STRANDED_WAIT_MS,
 };
 
 /// The signs on one connection. A time of 0 stands for none.
@@ -86,22 +87,31 @@ impl Stranded {
     /// Forgets old signs, and returns whether the others are reason to close the connection now.
     fn check(&self, now: Millis) -> bool {
         let fenced = self.fenced_at.load(Relaxed);
-        [&self.unused_since, &self.added_offsets_at].into_iter().any(|sign| {
+        [(&self.unused_since, false), (&self.added_offsets_at, true)].into_iter().any(|(sign, begins_wait)| {
             let since = sign.load(Relaxed);
             if since == 0 || now.saturating_sub(since) > STRANDED_SIGN_MS {
                 sign.store(0, Relaxed);
                 return false;
             }
-            fenced > 0 && since <= fenced + STRANDED_CACHE_MS && now >= due(since, fenced)
+            fenced > 0 && since <= fenced + STRANDED_CACHE_MS && now >= due(since, fenced, begins_wait)
         })
     }
 }
 
 /// When a connection with a sign from this time is closed. Up to the fencing, the client may have been told of the old
-/// coordinator again, and it makes no other lookup for a second after that.
-fn due(sign: Millis, fenced: Millis) -> Millis {
+/// coordinator again, and it makes no other lookup for a second after that. `begins_wait`: the client has not been
+/// waiting before the sign, so that pause does not apply if the sign came after the fencing.
+///
+/// Later signs get the whole wait, because each reconnect doubles the client's back-off for the next.
+fn due(sign: Millis, fenced: Millis, begins_wait: bool) -> Millis {
     let earliest = fenced + STRANDED_WAIT_MS;
-    if sign < earliest { earliest.max(sign + STRANDED_QUICK_MS) } else { sign + STRANDED_WAIT_MS }
+    if sign >= earliest {
+        sign + STRANDED_WAIT_MS
+    } else if begins_wait && sign > fenced {
+        sign + STRANDED_FRESH_MS
+    } else {
+        earliest.max(sign + STRANDED_QUICK_MS)
+    }
 }
 
 /// How a client names its software in an ApiVersions request. None if the request cannot be read.
@@ -139,7 +149,8 @@ mod tests {
     fn a_transaction_that_stops_after_adding_offsets_is_woken_while_its_client_may_cache_a_fenced_broker() {
         let cases = [
             (FENCED, FENCED - 2_000, Some(2_000 + STRANDED_WAIT_MS)),
-            (FENCED, FENCED + 700, Some(STRANDED_QUICK_MS)),
+            (FENCED, FENCED + 100, Some(STRANDED_FRESH_MS)),
+            (FENCED, FENCED + STRANDED_WAIT_MS, Some(STRANDED_WAIT_MS)),
             (FENCED, FENCED + STRANDED_CACHE_MS, Some(STRANDED_WAIT_MS)),
             (FENCED, FENCED + STRANDED_CACHE_MS + 1, None),
             (0, 700, None),

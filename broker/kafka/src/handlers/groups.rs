@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
 
 use super::transactions::image_once;
@@ -54,7 +55,7 @@ pub(crate) async fn find_coordinator(
     let keys = if asked.version < KEYS_SINCE { vec![key] } else { coordinator_keys };
     let (admin, caller) = (&service.admin, &asked.caller);
     let has_transactions = |image: &MetadataImage| needs_upgrade(image).is_none();
-    let coordinators: Vec<_> = match key_type {
+    let mut coordinators: Vec<_> = match key_type {
         GROUP_KEY => {
             let routing = coordinator_routing(&service.groups, admin, caller).await;
             let found = |key| coordinator(routing.as_ref(), caller, ResourceType::Group, key);
@@ -69,9 +70,24 @@ pub(crate) async fn find_coordinator(
         }
         _ => keys.into_iter().map(|key| no_coordinators(asked.version, key_type, key)).collect(),
     };
+    // Producers ask for one key. Tools that ask for many would have to wait for a probe of every broker.
+    if let (TRANSACTION_KEY, [only]) = (key_type, coordinators.as_mut_slice()) {
+        withhold_if_ended(service, only).await;
+    }
     let Coordinator { node_id, host, port, error_code, error_message, .. } =
         coordinators.first().cloned().unwrap_or_default();
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, coordinators, ..Default::default() }
+}
+
+/// Makes the client ask again if this coordinator's process has ended, and its successor is yet to be elected.
+async fn withhold_if_ended(service: &Service, found: &mut Coordinator) {
+    let image = service.context.images.load();
+    let other = u32::try_from(found.node_id).ok().map(BrokerId).filter(|id| *id != service.me);
+    let Some(broker) = other.and_then(|id| image.brokers.get(id)) else { return };
+    if service.reconnects.probes.has_just_ended(broker).await {
+        let message = format!("broker {} refuses connections", broker.id);
+        *found = no_coordinator(std::mem::take(&mut found.key), KafkaError::CoordinatorNotAvailable, message);
+    }
 }
 
 fn coordinator(
