@@ -8,7 +8,7 @@ use super::changes::Work;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::brokers::Broker;
-use protocol::metadata::configs::{DISK_REPLACED, FlushPolicy};
+use protocol::metadata::configs::DISK_REPLACED;
 use protocol::metadata::draft::Draft;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
@@ -28,9 +28,8 @@ pub(super) fn has_own_disk(image: &MetadataImage, broker: &Broker) -> bool {
 fn has_to_catch_up(image: &MetadataImage, broker: BrokerId) -> bool {
     let lacks_records = |(at, state): (TopicPartition, &Partition)| {
         let is_complete = state.isr.contains(&broker) || state.elr.contains(&broker);
-        state.is_electable(broker)
-            && !is_complete
-            && (state.leader.is_none() || image.topic_config(at.topic).flush_policy != FlushPolicy::Sync)
+        let is_synced = || image.shown_config(ConfigResource::Topic(at.topic), "flush.policy") == Some("sync");
+        state.is_electable(broker) && !is_complete && (state.leader.is_none() || !is_synced())
     };
     let live = image.topics.replicas_on(broker).filter_map(|at| Some((at, image.topics.partition(at)?)));
     // A deleted topic may be restored.
