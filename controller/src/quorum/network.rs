@@ -61,6 +61,13 @@ impl Factory {
         VoterSpec { voter: VoterId { directory: uuid::Uuid::nil(), ..known.voter }, node }
     }
 
+    /// Whether a connection to the member fails outright, as when its process has ended. False if it is merely slow or
+    /// silent.
+    pub(super) async fn is_unreachable(&self, voter: VoterId, node: &VoterNode, deadline: Duration) -> bool {
+        let answer = self.transport.call(self.peer(voter, node, Lane::Control), Call::Describe, Bytes::new(), deadline);
+        matches!(answer.await, Err(LinkError::Unreachable(_)))
+    }
+
     /// Sends a member a request that is not part of Raft. Such requests and their answers are Protobuf.
     pub(super) async fn ask<A: Message + Default>(
         &self,

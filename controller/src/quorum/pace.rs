@@ -2,9 +2,14 @@
 //! accounts for most of the CPU time of an idle quorum. Here, a leader is told when to send heartbeats, and a follower
 //! checks its election timer only after three heartbeat intervals without a message from its leader. The election
 //! timeout is at least four intervals, so this does not delay elections.
+//!
+//! Raft waits out the leader's lease, and then an election timeout in case the leader is only slow. A follower skips
+//! the second wait if connections to the leader fail outright. That is safe whatever the cause: it begins with a
+//! pre-vote, and no voter grants one before the lease has ended.
 
 use super::member::Quorum;
-use super::types::Lead;
+use super::types::{Lead, VoterId};
+use protocol::timers::Timers;
 use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,7 +36,37 @@ fn pace(leads: bool, silence: Option<Duration>, heartbeat: Duration) -> Pace {
     }
 }
 
+/// The silence after which a follower may stand early. The followers take turns, a heartbeat interval apart, so that they
+/// do not split the vote. The first waits a little longer than the lease, because the others may have heard the leader
+/// later.
+fn early_turn(timers: &Timers, me: VoterId, followers: impl Iterator<Item = VoterId>) -> Duration {
+    let heartbeat = Duration::from_millis(timers.raft_heartbeat_ms);
+    let first = Duration::from_millis(timers.election_max_ms) + heartbeat / 4;
+    followers.filter(|other| *other < me).fold(first, |turn, _| turn + heartbeat)
+}
+
 impl Quorum {
+    /// Stands for election if this follower's turn has come, and the leader that it last heard at `heard` is
+    /// unreachable. Returns the time until its turn, or None if nothing is left to do about this silence.
+    async fn stand_early(&self, heard: Instant) -> Option<Duration> {
+        let lead = self.lead.borrow().clone();
+        let Lead::Other { voter: leader, node, .. } = &lead else { return None };
+        let followers = self.status().voters.into_iter().map(|member| member.voter).filter(|voter| voter != leader);
+        let left = early_turn(&self.timers, self.me, followers).saturating_sub(heard.elapsed());
+        if !left.is_zero() {
+            return Some(left);
+        }
+        let deadline = Duration::from_millis(self.timers.raft_heartbeat_ms);
+        let is_gone = !self.is_disk_full() && self.peers.is_unreachable(*leader, node, deadline).await;
+        // Another follower may have stood meanwhile.
+        let is_unchanged = *self.lead.borrow() == lead;
+        if is_gone && is_unchanged {
+            tracing::info!(%leader, "the leader is silent and unreachable: standing for election");
+            let _raft_may_have_stopped = self.raft.trigger().elect(true).await;
+        }
+        None
+    }
+
     /// The next moment at which a leader sends heartbeats. Other periodic work of a leader is best done at the same moment, so that a
     /// thread wakes only once.
     pub fn next_heartbeat(&self) -> Instant {
@@ -43,16 +78,24 @@ impl Quorum {
 
 pub(super) async fn keep(quorum: Weak<Quorum>) {
     let Some(mut lead) = quorum.upgrade().map(|quorum| quorum.lead()) else { return };
+    // The leader's last message before the latest silence that `stand_early` has dealt with.
+    let mut dealt_with = None;
     loop {
         let again = {
             let Some(quorum) = quorum.upgrade() else { return };
             let leads = matches!(*lead.borrow_and_update(), Lead::Me { .. });
             let heartbeat = Duration::from_millis(quorum.timers_to_lead().raft_heartbeat_ms);
-            let silence = quorum.heard_leader.lock().map(|heard| heard.elapsed());
-            let pace = pace(leads, silence, heartbeat);
+            let heard = *quorum.heard_leader.lock();
+            let mut pace = pace(leads, heard.map(|heard| heard.elapsed()), heartbeat);
             quorum.raft.runtime_config().tick(pace.tick);
             if pace.heartbeat && quorum.raft.trigger().heartbeat().await.is_err() {
                 return;
+            }
+            if let Some(heard) = heard.filter(|_| pace.tick && heard != dealt_with) {
+                match quorum.stand_early(heard).await {
+                    Some(left) => pace.again = pace.again.min(left),
+                    None => dealt_with = Some(heard),
+                }
             }
             if leads { quorum.next_heartbeat() } else { Instant::now() + pace.again }
         };
@@ -91,9 +134,18 @@ mod tests {
     }
 
     #[test]
+    fn followers_stand_early_in_turns_and_only_after_the_lease() {
+        let voter = |id| VoterId { id, ..VoterId::default() };
+        let timers = Timers::default();
+        let turns = [1, 3, 4].map(|me| early_turn(&timers, voter(me), [1, 3, 4].into_iter().map(voter)).as_millis());
+        assert_eq!(turns, [525, 625, 725]);
+        assert!(turns[0] > u128::from(timers.election_max_ms));
+    }
+
+    #[test]
     fn timers_are_checked_before_the_shortest_election_timeout() {
         for rtt in [1, 20, 400] {
-            let timers = protocol::timers::Timers::from_rtt(rtt);
+            let timers = Timers::from_rtt(rtt);
             assert!(timers.raft_heartbeat_ms * u64::from(SILENT_HEARTBEATS) < timers.election_min_ms);
         }
     }
