@@ -374,9 +374,8 @@ impl<'i> Model<'i> {
     pub(super) fn keep_step(&mut self, step: &Step) {
         let Ok(index) = self.parts.binary_search_by_key(&step.at, |part| part.at) else { return };
         let (part, Some(to)) = (&self.parts[index], self.indexes(&step.to)) else { return };
-        let pool = if step.reason.is_repair() { Pool::Demoted } else { Pool::Usual };
         let fits = |new: &usize| {
-            self.is_candidate(part, *new, pool)
+            self.is_candidate(part, *new, Pool::Usual)
                 && self.nodes[*new].has_room(part.weight.bytes, BALANCE_DISK_TARGET_PERCENT)
         };
         let is_possible = part.is_free()

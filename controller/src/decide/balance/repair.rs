@@ -3,7 +3,7 @@
 
 use super::gauge::Gauge;
 use super::model::{Model, Part, Pool};
-use super::waits::is_gone;
+use super::waits::{is_expected_back, is_gone};
 use super::{Plan, Reason, Stuck};
 use crate::decide::limits::{
     BALANCE_DISK_MAX_PERCENT, BALANCE_DISK_TARGET_PERCENT, BALANCE_NAMED_MAX, BALANCE_RELIEF_BYTES_MIN,
@@ -23,7 +23,7 @@ enum Obstacle {
     NoLeader,
     NoBroker,
     NoRoom,
-    /// The partition's size is not known yet, or the brokers that could take it have only just become active.
+    /// The partition's size is not known yet, or the brokers that could take it have only just become active or are expected back.
     TooEarly,
 }
 
@@ -124,8 +124,17 @@ fn replacement(
         let nodes = (0..model.nodes.len()).filter(|new| is_wanted(*new) && model.is_candidate(part, *new, pool));
         replacement_among(model, gauge, part, (old, percent), nodes.collect())
     };
+    let will_do_soon = |new: usize| {
+        let is_free = part.state.hosts().all(|host| host != model.id(new));
+        is_expected_back(model, &model.nodes[new]) && is_free && is_wanted(new) && model.may_keep_spread(part, old, new)
+    };
     let mut best = among(Pool::Usual);
     for pool in [Pool::Demoted].into_iter().chain(reason.may_take_observer().then_some(Pool::Observers)) {
+        // Nothing turns a replica back into an observer, so the restart of another broker must not decide this.
+        if pool == Pool::Observers && (0..model.nodes.len()).any(will_do_soon) {
+            let has_observer = |obstacle: Obstacle| obstacle == Obstacle::NoBroker && among(pool).is_ok();
+            return best.map_err(|obstacle| if has_observer(obstacle) { Obstacle::TooEarly } else { obstacle });
+        }
         best = match best {
             Ok(to) if !meets_goal(model, part, &to) => {
                 Ok(among(pool).ok().filter(|other| meets_goal(model, part, other)).unwrap_or(to))

@@ -3,6 +3,7 @@
 
 use crate::decide::limits::BALANCE_LOAD_MAX;
 use crate::decide::sessions::{Loads, Sessions};
+use crate::decide::standing::Fitness;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
@@ -27,6 +28,8 @@ pub(super) struct Presence {
     pub(super) is_avoided: bool,
     /// It is avoided for another reason than a demotion, so it should not even follow.
     pub(super) is_unfit: bool,
+    /// It is unfit only because it lags or was unwell a short while ago.
+    pub(super) is_recovering: bool,
     /// None until the broker has reported its vitals.
     pub(super) disk: Option<Disk>,
 }
@@ -68,6 +71,9 @@ impl Snapshot {
             silent_for: sessions.silent_for(broker, now),
             is_avoided: avoided.contains(&broker.id),
             is_unfit: unfit.contains(&broker.id),
+            is_recovering: unfit.contains(&broker.id)
+                && image.loss_around(broker.id).is_none()
+                && sessions.standing().unwell.get(&broker.id).is_none_or(|fitness| *fitness == Fitness::Recovering),
             disk: sessions.vitals(broker).map(|(vitals, _)| Disk {
                 used: vitals.disk_total_bytes.saturating_sub(vitals.disk_free_bytes),
                 total: vitals.disk_total_bytes,

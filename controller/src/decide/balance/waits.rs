@@ -25,6 +25,15 @@ pub(super) fn is_gone(model: &Model<'_>, node: &Node<'_>) -> bool {
     !node.broker.is_active() && node.placement != Placement::Drain && time_until_gone(model, node) == Some(0)
 }
 
+/// Whether a broker that cannot take replicas now will probably do so soon.
+pub(super) fn is_expected_back(model: &Model<'_>, node: &Node<'_>) -> bool {
+    let is_passing = match node.broker.is_active() {
+        true => node.presence.is_recovering,
+        false => time_until_gone(model, node).is_some_and(|ms| ms > 0),
+    };
+    is_passing && node.placement == Placement::Open
+}
+
 fn has_replicas(model: &Model<'_>, node: &Node<'_>) -> bool {
     model.image.topics.replica_count_on(node.broker.id) > 0
 }

@@ -90,6 +90,25 @@ fn observers_and_demoted_brokers_are_the_last_choice_of_a_repair() {
 }
 
 #[test]
+fn an_observer_does_not_become_a_replica_while_another_broker_may_only_be_restarting() {
+    for returns in [true, false] {
+        let (mut cluster, at) = with_last_resort(&SPARE_IN_A, true);
+        cluster.set("broker.gone.ms", "100000");
+        cluster.add(&["eu/a/3"]);
+        cluster.kill(&[1]);
+        cluster.run(70);
+        cluster.kill(&[5]);
+        cluster.run(60);
+        assert_eq!((cluster.state(), cluster.begun.len()), ("waiting", 0), "broker 1 is gone, and broker 5 is not");
+        if returns {
+            cluster.revive(5);
+        }
+        cluster.run(80);
+        assert_eq!(in_sync(&cluster, at), [2, 3, if returns { 5 } else { 4 }]);
+    }
+}
+
+#[test]
 fn drains_and_higher_replication_factors_use_observers_and_demoted_brokers_too() {
     for observes in [true, false] {
         let (mut cluster, at) = with_last_resort(&SPARE_IN_A, observes);
