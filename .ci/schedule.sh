@@ -76,17 +76,16 @@ rotated() {
   [ $# -eq 0 ] || printf '%s\n' "${@:by % $# + 1}" "${@:1:by % $#}"
 }
 
-# `slow_steps BASE`: prints the slow steps that are due, the most urgent first: those whose files differ from BASE, and then those whose
-# turn it is. Both lists rotate every six hours of commit time, so no step is always the last one, and a commit that fixes a failed
-# step is tested by that step again.
+# `slow_steps BASE changed|unchanged`: prints the slow steps whose files differ from BASE, or the others. Both lists rotate every six hours
+# of commit time, so no step is always the last one, and a commit that fixes a failed step is tested by that step again.
 slow_steps() {
-  local step turn=$(($(git log -1 --format=%ct) / (6 * 3600)))
-  local -a changed=() unchanged=() paths
+  local step state turn=$(($(git log -1 --format=%ct) / (6 * 3600)))
+  local -a found=() paths
   for step in "${SLOW[@]}"; do
     read -ra paths <<<"${PATHS[$step]}"
-    if git diff --quiet "$1" -- "${paths[@]}"; then unchanged+=("$step"); else changed+=("$step"); fi
+    if git diff --quiet "$1" -- "${paths[@]}"; then state=unchanged; else state=changed; fi
+    [ "$state" != "$2" ] || found+=("$step")
   done
   # A broken link in the documentation matters less than any test.
-  rotated "$turn" "${changed[@]}" | awk '$0 == "docs" { last = $0; next } { print } END { if (last) print last }'
-  rotated "$turn" "${unchanged[@]}" | sed -n "1,${TURNS}p"
+  rotated "$turn" "${found[@]}" | awk '$0 == "docs" { last = $0; next } { print } END { if (last) print last }'
 }
