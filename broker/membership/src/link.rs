@@ -63,6 +63,8 @@ struct Pace {
 struct Known {
     endpoints: Vec<Endpoint>,
     turn: usize,
+    /// A controller that has more than the source of the metadata feed.
+    ahead: Option<Endpoint>,
     /// One connection for each runtime: a call over another runtime's connection would wake two more threads.
     calls: BTreeMap<Endpoint, HashMap<runtime::Id, Arc<Calls>>>,
 }
@@ -94,6 +96,15 @@ impl Controllers {
 
     pub(crate) fn set_active(&self, endpoint: &Endpoint) {
         self.active.send_if_modified(|active| active.replace(endpoint.clone()).as_ref() != Some(endpoint));
+    }
+
+    pub(crate) fn set_ahead(&self, endpoint: Option<Endpoint>) {
+        self.known.lock().ahead = endpoint;
+    }
+
+    /// The controller that the metadata feed should try next, once.
+    pub(crate) fn take_ahead(&self) -> Option<Endpoint> {
+        self.known.lock().ahead.take()
     }
 
     /// Adds a controller learned from a hint or a membership change.

@@ -2,7 +2,7 @@
 //! falls behind. An image is published only after every shard has applied it. So a request that is routed by batch n,
 //! or served under a lease that waited for batch n, finds shards that have applied batch n.
 
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Endpoint, METADATA_VERSION_MAX};
@@ -51,7 +51,7 @@ impl Follower {
             let sources = self.controllers.all();
             // After a recovery, the controller that has announced it is known to run, while most others are lost.
             let is_new = |active: &Endpoint| !self.images.load().cluster.is_formed() && last.as_ref() != Some(active);
-            let announced = self.controllers.active().filter(is_new);
+            let announced = self.controllers.active().filter(is_new).or_else(|| self.source_ahead(last.as_ref()));
             let in_turn = sources.get(turn % sources.len().max(1)).cloned();
             turn = turn.wrapping_add(usize::from(announced.is_none()));
             let Some(source) = announced.or(in_turn) else { return };
@@ -76,6 +76,15 @@ impl Follower {
             tokio::time::sleep(jittered(pause)).await;
             pause = (pause * 2).min(Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MAX));
         }
+    }
+
+    /// A controller that is known to have more than the last source. Trying all in turn would take seconds for each one that
+    /// is cut off.
+    fn source_ahead(&self, last: Option<&Endpoint>) -> Option<Endpoint> {
+        let ahead = self.controllers.take_ahead().filter(|ahead| Some(ahead) != last)?;
+        // A request to change the source may still be pending, and would end the new feed at once.
+        _ = self.change_source.notified().now_or_never();
+        Some(ahead)
     }
 
     async fn open(&self, source: &Endpoint) -> Result<Streaming<FeedItem>, FeedFault> {
@@ -137,7 +146,7 @@ impl Follower {
                     return FeedFault::Switch("it knows of no cluster".into());
                 }
                 () = self.change_source.notified() => {
-                    return FeedFault::Switch("it stays behind the active controller".into());
+                    return FeedFault::Switch("it stays behind another controller".into());
                 }
             };
             let Some(items) = items else { return FeedFault::Switch("it ended the stream".into()) };
@@ -242,6 +251,20 @@ mod tests {
         let fault = follower.take_all(slow(chunks, PATIENCE / 2)).await;
         assert_eq!(fault, FeedFault::Switch("it ended the stream".into()));
         assert!(follower.images.load().cluster.is_formed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_controller_that_is_ahead_is_followed_next_unless_its_own_feed_has_stalled() {
+        let (follower, ahead) = (follower(), Endpoint { host: "c5".to_owned(), port: 9093 });
+        follower.controllers.set_ahead(Some(ahead.clone()));
+        assert_eq!(follower.source_ahead(Some(&ahead)), None);
+
+        follower.controllers.set_ahead(Some(ahead.clone()));
+        follower.change_source.notify_one();
+        assert_eq!(follower.source_ahead(None), Some(ahead));
+        assert_eq!(follower.source_ahead(None), None, "after it, the others have their turn");
+        let fault = follower.take_all(slow(chunks(), PATIENCE / 2)).await;
+        assert_eq!(fault, FeedFault::Switch("it ended the stream".into()));
     }
 
     #[tokio::test(start_paused = true)]

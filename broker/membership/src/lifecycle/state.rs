@@ -164,6 +164,8 @@ pub struct Lifecycle {
     active_controller: Option<ControllerId>,
     /// A committed batch that the image lacks, and since when.
     behind: Option<(BatchNo, Millis)>,
+    /// The controller that has reported the newest batch, and that batch.
+    furthest: Option<(ControllerId, BatchNo)>,
     /// When the process was asked to stop, and the first heartbeat after that.
     stopping: Option<(Millis, u64)>,
     /// There was a `Stopped` or `Fatal`.
@@ -189,6 +191,7 @@ impl Lifecycle {
             heartbeats: HeartbeatSchedule::new(timers.broker_heartbeat_ms),
             active_controller: None,
             behind: None,
+            furthest: None,
             stopping: None,
             ended: false,
         }
@@ -338,6 +341,7 @@ impl Lifecycle {
         }
         self.settings.on_answer(answer.controller, answer.active, answer.rtt_ms, now);
         self.update_timers(effects);
+        self.note_position(&answer, now);
         if !answer.active || answer.error.is_some() {
             if self.active_controller == Some(answer.controller) {
                 self.heartbeats.active_lost(now);
@@ -365,6 +369,25 @@ impl Lifecycle {
         if answer.may_stop && self.stopping.is_some_and(|(_, first)| answer.seq >= first) {
             self.finish(true, effects);
         }
+    }
+
+    /// A broker that is cut off from the active controller may follow a standby that is cut off too. Only another standby
+    /// can then tell it that it was fenced. Until it knows, it keeps its clients waiting for writes that cannot commit.
+    fn note_position(&mut self, answer: &HeartbeatAnswer, now: Millis) {
+        if answer.error.is_some() || answer.committed <= self.image.batch_no {
+            return;
+        }
+        if self.furthest.is_none_or(|(_, batch_no)| answer.committed >= batch_no) {
+            self.furthest = Some((answer.controller, answer.committed));
+        }
+        if now > self.renewal.lease().valid_until {
+            self.must_reach(answer.committed, now);
+        }
+    }
+
+    /// The controller whose feed to follow after [`Effect::ChangeFeedSource`], if one is known to have more than the image.
+    pub fn controller_ahead(&self) -> Option<ControllerId> {
+        self.furthest.filter(|(_, batch_no)| *batch_no > self.image.batch_no).map(|(controller, _)| controller)
     }
 
     fn must_reach(&mut self, committed: BatchNo, now: Millis) {

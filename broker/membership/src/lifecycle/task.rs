@@ -181,7 +181,7 @@ impl LifecycleTask {
             }
             Effect::Lease(lease) => self.parts.handles.lease.set(lease),
             Effect::ActiveController(number) => self.active_changed(number),
-            Effect::ChangeFeedSource => self.parts.change_source.notify_one(),
+            Effect::ChangeFeedSource => self.change_feed_source(),
             Effect::Stopped { released } => self.ended = Some(released),
             Effect::Fatal(reason) => {
                 let fatal = match reason {
@@ -193,6 +193,12 @@ impl LifecycleTask {
                 self.ended = Some(false);
             }
         }
+    }
+
+    fn change_feed_source(&self) {
+        let ahead = self.state.controller_ahead().and_then(|number| self.streams.endpoint(number));
+        self.parts.handles.controllers.set_ahead(ahead.cloned());
+        self.parts.change_source.notify_one();
     }
 
     fn active_changed(&self, number: ControllerId) {

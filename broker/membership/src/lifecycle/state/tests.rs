@@ -495,6 +495,28 @@ fn a_feed_that_stays_behind_is_changed_one_that_follows_is_not() {
 }
 
 #[test]
+fn a_broker_that_is_cut_off_from_the_active_controller_follows_a_standby_that_is_not() {
+    let mut broker = Broker::active();
+    let timeout = broker.state.timers.session_timeout_ms;
+    let seq = broker.next_heartbeat().seq;
+    broker.answer(seq, 20);
+    let standby = |id, committed| Input::Answer(HeartbeatAnswer { active: false, ..answer(id, seq, committed) });
+    let (beside, third_site) = (TWO, ControllerId(3));
+    broker.now += timeout;
+    broker.step(standby(beside, 20));
+    broker.now += timeout;
+    assert!(!broker.step(Input::Tick).contains(&Effect::ChangeFeedSource), "nobody has more");
+
+    broker.step(standby(third_site, 23));
+    broker.step(standby(beside, 21));
+    broker.now += timeout;
+    assert!(broker.step(Input::Tick).contains(&Effect::ChangeFeedSource));
+    assert_eq!(broker.state.controller_ahead(), Some(third_site));
+    broker.image(23, MINE, BrokerState::Fenced, true);
+    assert_eq!(broker.state.controller_ahead(), None);
+}
+
+#[test]
 fn a_feed_that_stays_behind_is_changed_before_a_registration_too() {
     let mut broker = Broker::new();
     broker.step(Input::Recovered);
