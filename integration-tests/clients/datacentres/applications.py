@@ -1,7 +1,8 @@
 """Three applications on librdkafka: an idempotent producer, a consumer group, and a pipeline that copies records in transactions.
 
-Each notes when it makes progress. At the end, `verify` checks that nothing was lost or stored twice."""
+Each notes when it makes progress. `verify` checks that nothing was lost or stored twice."""
 
+import bisect
 import itertools
 import threading
 import time
@@ -16,6 +17,9 @@ Settings = dict[str, Any]
 PARTITIONS = 6
 SEND_INTERVAL = 0.04
 CALL_TIMEOUT = 90
+GROUP, PIPELINE_GROUP, TRANSACTIONAL_ID = "billing", "copier", "copier"
+# The names that need a coordinator, each with the topic whose leaders coordinate.
+COORDINATED = [("__consumer_offsets", GROUP), ("__consumer_offsets", PIPELINE_GROUP), ("__transaction_state", TRANSACTIONAL_ID)]
 # The settings of docs/operations/client-failover.md.
 DOCUMENTED: Settings = {
     "socket.timeout.ms": 2000,
@@ -46,39 +50,20 @@ def persistently(call: Callable[[], object]) -> None:
 
 
 class Applications:
-    def __init__(self, brokers: str, victim: int, use_documented_settings: bool, debug: str | None) -> None:
-        """The groups and the transactional id get names whose coordinators are on the broker `victim`, which is the worst case."""
+    def __init__(self, brokers: str, use_documented_settings: bool, debug: str | None) -> None:
         self.plain: Settings = {"bootstrap.servers": brokers, "log_level": 0}
         self.for_producers = self.plain | (DOCUMENTED if use_documented_settings else {})
         self.for_consumers = self.plain | (DOCUMENTED_FOR_CONSUMERS if use_documented_settings else {})
         self.for_consumers |= {"auto.offset.reset": "earliest", "enable.auto.commit": False}
         self.debug: Settings = {"debug": debug, "log_level": 7} if debug else {}
-        self.create_internal_topics()
-        self.group = self.coordinated_by(victim, "__consumer_offsets", "billing")
-        self.pipeline_group = self.coordinated_by(victim, "__consumer_offsets", "copier")
-        self.transactional_id = self.coordinated_by(victim, "__transaction_state", "copier")
         # When each application has finished work on each partition.
         self.progress: dict[str, list[list[float]]] = {name: [[] for _ in range(PARTITIONS)] for name in ("producer", "group", "pipeline")}
         self.acknowledged: set[bytes] = set()
         self.consumed: set[bytes] = set()
         self.copied: set[bytes] = set()
         self.errors: list[str] = []
-        self.stop_producing, self.stop = threading.Event(), threading.Event()
-        self.threads = [threading.Thread(target=self.guard, args=[work], daemon=True) for work in (self.produce, self.consume, self.copy)]
-        for thread in self.threads:
-            thread.start()
-
-    def create_internal_topics(self) -> None:
-        consumer = Consumer(self.plain | {"group.id": "first"})
-        consumer.committed([TopicPartition("orders", 0)], CALL_TIMEOUT)
-        consumer.close()
-        producer = Producer(self.plain | {"transactional.id": "first"})
-        persistently(lambda: producer.init_transactions(CALL_TIMEOUT))
-
-    def coordinated_by(self, broker: int, topic: str, prefix: str) -> str:
-        partitions = Producer(self.plain).list_topics(topic, CALL_TIMEOUT).topics[topic].partitions
-        names = (f"{prefix}-{number}" for number in range(1000))
-        return next(name for name in names if partitions[java_hash(name) % len(partitions)].leader == broker)
+        for work in (self.produce, self.consume, self.copy):
+            threading.Thread(target=self.guard, args=[work], daemon=True).start()
 
     def guard(self, work: Callable[[], None]) -> None:
         try:
@@ -103,15 +88,13 @@ class Applications:
             for partition in range(PARTITIONS):
                 producer.produce("orders", f"{partition}-{number}", partition=partition, on_delivery=delivered)
             producer.poll(0)
-            if self.stop_producing.wait(SEND_INTERVAL):
-                break
-        producer.flush(CALL_TIMEOUT)
+            time.sleep(SEND_INTERVAL)
 
     def consume(self) -> None:
-        consumer = Consumer(self.for_consumers | {"group.id": self.group})
+        consumer = Consumer(self.for_consumers | {"group.id": GROUP})
         consumer.subscribe(["orders"])
         uncommitted: list[Message] = []
-        while not self.stop.is_set():
+        while True:
             uncommitted += [message for message in consumer.consume(10_000, 0.1) if not message.error()]
             try:
                 if uncommitted:
@@ -122,11 +105,11 @@ class Applications:
             uncommitted = []
 
     def copy(self) -> None:
-        producer = Producer(self.for_producers | self.debug | {"transactional.id": self.transactional_id})
+        producer = Producer(self.for_producers | self.debug | {"transactional.id": TRANSACTIONAL_ID})
         persistently(lambda: producer.init_transactions(CALL_TIMEOUT))
-        consumer = Consumer(self.for_consumers | {"group.id": self.pipeline_group})
+        consumer = Consumer(self.for_consumers | {"group.id": PIPELINE_GROUP})
         consumer.subscribe(["orders"])
-        while not self.stop.is_set():
+        while True:
             messages = [message for message in consumer.consume(10_000, 0.1) if not message.error()]
             if messages and copy_in_transaction(consumer, producer, messages):
                 self.finished("pipeline", messages, self.copied)
@@ -135,48 +118,62 @@ class Applications:
         """For each application, the longest time since then in which it has made no progress on some partition."""
 
         def longest(times: list[float]) -> float:
-            return max(b - a for a, b in itertools.pairwise([since, *(at for at in times if at > since), time.monotonic()]))
+            return max(b - a for a, b in itertools.pairwise([since, *times[bisect.bisect(times, since) :], time.monotonic()]))
 
         return {name: max(map(longest, partitions)) for name, partitions in self.progress.items()}
 
-    def await_steady(self, seconds: float) -> None:
-        def is_steady() -> bool:
+    def await_all(self, seconds: float, stopped: Callable[[], list[str]]) -> None:
+        """Waits until `stopped` names no application."""
+
+        def all_work() -> bool:
             if self.errors:
                 raise Failure("; ".join(self.errors[:3]))
-            return max(self.pauses(time.monotonic() - 2).values()) < 1
+            return not stopped()
 
         try:
-            wait_for("all applications work", seconds, is_steady)
+            wait_for("all applications work", seconds, all_work, pause=0.05)
         except Failure as failure:
-            stopped = [name for name, pause in self.pauses(time.monotonic() - 2).items() if pause >= 1]
-            raise Failure(f"{failure}; stopped: {', '.join(stopped)}") from failure
+            raise Failure(f"{failure}; stopped: {', '.join(stopped())}") from failure
 
-    def verify(self) -> int:
-        """Stops the applications, reads both topics, and returns the number of acknowledged records."""
-        self.stop_producing.set()
-        self.threads[0].join()
-        wait_for("every acknowledged record is consumed and copied", 60, lambda: self.acknowledged <= self.consumed & self.copied)
-        self.stop.set()
-        for topic in ("orders", "copies"):
-            stored = Counter(self.read(topic))
-            lost, repeated = self.acknowledged - set(stored), [value for value, count in stored.items() if count > 1]
+    def await_steady(self, seconds: float) -> None:
+        """Waits until the last pause has been over for a second."""
+        self.await_all(seconds, lambda: [name for name, pause in self.pauses(time.monotonic() - 2).items() if pause >= 1])
+
+    def await_progress(self, seconds: float) -> None:
+        """Waits until each application has begun and finished new work on every partition. The first to finish may have begun earlier."""
+        since = time.monotonic()
+
+        def has_progressed(times: list[float]) -> bool:
+            return len(times) - bisect.bisect(times, since) >= 2
+
+        self.await_all(seconds, lambda: [name for name, partitions in self.progress.items() if not all(map(has_progressed, partitions))])
+
+    def verify(self, seconds: float) -> None:
+        """Reads both topics from their beginning, while the applications go on."""
+        acknowledged = set(self.acknowledged)
+        wait_for("every acknowledged record is consumed and copied", seconds, lambda: acknowledged <= self.consumed & self.copied, 0.05)
+        # A transaction is sure to be visible only once the next one has been committed.
+        self.await_progress(seconds)
+        for topic, values in self.read(["orders", "copies"]).items():
+            stored = Counter(values)
+            lost, repeated = acknowledged - set(stored), [value for value, count in stored.items() if count > 1]
             if lost or repeated or self.errors:
                 raise Failure(f"{topic}: {len(lost)} acknowledged records are lost, {len(repeated)} are stored twice. {self.errors}")
-        return len(self.acknowledged)
 
-    def read(self, topic: str) -> list[bytes]:
-        consumer = Consumer(self.plain | {"group.id": "audit", "enable.auto.commit": False, "enable.partition.eof": True})
-        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
-        values: list[bytes] = []
-        ended: set[int | None] = set()
-        while len(ended) < PARTITIONS:
+    def read(self, topics: list[str]) -> dict[str, list[bytes]]:
+        settings = {"group.id": "audit", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
+        consumer = Consumer(self.plain | settings)
+        consumer.assign([TopicPartition(topic, partition, 0) for topic in topics for partition in range(PARTITIONS)])
+        values: dict[str, list[bytes]] = {topic: [] for topic in topics}
+        ended: set[tuple[str | None, int | None]] = set()
+        while len(ended) < len(topics) * PARTITIONS:
             message = consumer.poll(CALL_TIMEOUT)
             if message is None:
-                raise Failure(f"{topic} cannot be read to its end")
+                raise Failure(f"only these partitions can be read to their end: {ended}")
             if message.error():
-                ended.add(message.partition())
+                ended.add((message.topic(), message.partition()))
             else:
-                values.append(message.value() or b"")
+                values[message.topic() or ""].append(message.value() or b"")
         consumer.close()
         return values
 

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from confluent_kafka import Producer
+from confluent_kafka.admin import PartitionMetadata
 from network import Failure, Network, run, wait_for
 
 Places = list[tuple[int, int]]  # data centre and rack
@@ -118,6 +120,12 @@ class Cluster:
                 node.process.wait()
             node.process = None
 
+    def restart(self, brokers: list[Node]) -> None:
+        self.kill(brokers)
+        others = len(self.brokers) - len(brokers)
+        wait_for("the brokers are fenced", 60, lambda: self.attempt("broker list").stdout.count(" active") == others)
+        self.start(brokers)
+
     def remove(self, keep_logs: bool) -> None:
         self.kill(self.nodes())
         for at in self.mounts:
@@ -151,3 +159,8 @@ class Cluster:
     def active_controller(self) -> Node:
         active: int = self.view("cluster status")["active_controller"]
         return self.controllers[active - 1]
+
+    def partitions(self) -> dict[str, dict[int, PartitionMetadata]]:
+        """The partitions of each topic, as a new Kafka client sees them."""
+        topics = Producer({"bootstrap.servers": self.bootstrap(), "log_level": 0}).list_topics(timeout=30).topics
+        return {name: topic.partitions for name, topic in topics.items()}

@@ -13,6 +13,8 @@ from network import run
 
 # How long the operator of two data centres takes to decide. Nothing can happen meanwhile, so a short time shows as much as a long one.
 OPERATOR_SECONDS = 4
+# How long a failure lasts at least, so that its pause has begun: processes that end are missed at once, and other failures take a while.
+CLEAN_SECONDS, UNCLEAN_SECONDS = 2, 4
 
 
 def site(dc: int) -> list[str]:
@@ -107,6 +109,12 @@ class Event:
     goal_seconds: float
     is_silent: bool = False  # Clients get no answer and no error, so they need the documented settings.
     needs_small_disk: bool = False
+    # The brokers that gave way are taken back only after a wait, which doubles with each relapse.
+    is_held: bool = False
+
+    @property
+    def least_seconds(self) -> float:
+        return UNCLEAN_SECONDS if self.is_silent or self.is_held else CLEAN_SECONDS
 
     def operate(self, cluster: Cluster, victim: Node) -> float | None:
         """Does what this layout needs an operator for, and returns when the command was given."""
@@ -118,6 +126,8 @@ class Event:
         return given
 
 
+# Runs only if it is named, because it needs Java and Go. See silence.py.
+ALL_CLIENTS = "all-clients"
 EVENTS = {
     "3dc-kill-rack": Event("3dc", kill_rack, 3),
     "3dc-kill-dc": Event("3dc", kill_dc, 3),
@@ -127,12 +137,13 @@ EVENTS = {
     "2.5dc-kill-dc": Event("2.5dc", kill_dc, 3),
     "2.5dc-cut-dc": Event("2.5dc", cut_dc, 6, is_silent=True),
     "2.5dc-freeze-dc": Event("2.5dc", freeze_dc, 6, is_silent=True),
-    "2.5dc-cut-link": Event("2.5dc", cut_link, 10),
-    "2.5dc-cut-link-one-way": Event("2.5dc", cut_link_one_way, 10),
-    "cut-leader": Event("3dc-small", cut_leader, 8),
-    "hang-syncs": Event("3dc-small", hang_syncs, 8),
-    "fill-disk": Event("3dc-small", fill_disk, 8, needs_small_disk=True),
-    "freeze-disk": Event("3dc-small", freeze_disk, 8, needs_small_disk=True),
+    "2.5dc-cut-link": Event("2.5dc", cut_link, 10, is_held=True),
+    "2.5dc-cut-link-one-way": Event("2.5dc", cut_link_one_way, 10, is_held=True),
+    "cut-leader": Event("3dc-small", cut_leader, 8, is_held=True),
+    "hang-syncs": Event("3dc-small", hang_syncs, 8, is_held=True),
+    "fill-disk": Event("3dc-small", fill_disk, 8, needs_small_disk=True, is_held=True),
+    "freeze-disk": Event("3dc-small", freeze_disk, 8, needs_small_disk=True, is_held=True),
     "2dc-kill-dc": Event("2dc", kill_dc, 10),
     "2dc-cut-dc": Event("2dc", cut_dc, 10, is_silent=True),
+    ALL_CLIENTS: Event("3dc", cut_dc, 6, is_silent=True),
 }
