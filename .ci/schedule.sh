@@ -4,9 +4,6 @@
 # A run starts no slow step whose budget would end after this many seconds.
 readonly LIMIT=$((${CI_MINUTES:-40} * 60))
 
-# How many slow steps whose files have not changed get a turn in one run.
-readonly TURNS=2
-
 declare -a ALWAYS=() SLOW=()
 declare -A BUDGET=() NEEDS=() PATHS=()
 
