@@ -4,9 +4,8 @@
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
-use log::storage::create_dir_durably;
+use log::storage::{Shortage, create_dir_durably};
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
-use protocol::limits::RECOVERY_GAP;
 use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,6 +21,9 @@ impl Partition {
         let before_recovery = self.log.epochs().last().filter(|last| is_across_recovery(LeaderEpoch(last.epoch), now));
         match (overruled, unsure, before_recovery) {
             (Some(from), _, Some(last)) => {
+                if from <= self.log.start_offset() {
+                    self.check_room_for_copy()?;
+                }
                 tracing::warn!(partition = %self.at, from, "a recovery may have overruled acknowledged records: setting them aside");
                 // With the epoch in its name, the file cannot replace other records that once had the same offsets.
                 let suffix = format!("{}.batches", last.epoch);
@@ -34,12 +36,16 @@ impl Partition {
             (None, ..) => Ok(()),
         }
     }
-}
 
-/// Whether this broker has just come through a recovery. Its broker epoch shows that, because a recovery makes it jump.
-pub(crate) fn has_just_recovered(data: &DataDir) -> Result<bool, LogError> {
-    let jump = data.broker_state()?.and_then(|state| state.broker_epoch.checked_sub(state.earlier_epoch?));
-    Ok(jump.is_some_and(|jump| jump >= u64::from(RECOVERY_GAP / 2)))
+    /// Fails unless a copy of the whole log fits. Otherwise every attempt would fill the disk, and stop the other partitions.
+    fn check_room_for_copy(&self) -> Result<(), LogError> {
+        let (path, wanted) = (self.data.root().to_owned(), self.log.size_bytes());
+        match self.data.storage().free_space(&path) {
+            Ok(free) if free >= wanted => Ok(()),
+            Ok(_) => Err(LogError::DiskFull { shortage: Shortage::Space, path, wanted }),
+            Err(source) => Err(LogError::Read { path, source }),
+        }
+    }
 }
 
 /// Moves the directory of a closed log with these offsets to the acknowledged records, and returns its new path. That takes one rename,

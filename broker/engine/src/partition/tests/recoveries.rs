@@ -107,6 +107,19 @@ fn overruled_records_are_reported_though_the_leaders_retention_has_passed_them()
 }
 
 #[test]
+fn a_whole_log_is_not_copied_aside_until_the_copy_fits() {
+    let mut trio = Trio::split(true);
+    trio.recover_with_3(None);
+    trio.outrun();
+    trio.nodes[&BrokerId(1)].storage.set_free_space(1);
+    trio.reconnect();
+    assert_eq!((trio.log(1).1, trio.kept(1)), (5, (0, 0)));
+    trio.nodes[&BrokerId(1)].storage.set_free_space(1 << 30);
+    trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
+    assert_eq!((trio.log(1).1, trio.kept(1)), (8, (5, 0)));
+}
+
+#[test]
 fn a_log_that_retention_has_passed_after_a_lossless_failover_raises_no_alarm() {
     let mut trio = Trio::split(false);
     trio.recover_with_3(LOSSLESS);

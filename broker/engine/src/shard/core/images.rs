@@ -6,6 +6,7 @@ use log::LogError;
 use log::storage::Shortage;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::recovery::{epoch_floor, is_across_recovery};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -105,17 +106,14 @@ impl<Io: CoreIo> ShardCore<Io> {
                 self.withdraw(at, now);
                 self.local.insert(at, Local::Leaving);
             }
-            Op::SetAside(at) => {
-                let overruled = self.overruled_offsets(at)?;
-                self.set_aside(at, overruled, now)?;
+            Op::SetAside(at) => self.set_aside(at, self.overruled_offsets(at), now)?,
+            Op::Remove(at) | Op::Purge(at) if self.overruled_offsets(at).is_some() => {
+                self.set_aside(at, self.overruled_offsets(at), now)?;
             }
-            Op::Remove(at) => match self.overruled_offsets(at)? {
-                None => {
-                    self.remove(at, now)?;
-                    tracing::info!(partition = %at, "its replica here was moved to another broker: removed");
-                }
-                overruled => self.set_aside(at, overruled, now)?,
-            },
+            Op::Remove(at) => {
+                self.remove(at, now)?;
+                tracing::info!(partition = %at, "its replica here was moved to another broker: removed");
+            }
             Op::Purge(at) => {
                 self.remove(at, now)?;
                 tracing::info!(partition = %at, "purged");
@@ -126,23 +124,24 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// The offsets of a log that leaves this broker, if it may have acknowledged records that a recovery has lost. No
     /// leader will compare it with its own any more, so all of it counts.
-    fn overruled_offsets(&self, at: TopicPartition) -> Result<Option<Range<u64>>, LogError> {
-        let Some(log) = self.log_of(at) else { return Ok(self.overruled.get(&at).cloned()) };
+    fn overruled_offsets(&self, at: TopicPartition) -> Option<Range<u64>> {
+        let Some(log) = self.log_of(at) else { return self.overruled.get(&at).cloned() };
         let offsets = log.start_offset()..log.end_offset();
         let agreed = match self.partition(at) {
             Some(partition) => partition.replica().agreed_epoch(),
             None => log.epochs().last().map(|last| LeaderEpoch(last.epoch)),
         };
-        let Some(agreed) = agreed.filter(|_| !offsets.is_empty()) else { return Ok(None) };
+        let agreed = agreed.filter(|_| !offsets.is_empty())?;
         let may_be_lost = match PartitionView::of(&self.image, at, self.me) {
             Some(view) => view.may_lack(agreed),
             // If no recovery has lost the partition, its topic was purged.
             None => {
-                self.image.cluster.lossless_since.is_none_or(|since| agreed < since)
-                    && set_aside::has_just_recovered(&self.data)?
+                let cluster = &self.image.cluster;
+                is_across_recovery(agreed, epoch_floor(cluster.incarnation))
+                    && cluster.lossless_since.is_none_or(|since| agreed < since)
             }
         };
-        Ok(may_be_lost.then_some(offsets))
+        may_be_lost.then_some(offsets)
     }
 
     /// Closes the partition and moves its directory to the strays. If it has `overruled` offsets, health reports it.

@@ -1,7 +1,6 @@
 //! Logs from before a recovery of the cluster that the new incarnation does not place on this broker.
 
 use super::*;
-use crate::disk::recovery::store_epoch;
 use crate::partition::set_aside::{acknowledged, dismiss};
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use replica::producers::Producers;
@@ -33,12 +32,11 @@ fn reported(core: &Core) -> u64 {
 
 #[test]
 fn a_partition_that_a_recovery_may_have_lost_is_reported_and_a_purged_one_is_not() {
-    for (epoch, lossless_since, expected) in [(10_002, None, 1), (10_002, LOSSLESS, 0), (2, None, 0)] {
+    for (image, expected) in [(recovered_image(None), 1), (recovered_image(LOSSLESS), 0), (image(), 0)] {
         let mut core = core(&MemStorage::new());
         find(&mut core, at(12, 0));
-        store_epoch(&core.data, BrokerEpoch(epoch), EPOCH).expect("a sound disk");
-        take(&mut core, recovered_image(lossless_since));
-        assert_eq!(reported(&core), expected, "broker epoch {epoch}, lossless since {lossless_since:?}");
+        take(&mut core, image);
+        assert_eq!(reported(&core), expected);
         assert_eq!(core.data.strays().expect("lists").len(), 1, "it is kept in any case");
     }
 }
@@ -54,12 +52,14 @@ fn a_replica_that_was_moved_away_is_reported_if_a_recovery_may_have_overruled_it
 }
 
 #[test]
-fn a_replica_that_is_moved_before_a_leader_has_compared_it_is_not_deleted() {
-    for (lossless_since, expected) in [(None, (1, 0)), (LOSSLESS, (0, 1))] {
+fn a_replica_that_is_moved_or_purged_before_a_leader_has_compared_it_is_not_deleted() {
+    let ops = [Op::Remove(at(10, 0)), Op::Purge(at(10, 0))];
+    let cases = ops.into_iter().flat_map(|op| [(op.clone(), None, (1, 0)), (op, LOSSLESS, (0, 1))]);
+    for (op, lossless_since, expected) in cases {
         let mut core = core(&MemStorage::new());
         find(&mut core, at(10, 0));
         take(&mut core, recovered_image(lossless_since));
-        core.carry_out(Op::Remove(at(10, 0)), EPOCH, NOW).expect("a sound disk");
+        core.carry_out(op, EPOCH, NOW).expect("a sound disk");
         assert_eq!((reported(&core), core.data.removed().expect("lists").len()), expected);
     }
 }
