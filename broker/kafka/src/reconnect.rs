@@ -58,17 +58,17 @@ impl Reconnects {
         let delay = Duration::from_millis(RECONNECT_DELAY_MS);
         let has_ended =
             |broker: Broker| async move { is_closed_port(&broker.internal.host, broker.internal.port, delay).await };
-        let both = join(self.follow(me, &images, has_ended), self.time_fencings(&images));
+        let both = join(self.follow(me, &images, has_ended), self.time_fencings(me, &images));
         self.stop.run_until_cancelled(both).await;
     }
 
     /// Keeps `fenced_at` current. Brokers that were killed or shut down count too, because Metadata omits them as well.
-    async fn time_fencings(&self, images: &Images) {
-        let (mut applied, mut known) = (images.subscribe(), images.load());
+    async fn time_fencings(&self, me: BrokerId, images: &Images) {
+        let (mut applied, mut known) = (images.subscribe(), Arc::new(MetadataImage::default()));
+        applied.mark_changed();
         while applied.changed().await.is_ok() {
             let before = std::mem::replace(&mut known, images.load());
-            let was_listed = |id: BrokerId| before.brokers.get(id).is_some_and(|then| !then.is_fenced());
-            if known.brokers.iter().any(|broker| broker.is_fenced() && was_listed(broker.id)) {
+            if shows_fencing(&before, &known, me) {
                 self.fenced_at.store(clock::now(), Ordering::Relaxed);
             }
         }
@@ -97,6 +97,16 @@ impl Reconnects {
             }
         }
     }
+}
+
+/// Whether clients may just have lost a broker. A broker that starts cannot tell since when another has been fenced, and
+/// after a failover all brokers start.
+fn shows_fencing(before: &MetadataImage, after: &MetadataImage, me: BrokerId) -> bool {
+    let was_listed = |broker: &Broker| match before.brokers.get(broker.id) {
+        Some(then) => !then.is_fenced(),
+        None => broker.id != me && broker.last_unfenced_epoch.is_some(),
+    };
+    after.brokers.iter().any(|broker| broker.is_fenced() && was_listed(broker))
 }
 
 /// The brokers that were fenced between two images without shutting down or restarting. None if this broker is not
@@ -133,6 +143,14 @@ mod tests {
             [fenced(2), fenced(1), restarted, brokers()].map(|after| newly_fenced(&brokers(), &after, ME).len());
         assert_eq!(counts, [1, 0, 0, 0]);
         assert!(newly_fenced(&fenced(2), &fenced(2), ME).is_empty());
+    }
+
+    #[test]
+    fn a_broker_that_starts_takes_the_fencing_of_another_for_recent() {
+        let at_start = |image| shows_fencing(&MetadataImage::default(), &image, ME);
+        assert_eq!([fenced(2), fenced(1), brokers()].map(at_start), [true, false, false]);
+        assert!(shows_fencing(&brokers(), &fenced(2), ME));
+        assert!(!shows_fencing(&fenced(2), &fenced(2), ME));
     }
 
     /// Fences broker 2 twice in a row. Returns when the connections were told to close, in ms from the first time.
