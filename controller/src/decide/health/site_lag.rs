@@ -77,7 +77,9 @@ pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -
         ),
         cost: "acks=all is refused there; no rule is degraded for lag, whatever `dc.loss.policy` says".to_owned(),
         next: format!(
-            "repair the link or lower the traffic; to write to one data centre until then, {commands}, and undo that afterwards"
+            "repair the link or lower the traffic. To write to one data centre until then, and lose new records if it is \
+             lost, {commands}; without `--topic` that concerns all topics. Afterwards set the old values again, or \
+             `seawall config unset` those that had none"
         ),
         ..Finding::new(Kind::DataCentreLags, format!("{sites} lags behind in {}", counted(lag.partitions, "partition")))
     })
