@@ -26,14 +26,17 @@ pub(super) fn has_own_disk(image: &MetadataImage, broker: &Broker) -> bool {
 
 /// Whether the broker may lack records of a partition that is offline, or that a power cut would take offline.
 fn has_to_catch_up(image: &MetadataImage, broker: BrokerId) -> bool {
+    let is_synced =
+        |at: TopicPartition| image.shown_config(ConfigResource::Topic(at.topic), "flush.policy") == Some("sync");
     let lacks_records = |(at, state): (TopicPartition, &Partition)| {
         let is_complete = state.isr.contains(&broker) || state.elr.contains(&broker);
-        let is_synced = || image.shown_config(ConfigResource::Topic(at.topic), "flush.policy") == Some("sync");
-        state.is_electable(broker) && !is_complete && (state.leader.is_none() || !is_synced())
+        state.is_electable(broker) && !is_complete && (state.leader.is_none() || !is_synced(at))
     };
     let live = image.topics.replicas_on(broker).filter_map(|at| Some((at, image.topics.partition(at)?)));
-    // A deleted topic may be restored.
-    live.chain(image.topics.deleted_partitions_after(None)).any(lacks_records)
+    // A deleted topic may be restored. Nobody catches up on it, so it counts only if no complete copy is left.
+    let is_in_doubt =
+        |(at, state): &(TopicPartition, &Partition)| state.isr.is_empty() && state.elr.is_empty() && !is_synced(*at);
+    live.chain(image.topics.deleted_partitions_after(None).filter(is_in_doubt)).any(lacks_records)
 }
 
 /// Marks a broker that is being unfenced, if it has another disk than when it was last active. That is in time: only a process that

@@ -462,6 +462,21 @@ fn a_replaced_disk_is_trusted_once_it_has_caught_up_and_not_on_request() {
 }
 
 #[test]
+fn a_deleted_topic_with_a_complete_copy_does_not_keep_a_disk_in_doubt() {
+    let mut world = World::of(3);
+    world.topic("t", 1, 3, &[UNSYNCED]);
+    world.delete("t");
+    world.kill(&[1]);
+    let mut command = world.registration(1, 2);
+    command.directories = vec![uuid::Uuid::from_u128(901)];
+    world.run(Command::Register(Box::new(command))).expect("registered");
+    world.prove(1, &[]);
+    world.unfence(1);
+    assert!(world.broker(1).is_active());
+    assert_eq!(world.image.configs.get(ConfigResource::Broker(b(1)), "disk.replaced"), None);
+}
+
+#[test]
 fn partitions_that_have_to_wait_do_not_hold_up_the_recovery_of_others() {
     let mut world = World::of(1);
     let first = world.topic("t", UNCLEAN_MAX as u32 + 1, 1, &[("unclean.recovery.policy", "longest")]);
