@@ -6,8 +6,8 @@
 use super::links::{Links, SiteCut, site_to_give_up};
 use super::{Cause, Report, Reports, Symptom, delay, disk_symptoms, domains, to_avoid};
 use crate::decide::limits::{
-    RELAPSE_WINDOW_MS, SLOW_DISK_FACTOR, SLOW_DISK_WAIT_FACTOR, UNWELL_AFTER_MS_MIN, UNWELL_HOLD_DOUBLINGS_MAX,
-    UNWELL_HOLD_FACTOR,
+    RELAPSE_WINDOW_MS, SHARED_STALL_NOTED_MS, SLOW_DISK_FACTOR, SLOW_DISK_WAIT_FACTOR, UNWELL_AFTER_MS_MIN,
+    UNWELL_HOLD_DOUBLINGS_MAX, UNWELL_HOLD_FACTOR,
 };
 use crate::decide::sessions::Sessions;
 use crate::decide::sites::Presence;
@@ -68,6 +68,8 @@ pub(crate) struct Unwell {
     pub(crate) cause: Cause,
     /// All its leaderships are moved to other brokers. They are not if too many of those are unwell too.
     pub(crate) is_avoided: bool,
+    /// It has stalled only for a short time, counting the stalls that came right before this one.
+    pub(crate) is_brief_stall: bool,
     /// If the trouble has ended, for how long the broker has to stay well to be taken back.
     pub(crate) hold_ms: Option<Millis>,
 }
@@ -84,6 +86,8 @@ pub(in crate::decide) struct Cases {
     symptoms: BTreeMap<BrokerId, Symptom>,
     /// The brokers that have reported a long stall lately, each with the time of its last such report.
     stalled_at: BTreeMap<BrokerId, Millis>,
+    /// When each broker's present run of stalls began, and when it last had one.
+    stall_runs: BTreeMap<BrokerId, (Millis, Millis)>,
     /// The brokers that have a symptom, and give way because of it.
     avoided: BTreeSet<BrokerId>,
     triage: Triage,
@@ -123,6 +127,7 @@ impl Cases {
         }
         let mut symptoms = disk_symptoms(&reports, self.patience_ms);
         self.excuse_shared_stalls(&reports, &mut symptoms, now);
+        self.follow_stalls(&symptoms, now);
         for culprit in culprits {
             let cause = Cause::CutOff { peers: links.lost_peers(culprit) };
             symptoms.insert(culprit, Symptom { cause, stands_out: true });
@@ -140,6 +145,15 @@ impl Cases {
             let others = || reports.values().filter(|other| other.domain != reports[id].domain);
             let shared = others().filter(|other| self.stalled_at.contains_key(&other.broker.id)).count();
             symptom.stands_out &= 2 * shared <= others().count();
+        }
+    }
+
+    /// Stalls with only short breaks between them count as one. A stall shows only after the patience, so the break may be as long again.
+    fn follow_stalls(&mut self, symptoms: &BTreeMap<BrokerId, Symptom>, now: Millis) {
+        let gap_ms = 2 * self.patience_ms;
+        self.stall_runs.retain(|_, (_, last)| now.saturating_sub(*last) <= gap_ms);
+        for (id, for_ms) in symptoms.iter().filter_map(|(id, symptom)| Some((*id, symptom.cause.stall_ms()?))) {
+            self.stall_runs.entry(id).or_insert((now.saturating_sub(for_ms), now)).1 = now;
         }
     }
 
@@ -298,6 +312,11 @@ impl Sessions {
             broker: *id,
             cause: symptom.cause.clone(),
             is_avoided: cases.avoided.contains(id),
+            is_brief_stall: symptom.cause.is_stall()
+                && cases
+                    .stall_runs
+                    .get(id)
+                    .is_some_and(|(began, last)| last.saturating_sub(*began) < SHARED_STALL_NOTED_MS),
             hold_ms: None,
         });
         let held = cases.brokers.iter().filter(|(id, case)| case.hold.lasts() && !cases.symptoms.contains_key(id));
@@ -305,6 +324,7 @@ impl Sessions {
             broker: *id,
             cause: case.cause.clone(),
             is_avoided: true,
+            is_brief_stall: false,
             hold_ms: Some(case.hold.length_ms(cases.patience_ms)),
         });
         sick.chain(recovering).collect()

@@ -176,6 +176,20 @@ fn a_stall_of_all_disks_is_only_a_note_until_it_has_lasted_long() {
 }
 
 #[test]
+fn shared_stalls_with_short_breaks_count_as_one() {
+    for (break_ms, stalled) in [(1_000, 3), (10_000, 0)] {
+        let (mut scene, _) = three();
+        (1..=3).for_each(|id| scene.hang(id));
+        scene.pass(9_000);
+        scene.hangs.clear();
+        scene.pass(break_ms);
+        (1..=3).for_each(|id| scene.hang(id));
+        scene.pass(2_500);
+        assert_eq!(scene.findings("broker-stalled").len(), stalled);
+    }
+}
+
+#[test]
 fn the_broker_that_is_last_to_report_the_end_of_a_shared_stall_keeps_its_leaderships() {
     let (mut scene, _) = three();
     let before = scene.world.image.batch_no;

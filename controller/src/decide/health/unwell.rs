@@ -57,7 +57,7 @@ fn finding(image: &MetadataImage, unwell: &Unwell) -> Option<Finding> {
     if unwell.cause == Cause::FullDisk {
         return None;
     }
-    if !unwell.is_avoided && unwell.cause.stall_ms().is_some_and(|ms| ms < SHARED_STALL_NOTED_MS) {
+    if !unwell.is_avoided && unwell.is_brief_stall {
         return Some(Finding {
             why,
             cost: "acks=all may wait meanwhile".to_owned(),
