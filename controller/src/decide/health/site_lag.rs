@@ -15,9 +15,7 @@ use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::{Partition, Topic};
 use std::collections::BTreeSet;
 
-const MIN_DCS: &str = "min.insync.dcs";
-
-/// The partitions whose ISR has enough members, but lacks a data centre whose followers are active.
+/// The partitions whose ISR would satisfy the rule with the active followers in the data centres that it lacks.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SiteLag {
     partitions: usize,
@@ -36,7 +34,7 @@ impl SiteLag {
         };
         let followers: Vec<_> = partition.electable().filter(lags_elsewhere).collect();
         let caught_up = [partition.isr.as_slice(), followers.as_slice()].concat();
-        if partition.isr.len() < rule.min_replicas || !rule.holds(image, &caught_up) {
+        if !rule.holds(image, &caught_up) {
             return;
         }
         self.partitions += 1;
@@ -49,13 +47,20 @@ impl SiteLag {
 
 /// The command after which the partition's ISR satisfies its rule.
 fn command(image: &MetadataImage, topic: &Topic, partition: &Partition) -> String {
+    let members = partition.isr.len();
+    let mut settings = vec![("min.insync.dcs", "1".to_owned())];
+    if members < image.partition_rule(topic, partition).min_replicas {
+        settings.push(("min.insync.replicas", members.to_string()));
+    }
+    // With one data centre allowed, a survival goal still asks two replicas to be in two racks.
     let is_one_rack = image.localities(&partition.isr).into_iter().collect::<BTreeSet<_>>().len() == 1;
-    // With one data centre allowed, a survival goal still asks for two racks.
-    let lowers_goal = is_one_rack && partition.protection.spread >= Goal::Rack;
-    let has_own = |key: &str| image.configs.get(ConfigResource::Topic(topic.id), key).is_some();
-    let is_own = has_own(MIN_DCS) || (lowers_goal && has_own(SURVIVE));
+    if members > 1 && is_one_rack && partition.protection.spread >= Goal::Rack {
+        settings.push((SURVIVE, "broker".to_owned()));
+    }
+    let is_own = settings.iter().any(|(key, _)| image.configs.get(ConfigResource::Topic(topic.id), key).is_some());
     let scope = if is_own { format!("--topic {} ", topic.name) } else { String::new() };
-    format!("`seawall config set {scope}{MIN_DCS}=1{}`", if lowers_goal { " survive=broker" } else { "" })
+    let settings: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    format!("`seawall config set {scope}{}`", settings.join(" "))
 }
 
 pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -> Option<Finding> {
@@ -81,7 +86,10 @@ pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -
              lost, {commands}; without `--topic` that concerns all topics. Afterwards set the old values again, or \
              `seawall config unset` those that had none"
         ),
-        ..Finding::new(Kind::DataCentreLags, format!("{sites} lags behind in {}", counted(lag.partitions, "partition")))
+        ..Finding::new(
+            Kind::DataCentreLags,
+            format!("replication to {sites} lags behind in {}", counted(lag.partitions, "partition")),
+        )
     })
 }
 
@@ -104,12 +112,22 @@ mod tests {
             scene.pass(60_000);
             assert!(!scene.takes_writes(at) && !scene.is_degraded(at));
             let found = scene.findings("data-centre-lags");
-            assert_eq!(found[0].what, "eu/dc2 lags behind in 1 partition");
+            assert_eq!(found[0].what, "replication to eu/dc2 lags behind in 1 partition");
             assert!(found[0].next.contains(command), "{}", found[0].next);
             scene.set(kind, name, "min.insync.dcs", "1");
             scene.pass(100);
             assert!(scene.takes_writes(at) && scene.findings("data-centre-lags").is_empty());
         }
+    }
+
+    #[test]
+    fn a_leader_that_is_alone_in_its_data_centre_also_needs_fewer_replicas() {
+        let mut scene = Scene::at(&THREE_SITES);
+        let at = scene.topic("t", &[1, 2, 3], &[SURVIVE_DC]);
+        scene.behind.extend([2, 3]);
+        scene.world.set_isr(at, &[1]);
+        let found = scene.findings("data-centre-lags");
+        assert!(found[0].next.contains("set min.insync.dcs=1 min.insync.replicas=1`"), "{}", found[0].next);
     }
 
     #[test]
