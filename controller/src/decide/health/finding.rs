@@ -96,6 +96,7 @@ kinds! {
     GoalOverridden = "goal-overridden", Note;
     NoGoal = "no-survival-goal", Note;
     ObserversMissing = "observers-missing", Note;
+    LeaderAreaEmpty = "leader-area-empty", Note;
     BrokerDemoted = "broker-demoted", Note;
     NoSpareController = "no-spare-controller", Note;
     FailoverNeedsOperator = "failover-needs-operator", Note;

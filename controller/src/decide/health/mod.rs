@@ -13,6 +13,7 @@ mod disk_trend;
 mod finding;
 mod goals;
 mod incarnations;
+mod leader_areas;
 mod nodes;
 mod partitions;
 mod reports;

@@ -43,6 +43,7 @@ pub(crate) struct PartitionProblems {
     stuck_on: String,
     draining: Vec<wire::Draining>,
     short_of_goals: Vec<Finding>,
+    empty_leader_areas: Option<Finding>,
 }
 
 /// Whether a partition lacks an in-sync replica. A partition is not expected to have more replicas than there are
@@ -81,6 +82,7 @@ pub(crate) fn problems(image: &MetadataImage) -> PartitionProblems {
     }
     found.draining = drain::describe(image);
     found.short_of_goals = super::goals::findings(image);
+    found.empty_leader_areas = super::leader_areas::finding(image);
     found
 }
 
@@ -128,6 +130,7 @@ pub(super) fn findings(problems: &PartitionProblems, found: &mut Vec<Finding>) {
     }));
     found.extend(problems.draining.iter().map(drained));
     found.extend(problems.short_of_goals.iter().cloned());
+    found.extend(problems.empty_leader_areas.clone());
 }
 
 fn drained(drain: &wire::Draining) -> Finding {
