@@ -45,7 +45,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     found.extend(unclean::finding(image, reports.wall_ms));
     addresses::findings(image, reports, &mut found);
     balancer::findings(reports, &mut found);
-    partitions::findings(&reports.problems, &mut found);
+    partitions::findings(image, &reports.problems, &mut found);
     found.sort_by_key(|finding| (finding.kind.severity(), finding.kind));
     found
 }

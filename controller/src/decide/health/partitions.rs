@@ -94,7 +94,7 @@ fn is_at_the_limit(image: &MetadataImage, topic: &Topic, partition: &Partition) 
     })
 }
 
-pub(super) fn findings(problems: &PartitionProblems, found: &mut Vec<Finding>) {
+pub(super) fn findings(image: &MetadataImage, problems: &PartitionProblems, found: &mut Vec<Finding>) {
     let first = |named: &PartitionSample| named.names.first().cloned().unwrap_or_default();
     let explain = |named: &PartitionSample| format!("`seawall explain partition {}`", first(named));
     let about = |kind, named: &PartitionSample, why: &str| {
@@ -128,12 +128,13 @@ pub(super) fn findings(problems: &PartitionProblems, found: &mut Vec<Finding>) {
         next: format!("start the missing brokers, or `seawall partition cancel {}`", first(&problems.stuck_moves)),
         ..f
     }));
-    found.extend(problems.draining.iter().map(drained));
+    found.extend(problems.draining.iter().map(|drain| drained(image, drain)));
     found.extend(problems.short_of_goals.iter().cloned());
     found.extend(problems.empty_leader_areas.clone());
 }
 
-fn drained(drain: &wire::Draining) -> Finding {
+fn drained(image: &MetadataImage, drain: &wire::Draining) -> Finding {
+    let is_down = image.brokers.get(BrokerId(drain.broker_id)).is_some_and(|broker| broker.is_fenced());
     let first = drain.blocked.first();
     let why = first.map(|wire::BlockedReplica { topic, partition, why }| {
         format!(
@@ -146,6 +147,7 @@ fn drained(drain: &wire::Draining) -> Finding {
     Finding {
         why: why.unwrap_or_else(|| "its config `placement` is `drain`".to_owned()),
         next: match (drain.replicas, first) {
+            (0, _) if is_down => format!("`seawall broker remove {id}`, or `seawall broker undrain {id}`"),
             (0, _) => format!("`seawall broker shutdown {id}`, or `seawall broker undrain {id}`"),
             (_, None) => "`seawall partition status` shows how far it is".to_owned(),
             _ => "add a broker in that data centre, or `seawall broker undrain`".to_owned(),

@@ -51,6 +51,11 @@ fn lost(image: &MetadataImage, loss: &DataCentreLost) -> Option<Finding> {
     let (state, why, next) = match loss.cause {
         // The finding about its only broker says it all.
         LossCause::Down if brokers.len() == 1 => return None,
+        LossCause::Down if brokers.iter().all(|id| image.topics.replica_count_on(*id) == 0) => (
+            "is down",
+            format!("none of its brokers ({list}) has been active since {since}"),
+            "its brokers have no replicas; if it is gone for good, `seawall broker remove` each of them",
+        ),
         LossCause::Down => (
             "is down",
             format!("none of its brokers ({list}) has been active since {since}"),

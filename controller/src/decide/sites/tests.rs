@@ -140,3 +140,12 @@ fn before_the_upgrade_a_cut_moves_leaders_and_writes_no_new_fact() {
     scene.kill(&[3, 4]);
     assert_eq!(scene.lost(), []);
 }
+
+#[test]
+fn health_says_to_remove_the_empty_brokers_of_a_lost_site() {
+    let mut scene = Scene::at(&TWO_BY_TWO);
+    scene.kill(&[3, 4]);
+    scene.world.place(3, "drain");
+    assert!(scene.findings("data-centre-lost")[0].next.contains("`seawall broker remove`"));
+    assert!(scene.findings("broker-draining")[0].next.starts_with("`seawall broker remove 3`"));
+}
