@@ -135,13 +135,10 @@ fn needed_feature(bug: Bug) -> Option<Feature> {
 /// The features that a bug about data centres needs.
 fn needed_for_sites(bug: Bug) -> &'static [Feature] {
     match bug {
-        Bug::LeaderIgnoresSpread | Bug::LeaderDegradesAlone => {
-            &[Feature::Layout, Feature::SurvivalGoal, Feature::SiteFaults]
-        }
+        Bug::LeaderDegradesAlone => &[Feature::Layout, Feature::SurvivalGoal, Feature::SiteFaults],
         Bug::DegradedAgainstPolicy | Bug::ForecastIgnoresRule => {
             &[Feature::Layout, Feature::SurvivalGoal, Feature::LossPolicy]
         }
-        Bug::BalancerIgnoresSpread | Bug::OutageCountsAsGone => &[Feature::Layout, Feature::Balancer],
         Bug::VitalsIgnored | Bug::SlowDisksNotCompared => &[Feature::Layout],
         _ => &[],
     }

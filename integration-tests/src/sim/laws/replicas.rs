@@ -60,6 +60,8 @@ pub(super) struct Replicas {
     /// Largest high watermark that any replica has had, those with tainted disks included.
     committed: BTreeMap<TopicPartition, u64>,
     seen: BTreeMap<(BrokerId, TopicPartition), Seen>,
+    /// The highest log end that each replica has had, in any life.
+    reached: BTreeMap<(BrokerId, TopicPartition), u64>,
     acked: BTreeMap<TopicPartition, Acked>,
     owed: BTreeMap<BrokerId, Vec<(TopicPartition, u64)>>,
     homes: BTreeMap<BrokerId, Uuid>,
@@ -195,6 +197,8 @@ impl Replicas {
             self.homes.insert(node.id, process.directory());
         }
         for at in &process.touched {
+            let reached = self.reached.entry((node.id, *at)).or_default();
+            *reached = process.log_of(*at).map_or(0, log::Log::end_offset).max(*reached);
             if let Some(partition) = process.partition(*at).filter(|_| !self.unclean.contains(at)) {
                 let durable = self.seen.get(&(node.id, *at)).map_or(0, |s| s.durable);
                 if self.look_at(process.who(), partition, node.tainted, values)? {
@@ -283,7 +287,7 @@ impl Replicas {
             return Ok(());
         };
         if let Some(image) = commits.image().filter(|_| !ack.is_retry) {
-            survives_a_site(at, end, image, process.image(), nodes)?;
+            survives_a_site(at, end, image, process.image(), nodes, &self.reached)?;
         }
         let isr = topic.partition(at.partition).map_or(&[][..], |p| &p.isr);
         let what = || format!("{at}: broker {} acknowledged {base}..{end}, its image has ISR {isr:?}", who.id);

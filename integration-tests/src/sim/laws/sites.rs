@@ -15,13 +15,14 @@ use protocol::metadata::topics::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Records below `end` have just been acknowledged. `image` is the controllers', which is what an operator is shown, and
-/// `known` is the leader's.
+/// `known` is the leader's. `reached` has the highest log end that each replica has ever had.
 pub(super) fn survives_a_site(
     at: TopicPartition,
     end: u64,
     image: &MetadataImage,
     known: &MetadataImage,
     nodes: &BTreeMap<BrokerId, Node>,
+    reached: &BTreeMap<(BrokerId, TopicPartition), u64>,
 ) -> Result<(), String> {
     let Some(partition) = image.topics.partition(at).filter(|_| Rule::of(image, at).dcs >= 2) else { return Ok(()) };
     let was_counted = |id: &BrokerId| {
@@ -34,7 +35,8 @@ pub(super) fn survives_a_site(
         let has_them = process.and_then(|process| process.log_of(at)).is_some_and(|log| log.end_offset() >= end);
         // A member that has died or restarted since it confirmed the records may have lost them. Other laws say when it may.
         let epoch = known.brokers.get(*id).map(|broker| broker.epoch);
-        has_them || (was_counted(id) && process.is_none_or(|process| process.epoch() != epoch))
+        let had_them = reached.get(&(*id, at)).is_some_and(|reached| *reached >= end);
+        has_them || (had_them && was_counted(id) && process.is_none_or(|process| process.epoch() != epoch))
     };
     let holders: Vec<BrokerId> = partition.hosts().filter(may_hold).collect();
     let dcs: BTreeSet<_> = image.localities(&holders).into_iter().map(|locality| locality.data_centre()).collect();
