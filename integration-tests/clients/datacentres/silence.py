@@ -19,8 +19,8 @@ from events import UNCLEAN_SECONDS, cut_dc
 from network import wait_for
 
 APPLICATIONS = {"producer": PARTITIONS, "group": PARTITIONS, "transactions": 1}
-# The longest pause that docs/operations/client-failover.md aims at, and the one that docs/known-limits.md admits for default settings.
-GOAL_SECONDS = {"default": 65, "documented": 6}
+# The longest pause that docs/operations/client-failover.md aims at. Without its settings, the goal is that no transaction times out.
+GOAL_SECONDS = {"default": 60, "documented": 6}
 
 
 class Probe:

@@ -25,6 +25,7 @@ var documented = []kgo.Opt{
 	kgo.ProduceRequestTimeout(2 * time.Second),
 	kgo.FetchMaxWait(500 * time.Millisecond),
 	kgo.DialTimeout(time.Second),
+	kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }),
 	kgo.MetadataMinAge(250 * time.Millisecond),
 	kgo.MetadataMaxAge(2 * time.Second),
 	kgo.HeartbeatInterval(time.Second),
