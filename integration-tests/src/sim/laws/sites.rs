@@ -25,6 +25,13 @@ pub(super) fn survives_a_site(
     reached: &BTreeMap<(BrokerId, TopicPartition), u64>,
 ) -> Result<(), String> {
     let Some(partition) = image.topics.partition(at).filter(|_| Rule::of(image, at).dcs >= 2) else { return Ok(()) };
+    // A stricter setting applies once the leader has it. A rule that the controllers raise or restore by themselves is not excused,
+    // because they do that only when the ISR satisfies it already.
+    let (wanted, applied) = (image.topic_config(at.topic), known.topic_config(at.topic));
+    if applied.min_insync_replicas < wanted.min_insync_replicas.min(2) || applied.min_insync_dcs < wanted.min_insync_dcs
+    {
+        return Ok(());
+    }
     let was_counted = |id: &BrokerId| {
         partition.isr.contains(id)
             || partition.elr.contains(id)
