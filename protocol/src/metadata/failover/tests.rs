@@ -88,6 +88,16 @@ fn both_sets_of_a_change_of_voters_need_survivors() {
 }
 
 #[test]
+fn a_voter_survives_even_if_its_own_log_does_not_name_it_yet() {
+    let mut nodes = dc2();
+    log(&mut nodes[0]).voter_sets[0].retain(|voter| voter.id != 3);
+    let plan = judge(&dc(1), &nodes, false).expect("dc1 is silent");
+    assert_eq!((plan.survivors, plan.doubts), (vec![1, 0], Vec::new()));
+    log(&mut nodes[0]).last = (4, 22);
+    assert_eq!(judge(&dc(1), &nodes, false).map(|plan| plan.survivors), Ok(vec![1]), "a newer entry has removed it");
+}
+
+#[test]
 fn there_is_no_failover_while_the_site_answers_or_the_quorum_could_work() {
     let with = |other| judge(&dc(1), &[dc2(), vec![other]].concat(), false);
     assert!(matches!(with(broker(1, 1)), Err(Refusal::Answers { nodes, .. }) if nodes == ["broker 1"]));

@@ -168,8 +168,12 @@ fn survivors<'a>(lost: &DataCentre, nodes: &'a [Surveyed]) -> Vec<Survivor<'a>> 
     let mut found: Vec<Survivor<'a>> = logs.filter(|(_, node, _)| node.dc != *lost && node.incarnation > 0).collect();
     let newest = found.iter().map(|(_, node, _)| node.incarnation).max();
     found.retain(|(_, node, _)| Some(node.incarnation) == newest);
-    found.retain(|(_, _, log)| log.voter_sets.iter().flatten().any(|voter| is_voter(log, voter)));
     found.sort_by_key(|(_, _, log)| (Reverse(log.last), log.id));
+    let names = |log: &Log, member: &Log| log.voter_sets.iter().flatten().any(|voter| is_voter(member, voter));
+    let source = found.iter().map(|(_, _, log)| *log).find(|log| names(log, log));
+    // A controller that has just become a voter may not have the entry that says so yet.
+    let is_new_voter = |log: &Log| source.is_some_and(|source| log.last < source.last && names(source, log));
+    found.retain(|(_, _, log)| names(log, log) || is_new_voter(log));
     found
 }
 
