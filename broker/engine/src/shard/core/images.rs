@@ -5,6 +5,7 @@
 use log::LogError;
 use log::storage::Shortage;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, TopicId, TopicPartition};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::{epoch_floor, is_across_recovery};
 use std::collections::BTreeSet;
@@ -107,7 +108,13 @@ impl<Io: CoreIo> ShardCore<Io> {
                 self.local.insert(at, Local::Leaving);
             }
             Op::SetAside(at) => self.set_aside(at, self.overruled_offsets(at), now)?,
-            Op::Remove(at) | Op::Purge(at) if self.overruled_offsets(at).is_some() => {
+            Op::Remove(at) if self.overruled_offsets(at).is_some() => {
+                self.set_aside(at, self.overruled_offsets(at), now)?;
+            }
+            // At older versions, the epochs do not tell a topic from before a recovery from one that was created after it.
+            Op::Purge(at)
+                if self.image.cluster.allows(Feature::DataCentreLoss) && self.overruled_offsets(at).is_some() =>
+            {
                 self.set_aside(at, self.overruled_offsets(at), now)?;
             }
             Op::Remove(at) => {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::partition::set_aside::{acknowledged, dismiss};
+use protocol::metadata::record::METADATA_VERSION_MAX;
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use replica::producers::Producers;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,6 +12,7 @@ const LOSSLESS: Option<LeaderEpoch> = Some(LeaderEpoch(0));
 
 fn recovered_image(lossless_since: Option<LeaderEpoch>) -> MetadataImage {
     let mut image = begin_again(&image(), next_incarnation(1, 7), 3);
+    image.cluster.metadata_version = METADATA_VERSION_MAX;
     image.cluster.lossless_since = lossless_since;
     image
 }
@@ -62,6 +64,16 @@ fn a_replica_that_is_moved_or_purged_before_a_leader_has_compared_it_is_not_dele
         core.carry_out(op, EPOCH, NOW).expect("a sound disk");
         assert_eq!((reported(&core), core.data.removed().expect("lists").len()), expected);
     }
+}
+
+#[test]
+fn a_purge_frees_the_space_at_versions_that_start_new_partitions_at_epoch_zero() {
+    let (mut core, mut image) = (core(&MemStorage::new()), recovered_image(None));
+    image.cluster.metadata_version = 5;
+    find(&mut core, at(10, 0));
+    take(&mut core, image);
+    core.carry_out(Op::Purge(at(10, 0)), EPOCH, NOW).expect("a sound disk");
+    assert_eq!((reported(&core), core.data.removed().expect("lists").len()), (0, 1));
 }
 
 #[test]
