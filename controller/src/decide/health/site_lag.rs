@@ -20,6 +20,8 @@ use std::collections::BTreeSet;
 pub(super) struct SiteLag {
     partitions: usize,
     followers: BTreeSet<BrokerId>,
+    /// Whether the leader of one of them is alone in its ISR.
+    needs_single_copy: bool,
     /// The first few commands that let them take writes. Topics without settings of their own share one.
     commands: BTreeSet<String>,
 }
@@ -39,6 +41,7 @@ impl SiteLag {
         }
         self.partitions += 1;
         self.followers.extend(followers);
+        self.needs_single_copy |= partition.isr.len() == 1;
         if self.commands.len() < HEALTH_NAMED_MAX {
             self.commands.insert(command(image, topic, partition));
         }
@@ -72,8 +75,10 @@ pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -
     }
     let sites: BTreeSet<_> =
         image.localities(&followers).into_iter().map(|at| DataCentre::of(at).to_string()).collect();
-    let (sites, commands) =
-        (Vec::from_iter(sites).join(" and "), Vec::from_iter(lag.commands.iter().cloned()).join(" and "));
+    let sites = Vec::from_iter(sites).join(" and ");
+    // Of two commands for the same setting, the one with the lower value has to run last.
+    let commands = Vec::from_iter(lag.commands.iter().rev().cloned()).join(" and ");
+    let at_risk = if lag.needs_single_copy { "even one disk there" } else { "it" };
     Some(Finding {
         why: format!(
             "their followers there (broker {}) run, but are not in sync: the link between the data centres is too slow \
@@ -82,7 +87,7 @@ pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -
         ),
         cost: "acks=all is refused there; no rule is degraded for lag, whatever `dc.loss.policy` says".to_owned(),
         next: format!(
-            "repair the link or lower the traffic. To write to one data centre until then, and lose new records if it is \
+            "repair the link or lower the traffic. To write to one data centre until then, and lose new records if {at_risk} is \
              lost, {commands}; without `--topic` that concerns all topics. Afterwards set the old values again, or \
              `seawall config unset` those that had none"
         ),
@@ -128,6 +133,7 @@ mod tests {
         scene.world.set_isr(at, &[1]);
         let found = scene.findings("data-centre-lags");
         assert!(found[0].next.contains("set min.insync.dcs=1 min.insync.replicas=1`"), "{}", found[0].next);
+        assert!(found[0].next.contains("if even one disk there is lost"), "{}", found[0].next);
     }
 
     #[test]
