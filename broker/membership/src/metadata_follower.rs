@@ -81,10 +81,10 @@ impl Follower {
     /// A controller that is known to have more than the last source. Trying all in turn would take seconds for each one that
     /// is cut off.
     fn source_ahead(&self, last: Option<&Endpoint>) -> Option<Endpoint> {
-        let ahead = self.controllers.take_ahead().filter(|ahead| Some(ahead) != last)?;
+        let ahead = self.controllers.take_ahead()?;
         // A request to change the source may still be pending, and would end the new feed at once.
         _ = self.change_source.notified().now_or_never();
-        Some(ahead)
+        Some(ahead).filter(|ahead| Some(ahead) != last)
     }
 
     async fn open(&self, source: &Endpoint) -> Result<Streaming<FeedItem>, FeedFault> {
