@@ -28,8 +28,9 @@ pub(super) fn survives_a_site(
     // A stricter setting applies once the leader has it. A rule that the controllers raise or restore by themselves is not excused,
     // because they do that only when the ISR satisfies it already.
     let (wanted, applied) = (image.topic_config(at.topic), known.topic_config(at.topic));
-    if applied.min_insync_replicas < wanted.min_insync_replicas.min(2) || applied.min_insync_dcs < wanted.min_insync_dcs
-    {
+    let is_behind = applied.min_insync_replicas < wanted.min_insync_replicas.min(2)
+        || applied.min_insync_dcs < wanted.min_insync_dcs;
+    if is_behind && Rule::of(known, at).dcs < 2 {
         return Ok(());
     }
     let was_counted = |id: &BrokerId| {
