@@ -372,7 +372,7 @@ impl Laws {
 
     /// Whether replicas may remove older records of a key.
     pub(super) fn is_compacted(&self, at: TopicPartition) -> bool {
-        self.replicas.history(at).is_some_and(|history| history.is_compacted)
+        self.replicas.is_compacted(at)
     }
 
     /// After healing: what is left of a compacted log.

@@ -111,6 +111,11 @@ impl Replicas {
         self.histories.get(&at).filter(|_| !self.is_given_up(at))
     }
 
+    /// Whether the partition is compacted. It stays so when it is given up.
+    pub(super) fn is_compacted(&self, at: TopicPartition) -> bool {
+        self.histories.get(&at).is_some_and(|history| history.is_compacted)
+    }
+
     /// Every value that was ever below a high watermark, unless the partition was given up.
     pub(super) fn committed_values(&self, at: TopicPartition) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.history(at).into_iter().flat_map(History::values)
