@@ -322,6 +322,12 @@ impl Lifecycle {
         self.registration().is_some_and(|(_, proved)| proved)
     }
 
+    /// The proof lists the partitions of the image, so it waits for an image with this registration. Until it registered,
+    /// the broker may have counted as active, and been put into the ISR of partitions that an older image lacks.
+    fn owes_proof(&self) -> bool {
+        self.registration().is_some_and(|(_, proved)| !proved)
+    }
+
     fn check_not_replaced(&mut self, effects: &mut Vec<Effect>) {
         let registered = self.image.me.map(|(epoch, ..)| epoch);
         if self.epoch.is_some() && registered > self.epoch {
@@ -435,7 +441,7 @@ impl Lifecycle {
             effects.push(Effect::ChangeFeedSource);
         }
         let Some(epoch) = self.epoch.filter(|_| self.epoch_stored) else { return };
-        if !self.is_proved() && self.prove_at.take_if(|at| now >= *at).is_some() {
+        if self.owes_proof() && self.prove_at.take_if(|at| now >= *at).is_some() {
             effects.push(Effect::Prove(epoch));
         }
         if now >= self.heartbeats.due_at() {
@@ -500,7 +506,7 @@ impl Lifecycle {
         }
         let sends_heartbeats = self.epoch.is_some() && self.epoch_stored;
         let register = self.register_at.filter(|_| self.recovered);
-        let proof = self.prove_at.filter(|_| sends_heartbeats && !self.is_proved());
+        let proof = self.prove_at.filter(|_| sends_heartbeats && self.owes_proof());
         let behind = self.behind.map(|(_, since)| since + self.timers.session_timeout_ms);
         let patience = self.stopping.map(|(since, _)| since.saturating_add(STOP_PATIENCE_MS));
         let heartbeat = sends_heartbeats.then_some(self.heartbeats.due_at());

@@ -93,6 +93,7 @@ fn a_broker_registers_proves_its_restart_and_is_unfenced() {
     assert_eq!(broker.step(Input::Recovered), vec![Effect::Register]);
     assert_eq!(broker.step(Input::Tick), vec![], "one registration at a time");
     assert_eq!(broker.step(REGISTERED), vec![Effect::StoreEpoch(MINE)]);
+    assert_eq!(broker.image(19, MINE, BrokerState::Fenced, false), vec![], "the epoch is not stored yet");
     let effects = broker.step(Input::EpochStored);
     assert!(matches!(effects[..], [Effect::Prove(MINE), Effect::Heartbeat(_)]), "{effects:?}");
     assert_eq!(broker.state.phase(), Phase::CatchingUp);
@@ -369,11 +370,27 @@ fn a_shorter_grace_holds_at_once() {
     assert_eq!(lease(&effects).map(|l| l.grace_until - l.valid_until), Some(0));
 }
 
+/// After a power cut, a topic may be created while the dead process still counts as active. A proof from an older image
+/// would omit its partitions, and the broker would leave their ISRs and ELRs. If all replicas did so, none could lead.
+#[test]
+fn the_proof_waits_for_an_image_with_the_registration() {
+    let mut broker = Broker::new();
+    broker.image(18, BrokerEpoch(MINE.0 - 1), BrokerState::Active, true);
+    broker.step(Input::Recovered);
+    broker.step(REGISTERED);
+    let effects = broker.step(Input::EpochStored);
+    assert!(matches!(effects[..], [Effect::Heartbeat(_)]), "{effects:?}");
+    assert!(broker.state.next_deadline() > Some(broker.now), "it does not spin while it waits");
+    assert_eq!(broker.image(19, BrokerEpoch(MINE.0 - 1), BrokerState::Active, true), []);
+    assert_eq!(broker.image(20, MINE, BrokerState::Fenced, false), [Effect::Prove(MINE)]);
+}
+
 #[test]
 fn the_proof_is_sent_again_until_the_image_shows_it() {
     let mut broker = Broker::new();
     broker.step(Input::Recovered);
     broker.step(REGISTERED);
+    broker.image(19, MINE, BrokerState::Fenced, false);
     broker.step(Input::EpochStored);
     broker.step(Input::ProofFailed(ErrorCode::NotController));
     broker.now += PROOF_RETRY_MS;
