@@ -184,7 +184,8 @@ impl RunningBroker {
             closed &= stopped.await.unwrap_or(false);
         }
         let epoch = *self.tasks.registered.borrow();
-        let next_incarnation = self.handles.controllers.history.next();
+        let history = self.handles.controllers.history.clone();
+        let next_incarnation = history.next();
         let data = self.data;
         drop(self.handles);
         let mut joined = true;
@@ -193,7 +194,7 @@ impl RunningBroker {
         }
         joined &= self.audit.stop().await;
         let finished = machine::blocking(move || {
-            if let Some(Err(error)) = next_incarnation.map(|next| data.store_incarnation(next)) {
+            if let Some(Err(error)) = next_incarnation.map(|next| history.store(&data, next)) {
                 tracing::warn!(%error, "the new incarnation could not be stored: the next start may follow the old one for a while");
             }
             epoch.filter(|_| closed && joined).is_some_and(|epoch| data.mark_clean_shutdown(epoch.0).is_ok())

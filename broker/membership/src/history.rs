@@ -3,6 +3,8 @@
 //! that two histories are never mixed. If the same incarnation was recovered twice, the broker follows the recovery
 //! that it learned of first.
 
+use log::LogError;
+use log::data_dir::DataDir;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::recovery::follows;
@@ -24,6 +26,8 @@ struct State {
     ended: CancellationToken,
     diverged: AtomicBool,
     set_aside: Mutex<Option<SetAside>>,
+    /// Locked while an incarnation is written to the data directory.
+    storing: Mutex<()>,
 }
 
 impl History {
@@ -85,6 +89,17 @@ impl History {
     /// The incarnation to store in the data directory before this process ends, if it joins another one.
     pub fn next(&self) -> Option<u64> {
         Some(self.0.next.load(Ordering::Acquire)).filter(|next| *next > 0)
+    }
+
+    /// Stores an incarnation in the data directory, unless that has a later one. Blocks.
+    ///
+    /// A registration and an announcement may do this at the same moment, and the file permits only one writer.
+    pub fn store(&self, data: &DataDir, incarnation: u64) -> Result<(), LogError> {
+        let _storing = self.0.storing.lock();
+        if data.incarnation()?.is_some_and(|stored| follows(stored, incarnation)) {
+            return Ok(());
+        }
+        data.store_incarnation(incarnation)
     }
 
     /// The records of earlier incarnations that this broker has set aside, and that nobody has dismissed.

@@ -126,7 +126,7 @@ impl Succession {
             announced.incarnation == stored.incarnation || follows(announced.incarnation, stored.incarnation);
         if is_current && *stored != announced {
             // Older programs know only this file. With it, they too stay away from the old controllers.
-            self.data.store_incarnation(announced.incarnation)?;
+            self.controllers.history.store(&self.data, announced.incarnation)?;
             Announced::file(&self.data).store(announced.encode().as_bytes())?;
             *stored = announced;
         }
@@ -231,6 +231,21 @@ mod tests {
         assert_eq!(new.hear(announced(1, "c1")).await, Ok(newer));
         assert_eq!(new.hear(announced(rival, "c5")).await, Ok(newer));
         assert_eq!((new.controllers.history.next(), new.controllers.all().len()), (None, 1));
+    }
+
+    #[test]
+    fn registrations_and_announcements_may_store_incarnations_at_the_same_time() {
+        let (data, history) = (formatted(), History::default());
+        let older = next_incarnation(1, 7);
+        let newer = next_incarnation(older, 8);
+        let (data, history) = (&data, &history);
+        std::thread::scope(|scope| {
+            for incarnation in [older, newer] {
+                scope.spawn(move || (0..500).for_each(|_| history.store(data, incarnation).expect("a sound disk")));
+            }
+        });
+        history.store(data, older).expect("a sound disk");
+        assert_eq!(data.incarnation().expect("a sound disk"), Some(newer));
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! The steps of a registration: register with the active controller, store the epoch, and prove which replicas lost
 //! nothing in the restart.
 
-use log::data_dir::DataDir;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerEpoch};
 use protocol::metadata::image::MetadataImage;
@@ -146,17 +145,17 @@ pub(super) async fn store_epoch(
     epoch: BrokerEpoch,
 ) {
     let incarnation = parts.handles.controllers.history.incarnation();
-    let store = move |data: Arc<DataDir>| {
+    let store = move |parts: Arc<LifecycleParts>| {
         if incarnation > 1 {
-            data.store_incarnation(incarnation)?;
+            parts.handles.controllers.history.store(&parts.data, incarnation)?;
         }
-        recovery::store_epoch(&data, epoch, claimed)
+        recovery::store_epoch(&parts.data, epoch, claimed)
     };
     let mut tick = tokio::time::interval(Duration::from_millis(engine::limits::STORE_RETRY_MS));
     loop {
         tick.tick().await;
-        let data = parts.data.clone();
-        let stored = match transport::machine::blocking(move || store(data)).await {
+        let shared = parts.clone();
+        let stored = match transport::machine::blocking(move || store(shared)).await {
             Ok(stored) => stored,
             Err(error) if error.is_panic() => {
                 return parts.halt.halt(&Fatal::Invariant(format!("storing the broker epoch: {error}")));
