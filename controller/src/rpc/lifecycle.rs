@@ -162,7 +162,8 @@ impl Heartbeats {
 
     fn on_heartbeat(&mut self, request: HeartbeatRequest) -> Result<(), ApiError> {
         self.caller.speaks_for("broker_id", NodeRole::Broker, request.broker_id)?;
-        if self.broker.is_none() {
+        // A controller that has just started learns its incarnation only later, so the first check is not enough.
+        if self.broker.is_none() || request.cluster.is_some() {
             self.context.check(request.cluster.as_ref(), true)?;
         }
         let heartbeat = lifecycle_wire::heartbeat(&request, self.number)?;

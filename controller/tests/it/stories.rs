@@ -11,12 +11,12 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::snapshot;
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as admin;
-use protocol::rpc::pb::lifecycle::v1::RegisterRequest;
+use protocol::rpc::pb::lifecycle::v1::{HeartbeatRequest, RegisterRequest};
 use protocol::rpc::pb::metadata::v1::{FollowRequest, feed_item::Item};
 use protocol::rpc::pb::raft::v1::{RaftMessage, SnapshotChunk};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use transport::channel::{admin_client, metadata_client, raft_client};
+use transport::channel::{admin_client, lifecycle_client, metadata_client, raft_client};
 use uuid::Uuid;
 
 fn test<F: Future<Output = ()>>(story: F) {
@@ -242,6 +242,29 @@ fn a_follower_of_another_history_another_cluster_or_an_older_build_is_refused() 
         assert_eq!(error.code, ErrorCode::WrongIncarnation);
         let error = refused(FollowRequest { supported_version: 0, ..here }).await;
         assert_eq!((error.code, error.field.as_str()), (ErrorCode::UnsupportedVersion, "supported_version"));
+    });
+}
+
+#[test]
+fn the_incarnation_is_checked_in_every_heartbeat() {
+    let cluster = Cluster::started(1);
+    test(async {
+        let broker = FakeBroker::join(&cluster, 1).await;
+        let heartbeats = [1, 2].map(|incarnation| HeartbeatRequest {
+            cluster: Some(convert::cluster_ref(cluster.cluster_id, incarnation)),
+            broker_id: broker.id,
+            broker_epoch: broker.epoch,
+            ..HeartbeatRequest::default()
+        });
+        let opened = lifecycle_client(cluster.channel(1)).heartbeat(tokio_stream::iter(heartbeats)).await;
+        let mut answers = opened.expect("the stream opens").into_inner();
+        let refusal = loop {
+            match answers.message().await {
+                Ok(answer) => assert!(answer.is_some(), "the stream ended without a refusal"),
+                Err(status) => break convert::from_status(&status),
+            }
+        };
+        assert_eq!(refusal.code, ErrorCode::WrongIncarnation);
     });
 }
 
