@@ -206,7 +206,7 @@ impl Replicas {
             *reached = process.log_of(*at).map_or(0, log::Log::end_offset).max(*reached);
             if let Some(partition) = process.partition(*at).filter(|_| !self.unclean.contains(at)) {
                 let durable = self.seen.get(&(node.id, *at)).map_or(0, |s| s.durable);
-                if self.look_at(process.who(), partition, node.tainted, values)? {
+                if self.look_at(process, partition, node.tainted, values)? {
                     cut.push(*at);
                 }
                 survives(*at, node, process, durable)?;
@@ -218,7 +218,14 @@ impl Replicas {
         Ok(cut)
     }
 
-    fn look_at(&mut self, who: Who, partition: &Partition, tainted: bool, values: &mut Values) -> Result<bool, String> {
+    fn look_at(
+        &mut self,
+        process: &Process,
+        partition: &Partition,
+        tainted: bool,
+        values: &mut Values,
+    ) -> Result<bool, String> {
+        let who = process.who();
         let (at, id, log) = (partition.at(), who.id, partition.log());
         let (high_watermark, start) = (partition.replica().high_watermark(), log.start_offset());
         let durable = log.durable_end();
@@ -250,11 +257,14 @@ impl Replicas {
             if to > from && matches!(partition.replica().role(), RoleName::Leader(_)) {
                 self.counted.risen.push((who, at));
             }
-            let committed = self.committed.get(&at).copied().unwrap_or_default().max(from);
+            let allowed = self.allowed.get(&at).copied().unwrap_or_default();
+            // Retention runs at the end of a turn, so it may remove what a leader has committed in that same turn.
+            // `WatermarkIsHeld` checks that the ISR holds those records.
+            let own = if allowed.by_size && led && may_commit(process, at) { from.max(to) } else { from };
+            let committed = self.committed.get(&at).copied().unwrap_or_default().max(own);
             let what = || format!("{at}: broker {id} dropped its head up to {start}, committed is {committed}");
             holds(Law::TrimsAreCommitted, start == before.start || start <= committed, what)?;
             // How large files are is for the disk to know: where retention goes by size, only what is committed is asked.
-            let allowed = self.allowed.get(&at).copied().unwrap_or_default();
             if !allowed.by_size {
                 let most = allowed.asked;
                 let what = || format!("{at}: broker {id} dropped its head up to {start}, allowed is {most}");
@@ -397,6 +407,12 @@ impl Replicas {
         let what = || format!("{at}: broker {} calls {offset} the latest, committed is {end}", who.id);
         holds(Law::ReadsAreCommitted, offset <= *end, what)
     }
+}
+
+/// Whether the ISR in a process's image satisfies the durability rule, without which a leader commits nothing.
+fn may_commit(process: &Process, at: TopicPartition) -> bool {
+    let image = process.image();
+    image.topics.partition(at).is_some_and(|p| satisfied(image, at, &p.isr))
 }
 
 fn placed(process: &Process, id: BrokerId, at: TopicPartition) -> bool {
