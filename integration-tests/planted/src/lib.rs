@@ -190,6 +190,8 @@ listed! {
         LostRegistrationRemembered,
         /// A broker that is not registered yet stays with a metadata feed that has fallen behind.
         StalledFeedKept,
+        /// After a recovery, a follower whose log diverges exactly at its start begins again at offset 0.
+        TrimmedLogStartsOver,
         /// A leader checks the ISR against the `min.insync.*` settings only, without what the survival goal adds.
         LeaderIgnoresSpread,
         /// A leader without a lease commits alone once its followers in other data centres have been silent for long.

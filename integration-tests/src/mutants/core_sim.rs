@@ -73,6 +73,7 @@ const BUGS: &[Bug] = &[
     Bug::UnconfirmedBatchesServed,
     Bug::LostRegistrationRemembered,
     Bug::StalledFeedKept,
+    Bug::TrimmedLogStartsOver,
     Bug::LeaderIgnoresSpread,
     Bug::LeaderDegradesAlone,
     Bug::DegradedAgainstPolicy,
@@ -122,7 +123,7 @@ fn needed_feature(bug: Bug) -> Option<Feature> {
         | Bug::MoveEndsInOldEpoch
         | Bug::RemovedBeforeMoveEnds => Feature::Moves,
         Bug::RetentionPastHighWatermark => Feature::DeleteRecords,
-        Bug::AllInSyncAfterRecovery => Feature::Recoveries,
+        Bug::AllInSyncAfterRecovery | Bug::TrimmedLogStartsOver => Feature::Recoveries,
         Bug::AlterWithoutBrokerEpoch => Feature::LateIsrChanges,
         Bug::StalePositionAcrossIncarnations | Bug::AckOfFormerSubscription => Feature::StaleAcks,
         Bug::FlushFromBeforeTruncation => Feature::LateFlushes,

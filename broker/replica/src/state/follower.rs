@@ -219,7 +219,7 @@ impl Following {
                 let to = own.log.epochs.truncation_point(theirs, own.log.end);
                 if to < own.log.end {
                     // If the logs have nothing in common, the leader's may start earlier than this one.
-                    if to <= own.log.start && self.may_be_overruled(own) {
+                    if !self.stays_comparable(to, own) && self.may_be_overruled(own) {
                         return self.cut(0, true, own, effects);
                     }
                     return self.cut(to, to < own.log.start, own, effects);
@@ -252,6 +252,16 @@ impl Following {
     /// Whether this log may have records that an earlier incarnation acknowledged, and that the leader never had.
     fn may_be_overruled(&self, own: &Own) -> bool {
         own.agreed_epoch().is_some_and(|epoch| self.view.may_lack(epoch))
+    }
+
+    /// Whether the log still has an epoch to compare with the leader's after a cut to `to`. A log that is truncated to
+    /// its start keeps the epoch of the last deleted record, if it knows that. It must not start over at offset 0
+    /// then: it may be in the ISR or ELR, and as leader it would give committed offsets to new records.
+    fn stays_comparable(&self, to: u64, own: &Own) -> bool {
+        let knows_epoch = to.checked_sub(1).is_some_and(|last| own.log.epochs.epoch_at(last).is_some());
+        // A compacted log that loses committed records is reset, which forgets all epochs.
+        let keeps_epochs = !self.view.config.compacts || to >= own.high_watermark.get();
+        to > own.log.start || (to == own.log.start && knows_epoch && keeps_epochs)
     }
 
     /// Resets the log, in order to copy a leader's log that has forgotten tombstones below `forgotten`.

@@ -1,6 +1,7 @@
 //! What a follower keeps of a log from before a recovery of the cluster.
 
 use super::harness::*;
+use crate::RecoveredLog;
 use crate::effect::Effect;
 use crate::input::{Input, ToFollower};
 use crate::view::PartitionView;
@@ -32,5 +33,44 @@ fn a_log_that_cannot_be_compared_is_kept_unless_its_records_are_known_to_have_su
 fn a_log_that_has_nothing_in_common_with_the_leaders_is_copied_from_the_beginning() {
     let diverged = ToFollower::Diverged { leader_epoch: NOW, epoch: Some(LeaderEpoch(30_000)), end: 500 };
     let effects = answer(None, &[diverged]);
+    assert!(effects.contains(&Effect::Reset { start: 0, keep_aside: true }), "{effects:?}");
+}
+
+/// A member of the ISR that has deleted its records up to 47, the last of them of epoch 30,000, and has 47..49 of epoch
+/// 50,000. Returns it with the effects of the answer that the leader's `epoch` ends at 47.
+fn diverged_at_start(high_watermark: u64, compacts: bool, epoch: u32) -> (Rig, Vec<Effect>) {
+    let log = RecoveredLog { start: 47, ..Rig::log(&[(40, 47, 30_000), (47, 49, 50_000)]) };
+    let mut rig = Rig::over(log, high_watermark);
+    let mut view = following(TWO, NOW.0);
+    (view.lossless_since, view.config.compacts) = (None, compacts);
+    let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+    let answer = ToFollower::Diverged { leader_epoch: NOW, epoch: Some(LeaderEpoch(epoch)), end: 47 };
+    let effects = rig.step(Input::Answered { subscription, answer });
+    (rig, effects)
+}
+
+#[test]
+fn a_log_that_diverges_at_its_start_keeps_its_offsets() {
+    for (high_watermark, compacts) in [(47, false), (49, false), (47, true)] {
+        let (rig, effects) = diverged_at_start(high_watermark, compacts, 30_000);
+        assert!(effects.contains(&Effect::Truncate { to: 47, keep_aside: true }), "{effects:?}");
+        let again = subscribed(&effects).expect("it subscribes again");
+        assert_eq!((again.log_start, again.log_end, again.last_epoch), (47, 47, Some(LeaderEpoch(30_000))));
+        assert_eq!(rig.replica.high_watermark(), 47);
+    }
+}
+
+#[test]
+fn a_log_whose_deleted_records_differ_too_is_copied_from_the_beginning() {
+    let (mut rig, effects) = diverged_at_start(47, false, 30_001);
+    let subscription = subscribed(&effects).expect("it subscribes again").subscription;
+    let answer = ToFollower::Diverged { leader_epoch: NOW, epoch: Some(LeaderEpoch(30_000)), end: 42 };
+    let effects = rig.step(Input::Answered { subscription, answer });
+    assert!(effects.contains(&Effect::Reset { start: 0, keep_aside: true }), "{effects:?}");
+}
+
+#[test]
+fn a_compacted_log_that_loses_all_its_committed_records_is_copied_from_the_beginning() {
+    let (_, effects) = diverged_at_start(49, true, 30_000);
     assert!(effects.contains(&Effect::Reset { start: 0, keep_aside: true }), "{effects:?}");
 }
