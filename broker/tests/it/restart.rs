@@ -382,15 +382,17 @@ fn records_acknowledged_before_a_policy_was_saved_are_proved_after_a_power_loss(
     assert!(node.proves(false), "nothing that counted was unsynced");
 }
 
+/// Nothing is acknowledged before the registry has the directory. If such a log were not proved, a power cut during the
+/// first write would leave its partition without a leader.
 #[test]
-fn a_directory_that_the_registry_lacks_proves_nothing_after_a_power_loss() {
+fn a_log_whose_first_write_was_interrupted_by_a_power_loss_is_proved() {
     let node = Node::new();
     let data = open(&node.disk);
     write_one(&data);
     drop(data);
     for start in 0..3 {
         node.disk.crash(&mut || false);
-        assert!(!node.proves(false), "start {start}");
+        assert!(node.proves(false), "start {start}");
     }
 }
 

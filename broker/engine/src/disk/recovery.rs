@@ -187,7 +187,7 @@ fn open_one(
     // The next start cannot see what this one truncates. A log under `sync` is proved without the page cache.
     let may_lack_records = || {
         cut_little.set(false);
-        if policy_of(entry) == Some(FlushPolicy::Sync) { Ok(()) } else { page_cache.doubt() }
+        if policy_of(entry) == FlushPolicy::Sync { Ok(()) } else { page_cache.doubt() }
     };
     let announce =
         |found: &Recovery| if found.cut_at_most_one_unfinished_batch() { Ok(()) } else { may_lack_records() };
@@ -222,9 +222,6 @@ fn open_one(
             let mut entry = Entry { dir_created: entry.dir_created || unknown, ..entry };
             let mut events = Vec::new();
             if unknown {
-                // The flush policy is unknown too, and a later start must not assume `sync`.
-                events.extend(entry.policy.is_none().then_some(Event::PolicySaved(FlushPolicy::Os)));
-                entry.policy = entry.policy.or(Some(FlushPolicy::Os));
                 events.push(Event::DirCreated);
             }
             if doubted {
@@ -254,10 +251,10 @@ fn report(at: TopicPartition, recovery: &Recovery) {
 }
 
 /// The flush policy under which a partition's records were acknowledged.
-fn policy_of(entry: Entry) -> Option<FlushPolicy> {
-    // No record is acknowledged before the directory is in the registry, and no unsynced record before a looser policy
-    // is. So a registered directory without a policy means that every acknowledged record was synced.
-    entry.policy.or(entry.dir_created.then_some(FlushPolicy::Sync))
+fn policy_of(entry: Entry) -> FlushPolicy {
+    // No unsynced record is acknowledged before a looser policy is in the registry. That also covers a directory that is
+    // not in the registry: the power failed during its first write, before anything was acknowledged.
+    entry.policy.unwrap_or(FlushPolicy::Sync)
 }
 
 fn found(log: &Log, recovery: &Recovery, entry: Entry, lost: bool) -> Found {

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 /// What recovery found of one partition's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Found {
-    /// The flush policy under which its records were acknowledged, None = not known.
-    pub policy: Option<FlushPolicy>,
+    /// The flush policy under which its records were acknowledged.
+    pub policy: FlushPolicy,
     /// The log has no records, and there is no sign that it ever had any.
     pub empty: bool,
     /// No damage, nothing missing, nothing set aside.
@@ -61,7 +61,7 @@ impl RestartState {
             return false;
         }
         let page_cache = self.same_boot && claimed.0 == self.epoch && found.cut_little;
-        found.empty || found.policy == Some(FlushPolicy::Sync) || self.is_clean(claimed) || page_cache
+        found.empty || found.policy == FlushPolicy::Sync || self.is_clean(claimed) || page_cache
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
     use crate::tests::at;
 
-    const WHOLE: Found = Found { policy: Some(FlushPolicy::Sync), empty: false, whole: true, cut_little: false };
+    const WHOLE: Found = Found { policy: FlushPolicy::Sync, empty: false, whole: true, cut_little: false };
     const CLAIMED: BrokerEpoch = BrokerEpoch(5);
 
     fn state(found: Found) -> RestartState {
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn an_unsynced_log_is_proved_by_a_clean_stop_or_by_the_page_cache() {
-        for policy in [Some(FlushPolicy::Os), Some(FlushPolicy::Interval), None] {
+        for policy in [FlushPolicy::Os, FlushPolicy::Interval] {
             let mut state = state(Found { policy, cut_little: true, ..WHOLE });
             assert!(!state.proves(at(0), CLAIMED));
             state.same_boot = true;
