@@ -299,6 +299,8 @@ impl RunningController {
                 // The next start needs their ports.
                 listeners.shutdown().await;
             }
+            // Naming the directory moves it into this block, so that it stays locked until the Raft log is closed.
+            drop(self.directory);
         })
     }
 }
