@@ -14,6 +14,7 @@ use super::transport::Call;
 use super::types::{Lead, VoterId, VoterNode, VoterSpec};
 use crate::limits::{JOIN_ANSWER_DEADLINE, JOIN_INTERVAL, MEMBER_ANSWER_DEADLINE, MEMBERSHIP_DEADLINE};
 use bytes::Bytes;
+use openraft::async_runtime::watch::WatchReceiver;
 use prost::Message;
 use protocol::rpc::pb::common::v1::Endpoint;
 use protocol::rpc::pb::raft::v1::{JoinAnswer, JoinOutcome, JoinRequest};
@@ -49,6 +50,10 @@ impl Quorum {
         }
         let id = newcomer.voter.id;
         let voters = self.status().voters;
+        // A controller that is told that it votes never asks again, so the answer must not rest on an uncommitted entry.
+        if !self.is_membership_applied() {
+            return answer(JoinOutcome::Later, "a change of voters is under way");
+        }
         let is_awaited = self.is_awaited(id, voters.len());
         let old = match voters.into_iter().find(|known| known.voter.id == id) {
             Some(known) if known.voter == newcomer.voter => return answer(JoinOutcome::Votes, ""),
@@ -75,6 +80,12 @@ impl Quorum {
         let force = old.node.locality == newcomer.node.locality;
         tracing::info!(old = %old.voter, new = %newcomer.voter, "a controller's disk was replaced: adding the new one");
         self.admit(VoterChange { add: vec![newcomer], remove: vec![old.voter], force, dry_run: false }).await
+    }
+
+    fn is_membership_applied(&self) -> bool {
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        *metrics.membership_config.log_id() <= metrics.last_applied
     }
 
     /// Names the controllers that voted before a failover.
