@@ -134,6 +134,11 @@ pub const BALANCE_RELIEF_BYTES_MIN: u64 = 1 << 20;
 pub const BALANCE_DELETION_MS: Millis = 30_000;
 /// How long a broker must have been active before repairs copy to it. Brokers that start together should all be there by then.
 pub const BALANCE_REPAIR_SETTLE_MS: Millis = 5_000;
+/// How long a repair waits for a spare broker before it is reported as stuck. An ordinary restart takes less.
+pub const BALANCE_SPARE_STUCK_MS: Millis = 120_000;
+/// How long a repair waits for a spare broker before it takes an observer, unless `broker.gone.ms` is longer. A broker that keeps
+/// restarting never counts as gone. An observer stays a replica for good, so the operator first gets time to act on the report.
+pub const BALANCE_SPARE_WAIT_MS: Millis = 300_000;
 /// How long every broker must have been active before the load is evened out, so that one plan fills all brokers that are added together.
 pub const BALANCE_SETTLE_MS: Millis = 20_000;
 /// How long leaders must stay uneven before they are changed. Brokers average their rates over about this long.

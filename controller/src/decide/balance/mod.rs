@@ -139,7 +139,7 @@ impl Step {
     }
 }
 
-/// A repair that cannot be made until somebody acts.
+/// A repair that cannot be made until somebody acts, or that has long waited for a spare broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stuck {
     pub what: String,
@@ -199,6 +199,8 @@ pub struct Plan {
     leaders_uneven_since: Option<Millis>,
     /// When each broker was last seen to have lost a replica. Its disk shows that only a while later.
     shrank_at: BTreeMap<BrokerId, Millis>,
+    /// Since when repairs have waited for a spare broker, by the broker that is gone (None for survival goals).
+    spare_awaited_since: BTreeMap<Option<BrokerId>, Millis>,
 }
 
 /// Whether a plan waits for brokers to settle and for an imbalance to last.

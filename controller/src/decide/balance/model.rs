@@ -160,6 +160,8 @@ pub(super) struct Model<'i> {
     pub(super) held: Tally,
     /// Traffic and leaderships, likewise.
     pub(super) led: Tally,
+    /// The repairs that wait for no spare broker any more, by the broker that is gone (None for survival goals).
+    pub(super) overdue: Vec<Option<BrokerId>>,
     /// Every change of a partition, with the replicas before it.
     journal: Vec<(usize, Vec<usize>)>,
 }
@@ -169,8 +171,18 @@ impl<'i> Model<'i> {
         let nodes = nodes(image, snapshot);
         let (held, led) = (Tally::new(nodes.len()), Tally::new(nodes.len()));
         let parts = Vec::with_capacity(image.topics.partition_count());
-        let mut model =
-            Self { image, snapshot, timing, nodes, parts, rules: Vec::new(), held, led, journal: Vec::new() };
+        let mut model = Self {
+            image,
+            snapshot,
+            timing,
+            nodes,
+            parts,
+            rules: Vec::new(),
+            held,
+            led,
+            overdue: Vec::new(),
+            journal: Vec::new(),
+        };
         let mut known = BTreeMap::new();
         for topic in image.topics.iter().filter(|topic| topic.is_live()) {
             let resource = ConfigResource::Topic(topic.id);

@@ -3,11 +3,11 @@
 
 use super::gauge::Gauge;
 use super::model::{Model, Part, Pool};
-use super::waits::{is_expected_back, is_gone};
+use super::waits::{is_expected_back, is_gone, spare_wait_ms, unsteady_brokers};
 use super::{Plan, Reason, Stuck};
 use crate::decide::limits::{
     BALANCE_DISK_MAX_PERCENT, BALANCE_DISK_TARGET_PERCENT, BALANCE_NAMED_MAX, BALANCE_RELIEF_BYTES_MIN,
-    BALANCE_REPAIR_SETTLE_MS, MOVE_REDIRECT_MS,
+    BALANCE_REPAIR_SETTLE_MS, BALANCE_SPARE_STUCK_MS, MOVE_REDIRECT_MS,
 };
 use crate::decide::placement::{choose, spread_rank};
 use crate::decide::text::{counted, some_of};
@@ -54,6 +54,9 @@ type Blocked = BTreeMap<(Option<BrokerId>, Obstacle), Vec<usize>>;
 pub(super) fn repair(model: &mut Model<'_>, previous: &Plan, plan: &mut Plan) {
     let gauge = model.size_gauge();
     let mut blocked = Blocked::new();
+    let (now, wait_ms) = (model.snapshot.now, spare_wait_ms(model));
+    let overdue = previous.spare_awaited_since.iter().filter(|(_, since)| now.saturating_sub(**since) >= wait_ms);
+    model.overdue = overdue.map(|(gone, _)| *gone).collect();
     cancel_moves_to_dead_brokers(model);
     // Gone brokers come first: goals are restored only for partitions whose brokers are all active.
     for node in 0..model.nodes.len() {
@@ -65,6 +68,7 @@ pub(super) fn repair(model: &mut Model<'_>, previous: &Plan, plan: &mut Plan) {
     for index in 0..model.parts.len() {
         restore_goal(model, &gauge, index, &mut blocked, &mut pinned);
     }
+    time_waits(model, &blocked, previous, plan);
     report(model, blocked, &pinned, plan);
     for step in previous.steps.iter().filter(|step| step.reason == Reason::DiskFull) {
         let sources = step.removed().filter_map(|broker| model.index(broker));
@@ -77,6 +81,41 @@ pub(super) fn repair(model: &mut Model<'_>, previous: &Plan, plan: &mut Plan) {
             relieve_disk(model, &gauge, node, plan);
         }
     }
+}
+
+/// Records since when repairs have waited for a spare broker. An overdue repair stays so until all its steps have begun, or each
+/// handful of them would wait again.
+fn time_waits(model: &Model<'_>, blocked: &Blocked, previous: &Plan, plan: &mut Plan) {
+    let has_steps = |gone: Option<BrokerId>| {
+        model.parts.iter().any(|part| match gone {
+            Some(broker) => part.reason == Some(Reason::BrokerGone) && part.state.replicas.contains(&broker),
+            None => part.reason == Some(Reason::Goal),
+        })
+    };
+    let waiting = blocked.iter().filter(|((_, obstacle), indexes)| awaits_spare(model, *obstacle, indexes));
+    let overdue = model.overdue.iter().copied().filter(|gone| has_steps(*gone));
+    for gone in waiting.map(|((gone, _), _)| *gone).chain(overdue) {
+        let since = previous.spare_awaited_since.get(&gone).copied().unwrap_or(model.snapshot.now);
+        plan.spare_awaited_since.insert(gone, since);
+    }
+}
+
+/// Whether some of these partitions wait for a broker, and not for a report of their size.
+fn awaits_spare(model: &Model<'_>, obstacle: Obstacle, indexes: &[usize]) -> bool {
+    obstacle == Obstacle::TooEarly && indexes.iter().any(|index| model.parts[*index].is_weighed)
+}
+
+fn stuck_on_spare(model: &Model<'_>, what: String) -> Stuck {
+    let why = format!(
+        "for more than {} s, no broker that could take them has stayed up and well; away or only just back: {}",
+        BALANCE_SPARE_STUCK_MS / 1_000,
+        unsteady_brokers(model)
+    );
+    let next = format!(
+        "see in their logs why those brokers stop, or add another; after {} s of waiting, an observer is taken if there is one",
+        spare_wait_ms(model) / 1_000
+    );
+    Stuck { what, why, next }
 }
 
 fn keeps_count(part: &Part<'_>) -> bool {
@@ -128,10 +167,12 @@ fn replacement(
         let is_free = part.state.hosts().all(|host| host != model.id(new));
         is_expected_back(model, &model.nodes[new]) && is_free && is_wanted(new) && model.may_keep_spread(part, old, new)
     };
+    let gone = (reason == Reason::BrokerGone).then_some(model.id(old));
+    let is_overdue = reason.may_take_observer() && model.overdue.contains(&gone);
     let mut best = among(Pool::Usual);
     for pool in [Pool::Demoted].into_iter().chain(reason.may_take_observer().then_some(Pool::Observers)) {
         // Nothing turns a replica back into an observer, so the restart of another broker must not decide this.
-        if pool == Pool::Observers && (0..model.nodes.len()).any(will_do_soon) {
+        if pool == Pool::Observers && !is_overdue && (0..model.nodes.len()).any(will_do_soon) {
             let has_observer = |obstacle: Obstacle| obstacle == Obstacle::NoBroker && among(pool).is_ok();
             return best.map_err(|obstacle| if has_observer(obstacle) { Obstacle::TooEarly } else { obstacle });
         }
@@ -140,6 +181,7 @@ fn replacement(
                 Ok(among(pool).ok().filter(|other| meets_goal(model, part, other)).unwrap_or(to))
             }
             Err(Obstacle::NoBroker) => among(pool),
+            Err(Obstacle::TooEarly) if is_overdue => among(pool),
             // An observer that became a replica would be replaced, on one of the very disks that have no room.
             Err(Obstacle::NoRoom) if pool == Pool::Demoted => among(pool),
             settled => return settled,
@@ -308,6 +350,11 @@ fn report(model: &Model<'_>, blocked: Blocked, pinned: &[usize], plan: &mut Plan
             }
             None => format!("the replicas of {} cannot be spread as the survival goal asks", named(&indexes)),
         };
+        let waited = plan.spare_awaited_since.get(&gone).map_or(0, |since| model.snapshot.now.saturating_sub(*since));
+        if waited > BALANCE_SPARE_STUCK_MS && awaits_spare(model, obstacle, &indexes) {
+            plan.stuck.push(stuck_on_spare(model, what));
+            continue;
+        }
         match obstacle.stuck(what) {
             Some(stuck) => plan.stuck.push(stuck),
             None => plan.waits_for.push(format!("brokers to settle and report, to repair {}", named(&indexes))),

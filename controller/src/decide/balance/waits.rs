@@ -1,7 +1,7 @@
 //! When the balancer holds back, and when it stops waiting for a broker. An outage or a rolling restart must not start a storm of copies.
 
 use super::model::{Model, Node};
-use crate::decide::limits::{BALANCE_NAMED_MAX, BALANCE_SETTLE_MS};
+use crate::decide::limits::{BALANCE_NAMED_MAX, BALANCE_REPAIR_SETTLE_MS, BALANCE_SETTLE_MS, BALANCE_SPARE_WAIT_MS};
 use crate::decide::text::{counted, some_of};
 use protocol::ids::Millis;
 use protocol::locality::DataCentre;
@@ -32,6 +32,20 @@ pub(super) fn is_expected_back(model: &Model<'_>, node: &Node<'_>) -> bool {
         false => time_until_gone(model, node).is_some_and(|ms| ms > 0),
     };
     is_passing && node.placement == Placement::Open
+}
+
+/// How long a repair waits for a spare broker. One that has stopped for good is gone by then.
+pub(super) fn spare_wait_ms(model: &Model<'_>) -> Millis {
+    let gone: Option<Millis> = model.image.config_number(ConfigResource::Cluster, BROKER_GONE);
+    gone.unwrap_or(0).max(BALANCE_SPARE_WAIT_MS)
+}
+
+/// The brokers that are expected back or have only just come back, such as `broker 4, broker 5`.
+pub(super) fn unsteady_brokers(model: &Model<'_>) -> String {
+    let is_new = |node: &Node<'_>| node.broker.is_active() && !model.has_settled(node, BALANCE_REPAIR_SETTLE_MS);
+    let unsteady = model.nodes.iter().filter(|node| is_expected_back(model, node) || is_new(node));
+    let names: Vec<_> = unsteady.map(|node| format!("broker {}", node.broker.id)).collect();
+    some_of(&names[..names.len().min(BALANCE_NAMED_MAX)], names.len())
 }
 
 fn has_replicas(model: &Model<'_>, node: &Node<'_>) -> bool {

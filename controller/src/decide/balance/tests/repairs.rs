@@ -3,6 +3,7 @@
 use super::cluster::{Cluster, GIB, MIB, ONE_RACK, THREE_DCS};
 use crate::decide::balance::{Reason, Step};
 use crate::decide::command::Command;
+use crate::decide::limits::BALANCE_SPARE_WAIT_MS;
 use crate::decide::placement::coverage;
 use crate::decide::tests::world::{b, bs, configs};
 use protocol::ids::TopicPartition;
@@ -106,6 +107,30 @@ fn an_observer_does_not_become_a_replica_while_another_broker_may_only_be_restar
         cluster.run(80);
         assert_eq!(in_sync(&cluster, at), [2, 3, if returns { 5 } else { 4 }]);
     }
+}
+
+#[test]
+fn a_spare_that_keeps_restarting_is_reported_and_then_passed_over_for_an_observer() {
+    let (mut cluster, at) = with_last_resort(&SPARE_IN_A, true);
+    cluster.set("broker.gone.ms", "100000");
+    cluster.add(&["eu/a/3"]);
+    let killed_at = cluster.world.mono;
+    cluster.kill(&[1]);
+    cluster.run(70);
+    let mut reported = None;
+    while cluster.begun.is_empty() {
+        assert!(cluster.world.mono < killed_at + 2 * BALANCE_SPARE_WAIT_MS, "{:?}", cluster.plan);
+        reported = cluster.plan.stuck.first().cloned().or(reported);
+        cluster.kill(&[5]);
+        cluster.run(10);
+        cluster.revive(5);
+        cluster.run(2);
+    }
+    assert!(cluster.world.mono >= killed_at + BALANCE_SPARE_WAIT_MS, "the observer is the last resort");
+    let stuck = reported.expect("reported while it waited");
+    assert!(stuck.what.starts_with("broker 1 is gone") && stuck.why.ends_with("back: broker 5"), "{stuck:?}");
+    cluster.run(30);
+    assert_eq!((cluster.state(), in_sync(&cluster, at)), ("balanced", vec![2, 3, 4]));
 }
 
 #[test]
