@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use super::{Partition, strays};
+use crate::limits::DISK_FLOOR_BYTES;
 
 impl Partition {
     /// Keeps what is about to be cut. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
@@ -21,9 +22,7 @@ impl Partition {
         let before_recovery = self.log.epochs().last().filter(|last| is_across_recovery(LeaderEpoch(last.epoch), now));
         match (overruled, unsure, before_recovery) {
             (Some(from), _, Some(last)) => {
-                if from <= self.log.start_offset() {
-                    self.check_room_for_copy()?;
-                }
+                self.check_room_for_copy(from)?;
                 tracing::warn!(partition = %self.at, from, "a recovery may have overruled acknowledged records: setting them aside");
                 // With the epoch in its name, the file cannot replace other records that once had the same offsets.
                 let suffix = format!("{}.batches", last.epoch);
@@ -31,20 +30,27 @@ impl Partition {
             }
             // Records that were never committed are kept after a recovery, too: `acks=1` may have acknowledged them.
             (Some(from), _, None) | (None, Some(from), Some(_)) => {
+                self.check_room_for_copy(from)?;
                 strays::keep_tail(&self.log, &self.data, self.at, from)
             }
             (None, ..) => Ok(()),
         }
     }
 
-    /// Fails unless a copy of the whole log fits. Otherwise every attempt would fill the disk, and stop the other partitions.
-    fn check_room_for_copy(&self) -> Result<(), LogError> {
-        let (path, wanted) = (self.data.root().to_owned(), self.log.size_bytes());
-        match self.data.storage().free_space(&path) {
-            Ok(free) if free >= wanted => Ok(()),
-            Ok(_) => Err(LogError::DiskFull { shortage: Shortage::Space, path, wanted }),
-            Err(source) => Err(LogError::Read { path, source }),
+    /// Fails unless a copy of the records from this offset on leaves the free space that producers need. Otherwise it would stop the
+    /// other partitions.
+    fn check_room_for_copy(&self, from: u64) -> Result<(), LogError> {
+        let from = from.max(self.log.start_offset());
+        if from >= self.log.end_offset() {
+            return Ok(());
         }
+        let room = self.data.free_space()?.saturating_sub(DISK_FLOOR_BYTES);
+        let wanted: u64 = self.log.segments().iter().filter(|s| s.next > from).map(|s| s.bytes).sum();
+        // A short tail of a large segment may fit, too. The index tells that to within one of its entries, without reading the tail.
+        if wanted <= room || (room > 0 && self.log.offset_before_end(room)? < from) {
+            return Ok(());
+        }
+        Err(LogError::DiskFull { shortage: Shortage::Space, path: self.data.root().to_owned(), wanted })
     }
 }
 

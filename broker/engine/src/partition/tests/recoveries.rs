@@ -2,6 +2,7 @@
 
 use super::super::set_aside::{acknowledged, acknowledged_dir, dismiss, dismissed_dir};
 use super::*;
+use crate::limits::DISK_FLOOR_BYTES;
 use protocol::limits::RECOVERY_GAP;
 
 /// What the image says after a failover that was provably safe.
@@ -111,12 +112,26 @@ fn a_whole_log_is_not_copied_aside_until_the_copy_fits() {
     let mut trio = Trio::split(true);
     trio.recover_with_3(None);
     trio.outrun();
-    trio.nodes[&BrokerId(1)].storage.set_free_space(1);
+    trio.nodes[&BrokerId(1)].storage.set_free_space(DISK_FLOOR_BYTES + 1);
     trio.reconnect();
     assert_eq!((trio.log(1).1, trio.kept(1)), (5, (0, 0)));
     trio.nodes[&BrokerId(1)].storage.set_free_space(1 << 30);
     trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
     assert_eq!((trio.log(1).1, trio.kept(1)), (8, (5, 0)));
+}
+
+#[test]
+fn a_tail_is_not_copied_into_the_free_space_that_producers_need() {
+    for (commits, lossless_since, kept) in [(true, None, (2, 0)), (false, LOSSLESS, (0, 1))] {
+        let mut trio = Trio::split(commits);
+        trio.recover_with_3(lossless_since);
+        trio.nodes[&BrokerId(1)].storage.set_free_space(DISK_FLOOR_BYTES);
+        trio.reconnect();
+        assert_eq!((trio.log(1).1, trio.kept(1)), (5, (0, 0)), "nothing is copied, so nothing is cut");
+        trio.nodes[&BrokerId(1)].storage.set_free_space(2 * DISK_FLOOR_BYTES);
+        trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
+        assert_eq!((trio.log(1).1, trio.kept(1)), (3, kept));
+    }
 }
 
 #[test]
