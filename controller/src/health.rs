@@ -27,6 +27,8 @@ use std::time::Duration;
 pub(crate) struct Health {
     brokers: Mutex<BTreeMap<BrokerId, (BrokerEpoch, Condition)>>,
     controllers: Mutex<BTreeMap<VoterId, Condition>>,
+    /// The voters that a failover has sealed, each with the data centre that was taken for lost.
+    seals: Mutex<BTreeMap<VoterId, String>>,
     /// They outlast a broker's registration, as its disk does.
     broker_disks: Mutex<BTreeMap<BrokerId, DiskTrend>>,
     controller_disks: Mutex<BTreeMap<VoterId, DiskTrend>>,
@@ -104,6 +106,10 @@ impl Health {
         known.extend(reports.map(|(voter, condition)| (voter, with_trend(condition, disks.entry(voter).or_default()))));
     }
 
+    pub(crate) fn set_seals(&self, seals: BTreeMap<VoterId, String>) {
+        *self.seals.lock() = seals;
+    }
+
     /// The smallest `max.inter.dc.rtt.ms` of all controllers. Any of them may be active next, and then fences brokers by its own.
     pub(crate) fn rtt_ms(&self, own: Millis) -> Millis {
         self.controllers.lock().values().filter_map(|condition| condition.rtt_ms).fold(own, Millis::min)
@@ -135,6 +141,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         active: voter.voter == context.quorum.me(),
         heard: voter.silent.map(|silent| now.saturating_sub(ago(silent))),
         lag: voter.matched.map(|matched| status.committed.unwrap_or(0).saturating_sub(matched)),
+        sealed_for: context.health.seals.lock().get(&voter.voter).cloned(),
         condition: others.get(&voter.voter).cloned().unwrap_or_default(),
     });
     // Others have not sent a heartbeat to this controller yet.

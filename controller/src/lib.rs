@@ -21,4 +21,5 @@ pub mod node;
 pub mod quorum;
 pub mod recovery;
 mod rpc;
+mod seals;
 mod succession;

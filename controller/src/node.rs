@@ -152,6 +152,7 @@ impl Controller {
         loops.spawn(decider.run());
         loops.spawn(report_health(Arc::clone(&context), reporter));
         loops.spawn(health::watch(Arc::clone(&context)));
+        loops.spawn(crate::seals::watch(Arc::clone(&context), dialer.clone()));
         loops.spawn(announce::run(Arc::clone(&context), dialer));
         loops.spawn(crate::balancer::run(Arc::clone(&context)));
         let reload = Arc::new(Notify::new());

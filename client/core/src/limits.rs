@@ -213,6 +213,9 @@ pub const INSPECTION_ROUND_MS: u64 = 1_000;
 /// round ends within three seconds.
 pub const OUTAGE_CERTAIN_MS: u64 = 1_500;
 
+/// Longest wait for controllers to say whether they are sealed, in ms: what the inspections leave of three seconds.
+pub const SEAL_SURVEY_MS: u64 = 300;
+
 /// Bootstrap addresses that one round of inspections asks, and brokers that it asks besides. Each of them asks every node.
 pub const INSPECTED_MAX: usize = 12;
 

@@ -35,7 +35,8 @@ impl Health {
             Ok(Diagnosed::Answer(cluster)) => Ok(Self::new(&cluster, findings(admin, &cluster).await?)),
             Ok(Diagnosed::Outage(outage)) => {
                 let cluster = outage.best().and_then(|inspection| inspection.cluster.clone());
-                Ok(Self::new(&cluster.unwrap_or_default(), outage::findings(&outage)))
+                let sealed = admin.sealed_controllers(&outage).await;
+                Ok(Self::new(&cluster.unwrap_or_default(), outage::with_seals(outage::findings(&outage), &sealed)))
             }
             // Brokers know of confirmed changes that the controllers have lost.
             Err(error) if error.code() == Some(ErrorCode::RefusedBySafetyRule) => Ok(Self::without_controller(

@@ -6,7 +6,7 @@ use crate::output::counted;
 use client_core::admin::Outage;
 use client_core::admin::wire_diagnosis::{Contact, InspectResponse, InspectedBroker, InspectedController, Partitions};
 use client_core::limits::HEALTH_NAMED_MAX;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const FROZEN: &str = "no leaders are elected and nothing can be changed";
@@ -22,6 +22,20 @@ pub(super) fn findings(outage: &Outage) -> Vec<Finding> {
         found.extend(brokers(outage, best));
     }
     found
+}
+
+/// Adds the controllers that a failover has sealed, right after the outage that they explain. `sealed`: the lost data centre, by id.
+pub(super) fn with_seals(mut found: Vec<Finding>, sealed: &BTreeMap<u32, String>) -> Vec<Finding> {
+    let seals = sealed.iter().map(|(id, lost)| Finding {
+        why: format!("a failover from {lost} has sealed it and has not finished, so it does not vote"),
+        next: format!(
+            "if {lost} is lost, run `seawall dc failover --lost {lost}` again; otherwise undo it with `seawall dc failover --lost {lost} --cancel`"
+        ),
+        nodes: vec![format!("controller {id}")],
+        ..finding("broken", "controller-sealed", format!("controller {id} is sealed"))
+    });
+    let rest = found.split_off(found.iter().take(1).filter(|first| first.level == "broken").count());
+    found.into_iter().chain(seals).chain(rest).collect()
 }
 
 fn finding(level: &str, kind: &str, what: impl Into<String>) -> Finding {
@@ -272,6 +286,18 @@ mod tests {
         );
         let three = [(1, Answers), (2, Silent), (3, Silent)];
         assert_eq!(found(&[seen_by(1, &three, &three)])[0].next, START);
+    }
+
+    #[test]
+    fn sealed_controllers_are_named_with_both_commands() {
+        let plain = found(&[seen_by(1, &[(1, Answers), (2, Answers)], &[(1, Answers)])]);
+        assert_eq!(with_seals(plain.clone(), &BTreeMap::new()), plain);
+        let found = with_seals(plain, &BTreeMap::from([(2, "eu/dc1".to_owned())]));
+        let whats: Vec<_> = found.iter().map(|finding| finding.what.as_str()).collect();
+        assert_eq!(whats, ["no controller is active", "controller 2 is sealed", "brokers that answer: 1"]);
+        for command in ["`seawall dc failover --lost eu/dc1`", "`seawall dc failover --lost eu/dc1 --cancel`"] {
+            assert!(found[1].next.contains(command), "{found:?}");
+        }
     }
 
     #[test]

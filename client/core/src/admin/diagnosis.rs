@@ -9,7 +9,7 @@ use crate::config::show_address;
 use crate::error::Error;
 use crate::limits::{
     ADMIN_ATTEMPT_MS, INSPECTED_MAX, INSPECTION_DELAY_MS, INSPECTION_ROUND_MS, LEAD_CONFIRMED_MS, OUTAGE_CERTAIN_MS,
-    POLL_PAUSE_MS,
+    POLL_PAUSE_MS, SEAL_SURVEY_MS,
 };
 use crate::nodes::Node;
 use futures_util::future::{BoxFuture, join_all};
@@ -20,6 +20,7 @@ use protocol::rpc::pb::admin::v1 as pb;
 use protocol::rpc::pb::diagnosis::v1::{
     Contact, InspectRequest, InspectResponse, PreviewDeletionRequest, PreviewDeletionResponse,
 };
+use protocol::rpc::pb::recovery::v1::SurveyRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -119,6 +120,22 @@ impl Admin {
             }
         };
         self.diagnose(usual, direct).await
+    }
+
+    /// The ids of the controllers that a failover has sealed, each with the data centre that was taken for lost. Brokers do not know
+    /// that, so controllers that this client cannot reach, or may not ask, are missing.
+    pub async fn sealed_controllers(&self, outage: &Outage) -> BTreeMap<u32, String> {
+        let mut asked = Vec::new();
+        for controller in outage.best().map(|best| best.controllers.as_slice()).unwrap_or_default() {
+            let address = controller.endpoint.clone().and_then(|address| Endpoint::try_from(address).ok());
+            let node = address.and_then(|address| self.cluster.nodes().node(&address).ok());
+            let Some(node) = node.filter(|_| controller.contact() == Contact::Answers) else { continue };
+            asked.push(async move {
+                let answer = node.survey(SurveyRequest::default(), Duration::from_millis(SEAL_SURVEY_MS)).await.ok()?;
+                Some((answer.controller_id, answer.seal?.lost))
+            });
+        }
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Whether the leader in this description leads a majority. Followers go on naming a leader that has died.

@@ -20,15 +20,12 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
         let silence = silence(controller);
         if silence >= patience {
             found.push(Finding {
-                why: format!("the active controller has heard nothing from it for {} s", silence / 1_000),
                 cost: format!("{left} of {} controllers are left; every change needs {needed}", voters.len()),
                 next_loss: match left.saturating_sub(needed) {
                     0 => "no leader would be elected and nothing could be changed".to_owned(),
                     spare => format!("{spare} more may be lost before nothing can be changed"),
                 },
-                next: "check its process, its log and its disk; if the disk is lost, format a new one as before the first start, and start it"
-                    .to_owned(),
-                ..Finding::of(Kind::ControllerDown, &name, "does not answer")
+                ..silent(controller, &name, silence)
             });
         } else if controller.heard.is_none() || silence >= doubted {
             // The controller may have stopped, or may have restarted without its data.
@@ -65,6 +62,25 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, now: Millis, fo
         next: "spread the voters: `seawall quorum add`".to_owned(),
         ..Finding::new(Kind::VotersInOneCentre, format!("the loss of data centre {centre} would stop the controllers"))
     }));
+}
+
+/// Why a controller does not vote, and what to do.
+fn silent(controller: &ControllerReport, name: &str, silence: Millis) -> Finding {
+    match &controller.sealed_for {
+        Some(lost) => Finding {
+            why: format!("a failover from {lost} has sealed it and has not finished, so it does not vote"),
+            next: format!(
+                "undo that with `seawall dc failover --lost {lost} --cancel`; if {lost} is lost, run `seawall dc failover --lost {lost}` again"
+            ),
+            ..Finding::of(Kind::ControllerSealed, name, "is sealed")
+        },
+        None => Finding {
+            why: format!("the active controller has heard nothing from it for {} s", silence / 1_000),
+            next: "check its process, its log and its disk; if the disk is lost, format a new one as before the first start, and start it"
+                .to_owned(),
+            ..Finding::of(Kind::ControllerDown, name, "does not answer")
+        },
+    }
 }
 
 /// A quorum of one or two voters survives no failure. That may be intended, so it is only a note, unless there were

@@ -63,6 +63,7 @@ kinds! {
     AddressShared = "address-shared", Broken;
     CertificateExpired = "certificate-expired", Broken;
     TokenKeysMissing = "token-keys-missing", Broken;
+    ControllerSealed = "controller-sealed", Weak;
     ControllerDown = "controller-down", Weak;
     ControllerBehind = "controller-behind", Weak;
     ControllerDiskFull = "controller-disk-full", Weak;

@@ -43,6 +43,8 @@ pub(crate) struct ControllerReport {
     pub(crate) heard: Option<Millis>,
     /// How many committed entries it lacks, if known.
     pub(crate) lag: Option<u64>,
+    /// If a failover has sealed it, the data centre that was taken for lost, as `region/dc`.
+    pub(crate) sealed_for: Option<String>,
     pub(crate) condition: Condition,
 }
 

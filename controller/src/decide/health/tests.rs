@@ -37,6 +37,7 @@ impl Case {
             active: id == 1,
             heard: (id != 1).then_some(NOW - 100),
             lag: Some(0),
+            sealed_for: None,
             condition: well(),
         };
         let brokers = (1..=3).map(|id| (b(id), BrokerReport { condition: well(), ..BrokerReport::default() }));
@@ -427,4 +428,19 @@ fn a_ca_has_one_finding_that_names_every_setting_with_it() {
 fn names_of_kinds_are_unique() {
     let names: std::collections::BTreeSet<_> = Kind::ALL.iter().map(|kind| kind.name()).collect();
     assert_eq!(names.len(), Kind::ALL.len());
+}
+
+#[test]
+fn a_sealed_controller_is_named_with_both_commands_until_it_votes_again() {
+    let mut case = Case::new();
+    let before = case.found();
+    case.reports.controllers[2].sealed_for = Some("eu/west".to_owned());
+    assert_eq!(case.found(), before, "Raft has heard from it since");
+    case.reports.controllers[2].heard = Some(NOW - 30_000);
+    let found = case.found();
+    assert_eq!((found[0].kind, found[0].what.as_str()), (Kind::ControllerSealed, "controller 3 is sealed"));
+    for command in ["`seawall dc failover --lost eu/west`", "`seawall dc failover --lost eu/west --cancel`"] {
+        assert!(found[0].next.contains(command), "{found:?}");
+    }
+    assert!(found.iter().all(|finding| finding.kind != Kind::ControllerDown), "{found:?}");
 }
