@@ -5,8 +5,9 @@ use super::exit::{Exit, Failure};
 use super::output::{cells, table};
 use crate::views::dc::{Affected, Site, SiteLoss, SiteStatus};
 use clap::Args;
-use client_core::limits::TOPICS_SHOWN_MAX;
+use client_core::limits::{FORECAST_PATIENCE_MS, POLL_PAUSE_MS, TOPICS_SHOWN_MAX};
 use std::time::Duration;
+use tokio::time::Instant;
 
 #[derive(Debug, Args)]
 #[command(
@@ -22,7 +23,13 @@ pub struct Arguments {
 }
 
 pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit, Failure> {
-    let view = SiteStatus::gather(&context.admin()?, arguments.area.as_deref().unwrap_or_default()).await?;
+    let (admin, area) = (context.admin()?, arguments.area.as_deref().unwrap_or_default());
+    let mut view = SiteStatus::gather(&admin, area).await?;
+    let deadline = Instant::now() + Duration::from_millis(FORECAST_PATIENCE_MS);
+    while arguments.check && view.age_ms > 0 && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(POLL_PAUSE_MS)).await;
+        view = SiteStatus::gather(&admin, area).await?;
+    }
     let names = if arguments.area.is_some() { usize::MAX } else { TOPICS_SHOWN_MAX };
     context.out.show(&view, || text(&view, names))?;
     Ok(if !arguments.check || view.survives_each() { Exit::Ok } else { Exit::ConditionFalse })

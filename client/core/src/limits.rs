@@ -231,6 +231,9 @@ pub const HEALTH_NAMED_MAX: usize = 5;
 /// Longest wait for one node's answer to `quorum recover`, in ms: a controller reads the end of its log for it.
 pub const RECOVERY_TIMEOUT_MS: u64 = 5_000;
 
+/// How long `dc status --check` waits for a current forecast, ms. Any change of metadata makes a forecast outdated.
+pub const FORECAST_PATIENCE_MS: u64 = 10_000;
+
 /// How long `dc failover` waits for a node to answer its survey, ms. A lost site is often silent, so this wait is part of every failover.
 pub const FAILOVER_SURVEY_MS: u64 = 1_500;
 
