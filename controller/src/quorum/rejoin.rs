@@ -49,9 +49,9 @@ impl Quorum {
             }
         }
         let id = newcomer.voter.id;
-        let voters = self.status().voters;
         // A controller that is told that it votes never asks again, so the answer must not rest on an uncommitted entry.
-        if !self.is_membership_applied() {
+        let (before, voters) = (self.applied_membership(), self.status().voters);
+        if before.is_none() || before != self.applied_membership() {
             return answer(JoinOutcome::Later, "a change of voters is under way");
         }
         let is_awaited = self.is_awaited(id, voters.len());
@@ -82,10 +82,12 @@ impl Quorum {
         self.admit(VoterChange { add: vec![newcomer], remove: vec![old.voter], force, dry_run: false }).await
     }
 
-    fn is_membership_applied(&self) -> bool {
+    /// The index of the newest entry that changes the voters, if it is applied.
+    fn applied_membership(&self) -> Option<u64> {
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();
-        *metrics.membership_config.log_id() <= metrics.last_applied
+        let newest = *metrics.membership_config.log_id();
+        (newest <= metrics.last_applied).then(|| newest.map_or(0, |id| id.index))
     }
 
     /// Names the controllers that voted before a failover.
