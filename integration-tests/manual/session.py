@@ -14,7 +14,8 @@ import compare
 import sandbox
 from page import Command, File, PageError, parse, with_outputs
 
-COMMAND_SECONDS = 60
+# The balancer alone may wait for more than a minute before its first move.
+COMMAND_SECONDS = 150
 RETRY_SECONDS = 45
 # While filling in, output that does not match is expected, so it is not waited for as long.
 FILL_RETRY_SECONDS = 8

@@ -367,8 +367,20 @@ impl TestCluster {
     /// # Panics
     /// When no controller becomes active.
     pub fn status(&self) -> Value {
+        self.status_of("cluster")
+    }
+
+    /// Like [`TestCluster::status`], for `quorum status`.
+    ///
+    /// # Panics
+    /// When no controller becomes active.
+    pub fn quorum_status(&self) -> Value {
+        self.status_of("quorum")
+    }
+
+    fn status_of(&self, subject: &str) -> Value {
         crate::wait::eventually("a controller answers", || {
-            let output = self.cli(&["cluster", "status", "-o", "json"]);
+            let output = self.cli(&[subject, "status", "-o", "json"]);
             if !output.status.success() {
                 return Err(format!("{output:?}"));
             }

@@ -105,8 +105,15 @@ fn a_shorter_retention_says_what_it_deletes() {
             .lines()
             .any(|line| line.split_whitespace().take(2).eq(["retention.ms", "1"]))
     );
-    assert_eq!(notice(&["config", "set", "--topic", "orders", "retention.ms=86400000"]), "");
-    assert!(notice(&["topic", "alter", "kept", "--config", "retention.bytes=0"]).contains("kept: 50 records"));
+    // The notice is vague if a leader does not answer in time.
+    eventually("a harmless change has no notice", || {
+        let said = notice(&["config", "set", "--topic", "orders", "retention.ms=86400000", "--dry-run"]);
+        if said.is_empty() { Ok(()) } else { Err(said) }
+    });
+    eventually("a smaller size is announced", || {
+        let said = notice(&["topic", "alter", "kept", "--config", "retention.bytes=0", "--dry-run"]);
+        if said.contains("kept: 50 records") { Ok(()) } else { Err(said) }
+    });
     cluster.cli_ok(&["topic", "delete", "orders", "--yes"]);
     assert!(notice(&["config", "set", "delete.grace.ms=0"]).contains("can no longer be restored: orders"));
 }

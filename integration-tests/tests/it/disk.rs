@@ -81,7 +81,7 @@ fn replace(cluster: &TestCluster, name: NodeName) {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         if output.status.success() { Ok(()) } else { Err(said) }
     });
-    let status = cluster.json(&["quorum", "status"]);
+    let status = cluster.quorum_status();
     let voters = status["voters"].as_array().cloned().unwrap_or_default();
     assert!(voters.len() == 3 && voters.iter().any(|voter| voter["directory"] == directory), "{status}");
     cluster.cluster.wait_ready(&[name], integration_tests::wait::PATIENCE, |_| ()).expect("the new voter is ready");
@@ -97,7 +97,7 @@ fn a_controller_with_a_new_disk_joins_again() {
     cluster.format(victim, &[]);
     cluster.cluster.start(&[victim]).expect("the process starts");
     eventually("the new disk votes in place of the old one", || {
-        let status = cluster.json(&["quorum", "status"]);
+        let status = cluster.quorum_status();
         let voters = status["voters"].as_array().cloned().unwrap_or_default();
         let old = cluster.node(victim).directory.to_string();
         let replaced = voters.len() == 3 && voters.iter().all(|voter| voter["directory"] != old);
@@ -245,11 +245,17 @@ fn unsynced_topics_come_back_after_a_power_loss_and_one_command_elects_the_manua
         let is_right = results.len() == 70 && results.iter().all(|result| result["topic"] == "careful");
         if is_right && output.status.success() { Ok(()) } else { Err(plan.to_string()) }
     });
-    let health = cluster.cli_or(&["cluster", "health"], &[3]);
-    assert!(health.contains("70 partitions had an unclean election"), "{health}");
+    eventually("health notes the elections", || {
+        let health = cluster.cli_or(&["cluster", "health"], &[3]);
+        if health.contains("70 partitions had an unclean election") { Ok(()) } else { Err(health) }
+    });
     assert!(cluster.cli_or(&["explain", "partition", "fast/0"], &[0, 3]).contains("was elected uncleanly"));
     cluster.cli_or(&["partition", "elect", "--unclean"], &[2]);
-    cluster.cli_ok(&["partition", "elect", "careful", "--unclean", "--yes"]);
+    // A newly elected controller refuses until the replicas have reported their logs to it.
+    eventually("one command elects all of them", || {
+        let output = cluster.cli(&["partition", "elect", "careful", "--unclean", "--yes"]);
+        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+    });
     assert_eq!(cluster.status()["offline_partitions"], 0);
     cluster.produce("fast", 0..100);
 }

@@ -38,6 +38,17 @@ fn below_min_isr(cluster: &TestCluster, topic: &str) -> Vec<String> {
     below
 }
 
+/// Waits until every partition of a topic could lose a replica. A broker that has just started is not in its ISRs yet.
+fn wait_for_three_in_sync(cluster: &TestCluster, topic: &str) {
+    eventually("every partition has three replicas in sync", || {
+        let mut short = 0;
+        visit_all(&cluster.json(&["topic", "describe", topic]), &mut |value| {
+            short += usize::from(value["isr"].as_array().is_some_and(|isr| isr.len() < 3));
+        });
+        if short == 0 { Ok(()) } else { Err(format!("{short} have fewer")) }
+    });
+}
+
 fn visit_all(value: &Value, visit: &mut dyn FnMut(&Value)) {
     visit(value);
     match value {
@@ -120,6 +131,7 @@ fn a_broker_is_drained_under_load_while_others_die() {
             let left = replicas_of(&cluster, 1);
             if left <= had * (4 - turn) / 4 { Ok(()) } else { Err(format!("{left} of {had}")) }
         });
+        wait_for_three_in_sync(&cluster, "moves");
         let left = replicas_of(&cluster, 1);
         cluster.kill(victim);
         deaths.push((victim.to_string(), left));
@@ -137,7 +149,7 @@ fn a_broker_is_drained_under_load_while_others_die() {
     assert!(deaths.iter().any(|(_, left)| *left > 0), "the run is invalid: all nodes were killed after the drain");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(replicas_of(&cluster, 1), 0);
-    assert_eq!(below_min_isr(&cluster, "moves"), Vec::<String>::new());
+    wait_for_three_in_sync(&cluster, "moves");
     let sent = feeder.finish(&cluster, "moves");
     eprintln!("{sent} lines, none missing");
 

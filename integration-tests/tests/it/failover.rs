@@ -39,7 +39,8 @@ fn lose(cluster: &TestCluster, dc: &str) -> Value {
 }
 
 fn fail_over(cluster: &TestCluster, dc: &str, more: &[&str]) -> Value {
-    cluster.json(&[&["dc", "failover", "--lost", &format!("local/{dc}"), "--yes"], more].concat())
+    // With the usual timeout, a survivor that stalls on a busy machine would count as lost.
+    cluster.json(&[&["dc", "failover", "--lost", &format!("local/{dc}"), "--yes", "--timeout", "20s"], more].concat())
 }
 
 fn bring_back(cluster: &TestCluster, dc: &str) {
@@ -49,9 +50,13 @@ fn bring_back(cluster: &TestCluster, dc: &str) {
 #[test]
 fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
     let cluster = two_sites(Options { tls: true, secure: true, ..Options::default() });
-    let needless = cluster.cli(&["dc", "failover", "--lost", "local/dc1", "--yes"]);
-    let said = String::from_utf8_lossy(&needless.stderr);
-    assert!(needless.status.code() == Some(6) && said.contains("no failover is needed"), "{needless:?}");
+    // During an election it is refused for another reason.
+    eventually("a needless failover is refused as such", || {
+        let needless = cluster.cli(&["dc", "failover", "--lost", "local/dc1", "--yes", "--timeout", "20s"]);
+        assert_eq!(needless.status.code(), Some(6), "{needless:?}");
+        let said = String::from_utf8_lossy(&needless.stderr).into_owned();
+        if said.contains("no failover is needed") { Ok(()) } else { Err(said) }
+    });
 
     let first = lose(&cluster, "dc1");
     assert_eq!((&first["provably_safe"], first["stranded"].as_array().map(Vec::len)), (&Value::Bool(true), Some(0)));

@@ -76,7 +76,7 @@ fn lose_two_controllers(cluster: &TestCluster) {
     lose_disk(cluster, third);
     add_controller(cluster, third);
     wait_for_health(cluster, "with three controllers again", &[]);
-    assert_eq!(cluster.json(&["quorum", "status"])["voters"].as_array().map(Vec::len), Some(3));
+    assert_eq!(cluster.quorum_status()["voters"].as_array().map(Vec::len), Some(3));
     check_numbers(cluster, "day", LINES);
 }
 
