@@ -315,7 +315,7 @@ The cluster has {} and {} in {}.
   data       {}
 
 {intro}
-  {command} topic create events --partitions {} --replicas {}
+  {command} topic create events --partitions {}
   seq 1 100000 | {command} produce events
   {command} consume events --from earliest --until-end | wc -l
   {command} dev kill broker-1{option}
@@ -329,7 +329,6 @@ The cluster has {} and {} in {}.
         count(dcs, "data centre"),
         cluster.root().display(),
         brokers * 2,
-        brokers.min(3),
     )
 }
 
