@@ -7,7 +7,7 @@ pub(crate) mod survey;
 use super::context::Context;
 use super::exit::{Exit, Failure};
 use super::output::{cells, confirm, facts, print_text, table};
-use crate::views::failover::{FailoverNode, FailoverReport};
+use crate::views::failover::{Cancelled, FailoverNode, FailoverReport};
 use crate::views::recovery::SilentNode;
 use clap::Args;
 use client_core::limits::{FAILOVER_DOUBT_MS, FAILOVER_POLL_MS};
@@ -55,7 +55,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     let mut survey = Survey::take(context).await?;
     if arguments.cancel {
         let unsealed = steps::cancel(&survey, lost, arguments.force).await?;
-        return context.done(&serde_json::json!({ "unsealed": unsealed }), || match unsealed.is_empty() {
+        return context.done(&Cancelled { unsealed: unsealed.clone() }, || match unsealed.is_empty() {
             true => format!("no controller is sealed for the loss of {lost}"),
             false => format!("the failover is cancelled; these vote again: {}", unsealed.join(", ")),
         });

@@ -53,6 +53,13 @@ impl FailoverNode {
     }
 }
 
+/// `dc failover --cancel`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Cancelled {
+    /// The controllers that vote again.
+    pub unsealed: Vec<String>,
+}
+
 /// `dc dismiss`: one broker's records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Dismissed {
