@@ -10,6 +10,7 @@ use deploy::dev::process::Signal;
 use integration_tests::cluster::TestCluster;
 use integration_tests::wait::{eventually, hold_fault};
 use protocol::metadata::record::METADATA_VERSION_MAX;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,9 @@ const STORED: [(&str, u64); 6] =
 /// Longer than a session, so that a frozen node is fenced or loses its leadership.
 const FREEZE: Duration = Duration::from_secs(3);
 
+/// The `metadata.version` of the first release with consumer groups.
+const VERSION_WITH_GROUPS: u16 = 4;
+
 /// Unpacks a released file. False if it is missing.
 fn unpack(name: &str, target: &Path) -> bool {
     let default_path = || integration_tests::tidy::root().join("../shared/released");
@@ -45,7 +49,7 @@ fn unpack(name: &str, target: &Path) -> bool {
 fn wait_until_in_sync(cluster: &TestCluster) {
     eventually("every replica is in sync", || {
         let output = cluster.cli(&["cluster", "status", "-o", "json"]);
-        let status: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
+        let status: Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
         let active = status["brokers"].as_array().map_or(0, |b| b.iter().filter(|b| b["state"] == "active").count());
         match (active, status["under_replicated"].as_u64()) {
             (3, Some(0)) if output.status.success() => Ok(()),
@@ -60,6 +64,66 @@ fn upgrade_order(cluster: &TestCluster) -> Vec<NodeName> {
     let mut names = cluster.names();
     names.sort_by_key(|name| (name.role == Role::Broker, *name == active));
     names
+}
+
+/// The list `key` in the JSON of a command. It is repeated until it succeeds, because a busy machine may be between two controllers.
+fn listed(cluster: &TestCluster, arguments: &[&str], key: &str) -> Vec<Value> {
+    eventually("the cluster answers", || {
+        let output = cluster.cli(&[arguments, &["-o", "json"]].concat());
+        let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        match answer[key].as_array() {
+            Some(list) if output.status.success() => Ok(list.clone()),
+            _ => Err(format!("{arguments:?}: {output:?}")),
+        }
+    })
+}
+
+/// The replicas and the durability rule of each topic, the cluster's own included. Leaders and ISRs change by themselves, and are left out.
+fn placement_and_rules(cluster: &TestCluster) -> BTreeMap<String, Value> {
+    let mut topics = BTreeMap::new();
+    for entry in listed(cluster, &["topic", "list"], "topics") {
+        let name = entry["name"].as_str().expect("a topic has a name");
+        let topic = listed(cluster, &["topic", "describe", name], "topics").remove(0);
+        let partitions = topic["partitions"].as_array().expect("it was described");
+        let replicas: Vec<&Vec<Value>> =
+            partitions.iter().map(|partition| partition["replicas"].as_array().expect("it has replicas")).collect();
+        let number = |key: &str| topic[key].as_u64().expect("every release reports it");
+        // The releases report no spread. `broker` is the one that adds nothing to the rule.
+        let spread = topic["spread"].as_str().unwrap_or("broker");
+        let kept = json!({
+            "replicas": replicas,
+            "replication_factor": number("replication_factor"),
+            "min_insync_replicas": number("min_insync_replicas"),
+            "min_insync_dcs": number("min_insync_dcs"),
+            "spread": spread,
+            "goal": topic["goal"],
+        });
+        topics.insert(name.to_owned(), kept);
+    }
+    topics
+}
+
+/// Checks that placement and rules are as `before`, and that neither a goal nor the balancer is on to change them later.
+fn assert_unchanged(cluster: &TestCluster, before: &BTreeMap<String, Value>, when: &str) {
+    assert_eq!(&placement_and_rules(cluster), before, "placement and rules {when}");
+    let configs = listed(cluster, &["config", "list"], "configs");
+    for (key, expected) in [("survive", "none"), ("balance.mode", "off")] {
+        let value = configs.iter().find(|config| config["key"] == key).and_then(|config| config["value"].as_str());
+        assert_eq!(value, Some(expected), "{key} {when}");
+    }
+}
+
+/// Creates a topic with its own replicas and rule, one with the defaults, a deleted one and, if the release has groups, an internal one.
+fn create_topics(cluster: &TestCluster, has_groups: bool) {
+    let replicated = ["--replicas", "3", "--config", "min.insync.replicas=2"];
+    cluster.cli_ok(&[&["topic", "create", "job", "--partitions", "6"][..], &replicated].concat());
+    cluster.cli_ok(&["topic", "create", "plain"]);
+    cluster.cli_ok(&["topic", "create", "gone"]);
+    cluster.cli_ok(&["topic", "delete", "gone", "--yes"]);
+    if has_groups {
+        cluster.produce("plain", 0..1);
+        cluster.cli_ok(&["consume", "plain", "--group", "billing", "--from", "earliest", "-n", "1"]);
+    }
 }
 
 #[test]
@@ -81,10 +145,14 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
     }
     std::fs::set_permissions(&released, std::fs::Permissions::from_mode(0o755)).expect("the test's own file");
     let cluster = TestCluster::created_by(&released, program());
-    let replicated = ["--replicas", "3", "--config", "min.insync.replicas=2"];
-    cluster.cli_ok(&[&["topic", "create", "job", "--partitions", "6"][..], &replicated].concat());
-    cluster.cli_ok(&["topic", "create", "gone"]);
-    cluster.cli_ok(&["topic", "delete", "gone", "--yes"]);
+    let has_groups = version >= VERSION_WITH_GROUPS;
+    create_topics(&cluster, has_groups);
+    let before = eventually("the topics are listed", || {
+        let topics = placement_and_rules(&cluster);
+        let has = |name: &str| topics.contains_key(name);
+        let is_complete = has("job") && has("plain") && !has("gone") && has("__consumer_offsets") == has_groups;
+        if is_complete { Ok(topics) } else { Err(format!("{topics:?}")) }
+    });
 
     let upgraded = Arc::new(AtomicBool::new(false));
     let done = Arc::clone(&upgraded);
@@ -108,6 +176,7 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
         eprintln!("{name} is upgraded, {} lines sent", writer.sent());
     }
     assert_eq!(cluster.status()["metadata_version"], version, "a new build does not raise it by itself");
+    assert_unchanged(&cluster, &before, "after the restarts");
     let large_batches = ["config", "set", "max.message.bytes=25000000", "--topic", "job"];
     let refusal = String::from_utf8_lossy(&cluster.cli(&large_batches).stderr).into_owned();
     assert!(refusal.contains("cluster upgrade"), "the released program could still come back: {refusal}");
@@ -117,6 +186,8 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
     writer.wait_until_sent(writer.sent() + lines / 20);
     upgraded.store(true, Ordering::Relaxed);
     writer.finish(&cluster);
+    // Last, so that the controller has had time for whatever the new version might set off.
+    assert_unchanged(&cluster, &before, "after `cluster upgrade`");
 }
 
 /// Unpacks a stored cluster and corrects the paths in its configuration.
@@ -135,7 +206,7 @@ fn unpack_cluster(packed: &Path, root: &Path) {
 fn elect_unclean(cluster: &TestCluster) {
     eventually("all brokers are active", || {
         let status = cluster.status();
-        let active = |b: &&serde_json::Value| b["state"] == "active";
+        let active = |b: &&Value| b["state"] == "active";
         let active = status["brokers"].as_array().map_or(0, |brokers| brokers.iter().filter(active).count());
         if active == 3 { Ok(()) } else { Err(status.to_string()) }
     });
