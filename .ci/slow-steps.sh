@@ -202,6 +202,7 @@ step_manifests() {
 }
 
 # Kills two data centres of the shipped compose project, one after the other, and cuts two off. How long that takes is not checked.
+# Then tries each layout's file, with its load balancer and its router.
 step_compose() {
   install_tool dockerd docker.io
   install_tool docker-compose docker-compose
@@ -219,6 +220,7 @@ step_compose() {
   fi
   [ "$code" -eq 0 ] || return "$code"
   "$TOOLS/seawall-dc-loss" --losses 4 --outcomes-only || code=$?
+  integration-tests/src/compose/smoke || code=$?
   docker rmi "$IMAGE" "$WAN_IMAGE" >/dev/null
   return "$code"
 }
