@@ -219,7 +219,12 @@ impl World {
             for at in partitions.iter().filter(|_| after.batch_no != before.batch_no) {
                 let Some((old, new)) = before.topics.partition(*at).zip(after.topics.partition(*at)) else { continue };
                 let what = || format!("{at} is copied while {site:?} are away: {old:?} to {new:?}");
-                holds(Law::OutageCopiesNothing, new.hosts().all(|host| old.hosts().any(|was| was == host)), what)?;
+                // An observer that was missing anyway is not a reaction to the outage.
+                let wanted: usize = after.wanted_observers(at.topic).iter().map(|(_, count)| count).sum();
+                let fills_gap =
+                    new.observers.len() <= wanted && old.observers.iter().all(|b| new.observers.contains(b));
+                let is_fine = |host| old.hosts().any(|was| was == host) || (fills_gap && new.observers.contains(&host));
+                holds(Law::OutageCopiesNothing, new.hosts().all(is_fine), what)?;
             }
             before = after;
         }
