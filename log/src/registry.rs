@@ -33,7 +33,7 @@ pub struct PartitionKey {
 /// Something that happened to a partition's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// Its directory is about to be created.
+    /// Its directory exists, or is about to be created.
     DirCreated,
     /// This flush policy applies from now on. If it is `Sync`, all earlier records have been synced.
     PolicySaved(FlushPolicy),

@@ -104,8 +104,8 @@ pub enum Effect {
     },
     /// Save the flush policy in the registry. Answered by `PolicySaved`.
     SavePolicy(FlushPolicy),
-    /// Record in the registry that the log's directory exists. Requested before the directory is created. Answered by
-    /// `DirectorySaved`.
+    /// Record in the registry that the log's directory exists. Under `sync` it is requested after the first flush, and
+    /// otherwise before the first append. Answered by `DirectorySaved`.
     SaveDirectory,
     /// Remove the end of the log. Answered by `Cut` or `CutFailed`.
     Truncate {

@@ -44,24 +44,17 @@ fn follow(fixture: &mut Fixture, from: u64) {
 
 #[test]
 fn an_acknowledgement_waits_for_the_sync_and_for_the_registry() {
-    for entry_first in [true, false] {
-        let mut fixture = leader(FlushPolicy::Sync);
-        let id = fixture.produce(Acks::All);
-        assert_eq!(fixture.io.jobs.len(), 1, "the flush is started at once");
-        assert!(fixture.io.entries.iter().any(|(_, entry)| *entry == RegistryEntry::Directory));
-        if entry_first {
-            fixture.save_entries()
-        } else {
-            fixture.finish_flush()
-        }
-        assert_eq!(fixture.outcome(id), None, "one of the two is still missing");
-        if entry_first {
-            fixture.finish_flush()
-        } else {
-            fixture.save_entries()
-        }
-        assert_eq!(written(fixture.outcome(id)), Some(0));
-    }
+    let mut fixture = leader(FlushPolicy::Sync);
+    let id = fixture.produce(Acks::All);
+    assert_eq!(fixture.io.jobs.len(), 1, "the flush is started at once");
+    let is_registered = fixture.io.entries.iter().any(|(_, entry)| *entry == RegistryEntry::Directory);
+    assert!(!is_registered, "after a power cut now, the directory would be missed");
+    fixture.save_entries();
+    assert_eq!(fixture.outcome(id), None, "it is not synced");
+    fixture.finish_flush();
+    assert_eq!(fixture.outcome(id), None, "the registry lacks the directory");
+    fixture.save_entries();
+    assert_eq!(written(fixture.outcome(id)), Some(0));
 }
 
 #[test]
@@ -83,10 +76,10 @@ fn even_an_unsynced_acknowledgement_waits_for_the_registry() {
 fn batches_that_arrive_during_a_sync_share_the_next_one() {
     let mut fixture = leader(FlushPolicy::Sync);
     fixture.produce(Acks::All);
-    fixture.save_entries();
     let later: Vec<_> = (0..10).map(|_| fixture.produce(Acks::All)).collect();
     assert_eq!(fixture.io.jobs.len(), 1, "one sync of a partition at a time");
     fixture.finish_flush();
+    fixture.save_entries();
     assert!(later.iter().all(|id| fixture.outcome(*id).is_none()), "they were appended after the sync began");
     assert_eq!(fixture.io.jobs.len(), 1);
     fixture.finish_flush();
@@ -126,8 +119,8 @@ fn a_follower_that_has_everything_is_sent_a_new_high_watermark_once() {
     fixture.io.credit = 10;
     follow(&mut fixture, 0);
     fixture.produce(Acks::All);
-    fixture.save_entries();
     fixture.finish_flush();
+    fixture.save_entries();
     // It is on its way into the ISR, so its position counts already.
     fixture.step(Input::Ack(FollowerLog {
         follower: OTHER,
@@ -191,8 +184,8 @@ fn a_full_disk_refuses_a_batch_before_it_has_an_offset_and_stops_nothing() {
     assert_eq!(fixture.io.fatal, None);
     fixture.disk.set_hook(None);
     let id = fixture.produce(Acks::All);
-    fixture.save_entries();
     fixture.finish_flush();
+    fixture.save_entries();
     assert_eq!(written(fixture.outcome(id)), Some(0), "no offset was lost to the refusal");
 }
 
@@ -201,8 +194,8 @@ fn a_failed_write_or_sync_stops_the_process() {
     for op in [Op::Write, Op::Sync] {
         let mut fixture = leader(FlushPolicy::Sync);
         fixture.produce(Acks::All);
-        fixture.save_entries();
         fixture.finish_flush();
+        fixture.save_entries();
         let hook = move |call: &Call<'_>| (call.op == op).then(|| Fault::Fail(io::ErrorKind::Other.into()));
         fixture.disk.set_hook(Some(Box::new(hook)));
         let id = fixture.produce(Acks::All);
@@ -218,8 +211,8 @@ fn a_failed_write_or_sync_stops_the_process() {
 fn a_leader_without_followers_answers_a_read_of_damaged_data_with_an_error() {
     let mut fixture = leader(FlushPolicy::Sync);
     fixture.produce(Acks::All);
-    fixture.save_entries();
     fixture.finish_flush();
+    fixture.save_entries();
     let dir = fixture.partition.log().dir().to_path_buf();
     let files = fixture.disk.files_below(&dir).expect("lists");
     let segment = files.iter().max_by_key(|f| fixture.disk.contents(f).map_or(0, |c| c.len())).expect("a segment");
@@ -240,10 +233,10 @@ fn a_log_whose_truncation_finds_damage_is_set_aside_before_the_process_stops() {
     for _ in 0..3 {
         fixture.produce(Acks::Leader);
     }
-    fixture.save_entries();
     while !fixture.io.jobs.is_empty() {
         fixture.finish_flush();
     }
+    fixture.save_entries();
     let dir = fixture.partition.log().dir().to_path_buf();
     let files = fixture.disk.files_below(&dir).expect("lists");
     let segment = files.iter().max_by_key(|f| fixture.disk.contents(f).map_or(0, |c| c.len())).expect("a segment");
@@ -279,13 +272,14 @@ fn a_flush_of_a_closed_instance_makes_nothing_of_the_next_one_durable() {
         fixture.set_aside_and_reopen();
         fixture.assign(view(ME, 1, &[ME], FlushPolicy::Sync));
         let id = fixture.produce(Acks::All);
-        fixture.save_entries();
         let outcome = outcome.or_else(|| waiting.take().map(FlushJob::run)).expect("one of the two");
         assert!(outcome.is_ok(), "a job whose log was closed finds that it has nothing left to do: {outcome:?}");
         fixture.partition.flushed(instance, outcome, fixture.now, &mut fixture.io);
         fixture.partition.flush_and_push(fixture.now, &mut fixture.io);
+        fixture.save_entries();
         assert_eq!(fixture.outcome(id), None, "its own bytes were not synced");
         fixture.finish_flush();
+        fixture.save_entries();
         assert_eq!(written(fixture.outcome(id)), Some(0));
     }
 }
@@ -294,8 +288,8 @@ fn a_flush_of_a_closed_instance_makes_nothing_of_the_next_one_durable() {
 fn a_registry_entry_of_a_closed_instance_does_not_count_for_the_next_one() {
     let mut fixture = leader(FlushPolicy::Sync);
     fixture.produce(Acks::All);
-    let former = std::mem::take(&mut fixture.io.entries);
     fixture.finish_flush();
+    let former = std::mem::take(&mut fixture.io.entries);
     fixture.set_aside_and_reopen();
     fixture.assign(view(ME, 1, &[ME], FlushPolicy::Sync));
     let id = fixture.produce(Acks::All);
@@ -325,8 +319,8 @@ fn an_isr_result_of_a_closed_instance_withdraws_no_proposal_of_the_next_one() {
     let refused = IsrOutcome::Refused(ErrorCode::IneligibleReplica);
     fixture.partition.isr_result(former.instance, former.attempt, refused, fixture.now, &mut fixture.io);
     let id = fixture.produce(Acks::All);
-    fixture.save_entries();
     fixture.finish_flush();
+    fixture.save_entries();
     assert_eq!(fixture.outcome(id), None, "the follower may be in the committed ISR by now");
     fixture.partition.isr_result(present.instance, present.attempt, refused, fixture.now, &mut fixture.io);
     assert_eq!(written(fixture.outcome(id)), Some(0));

@@ -161,7 +161,10 @@ impl OwnLog {
         if let Some(policy) = self.policy.next_save(self.end, self.durable_end) {
             effects.push(Effect::SavePolicy(policy));
         }
-        if self.directory == Directory::Unsaved {
+        // Under `sync` the directory has to be on disk first. If the power failed with only the registry's entry written, the
+        // next start would take the log for lost, and could not prove it.
+        let may_save = self.durable_end > 0 || self.policy.wanted() != FlushPolicy::Sync;
+        if self.directory == Directory::Unsaved && may_save {
             self.directory = Directory::Saving;
             effects.push(Effect::SaveDirectory);
         }

@@ -340,10 +340,13 @@ fn a_follower_reports_nothing_as_durable_before_its_directory_is_saved() {
         let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
         start(&mut rig, subscription);
         let effects = rig.push(subscription, &[(0, 5, 5)], 0);
-        let save = effects.iter().position(|e| *e == Effect::SaveDirectory).expect("it is saved");
-        let append = effects.iter().position(|e| matches!(e, Effect::Append { .. })).expect("an append");
-        assert!(save < append, "{effects:?}");
-        rig.flushed(5);
+        let saves = [effects, rig.flushed(5)].map(|effects| effects.contains(&Effect::SaveDirectory));
+        let is_synced = policy == FlushPolicy::Sync;
+        assert_eq!(
+            saves,
+            [!is_synced, is_synced],
+            "under `sync`, the registry never names a directory that may vanish"
+        );
         let again = subscribed(&rig.step(Input::StreamLost { subscription })).expect("it subscribes again");
         let claim = (again.log_end, again.durable_end, again.saved_policy);
         assert_eq!(claim, (5, 0, FlushPolicy::Sync), "none of it is reported as durable");
@@ -360,7 +363,7 @@ fn the_directory_of_a_log_that_begins_anew_is_saved_before_the_log_counts() {
     let effects = begin_at_40(&mut rig, asked.subscription);
     let save = effects.iter().position(|e| *e == Effect::SaveDirectory).expect("it is saved");
     let reset = effects.iter().position(|e| matches!(e, Effect::Reset { .. })).expect("a reset");
-    assert!(save < reset, "{effects:?}");
+    assert!(reset < save, "{effects:?}");
     let again = subscribed(&effects).expect("it subscribes again");
     assert_eq!((again.log_end, again.durable_end), (40, 0), "not even that the log begins at 40");
     start(&mut rig, again.subscription);

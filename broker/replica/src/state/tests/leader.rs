@@ -516,8 +516,8 @@ fn a_leader_does_not_count_itself_before_its_directory_is_saved() {
         rig.subscribe(TWO, 1, 0, None);
         rig.subscribe(THREE, 1, 0, None);
         let effects = [rig.produce(Acks::None, 1), rig.produce(Acks::Leader, 1), rig.produce(Acks::All, 1)].concat();
-        assert_eq!(effects.iter().filter(|e| **e == Effect::SaveDirectory).count(), 1, "once");
         let before = [rig.flushed(3), rig.acked(TWO, 1, 3), rig.acked(THREE, 1, 3)].concat();
+        assert_eq!(effects.iter().chain(&before).filter(|e| **e == Effect::SaveDirectory).count(), 1, "once");
         assert_eq!((written(&effects), written(&before)), (vec![], vec![]), "{policy:?}");
         assert_eq!(rig.replica.high_watermark(), 0, "{policy:?}: if the directory vanished, nobody would notice");
         let mut answered = written(&rig.step(Input::DirectorySaved));
