@@ -213,6 +213,10 @@ impl World {
         let images = self.quorum.images.iter().skip(first_image);
         let mut images = images.skip_while(|image| site.iter().any(|id| image.brokers.is_active(*id)));
         let Some(mut before) = images.next() else { return Ok(()) };
+        // The balancer does not wait for a site that holds nothing.
+        if site.iter().all(|id| before.topics.replica_count_on(*id) == 0) {
+            return Ok(());
+        }
         let partitions: BTreeSet<_> = self.leaders().into_keys().collect();
         for after in images {
             // A recovery repeats its first image for all the batch numbers that it leaves out.

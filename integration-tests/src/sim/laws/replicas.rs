@@ -181,7 +181,7 @@ impl Replicas {
         // What was set aside stays wanting until it is begun anew. A directory that was announced and of which nothing
         // was durable yet may be gone.
         let had = |at: &&TopicPartition| self.seen.get(&(id, **at)).is_some_and(|seen| seen.durable > 0);
-        let new = wanting.difference(&known).find(had);
+        let new = wanting.difference(&known).filter(|at| !process.was_set_aside(**at)).find(had);
         let what = || format!("broker {id} finds {new:?} damaged or missing on a disk that nobody hurt");
         holds(Law::SoundDisksStart, new.is_none(), what)?;
         for (at, synced) in owed {

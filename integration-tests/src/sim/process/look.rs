@@ -40,6 +40,11 @@ impl Process {
         self.restart_state.found.iter().filter(|(_, found)| !found.whole).map(|(at, _)| *at)
     }
 
+    /// Whether the registry had the partition as set aside before this start.
+    pub(in crate::sim) fn was_set_aside(&self, at: TopicPartition) -> bool {
+        self.set_aside.contains(&broker::registry_writer::key(at))
+    }
+
     /// It has asked to leave.
     pub(in crate::sim) fn wants_to_leave(&self) -> bool {
         matches!(self.lifecycle.phase(), Phase::ShuttingDown | Phase::Stopped)

@@ -88,6 +88,8 @@ pub(super) struct Process {
     remembered: Arc<Remembered>,
     registry: Registry,
     restart_state: RestartState,
+    /// Partitions that an earlier process has set aside, and that have no new log in the registry yet.
+    set_aside: BTreeSet<log::registry::PartitionKey>,
     pub(super) claimed: BrokerEpoch,
     pub(super) admissible: bool,
     lifecycle: Lifecycle,
@@ -142,6 +144,7 @@ impl Process {
         let data = Arc::new(data.with_spares(SPARES));
         let mut restart_state = broker::recovery::read_restart_state(&data).map_err(|e| text(&e))?;
         let mut registry = Registry::open(data.storage(), &data.registry_dir()).map_err(|e| text(&e))?;
+        let set_aside = registry.iter().filter(|(_, entry)| entry.set_aside).map(|(key, _)| *key).collect();
         let found = recover(&data, &mut registry, &*remembered, 1).map_err(|e| text(&e))?;
         restart_state.found = found.found;
         let mut seen = Vec::new();
@@ -161,6 +164,7 @@ impl Process {
             remembered,
             registry,
             restart_state,
+            set_aside,
             claimed: BrokerEpoch(0),
             admissible: false,
             lifecycle: Lifecycle::new(setup.timers),
