@@ -107,6 +107,8 @@ pub const TIMES_CHECK_STEP_BYTES: u64 = 4 << 20;
 /// Free bytes below which produced records are refused; with twice as many they are taken again. Leaves
 /// room for writes under way and for metadata.
 pub const DISK_FLOOR_BYTES: u64 = 128 << 20;
+/// Records up to this size are copied aside even below that floor. The cut that follows frees at least as much.
+pub const SMALL_COPY_BYTES: u64 = DISK_FLOOR_BYTES / 8;
 /// Free bytes below which followers refuse records. When all disks fill up together, they can still copy what their
 /// leaders have accepted, so that it gets committed. Above the floor of controllers, which may share the disk.
 pub const DISK_REPLICATION_FLOOR_BYTES: u64 = 96 << 20;

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use super::{Partition, strays};
-use crate::limits::DISK_FLOOR_BYTES;
+use crate::limits::{DISK_FLOOR_BYTES, SMALL_COPY_BYTES};
 
 impl Partition {
     /// Keeps what is about to be cut. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
@@ -38,13 +38,14 @@ impl Partition {
     }
 
     /// Fails unless a copy of the records from this offset on leaves the free space that producers need. Otherwise it would stop the
-    /// other partitions.
+    /// other partitions. A small copy may use some of that space, or a full disk could never get rid of the log.
     fn check_room_for_copy(&self, from: u64) -> Result<(), LogError> {
         let from = from.max(self.log.start_offset());
         if from >= self.log.end_offset() {
             return Ok(());
         }
-        let room = self.data.free_space()?.saturating_sub(DISK_FLOOR_BYTES);
+        let free = self.data.free_space()?;
+        let room = free.saturating_sub(DISK_FLOOR_BYTES).max(SMALL_COPY_BYTES.min(free / 2));
         let wanted: u64 = self.log.segments().iter().filter(|s| s.next > from).map(|s| s.bytes).sum();
         // A short tail of a large segment may fit, too. The index tells that to within one of its entries, without reading the tail.
         if wanted <= room || (room > 0 && self.log.offset_before_end(room)? < from) {

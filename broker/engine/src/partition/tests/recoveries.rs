@@ -112,7 +112,7 @@ fn a_whole_log_is_not_copied_aside_until_the_copy_fits() {
     let mut trio = Trio::split(true);
     trio.recover_with_3(None);
     trio.outrun();
-    trio.nodes[&BrokerId(1)].storage.set_free_space(DISK_FLOOR_BYTES + 1);
+    trio.nodes[&BrokerId(1)].storage.set_free_space(2);
     trio.reconnect();
     assert_eq!((trio.log(1).1, trio.kept(1)), (5, (0, 0)));
     trio.nodes[&BrokerId(1)].storage.set_free_space(1 << 30);
@@ -121,14 +121,14 @@ fn a_whole_log_is_not_copied_aside_until_the_copy_fits() {
 }
 
 #[test]
-fn a_tail_is_not_copied_into_the_free_space_that_producers_need() {
+fn a_short_tail_waits_for_room_but_may_be_copied_to_a_disk_that_refuses_records() {
     for (commits, lossless_since, kept) in [(true, None, (2, 0)), (false, LOSSLESS, (0, 1))] {
         let mut trio = Trio::split(commits);
         trio.recover_with_3(lossless_since);
-        trio.nodes[&BrokerId(1)].storage.set_free_space(DISK_FLOOR_BYTES);
+        trio.nodes[&BrokerId(1)].storage.set_free_space(1);
         trio.reconnect();
         assert_eq!((trio.log(1).1, trio.kept(1)), (5, (0, 0)), "nothing is copied, so nothing is cut");
-        trio.nodes[&BrokerId(1)].storage.set_free_space(2 * DISK_FLOOR_BYTES);
+        trio.nodes[&BrokerId(1)].storage.set_free_space(DISK_FLOOR_BYTES / 2);
         trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
         assert_eq!((trio.log(1).1, trio.kept(1)), (3, kept));
     }
