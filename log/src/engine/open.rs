@@ -46,7 +46,7 @@ impl Log {
         let scan = scan(&storage, dir, &config)?;
         announce(&scan.recovery)?;
         let Scan { dir_exists, has_former, state, recovery, frozen, active, epochs, .. } = scan;
-        let Scan { durable_end, names_unsynced, garbage, of_former, .. } = scan;
+        let Scan { durable_end, names_unsynced, garbage, of_former, has_producer_snapshot, .. } = scan;
         let closed = active.as_ref().is_none_or(|a| a.file.mark().closed);
         let mut log = Log {
             shared: Arc::new(SharedLogState::new(storage.clone(), dir, state.clone())),
@@ -71,7 +71,7 @@ impl Log {
             // first flush syncs the directory.
             names: u64::from(dir_exists && !recovery.clean),
             names_synced: 0,
-            has_producer_snapshot: false,
+            has_producer_snapshot,
             flushed_to: None,
             step: FIRST_PREALLOCATION_BYTES,
             spares: None,
@@ -93,17 +93,22 @@ impl Log {
         if recovery.clean && !old_bytes_cut {
             return Ok(());
         }
+        let mut has_producers = false;
         for frozen in self.frozen.values() {
             if let Some((file, index)) = &frozen.pending {
-                rewrite(file, index, index.end)?;
+                has_producers |= rewrite(file, index, index.end)?;
             }
         }
         if let Some(Active { file, index, allocated, .. }) = &self.active {
-            rewrite(file, index, *allocated)?;
+            has_producers |= rewrite(file, index, *allocated)?;
             // The file length after a truncation may not be durable, in which case the truncated bytes could reappear.
             if file.maybe_truncated || old_bytes_cut {
                 file.sync()?;
             }
+        }
+        // This comes before the sync, because afterwards nothing shows that these batches may have outlived their snapshot.
+        if has_producers && !self.has_producer_snapshot {
+            self.store_producer_snapshot(&[])?;
         }
         if names_unsynced || recovery.kept_bytes > 0 || recovery.cut.is_some() {
             self.sync()?;
@@ -153,7 +158,8 @@ impl Log {
 
 /// Rewrites the header page, every batch above the end mark and the file length, without syncing. Verifies the bytes
 /// again, because the page cache may have evicted a page since recovery read it and loaded an older version from disk.
-fn rewrite(file: &SegmentFile, index: &SegmentIndex, len: u64) -> Result<(), LogError> {
+/// Returns whether any of those batches has a producer id.
+fn rewrite(file: &SegmentFile, index: &SegmentIndex, len: u64) -> Result<bool, LogError> {
     let unreadable = |at: u64, e: std::io::Error| Damage::new(&file.path, at, format!("cannot be read: {e}"));
     let changed = |at: u64| Damage::new(&file.path, at, "these bytes are not the same as a moment ago");
     let mark = file.mark();
@@ -165,11 +171,13 @@ fn rewrite(file: &SegmentFile, index: &SegmentIndex, len: u64) -> Result<(), Log
     file.file.write_at(0, &page).map_err(LogError::io("write", &file.path))?;
     let mut at = index.rewound(mark.next);
     let mut walker = Walker::new(&*file.file, &file.identity, index.end);
+    let mut has_producers = false;
     while at.end < index.end {
         let position = at.end;
         let step = walker.next(&at).map_err(|e| unreadable(position, e))?;
         let (header, bytes) = step.map_err(|_| changed(position))?;
         if position >= mark.end {
+            has_producers |= header.producer_id >= 0;
             file.write_batch(position, [bytes, &[]], 0).map_err(LogError::io("write", &file.path))?;
         }
         at.add(&header, u64::MAX);
@@ -177,5 +185,6 @@ fn rewrite(file: &SegmentFile, index: &SegmentIndex, len: u64) -> Result<(), Log
     if (at.next, at.chain) != (index.next, index.chain) {
         return Err(changed(at.end).into());
     }
-    file.file.set_len(len).map_err(LogError::io("cut", &file.path))
+    file.file.set_len(len).map_err(LogError::io("cut", &file.path))?;
+    Ok(has_producers)
 }

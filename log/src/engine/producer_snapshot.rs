@@ -4,7 +4,8 @@
 //!
 //! After a power cut the snapshot and its pages may be stale or torn, so the broker has to validate them. Their
 //! existence is guaranteed, though: once a record appended after a file was first stored is durable, so is the file's
-//! directory entry. A log without a snapshot therefore never had one.
+//! directory entry. A power cut may spare unsynced batches and still take the entry. If a producer wrote any of those,
+//! [`Log::open`] stores an empty snapshot, which looks like a torn one. So a log without a snapshot needs none.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +16,7 @@ use crate::limits::MAX_STATE_FILE_BYTES;
 use crate::storage::{Shortage, if_exists, read_up_to};
 
 /// The file name is part of the stored format. Releases that do not know the file ignore it.
-const SNAPSHOT_FILE: &str = "note";
+pub(super) const SNAPSHOT_FILE: &str = "note";
 
 impl Log {
     /// Whether the directory has a producer snapshot.

@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::config::{LogConfig, Verify};
+use super::producer_snapshot::SNAPSHOT_FILE;
 use super::segments::{Active, Frozen, OldBytes};
 use super::shared::{DirState, load_state, state_path, store_state};
 use super::truncate::{FORMER, truncate_files};
@@ -88,6 +89,7 @@ pub(super) struct Scan<'a> {
     pub(super) dir_exists: bool,
     /// The former log has segments, see [`super::Log::former`].
     pub(super) has_former: bool,
+    pub(super) has_producer_snapshot: bool,
     /// The reset count of the former log.
     former_resets: Option<u64>,
     /// Segments that belong to the former log, but that a crash has left in the main directory.
@@ -129,6 +131,7 @@ pub(super) fn scan<'a>(
         config,
         dir_exists: entries.is_some(),
         has_former,
+        has_producer_snapshot: entries.iter().flatten().any(|entry| entry.name == SNAPSHOT_FILE),
         former_resets,
         of_former: Vec::new(),
         state: state.unwrap_or_else(DirState::new),

@@ -369,6 +369,7 @@ mod tests {
     use super::*;
     use crate::tests::at;
     use log::LogConfig;
+    use log::storage::Storage;
     use log::storage::memory::MemStorage;
     use protocol::batch::{BatchBuilder, Compression, set_producer, set_transactional, stamp};
     use replica::transactions::{Marker, TransactionStep};
@@ -464,6 +465,24 @@ mod tests {
             ProducerSnapshot::decode(at(0), &snapshot),
             Some(ProducerSnapshot { end: 3, epoch: Some(1), producers })
         );
+    }
+
+    #[test]
+    fn a_transaction_stays_open_if_a_power_cut_spares_its_unsynced_batches_but_not_the_first_snapshot() {
+        let disk = MemStorage::new();
+        let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
+        let mut log = open();
+        store(&mut log, at(0), &mut Producers::default()).expect("there is room");
+        append(&mut log, true, 0..3);
+        drop(log);
+        disk.remove(Path::new("/log/note")).expect("it was stored");
+        disk.crash(&mut || true);
+        // The next start syncs the batches, and loses power before it has read them.
+        drop(open());
+        disk.crash(&mut || false);
+        let mut log = open();
+        let found = recover(&mut log, at(0)).expect("a sound disk");
+        assert_eq!((log.end_offset(), found.batches().len(), found.transactions().last_stable(3)), (3, 3, 0));
     }
 
     #[test]
