@@ -25,7 +25,7 @@ const PROBES_MS: Millis = 4_000;
 pub(super) const DRILL_MS_MIN: Millis = RESUMES_IN_MS + PROBES_MS + 1_000;
 /// How long a broker has been down when the data centre is lost.
 const DOWN_BEFORE_MS: Millis = 6_000;
-/// Leaders that have not moved for this long are not about to return to their preferred brokers.
+/// Leaders that have not moved for this long, while no broker was avoided, are not about to return to their preferred brokers.
 const LEADERS_REST_MS: Millis = 45_000;
 
 impl World {
@@ -77,12 +77,15 @@ impl World {
     fn slow_all_disks(&mut self, drill: Drill) -> Result<(), String> {
         // The balancer moves leaders when their traffic changes, which it does here.
         self.set(ResourceKind::ResourceCluster, "", BALANCE_PAUSED, "true".to_owned());
-        let mut leaders = BTreeMap::new();
-        while leaders != self.leaders() {
+        let (mut leaders, mut rests_since) = (self.leaders(), self.now);
+        while self.now < rests_since + LEADERS_REST_MS {
             let what = || format!("leaders keep moving without a fault; {}", self.unsettled());
             holds(Law::EverythingHeals, self.now < self.healed_at + 2 * self.plan.heal_ms, what)?;
-            leaders = self.leaders();
-            self.go(self.now + LEADERS_REST_MS)?;
+            self.go(self.now + 1_000)?;
+            // A broker that is avoided gets its leaderships back later, however long they have rested elsewhere.
+            if leaders != self.leaders() || !self.avoided().is_empty() {
+                (leaders, rests_since) = (self.leaders(), self.now);
+            }
         }
         self.settling_writes = true;
         self.inflict_for(drill.fault, BrokerId(1), drill.lasts_ms)?;
