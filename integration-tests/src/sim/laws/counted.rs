@@ -74,7 +74,12 @@ impl Counted {
             let strict = process.image().topic_config(at.topic).flush_policy == FlushPolicy::Sync;
             for id in &place.isr {
                 let Some(epoch) = process.image().brokers.get(*id).map(|b| b.epoch) else { continue };
-                let Some((end, durable, _)) = ends(nodes, *id, epoch, at) else { continue };
+                let Some((end, durable, member)) = ends(nodes, *id, epoch, at) else { continue };
+                // Unknown to this leader, it was moved away and added again. The log that answered is gone with its place in the ISR.
+                let later = member.image().topics.partition(at).filter(|p| p.leader_epoch > place.leader_epoch);
+                if later.is_some_and(|p| !p.isr.contains(id) && (p.adding.contains(id) || p.observers.contains(id))) {
+                    continue;
+                }
                 let what = || {
                     let leader = who.id;
                     format!("{at}: broker {leader} commits {needed}, member {id} has {end}, durably {durable}")
