@@ -205,11 +205,16 @@ impl Replicas {
             let reached = self.reached.entry((node.id, *at)).or_default();
             *reached = process.log_of(*at).map_or(0, log::Log::end_offset).max(*reached);
             if let Some(partition) = process.partition(*at).filter(|_| !self.unclean.contains(at)) {
-                let durable = self.seen.get(&(node.id, *at)).map_or(0, |s| s.durable);
+                let (durable, generation) =
+                    self.seen.get(&(node.id, *at)).map_or((0, 0), |s| (s.durable, s.generation));
                 if self.look_at(process, partition, node.tainted, values)? {
                     cut.push(*at);
                 }
-                survives(*at, node, process, durable)?;
+                // A truncation that fails halfway leaves the old end in memory. The process stops without telling it to anybody.
+                let is_half_cut = partition.log().is_poisoned() && partition.log().generation() != generation;
+                if !is_half_cut {
+                    survives(*at, node, process, durable)?;
+                }
             } else if process.log_of(*at).is_none() && !placed(process, node.id, *at) {
                 // Its replica was moved away: what it had is no measure of what comes in its place.
                 self.seen.remove(&(node.id, *at));
