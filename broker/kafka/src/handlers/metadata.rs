@@ -57,6 +57,13 @@ pub(crate) fn serving(image: &MetadataImage) -> impl Iterator<Item = &Broker> {
     image.brokers.iter().filter(|broker| !broker.is_fenced())
 }
 
+/// The brokers that a response lists. While all are fenced, as after a failover or a power cut, it lists them all, because
+/// clients forget the brokers that are missing.
+fn listed(image: &MetadataImage) -> impl Iterator<Item = &Broker> {
+    let is_none_serving = serving(image).next().is_none();
+    image.brokers.iter().filter(move |broker| is_none_serving || !broker.is_fenced())
+}
+
 fn serves(image: &MetadataImage, broker: BrokerId) -> bool {
     image.brokers.get(broker).is_some_and(|broker| !broker.is_fenced())
 }
@@ -194,10 +201,16 @@ pub(crate) async fn metadata(service: &Service, asked: &Asked, request: Metadata
     {
         failed = create_missing(service, asked, image, topics).await;
     }
-    let image = match service.context.image(&asked.caller) {
-        Ok(image) => image,
-        Err(error) => return without_metadata(&error, topics.unwrap_or_default()),
+    let Ok(image) = service.context.image(&asked.caller) else { return without_brokers() };
+    let broker = |broker: &Broker| {
+        let at = asked.caller.endpoint(broker)?;
+        let (host, port, rack) = (at.host.clone(), at.port.into(), Some(broker.locality.to_string()));
+        Some(MetadataResponseBroker { node_id: node_id(broker.id), host, port, rack })
     };
+    let brokers: Vec<_> = listed(&image).filter_map(broker).collect();
+    if brokers.is_empty() {
+        return without_brokers();
+    }
     let operations = request.include_topic_authorized_operations;
     let mut topics = match topics {
         None => {
@@ -208,14 +221,9 @@ pub(crate) async fn metadata(service: &Service, asked: &Asked, request: Metadata
         Some(topics) => named(&image, asked, &topics, &failed, operations),
     };
     without_leaders(&mut topics, &service.context.images.lost_leaders.just_now(Instant::now()));
-    let broker = |broker: &Broker| {
-        let at = asked.caller.endpoint(broker)?;
-        let (host, port, rack) = (at.host.clone(), at.port.into(), Some(broker.locality.to_string()));
-        Some(MetadataResponseBroker { node_id: node_id(broker.id), host, port, rack })
-    };
     let operations = request.include_cluster_authorized_operations;
     MetadataResponse {
-        brokers: serving(&image).filter_map(broker).collect(),
+        brokers,
         cluster_id: Some(cluster_id(service.cluster_id, &image)),
         controller_id: controller(&image, service.me),
         topics,
@@ -275,14 +283,12 @@ fn refused(topic: &MetadataRequestTopic, error: &ApiError) -> MetadataResponseTo
     MetadataResponseTopic { error_code, name, topic_id, ..Default::default() }
 }
 
-/// The response of a broker that has no metadata yet. Clients ask again, or ask another one.
-fn without_metadata(error: &ApiError, topics: Vec<MetadataRequestTopic>) -> MetadataResponse {
-    MetadataResponse {
-        // Without metadata, this broker cannot know in which form the other brokers report the id.
-        cluster_id: None,
-        topics: topics.iter().map(|topic| refused(topic, error)).collect(),
-        ..Default::default()
-    }
+/// The response of a broker that knows of no broker yet. Clients ask again, or ask another one.
+///
+/// It must have no topics. With any, librdkafka would believe the empty list, drop all its brokers, and ask nobody again.
+fn without_brokers() -> MetadataResponse {
+    // Without metadata, this broker cannot know in which form the other brokers report the cluster's id.
+    MetadataResponse { cluster_id: None, topics: Vec::new(), ..Default::default() }
 }
 
 /// One page of topics by name: a limited number of partitions, and where the next page begins.
@@ -441,6 +447,19 @@ mod tests {
         assert_eq!((after.error_code, after.leader_id), (KafkaError::LeaderNotAvailable.code(), -1));
         assert_eq!((after.replica_nodes, after.offline_replicas), (vec![1, 2], vec![1]));
         assert_eq!(controller(&image, BrokerId(1)), 2, "clients are sent to a broker that serves");
+    }
+
+    #[test]
+    fn fenced_brokers_are_listed_only_while_no_other_is_left() {
+        let mut image = image();
+        let all: Vec<_> = image.brokers.iter().map(|b| BrokerRef { broker: b.id, epoch: b.epoch }).collect();
+        let (last, others) = all.split_last().expect("it has brokers");
+        for other in others {
+            image.fold(&Fact::BrokerFenced(*other));
+        }
+        assert_eq!(listed(&image).map(|broker| broker.id).collect::<Vec<_>>(), [last.broker]);
+        image.fold(&Fact::BrokerFenced(*last));
+        assert_eq!(listed(&image).count(), all.len());
     }
 
     #[test]
