@@ -19,6 +19,7 @@ from silence import silence
 
 # Partitions that make one site the one with more leaders.
 BALLAST = 12
+NO_LEADER = -1
 
 
 def choose_victim(cluster: Cluster, event: Event, number: int) -> Node:
@@ -53,7 +54,15 @@ def make_worst_case(cluster: Cluster, event: Event, victim: Node) -> None:
 
 def end_hold(cluster: Cluster) -> None:
     """Restarts the brokers that have given way, so that they are taken back without a wait."""
-    leaders = {partition.leader for partitions in cluster.partitions().values() for partition in partitions.values()}
+    leaders: set[int] = set()
+
+    def has_all_leaders() -> bool:
+        # A broker whose connection to a leader has just broken names none for a moment.
+        leaders.clear()
+        leaders.update(partition.leader for partitions in cluster.partitions().values() for partition in partitions.values())
+        return NO_LEADER not in leaders
+
+    wait_for("every partition has a leader", 60, has_all_leaders)
     cluster.restart([broker for broker in cluster.brokers if broker.id not in leaders])
 
 
