@@ -28,6 +28,7 @@ DOCUMENTED: Settings = {
     "metadata.max.age.ms": 900_000,
     "reconnect.backoff.max.ms": 1000,
 }
+DOCUMENTED_FOR_TRANSACTIONS: Settings = DOCUMENTED | {"socket.timeout.ms": 1000}
 DOCUMENTED_FOR_CONSUMERS: Settings = DOCUMENTED | {"coordinator.query.interval.ms": 1000, "heartbeat.interval.ms": 1000}
 
 
@@ -53,6 +54,7 @@ class Applications:
     def __init__(self, brokers: str, use_documented_settings: bool, debug: str | None) -> None:
         self.plain: Settings = {"bootstrap.servers": brokers, "log_level": 0}
         self.for_producers = self.plain | (DOCUMENTED if use_documented_settings else {})
+        self.for_transactions = self.plain | (DOCUMENTED_FOR_TRANSACTIONS if use_documented_settings else {})
         self.for_consumers = self.plain | (DOCUMENTED_FOR_CONSUMERS if use_documented_settings else {})
         self.for_consumers |= {"auto.offset.reset": "earliest", "enable.auto.commit": False}
         self.debug: Settings = {"debug": debug, "log_level": 7} if debug else {}
@@ -105,7 +107,7 @@ class Applications:
             uncommitted = []
 
     def copy(self) -> None:
-        producer = Producer(self.for_producers | self.debug | {"transactional.id": TRANSACTIONAL_ID})
+        producer = Producer(self.for_transactions | self.debug | {"transactional.id": TRANSACTIONAL_ID})
         persistently(lambda: producer.init_transactions(CALL_TIMEOUT))
         consumer = Consumer(self.for_consumers | {"group.id": PIPELINE_GROUP})
         consumer.subscribe(["orders"])
@@ -151,7 +153,8 @@ class Applications:
     def verify(self, seconds: float) -> None:
         """Reads both topics from their beginning, while the applications go on."""
         acknowledged = set(self.acknowledged)
-        wait_for("every acknowledged record is consumed and copied", seconds, lambda: acknowledged <= self.consumed & self.copied, 0.05)
+        handled = {"group": self.consumed, "pipeline": self.copied}
+        self.await_all(seconds, lambda: [name for name, values in handled.items() if not acknowledged <= values])
         # A transaction is sure to be visible only once the next one has been committed.
         self.await_progress(seconds)
         for topic, values in self.read(["orders", "copies"]).items():

@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 
-from applications import CALL_TIMEOUT, DOCUMENTED, DOCUMENTED_FOR_CONSUMERS, PARTITIONS, Settings, persistently
+from applications import CALL_TIMEOUT, DOCUMENTED, DOCUMENTED_FOR_CONSUMERS, DOCUMENTED_FOR_TRANSACTIONS, PARTITIONS, Settings, persistently
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
 
 INTERVAL = 0.1
@@ -67,7 +67,8 @@ def main(brokers: str, group: str, transactional_id: str, kind: str) -> None:
     for_producers, for_consumers = (plain | DOCUMENTED, plain | DOCUMENTED_FOR_CONSUMERS) if kind == "documented" else (plain, plain)
     threading.Thread(target=produce, args=[for_producers]).start()
     threading.Thread(target=consume, args=[for_consumers | {"group.id": group}]).start()
-    transact(for_producers | {"transactional.id": transactional_id})
+    for_transactions = plain | DOCUMENTED_FOR_TRANSACTIONS if kind == "documented" else plain
+    transact(for_transactions | {"transactional.id": transactional_id})
 
 
 if __name__ == "__main__":
