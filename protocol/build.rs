@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 mod rpc {
     use std::path::PathBuf;
 
-    const FILES: [&str; 13] = [
+    const FILES: [&str; 16] = [
         "common",
         "raft",
         "metadata",
@@ -24,6 +24,9 @@ mod rpc {
         "admin",
         "diagnosis",
         "recovery",
+        "cuts",
+        "link",
+        "links",
     ];
 
     pub(crate) fn compile() -> Result<(), Box<dyn std::error::Error>> {

@@ -227,6 +227,25 @@ codes! {
     NotLoggedIn = 79, None, GiveUp;
     /// There is no such user, or the user has no password for this mechanism.
     UnknownUser = 80, None, GiveUp;
+    /// The topic, group or transactional id belongs to a link that the other cluster owns, so it can only be read here.
+    ReadOnlyMirror = 81, None, GiveUp;
+    /// The link takes no writes at the moment: its owner is changing, or the broker has just started and does not know
+    /// yet whether it has changed.
+    LinkClosed = 82, None, RefreshMetadata;
+    /// The link's mirror is further behind than `--max-lag` allows, so the write was refused.
+    LagBoundReached = 83, None, Retry;
+    /// There is no link with this name.
+    UnknownLink = 84, None, GiveUp;
+    /// A link with this name exists already, or a link would share a topic, group or user with another.
+    LinkClash = 85, None, GiveUp;
+    /// The link is not in a state in which this is possible. The message says what is.
+    WrongLinkState = 86, None, GiveUp;
+    /// The broker's configuration has no peer with this name.
+    UnknownPeer = 87, None, GiveUp;
+    /// The other cluster of a link does not answer.
+    PeerUnreachable = 88, None, GiveUp;
+    /// The other cluster of a link has refused the certificate, the login or a request. The message has its reason.
+    PeerRefused = 89, None, GiveUp;
 }
 
 impl fmt::Display for ErrorCode {

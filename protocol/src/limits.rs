@@ -35,6 +35,10 @@ pub const RECOVERY_GAP: u32 = 10_000;
 /// The highest epoch floor of an incarnation, reached after 35,000 recoveries. It leaves half of Kafka's `i32` for elections.
 pub const EPOCH_FLOOR_MAX: u32 = 1 << 30;
 
+/// How far a mirror's leader epochs start above its source's. A source that is cut off goes on electing leaders, and recovers its
+/// controllers, and must never reach an epoch in which the mirror writes after a failover.
+pub const LINK_EPOCH_GAP: u32 = 1 << 20;
+
 /// For this long after a surviving node last heard from a leader of the controllers, a failover assumes that it still leads, ms. With the
 /// default timers that is three election timeouts.
 pub const FAILOVER_QUIET_MS: u64 = 1_500;

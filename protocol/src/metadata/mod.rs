@@ -24,6 +24,7 @@ pub mod features;
 mod fold;
 pub mod image;
 mod legality;
+pub mod links;
 pub mod names;
 pub mod properties;
 mod reassignment;

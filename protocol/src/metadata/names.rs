@@ -14,6 +14,9 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The topic to which brokers write their audit logs. No coordinator needs it, so it is not among the [`INTERNAL_TOPICS`].
 pub const AUDIT_TOPIC: &str = "__audit_log";
 
+/// The topic in which the coordinator of cluster links keeps its cuts. It has one partition.
+pub const LINKS_TOPIC: &str = "__links";
+
 /// The topics that belong to the cluster itself.
 pub const INTERNAL_TOPICS: [&str; 2] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC];
 
@@ -35,6 +38,11 @@ pub fn is_internal(name: &str) -> bool {
 /// Whether only brokers may write to a topic with this name.
 pub fn is_written_by_brokers(name: &str) -> bool {
     is_internal(name) || name == AUDIT_TOPIC
+}
+
+/// Whether a topic with this name holds the state of a Seawall or Kafka cluster, which makes no sense in another one.
+pub fn is_of_a_cluster(name: &str) -> bool {
+    is_written_by_brokers(name) || name == LINKS_TOPIC || RESERVED.contains(&name)
 }
 
 /// Checks the name of a new topic. Errors: `InvalidName`.

@@ -1,0 +1,1 @@
+//! Runs cluster links on a broker.

@@ -1,0 +1,1 @@
+//! Copies the records of mirror partitions from another cluster.

@@ -1,0 +1,1 @@
+//! A broker's connections to other clusters, Seawall or Apache Kafka.

@@ -1,0 +1,1 @@
+//! Consistent cuts through partitions and groups, as a pure state machine.

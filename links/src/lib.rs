@@ -1,0 +1,1 @@
+//! The decisions of cluster links as pure state machines.

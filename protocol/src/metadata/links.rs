@@ -1,0 +1,275 @@
+//! Cluster links in the image: the links, the topics that belong to them, and the partitions that hold batches of another cluster.
+//!
+//! Both clusters have a [`Link`] with the same id. Each decides from its own image alone whether a partition takes writes, so nothing
+//! here depends on reaching the other one.
+
+use crate::ids::{LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+
+/// Names and prefixes. A pattern that ends in `*` matches every name that begins with the rest, and any other matches only itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct Patterns(pub Vec<String>);
+
+impl Patterns {
+    pub fn matches(&self, name: &str) -> bool {
+        self.0.iter().any(|pattern| matches(pattern, name))
+    }
+
+    /// Two patterns, one of each list, that match a common name.
+    pub fn overlap<'a>(&'a self, other: &'a Self) -> Option<(&'a str, &'a str)> {
+        let pairs = self.0.iter().flat_map(|ours| other.0.iter().map(move |theirs| (ours.as_str(), theirs.as_str())));
+        let stem = |pattern: &'a str| pattern.strip_suffix('*').unwrap_or(pattern);
+        pairs.into_iter().find(|(ours, theirs)| matches(ours, stem(theirs)) || matches(theirs, stem(ours)))
+    }
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
+}
+
+/// What an operator decides about a link. Either cluster can change it, and the higher revision wins.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct Terms {
+    pub revision: u64,
+    pub topics: Patterns,
+    /// Topics that are left out although they match.
+    pub excluded_topics: Patterns,
+    pub groups: Patterns,
+    pub transactional_ids: Patterns,
+    /// User names, without `User:`.
+    pub users: Patterns,
+    /// The owner takes writes only for this long after the last cut that the mirror has confirmed.
+    pub max_lag_ms: Option<Millis>,
+    /// Bytes per second, for all brokers of the mirror together.
+    pub throttle: Option<u64>,
+    /// Whether the mirror sends all clients of the link to the owner, readers included.
+    pub redirects: bool,
+    /// Whether the mirror has stopped copying.
+    pub is_paused: bool,
+}
+
+impl Terms {
+    /// Whether a topic with this name belongs to the link. The cluster's own topics never do.
+    pub fn selects_topic(&self, name: &str) -> bool {
+        self.topics.matches(name) && !self.excluded_topics.matches(name) && !super::names::is_of_a_cluster(name)
+    }
+}
+
+/// What runs in the other cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub enum PeerKind {
+    #[default]
+    Seawall,
+    Kafka,
+}
+
+/// What this cluster does for a link.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub enum LinkState {
+    /// It copies from the owner. A partition whose log has diverged stops.
+    #[default]
+    Mirroring,
+    /// It copies from the owner, and rewinds each partition whose log has diverged.
+    Resyncing,
+    /// It copies from the owner, which it has asked to hand the link over.
+    TakingOver,
+    /// It has stopped copying, and is about to become the owner.
+    Stopping,
+    /// It takes writes.
+    Owning,
+    /// It takes writes but begins no transactions, because it is handing the link over.
+    Draining,
+    /// It takes no writes, because it is handing the link over. This can still be cancelled.
+    Closed,
+    /// It was the owner, and has heard of a higher turn. It neither takes writes nor copies.
+    Fenced,
+}
+
+impl LinkState {
+    /// Whether leaders append batches of the other cluster.
+    pub fn copies(self) -> bool {
+        matches!(self, Self::Mirroring | Self::Resyncing | Self::TakingOver)
+    }
+
+    /// Whether leaders append batches of producers.
+    pub fn takes_writes(self) -> bool {
+        matches!(self, Self::Owning | Self::Draining)
+    }
+
+    /// Whether this cluster is the owner, as far as it knows.
+    pub fn owns(self) -> bool {
+        self.takes_writes() || self == Self::Closed
+    }
+
+    /// The name that operators see.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Mirroring => "mirroring",
+            Self::Resyncing => "resyncing",
+            Self::TakingOver => "taking-over",
+            Self::Stopping => "stopping",
+            Self::Owning => "owning",
+            Self::Draining => "draining",
+            Self::Closed => "closed",
+            Self::Fenced => "fenced",
+        }
+    }
+}
+
+/// This cluster's end of a link.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct Link {
+    pub id: LinkId,
+    pub name: String,
+    /// The name of the other cluster in the brokers' configuration. Empty: they have none for it.
+    pub peer: String,
+    /// The other cluster's id, as its Kafka clients see it.
+    pub peer_cluster: String,
+    pub peer_kind: PeerKind,
+    pub terms: Terms,
+    pub state: LinkState,
+    /// Raised by every change of the owner, from 1. The higher turn wins.
+    pub turn: u64,
+    /// Raised by every change of this record, from 1. A change names the step that it was decided on.
+    pub step: u64,
+    /// Whether the other cluster has been a mirror in this turn, so that it could have taken over without this one knowing.
+    pub is_mirrored: bool,
+    /// Whether retention and compaction stay below the last confirmed cut.
+    pub holds_back: bool,
+}
+
+/// What the link's coordinator has told one broker process. It is kept in memory only, so a broker starts without one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Permit {
+    /// The turn in which this cluster is known to be the owner.
+    pub turn: u64,
+    /// When this broker took part in the last cut that the mirror has confirmed, by its boot-time clock.
+    pub confirmed_at: Option<Millis>,
+}
+
+/// Whether a broker may take and acknowledge writes for a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writing {
+    Allowed,
+    /// Allowed, but more than half of `max_lag_ms` has passed, so producers are slowed down. This much is left.
+    Throttled {
+        left_ms: Millis,
+    },
+    /// The mirror has confirmed no cut for `max_lag_ms`.
+    BeyondBound,
+    /// The owner is changing, or this broker does not know yet whether it has changed.
+    Closed,
+    /// The other cluster is the owner.
+    ReadOnly,
+}
+
+impl Writing {
+    pub fn is_allowed(self) -> bool {
+        matches!(self, Self::Allowed | Self::Throttled { .. })
+    }
+}
+
+impl Link {
+    /// Whether a broker with this permit may write at `now`, by its boot-time clock.
+    pub fn writing(&self, permit: Option<Permit>, now: Millis) -> Writing {
+        match self.state {
+            LinkState::Mirroring | LinkState::Resyncing | LinkState::Fenced => return Writing::ReadOnly,
+            LinkState::TakingOver | LinkState::Stopping | LinkState::Closed => return Writing::Closed,
+            LinkState::Owning | LinkState::Draining if !self.is_mirrored => return Writing::Allowed,
+            LinkState::Owning | LinkState::Draining => {}
+        }
+        let Some(permit) = permit.filter(|permit| permit.turn == self.turn) else { return Writing::Closed };
+        let Some(max_lag_ms) = self.terms.max_lag_ms else { return Writing::Allowed };
+        match permit.confirmed_at.map_or(0, |at| at.saturating_add(max_lag_ms).saturating_sub(now)) {
+            0 => Writing::BeyondBound,
+            left_ms if left_ms < max_lag_ms / 2 => Writing::Throttled { left_ms },
+            _ => Writing::Allowed,
+        }
+    }
+}
+
+/// An order to all replicas of a partition to give up committed records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct Rewind {
+    /// Counts the rewinds of the partition, from 1.
+    pub number: u32,
+    pub to: RewindTo,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub enum RewindTo {
+    /// The log ends at this offset, or earlier if it is shorter.
+    End(u64),
+    /// The log is empty, and begins at this offset.
+    Empty(u64),
+}
+
+/// What links have done to a partition. It outlasts them, because their batches stay in the log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct ForeignLog {
+    /// Batches of lower leader epochs are *foreign*: they were written under other coordinators than this cluster has now.
+    pub own_from: LeaderEpoch,
+    /// The latest rewind.
+    pub rewind: Option<Rewind>,
+    /// A failover has gone on without this partition. It serves nobody until it has been rewound like the others.
+    pub is_waiting: bool,
+}
+
+/// All links of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LinksImage {
+    pub(super) links: RedBlackTreeMapSync<LinkId, Link>,
+    pub(super) link_by_topic: RedBlackTreeMapSync<TopicId, LinkId>,
+    pub(super) topics_by_link: RedBlackTreeMapSync<LinkId, RedBlackTreeSetSync<TopicId>>,
+    pub(super) foreign: RedBlackTreeMapSync<TopicPartition, ForeignLog>,
+}
+
+impl LinksImage {
+    pub fn is_empty(&self) -> bool {
+        self.links.is_empty()
+    }
+
+    /// All links, by id.
+    pub fn iter(&self) -> impl Iterator<Item = &Link> {
+        self.links.values()
+    }
+
+    pub fn get(&self, id: LinkId) -> Option<&Link> {
+        self.links.get(&id)
+    }
+
+    pub fn by_name(&self, name: &str) -> Option<&Link> {
+        self.iter().find(|link| link.name == name)
+    }
+
+    /// The link that a topic belongs to. A topic leaves its link when it is deleted.
+    pub fn of_topic(&self, topic: TopicId) -> Option<&Link> {
+        self.link_by_topic.get(&topic).and_then(|id| self.links.get(id))
+    }
+
+    pub fn of_group(&self, group: &str) -> Option<&Link> {
+        self.iter().find(|link| link.terms.groups.matches(group))
+    }
+
+    pub fn of_transactional_id(&self, id: &str) -> Option<&Link> {
+        self.iter().find(|link| link.terms.transactional_ids.matches(id))
+    }
+
+    /// The topics of a link, by id. All of them are live.
+    pub fn topics_of(&self, link: LinkId) -> impl Iterator<Item = TopicId> {
+        self.topics_by_link.get(&link).into_iter().flat_map(|topics| topics.iter().copied())
+    }
+
+    /// The default for a partition that no link has written to.
+    pub fn foreign_log(&self, at: TopicPartition) -> ForeignLog {
+        self.foreign.get(&at).copied().unwrap_or_default()
+    }
+}
