@@ -1,7 +1,7 @@
 //! Requests and responses as they are sent: a length, a header, and the message.
 
 use crate::messages::ApiVersionsRequest;
-use crate::wire::{Field, Nullable, Reader, Throttled, WireError, Writer};
+use crate::wire::{ELEMENTS_MAX, Field, Nullable, Reader, Throttled, WireError, Writer};
 use bytes::Bytes;
 
 /// A request and the response that belongs to it.
@@ -84,7 +84,16 @@ pub fn response<R: Request>(version: i16, correlation_id: i32, response: &R::Res
 
 /// Reads a response (without its length): the correlation id, and the message.
 pub fn read_response<R: Request>(version: i16, frame: Bytes) -> Result<(i32, R::Response), WireError> {
-    let mut reader = Reader::new(frame, version, version >= R::FLEXIBLE_SINCE);
+    read_large_response::<R>(version, frame, ELEMENTS_MAX)
+}
+
+/// Like [`read_response`], with another limit for array elements. Metadata has seven of them for a partition with three replicas.
+pub fn read_large_response<R: Request>(
+    version: i16,
+    frame: Bytes,
+    elements_max: usize,
+) -> Result<(i32, R::Response), WireError> {
+    let mut reader = Reader::new(frame, version, version >= R::FLEXIBLE_SINCE).with_elements_max(elements_max);
     let correlation_id = i32::read(&mut reader)?;
     if R::KEY != ApiVersionsRequest::KEY {
         reader.tagged(|_, _| Ok(false))?;

@@ -1,7 +1,8 @@
 //! Kafka's protocol as data: requests, responses, and the records of internal topics. Nothing here opens a connection or decides
 //! anything.
 //!
-//! Untrusted input never causes a panic, and never allocates more memory than [`wire::ELEMENTS_MAX`] elements take.
+//! Untrusted input never causes a panic, and never allocates more memory than [`wire::ELEMENTS_MAX`] elements take, unless the caller
+//! allows more.
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

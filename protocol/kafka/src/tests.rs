@@ -151,7 +151,7 @@ fn every_message_has_the_fields_that_kafka_defines() {
         return;
     };
     let mut differences = Vec::new();
-    for (name, ours) in all_described() {
+    for (name, ours) in all_described().into_iter().filter(|(name, _)| !name.starts_with(LinkRequest::NAME)) {
         let theirs = definition(Path::new(&folder), name);
         let common = theirs["commonStructs"].as_array().cloned().unwrap_or_default();
         let named = |common: Value| (common["name"].as_str().unwrap_or_default().to_owned(), common["fields"].clone());

@@ -69,6 +69,11 @@ impl Reader {
         Self { bytes, version, flexible, elements_left: ELEMENTS_MAX, field: "header" }
     }
 
+    /// Allows another number of array elements than [`ELEMENTS_MAX`].
+    pub(crate) fn with_elements_max(self, elements_left: usize) -> Self {
+        Self { elements_left, ..self }
+    }
+
     /// The version of the message.
     pub fn version(&self) -> i16 {
         self.version

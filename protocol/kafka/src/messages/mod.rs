@@ -3,7 +3,9 @@
 mod access;
 mod cluster;
 mod consumer_protocol;
+mod delegation;
 mod groups;
+mod link;
 mod offsets_topic;
 mod records;
 mod topics;
@@ -12,7 +14,9 @@ mod transactions;
 pub use access::*;
 pub use cluster::*;
 pub use consumer_protocol::*;
+pub use delegation::*;
 pub use groups::*;
+pub use link::*;
 pub use offsets_topic::*;
 pub use records::*;
 pub use topics::*;
@@ -52,7 +56,16 @@ macro_rules! requests {
 /// Every request.
 #[cfg(feature = "testing")]
 pub(crate) fn all_apis() -> Vec<crate::value::Api> {
-    [access::apis(), cluster::apis(), groups::apis(), records::apis(), topics::apis(), transactions::apis()].concat()
+    [
+        access::apis(),
+        cluster::apis(),
+        groups::apis(),
+        records::apis(),
+        topics::apis(),
+        transactions::apis(),
+        link::apis(),
+    ]
+    .concat()
 }
 
 /// Every message with its name.
@@ -63,6 +76,9 @@ pub(crate) fn all_described() -> Vec<(&'static str, crate::tests::Described)> {
     let assignment = ("ConsumerProtocolAssignment", ConsumerProtocolAssignment::described());
     let requests =
         [access::described(), cluster::described(), groups::described(), records::described(), topics::described()];
-    let requests = requests.concat().into_iter().chain(transactions::described());
+    let requests = requests.concat().into_iter().chain(transactions::described()).chain(link::described()).chain([
+        ("DescribeDelegationTokenRequest", DescribeDelegationTokenRequest::described()),
+        ("DescribeDelegationTokenResponse", DescribeDelegationTokenResponse::described()),
+    ]);
     requests.chain(crate::records::described()).chain([subscription, assignment]).collect()
 }
