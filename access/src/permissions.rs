@@ -141,7 +141,13 @@ const TABLE: &[Row] = &[
     // The image that these read has the credentials of all users.
     row(&["recovery.Survey", "recovery.CopyImage"], &[to(All, Cluster)]),
     row(&["recovery.DismissSetAside"], &[to(Alter, Cluster)]),
+    // Links. A link reads whatever its patterns match in the peer, and adds users and ACLs here.
+    row(&["links.DescribeLinks"], &[to(Describe, Cluster)]),
+    row(&["links.CreateLink", "links.AlterLink", "links.DeleteLink", "links.SwitchLink"], &[to(Alter, Cluster)]),
+    // The other cluster of a link reads credentials, and can close the link's topics.
+    row(&["Link"], &[to(ClusterAction, Cluster)]),
     // Between nodes.
+    node(&["links.AskCoordinator", "links.AskBroker"]),
     node(&["replication.Replicate", "metadata.Follow", "transactions.Ask", "audit.Append"]),
     node(&["recovery.Seal", "recovery.Unseal", "recovery.Begin", "recovery.Announce"]),
     node(&["lifecycle.Register", "lifecycle.ProveRestart", "lifecycle.Heartbeat"]),

@@ -64,7 +64,11 @@ pub fn code(error: &ApiError) -> KafkaError {
         }
         Ours::NoReassignment => KafkaError::NoReassignmentInProgress,
         Ours::NotAuthorized | Ours::NotLoggedIn => denied(error),
-        Ours::UnknownUser => KafkaError::ResourceNotFound,
+        Ours::UnknownUser | Ours::UnknownLink | Ours::UnknownPeer => KafkaError::ResourceNotFound,
+        Ours::ReadOnlyMirror | Ours::LinkClash | Ours::WrongLinkState => KafkaError::PolicyViolation,
+        Ours::LinkClosed => KafkaError::NotLeaderOrFollower,
+        Ours::LagBoundReached => KafkaError::NotEnoughReplicas,
+        Ours::PeerUnreachable | Ours::PeerRefused => KafkaError::UnknownServerError,
         // Only nodes of the cluster get the others.
         Ours::Internal
         | Ours::StaleBrokerEpoch

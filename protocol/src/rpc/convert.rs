@@ -149,23 +149,20 @@ fn grpc_code(code: ErrorCode) -> Code {
     use ErrorCode as E;
     match code {
         E::Internal => Code::Internal,
-        E::InvalidRequest
-        | E::InvalidName
-        | E::InvalidReplication
-        | E::InvalidConfig
-        | E::InvalidPartitions
-        | E::MessageTooLarge
-        | E::UnsupportedBatch => Code::InvalidArgument,
+        E::InvalidRequest | E::InvalidName | E::InvalidReplication | E::InvalidConfig => Code::InvalidArgument,
+        E::InvalidPartitions | E::MessageTooLarge | E::UnsupportedBatch => Code::InvalidArgument,
         E::NotAuthorized => Code::PermissionDenied,
         E::NotLoggedIn => Code::Unauthenticated,
         E::OffsetOutOfRange => Code::OutOfRange,
         E::CorruptMessage | E::LogDamaged => Code::DataLoss,
         E::UnknownTopic | E::UnknownPartition | E::UnknownBroker | E::UnknownGroup => Code::NotFound,
-        E::UnknownTransactionalId | E::UnknownUser => Code::NotFound,
-        E::TopicExists | E::DuplicateBroker => Code::AlreadyExists,
+        E::UnknownTransactionalId | E::UnknownUser | E::UnknownLink | E::UnknownPeer => Code::NotFound,
+        E::TopicExists | E::DuplicateBroker | E::LinkClash => Code::AlreadyExists,
         E::OutcomeUnknown | E::NotEnoughReplicasAfterAppend | E::LeaseExpiredAfterAppend => Code::Unknown,
         E::Timeout => Code::DeadlineExceeded,
         E::Overloaded | E::DiskFull | E::GroupFull => Code::ResourceExhausted,
+        E::LinkClosed | E::LagBoundReached => Code::Unavailable,
+        E::ReadOnlyMirror | E::WrongLinkState | E::PeerUnreachable | E::PeerRefused => Code::FailedPrecondition,
         E::NotController
         | E::NotLeader
         | E::NotReachable

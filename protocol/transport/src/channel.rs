@@ -223,6 +223,10 @@ clients! {
     diagnosis_client: pb::diagnosis::v1::diagnosis_client::DiagnosisClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Administration.
     admin_client: pb::admin::v1::admin_client::AdminClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// Cluster links, for operators.
+    links_client: pb::links::v1::links_client::LinksClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// Cluster links, broker to broker.
+    link_nodes_client: pb::links::v1::link_nodes_client::LinkNodesClient<Channel>, l::LINK_MESSAGE_BYTES_MAX, l::LINK_MESSAGE_BYTES_MAX;
     /// The steps of `dc failover`.
     failover_client: pb::recovery::v1::failover_client::FailoverClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Controller to the nodes of an earlier incarnation.

@@ -272,5 +272,8 @@ pub const ADMIN_REQUEST_BYTES_MAX: usize = 1024 * 1024;
 /// Largest administrative response, bytes: a description of every partition of a large cluster.
 pub const ADMIN_RESPONSE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
+/// Largest message about a cluster link between brokers, bytes: a cut takes about 20 for each partition and each committed offset.
+pub const LINK_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
 /// How long a node that has consented to one recovery of the quorum refuses others, ms: longer than a recovery takes.
 pub const RECOVERY_CONSENT_MS: u64 = 600_000;

@@ -150,6 +150,8 @@ use pb::data::v1::data_server::DataServer;
 use pb::diagnosis::v1::diagnosis_server::DiagnosisServer;
 use pb::groups::v1::groups_server::GroupsServer;
 use pb::lifecycle::v1::lifecycle_server::LifecycleServer;
+use pb::links::v1::link_nodes_server::LinkNodesServer;
+use pb::links::v1::links_server::LinksServer;
 use pb::metadata::v1::metadata_server::MetadataServer;
 use pb::raft::v1::raft_server::RaftServer;
 use pb::recovery::v1::failover_server::FailoverServer;
@@ -179,6 +181,10 @@ services! {
     diagnosis: pb::diagnosis::v1::diagnosis_server::Diagnosis => DiagnosisServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Administration.
     admin: pb::admin::v1::admin_server::Admin => AdminServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// Cluster links, for operators.
+    links: pb::links::v1::links_server::Links => LinksServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// Cluster links, broker to broker.
+    link_nodes: pb::links::v1::link_nodes_server::LinkNodes => LinkNodesServer, FROM_NODES, l::LINK_MESSAGE_BYTES_MAX, l::LINK_MESSAGE_BYTES_MAX;
     /// The steps of `dc failover`.
     failover: pb::recovery::v1::failover_server::Failover => FailoverServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Controller to the nodes of an earlier incarnation.
