@@ -33,6 +33,8 @@ pub enum Decision<D: Decider> {
 pub trait Decider: Debug + Send + Sized + 'static {
     /// The topic that has the logs.
     const TOPIC: &'static str;
+    /// How long after a change of the metadata `tick` is called.
+    const TOPICS_DELAY_MS: Millis = crate::limits::TOPICS_DELAY_MS;
     /// What operators can set.
     type Settings: Debug + Clone + Default + Send + 'static;
     /// A request to the coordinator.

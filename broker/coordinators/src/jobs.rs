@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use crate::decider::Decider;
 
 /// Does jobs, several at a time.
-pub(crate) trait Jobs<D: Decider>: Send + 'static {
+pub trait Jobs<D: Decider>: Send + 'static {
     /// Begins a job.
     fn begin(&mut self, job: D::Job);
 

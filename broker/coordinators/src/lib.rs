@@ -26,6 +26,7 @@ mod transaction_jobs;
 
 pub use self::core::load;
 pub use handle::{Coordinators, CreationFailure, is_retriable};
+pub use jobs::Jobs;
 pub use partition_log::CoordinatorLog;
-pub use supervisor::start;
+pub use supervisor::{start, supervise};
 pub use transaction_jobs::Cluster;

@@ -39,6 +39,17 @@ pub fn start<C: Cluster, L: CoordinatorLog>(
     Worker::start_with_sockets("coordinators", move || Ok::<_, SpawnError>(work))
 }
 
+/// Runs the coordinators of one more kind on the caller's thread, until the broker ends. `jobs` creates the job runner for a
+/// leadership.
+pub async fn supervise<D: Decider, L: CoordinatorLog, J: Jobs<D>>(
+    coordinators: Coordinators<D>,
+    open_log: impl Fn(TopicPartition, LeaderEpoch) -> L,
+    timers: Timers,
+    jobs: impl Fn(LeaderEpoch) -> J,
+) {
+    Supervisor::new(&coordinators, open_log, timers, jobs).run().await;
+}
+
 /// The task of one leadership. It ends when this is dropped, and whoever waits for an answer gets none.
 struct Task<D: Decider> {
     questions: mpsc::Sender<Question<D>>,

@@ -41,7 +41,7 @@ impl CoordinatorRouting {
     }
 
     /// The broker that coordinates a name.
-    pub(crate) fn coordinator(&self, name: &str) -> Result<&Broker, ApiError> {
+    pub fn coordinator(&self, name: &str) -> Result<&Broker, ApiError> {
         let at = self.partition(name);
         let leader = self.image.topics.partition(at).and_then(|partition| partition.leader);
         // Skip a fenced leader. It is probably dead, and a client that fails to connect backs off before it retries.

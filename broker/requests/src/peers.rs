@@ -55,6 +55,17 @@ impl Peers {
         frame::read_response::<R>(version, answer.frame).map(|(_, response)| response).map_err(unreadable)
     }
 
+    /// Makes a gRPC call to a broker, and gives up early if that broker is fenced or restarts.
+    pub async fn call<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        to: BrokerId,
+        within_ms: Millis,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<T, ApiError> {
+        let (channel, epoch) = self.channel(to)?;
+        self.answer((to, epoch), within_ms, call(channel)).await
+    }
+
     /// Hands lines of the audit log to the leader of their partition.
     pub(crate) async fn append_audit(&self, to: BrokerId, request: AppendRequest) -> Result<(), ApiError> {
         let (channel, epoch) = self.channel(to)?;

@@ -107,7 +107,7 @@ impl<W, D: Decider> Session<W, D> {
     }
 
     pub(crate) fn topics_changed(&mut self, now: Millis) {
-        self.topics_due.get_or_insert(now + limits::TOPICS_DELAY_MS);
+        self.topics_due.get_or_insert(now + D::TOPICS_DELAY_MS);
     }
 
     fn decider_due(&self) -> Option<Millis> {
