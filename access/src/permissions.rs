@@ -132,7 +132,7 @@ const TABLE: &[Row] = &[
     row(&["admin.ElectLeaders", "ElectLeaders"], &[to(Alter, Cluster)]),
     row(&["admin.ShutdownBroker", "admin.RemoveBroker"], &[to(Alter, Cluster)]),
     row(&["admin.DemoteBrokers"], &[to(Alter, Cluster)]),
-    row(&["admin.ChangeVoters", "admin.UpgradeCluster"], &[to(Alter, Cluster)]),
+    row(&["admin.ChangeVoters", "admin.UpgradeCluster", "admin.ChangeLink"], &[to(Alter, Cluster)]),
     row(&["admin.DescribeAccess", "DescribeAcls", "DescribeUserScramCredentials"], &[to(Describe, Cluster)]),
     row(
         &["admin.AlterAcls", "admin.AlterUsers", "CreateAcls", "DeleteAcls", "AlterUserScramCredentials"],

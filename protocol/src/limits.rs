@@ -39,6 +39,40 @@ pub const EPOCH_FLOOR_MAX: u32 = 1 << 30;
 /// controllers, and must never reach an epoch in which the mirror writes after a failover.
 pub const LINK_EPOCH_GAP: u32 = 1 << 20;
 
+/// The highest leader epoch to which a link raises a partition, reached after about 2,000 switches. The rest of Kafka's `i32` is left for
+/// elections and recoveries.
+pub const LINKED_EPOCH_MAX: u32 = (1 << 31) - 16 * LINK_EPOCH_GAP;
+
+/// Links of one cluster. Requests about groups and transactions are compared with the patterns of each.
+pub const LINKS_MAX: usize = 32;
+
+/// Longest name of a link or a peer, bytes: it appears in labels of metrics.
+pub const LINK_NAME_BYTES_MAX: usize = 64;
+
+/// Patterns in one list of a link's terms. With [`LINK_PATTERN_BYTES_MAX`], all five lists fit a third of a metadata batch.
+pub const LINK_PATTERNS_MAX: usize = 256;
+
+/// Longest pattern of a link, bytes: the longest name of a topic, and a `*`. Longer names of groups are matched by a prefix.
+pub const LINK_PATTERN_BYTES_MAX: usize = TOPIC_NAME_MAX + 1;
+
+/// Longest id of a link's peer, bytes. Kafka's ids have 22, but its tools accept any text.
+pub const PEER_CLUSTER_BYTES_MAX: usize = 255;
+
+/// Lowest `--max-lag`, ms. Cuts are a second apart, and producers are slowed down from half of the bound.
+pub const LINK_LAG_MS_MIN: u64 = 2_000;
+
+/// Highest `--max-lag`, ms. A failover waits that long for a source that may still be writing.
+pub const LINK_LAG_MS_MAX: u64 = 86_400_000;
+
+/// The highest prefix of producer ids: 11 bits, below the sign.
+pub const PRODUCER_PREFIX_MAX: u16 = 2_047;
+
+/// The highest prefix that is derived from a cluster's id. It leaves room for moving away from peers, and for 100 million broker epochs.
+pub const DERIVED_PREFIX_MAX: u16 = 1_920;
+
+/// The most by which a prefix rises to differ from a peer's. If both clusters move, they are apart after three tries in four.
+pub const PREFIX_STEP_MAX: u16 = 4;
+
 /// For this long after a surviving node last heard from a leader of the controllers, a failover assumes that it still leads, ms. With the
 /// default timers that is three election timeouts.
 pub const FAILOVER_QUIET_MS: u64 = 1_500;

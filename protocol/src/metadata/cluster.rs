@@ -27,6 +27,9 @@ pub struct ClusterImage {
     /// recovery or failover was not, or there was none.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub lossless_since: Option<LeaderEpoch>,
+    /// The prefix of producer ids that replaces the one derived from the cluster's id. See [`Self::producer_prefix`].
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub chosen_prefix: Option<u16>,
 }
 
 impl ClusterImage {

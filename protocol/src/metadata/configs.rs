@@ -3,6 +3,7 @@
 //! A value enters the log only after [`check`], so readers may rely on it. A new key needs a line in [`SCHEMA`], from which
 //! docs/reference/settings.md is generated.
 
+pub mod copied;
 pub mod groups;
 pub mod synonyms;
 pub mod throttles;

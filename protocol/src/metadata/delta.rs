@@ -15,11 +15,13 @@ pub struct Delta {
     pub access: bool,
     /// Configs of consumer groups.
     pub group_configs: bool,
+    /// Links, their topics, or what they have done to partitions.
+    pub links: bool,
     /// Brokers.
     pub brokers: BTreeSet<BrokerId>,
     /// Topics, apart from their partitions and configs.
     pub topics: BTreeSet<TopicId>,
-    /// Partitions. If a topic was changed, all of its partitions.
+    /// Partitions. If a topic or its link was changed, all of its partitions.
     pub partitions: BTreeSet<TopicPartition>,
     /// Whose configs were changed.
     pub configs: BTreeSet<ConfigResource>,
@@ -36,6 +38,7 @@ impl Delta {
         self.cluster |= other.cluster;
         self.access |= other.access;
         self.group_configs |= other.group_configs;
+        self.links |= other.links;
         self.configs.extend(other.configs);
         self.brokers.extend(other.brokers);
         self.topics.extend(other.topics);

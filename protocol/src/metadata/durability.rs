@@ -148,7 +148,7 @@ mod tests {
         let created =
             crate::metadata::record::TopicCreated { topic, name: "t".into(), replication_factor: 1, created_ms: 0 };
         let mut image = MetadataImage::default();
-        image.topics.create(&created);
+        image.topics.create(&created, false);
         assert_eq!(
             image.durability_rule(topic),
             Some(DurabilityRule { min_replicas: 1, min_dcs: 1, min_racks: 1 }),

@@ -58,6 +58,7 @@ features! {
     6 AutomaticRecovery "Partitions without syncs recover from a power cut by themselves";
     6 Observers "Observers, which copy a partition without being in its ISR";
     6 Balancer "The balancer";
+    7 ClusterLinks "Cluster links, the topic `__links`, and producer ids that differ between clusters";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -10,7 +10,8 @@ use super::features::Feature;
 use super::image::MetadataImage;
 use super::record::{
     BrokerRef, BrokerRegistered, ConfigResource, Fact, GroupConfigChanged, LeaderChange, PartitionChange,
-    PartitionReplicationChanged, PartitionsCreated, TopicFollowsGoal, TopicReplicationChanged, UncleanElection,
+    PartitionReplicationChanged, PartitionsCreated, TopicDeleted, TopicFollowsGoal, TopicReplicationChanged,
+    UncleanElection,
 };
 use super::topics::{Partition, Topic};
 use crate::ids::{TopicId, TopicPartition};
@@ -39,15 +40,12 @@ impl MetadataImage {
                 self.forget_configs(ConfigResource::Broker(f.broker), delta);
             }
             Fact::TopicCreated(f) => {
-                self.topics.create(f);
+                self.topics.create(f, self.cluster.is_links_topic(&f.name));
                 delta.topics.insert(f.topic);
             }
             Fact::PartitionsCreated(f) => self.fold_new_partitions(f, delta),
             Fact::PartitionsChanged(f) => f.changes.iter().for_each(|change| self.change(f.topic, change, delta)),
-            Fact::TopicDeleted(f) => {
-                self.touch_topic(f.topic, delta);
-                self.topics.delete(f.topic, f.at_ms);
-            }
+            Fact::TopicDeleted(f) => self.fold_deletion(f, delta),
             Fact::TopicReplicationChanged(f) => self.fold_replication(f, delta),
             Fact::PartitionReplicationChanged(f) => self.fold_own_factor(f, delta),
             Fact::TopicUndeleted(f) => {
@@ -58,11 +56,7 @@ impl MetadataImage {
                 self.touch_topic(f.topic, delta);
                 self.topics.discard(f.topic);
             }
-            Fact::TopicPurged(f) => {
-                self.touch_topic(f.topic, delta);
-                self.topics.purge(f.topic);
-                self.forget_configs(ConfigResource::Topic(f.topic), delta);
-            }
+            Fact::TopicPurged(f) => self.fold_purge(f.topic, delta),
             Fact::ConfigSet(f) => {
                 self.fold_config(f.resource, &f.key, delta, |configs| configs.set(f.resource, &f.key, &f.value));
             }
@@ -82,7 +76,27 @@ impl MetadataImage {
             Fact::DataCentreLost(f) => self.update_cluster(delta, |cluster| cluster.lose(f.clone())),
             Fact::DataCentreReturned(dc) => self.update_cluster(delta, |cluster| cluster.regain(dc)),
             Fact::TopicFollowsGoal(f) => self.fold_follows_goal(f, delta),
+            Fact::LinkSet(f) => self.fold_link(f, delta),
+            Fact::LinkRemoved(f) => self.fold_link_removal(f.link, delta),
+            Fact::TopicLinked(f) => self.fold_membership(f.topic, f.link, delta),
+            Fact::EpochsRaised(f) => self.fold_raised(f, delta),
+            Fact::PartitionsRewound(f) => self.fold_rewound(f, delta),
+            Fact::PartitionsWaiting(f) => self.fold_waiting(f, delta),
+            Fact::ProducerPrefixChosen(f) => self.update_cluster(delta, |c| c.chosen_prefix = Some(f.prefix)),
         }
+    }
+
+    fn fold_deletion(&mut self, fact: &TopicDeleted, delta: &mut Delta) {
+        self.touch_topic(fact.topic, delta);
+        self.fold_membership(fact.topic, None, delta);
+        self.topics.delete(fact.topic, fact.at_ms);
+    }
+
+    fn fold_purge(&mut self, topic: TopicId, delta: &mut Delta) {
+        self.touch_topic(topic, delta);
+        self.forget_foreign_logs(topic, delta);
+        self.topics.purge(topic);
+        self.forget_configs(ConfigResource::Topic(topic), delta);
     }
 
     fn update_cluster(&mut self, delta: &mut Delta, change: impl FnOnce(&mut ClusterImage)) {

@@ -6,6 +6,7 @@ use super::cluster::ClusterImage;
 use super::config_values::{ConfigsImage, GroupConfigsImage};
 use super::delta::Delta;
 use super::draft::Fold;
+use super::links::LinksImage;
 use super::record::Fact;
 use super::topics::{Topic, TopicsImage, number};
 use crate::ids::{BatchNo, TopicId, TopicPartition};
@@ -30,6 +31,8 @@ pub struct MetadataImage {
     pub group_configs: GroupConfigsImage,
     /// Users, ACLs and quotas.
     pub access: Access,
+    /// Cluster links.
+    pub links: LinksImage,
 }
 
 /// Why a batch was not applied.
@@ -84,7 +87,8 @@ impl Delta {
         let configs = old.configs.differing(&new.configs);
         let (cluster, access) = (old.cluster != new.cluster, old.access != new.access);
         let group_configs = old.group_configs != new.group_configs;
-        let mut delta = Self { cluster, access, group_configs, configs, ..Self::default() };
+        let links = old.links != new.links;
+        let mut delta = Self { cluster, access, group_configs, links, configs, ..Self::default() };
         let ids: BTreeSet<_> = old.brokers.iter().chain(new.brokers.iter()).map(|b| b.id).collect();
         delta.brokers = ids.into_iter().filter(|id| old.brokers.get(*id) != new.brokers.get(*id)).collect();
         let topics: BTreeSet<_> = old.topics.iter().chain(new.topics.iter()).map(|t| t.id).collect();
@@ -101,11 +105,13 @@ impl Delta {
         if whole {
             self.topics.insert(id);
         }
+        let is_relinked = old.links.of_topic(id) != new.links.of_topic(id);
         let count = |t: Option<&Topic>| t.map_or(0, |t| number(t.partitions.len()));
         for partition in 0..count(before).max(count(after)) {
             let at = TopicPartition { topic: id, partition };
             let differs = before.and_then(|t| t.partition(partition)) != after.and_then(|t| t.partition(partition));
-            if whole || differs || old.topics.last_unclean(at) != new.topics.last_unclean(at) {
+            let differs = differs || old.links.foreign_log(at) != new.links.foreign_log(at);
+            if whole || is_relinked || differs || old.topics.last_unclean(at) != new.topics.last_unclean(at) {
                 self.partitions.insert(at);
             }
         }

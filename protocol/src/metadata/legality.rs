@@ -10,8 +10,8 @@ use super::features::Feature;
 use super::image::MetadataImage;
 use super::record::{
     Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, ConfigSet, Fact, GroupConfigChanged,
-    LeaderChange, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionChange, PartitionsChanged, PartitionsCreated,
-    RecoveryState, TopicUndeleted, UncleanElection,
+    LeaderChange, ListenersAnnounced, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionChange, PartitionsChanged,
+    PartitionsCreated, RecoveryState, TopicUndeleted, UncleanElection,
 };
 use super::topics::{Partition, Topic, changed};
 use crate::ids::{BrokerId, TopicId};
@@ -53,7 +53,7 @@ impl MetadataImage {
             }
             Fact::PartitionsCreated(f) => self.check_created(f),
             Fact::PartitionsChanged(f) => self.check_changed(f),
-            Fact::TopicDeleted(f) => self.live_topic(f.topic).map(drop),
+            Fact::TopicDeleted(f) => ensure(!self.live_topic(f.topic)?.holds_links, || "it holds the links".to_owned()),
             Fact::TopicReplicationChanged(f) => {
                 self.live_topic(f.topic)?;
                 ensure(f.replication_factor > 0, || "no replicas".to_owned())
@@ -81,12 +81,21 @@ impl MetadataImage {
             Fact::DataCentreReturned(dc) => ensure(self.cluster.loss_of(dc).is_some(), || format!("{dc} is not lost")),
             Fact::TopicFollowsGoal(f) => self.live_topic(f.topic).map(drop),
             Fact::AccessChanged(f) => self.access.check(f),
-            Fact::ListenersAnnounced(f) => {
-                self.registered(&f.at, Broker::is_fenced)?;
-                let names: BTreeSet<_> = f.listeners.iter().map(|listener| &listener.name).collect();
-                ensure(names.len() == f.listeners.len(), || "two listeners have one name".to_owned())
-            }
+            Fact::ListenersAnnounced(f) => self.check_listeners(f),
+            Fact::LinkSet(f) => self.check_link(f),
+            Fact::LinkRemoved(f) => self.known_link(f.link).map(drop),
+            Fact::TopicLinked(f) => self.check_linked(f),
+            Fact::EpochsRaised(f) => self.check_raised(f),
+            Fact::PartitionsRewound(f) => self.check_rewound(f),
+            Fact::PartitionsWaiting(f) => self.check_waiting(f),
+            Fact::ProducerPrefixChosen(f) => self.check_prefix(f.prefix),
         }
+    }
+
+    fn check_listeners(&self, fact: &ListenersAnnounced) -> Verdict {
+        self.registered(&fact.at, Broker::is_fenced)?;
+        let names: BTreeSet<_> = fact.listeners.iter().map(|listener| &listener.name).collect();
+        ensure(names.len() == fact.listeners.len(), || "two listeners have one name".to_owned())
     }
 
     /// Checks that every node can read the fact. Drafts and `apply` both pass through here, so no batch holds a fact that is too new.
@@ -109,12 +118,14 @@ impl MetadataImage {
         })?;
         let version = fact.metadata_version;
         let floor = self.cluster.metadata_version.max(METADATA_VERSION_MIN);
-        ensure((floor..=METADATA_VERSION_MAX).contains(&version), || not_supported(version, floor))
+        ensure((floor..=METADATA_VERSION_MAX).contains(&version), || not_supported(version, floor))?;
+        self.check_links_topic_is_free(version)
     }
 
     fn check_version(&self, version: u16) -> Verdict {
         let floor = self.cluster.metadata_version + 1;
         ensure((floor..=METADATA_VERSION_MAX).contains(&version), || not_supported(version, floor))?;
+        self.check_links_topic_is_free(version)?;
         let supports = |b: &Broker| (b.min_metadata_version..=b.max_metadata_version).contains(&version);
         match self.brokers.iter().find(|b| !b.is_fenced() && !supports(b)) {
             Some(b) => Err(format!("broker {} supports up to metadata.version {}", b.id, b.max_metadata_version)),
@@ -168,7 +179,7 @@ impl MetadataImage {
         ensure(holds(broker), || format!("broker {} is {:?}, proved {}", at.broker, broker.state, broker.proved))
     }
 
-    fn live_topic(&self, topic: TopicId) -> Result<&Topic, String> {
+    pub(super) fn live_topic(&self, topic: TopicId) -> Result<&Topic, String> {
         self.topics.get(topic).filter(|t| t.is_live()).ok_or_else(|| format!("no live topic {topic}"))
     }
 
@@ -195,6 +206,7 @@ impl MetadataImage {
         let topic = self.topics.get(fact.topic).filter(|t| t.is_restorable());
         let topic = topic.ok_or_else(|| format!("topic {} is not deleted, or was discarded", fact.topic))?;
         ensure(!fact.name.is_empty(), || "no name".to_owned())?;
+        ensure(!self.cluster.is_links_topic(&fact.name), || format!("{} belongs to the cluster", fact.name))?;
         ensure(self.topics.by_name(&fact.name).is_none(), || format!("topic {} exists", fact.name))?;
         let lost = |p: &Partition| !p.replicas.iter().any(|b| self.brokers.get(*b).is_some());
         let lost = topic.partitions.iter().position(lost);

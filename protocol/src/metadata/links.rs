@@ -3,7 +3,17 @@
 //! Both clusters have a [`Link`] with the same id. Each decides from its own image alone whether a partition takes writes, so nothing
 //! here depends on reaching the other one.
 
+mod fold;
+mod legality;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+pub use snapshot::ForeignLogRestored;
+
+use super::image::MetadataImage;
 use crate::ids::{LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
+use crate::limits::LINK_EPOCH_GAP;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 /// Names and prefixes. A pattern that ends in `*` matches every name that begins with the rest, and any other matches only itself.
@@ -16,12 +26,34 @@ impl Patterns {
         self.0.iter().any(|pattern| matches(pattern, name))
     }
 
+    /// Whether they match every name that begins with `prefix`.
+    pub fn match_all_with(&self, prefix: &str) -> bool {
+        self.0.iter().filter_map(|pattern| pattern.strip_suffix('*')).any(|own| prefix.starts_with(own))
+    }
+
+    /// Whether they match some name that begins with `prefix`.
+    pub fn match_some_with(&self, prefix: &str) -> bool {
+        self.match_all_with(prefix) || self.0.iter().any(|pattern| stem(pattern).starts_with(prefix))
+    }
+
+    /// Whether they match every name that this pattern matches.
+    fn cover(&self, pattern: &str) -> bool {
+        pattern.strip_suffix('*').map_or_else(|| self.matches(pattern), |prefix| self.match_all_with(prefix))
+    }
+
     /// Two patterns, one of each list, that match a common name.
     pub fn overlap<'a>(&'a self, other: &'a Self) -> Option<(&'a str, &'a str)> {
-        let pairs = self.0.iter().flat_map(|ours| other.0.iter().map(move |theirs| (ours.as_str(), theirs.as_str())));
-        let stem = |pattern: &'a str| pattern.strip_suffix('*').unwrap_or(pattern);
-        pairs.into_iter().find(|(ours, theirs)| matches(ours, stem(theirs)) || matches(theirs, stem(ours)))
+        self.overlaps(other).next()
     }
+
+    fn overlaps<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let pairs = self.0.iter().flat_map(|ours| other.0.iter().map(move |theirs| (ours.as_str(), theirs.as_str())));
+        pairs.filter(|(ours, theirs)| matches(ours, stem(theirs)) || matches(theirs, stem(ours)))
+    }
+}
+
+fn stem(pattern: &str) -> &str {
+    pattern.strip_suffix('*').unwrap_or(pattern)
 }
 
 fn matches(pattern: &str, name: &str) -> bool {
@@ -54,6 +86,21 @@ impl Terms {
     /// Whether a topic with this name belongs to the link. The cluster's own topics never do.
     pub fn selects_topic(&self, name: &str) -> bool {
         self.topics.matches(name) && !self.excluded_topics.matches(name) && !super::names::is_of_a_cluster(name)
+    }
+
+    /// What keeps two links from existing in one cluster: the name of a list, and a pattern of each link that match a common name.
+    pub fn overlap<'a>(&'a self, other: &'a Self) -> Option<(&'static str, &'a str, &'a str)> {
+        // Of two patterns that overlap, one matches all names of the other. So it is enough to exclude either.
+        let is_excluded = |pattern: &str| self.excluded_topics.cover(pattern) || other.excluded_topics.cover(pattern);
+        let topics =
+            self.topics.overlaps(&other.topics).find(|(ours, theirs)| !is_excluded(ours) && !is_excluded(theirs));
+        let lists = [
+            ("topics", topics),
+            ("groups", self.groups.overlap(&other.groups)),
+            ("transactional_ids", self.transactional_ids.overlap(&other.transactional_ids)),
+            ("users", self.users.overlap(&other.users)),
+        ];
+        lists.into_iter().find_map(|(list, pair)| pair.map(|(ours, theirs)| (list, ours, theirs)))
     }
 }
 
@@ -90,6 +137,17 @@ pub enum LinkState {
 }
 
 impl LinkState {
+    pub const ALL: [Self; 8] = [
+        Self::Mirroring,
+        Self::Resyncing,
+        Self::TakingOver,
+        Self::Stopping,
+        Self::Owning,
+        Self::Draining,
+        Self::Closed,
+        Self::Fenced,
+    ];
+
     /// Whether leaders append batches of the other cluster.
     pub fn copies(self) -> bool {
         matches!(self, Self::Mirroring | Self::Resyncing | Self::TakingOver)
@@ -223,6 +281,19 @@ pub struct ForeignLog {
     pub is_waiting: bool,
 }
 
+impl ForeignLog {
+    /// What `own_from` has to become for a source with this leader epoch. None: at least half of the gap is left.
+    pub fn raised_for(&self, source_epoch: u32) -> Option<LeaderEpoch> {
+        let is_near = source_epoch.saturating_add(LINK_EPOCH_GAP / 2) > self.own_from.0;
+        is_near.then_some(LeaderEpoch(source_epoch.saturating_add(LINK_EPOCH_GAP)))
+    }
+
+    /// How many rewinds the partition has had.
+    pub fn rewinds(&self) -> u32 {
+        self.rewind.map_or(0, |rewind| rewind.number)
+    }
+}
+
 /// All links of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LinksImage {
@@ -255,6 +326,11 @@ impl LinksImage {
         self.link_by_topic.get(&topic).and_then(|id| self.links.get(id))
     }
 
+    /// The link whose terms select a topic with this name, which need not exist.
+    pub fn selecting(&self, topic: &str) -> Option<&Link> {
+        self.iter().find(|link| link.terms.selects_topic(topic))
+    }
+
     pub fn of_group(&self, group: &str) -> Option<&Link> {
         self.iter().find(|link| link.terms.groups.matches(group))
     }
@@ -271,5 +347,19 @@ impl LinksImage {
     /// The default for a partition that no link has written to.
     pub fn foreign_log(&self, at: TopicPartition) -> ForeignLog {
         self.foreign.get(&at).copied().unwrap_or_default()
+    }
+}
+
+impl MetadataImage {
+    /// The leader epoch that clients are shown. A mirror shows one that its source has had, because clients ignore a cluster whose epochs
+    /// are lower than those they know. 0 for a partition that does not exist.
+    pub fn shown_leader_epoch(&self, at: TopicPartition) -> LeaderEpoch {
+        match self.links.of_topic(at.topic).map(|link| link.state) {
+            Some(state) if state.copies() || state == LinkState::Stopping => {
+                LeaderEpoch(self.links.foreign_log(at).own_from.0.saturating_sub(LINK_EPOCH_GAP))
+            }
+            // The epochs of a fenced owner are those that its clients know, and are below the new owner's.
+            _ => self.topics.partition(at).map_or(LeaderEpoch(0), |partition| partition.leader_epoch),
+        }
     }
 }

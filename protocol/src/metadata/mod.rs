@@ -26,6 +26,7 @@ pub mod image;
 mod legality;
 pub mod links;
 pub mod names;
+mod producer_prefix;
 pub mod properties;
 mod reassignment;
 pub mod record;

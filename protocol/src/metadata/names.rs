@@ -2,6 +2,8 @@
 //!
 //! Controllers judge by this when a topic is created, and brokers when a client asks for one that does not exist.
 
+use super::cluster::ClusterImage;
+use super::features::Feature;
 use crate::error::{ApiError, ErrorCode};
 use crate::limits::TOPIC_NAME_MAX;
 
@@ -14,7 +16,8 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The topic to which brokers write their audit logs. No coordinator needs it, so it is not among the [`INTERNAL_TOPICS`].
 pub const AUDIT_TOPIC: &str = "__audit_log";
 
-/// The topic in which the coordinator of cluster links keeps its cuts. It has one partition.
+/// The topic in which the coordinator of cluster links keeps its cuts. It has one partition. Below [`Feature::ClusterLinks`] the name
+/// belongs to applications, so it is not among the [`INTERNAL_TOPICS`]: see [`ClusterImage::is_internal_name`].
 pub const LINKS_TOPIC: &str = "__links";
 
 /// The topics that belong to the cluster itself.
@@ -78,6 +81,27 @@ pub fn refuse_internal(field: &str, name: &str) -> Result<(), ApiError> {
     }
     let limit = format!("any topic but {}, which belong to the cluster itself", INTERNAL_TOPICS.join(" and "));
     Err(ApiError::bad(ErrorCode::InvalidName, field, name, limit))
+}
+
+impl ClusterImage {
+    /// Whether a topic with this name is where this cluster keeps the state of its links.
+    pub fn is_links_topic(&self, name: &str) -> bool {
+        name == LINKS_TOPIC && self.allows(Feature::ClusterLinks)
+    }
+
+    /// Whether a topic with this name belongs to this cluster itself.
+    pub fn is_internal_name(&self, name: &str) -> bool {
+        is_internal(name) || self.is_links_topic(name)
+    }
+
+    /// Like [`refuse_internal`], with all internal topics of this cluster.
+    pub fn refuse_internal(&self, field: &str, name: &str) -> Result<(), ApiError> {
+        if self.is_links_topic(name) {
+            let limit = format!("any topic but {LINKS_TOPIC}, which belongs to the cluster itself");
+            return Err(ApiError::bad(ErrorCode::InvalidName, field, name, limit));
+        }
+        refuse_internal(field, name)
+    }
 }
 
 #[cfg(test)]

@@ -6,8 +6,9 @@
 pub use super::envelope::{Envelope, FactError, FactTooNew, Format};
 use super::features::Feature;
 pub use super::features::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
+use super::links::{Link, Rewind};
 use super::survival::{Goal, Protection};
-use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
+use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartition};
 use crate::locality::{DataCentre, Locality};
 use access::Change;
 use uuid::Uuid;
@@ -73,6 +74,21 @@ pub enum Fact {
     DataCentreReturned(DataCentre),
     /// From now on a topic's replication factor follows its survival goal, or no longer does.
     TopicFollowsGoal(TopicFollowsGoal),
+    /// A link was created or changed. Topics that it no longer selects leave it, and at the owner those that it newly selects join it. If
+    /// this cluster stops being the owner, all partitions of the link get new leader epochs, below which every batch is foreign.
+    LinkSet(Link),
+    /// A link was removed. Its topics become ordinary ones.
+    LinkRemoved(LinkRemoved),
+    /// A topic joined a link, or left it.
+    TopicLinked(TopicLinked),
+    /// The leader epochs of some partitions of a mirror were raised above those of its source.
+    EpochsRaised(EpochsRaised),
+    /// The replicas of some partitions have to give up records. Each partition gets a new leader epoch.
+    PartitionsRewound(PartitionsRewound),
+    /// Some partitions began to wait for the rewind of a failover, or have stopped waiting.
+    PartitionsWaiting(PartitionsWaiting),
+    /// The cluster took a higher prefix for its producer ids, because a peer had the same.
+    ProducerPrefixChosen(ProducerPrefixChosen),
 }
 
 impl Fact {
@@ -391,4 +407,65 @@ pub enum LossCause {
 pub struct TopicFollowsGoal {
     pub topic: TopicId,
     pub follows: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct LinkRemoved {
+    pub link: LinkId,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct TopicLinked {
+    pub topic: TopicId,
+    /// None: it left its link.
+    pub link: Option<LinkId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct EpochsRaised {
+    pub topic: TopicId,
+    /// Each partition at most once.
+    pub partitions: Vec<RaisedEpoch>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct RaisedEpoch {
+    pub partition: u32,
+    /// The new [`ForeignLog::own_from`](super::links::ForeignLog::own_from). The leader epoch rises to it, and by at least one.
+    pub own_from: LeaderEpoch,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct PartitionsRewound {
+    pub topic: TopicId,
+    /// Each partition at most once.
+    pub partitions: Vec<RewoundPartition>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct RewoundPartition {
+    pub partition: u32,
+    pub rewind: Rewind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct PartitionsWaiting {
+    pub topic: TopicId,
+    /// Each at most once.
+    pub partitions: Vec<u32>,
+    pub is_waiting: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct ProducerPrefixChosen {
+    /// The new [`ClusterImage::chosen_prefix`](super::cluster::ClusterImage::chosen_prefix).
+    pub prefix: u16,
 }

@@ -6,12 +6,13 @@
 
 mod access;
 mod facts;
+mod links;
 mod shared;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
-use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId};
+use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, LinkId, PartitionEpoch, TopicId};
 use core::net::IpAddr;
 use std::num::NonZeroU32;
 use uuid::Uuid;
@@ -158,7 +159,8 @@ macro_rules! stored_ids {
     )+};
 }
 
-stored_ids!(BrokerId: u32, BrokerEpoch: u64, LeaderEpoch: u32, PartitionEpoch: u32, BatchNo: u64, TopicId: Uuid);
+stored_ids!(BrokerId: u32, BrokerEpoch: u64, LeaderEpoch: u32, PartitionEpoch: u32, BatchNo: u64);
+stored_ids!(TopicId: Uuid, LinkId: Uuid);
 
 impl<T, S: Stores<T>> Stores<Option<T>> for Option<S> {
     fn holds(value: &Option<T>) -> bool {

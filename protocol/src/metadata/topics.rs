@@ -96,6 +96,10 @@ pub struct Topic {
     /// for it.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub follows_goal: bool,
+    /// Whether it is the cluster's own `__links`, and not an application's topic of that name from before there were links. Snapshots
+    /// derive it from name and `metadata.version`.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub holds_links: bool,
     /// By partition number.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub partitions: VectorSync<Partition>,
@@ -104,7 +108,12 @@ pub struct Topic {
 impl Topic {
     /// Whether only brokers write to it.
     pub fn is_internal(&self) -> bool {
-        super::names::is_internal(&self.name)
+        self.holds_links || super::names::is_internal(&self.name)
+    }
+
+    /// Whether it is an internal topic or the audit log.
+    pub fn is_written_by_brokers(&self) -> bool {
+        self.holds_links || super::names::is_written_by_brokers(&self.name)
     }
 
     /// Whether it is in use, that is, not deleted.
@@ -328,7 +337,7 @@ impl TopicsImage {
         (topics.values(), unclean.values())
     }
 
-    pub(super) fn create(&mut self, fact: &TopicCreated) {
+    pub(super) fn create(&mut self, fact: &TopicCreated, holds_links: bool) {
         self.restore_topic(Topic {
             id: fact.topic,
             name: fact.name.clone(),
@@ -336,6 +345,7 @@ impl TopicsImage {
             created_ms: fact.created_ms,
             state: TopicState::Live,
             follows_goal: false,
+            holds_links,
             partitions: VectorSync::new_sync(),
         });
     }

@@ -4,6 +4,7 @@ pub mod access;
 pub mod commands;
 pub mod convert;
 pub mod details;
+pub mod links;
 
 /// Messages and services as generated from `proto/`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]

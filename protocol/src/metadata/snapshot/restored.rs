@@ -7,9 +7,11 @@ use super::super::cluster::ClusterImage;
 use super::super::configs::{self, AUTHORIZATION_KEYS};
 use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
+use super::super::links::{ForeignLogRestored, Link};
 use super::super::record::{
     BrokerRef, ConfigResource, ConfigSet, DataCentreLost, FactTooNew, GroupConfigChanged, ListenersAnnounced,
-    METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, TopicFollowsGoal, UncleanElection,
+    METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, ProducerPrefixChosen, TopicFollowsGoal,
+    TopicLinked, UncleanElection,
 };
 use super::super::topics::{Partition, Topic, number};
 use crate::ids::{BatchNo, LeaderEpoch, TopicId, TopicPartition};
@@ -52,6 +54,13 @@ pub enum Restored {
     FollowsGoalRestored(TopicFollowsGoal),
     /// Only written if the latest failover was provably safe.
     LosslessRestored(LosslessRestored),
+    LinkRestored(Link),
+    /// A topic that belongs to a link.
+    LinkedTopicRestored(TopicLinked),
+    /// What links have done to a partition.
+    ForeignLogRestored(ForeignLogRestored),
+    /// Only written if the prefix of producer ids is not the one derived from the cluster's id.
+    PrefixRestored(ProducerPrefixChosen),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,16 +109,25 @@ pub struct PartitionsRestored {
 pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     // These patterns name every field, so that a new part of the image does not compile until it is written here. `SnapshotBegan` has
     // the batch number and the chain hash, and `Access::changes` covers the three parts of `Access`.
-    let MetadataImage { batch_no: _, chain_hash: _, cluster, brokers, topics, configs, group_configs, access } = image;
+    let MetadataImage { batch_no: _, chain_hash: _, cluster, brokers, topics, configs, group_configs, access, links } =
+        image;
     let BrokersImage { brokers } = brokers;
     let Access { authorizer: _, credentials: _, quotas: _ } = access;
     let (topics, unclean) = topics.stored_parts();
+    let (links, linked, foreign) = links.stored_parts();
 
     let recovery = RecoveryRestored { former_voters: cluster.former_voters };
     let recovery = (recovery.former_voters > 0).then_some(Restored::RecoveryRestored(recovery));
     let losses = cluster.lost_dcs.iter().cloned().map(Restored::LossRestored);
     let lossless = cluster.lossless_since.map(|since| Restored::LosslessRestored(LosslessRestored { since }));
-    let cluster = ClusterImage { former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, ..cluster.clone() };
+    let prefix = cluster.chosen_prefix.map(|prefix| Restored::PrefixRestored(ProducerPrefixChosen { prefix }));
+    let cluster = ClusterImage {
+        former_voters: 0,
+        lost_dcs: Vec::new(),
+        lossless_since: None,
+        chosen_prefix: None,
+        ..cluster.clone()
+    };
     let listeners = brokers.values().filter(|broker| !broker.listeners.is_empty()).map(|broker| {
         let at = BrokerRef { broker: broker.id, epoch: broker.epoch };
         Restored::ListenersRestored(ListenersAnnounced { at, listeners: broker.listeners.clone() })
@@ -133,6 +151,10 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(access.changes().map(Restored::AccessRestored))
         .chain(listeners)
         .chain(group_configs.facts().map(Restored::GroupConfigRestored))
+        .chain(links.map(Restored::LinkRestored))
+        .chain(linked.map(Restored::LinkedTopicRestored))
+        .chain(foreign.map(Restored::ForeignLogRestored))
+        .chain(prefix)
 }
 
 /// Checks that every node of a cluster can read a fact of its snapshot.
@@ -142,7 +164,12 @@ pub(super) fn check_readable(cluster: &ClusterImage, fact: &Restored) -> Result<
 }
 
 fn head(topic: &Topic) -> Restored {
-    Restored::TopicRestored(Topic { partitions: VectorSync::new_sync(), follows_goal: false, ..topic.clone() })
+    Restored::TopicRestored(Topic {
+        partitions: VectorSync::new_sync(),
+        follows_goal: false,
+        holds_links: false,
+        ..topic.clone()
+    })
 }
 
 fn follows_goal(topic: &Topic) -> Option<Restored> {
@@ -184,7 +211,8 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             ensure(image.topics.get(f.id).is_none(), || format!("topic id {} twice", f.id))?;
             let taken = f.is_live() && image.topics.by_name(&f.name).is_some();
             ensure(!taken, || format!("two live topics named {}", f.name))?;
-            image.topics.restore_topic(f);
+            let holds_links = f.is_live() && image.cluster.is_links_topic(&f.name);
+            image.topics.restore_topic(Topic { holds_links, ..f });
             Ok(())
         }
         Restored::PartitionsRestored(f) => restore_partitions(image, f),
@@ -221,6 +249,10 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             image.group_configs.change(&f);
             Ok(())
         }
+        Restored::LinkRestored(f) => image.restore_link(f),
+        Restored::LinkedTopicRestored(f) => image.restore_membership(f),
+        Restored::ForeignLogRestored(f) => image.restore_foreign_log(f),
+        Restored::PrefixRestored(f) => restore_prefix(image, f.prefix),
         Restored::SnapshotBegan(_) | Restored::SnapshotEnded(_) => {
             Err("only the first and the last fact may be of this kind".to_owned())
         }
@@ -259,6 +291,13 @@ fn restore_loss(cluster: &mut ClusterImage, loss: DataCentreLost) -> Verdict {
 fn restore_lossless(cluster: &mut ClusterImage, since: LeaderEpoch) -> Verdict {
     ensure(cluster.is_formed() && cluster.lossless_since.is_none(), || format!("safe failovers since epoch {since}"))?;
     cluster.lossless_since = Some(since);
+    Ok(())
+}
+
+fn restore_prefix(image: &mut MetadataImage, prefix: u16) -> Verdict {
+    ensure(image.cluster.chosen_prefix.is_none(), || "the producer prefix twice".to_owned())?;
+    image.check_prefix(prefix)?;
+    image.cluster.chosen_prefix = Some(prefix);
     Ok(())
 }
 

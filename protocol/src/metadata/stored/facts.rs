@@ -2,6 +2,10 @@
 //! needs a new type and a new version.
 
 use super::access::AccessChangeV1;
+use super::links::{
+    EpochsRaisedV1, LinkRemovedV1, LinkV1, PartitionsRewoundV1, PartitionsWaitingV1, ProducerPrefixChosenV1,
+    TopicLinkedV1,
+};
 use super::shared::{
     BrokerRefV1, ConfigResourceV1, ConfigSetV1, DataCentreLostV1, DataCentreV1, EndpointV1, GoalV1,
     GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1, PartitionReplicationChangedV1, ProtectionV1,
@@ -45,6 +49,13 @@ kinds! { pub Fact, values need feature_of_value;
     24 DataCentreLost [1: DataCentreLostV1, DataCentreLoss];
     25 DataCentreReturned [1: DataCentreV1, DataCentreLoss];
     26 TopicFollowsGoal [1: TopicFollowsGoalV1, SurvivalGoals];
+    27 LinkSet [1: LinkV1, ClusterLinks];
+    28 LinkRemoved [1: LinkRemovedV1, ClusterLinks];
+    29 TopicLinked [1: TopicLinkedV1, ClusterLinks];
+    30 EpochsRaised [1: EpochsRaisedV1, ClusterLinks];
+    31 PartitionsRewound [1: PartitionsRewoundV1, ClusterLinks];
+    32 PartitionsWaiting [1: PartitionsWaitingV1, ClusterLinks];
+    33 ProducerPrefixChosen [1: ProducerPrefixChosenV1, ClusterLinks];
 }
 
 fn feature_of_value(fact: &Fact) -> Option<Feature> {

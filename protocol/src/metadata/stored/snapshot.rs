@@ -4,6 +4,7 @@
 //! The kinds begin at 1001, so that none can be mistaken for a fact of a batch.
 
 use super::access::AccessChangeV1;
+use super::links::{ForeignLogRestoredV1, LinkV1, ProducerPrefixChosenV1, TopicLinkedV1};
 use super::shared::{
     ConfigSetV1, DataCentreLostV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
     PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
@@ -38,6 +39,10 @@ kinds! { pub Restored, values need feature_of_value;
     1014 LossRestored [1: DataCentreLostV1, DataCentreLoss];
     1015 FollowsGoalRestored [1: TopicFollowsGoalV1, SurvivalGoals];
     1016 LosslessRestored [1: LosslessRestoredV1, DataCentreLoss];
+    1017 LinkRestored [1: LinkV1, ClusterLinks];
+    1018 LinkedTopicRestored [1: TopicLinkedV1, ClusterLinks];
+    1019 ForeignLogRestored [1: ForeignLogRestoredV1, ClusterLinks];
+    1020 PrefixRestored [1: ProducerPrefixChosenV1, ClusterLinks];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -52,13 +57,14 @@ stored_structs! {
 
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 
-    /// `RecoveryRestored` stores the number of former voters, `LossRestored` the lost data centres, and `LosslessRestored` the rest.
+    /// `RecoveryRestored` stores the number of former voters, `LossRestored` the lost data centres, `PrefixRestored` the prefix, and
+    /// `LosslessRestored` the rest.
     struct ClusterV1 for ClusterImage {
         cluster_id: Uuid,
         incarnation: u64,
         metadata_version: u16,
         last_broker_epoch: u64,
-    } without { former_voters: 0, lost_dcs: Vec::new(), lossless_since: None }
+    } without { former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, chosen_prefix: None }
 
     struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }
 
@@ -88,7 +94,7 @@ stored_structs! {
         replication_factor: u16,
         created_ms: u64,
         state: TopicStateV1,
-    } without { partitions: VectorSync::new_sync(), follows_goal: false }
+    } without { partitions: VectorSync::new_sync(), follows_goal: false, holds_links: false }
 
     struct PartitionsRestoredV1 for PartitionsRestored { topic: Uuid, first: u32, partitions: Vec<PartitionV1> }
 

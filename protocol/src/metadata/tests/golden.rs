@@ -216,6 +216,7 @@ fn restored() -> Vec<Restored> {
             former_voters: 0,
             lost_dcs: Vec::new(),
             lossless_since: None,
+            chosen_prefix: None,
         }),
         Restored::BrokerRestored(Broker {
             id: f.broker,
@@ -240,6 +241,7 @@ fn restored() -> Vec<Restored> {
             created_ms: 1_700_000_000_000,
             state: TopicState::Deleted { at_ms: 1_700_000_000_001 },
             follows_goal: false,
+            holds_links: false,
             partitions: VectorSync::new_sync(),
         }),
         Restored::PartitionsRestored(PartitionsRestored { topic: topic(), first: 500, partitions: vec![partition()] }),

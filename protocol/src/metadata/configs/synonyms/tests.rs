@@ -175,7 +175,9 @@ fn kafkas_default_for_unclean_elections_spares_the_topic_of_transactions() {
         ("orders", "unclean.leader.election.enable=true", Longest),
     ] {
         let (mut image, topic) = (image_at(KAFKA_CONFIGS_VERSION), TopicId::default());
-        image.topics.create(&TopicCreated { topic, name: name.to_owned(), replication_factor: 1, created_ms: 0 });
+        image
+            .topics
+            .create(&TopicCreated { topic, name: name.to_owned(), replication_factor: 1, created_ms: 0 }, false);
         assert_eq!(alter(&mut image, ConfigResource::Cluster, request), Ok(()));
         assert_eq!(image.topic_config(topic).unclean_recovery_policy, expected, "{name}: {request}");
     }

@@ -1,0 +1,161 @@
+//! What the facts about links change in the image. The facts have passed the checks of `legality`.
+//!
+//! A link's topics are live, and selected by its terms. Only a linked partition waits. Every change of a [`ForeignLog`] raises the
+//! partition epoch, so an ISR change that was proposed before it is refused. `own_from` never falls, and never exceeds the leader epoch.
+
+use super::{ForeignLog, Link, LinksImage, Terms};
+use crate::ids::{LeaderEpoch, LinkId, TopicId, TopicPartition};
+use crate::metadata::delta::Delta;
+use crate::metadata::image::MetadataImage;
+use crate::metadata::record::{EpochsRaised, PartitionsRewound, PartitionsWaiting};
+use crate::metadata::topics::{Partition, Topic};
+
+impl LinksImage {
+    /// Takes a topic out of its link, if it has one, and puts it into `link`.
+    pub(super) fn move_topic(&mut self, topic: TopicId, link: Option<LinkId>) {
+        if let Some(old) = self.link_by_topic.get(&topic).copied() {
+            self.link_by_topic.remove_mut(&topic);
+            match self.topics_by_link.get(&old).map(|topics| topics.remove(&topic)) {
+                Some(rest) if !rest.is_empty() => self.topics_by_link.insert_mut(old, rest),
+                _ => _ = self.topics_by_link.remove_mut(&old),
+            }
+        }
+        if let Some(link) = link {
+            self.link_by_topic.insert_mut(topic, link);
+            let topics = self.topics_by_link.get(&link).cloned().unwrap_or_default();
+            self.topics_by_link.insert_mut(link, topics.insert(topic));
+        }
+    }
+}
+
+impl MetadataImage {
+    pub(in crate::metadata) fn fold_link(&mut self, link: &Link, delta: &mut Delta) {
+        let old = self.links.get(link.id).cloned();
+        self.links.links.insert_mut(link.id, link.clone());
+        delta.links = true;
+        let before = old.as_ref().map(|old| &old.terms);
+        if before.is_none_or(|t| t.topics != link.terms.topics || t.excluded_topics != link.terms.excluded_topics) {
+            self.follow_terms(link, before, delta);
+        }
+        let gives_up = old.is_some_and(|old| old.state.owns()) && !link.state.owns();
+        let partitions: Vec<_> = self.links.topics_of(link.id).flat_map(|topic| self.partitions_of(topic)).collect();
+        if gives_up {
+            for at in &partitions {
+                self.change_foreign(*at, delta, |partition, log| {
+                    partition.leader_epoch = partition.leader_epoch.next();
+                    log.own_from = partition.leader_epoch;
+                });
+            }
+        }
+        delta.partitions.extend(partitions);
+    }
+
+    /// Membership follows here and not in facts of its own, since those of all topics might not fit one batch. A topic that the terms
+    /// selected before without it being linked is a local one with a clashing name, and stays out.
+    fn follow_terms(&mut self, link: &Link, before: Option<&Terms>, delta: &mut Delta) {
+        let moves = |topic: &Topic| match self.links.of_topic(topic.id) {
+            Some(own) => (own.id == link.id && !link.terms.selects_topic(&topic.name)).then_some((topic.id, None)),
+            None => {
+                let is_new =
+                    link.terms.selects_topic(&topic.name) && before.is_none_or(|t| !t.selects_topic(&topic.name));
+                (link.state.owns() && is_new).then_some((topic.id, Some(link.id)))
+            }
+        };
+        let moves: Vec<_> = self.topics.iter().filter(|topic| topic.is_live()).filter_map(moves).collect();
+        for (topic, link) in moves {
+            self.fold_membership(topic, link, delta);
+        }
+    }
+
+    pub(in crate::metadata) fn fold_link_removal(&mut self, link: LinkId, delta: &mut Delta) {
+        let topics: Vec<_> = self.links.topics_of(link).collect();
+        for topic in topics {
+            self.fold_membership(topic, None, delta);
+        }
+        self.links.links.remove_mut(&link);
+        delta.links = true;
+    }
+
+    /// A partition stops waiting when it leaves its link, since no coordinator would ever rewind it.
+    pub(in crate::metadata) fn fold_membership(&mut self, topic: TopicId, link: Option<LinkId>, delta: &mut Delta) {
+        if self.links.link_by_topic.get(&topic).copied() == link {
+            return;
+        }
+        self.links.move_topic(topic, link);
+        delta.links = true;
+        for at in self.partitions_of(topic) {
+            delta.partitions.insert(at);
+            if self.links.foreign_log(at).is_waiting {
+                self.change_foreign(at, delta, |_, log| log.is_waiting = false);
+            }
+        }
+    }
+
+    /// For a topic that is about to be purged.
+    pub(in crate::metadata) fn forget_foreign_logs(&mut self, topic: TopicId, delta: &mut Delta) {
+        for at in self.partitions_of(topic) {
+            delta.links |= self.links.foreign.remove_mut(&at);
+        }
+    }
+
+    pub(in crate::metadata) fn fold_raised(&mut self, fact: &EpochsRaised, delta: &mut Delta) {
+        for raised in &fact.partitions {
+            self.change_foreign(
+                TopicPartition { topic: fact.topic, partition: raised.partition },
+                delta,
+                |partition, log| {
+                    partition.leader_epoch = LeaderEpoch::max(partition.leader_epoch.next(), raised.own_from);
+                    log.own_from = raised.own_from;
+                },
+            );
+        }
+    }
+
+    /// A member of the ELR may have missed the rewind before this one. It would then begin with an empty log, and must not be elected.
+    pub(in crate::metadata) fn fold_rewound(&mut self, fact: &PartitionsRewound, delta: &mut Delta) {
+        for rewound in &fact.partitions {
+            self.change_foreign(
+                TopicPartition { topic: fact.topic, partition: rewound.partition },
+                delta,
+                |partition, log| {
+                    partition.leader_epoch = partition.leader_epoch.next();
+                    if log.rewind.replace(rewound.rewind).is_some() {
+                        partition.elr.clear();
+                    }
+                },
+            );
+        }
+    }
+
+    pub(in crate::metadata) fn fold_waiting(&mut self, fact: &PartitionsWaiting, delta: &mut Delta) {
+        for partition in fact.partitions.iter().copied() {
+            let at = TopicPartition { topic: fact.topic, partition };
+            self.change_foreign(at, delta, |_, log| log.is_waiting = fact.is_waiting);
+        }
+    }
+
+    fn change_foreign(
+        &mut self,
+        at: TopicPartition,
+        delta: &mut Delta,
+        change: impl FnOnce(&mut Partition, &mut ForeignLog),
+    ) {
+        let Some(mut partition) = self.topics.partition(at).cloned() else { return };
+        let mut log = self.links.foreign_log(at);
+        change(&mut partition, &mut log);
+        partition.partition_epoch = partition.partition_epoch.next();
+        self.topics.set_partition(at, partition);
+        // The default has no entry, so that equal images have equal maps.
+        if log == ForeignLog::default() {
+            self.links.foreign.remove_mut(&at);
+        } else {
+            self.links.foreign.insert_mut(at, log);
+        }
+        delta.links = true;
+        delta.partitions.insert(at);
+    }
+
+    fn partitions_of(&self, topic: TopicId) -> Vec<TopicPartition> {
+        self.topics.get(topic).into_iter().flat_map(Topic::numbered).map(|(at, _)| at).collect()
+    }
+}

@@ -1,0 +1,54 @@
+//! The part of a snapshot that is about links. It follows the topics, and is absent from a cluster that has never had a link.
+
+use super::{ForeignLog, Link, LinksImage};
+use crate::ids::TopicPartition;
+use crate::metadata::image::MetadataImage;
+use crate::metadata::legality::{Verdict, ensure};
+use crate::metadata::record::TopicLinked;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct ForeignLogRestored {
+    pub at: TopicPartition,
+    pub log: ForeignLog,
+}
+
+impl LinksImage {
+    /// What a snapshot has to store, in the order in which it is restored.
+    pub(in crate::metadata) fn stored_parts(
+        &self,
+    ) -> (impl Iterator<Item = Link>, impl Iterator<Item = TopicLinked>, impl Iterator<Item = ForeignLogRestored>) {
+        let Self { links, link_by_topic, foreign, topics_by_link: _ } = self;
+        (
+            links.values().cloned(),
+            link_by_topic.iter().map(|(topic, link)| TopicLinked { topic: *topic, link: Some(*link) }),
+            foreign.iter().map(|(at, log)| ForeignLogRestored { at: *at, log: *log }),
+        )
+    }
+}
+
+impl MetadataImage {
+    pub(in crate::metadata) fn restore_link(&mut self, link: Link) -> Verdict {
+        ensure(self.links.get(link.id).is_none(), || format!("link {} twice", link.id))?;
+        self.check_beside_others(&link)?;
+        self.links.links.insert_mut(link.id, link);
+        Ok(())
+    }
+
+    pub(in crate::metadata) fn restore_membership(&mut self, fact: TopicLinked) -> Verdict {
+        ensure(self.links.of_topic(fact.topic).is_none(), || format!("the link of topic {} twice", fact.topic))?;
+        self.check_linked(&fact)?;
+        self.links.move_topic(fact.topic, fact.link);
+        Ok(())
+    }
+
+    pub(in crate::metadata) fn restore_foreign_log(&mut self, fact: ForeignLogRestored) -> Verdict {
+        let ForeignLogRestored { at, log } = fact;
+        let is_first = log != ForeignLog::default() && !self.links.foreign.contains_key(&at);
+        let fits = self.topics.partition(at).is_some_and(|partition| log.own_from <= partition.leader_epoch);
+        let may_wait = !log.is_waiting || self.links.of_topic(at.topic).is_some();
+        ensure(is_first && fits && may_wait, || format!("{log:?} of {at}"))?;
+        self.links.foreign.insert_mut(at, log);
+        Ok(())
+    }
+}

@@ -1,0 +1,108 @@
+//! Producer ids that differ between clusters, so that a mirror never takes a new batch for the retry of a foreign one.
+//!
+//! An id is `((prefix << 20) + broker epoch) << 32`, plus a counter of 32 bits. Below [`Feature::ClusterLinks`] the prefix is 0. The
+//! broker epoch is added, and never cut to 20 bits: recoveries make it jump, and it then carries into the prefix. Prefix and epoch only
+//! rise, so no process gets the ids of an earlier one.
+
+use super::batch::chain;
+use super::cluster::ClusterImage;
+use super::features::Feature;
+use crate::ids::BrokerEpoch;
+use crate::limits::{DERIVED_PREFIX_MAX, PREFIX_STEP_MAX, PRODUCER_PREFIX_MAX};
+
+/// The bits between the prefix and the counter.
+const EPOCH_BITS: u32 = 20;
+const COUNTER_BITS: u32 = 32;
+
+impl ClusterImage {
+    /// The highest 11 bits of the producer ids that a newly registered broker gives out. 0 below [`Feature::ClusterLinks`], as in Kafka.
+    pub fn producer_prefix(&self) -> u16 {
+        if !self.allows(Feature::ClusterLinks) {
+            return 0;
+        }
+        let carried = u16::try_from(self.last_broker_epoch.0 >> EPOCH_BITS).unwrap_or(u16::MAX);
+        self.base_prefix().saturating_add(carried).min(PRODUCER_PREFIX_MAX)
+    }
+
+    /// The prefix before broker epochs carry into it.
+    pub(super) fn base_prefix(&self) -> u16 {
+        if !self.allows(Feature::ClusterLinks) {
+            return 0;
+        }
+        self.chosen_prefix.unwrap_or_else(|| self.derived(0, DERIVED_PREFIX_MAX))
+    }
+
+    /// The prefix to choose if a peer has the same. The step depends on the cluster, so that two which both move end up apart. None: there
+    /// is no higher one.
+    pub fn next_prefix(&self) -> Option<u16> {
+        let step = self.derived(self.base_prefix().into(), PREFIX_STEP_MAX);
+        (self.producer_prefix() + step <= PRODUCER_PREFIX_MAX).then(|| self.base_prefix() + step)
+    }
+
+    /// A number from 1 to `max` that follows from the cluster's id.
+    fn derived(&self, salt: u64, max: u16) -> u16 {
+        // The low bits of FNV-1a depend only on the low bits of its input.
+        let hash = chain(salt, self.cluster_id.as_bytes());
+        1 + u16::try_from((hash ^ (hash >> 32)) % u64::from(max)).expect("it is below a u16")
+    }
+
+    /// The first of the 2^32 producer ids of the process with this broker epoch. None: ids would be negative, or the process is so much
+    /// older than others that a higher prefix could lead it into their ids.
+    pub fn first_producer_id(&self, epoch: BrokerEpoch) -> Option<i64> {
+        let prefix = u64::from(self.base_prefix());
+        if prefix > 0 && self.last_broker_epoch.0.saturating_sub(epoch.0) >> EPOCH_BITS > 0 {
+            return None;
+        }
+        let block = epoch.0.checked_add(prefix << EPOCH_BITS)?;
+        i64::try_from(block).ok()?.checked_mul(1 << COUNTER_BITS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::record::METADATA_VERSION_MAX;
+    use std::collections::BTreeSet;
+    use uuid::Uuid;
+
+    fn cluster(id: u128, metadata_version: u16) -> ClusterImage {
+        ClusterImage { cluster_id: Uuid::from_u128(id), incarnation: 1, metadata_version, ..ClusterImage::default() }
+    }
+
+    #[test]
+    fn prefixes_have_11_bits_are_never_0_and_spread_over_clusters() {
+        let prefixes: BTreeSet<u16> = (1..=500).map(|id| cluster(id, METADATA_VERSION_MAX).producer_prefix()).collect();
+        assert!(prefixes.len() > 350, "{}", prefixes.len());
+        assert!(prefixes.iter().all(|prefix| (1..=DERIVED_PREFIX_MAX).contains(prefix)));
+        let old = cluster(1, Feature::ClusterLinks.since() - 1);
+        assert_eq!((old.producer_prefix(), old.first_producer_id(BrokerEpoch(7))), (0, Some(7 << 32)));
+    }
+
+    #[test]
+    fn no_id_returns_across_the_upgrade_other_prefixes_and_epochs_beyond_20_bits() {
+        let mut image = cluster(1, Feature::ClusterLinks.since() - 1);
+        let mut last = 0;
+        for round in 0..40 {
+            // A whole multiple of 2^20 would give the same ids again if the epoch were cut off.
+            image.last_broker_epoch.0 += if round % 2 == 0 { 1 << EPOCH_BITS } else { 1 };
+            match round {
+                10 => image.metadata_version = METADATA_VERSION_MAX,
+                20 | 30 => image.chosen_prefix = image.next_prefix(),
+                _ => {}
+            }
+            let first = image.first_producer_id(image.last_broker_epoch).expect("there are ids left");
+            assert!(first > last, "round {round}");
+            assert!(round < 10 || first >> 52 == i64::from(image.producer_prefix()), "round {round}");
+            last = first + i64::from(u32::MAX);
+        }
+        assert_eq!(image.first_producer_id(BrokerEpoch(1)), None, "its ids could be those of a later process");
+    }
+
+    #[test]
+    fn ids_run_out_instead_of_turning_negative() {
+        let image = ClusterImage { chosen_prefix: Some(PRODUCER_PREFIX_MAX), ..cluster(1, METADATA_VERSION_MAX) };
+        let last = image.first_producer_id(BrokerEpoch((1 << EPOCH_BITS) - 1));
+        assert_eq!(last.map(|first| first + i64::from(u32::MAX)), Some(i64::MAX));
+        assert_eq!((image.first_producer_id(BrokerEpoch(1 << EPOCH_BITS)), image.next_prefix()), (None, None));
+    }
+}

@@ -1,0 +1,85 @@
+//! Stored types of cluster links, for batches and snapshots. They are frozen: a change needs a new type.
+
+use super::shared::TopicPartitionV1;
+use super::{Stores, stored_enums, stored_structs};
+use crate::metadata::links::{
+    ForeignLog, ForeignLogRestored, Link, LinkState, Patterns, PeerKind, Rewind, RewindTo, Terms,
+};
+use crate::metadata::record::{
+    EpochsRaised, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen, RaisedEpoch,
+    RewoundPartition, TopicLinked,
+};
+use uuid::Uuid;
+
+impl Stores<Patterns> for Vec<String> {
+    fn holds(_: &Patterns) -> bool {
+        true
+    }
+
+    fn store(patterns: &Patterns) -> Self {
+        patterns.0.clone()
+    }
+
+    fn load(self) -> Patterns {
+        Patterns(self)
+    }
+}
+
+stored_structs! {
+    struct LinkV1 for Link {
+        id: Uuid,
+        name: String,
+        peer: String,
+        peer_cluster: String,
+        peer_kind: PeerKindV1,
+        terms: TermsV1,
+        state: LinkStateV1,
+        turn: u64,
+        step: u64,
+        is_mirrored: bool,
+        holds_back: bool,
+    }
+
+    struct TermsV1 for Terms {
+        revision: u64,
+        topics: Vec<String>,
+        excluded_topics: Vec<String>,
+        groups: Vec<String>,
+        transactional_ids: Vec<String>,
+        users: Vec<String>,
+        max_lag_ms: Option<u64>,
+        throttle: Option<u64>,
+        redirects: bool,
+        is_paused: bool,
+    }
+
+    struct LinkRemovedV1 for LinkRemoved { link: Uuid }
+
+    struct TopicLinkedV1 for TopicLinked { topic: Uuid, link: Option<Uuid> }
+
+    struct EpochsRaisedV1 for EpochsRaised { topic: Uuid, partitions: Vec<RaisedEpochV1> }
+
+    struct RaisedEpochV1 for RaisedEpoch { partition: u32, own_from: u32 }
+
+    struct PartitionsRewoundV1 for PartitionsRewound { topic: Uuid, partitions: Vec<RewoundPartitionV1> }
+
+    struct RewoundPartitionV1 for RewoundPartition { partition: u32, rewind: RewindV1 }
+
+    struct RewindV1 for Rewind { number: u32, to: RewindToV1 }
+
+    struct PartitionsWaitingV1 for PartitionsWaiting { topic: Uuid, partitions: Vec<u32>, is_waiting: bool }
+
+    struct ProducerPrefixChosenV1 for ProducerPrefixChosen { prefix: u16 }
+
+    struct ForeignLogRestoredV1 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV1 }
+
+    struct ForeignLogV1 for ForeignLog { own_from: u32, rewind: Option<RewindV1>, is_waiting: bool }
+}
+
+stored_enums! {
+    enum PeerKindV1 for PeerKind { Seawall, Kafka }
+
+    enum LinkStateV1 for LinkState { Mirroring, Resyncing, TakingOver, Stopping, Owning, Draining, Closed, Fenced }
+
+    enum RewindToV1 for RewindTo { End(offset: u64), Empty(offset: u64) }
+}
