@@ -32,6 +32,8 @@ pub struct Caller {
     pub client_id: Option<String>,
     /// The connection's remote address, if known.
     pub address: Option<SocketAddr>,
+    /// Whether the connection has TLS. Only Kafka's listener says so.
+    pub is_encrypted: bool,
     /// The listener that took the connection.
     pub listener: Listener,
     /// The listener's name. None for the first client listener.
@@ -84,6 +86,7 @@ impl Caller {
             method: UNLISTED,
             client_id: None,
             address: None,
+            is_encrypted: false,
             listener: Listener::Own,
             listener_name: None,
             locality: None,

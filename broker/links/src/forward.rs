@@ -1,0 +1,68 @@
+//! How a request reaches the coordinator of links, on this broker or another.
+
+use protocol::error::{ApiError, ErrorCode};
+use protocol::rpc::pb::links::v1::{
+    CoordinatorRequest, CoordinatorResponse, coordinator_request, coordinator_response,
+};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use transport::channel::link_nodes_client;
+
+use crate::jobs::within;
+use crate::limits::{COORDINATOR_PATIENCE_MS, COORDINATOR_RETRY_MS, COORDINATOR_SEARCH_MS};
+use crate::parts::Links;
+use requests::Caller;
+use requests::coordinators::coordinator_routing;
+
+/// `__links` has one partition, so any name leads to the coordinator.
+const ANY: &str = "";
+
+impl Links {
+    /// Asks the coordinator, if it is on this broker.
+    pub async fn coordinate(&self, request: CoordinatorRequest) -> Result<CoordinatorResponse, ApiError> {
+        let client = requests::groups::client(&Caller::own(), 0);
+        let absent = |_| {
+            let text = format!("broker {} does not coordinate links at the moment", self.parts.me);
+            Err(ApiError::new(ErrorCode::NotCoordinator, text))
+        };
+        let answer = async { self.coordinators.ask(ANY, client, request).await.unwrap_or_else(absent) };
+        within(COORDINATOR_PATIENCE_MS, "the coordinator of links", answer).await
+    }
+
+    /// Asks the coordinator, wherever it is. Creates `__links` if there is none.
+    pub(crate) async fn forward(
+        &self,
+        request: coordinator_request::Request,
+    ) -> Result<coordinator_response::Response, ApiError> {
+        let request = CoordinatorRequest { request: Some(request) };
+        let deadline = Instant::now() + Duration::from_millis(COORDINATOR_SEARCH_MS);
+        loop {
+            match self.forward_once(request.clone()).await {
+                Err(error) if is_elsewhere(&error) && Instant::now() < deadline => {
+                    sleep(Duration::from_millis(COORDINATOR_RETRY_MS)).await;
+                }
+                answer => return answer?.response.ok_or_else(mismatch),
+            }
+        }
+    }
+
+    async fn forward_once(&self, request: CoordinatorRequest) -> Result<CoordinatorResponse, ApiError> {
+        let routing = coordinator_routing(&self.coordinators, &self.parts.admin, &Caller::own()).await?;
+        let to = routing.coordinator(ANY)?.id;
+        if to == self.parts.me {
+            return self.coordinate(request).await;
+        }
+        let call = |channel| async move { link_nodes_client(channel).ask_coordinator(request).await };
+        self.parts.transactions.peers.call(to, COORDINATOR_PATIENCE_MS, call).await
+    }
+}
+
+/// Whether the coordinator is moving or starting, so that another attempt can find it.
+fn is_elsewhere(error: &ApiError) -> bool {
+    use ErrorCode as E;
+    matches!(error.code, E::NotCoordinator | E::LeaderNotAvailable | E::NotReachable | E::ShuttingDown)
+}
+
+pub(crate) fn mismatch() -> ApiError {
+    ApiError::new(ErrorCode::Internal, "the coordinator of links has answered another request")
+}

@@ -1,0 +1,97 @@
+//! Runs the jobs of the links' coordinator: requests to the other cluster, to brokers and to the controller.
+//!
+//! Invariant: every job has one result, within a bounded time, unless the coordinator ends first.
+
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis};
+use protocol::rpc::pb::admin::v1::ChangeLinkRequest;
+use protocol::rpc::pb::link::v1::{InspectRequest, InspectResponse, PeerRequest};
+use protocol::rpc::pb::link::v1::{peer_request, peer_response};
+use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, broker_request};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use transport::channel::link_nodes_client;
+
+use crate::decider::LinkDecider;
+use crate::limits::{BROKER_PATIENCE_MS, COMMAND_PATIENCE_MS, LOG_WORK_PATIENCE_MS};
+use crate::parts::Links;
+use coordinators::Jobs;
+use links::{Done, Job};
+use requests::Caller;
+
+/// The jobs of one leadership of `__links`.
+pub(crate) struct LinkJobs {
+    links: Links,
+    epoch: LeaderEpoch,
+    running: JoinSet<Done>,
+}
+
+impl LinkJobs {
+    pub(crate) fn new(links: Links, epoch: LeaderEpoch) -> Self {
+        Self { links, epoch, running: JoinSet::new() }
+    }
+}
+
+impl Jobs<LinkDecider> for LinkJobs {
+    fn begin(&mut self, job: Job) {
+        let (links, coordinator_epoch) = (self.links.clone(), self.epoch.0);
+        self.running.spawn(async move {
+            match job {
+                Job::AskPeer { id, peer, request } => Done::Peer(id, links.parts.remotes.ask(&peer, request).await),
+                Job::AskBroker { id, to, request } => {
+                    Done::Broker(id, links.ask_broker(to, BrokerRequest { coordinator_epoch, ..request }).await)
+                }
+                Job::Command { id, request } => {
+                    let (own, request) = (Caller::own(), ChangeLinkRequest { coordinator_epoch, ..request });
+                    let changing = links.parts.admin.execute(&own, request);
+                    Done::Command(id, within(COMMAND_PATIENCE_MS, "the controller", changing).await)
+                }
+                Job::FindPeer { id, cluster } => Done::PeerFound(id, links.parts.remotes.find(&cluster).await),
+            }
+        });
+    }
+
+    fn end(&mut self) {
+        self.running = JoinSet::new();
+    }
+
+    async fn done(&mut self) -> Done {
+        match self.running.join_next().await {
+            Some(Ok(done)) => done,
+            // A job is cancelled only when its thread ends, and a panic ends the process.
+            Some(Err(_)) | None => std::future::pending().await,
+        }
+    }
+}
+
+/// Gives up waiting for `who` after a while.
+pub(crate) async fn within<T>(
+    patience_ms: Millis,
+    who: &str,
+    answer: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, ApiError> {
+    let late = |_| Err(ApiError::new(ErrorCode::Timeout, format!("{who} has not answered within {patience_ms} ms")));
+    timeout(Duration::from_millis(patience_ms), answer).await.unwrap_or_else(late)
+}
+
+impl Links {
+    pub(crate) async fn inspect_peer(&self, peer: &str, request: InspectRequest) -> Result<InspectResponse, ApiError> {
+        let request = PeerRequest { request: Some(peer_request::Request::Inspect(request)) };
+        match self.parts.remotes.ask(peer, request).await?.response {
+            Some(peer_response::Response::Inspect(response)) => Ok(response),
+            _ => Err(ApiError::new(ErrorCode::PeerRefused, format!("peer {peer} has answered another request"))),
+        }
+    }
+
+    async fn ask_broker(&self, to: BrokerId, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+        use broker_request::Request::{FindEnds, Trim};
+        let is_slow = matches!(request.request, Some(FindEnds(_) | Trim(_)));
+        let patience_ms = if is_slow { LOG_WORK_PATIENCE_MS } else { BROKER_PATIENCE_MS };
+        if to == self.parts.me {
+            return within(patience_ms, "this broker", self.obey(request)).await;
+        }
+        let call = |channel| async move { link_nodes_client(channel).ask_broker(request).await };
+        self.parts.transactions.peers.call(to, patience_ms, call).await
+    }
+}

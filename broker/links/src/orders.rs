@@ -1,0 +1,106 @@
+//! Does what the coordinator of links asks of a broker.
+
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BatchNo, LinkId};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::LINKS_TOPIC;
+use protocol::rpc::links::link_id;
+use protocol::rpc::pb::cuts::v1::{CutRequest, Step};
+use protocol::rpc::pb::links::v1::broker_request::Request;
+use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, Grant, Survey, SurveyResponse};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use transport::clock;
+
+use crate::limits::IMAGE_PATIENCE_MS;
+use crate::parts::{Links, Parts};
+use requests::{cuts, link_imports, link_partitions};
+
+impl Links {
+    pub async fn obey(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+        let Parts { me, context, admin, groups, transactions, .. } = &*self.parts;
+        let link = link_id(&request.link_id)?;
+        let image = self.image_from(BatchNo(request.batch_no)).await?;
+        let unknown =
+            || ApiError::new(ErrorCode::InvalidRequest, "this broker does not know the coordinator's request");
+        let order = request.request.ok_or_else(unknown)?;
+        // A cut changes nothing, and its hold should be released by whoever began it.
+        if !matches!(order, Request::Cut(_)) {
+            expect_coordinator(&image, request.coordinator_epoch)?;
+        }
+        let mut response = BrokerResponse { batch_no: image.batch_no.0, ..Default::default() };
+        match order {
+            Request::Cut(step) => {
+                self.note_part(link, &step);
+                response.cut = Some(cuts::answer(context, groups, transactions, step).await?);
+            }
+            Request::Survey(survey) => return Ok(self.survey(link, survey, response).await),
+            Request::Grant(grant) => self.take_grant(&image, link, grant).await,
+            Request::FindEnds(wanted) => response.ends = link_partitions::find_ends(context, *me, &wanted).await?,
+            Request::Trim(trim) => link_partitions::trim(context, *me, &trim).await?,
+            Request::ImportOffsets(import) => link_imports::offsets(groups, admin, link, import).await?,
+            Request::ImportTransactions(import) => {
+                link_imports::transactions(transactions, admin, link, import).await?
+            }
+        }
+        Ok(response)
+    }
+
+    /// The current image, once it is at least as new as the coordinator's.
+    async fn image_from(&self, batch_no: BatchNo) -> Result<Arc<MetadataImage>, ApiError> {
+        let images = &self.parts.context.images;
+        let mut applied = images.subscribe();
+        timeout(Duration::from_millis(IMAGE_PATIENCE_MS), applied.wait_for(|applied| *applied >= batch_no)).await.ok();
+        let image = images.load();
+        if image.batch_no < batch_no {
+            let text =
+                format!("broker {} has metadata batch {}, and not yet {batch_no}", self.parts.me, image.batch_no);
+            return Err(ApiError::new(ErrorCode::Timeout, text));
+        }
+        Ok(image)
+    }
+
+    /// Notes the time before the ends are read, so that whatever this broker has acknowledged until then is in the cut.
+    fn note_part(&self, link: LinkId, step: &CutRequest) {
+        if step.step() == Step::Ends {
+            self.gate.lock().took_part(link, step.id, clock::now());
+        }
+    }
+
+    async fn survey(&self, link: LinkId, wanted: Survey, mut response: BrokerResponse) -> BrokerResponse {
+        let Parts { me, context, disk, mirrors, .. } = &*self.parts;
+        let permit_turn = context.lease.permit(link).map(|permit| permit.turn);
+        let mut survey = SurveyResponse { permit_turn, is_short_of_room: disk.is_short(), ..Default::default() };
+        if wanted.with_partitions {
+            let (batch_no, topics) = link_partitions::survey(context, *me, link).await;
+            (response.batch_no, survey.topics) = (batch_no.0, topics);
+        }
+        mirrors.add_to(link, &mut survey);
+        BrokerResponse { survey: Some(survey), ..response }
+    }
+
+    async fn take_grant(&self, image: &MetadataImage, link: LinkId, grant: Grant) {
+        let Parts { me, context, .. } = &*self.parts;
+        {
+            let mut gate = self.gate.lock();
+            gate.retain(image);
+            context.lease.set_permit(link, gate.grant(link, &grant));
+        }
+        let Grant { keep, directory, is_owner_open, .. } = grant;
+        self.steering.lock().learn(image, link, directory, is_owner_open, clock::now());
+        self.granted.send_replace(());
+        link_partitions::keep(context, *me, link, &keep).await;
+    }
+}
+
+/// Refuses a coordinator that has been replaced.
+fn expect_coordinator(image: &MetadataImage, epoch: u32) -> Result<(), ApiError> {
+    let current = image.topics.by_name(LINKS_TOPIC).and_then(|topic| topic.partition(0)).map(|log| log.leader_epoch);
+    match current {
+        Some(current) if epoch < current.0 => {
+            Err(ApiError::bad(ErrorCode::StaleCoordinator, "coordinator_epoch", epoch, current))
+        }
+        _ => Ok(()),
+    }
+}

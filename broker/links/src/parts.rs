@@ -1,0 +1,61 @@
+//! What every part of this crate needs.
+
+use parking_lot::Mutex;
+use protocol::ids::BrokerId;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+use crate::decider::LinkDecider;
+use crate::steering::Steering;
+use coordinators::Coordinators;
+use engine::disk::room::DiskRoom;
+use links::Gate;
+use mirror::Mirrors;
+use remote::Remotes;
+use requests::Context;
+use requests::admin::Admin;
+use requests::transaction_coordinators::Transactions;
+
+/// The layers below.
+#[derive(Debug)]
+pub struct Parts {
+    pub me: BrokerId,
+    pub context: Context,
+    pub admin: Admin,
+    pub groups: Coordinators,
+    pub transactions: Transactions,
+    pub disk: Arc<DiskRoom>,
+    pub remotes: Remotes,
+    pub mirrors: Mirrors,
+}
+
+/// A broker's part in cluster links. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Links {
+    pub(crate) parts: Arc<Parts>,
+    pub(crate) coordinators: Coordinators<LinkDecider>,
+    pub(crate) gate: Arc<Mutex<Gate>>,
+    pub(crate) steering: Arc<Mutex<Steering>>,
+    /// Changes whenever the coordinator has said something on which held requests may go on.
+    pub(crate) granted: watch::Sender<()>,
+    /// The links' lines on the page of metrics. Empty unless this broker coordinates.
+    pub(crate) metrics: Arc<Mutex<String>>,
+}
+
+impl Links {
+    pub(crate) fn new(parts: Parts) -> Self {
+        Self {
+            coordinators: Coordinators::new(parts.me, parts.context.images.clone()),
+            parts: Arc::new(parts),
+            gate: Arc::default(),
+            steering: Arc::default(),
+            granted: watch::Sender::new(()),
+            metrics: Arc::default(),
+        }
+    }
+
+    /// The links' lines on the page of metrics.
+    pub fn metrics(&self) -> String {
+        self.metrics.lock().clone()
+    }
+}

@@ -1,0 +1,214 @@
+//! Decides which clients a broker sends to the other cluster of a link ([why so](../../../docs/decisions/0021-cluster-links.md)).
+//!
+//! State: what the coordinator has said about each link's owner, and which clients have tried to write lately. Input: what a
+//! request names. Invariants:
+//!
+//! * Nobody is sent to an owner that has not answered lately, because clients take minutes to give up on a silent one.
+//! * Without `--redirect`, a client that only reads stays, and a cluster that has never been the owner sends nobody away.
+//! * A client is sent away only for a request that names something of the link, so links in both directions can share hosts.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use protocol::ids::{LinkId, Millis};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, LinkState, Permit, Writing};
+use protocol::rpc::pb::link::v1::Directory;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::limits::{FOLLOWING_MAX, FOLLOWING_MS, HOLD_MS, OWNER_BELIEVED_MS};
+
+/// What a request does with something of a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Use {
+    /// It writes records, or takes part in a group or a transaction.
+    Write,
+    /// It reads records.
+    Read,
+    /// It asks which broker serves.
+    Lookup,
+}
+
+/// Tells a client from others, across its connections.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Visitor {
+    pub address: Option<IpAddr>,
+    pub user: String,
+    pub client_id: String,
+}
+
+/// What to do with a request.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Course {
+    /// Serve it as any other.
+    Here,
+    /// The link has no open owner. Ask again when something changes; in the end, let the client retry.
+    Hold,
+    /// Send the client to the owner.
+    Away(Arc<Directory>),
+    /// The client writes to a mirror by mistake, and retrying will not help.
+    Refuse,
+}
+
+/// What this broker knows of the other cluster of one link.
+#[derive(Debug, Default)]
+struct Owner {
+    directory: Option<Arc<Directory>>,
+    /// Until when it counts as open.
+    open_until: Millis,
+    /// The turn in which this broker has found it not open, and since when.
+    awaited: Option<(u64, Millis)>,
+}
+
+#[derive(Debug, Default)]
+pub struct Steering {
+    owners: BTreeMap<LinkId, Owner>,
+    /// Clients that have tried to write, and until when their other requests follow.
+    following: BTreeMap<(LinkId, Visitor), Millis>,
+}
+
+impl Steering {
+    /// Takes what the coordinator says in each round. Without a directory, the last one stays.
+    pub fn learn(
+        &mut self,
+        image: &MetadataImage,
+        link: LinkId,
+        directory: Option<Directory>,
+        is_open: bool,
+        now: Millis,
+    ) {
+        self.owners.retain(|id, _| image.links.get(*id).is_some());
+        self.following.retain(|_, until| now < *until);
+        let owner = self.owners.entry(link).or_default();
+        owner.directory = directory.map(Arc::new).or(owner.directory.take());
+        owner.open_until = if is_open { now + OWNER_BELIEVED_MS } else { 0 };
+    }
+
+    /// `permit` is this broker's for the link.
+    pub fn course(
+        &mut self,
+        link: &Link,
+        permit: Option<Permit>,
+        visitor: &Visitor,
+        using: Use,
+        now: Millis,
+    ) -> Course {
+        if link.state.owns() || link.state == LinkState::Stopping {
+            // Whatever was known of the other cluster is from before this one's turn.
+            self.owners.entry(link.id).or_default().open_until = 0;
+            let waits = using == Use::Write && link.writing(permit, now) == Writing::Closed;
+            return if waits { Course::Hold } else { Course::Here };
+        }
+        let sends_writers = link.terms.redirects || link.turn > 1 || link.state == LinkState::Fenced;
+        if using == Use::Write && sends_writers {
+            self.follow(link.id, visitor, now);
+        }
+        let is_sent = sends_everything(link, visitor) || self.is_following(link.id, visitor, now);
+        let owner = self.owners.entry(link.id).or_default();
+        let is_open = now < owner.open_until && link.state != LinkState::TakingOver;
+        match (owner.directory.clone().filter(|_| is_open), using) {
+            (Some(directory), _) if is_sent => Course::Away(directory),
+            (_, Use::Write) if is_open && !sends_writers => Course::Refuse,
+            (_, Use::Write) => Course::Hold,
+            // Right after a switch, the epochs that this cluster would show are lower than those that the client has seen.
+            (None, Use::Lookup) if is_sent && owner.is_newly_awaited(link.turn, now) => Course::Hold,
+            (_, Use::Read | Use::Lookup) => Course::Here,
+        }
+    }
+
+    fn follow(&mut self, link: LinkId, visitor: &Visitor, now: Millis) {
+        if self.following.len() >= FOLLOWING_MAX {
+            // A client that is forgotten too early comes back with its next write.
+            self.following.pop_first();
+        }
+        self.following.insert((link, visitor.clone()), now + FOLLOWING_MS);
+    }
+
+    fn is_following(&self, link: LinkId, visitor: &Visitor, now: Millis) -> bool {
+        !self.following.is_empty() && self.following.get(&(link, visitor.clone())).is_some_and(|until| now < *until)
+    }
+}
+
+impl Owner {
+    fn is_newly_awaited(&mut self, turn: u64, now: Millis) -> bool {
+        let since = self.awaited.filter(|(awaited, _)| *awaited == turn).map_or(now, |(_, since)| since);
+        self.awaited = Some((turn, since));
+        now < since + HOLD_MS
+    }
+}
+
+/// Whether the link sends this client to the owner even if it only reads.
+fn sends_everything(link: &Link, visitor: &Visitor) -> bool {
+    link.terms.redirects && (link.terms.users.0.is_empty() || link.terms.users.matches(&visitor.user))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::metadata::links::{Patterns, Terms};
+
+    fn visitor(client_id: &str) -> Visitor {
+        Visitor { address: None, user: "shop".to_owned(), client_id: client_id.to_owned() }
+    }
+
+    fn link(state: LinkState, turn: u64, redirects: bool) -> Link {
+        Link { state, turn, terms: Terms { redirects, ..Terms::default() }, ..Link::default() }
+    }
+
+    /// A broker that has heard at time 0 that the owner is open.
+    fn told() -> (Steering, Course) {
+        let mut steering = Steering::default();
+        steering.learn(&MetadataImage::default(), LinkId::default(), Some(Directory::default()), true, 0);
+        (steering, Course::Away(Arc::default()))
+    }
+
+    #[test]
+    fn nobody_is_sent_to_an_owner_that_has_not_answered_lately() {
+        let ((mut steering, away), link) = (told(), link(LinkState::Mirroring, 1, true));
+        let mut course = |using, now| steering.course(&link, None, &visitor("app"), using, now);
+        assert_eq!(course(Use::Lookup, OWNER_BELIEVED_MS - 1), away);
+        assert_eq!(course(Use::Write, OWNER_BELIEVED_MS), Course::Hold);
+        assert_eq!(course(Use::Read, OWNER_BELIEVED_MS), Course::Here);
+        assert_eq!(course(Use::Lookup, OWNER_BELIEVED_MS), Course::Hold);
+        assert_eq!(
+            course(Use::Lookup, OWNER_BELIEVED_MS + HOLD_MS),
+            Course::Here,
+            "the client waits here for a failover"
+        );
+    }
+
+    #[test]
+    fn a_former_owner_sends_its_writers_away_and_serves_readers() {
+        let ((mut steering, away), link) = (told(), link(LinkState::Mirroring, 2, false));
+        let mut course = |client, using| steering.course(&link, None, &visitor(client), using, 1);
+        assert_eq!(course("writer", Use::Lookup), Course::Here);
+        assert_eq!(course("writer", Use::Write), away);
+        assert_eq!([course("writer", Use::Lookup), course("reader", Use::Lookup)], [away, Course::Here]);
+    }
+
+    #[test]
+    fn a_plain_mirror_refuses_writers_unless_a_failover_may_come() {
+        let ((mut steering, _), link) = (told(), link(LinkState::Mirroring, 1, false));
+        let mut course = |using, now| steering.course(&link, None, &visitor("app"), using, now);
+        assert_eq!([course(Use::Write, 1), course(Use::Lookup, 1)], [Course::Refuse, Course::Here]);
+        assert_eq!(course(Use::Write, OWNER_BELIEVED_MS), Course::Hold);
+    }
+
+    #[test]
+    fn a_redirect_with_users_leaves_other_readers_at_the_mirror() {
+        let ((mut steering, away), mut link) = (told(), link(LinkState::Mirroring, 1, true));
+        link.terms.users = Patterns(vec!["sh*".to_owned()]);
+        let analyst = Visitor { user: "analyst".to_owned(), ..visitor("app") };
+        assert_eq!(steering.course(&link, None, &visitor("app"), Use::Read, 1), away);
+        assert_eq!(steering.course(&link, None, &analyst, Use::Read, 1), Course::Here);
+    }
+
+    #[test]
+    fn writes_wait_while_the_owner_changes_and_old_news_of_the_peer_do_not_count_afterwards() {
+        let (mut steering, _) = told();
+        let mut course = |state, turn| steering.course(&link(state, turn, true), None, &visitor("app"), Use::Write, 1);
+        assert_eq!([course(LinkState::TakingOver, 1), course(LinkState::Stopping, 2)], [Course::Hold, Course::Hold]);
+        assert_eq!([course(LinkState::Owning, 2), course(LinkState::Draining, 2)], [Course::Here, Course::Here]);
+        assert_eq!([course(LinkState::Closed, 2), course(LinkState::Resyncing, 3)], [Course::Hold, Course::Hold]);
+    }
+}
