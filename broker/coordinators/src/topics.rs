@@ -15,11 +15,14 @@ use uuid::Uuid;
 /// The partition of an internal topic that a group or a transactional id belongs to. Clients and tools of Kafka compute it
 /// in the same way: by the hash that Java gives the name.
 pub fn partition_of(topic: &topics::Topic, name: &str) -> TopicPartition {
+    TopicPartition { topic: topic.id, partition: index_of(name, topic.partitions.len()) }
+}
+
+/// [`partition_of`] for a topic with this many partitions.
+pub fn index_of(name: &str, partitions: usize) -> u32 {
     let hash = name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-    let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
     // `i32::MIN` has no absolute value, and maps to 0.
-    let hash = hash.checked_abs().unwrap_or(0).unsigned_abs();
-    TopicPartition { topic: topic.id, partition: hash % count }
+    hash.checked_abs().unwrap_or(0).unsigned_abs() % u32::try_from(partitions).unwrap_or(u32::MAX).max(1)
 }
 
 /// The topics of an image.

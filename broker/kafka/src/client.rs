@@ -1,6 +1,7 @@
 //! Dispatches one client's requests. Most go to their handlers in `table`, produce and fetch requests take a shorter
 //! path, and logins are handled here.
 
+use access::permissions::Permission;
 use access::quotas::QuotaKind;
 use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 use transport::budget::Held;
 use transport::peer::Peer;
 
@@ -24,6 +26,7 @@ use crate::login::LoginState;
 use crate::muted::Muted;
 use crate::outgoing::Answer;
 use crate::produce::{self, Producing, Received};
+use crate::redirect::Redirect;
 use crate::service::{Asked, Service};
 use crate::table::{self, Row, versions};
 use requests::Caller;
@@ -36,6 +39,7 @@ pub(crate) struct Client {
     peer: Peer,
     login: LoginState,
     muted: Muted,
+    redirect: Redirect,
     /// The template for each request's caller: it has no client id, method or login yet.
     caller: Caller,
     /// A permit for each batch that may be in flight.
@@ -43,10 +47,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(service: Service, policy: &LoginPolicy, peer: Peer) -> Self {
+    /// Cancelling `reconnect` ends the connection between two requests.
+    pub(crate) fn new(service: Service, policy: &LoginPolicy, peer: Peer, reconnect: CancellationToken) -> Self {
         let caller = Caller {
             node: peer.node,
             address: peer.address,
+            is_encrypted: peer.is_private,
             listener: Listener::Client,
             listener_name: policy.name.clone(),
             audit: service.logins.audit().clone(),
@@ -54,7 +60,7 @@ impl Client {
         };
         let login = LoginState::new(service.logins.clone(), policy, &peer);
         let slots = Arc::new(Semaphore::new(limits::KAFKA_PRODUCE_IN_FLIGHT));
-        Self { service, peer, login, muted: Muted::default(), caller, slots }
+        Self { service, peer, login, muted: Muted::default(), redirect: Redirect::new(reconnect), caller, slots }
     }
 
     /// Builds the caller for a request. Fails if the request needs a login that the client lacks or that has ended.
@@ -80,6 +86,16 @@ impl Client {
         response.throttle_time_ms = response.throttle_time_ms.max(i32::try_from(busy_ms).unwrap_or(i32::MAX));
         self.muted.delay(u64::try_from(response.throttle_time_ms).unwrap_or(0).min(limits::MUTED_MS_MAX));
         Ok((response, held))
+    }
+
+    /// The response that sends the client to the owner of a link, if it is to go there.
+    async fn redirected(&self, row: &Row, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
+        let is_in_doubt =
+            self.service.context.images.load().links.iter().any(|link| self.service.links.is_in_doubt(link));
+        if !is_in_doubt || row.method.permission == Permission::Open {
+            return Ok(None);
+        }
+        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame)).await
     }
 
     /// Answers a login.
@@ -116,6 +132,13 @@ impl Requests for Client {
         let caller = Caller { client_id: header.client_id.clone(), ..self.enter(row)? };
         let Service { context, transactions, .. } = &self.service;
         let (image, quotas) = (context.images.load(), &context.quota_usage);
+        // Boxed: few clusters have links, and the connections of the others need no memory for this.
+        if !image.links.is_empty()
+            && let Some(response) = Box::pin(self.redirect.produce(&self.service, &caller, &request)).await
+        {
+            self.peer.answered();
+            return produce::refused(context, &self.slots, &header, &request, response).await;
+        }
         // Another connection may have used up the quota. The wait is capped, because a longer one would make the client
         // resend the records.
         let debt_ms = quotas.debt(&image, &caller, QuotaKind::BytesIn).min(requests::limits::PRODUCE_HOLD_MS_MAX);
@@ -144,6 +167,12 @@ impl Requests for Client {
         let (key, version, correlation_id) = RequestHeader::read_fixed(&frame.bytes)?;
         let budget = &self.service.context.fetch_budget;
         let row = table::row(key).filter(|row| row.versions.contains(&version));
+        if let Some(row) = row
+            && let Some(pieces) = self.redirected(row, &frame.bytes).await?
+        {
+            self.peer.answered();
+            return Ok(Answer::within(budget, pieces, None).await?);
+        }
         let answer: Answer = match row {
             // The client has tried its newest version of ApiVersions. Tell it which versions this broker supports.
             None if key == ApiVersionsRequest::KEY => versions::unsupported(correlation_id).into(),

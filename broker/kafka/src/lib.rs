@@ -20,6 +20,7 @@ mod outgoing;
 mod probes;
 mod produce;
 mod reconnect;
+mod redirect;
 mod serve;
 mod service;
 mod sessions;

@@ -49,6 +49,9 @@ pub const RECONNECT_PAUSE_MS: u64 = 15_000;
 /// Time for a client to read its last responses and close its side, ms. Closing first would reset the connection if a
 /// request is still arriving, and so discard responses that are on their way.
 pub const RECONNECT_LINGER_MS: u64 = 5_000;
+/// Time from the first redirect on a connection until it is told to close, ms; the spread above comes on top. librdkafka
+/// goes back to its bootstrap servers if it loses its connections before it has read where the owner is.
+pub const REDIRECTED_CLOSE_MS: u64 = 300;
 /// Time after which a librdkafka producer that may be waiting for a fenced coordinator is woken, ms. It looks a
 /// coordinator up at most once a second, and ignores an earlier reason to do so.
 pub const STRANDED_WAIT_MS: u64 = 1_100;

@@ -94,6 +94,34 @@ fn answer_bytes(request: &ProduceRequest) -> usize {
     request.topic_data.iter().map(|topic| topic.name.len() + batches(topic)).sum()
 }
 
+/// Waits until the connection has slots for the batches of a request, and the budget has room for its response.
+async fn room_for_answer(
+    context: &Context,
+    slots: &Arc<Semaphore>,
+    request: &ProduceRequest,
+) -> Result<(OwnedSemaphorePermit, Option<Held>), Closed> {
+    let answer_bytes = answer_bytes(request);
+    let places = (answer_bytes / limits::PRODUCE_ANSWER_BYTES).clamp(1, limits::KAFKA_PRODUCE_IN_FLIGHT);
+    let places = u32::try_from(places).expect("the limit is small");
+    let in_flight = Arc::clone(slots).acquire_many_owned(places).await.map_err(|_| Closed::Stopping)?;
+    Ok((in_flight, part_in_the_end(&context.fetch_budget, answer_bytes).await))
+}
+
+/// Like [`begin`], for a request that gets this response without reaching a shard.
+pub(crate) async fn refused(
+    context: &Context,
+    slots: &Arc<Semaphore>,
+    header: &RequestHeader,
+    request: &ProduceRequest,
+    response: ProduceResponse,
+) -> Result<Producing, Closed> {
+    let (in_flight, held) = room_for_answer(context, slots, request).await?;
+    let (done, gathered) = oneshot::channel();
+    done.send(response).ok();
+    let RequestHeader { version, correlation_id, .. } = *header;
+    Ok(Producing { version, correlation_id, is_answered: request.acks != 0, response: gathered, in_flight, held })
+}
+
 /// Hands the batches of a request to their shards. Waits for their queues and for the budget, so that the connection
 /// waits too. `slots` has a permit for each batch that the connection may have in flight.
 pub(crate) async fn begin(
@@ -108,11 +136,7 @@ pub(crate) async fn begin(
     if header.version < VERSION_MIN {
         return Err(Closed::NotServed { key: ProduceRequest::KEY, version: header.version });
     }
-    let answer_bytes = answer_bytes(&request);
-    let places = (answer_bytes / limits::PRODUCE_ANSWER_BYTES).clamp(1, limits::KAFKA_PRODUCE_IN_FLIGHT);
-    let places = u32::try_from(places).expect("the limit is small");
-    let mut in_flight = Arc::clone(slots).acquire_many_owned(places).await.map_err(|_| Closed::Stopping)?;
-    let held = part_in_the_end(&context.fetch_budget, answer_bytes).await;
+    let (mut in_flight, held) = room_for_answer(context, slots, &request).await?;
     let is_answered = request.acks != 0;
     let bumps_epoch = header.version >= LEADERS_ADD_SINCE;
     let transaction = request.transactional_id.take().map(|id| Transaction { id, bumps_epoch });
@@ -320,6 +344,8 @@ fn code(error: &ApiError, version: i16) -> KafkaError {
         (ErrorCode::CorruptMessage, RECORDS) => KafkaError::InvalidRecord,
         (ErrorCode::UnknownTopic, _) if version >= TOPIC_IDS_SINCE => KafkaError::UnknownTopicId,
         (ErrorCode::NotInTransaction, _) if version < ABORTABLE_SINCE => KafkaError::InvalidTxnState,
+        // The link's owner has only just changed. `redirect` decides about the retry.
+        (ErrorCode::ReadOnlyMirror, _) => KafkaError::NotLeaderOrFollower,
         _ => error::code(error),
     }
 }

@@ -44,7 +44,7 @@ impl Service {
         let stranded = self.reconnects.stranded();
         let peer = connection.peer().clone();
         let address = peer.address;
-        let client = Client::new(self, &policy, peer);
+        let client = Client::new(self, &policy, peer, reconnect.clone());
         if let Err(closed) = connection::serve(connection, &client, &stop, &reconnect, &stranded).await {
             tracing::debug!(client = ?address, %closed, "the connection of a Kafka client is closed");
             if let Some(reason) = closed.reason() {

@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use crate::reconnect::Reconnects;
 use coordinators::Coordinators;
+use linking::Links;
 use requests::admin::Admin;
 use requests::logins::Logins;
 use requests::transaction_coordinators::Transactions;
@@ -24,6 +25,7 @@ pub struct Service {
     pub admin: Admin,
     pub groups: Coordinators,
     pub transactions: Transactions,
+    pub links: Links,
     pub logins: Logins,
     pub reconnects: Reconnects,
     pub stop: CancellationToken,

@@ -12,7 +12,7 @@ use std::pin::Pin;
 
 use crate::closed::Closed;
 use crate::handlers::{
-    access, cluster, configs, group_offsets, groups, markers, metadata, offsets, producers, replicas, topics,
+    access, cluster, configs, group_offsets, groups, link, markers, metadata, offsets, producers, replicas, topics,
     transaction_offsets, transactions,
 };
 use crate::muted::Muted;
@@ -136,6 +136,7 @@ table! {
     AlterUserScramCredentialsRequest 0..=0, access::alter_users;
     DescribeClientQuotasRequest 0..=1, access::describe_quotas;
     AlterClientQuotasRequest 0..=1, access::alter_quotas;
+    LinkRequest 0..=0, link::link;
 }
 
 pub(crate) fn row(key: i16) -> Option<&'static Row> {

@@ -18,11 +18,11 @@ use requests::groups::group_access;
 use requests::transactions::needs_upgrade;
 
 /// The first version of FindCoordinator that asks for several keys.
-const KEYS_SINCE: i16 = 4;
+pub(crate) const KEYS_SINCE: i16 = 4;
 /// What FindCoordinator calls a group.
-const GROUP_KEY: i8 = 0;
+pub(crate) const GROUP_KEY: i8 = 0;
 /// What FindCoordinator calls a transactional id.
-const TRANSACTION_KEY: i8 = 1;
+pub(crate) const TRANSACTION_KEY: i8 = 1;
 
 /// Asks the coordinator of a group.
 pub(crate) async fn ask(

@@ -11,7 +11,7 @@ use ::kafka::messages::{
 };
 use protocol::cluster_id::kafka_form;
 use protocol::error::{ApiError, ErrorCode, Next};
-use protocol::ids::{BrokerId, TopicId};
+use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::AUTO_CREATE_TOPICS;
 use protocol::metadata::features::Feature;
@@ -86,14 +86,20 @@ struct State {
 
 impl State {
     /// `listed` are the brokers that the client is told are the partition's replicas.
-    fn of(image: &MetadataImage, partition: &Partition, listed: impl Iterator<Item = BrokerId> + Clone) -> Self {
+    fn of(
+        image: &MetadataImage,
+        at: TopicPartition,
+        partition: &Partition,
+        listed: impl Iterator<Item = BrokerId> + Clone,
+    ) -> Self {
         let leader = partition.leader.filter(|leader| serves(image, *leader));
         let error = if leader.is_some() { KafkaError::None } else { KafkaError::LeaderNotAvailable };
+        let epoch = if image.links.is_empty() { partition.leader_epoch } else { image.shown_leader_epoch(at) };
         let offline = listed.clone().filter(|broker| !serves(image, *broker));
         Self {
             error_code: error.code(),
             leader_id: leader.map_or(-1, node_id),
-            leader_epoch: i32::try_from(partition.leader_epoch.0).unwrap_or(i32::MAX),
+            leader_epoch: i32::try_from(epoch.0).unwrap_or(i32::MAX),
             replicas: listed.map(node_id).collect(),
             offline: offline.map(node_id).collect(),
         }
@@ -103,8 +109,12 @@ impl State {
 fn described(caller: &Caller, image: &MetadataImage, topic: &Topic, operations: bool) -> MetadataResponseTopic {
     let partition = |(partition_index, partition): (i32, &Partition)| {
         // Observers are listed, because Java consumers ignore a preferred read replica that is not among the replicas.
-        let State { error_code, leader_id, leader_epoch, replicas, offline } =
-            State::of(image, partition, partition.hosts());
+        let State { error_code, leader_id, leader_epoch, replicas, offline } = State::of(
+            image,
+            TopicPartition { topic: topic.id, partition: partition_index.cast_unsigned() },
+            partition,
+            partition.hosts(),
+        );
         MetadataResponsePartition {
             error_code,
             partition_index,
@@ -310,8 +320,12 @@ impl Page {
             return ControlFlow::Break((topic.name.clone(), from));
         }
         let partition = |(index, partition): (usize, &Partition)| {
-            let State { error_code, leader_id, leader_epoch, replicas, offline } =
-                State::of(image, partition, partition.electable());
+            let State { error_code, leader_id, leader_epoch, replicas, offline } = State::of(
+                image,
+                TopicPartition { topic: topic.id, partition: u32::try_from(index).unwrap_or(u32::MAX) },
+                partition,
+                partition.electable(),
+            );
             DescribeTopicPartitionsResponsePartition {
                 error_code,
                 partition_index: i32::try_from(index).unwrap_or(i32::MAX),

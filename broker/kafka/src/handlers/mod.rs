@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod group_offsets;
 pub(crate) mod groups;
+pub(crate) mod link;
 pub(crate) mod markers;
 pub(crate) mod metadata;
 pub(crate) mod offsets;

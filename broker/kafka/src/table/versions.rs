@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::frame::{self, Request};
-use kafka::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey};
+use kafka::messages::{
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, LINK_SOFTWARE, LinkRequest,
+    SupportedFeatureKey,
+};
 use protocol::metadata::image::MetadataImage;
 use std::ops::RangeInclusive;
 
@@ -44,8 +47,11 @@ fn offered(row: &Row) -> ApiVersion {
     ApiVersion { api_key: row.key, min_version: *row.versions.start(), max_version: *row.versions.end() }
 }
 
-pub(crate) async fn api_versions(service: &Service, _: &Asked, _: ApiVersionsRequest) -> ApiVersionsResponse {
-    told(&service.context.images.load())
+pub(crate) async fn api_versions(service: &Service, _: &Asked, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    let mut response = told(&service.context.images.load());
+    // Tools would show Seawall's own request as an unknown one.
+    response.api_keys.retain(|api| api.api_key != LinkRequest::KEY || request.client_software_name == LINK_SOFTWARE);
+    response
 }
 
 fn told(image: &MetadataImage) -> ApiVersionsResponse {

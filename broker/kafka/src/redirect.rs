@@ -1,0 +1,221 @@
+//! Sends Kafka clients to the cluster that owns their link. `linking::steering` decides who goes; this says it in a way that
+//! Java, librdkafka and franz-go act on without a restart (docs/decisions/0021-cluster-links.md).
+//!
+//! Metadata and FindCoordinator name the owner's brokers, and Produce is refused with the owner's leaders as hints. Other
+//! requests are only held: coordinators refuse them by themselves, and reads are correct at a mirror too. The connection is
+//! closed soon afterwards, because a client keeps using it for a broker id that has moved.
+
+mod responses;
+
+use access::ResourceType;
+use bytes::Bytes;
+use kafka::frame::{self, Request, RequestHeader};
+use kafka::messages::*;
+use parking_lot::Mutex;
+use protocol::ids::{LinkId, TopicId};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Link;
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use std::time::Duration;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::closed::Closed;
+use crate::handlers::groups::{GROUP_KEY, KEYS_SINCE, TRANSACTION_KEY};
+use crate::limits::REDIRECTED_CLOSE_MS;
+use crate::service::Service;
+use crate::table;
+use linking::steering::{Course, Use};
+use requests::Caller;
+
+/// The redirects of one connection.
+#[derive(Debug)]
+pub(crate) struct Redirect {
+    /// Ends the connection between two requests.
+    reconnect: CancellationToken,
+    /// The link for which its client has been sent away.
+    sent_for: Mutex<Option<LinkId>>,
+}
+
+/// What a request names.
+enum Subject {
+    Topics(Vec<(String, Uuid)>),
+    Group(String),
+    TransactionalId(String),
+}
+
+impl Redirect {
+    pub(crate) fn new(reconnect: CancellationToken) -> Self {
+        Self { reconnect, sent_for: Mutex::default() }
+    }
+
+    /// The response to a produce request whose records must not go to the shards.
+    pub(crate) async fn produce(
+        &self,
+        service: &Service,
+        caller: &Caller,
+        request: &ProduceRequest,
+    ) -> Option<ProduceResponse> {
+        let image = service.context.images.load();
+        let link = request.topic_data.iter().find_map(|data| {
+            let link = link_of_topic(&image, caller, &data.name, data.topic_id)?;
+            service.links.is_in_doubt(link).then_some(link)
+        })?;
+        let is_linked = |data: &TopicProduceData| {
+            link_of_topic(&image, caller, &data.name, data.topic_id).is_some_and(|other| other.id == link.id)
+        };
+        let course = self.steer(service, link.id, caller, Use::Write).await;
+        // Records for other topics must be written. The shards then refuse those of the link, with an error that is retried.
+        let is_refused = course != Course::Here && request.topic_data.iter().all(is_linked);
+        is_refused.then(|| responses::produce(caller, link, &course, request))
+    }
+
+    /// Holds any other request if need be, and returns its response if that is not the usual one.
+    pub(crate) async fn answer(
+        &self,
+        service: &Service,
+        caller: Caller,
+        frame: &Bytes,
+    ) -> Result<Option<Vec<Bytes>>, Closed> {
+        let (key, ..) = RequestHeader::read_fixed(frame)?;
+        if key == MetadataRequest::KEY {
+            return self.metadata(service, caller, frame).await;
+        }
+        if key == FindCoordinatorRequest::KEY {
+            return self.find_coordinator(service, caller, frame).await;
+        }
+        if let Some((header, using, subject)) = subject(key, frame)? {
+            let caller = Caller { client_id: header.client_id, ..caller };
+            if let Some(link) = link_of(service, &caller, &subject) {
+                self.steer(service, link, &caller, using).await;
+            }
+        }
+        Ok(None)
+    }
+
+    async fn metadata(&self, service: &Service, caller: Caller, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
+        let (header, request) = table::read::<MetadataRequest>(frame.clone())?;
+        let caller = Caller { client_id: header.client_id, ..caller };
+        let image = service.context.images.load();
+        let named =
+            request.topics.iter().flatten().map(|topic| (topic.name.clone().unwrap_or_default(), topic.topic_id));
+        let named: Vec<_> = named.collect();
+        let link = if named.is_empty() {
+            let user = caller.session.principal.name();
+            let of_user = image.links.iter().find(|link| link.terms.redirects && link.terms.users.matches(user));
+            let sent_for = *self.sent_for.lock();
+            sent_for.or(of_user.map(|link| link.id))
+        } else {
+            link_of(service, &caller, &Subject::Topics(named))
+        };
+        let Some(link) = link else { return Ok(None) };
+        let Course::Away(owner) = self.steer(service, link, &caller, Use::Lookup).await else { return Ok(None) };
+        // In version 0 an empty list stands for all topics.
+        let topics = request.topics.filter(|topics| header.version > 0 || !topics.is_empty());
+        let response = responses::metadata(&caller, &image, &owner, topics);
+        Ok(response
+            .map(|response| frame::response::<MetadataRequest>(header.version, header.correlation_id, &response)))
+    }
+
+    async fn find_coordinator(
+        &self,
+        service: &Service,
+        caller: Caller,
+        frame: &Bytes,
+    ) -> Result<Option<Vec<Bytes>>, Closed> {
+        let (header, request) = table::read::<FindCoordinatorRequest>(frame.clone())?;
+        let caller = Caller { client_id: header.client_id, ..caller };
+        // Tools look up groups, too, and should see the offsets that this cluster has.
+        let (topic, using, subject): (_, _, fn(String) -> Subject) = match request.key_type {
+            GROUP_KEY => (OFFSETS_TOPIC, Use::Lookup, Subject::Group),
+            TRANSACTION_KEY => (TRANSACTIONS_TOPIC, Use::Write, Subject::TransactionalId),
+            _ => return Ok(None),
+        };
+        let keys = if header.version < KEYS_SINCE { vec![request.key] } else { request.coordinator_keys };
+        let links: Vec<_> = keys.iter().map(|key| link_of(service, &caller, &subject(key.clone()))).collect();
+        let Some(link) =
+            links.first().copied().flatten().filter(|link| links.iter().all(|other| *other == Some(*link)))
+        else {
+            return Ok(None);
+        };
+        let Course::Away(owner) = self.steer(service, link, &caller, using).await else { return Ok(None) };
+        let response = responses::coordinators(&caller, &owner, topic, keys);
+        let RequestHeader { version, correlation_id, .. } = header;
+        Ok(response.map(|response| frame::response::<FindCoordinatorRequest>(version, correlation_id, &response)))
+    }
+
+    async fn steer(&self, service: &Service, link: LinkId, caller: &Caller, using: Use) -> Course {
+        // The other cluster's brokers compare logs through these connections.
+        if caller.client_id.as_deref() == Some(LINK_SOFTWARE) && using != Use::Write {
+            return Course::Here;
+        }
+        let course = service.links.steer(link, caller, using).await;
+        if matches!(course, Course::Away(_)) && self.sent_for.lock().replace(link).is_none() {
+            let reconnect = self.reconnect.clone();
+            tokio::spawn(async move {
+                sleep(Duration::from_millis(REDIRECTED_CLOSE_MS)).await;
+                reconnect.cancel();
+            });
+        }
+        course
+    }
+}
+
+/// What a request names, if it is of a kind that links affect.
+fn subject(key: i16, frame: &Bytes) -> Result<Option<(RequestHeader, Use, Subject)>, Closed> {
+    macro_rules! by_key {
+        ($($request:ident, $using:ident, $subject:expr;)*) => {
+            match key {
+                $($request::KEY => {
+                    let (header, request) = table::read::<$request>(frame.clone())?;
+                    let subject: fn($request) -> Subject = $subject;
+                    Ok(Some((header, Use::$using, subject(request))))
+                })*
+                _ => Ok(None),
+            }
+        };
+    }
+    use Subject::{Group, Topics, TransactionalId};
+    by_key! {
+        FetchRequest, Read, |fetch| Topics(fetch.topics.into_iter().map(|one| (one.topic, one.topic_id)).collect());
+        JoinGroupRequest, Write, |request| Group(request.group_id);
+        SyncGroupRequest, Write, |request| Group(request.group_id);
+        HeartbeatRequest, Write, |request| Group(request.group_id);
+        ConsumerGroupHeartbeatRequest, Write, |request| Group(request.group_id);
+        OffsetCommitRequest, Write, |request| Group(request.group_id);
+        TxnOffsetCommitRequest, Write, |request| Group(request.group_id);
+        InitProducerIdRequest, Write, |request| TransactionalId(request.transactional_id.unwrap_or_default());
+        AddPartitionsToTxnRequest, Write, |request| TransactionalId(request.v3_and_below_transactional_id);
+        AddOffsetsToTxnRequest, Write, |request| TransactionalId(request.transactional_id);
+        EndTxnRequest, Write, |request| TransactionalId(request.transactional_id);
+    }
+}
+
+/// The first link that the subject belongs to and that this broker may not simply serve. A caller who lacks the permission
+/// gets the usual refusal instead, and learns nothing about the other cluster.
+fn link_of(service: &Service, caller: &Caller, subject: &Subject) -> Option<LinkId> {
+    let image = service.context.images.load();
+    let in_doubt = |link: &&Link| service.links.is_in_doubt(link);
+    let permitted = |resource, name: &str| !name.is_empty() && caller.may_see(&image, resource, name);
+    let link = match subject {
+        Subject::Topics(topics) => {
+            topics.iter().filter_map(|(name, id)| link_of_topic(&image, caller, name, *id)).find(in_doubt)
+        }
+        Subject::Group(group) => image.links.of_group(group).filter(|_| permitted(ResourceType::Group, group)),
+        Subject::TransactionalId(id) => {
+            image.links.of_transactional_id(id).filter(|_| permitted(ResourceType::TransactionalId, id))
+        }
+    };
+    link.filter(in_doubt).map(|link| link.id)
+}
+
+/// A topic that is not here yet counts too, because the owner may have it or create it.
+fn link_of_topic<'i>(image: &'i MetadataImage, caller: &Caller, name: &str, id: Uuid) -> Option<&'i Link> {
+    let topic = if id.is_nil() { image.topics.by_name(name) } else { Some(image.topics.get(TopicId(id))?) };
+    let link = match topic {
+        Some(topic) => image.links.of_topic(topic.id),
+        None => image.links.iter().find(|link| link.terms.selects_topic(name)),
+    };
+    link.filter(|_| caller.may_see(image, ResourceType::Topic, topic.map_or(name, |topic| &topic.name)))
+}
