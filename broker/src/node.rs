@@ -8,6 +8,7 @@ mod background;
 mod certificates;
 mod group_lag;
 mod http;
+mod links;
 mod listener;
 mod peer_transactions;
 mod readiness;
@@ -103,6 +104,9 @@ pub enum StartError {
     /// Certificates that cannot be used, or are another node's.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// A file that the settings of a peer name cannot be used.
+    #[error(transparent)]
+    Peer(#[from] remote::PeerError),
     /// A shard has no thread, or its thread no runtime.
     #[error(transparent)]
     SpawnError(#[from] SpawnError),
@@ -298,8 +302,8 @@ impl Broker {
         let (audit, audit_threads) = audit::start(&config, &handles, &data_service, certificates.dialer())?;
         let logins = logins(&config, &handles, &data, audit);
         let (kafka, coordinators) = kafka_service(&config, &handles, &data_service, certificates.dialer(), logins)?;
-        workers.push(coordinators);
-        let render = with_group_lag(render, &kafka, certificates.dialer(), &handles);
+        workers.extend(coordinators);
+        let render = with_lags(render, &kafka, certificates.dialer(), &handles);
         let listeners = listeners((&config, &certificates), sockets, &handles, data_service, recovery, health, &kafka);
         let shards = shard_parts(services, &handles.shards, queues, &data, recovered);
         workers.extend(start_shards(shards, listeners, (config.node_id, certificates.dialer()), &handles)?);
@@ -433,9 +437,11 @@ fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_i
     DataService { me: config.node_id, cluster_id, listener: Listener::Client, context }
 }
 
-/// The page of metrics, with the lag of the groups that this broker coordinates.
-fn with_group_lag(render: Render, kafka: &kafka_api::Service, dialer: Dialer, handles: &Handles) -> Render {
+/// The page of metrics, with the lag of the groups and links that this broker coordinates.
+fn with_lags(render: Render, kafka: &kafka_api::Service, dialer: Dialer, handles: &Handles) -> Render {
     let (me, coordinators, context) = (kafka.me, kafka.groups.clone(), kafka.context.clone());
+    let links = kafka.links.clone();
+    let render: Render = Arc::new(move || render() + &links.metrics());
     with_lag(render, LagMeter { me, coordinators, context, dialer }, handles.stop.clone())
 }
 
@@ -448,14 +454,14 @@ fn logins(config: &Config, handles: &Handles, data: &DataDir, audit: Audit) -> L
     Logins::new(handles.images.clone(), issuer, memory, longest_ms, audit)
 }
 
-/// What serves Kafka clients, and the thread that coordinates their groups and transactions.
+/// What serves Kafka clients, and the threads that coordinate their groups, transactions and links.
 fn kafka_service(
     config: &Config,
     handles: &Handles,
     data: &DataService,
     dialer: Dialer,
     logins: Logins,
-) -> Result<(kafka_api::Service, Worker), SpawnError> {
+) -> Result<(kafka_api::Service, Vec<Worker>), StartError> {
     let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
     let groups = Coordinators::new(data.me, handles.images.clone());
     let transactions = Transactions::new(data.me, &groups, Peers::new(handles.images.clone(), dialer));
@@ -463,6 +469,8 @@ fn kafka_service(
     let coordinators = (&groups, &transactions.coordinators);
     let open_log = requests::coordinator_log::opener(data.me, &data.context);
     let thread = coordinators::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
+    let admin = Admin::new(handles);
+    let (links, for_links) = links::start(config, handles, (&data.context, &admin), (&groups, &transactions))?;
     let reconnects = kafka_api::Reconnects::new(handles.stop.clone());
     if config.reconnects_on_fence {
         tokio::spawn(reconnects.clone().after_fencing(data.me, handles.images.clone()));
@@ -471,12 +479,13 @@ fn kafka_service(
         me: data.me,
         cluster_id: data.cluster_id,
         context: data.context.clone(),
-        admin: Admin::new(handles),
+        admin,
         groups,
         transactions,
+        links,
         logins,
         reconnects,
         stop: handles.stop.clone(),
     };
-    Ok((service, thread))
+    Ok((service, for_links.into_iter().chain([thread]).collect()))
 }

@@ -22,6 +22,8 @@ use uuid::Uuid;
 use crate::gate::caller;
 use crate::{limits, translate};
 use engine::mailbox::answer::PartitionAnswer;
+use linking::steering::Use;
+use linking::{Links, Named};
 use requests::logins::login_has_ended;
 use requests::produce::{self, Produce, ProduceReplies, ProduceReply, Produced};
 use requests::quotas::{fetch_bytes_max, hold};
@@ -50,6 +52,7 @@ impl DataService {
 pub(crate) struct ProduceMethod {
     pub(crate) data: DataService,
     pub(crate) transactions: Transactions,
+    pub(crate) links: Links,
 }
 
 /// Batches of one transaction that arrived together. Its coordinator is asked once for all their partitions.
@@ -145,7 +148,7 @@ impl ProduceMethod {
         Box::pin(answers.chain(refusal))
     }
 
-    /// Reads a request, unless its client is far beyond its quota.
+    /// Reads a request, unless its client is far beyond its quota, or has to write to the owner of a link.
     async fn admit(&self, caller: &Caller, message: ProduceRequest) -> Result<Produce, ApiError> {
         let Context { quota_usage, images, .. } = &self.data.context;
         if let Err(exceeded) = quota_usage.admit_records(&images.load(), caller) {
@@ -153,7 +156,9 @@ impl ProduceMethod {
             hold(requests::limits::PRODUCE_HOLD_MS_MAX).await;
             return Err(exceeded);
         }
-        translate::produce(message, self.data.cluster_id)
+        let request = translate::produce(message, self.data.cluster_id)?;
+        self.links.admit(caller, Named::Topic(request.at.topic), Use::Write).await?;
+        Ok(request)
     }
 
     async fn produce_together(&self, caller: &Caller, together: TransactionBatches) {
@@ -205,7 +210,7 @@ impl Method for ProduceMethod {
 
 /// `Fetch` without copies of batches.
 #[derive(Debug, Clone)]
-pub(crate) struct FetchMethod(pub DataService);
+pub(crate) struct FetchMethod(pub DataService, pub Links);
 
 #[derive(Debug)]
 pub(crate) struct OneFetched {
@@ -239,6 +244,9 @@ impl Method for FetchMethod {
         // a reset.
         while messages.message().await?.is_some() {}
         let mut request = translate::fetch(&asked, self.0.cluster_id).map_err(status)?;
+        if let Some(first) = request.partitions.iter().flatten().next().map(|wanted| wanted.at.topic) {
+            self.1.admit(&caller, Named::Topic(first), Use::Read).await.map_err(status)?;
+        }
         let quotas = &self.0.context.quota_usage;
         let debt_ms = || quotas.debt(&self.0.context.images.load(), &caller, QuotaKind::BytesOut);
         hold(debt_ms()).await;

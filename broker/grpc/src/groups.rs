@@ -13,6 +13,8 @@ use tonic::{Request, Response, Status};
 use crate::gate::caller;
 use crate::group_messages as messages;
 use coordinators::Coordinators;
+use linking::steering::Use;
+use linking::{Links, Named};
 use requests::admin::Admin;
 use requests::groups::{ask, list, refusal};
 use requests::{Caller, Listener};
@@ -32,10 +34,14 @@ pub struct GroupsService {
     pub me: BrokerId,
     pub admin: Admin,
     pub coordinators: Coordinators,
+    pub links: Links,
 }
 
 impl GroupsService {
     async fn ask(&self, caller: &Caller, group: &str, version: i16, question: Question) -> Result<Answer, ApiError> {
+        if matches!(question, Question::ConsumerHeartbeat(_) | Question::Commit(_)) {
+            self.links.admit(caller, Named::Group(group), Use::Write).await?;
+        }
         ask(&self.coordinators, &self.admin, caller, group, (version, question)).await
     }
 

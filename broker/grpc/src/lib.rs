@@ -10,6 +10,7 @@ pub mod gate;
 mod group_messages;
 pub mod groups;
 pub mod limits;
+mod links;
 pub mod recovery;
 pub mod replication;
 pub mod routes;

@@ -11,9 +11,11 @@ use crate::data::{DataService, FetchMethod, ProduceMethod};
 use crate::diagnosis::DiagnosisService;
 use crate::gate::Gate;
 use crate::groups::GroupsService;
+use crate::links::LinksService;
 use crate::recovery::RecoveryService;
 use crate::replication::ReplicationService;
 use crate::txn::TxnService;
+use linking::Links;
 use requests::scout::Scout;
 use requests::transaction_coordinators::Transactions;
 
@@ -35,15 +37,17 @@ pub fn client_routes(services: ClientServices, gate: &Gate) -> Routes {
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()
         .expect("the build has checked these descriptors");
-    let produce = ProduceMethod { data: data.clone(), transactions: txn.transactions.clone() };
+    let links = groups.links.clone();
+    let produce = ProduceMethod { data: data.clone(), transactions: txn.transactions.clone(), links: links.clone() };
     let diagnosis = DiagnosisService { data: data.clone(), scout: groups.admin.scout.clone() };
-    let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data));
+    let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data, links.clone()));
     Routes::new(server::other(reflection))
         .add_service(gate.before(data))
         .add_service(gate.before(server::groups(groups)))
         .add_service(gate.before(server::txn(txn)))
         .add_service(gate.before(server::admin(admin)))
         .add_service(gate.before(server::diagnosis(diagnosis)))
+        .add_service(gate.before(server::links(LinksService(links))))
         .add_service(gate.before(server::recovery(recovery)))
 }
 
@@ -53,13 +57,19 @@ pub fn internal_routes(
     transactions: Transactions,
     data: DataService,
     scout: Scout,
+    links: Links,
     guard: Guard,
 ) -> Routes {
-    let produce = ProduceMethod { data: data.clone(), transactions };
+    let produce = ProduceMethod { data: data.clone(), transactions, links: links.clone() };
     let replication = guard.only(Some(NodeRole::Broker), server::replication(replication));
     let diagnosis =
         guard.only(Some(NodeRole::Broker), server::diagnosis(DiagnosisService { data: data.clone(), scout }));
     let audit = guard.only(Some(NodeRole::Broker), server::audit(AuditService(data.context.clone())));
-    let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data));
-    Routes::new(replication).add_service(audit).add_service(diagnosis).add_service(guard.only(None, data))
+    let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data, links.clone()));
+    let links = guard.only(Some(NodeRole::Broker), server::link_nodes(LinksService(links)));
+    Routes::new(replication)
+        .add_service(links)
+        .add_service(audit)
+        .add_service(diagnosis)
+        .add_service(guard.only(None, data))
 }

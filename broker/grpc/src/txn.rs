@@ -13,6 +13,8 @@ use transactions::{Request as Question, Response as Answer};
 use crate::gate::caller;
 use crate::group_messages;
 use crate::groups::{GroupsService, mismatch};
+use linking::Named;
+use linking::steering::Use;
 use requests::groups::refused;
 use requests::transaction_coordinators::{self as coordinators, Transactions, refusal};
 use requests::{Caller, Listener, transaction_offsets};
@@ -134,6 +136,9 @@ fn described(
 impl TxnService {
     /// Asks the coordinator of a transactional id.
     async fn ask(&self, caller: &Caller, id: &str, version: i16, question: Question) -> Result<Answer, Status> {
+        if matches!(question, Question::InitProducerId(_) | Question::End(_)) {
+            self.groups.links.admit(caller, Named::TransactionalId(id), Use::Write).await.map_err(status)?;
+        }
         let answer = coordinators::ask(&self.transactions, &self.groups.admin, caller, id, (version, question)).await;
         answer.map_err(status)
     }
@@ -174,6 +179,7 @@ impl Txn for TxnService {
             protocol::rpc::pb::groups::v1::CommitRequest { group: group.clone(), member_id, member_epoch, offsets };
         let commit = group_messages::commit(commit).map_err(status)?;
         let commit = commit_in_transaction(id.clone(), producer, commit);
+        self.groups.links.admit(&caller, Named::Group(&group), Use::Write).await.map_err(status)?;
         let groups = &self.groups.coordinators;
         match transaction_offsets::commit(groups, &self.transactions, &caller, COMMIT_OFFSETS, &commit).await {
             Ok(answer) => {

@@ -47,7 +47,12 @@ pub(super) fn listeners<H: Health>(
     let admin =
         AdminForward::new(data.me, handles.controllers.clone(), handles.images.clone(), quota_usage, stop.clone());
     let replication = ReplicationService::new(data.me, handles.images.clone(), handles.shards.clone(), guard);
-    let groups = GroupsService { me: kafka.me, admin: kafka.admin.clone(), coordinators: kafka.groups.clone() };
+    let groups = GroupsService {
+        me: kafka.me,
+        admin: kafka.admin.clone(),
+        coordinators: kafka.groups.clone(),
+        links: kafka.links.clone(),
+    };
     let txn = TxnService { groups: groups.clone(), transactions: kafka.transactions.clone() };
     let transactions = server::transactions(TransactionsService::new(kafka.clone()));
     let succession = guard.only(Some(NodeRole::Controller), server::succession(recovery.clone()));
@@ -85,9 +90,16 @@ pub(super) fn listeners<H: Health>(
         options: ServerOptions::internal(),
         limits: ConnectionLimits::nodes("internal", NODE_CONNECTIONS_MAX),
         acceptor: certificates.internal(),
-        routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, kafka.admin.scout.clone(), guard)
-            .add_service(succession)
-            .add_service(guard.only(Some(NodeRole::Broker), transactions)),
+        routes: internal_routes(
+            replication,
+            kafka.transactions.clone(),
+            for_nodes,
+            kafka.admin.scout.clone(),
+            kafka.links.clone(),
+            guard,
+        )
+        .add_service(succession)
+        .add_service(guard.only(Some(NodeRole::Broker), transactions)),
         kafka: None,
         opens: None,
         stop,

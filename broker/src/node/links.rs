@@ -1,0 +1,42 @@
+//! Starts a broker's part in cluster links: its peers, the thread that copies records, and the thread of the coordinator.
+
+use protocol::timers::Timers;
+use transport::machine::Worker;
+
+use super::StartError;
+use crate::config::Config;
+use coordinators::Coordinators;
+use linking::{Links, Parts};
+use membership::handles::Handles;
+use mirror::Mirrors;
+use remote::Remotes;
+use requests::Context;
+use requests::admin::Admin;
+use requests::transaction_coordinators::Transactions;
+
+/// Both threads end with `handles.stop`, and so does the task that reads the peers again when they change.
+pub(super) fn start(
+    config: &Config,
+    handles: &Handles,
+    (context, admin): (&Context, &Admin),
+    (groups, transactions): (&Coordinators, &Transactions),
+) -> Result<(Links, [Worker; 2]), StartError> {
+    let (me, stop) = (config.node_id, &handles.stop);
+    let remotes = Remotes::new(config.peers.clone(), config.peer_source.clone())?;
+    tokio::spawn(stop.clone().run_until_cancelled_owned(remotes.clone().watch()));
+    let (images, shards) = (handles.images.clone(), handles.shards.clone());
+    let (mirrors, copying) = Mirrors::start(me, images, shards, remotes.clone(), stop.clone())?;
+    let parts = Parts {
+        me,
+        context: context.clone(),
+        admin: admin.clone(),
+        groups: groups.clone(),
+        transactions: transactions.clone(),
+        disk: handles.disk.clone(),
+        remotes,
+        mirrors,
+    };
+    let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
+    let (links, coordinating) = linking::start(parts, handles.links.clone(), timers, stop.clone())?;
+    Ok((links, [copying, coordinating]))
+}
