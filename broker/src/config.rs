@@ -16,6 +16,7 @@ use transport::https::Source;
 use transport::tls::{Files, KeyPair, MinVersion};
 
 use crate::limits;
+use remote::config::{PeerSource, Peers, take_peers};
 use requests::logins::Authentication;
 use requests::logins::keys::{KeySource, TokenConfig};
 
@@ -117,12 +118,17 @@ pub struct Config {
     /// If set, client connections wait in the operating system's accept queue until this is true. No key sets it. It is
     /// for a program that runs a single broker, whose clients have no other broker to try while it starts.
     pub opens_to_clients: Option<watch::Receiver<bool>>,
+    /// The other clusters that links can name, as they are configured at the start.
+    pub peers: Peers,
+    /// Where to read them again while the broker runs. No key sets it: only the program knows where the values came from.
+    pub peer_source: Option<PeerSource>,
 }
 
 impl Config {
     /// Checks values by key. Items of lists are separated by commas.
     pub fn from_flat(mut values: BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let named = further_listeners(&mut values)?;
+        let peers = take_peers(&mut values).map_err(|error| ConfigError::Peer(error.to_string()))?;
         let values = Values::new(NodeRole::Broker, KEYS, values)?;
         let mut clients = vec![client_listener(None, &values)?];
         clients.extend(named);
@@ -147,6 +153,8 @@ impl Config {
             max_inter_dc_rtt_ms: values.number("max.inter.dc.rtt.ms", RTT_MS_MIN..=RTT_MS_MAX, RTT_MS_DEFAULT)?,
             power_loss: values.power_loss()?,
             opens_to_clients: None,
+            peers,
+            peer_source: None,
         })
     }
 }

@@ -16,6 +16,7 @@ pub use engine::partition::strays;
 pub use engine::{fatal, metadata, partition, replication, vitals};
 pub use grpc_api as rpc;
 pub use kafka_api::error_code as kafka_error;
+pub use remote;
 pub use replica;
 pub use requests::{self, logins};
 

@@ -104,9 +104,6 @@ pub enum StartError {
     /// Certificates that cannot be used, or are another node's.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// A file that the settings of a peer name cannot be used.
-    #[error(transparent)]
-    Peer(#[from] remote::PeerError),
     /// A shard has no thread, or its thread no runtime.
     #[error(transparent)]
     SpawnError(#[from] SpawnError),

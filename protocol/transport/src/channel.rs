@@ -162,7 +162,7 @@ impl Route {
     }
 }
 
-async fn tcp(uri: Uri, within: Option<Duration>) -> Result<TcpStream, BoxError> {
+pub(crate) async fn tcp(uri: Uri, within: Option<Duration>) -> Result<TcpStream, BoxError> {
     let mut connector = HttpConnector::new();
     connector.enforce_http(false);
     connector.set_nodelay(true);

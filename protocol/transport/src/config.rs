@@ -22,6 +22,9 @@ pub enum ConfigError {
     /// different prefix.
     #[error("{}", error.to_string().replacen("client.", &format!("listener.{name}."), 1))]
     Listener { name: String, error: Box<ConfigError> },
+    /// An error in the settings of another cluster, whose keys have its name in them.
+    #[error("{0}")]
+    Peer(String),
 }
 
 impl ConfigError {

@@ -1,8 +1,10 @@
-//! Seawall's HTTP client, built on hyper. It only sends GET requests.
+//! Seawall's HTTP client, built on hyper.
 //!
 //! [`get`] downloads a small document from an address that the operator has configured, such as the public keys of a token issuer. Every
 //! host but this machine is reached over TLS, through a proxy if the environment names one. A few redirects are followed, but none that
 //! would leave TLS.
+//!
+//! [`post_form`] sends a form with a secret to such an address. It follows no redirect, which could lead the secret anywhere.
 //!
 //! [`get_page`] reads a page from the metrics listener of a node, which speaks plain HTTP. It uses no proxy and follows no redirect.
 
@@ -10,8 +12,9 @@ mod proxy;
 #[cfg(test)]
 mod tests;
 
+use crate::machine::Wire;
 use crate::tls::web_client;
-use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -175,12 +178,39 @@ fn authority(address: &Uri) -> String {
 }
 
 /// The file with the CAs that the system trusts.
-fn system_ca(variables: Variables<'_>, exists: impl Fn(&Path) -> bool) -> Result<PathBuf, GetError> {
+pub(crate) fn system_ca(variables: Variables<'_>, exists: impl Fn(&Path) -> bool) -> Result<PathBuf, GetError> {
     let named = variables("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
     named.or_else(|| SYSTEM_CAS.iter().map(PathBuf::from).find(|path| exists(path))).ok_or(GetError::NoCa)
 }
 
 async fn read(address: &Uri, ca: Option<&Path>, limit: usize, variables: Variables<'_>) -> Result<Answer, GetError> {
+    request(open(address, ca, variables).await?, address, limit).await
+}
+
+/// Sends a form. Returns the status, whatever it is, and a body of at most `limit` bytes.
+pub async fn post_form(
+    source: &Source,
+    authorization: &str,
+    form: String,
+    limit: usize,
+) -> Result<(u16, Vec<u8>), GetError> {
+    let posting = async {
+        let stream = open(&source.address, source.ca.as_deref(), &|name| std::env::var(name).ok()).await?;
+        let request = get_request(&source.address)
+            .method("POST")
+            .header(header::AUTHORIZATION, authorization)
+            .header(header::ACCEPT, "application/json")
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        exchange(stream, request, form.into(), |response| async move {
+            let status = response.status().as_u16();
+            Ok((status, read_body(response, limit).await?))
+        })
+        .await
+    };
+    tokio::time::timeout(DEADLINE, posting).await.unwrap_or(Err(GetError::TimedOut))
+}
+
+async fn open(address: &Uri, ca: Option<&Path>, variables: Variables<'_>) -> Result<Box<dyn Wire>, GetError> {
     let host = address.host().unwrap_or_default();
     let port = address.port_u16().unwrap_or(if is_tls(address) { 443 } else { 80 });
     let stream = match Proxy::for_server(host, port, variables)? {
@@ -188,10 +218,10 @@ async fn read(address: &Uri, ca: Option<&Path>, limit: usize, variables: Variabl
         None => TcpStream::connect((bare(host), port)).await.map_err(failed)?,
     };
     if !is_tls(address) {
-        return request(stream, address, limit).await;
+        return Ok(Box::new(stream));
     }
     let ca = ca.map_or_else(|| system_ca(variables, Path::exists), |ca| Ok(ca.to_owned()))?;
-    request(secured(stream, bare(host), &ca).await?, address, limit).await
+    Ok(Box::new(secured(stream, bare(host), &ca).await?))
 }
 
 /// Speaks TLS with a server, which needs a certificate of this CA for its name.
@@ -207,7 +237,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let request = get_request(address).header(header::ACCEPT, "application/json, */*");
-    exchange(stream, request, |response| async move {
+    exchange(stream, request, Bytes::new(), |response| async move {
         let location = response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
         match (response.status().as_u16(), location) {
             (200, _) => {}
@@ -224,7 +254,7 @@ pub async fn get_page(server: SocketAddr, path: &str, limit: usize) -> Result<(u
     let address: Uri = format!("http://{server}{path}").parse().map_err(failed)?;
     let stream = TcpStream::connect(server).await.map_err(failed)?;
     let request = get_request(&address).header(header::CONNECTION, "close");
-    exchange(stream, request, |response| async move {
+    exchange(stream, request, Bytes::new(), |response| async move {
         let status = response.status().as_u16();
         Ok((status, read_body(response, limit).await?))
     })
@@ -242,6 +272,7 @@ fn get_request(address: &Uri) -> Builder {
 async fn exchange<S, F, T>(
     stream: S,
     request: Builder,
+    body: Bytes,
     read: impl FnOnce(Response<Incoming>) -> F,
 ) -> Result<T, GetError>
 where
@@ -249,7 +280,7 @@ where
     F: Future<Output = Result<T, GetError>>,
 {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    let request = request.body(Empty::<Bytes>::new()).map_err(failed)?;
+    let request = request.body(Full::new(body)).map_err(failed)?;
     let outcome = async move { read(sender.send_request(request).await.map_err(failed)?).await };
     // The connection finishes when `sender` is dropped, or earlier if the server closes it. Its errors also reach `outcome`.
     tokio::join!(outcome, connection).0

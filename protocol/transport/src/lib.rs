@@ -14,6 +14,8 @@
 //! [`server`] limits calls and streams, and [`request_body`] limits the memory of incoming messages. Whenever a limit
 //! ends a connection, [`closures`] logs it.
 //!
+//! Brokers reach other clusters, in Kafka's protocol, through [`foreign`].
+//!
 //! Controllers and brokers also share how they read their configuration ([`config`]) and the time ([`clock`]), and their HTTP listener ([`http`]).
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 
@@ -28,6 +30,7 @@ mod connection;
 mod connection_handle;
 pub mod connections;
 pub mod cutoff;
+pub mod foreign;
 mod frames;
 #[cfg(test)]
 mod gated;

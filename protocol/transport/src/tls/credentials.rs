@@ -85,7 +85,7 @@ struct Loaded {
     others: Option<Arc<ServerConfig>>,
 }
 
-fn library(error: impl fmt::Display) -> TlsError {
+pub(super) fn library(error: impl fmt::Display) -> TlsError {
     TlsError::Library(error.to_string())
 }
 
@@ -241,7 +241,7 @@ impl Credentials {
     }
 }
 
-fn versions(min: MinVersion) -> &'static [&'static rustls::SupportedProtocolVersion] {
+pub(super) fn versions(min: MinVersion) -> &'static [&'static rustls::SupportedProtocolVersion] {
     static BOTH: [&rustls::SupportedProtocolVersion; 2] = [&rustls::version::TLS13, &rustls::version::TLS12];
     match min {
         MinVersion::Tls13 => &BOTH[..1],
@@ -339,7 +339,7 @@ impl Loaded {
     }
 }
 
-fn own(files: &Files, bytes: &Bytes) -> Result<Option<(Arc<CertifiedKey>, CertificateInfo)>, TlsError> {
+pub(super) fn own(files: &Files, bytes: &Bytes) -> Result<Option<(Arc<CertifiedKey>, CertificateInfo)>, TlsError> {
     let (Some(pair), Some((cert, key))) = (&files.pair, &bytes.pair) else { return Ok(None) };
     // Read the key first: if one file holds both and the key is encrypted, the key's error is the helpful one.
     let key = signing_key(&files::private_key(&pair.key, key)?).ok_or_else(|| {
