@@ -344,6 +344,7 @@ fn new_handles(
         stalled: Arc::default(),
         certificates: certificates.into(),
         token_keys_error: Arc::default(),
+        links: Default::default(),
         data_dir: config.data_dir.as_path().into(),
         stop: CancellationToken::new(),
         stop_asked: CancellationToken::new(),

@@ -8,7 +8,7 @@ use crate::decide::health::{
     BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Finding, PartitionProblems, Reports,
     problems, verdict,
 };
-use crate::decide::health::{Incarnations, SetAside};
+use crate::decide::health::{Incarnations, LinksHeard, SetAside};
 use crate::decide::sessions::ClockOwner;
 use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBER_POLL_INTERVAL};
 use crate::quorum::{Member, VoterId};
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerEpoch, BrokerId, ControllerId, Millis};
 use protocol::metadata::image::MetadataImage;
+use protocol::rpc::pb::admin::v1::LinkReport;
 use protocol::rpc::pb::common::v1::{ExpiringCertificate, NodeReport};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ pub(crate) struct Health {
     /// They outlast a broker's registration, as its disk does.
     broker_disks: Mutex<BTreeMap<BrokerId, DiskTrend>>,
     controller_disks: Mutex<BTreeMap<VoterId, DiskTrend>>,
+    links: Mutex<LinksHeard>,
     /// The last findings about each broker.
     of_brokers: Mutex<BTreeMap<BrokerId, Vec<String>>>,
     problems: CachedScan<Arc<PartitionProblems>>,
@@ -95,6 +97,18 @@ impl Health {
         counts
     }
 
+    /// Records the reports about cluster links in a broker's heartbeat.
+    pub(crate) fn heard_of_links(&self, image: &MetadataImage, broker: BrokerId, reports: &[LinkReport]) {
+        if !reports.is_empty() {
+            self.links.lock().record(image, broker, reports, transport::clock::now());
+        }
+    }
+
+    /// The state, lag and RPO of each cluster link.
+    pub(crate) fn links(&self, image: &MetadataImage) -> Vec<LinkReport> {
+        self.links.lock().figures(image.links.iter(), transport::clock::now())
+    }
+
     /// Records the answers of the controllers. A controller that did not answer keeps its last report.
     fn update_controllers(&self, members: &[Member]) {
         let now = clock::wall();
@@ -153,6 +167,8 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         (broker.id, BrokerReport { why, lags: sessions.is_lagging(broker, now), condition })
     });
     let fatal = status.verdicts.iter().filter(|v| !v.continues && status.verdicts.len() > 1);
+    context.health.links.lock().expect(image.links.iter(), now);
+    let links = context.health.links.lock().clone();
     Reports {
         active_since: sessions.active_since().unwrap_or(now),
         timers: context.timers,
@@ -168,6 +184,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
         brokers: brokers.collect(),
         unwell: sessions.unwell(),
+        links,
         problems,
     }
 }

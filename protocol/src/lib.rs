@@ -11,6 +11,7 @@ pub mod limits;
 pub mod locality;
 pub mod metadata;
 pub mod metrics;
+pub mod redirect;
 #[cfg(feature = "rpc")]
 pub mod rpc;
 #[cfg(any(test, feature = "testing"))]

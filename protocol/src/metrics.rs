@@ -193,6 +193,34 @@ pub const BROKERS: &[Metric] = &[
         "Groups coordinated by this broker whose lag is not reported, because there are too many.",
     ),
     metric(
+        "seawall_link_lag_records",
+        Kind::Gauge,
+        &["link"],
+        "Records that the owner of a cluster link has and its mirror lacks, as far as this cluster knows. The broker \
+         that coordinates links reports it, like the other metrics of links.",
+    ),
+    metric(
+        "seawall_link_rpo_seconds",
+        Kind::Gauge,
+        &["link"],
+        "Age of the last consistent cut that the mirror has stored: a failover now could lose the writes of this much \
+         time. Unlike the lag in records, it grows while the other cluster is unreachable.",
+    ),
+    metric(
+        "seawall_link_max_lag_seconds",
+        Kind::Gauge,
+        &["link"],
+        "The link's --max-lag, or 0 if it has none. The owner refuses writes once the RPO has reached it.",
+    ),
+    metric(
+        "seawall_link_state",
+        Kind::Gauge,
+        &["link", "state"],
+        "1 for the state that the link has in this cluster, otherwise 0. The state is mirroring, resyncing, \
+         taking-over, stopping, owning, draining, closed or fenced.",
+    ),
+    metric("seawall_link_turn", Kind::Gauge, &["link"], "The link's turn, which rises whenever its owner changes."),
+    metric(
         "seawall_requests_denied_total",
         Kind::Counter,
         &[],
@@ -221,7 +249,7 @@ pub const CONTROLLERS: &[Metric] = &[
         Kind::Gauge,
         &["kind", "severity"],
         "Number of findings of each kind in seawall cluster health. Only the active controller counts them; the \
-         others report 0.",
+         others report 0. Findings that the coordinator of cluster links reports count as link-broken or link-weak.",
     ),
     metric("seawall_controller_broker_count", Kind::Gauge, &[], "Registered brokers, including fenced ones."),
     metric(

@@ -266,12 +266,15 @@ fn routing_topic(image: &MetadataImage, topic: &Topic) -> data::RoutingTopic {
         replicas: brokers_wire(&state.replicas),
         isr: brokers_wire(&state.isr),
     });
+    let link = image.links.of_topic(topic.id);
     data::RoutingTopic {
         name: topic.name.clone(),
         topic_id: topic_id_bytes(topic.id),
         error: None,
         partitions: partitions.collect(),
         max_message_bytes: image.topic_config(topic.id).max_message_bytes,
+        link_turn: link.map_or(0, |link| link.turn),
+        is_mirror: link.is_some_and(|link| !link.state.owns()),
     }
 }
 

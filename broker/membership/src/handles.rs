@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use transport::tls::Credentials;
 
 use crate::link::Controllers;
+pub use crate::link_reports::LinkReports;
 use engine::disk::room::DiskRoom;
 use engine::mailbox::Shards;
 use engine::metadata::images::Images;
@@ -31,6 +32,8 @@ pub struct Handles {
     pub certificates: Arc<[Arc<Credentials>]>,
     /// Why this broker has no keys for tokens. None: it has some, or needs none. Heartbeats report it.
     pub token_keys_error: Arc<ArcSwapOption<String>>,
+    /// How the cluster links are doing, if this broker coordinates them. Heartbeats report it.
+    pub links: LinkReports,
     pub data_dir: Arc<Path>,
     /// Ends all tasks and listeners. Leaderships have moved by then.
     pub stop: CancellationToken,

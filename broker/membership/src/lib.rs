@@ -11,6 +11,7 @@ pub mod history;
 pub mod lifecycle;
 pub mod limits;
 pub mod link;
+mod link_reports;
 pub mod metadata_follower;
 mod metrics;
 pub mod succession;

@@ -49,6 +49,12 @@ pub const LOADS_PER_HEARTBEAT: usize = 250;
 pub const LOADS_REPEATED_MS: Millis = 600_000;
 /// Unreachable brokers that one heartbeat names at most: 10 bytes each, and more than a cluster has.
 pub const UNREACHABLE_REPORTED_MAX: usize = 1_000;
+/// Reports of cluster links are sent for this long after they were made, ms. Their coordinator renews them every second.
+pub const LINK_REPORTS_FRESH_MS: Millis = 5_000;
+/// Problems of one link that a heartbeat names. Every heartbeat repeats them, and `seawall link describe` has all.
+pub const LINK_PROBLEMS_REPORTED_MAX: usize = 8;
+/// Characters of such a problem's message, and of its cure: a few lines. Messages may quote the other cluster.
+pub const LINK_PROBLEM_CHARS_MAX: usize = 600;
 /// The setting of a controller that is no longer a voter is forgotten after this time, ms. A controller that has just
 /// become a voter is named by the others within a few seconds.
 pub const SETTING_KEPT_MS: Millis = 60_000;

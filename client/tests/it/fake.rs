@@ -517,6 +517,8 @@ impl data::data_server::Data for Node {
                 topic_id: uuid_bytes(topic.id),
                 max_message_bytes: topic.max_message_bytes,
                 error: None,
+                link_turn: 0,
+                is_mirror: false,
                 partitions: (0_u32..)
                     .zip(&topic.partitions)
                     .map(|(partition, p)| data::RoutingPartition {

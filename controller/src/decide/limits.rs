@@ -206,6 +206,8 @@ pub const CONTROLLER_SILENT_MS: Millis = 3_000;
 /// Silence after which a controller's state is reported as unknown. The maximum election timeout applies instead if it
 /// is longer. A busy machine can delay a few heartbeats.
 pub const CONTROLLER_SUSPECT_MS: Millis = 500;
+/// Silence of the coordinator of cluster links after which that is reported. A new one is elected and has loaded its log well before.
+pub const LINK_SILENT_MS: Millis = 15_000;
 /// Raft entries by which a controller may lag before that is reported: about a second of steady changes.
 pub const CONTROLLER_LAG_MAX: u64 = 1_000;
 /// Partitions named in one finding about the cluster's health.

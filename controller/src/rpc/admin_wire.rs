@@ -28,6 +28,7 @@ pub(super) fn topic(image: &MetadataImage, topic: &Topic, with_partitions: bool)
     let set = set.map(|(key, value)| wire::ConfigEntry { key: key.to_owned(), value: value.to_owned() });
     let name = |goal: Option<Goal>| goal.map(|goal| goal.name().to_owned()).unwrap_or_default();
     let partitions = || topic.partitions.iter().take_while(|_| with_partitions);
+    let link = image.links.of_topic(topic.id);
     wire::TopicDescription {
         name: topic.name.clone(),
         topic_id: convert::topic_id_bytes(topic.id),
@@ -45,6 +46,8 @@ pub(super) fn topic(image: &MetadataImage, topic: &Topic, with_partitions: bool)
         spread: name(partitions().map(|partition| partition.protection.spread).min()),
         deleted_ms: topic.deleted_ms().unwrap_or(0),
         restorable_until_ms: restorable_until(image, topic),
+        link: link.map(|link| link.name.clone()).unwrap_or_default(),
+        is_mirror: link.is_some_and(|link| !link.state.owns()),
     }
 }
 
@@ -58,9 +61,9 @@ pub(super) fn unknown_topic(name: &str, error: ApiError) -> wire::TopicDescripti
     wire::TopicDescription { name: name.to_owned(), error: Some(error.into()), ..wire::TopicDescription::default() }
 }
 
-pub(super) fn health(found: Vec<Finding>) -> wire::Health {
+pub(super) fn health(found: Vec<Finding>, links: Vec<wire::LinkReport>) -> wire::Health {
     let finding = |finding: Finding| wire::Finding {
-        kind: finding.kind.name().to_owned(),
+        kind: finding.reported_kind.unwrap_or_else(|| finding.kind.name().to_owned()),
         severity: finding.kind.severity().name().to_owned(),
         what: finding.what,
         why: finding.why,
@@ -69,7 +72,7 @@ pub(super) fn health(found: Vec<Finding>) -> wire::Health {
         next: finding.next,
         nodes: finding.nodes,
     };
-    wire::Health { findings: found.into_iter().map(finding).collect() }
+    wire::Health { findings: found.into_iter().map(finding).collect(), links }
 }
 
 /// Every key that may be set on the resource, with its effective value and where that comes from.

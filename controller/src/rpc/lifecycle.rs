@@ -176,6 +176,7 @@ impl Heartbeats {
             Some(report) if self.context.health.heard(&image, broker, heartbeat.epoch, report) => report.wall_clock_ms,
             _ => 0,
         };
+        self.context.health.heard_of_links(&image, broker, &request.links);
         let vitals = request.report.as_ref().map(lifecycle_wire::vitals).transpose()?;
         let (loads, from) = (lifecycle_wire::loads(&request.loads)?, BrokerRef { broker, epoch: heartbeat.epoch });
         let mut sessions = self.context.decider.sessions().lock();

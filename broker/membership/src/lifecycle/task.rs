@@ -226,6 +226,7 @@ impl LifecycleTask {
             report: Some(self.report()),
             short_of_room: self.parts.handles.disk.is_short(),
             loads: self.loads.for_heartbeat(&heartbeat, clock::now()),
+            links: self.parts.handles.links.for_heartbeat(clock::now()),
         }
     }
 

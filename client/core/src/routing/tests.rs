@@ -35,7 +35,7 @@ pub(crate) fn answer(batch_no: u64, leaders: &[(u32, u32)]) -> pb::RoutingRespon
             topic_id: Uuid::from_u128(7).as_bytes().to_vec().into(),
             partitions,
             max_message_bytes: 1_000,
-            error: None,
+            ..Default::default()
         }],
     }
 }

@@ -63,6 +63,8 @@ kinds! {
     AddressShared = "address-shared", Broken;
     CertificateExpired = "certificate-expired", Broken;
     TokenKeysMissing = "token-keys-missing", Broken;
+    LinkFenced = "link-fenced", Broken;
+    LinkBroken = "link-broken", Broken;
     ControllerSealed = "controller-sealed", Weak;
     ControllerDown = "controller-down", Weak;
     ControllerBehind = "controller-behind", Weak;
@@ -89,6 +91,8 @@ kinds! {
     TransactionsStalled = "transactions-stalled", Weak;
     CaExpired = "ca-expired", Weak;
     CertificateExpires = "certificate-expires", Weak;
+    LinkUnreported = "link-unreported", Weak;
+    LinkWeak = "link-weak", Weak;
     NotHeardYet = "not-heard-yet", Unknown;
     EmptyBrokerDown = "empty-broker-down", Note;
     UncleanElection = "unclean-election", Note;
@@ -110,6 +114,8 @@ kinds! {
 pub(crate) struct Finding {
     /// The kind of finding, which determines its severity.
     pub(crate) kind: Kind,
+    /// For a problem that the coordinator of links has found, its own name. It is shown in place of the name of `kind`.
+    pub(crate) reported_kind: Option<String>,
     /// What is wrong, in a few words.
     pub(crate) what: String,
     /// The evidence or the reason.
@@ -133,6 +139,15 @@ impl Finding {
     /// A finding whose other fields are empty.
     pub(super) fn new(kind: Kind, what: impl Into<String>) -> Self {
         let (what, none) = (what.into(), String::new);
-        Self { kind, what, why: none(), cost: none(), next_loss: none(), next: none(), nodes: Vec::new() }
+        Self {
+            kind,
+            reported_kind: None,
+            what,
+            why: none(),
+            cost: none(),
+            next_loss: none(),
+            next: none(),
+            nodes: Vec::new(),
+        }
     }
 }

@@ -2,6 +2,7 @@
 //! controller collects it again.
 
 use super::incarnations::{Incarnations, SetAside};
+use super::links::LinksHeard;
 use super::partitions::PartitionProblems;
 use crate::decide::avoidance::Unwell;
 use protocol::ids::{BrokerId, Millis};
@@ -29,6 +30,7 @@ pub(crate) struct Reports {
     pub(crate) brokers: BTreeMap<BrokerId, BrokerReport>,
     /// Brokers whose vitals are bad, or were a short while ago.
     pub(crate) unwell: Vec<Unwell>,
+    pub(crate) links: LinksHeard,
     /// Problems with partitions and moves in the same image.
     pub(crate) problems: Arc<PartitionProblems>,
 }

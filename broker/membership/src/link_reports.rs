@@ -1,0 +1,71 @@
+//! Hands the reports of the coordinator of cluster links to the heartbeats.
+//!
+//! Reports that are not renewed are no longer sent, so the controller notices a coordinator that hangs in a broker that still runs.
+
+use arc_swap::ArcSwapOption;
+use protocol::ids::Millis;
+use protocol::rpc::pb::admin::v1::LinkReport;
+use std::sync::Arc;
+use transport::clock;
+
+use crate::limits::{LINK_PROBLEM_CHARS_MAX, LINK_PROBLEMS_REPORTED_MAX, LINK_REPORTS_FRESH_MS};
+
+/// The latest reports, and when they were made. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct LinkReports(Arc<ArcSwapOption<(Millis, Vec<LinkReport>)>>);
+
+impl LinkReports {
+    /// Replaces the reports: one for each link, or none if this broker does not coordinate links. Call it about once a second.
+    pub fn set(&self, reports: Vec<LinkReport>) {
+        self.set_at(reports, clock::now());
+    }
+
+    fn set_at(&self, mut reports: Vec<LinkReport>, now: Millis) {
+        reports.iter_mut().for_each(shorten);
+        self.0.store((!reports.is_empty()).then(|| Arc::new((now, reports))));
+    }
+
+    pub(crate) fn for_heartbeat(&self, now: Millis) -> Vec<LinkReport> {
+        match self.0.load().as_deref() {
+            Some((made, reports)) if now.saturating_sub(*made) < LINK_REPORTS_FRESH_MS => reports.clone(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// Keeps the worst problems, and the beginning of their texts.
+fn shorten(report: &mut LinkReport) {
+    report.problems.sort_by_key(|problem| !problem.is_critical);
+    report.problems.truncate(LINK_PROBLEMS_REPORTED_MAX);
+    for text in report.problems.iter_mut().flat_map(|problem| [&mut problem.message, &mut problem.cure]) {
+        if let Some((end, _)) = text.char_indices().nth(LINK_PROBLEM_CHARS_MAX) {
+            text.truncate(end);
+            text.push_str("...");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::rpc::pb::admin::v1::LinkProblem;
+
+    #[test]
+    fn reports_that_are_not_renewed_are_no_longer_sent() {
+        let cell = LinkReports::default();
+        cell.set_at(vec![LinkReport::default()], 100);
+        assert_eq!(cell.for_heartbeat(99 + LINK_REPORTS_FRESH_MS).len(), 1);
+        assert_eq!(cell.for_heartbeat(100 + LINK_REPORTS_FRESH_MS), []);
+    }
+
+    #[test]
+    fn a_critical_problem_is_not_crowded_out_and_texts_are_cut() {
+        let mut problems = vec![LinkProblem::default(); LINK_PROBLEMS_REPORTED_MAX];
+        problems.push(LinkProblem { is_critical: true, message: "é".repeat(10_000), ..LinkProblem::default() });
+        let cell = LinkReports::default();
+        cell.set_at(vec![LinkReport { problems, ..LinkReport::default() }], 0);
+        let sent = cell.for_heartbeat(0).remove(0).problems;
+        assert_eq!((sent.len(), sent[0].is_critical), (LINK_PROBLEMS_REPORTED_MAX, true));
+        assert_eq!(sent[0].message.chars().count(), LINK_PROBLEM_CHARS_MAX + 3);
+    }
+}
