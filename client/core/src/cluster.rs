@@ -1,6 +1,6 @@
 //! What producers, consumers and admins have in common: connections to the nodes, and the routing data, which a background task
 //! keeps up to date. A refresh always starts after it was requested, so its answer is never older than the request. If a node does
-//! not answer, the refresh moves on to another one.
+//! not answer, the refresh moves on to another one. [`crate::routing`] says when it may move on to another cluster.
 
 use crate::clock::Clock;
 use crate::config::ClientConfig;
@@ -14,7 +14,8 @@ use parking_lot::{Mutex, RwLock};
 use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::ids::Millis;
 use protocol::metadata::record::Endpoint;
-use protocol::rpc::pb::data::v1::RoutingRequest;
+use protocol::redirect::Owner;
+use protocol::rpc::pb::data::v1::{RoutingRequest, RoutingResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -36,6 +37,8 @@ struct ClusterInner {
     routing: RwLock<Arc<Routing>>,
     /// Topics whose routing is fetched.
     topics: Mutex<BTreeSet<String>>,
+    /// The owner that a mirror has named, until the next refresh has asked it.
+    redirect: Mutex<Option<Owner>>,
     /// When nodes last failed to answer.
     failed: Mutex<BTreeMap<Endpoint, Millis>>,
     /// Counts up, so that requests are spread over the nodes.
@@ -64,6 +67,7 @@ impl Cluster {
             clock: Clock::new(),
             routing: RwLock::default(),
             topics: Mutex::default(),
+            redirect: Mutex::default(),
             failed: Mutex::default(),
             round_robin: AtomicUsize::new(transport::machine::random() as usize % 1_000),
             refreshes_requested: AtomicU64::new(0),
@@ -159,6 +163,17 @@ impl Cluster {
         self.refresh_soon();
     }
 
+    /// If a mirror's refusal names the owner of its link, sets out for that cluster and returns an error that is retried. Other errors
+    /// stay as they are. Admins do not use this: a command is meant for the cluster that it is sent to.
+    pub(crate) fn redirected(&self, error: ApiError) -> ApiError {
+        let Some(owner) = Owner::named_by(&error) else { return error };
+        if self.routing().cluster_id() != Some(owner.cluster) {
+            *self.0.redirect.lock() = Some(owner);
+            self.refresh_soon();
+        }
+        ApiError { code: ErrorCode::LinkClosed, hint: None, ..error }
+    }
+
     /// All nodes that can be asked, most likely to answer first: known brokers, then bootstrap addresses, then fenced brokers; those
     /// that failed are last.
     pub(crate) fn candidates(&self) -> Vec<Node> {
@@ -200,11 +215,55 @@ impl Cluster {
         }
     }
 
+    fn routing_timeout(&self) -> Duration {
+        Duration::from_millis(limits::ROUTING_TIMEOUT_MS.min(self.0.config.request_timeout_ms))
+    }
+
+    /// The address and answer of the owner that a mirror has named, if there is one and it answers. If not, the mirror will name one again.
+    async fn ask_owner(&self, request: &RoutingRequest) -> Option<(String, RoutingResponse)> {
+        let owner = self.0.redirect.lock().take()?;
+        let node = self.0.nodes.node(&owner.broker).ok()?;
+        let address = node.address();
+        match node.routing(request.clone(), self.routing_timeout()).await {
+            Ok(answer) if answer.cluster_id[..] == owner.cluster.as_bytes()[..] => return Some((address, answer)),
+            Ok(_) => tracing::debug!(target: LOG_TARGET, address, "this is not the owner that the mirror has named"),
+            Err(error) => tracing::debug!(target: LOG_TARGET, address, %error, "the owner of the link does not answer"),
+        }
+        None
+    }
+
+    /// The first answer that can be used. Bootstrap addresses may include those of a mirror, which must not win a race against a slow owner.
+    async fn ask_for_routing(&self, request: RoutingRequest) -> Result<(String, RoutingResponse), Error> {
+        let known = self.routing();
+        let call = |node: Node, request, within| -> BoxFuture<'static, Result<RoutingResponse, ApiError>> {
+            let (known, answer) = (known.clone(), node.routing(request, within));
+            Box::pin(async move {
+                let answer = answer.await?;
+                match known.admit(&answer) {
+                    Err(RoutingError::OtherCluster { expected, found }) => {
+                        Err(ApiError::bad(ErrorCode::WrongCluster, "cluster_id", found, expected))
+                    }
+                    _ => Ok(answer),
+                }
+            })
+        };
+        self.ask_any(request, call).await
+    }
+
     async fn fetch_routing(&self) -> Result<(), Error> {
         let topics: Vec<String> = self.0.topics.lock().iter().cloned().collect();
-        let (node, answer) = self.ask_any(RoutingRequest { topics, all: false }, Node::routing).await?;
+        let request = RoutingRequest { topics, all: false };
+        let of_owner = self.ask_owner(&request).await;
+        let is_redirected = of_owner.is_some();
+        let (node, answer) = match of_owner {
+            Some(answer) => answer,
+            None => self.ask_for_routing(request).await?,
+        };
         let mut routing = self.0.routing.write();
         let mut next = Routing::clone(&routing);
+        if is_redirected {
+            next.leave_for_owner(&answer);
+        }
         next.apply(answer).map_err(|error| match error {
             RoutingError::OtherCluster { expected, found } => {
                 Error::OtherCluster { node: node.clone(), expected: expected.to_string(), found: found.to_string() }
@@ -213,6 +272,9 @@ impl Cluster {
                 Error::Malformed { request: "routing", node: node.clone(), what: what.to_owned() }
             }
         })?;
+        if routing.cluster_id().is_some_and(|before| Some(before) != next.cluster_id()) {
+            tracing::info!(target: LOG_TARGET, node, "the client has moved to the cluster that owns the link of its topics");
+        }
         let changed = !next.agrees_with(&routing);
         *routing = Arc::new(next);
         drop(routing);
@@ -235,9 +297,9 @@ impl Cluster {
         if asked.is_empty() {
             return Err(self.no_candidates_error("connect"));
         }
-        let mut not_logged_in = None;
+        let mut refusal = None;
         let mut calls = FuturesUnordered::new();
-        let within = Duration::from_millis(limits::ROUTING_TIMEOUT_MS.min(self.0.config.request_timeout_ms));
+        let within = self.routing_timeout();
         let mut cause = "no address".to_owned();
         let ask = |node: Node| {
             let answer = call(node.clone(), request.clone(), within);
@@ -248,7 +310,7 @@ impl Cluster {
                 let Some(node) = waiting.next() else {
                     let waited_ms = self.0.clock.now() - start;
                     let unreachable = Error::Unreachable { asked: asked.join(","), waited_ms, cause };
-                    return Err(not_logged_in.unwrap_or(unreachable));
+                    return Err(refusal.unwrap_or(unreachable));
                 };
                 calls.push(ask(node));
             }
@@ -263,7 +325,10 @@ impl Cluster {
                             // A new user may not have reached this broker yet, so try the others.
                             if error.code == ErrorCode::NotLoggedIn {
                                 let (request, node) = ("log in", node.address());
-                                not_logged_in = Some(Error::Refused { request, node, error: Box::new(error) });
+                                refusal = Some(Error::Refused { request, node, error: Box::new(error) });
+                            } else if error.code == ErrorCode::WrongCluster {
+                                let (node, expected, found) = (node.address(), error.limit, error.value);
+                                refusal = Some(Error::OtherCluster { node, expected, found });
                             }
                             calls.extend(waiting.next().map(ask));
                         }

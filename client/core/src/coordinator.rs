@@ -33,6 +33,7 @@ impl Coordinator {
         loop {
             let node = self.node()?;
             let outcome = call(node.clone(), request.clone(), within).await;
+            let outcome = outcome.map_err(|error| self.unless_misdirected(node.endpoint(), error));
             self.cluster.record_outcome(node.endpoint(), outcome.as_ref().err());
             let error = match outcome {
                 Ok(answer) => {
@@ -49,10 +50,20 @@ impl Coordinator {
         }
     }
 
+    /// Turns a mirror's refusal into one that is retried, if the mirror names the owner, or was asked only because it is among the
+    /// bootstrap addresses and the client's own cluster is silent.
+    fn unless_misdirected(&self, asked: &Endpoint, error: ApiError) -> ApiError {
+        let error = self.cluster.redirected(error);
+        if error.code == ErrorCode::ReadOnlyMirror && self.cluster.routing().is_stranger(asked) {
+            return ApiError { code: ErrorCode::NotReachable, ..error };
+        }
+        error
+    }
+
     /// The coordinator, or any broker if it is not known.
     fn node(&self) -> Result<Node, ApiError> {
         let known = self.known.lock().clone();
-        match known {
+        match known.filter(|address| !self.cluster.routing().has_left(address)) {
             Some(address) => self.cluster.nodes().node(&address),
             None => {
                 let any = self.cluster.candidates().into_iter().next();
@@ -73,6 +84,8 @@ impl Coordinator {
             ErrorCode::NotReachable | ErrorCode::Timeout | ErrorCode::Internal | ErrorCode::ShuttingDown => {
                 *self.known.lock() = None;
             }
+            // Another cluster may have.
+            ErrorCode::LinkClosed => *self.known.lock() = None,
             _ => {}
         }
         error.code == ErrorCode::NotCoordinator && names_other

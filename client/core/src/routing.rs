@@ -1,13 +1,17 @@
 //! What the client knows about the cluster: brokers with their addresses, topics, and the leader of each partition.
 //! Brokers lag behind each other for moments after a change, so an older answer never replaces newer knowledge: a
 //! partition's leader epoch never falls while the topic id stays. Pure.
+//!
+//! A client uses one cluster at a time. It moves to another only along a cluster link, and only with all of its topics: when its own
+//! cluster sends it there, or when the other one owns the same topic ids in a later turn. It then begins anew, because broker ids,
+//! epochs and batch numbers of one cluster mean nothing in the other.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::data::v1 as pb;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -46,6 +50,20 @@ pub struct TopicInfo {
     pub max_message_bytes: usize,
     /// Number of the metadata batch that this comes from.
     as_of: u64,
+    claim: Claim,
+}
+
+/// A cluster's claim to a topic of a link. The higher one wins. The default stands for a topic without a link.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Claim {
+    turn: u64,
+    is_owner: bool,
+}
+
+impl Claim {
+    fn of(topic: &pb::RoutingTopic) -> Self {
+        Self { turn: topic.link_turn, is_owner: topic.link_turn > 0 && !topic.is_mirror }
+    }
 }
 
 impl TopicInfo {
@@ -90,6 +108,8 @@ pub struct Routing {
     batch_no: u64,
     brokers: BTreeMap<u32, BrokerInfo>,
     topics: BTreeMap<String, Arc<TopicInfo>>,
+    /// The brokers of the cluster that the client has left. Their late answers must not lead it back.
+    left: BTreeSet<Endpoint>,
 }
 
 impl Routing {
@@ -140,14 +160,59 @@ impl Routing {
             && self.topics.iter().all(|(name, topic)| other.topics.get(name).is_some_and(|o| same(topic, o)))
     }
 
+    /// Whether this is the address of a broker in the cluster that the client has left for the owner of a link.
+    pub(crate) fn has_left(&self, address: &Endpoint) -> bool {
+        self.left.contains(address)
+    }
+
+    /// Whether this address is known not to be that of a broker in the cluster.
+    pub(crate) fn is_stranger(&self, address: &Endpoint) -> bool {
+        self.cluster.is_some() && self.brokers.values().all(|broker| broker.address != *address)
+    }
+
+    /// Each known topic, and the same topic in an answer.
+    fn paired<'a>(
+        &'a self,
+        answer: &'a pb::RoutingResponse,
+    ) -> impl Iterator<Item = (&'a TopicInfo, Option<&'a pb::RoutingTopic>)> {
+        let by_id: BTreeMap<&[u8], _> = answer.topics.iter().map(|topic| (&topic.topic_id[..], topic)).collect();
+        self.topics.values().map(move |known| (&**known, by_id.get(&known.id.as_bytes()[..]).copied()))
+    }
+
+    /// The cluster that an answer comes from. Errors: it is another one, which has not taken over all known topics.
+    pub(crate) fn admit(&self, answer: &pb::RoutingResponse) -> Result<Uuid, RoutingError> {
+        let found =
+            Uuid::from_slice(&answer.cluster_id).map_err(|_| RoutingError::Malformed("cluster id is not a uuid"))?;
+        let Some(expected) = self.cluster.filter(|expected| *expected != found) else { return Ok(found) };
+        let is_taken_over = |(known, theirs): (&TopicInfo, Option<&pb::RoutingTopic>)| {
+            theirs.map(Claim::of).is_some_and(|claim| claim.is_owner && claim > known.claim)
+        };
+        if !self.topics.is_empty() && self.paired(answer).all(is_taken_over) {
+            return Ok(found);
+        }
+        Err(RoutingError::OtherCluster { expected, found })
+    }
+
+    /// Forgets the cluster in favour of the one that has sent this answer, because a mirror has named that as its owner. It stays if
+    /// it has a topic that is in no link: in the other cluster, that name would stand for another topic.
+    pub(crate) fn leave_for_owner(&mut self, answer: &pb::RoutingResponse) {
+        let is_other = self.cluster.is_some_and(|cluster| cluster.as_bytes()[..] != answer.cluster_id[..]);
+        let are_linked = self.paired(answer).all(|(known, theirs)| theirs.is_some() || known.claim.turn > 0);
+        if is_other && are_linked {
+            self.leave();
+        }
+    }
+
+    fn leave(&mut self) {
+        let left = self.brokers.values().map(|broker| broker.address.clone()).collect();
+        *self = Self { left, ..Self::default() };
+    }
+
     /// Merges an answer into the routing, except for the parts that are older than what is known.
     pub fn apply(&mut self, answer: pb::RoutingResponse) -> Result<(), RoutingError> {
-        let cluster =
-            Uuid::from_slice(&answer.cluster_id).map_err(|_| RoutingError::Malformed("cluster id is not a uuid"))?;
-        if let Some(expected) = self.cluster
-            && expected != cluster
-        {
-            return Err(RoutingError::OtherCluster { expected, found: cluster });
+        let cluster = self.admit(&answer)?;
+        if self.cluster.is_some_and(|known| known != cluster) {
+            self.leave();
         }
         if answer.incarnation < self.incarnation {
             return Ok(());
@@ -172,6 +237,7 @@ impl Routing {
 
     fn update_broker(&mut self, broker: pb::RoutingBroker, newer: bool) {
         let Some(address) = broker.client.and_then(|e| Endpoint::try_from(e).ok()) else { return };
+        self.left.remove(&address);
         let info = BrokerInfo { address, locality: broker.locality, fenced: broker.fenced };
         if newer {
             self.brokers.insert(broker.id, info);
@@ -190,6 +256,7 @@ impl Routing {
             return Ok(());
         }
         let id = Uuid::from_slice(&topic.topic_id).map_err(|_| RoutingError::Malformed("topic id is not a uuid"))?;
+        let claim = known.filter(|_| !newer).map_or(Claim::of(&topic), |known| known.claim);
         let mut listed = topic.partitions;
         listed.sort_by_key(|p| p.partition);
         if (0..).zip(&listed).any(|(number, p)| p.partition != number) {
@@ -207,12 +274,15 @@ impl Routing {
         }
         let as_of = known.filter(|k| k.id == id).map_or(batch_no, |k| k.as_of.max(batch_no));
         let max_message_bytes = (topic.max_message_bytes as usize).min(MAX_BATCH_BYTES_CEILING);
-        self.topics.insert(topic.name, Arc::new(TopicInfo { id, partitions, max_message_bytes, as_of }));
+        self.topics.insert(topic.name, Arc::new(TopicInfo { id, partitions, max_message_bytes, as_of, claim }));
         Ok(())
     }
 
     /// Applies the leader hint of a refusal: this broker leads the partition in that epoch. Returns whether the routing changed.
     pub fn follow(&mut self, topic: &str, partition: u32, broker: u32, address: Option<Endpoint>, epoch: u32) -> bool {
+        if address.as_ref().is_some_and(|address| self.has_left(address)) {
+            return false;
+        }
         let Some(known) = self.topics.get_mut(topic) else { return false };
         let Some(state) = known.partitions.get(partition as usize) else { return false };
         let better = epoch > state.epoch || (epoch == state.epoch && state.leader.is_none());

@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use protocol::batch::{Header, stamp};
 use protocol::error::{ApiError, ErrorCode, Hint};
+use protocol::redirect::Owner;
 use protocol::rpc::commands::{AdminCommand, AdminOutcome};
 use protocol::rpc::convert::{uuid, uuid_bytes};
 use protocol::rpc::pb::admin::v1::admin_server::Admin;
@@ -117,11 +118,26 @@ pub(crate) struct World {
     /// The broker and the leader epoch of all fetches.
     pub(crate) fetched: Vec<(u32, i64)>,
     pub(crate) cut_off: Option<CutOff>,
+    /// The turn of the link that all topics are in; 0: there is none.
+    pub(crate) link_turn: u64,
+    pub(crate) is_mirror: bool,
+    /// The owner that a mirror names when it refuses.
+    pub(crate) owner: Option<Owner>,
     pub(crate) coordinator: groups::Coordinator,
     pub(crate) txn: txn::Transactions,
 }
 
 impl World {
+    /// Refuses writers and group members at a mirror.
+    fn writable(&self) -> Result<(), ApiError> {
+        let refusal = ApiError::new(ErrorCode::ReadOnlyMirror, "this is a mirror");
+        match &self.owner {
+            _ if !self.is_mirror => Ok(()),
+            Some(owner) => Err(owner.add_to(refusal)),
+            None => Err(refusal),
+        }
+    }
+
     fn by_id(&mut self, id: Uuid) -> Result<&mut Topic, ApiError> {
         let gone = || ApiError::bad(ErrorCode::UnknownTopic, "topic_id", id, "a topic that exists");
         self.topics.values_mut().find(|t| t.id == id).ok_or_else(gone)
@@ -193,6 +209,9 @@ impl Fake {
             fetch_requests: 0,
             fetched: Vec::new(),
             cut_off: None,
+            link_turn: 0,
+            is_mirror: false,
+            owner: None,
             coordinator: groups::Coordinator::default(),
             txn: txn::Transactions::default(),
         };
@@ -314,7 +333,8 @@ impl Node {
         world.produce_requests += 1;
         let fault = world.faults.pop_front();
         let max = world.topics.values().map(|t| t.max_message_bytes as usize).max().unwrap_or(0);
-        let led = world.led(self.id, &request.topic_id, request.partition, request.leader_epoch);
+        let writable = world.writable();
+        let led = writable.and(world.led(self.id, &request.topic_id, request.partition, request.leader_epoch));
         let leader_epoch = led.as_ref().map_or(0, |partition| partition.epoch);
         let state = data::DataState { node_id: self.id, leader_epoch, ..Default::default() };
         let refuse = |error: ApiError| {
@@ -517,8 +537,8 @@ impl data::data_server::Data for Node {
                 topic_id: uuid_bytes(topic.id),
                 max_message_bytes: topic.max_message_bytes,
                 error: None,
-                link_turn: 0,
-                is_mirror: false,
+                link_turn: world.link_turn,
+                is_mirror: world.is_mirror,
                 partitions: (0_u32..)
                     .zip(&topic.partitions)
                     .map(|(partition, p)| data::RoutingPartition {

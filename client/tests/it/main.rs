@@ -7,6 +7,7 @@ mod consumer;
 mod fake;
 mod groups;
 mod leader;
+mod links;
 #[path = "../../../integration-tests/shared/panics.rs"]
 mod panics;
 mod producer;

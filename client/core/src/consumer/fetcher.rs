@@ -164,7 +164,7 @@ impl Fetcher {
             self.call(broker, list_offsets(cluster.clone(), work, self.shared.config.committed_only));
         }
         for (broker, work) in fetches {
-            let request = self.fetch_request(&work);
+            let request = self.fetch_request(&routing, &work);
             self.call(broker, fetch(cluster.clone(), work, request));
         }
     }
@@ -174,7 +174,7 @@ impl Fetcher {
         self.calls.push(Box::pin(async move { (broker, answers.await) }));
     }
 
-    fn fetch_request(&self, work: &[Routed]) -> pb::FetchRequest {
+    fn fetch_request(&self, routing: &Routing, work: &[Routed]) -> pb::FetchRequest {
         let config = &self.shared.config;
         let partition = |(work, leader): &Routed| {
             let Ask::Records { offset, last_epoch } = work.ask else { unreachable!("only records are fetched") };
@@ -192,7 +192,7 @@ impl Fetcher {
             min_bytes: config.fetch_min_bytes as u32,
             max_bytes: config.fetch_max_bytes as u32,
             partitions: work.iter().map(partition).collect(),
-            cluster_id: self.shared.cluster.routing().cluster_id().map(uuid_bytes).unwrap_or_default(),
+            cluster_id: routing.cluster_id().map(uuid_bytes).unwrap_or_default(),
             committed_only: config.committed_only,
         }
     }
@@ -278,13 +278,18 @@ async fn ask<P, F: Future<Output = Result<Vec<P>, ApiError>>>(
     let mut found: BTreeMap<_, _> = match outcome {
         Ok(partitions) => partitions.into_iter().map(read).collect(),
         Err(error) => {
+            let error = cluster.redirected(error);
             return work.into_iter().map(|(work, _)| (work, Answer::Failed(error.clone(), None))).collect();
         }
     };
     let missing = "the answer does not contain this partition";
     let answer = |(work, leader): Routed| {
-        let answer = found.remove(&(uuid_bytes(leader.topic_id), work.key.partition));
-        (work, answer.unwrap_or_else(|| Answer::Failed(ApiError::new(ErrorCode::OperationNotAttempted, missing), None)))
+        let answer = match found.remove(&(uuid_bytes(leader.topic_id), work.key.partition)) {
+            Some(Answer::Failed(error, marks)) => Answer::Failed(cluster.redirected(error), marks),
+            Some(answer) => answer,
+            None => Answer::Failed(ApiError::new(ErrorCode::OperationNotAttempted, missing), None),
+        };
+        (work, answer)
     };
     work.into_iter().map(answer).collect()
 }

@@ -26,6 +26,8 @@ use uuid::Uuid;
 pub(super) struct Outgoing {
     pub(super) batch: Batch<Ticket>,
     pub(super) topic: Arc<str>,
+    /// The leader's cluster. The client may have moved to another one by the time that the batch is sent.
+    pub(super) cluster_id: Option<Uuid>,
     pub(super) topic_id: Uuid,
     pub(super) epoch: u32,
 }
@@ -161,7 +163,7 @@ impl<'a> Session<'a> {
         let correlation = self.next_correlation;
         self.next_correlation += 1;
         let cluster_id = match correlation {
-            0 => cluster.routing().cluster_id().map(uuid_bytes).unwrap_or_default(),
+            0 => out.cluster_id.map(uuid_bytes).unwrap_or_default(),
             _ => Default::default(),
         };
         let request = ProduceRequest {
@@ -196,7 +198,8 @@ impl<'a> Session<'a> {
         self.answered = true;
         let Some(pending) = self.take_pending(answer.correlation) else {
             // The attempt was given up, or acks=0. An error means that the routing may be old.
-            if answer.error.is_some() {
+            if let Some(error) = answer.error {
+                self.link.cluster.redirected(error.into());
                 self.link.cluster.refresh_soon();
             }
             return;
@@ -207,7 +210,7 @@ impl<'a> Session<'a> {
                 let (leader_epoch, broker) = answer.state.map(|state| (state.leader_epoch, state.node_id)).unzip();
                 AttemptEnd::Written(Receipt { base_offset, leader_epoch, broker })
             }
-            Some(error) => AttemptEnd::Refused(error),
+            Some(error) => AttemptEnd::Refused(self.link.cluster.redirected(error)),
         };
         self.link.end(pending.out, end);
     }

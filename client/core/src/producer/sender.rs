@@ -234,7 +234,13 @@ impl Sender {
             };
             let Some(mut batch) = self.take(key, Some(leader.topic_id)) else { continue };
             batch.limit(info.max_message_bytes);
-            let out = Outgoing { batch, topic, topic_id: leader.topic_id, epoch: leader.epoch };
+            let out = Outgoing {
+                batch,
+                topic,
+                cluster_id: routing.cluster_id(),
+                topic_id: leader.topic_id,
+                epoch: leader.epoch,
+            };
             self.hand_over((leader.broker, leader.address), out);
         }
     }

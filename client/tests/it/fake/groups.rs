@@ -104,6 +104,7 @@ fn read(parts: &[TopicPartitions]) -> BTreeSet<At> {
 impl World {
     /// A group, if this broker coordinates it.
     fn group(&mut self, me: u32, name: &str) -> Result<&mut Group, Status> {
+        self.writable()?;
         let (broker, address) = (self.coordinator.broker, self.addresses[&self.coordinator.broker]);
         if broker != me {
             let (host, port) = (address.ip().to_string(), address.port());

@@ -1,0 +1,103 @@
+//! Producers and consumers follow a cluster link to its owner. The two fake clusters copy nothing; tests put records where they need them.
+
+use crate::fake::{Fake, Watched};
+use client::{Compression, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, Start};
+use protocol::batch::BatchBuilder;
+use protocol::error::ErrorCode;
+use protocol::metadata::record::Endpoint;
+use protocol::redirect::Owner;
+use std::time::Duration;
+
+/// The owner of topic `t` in turn 1, and its mirror.
+async fn linked() -> (Watched, Watched) {
+    let (east, west) = (Fake::start(1).await, Fake::start(1).await);
+    east.topic("t", 1);
+    west.topic("t", 1);
+    let id = east.world.lock().topics["t"].id;
+    west.world.lock().topics.get_mut("t").unwrap().id = id;
+    set_role(&east, 1, false);
+    set_role(&west, 1, true);
+    (east, west)
+}
+
+fn set_role(cluster: &Fake, turn: u64, is_mirror: bool) {
+    let mut world = cluster.world.lock();
+    (world.link_turn, world.is_mirror) = (turn, is_mirror);
+    world.batch_no += 1;
+}
+
+fn redirect(mirror: &Fake, owner: &Fake) {
+    let owner = owner.world.lock();
+    let broker = Endpoint { host: owner.addresses[&1].ip().to_string(), port: owner.addresses[&1].port() };
+    mirror.world.lock().owner = Some(Owner { cluster: owner.cluster_id, broker });
+}
+
+fn batch(value: &str) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(Compression::Lz4);
+    builder.push(1_000, None, Some(value.as_bytes()), &[]).unwrap();
+    builder.build().unwrap()
+}
+
+fn producer(bootstrap: &str) -> Producer {
+    Producer::new(ProducerConfig::new(bootstrap).unwrap().set("linger.ms", "1").unwrap())
+}
+
+async fn write(producer: &Producer, value: &str) {
+    producer.send(ProducerRecord::new("t", value.to_owned())).await.unwrap().await.unwrap();
+}
+
+async fn read(consumer: &mut Consumer) -> (u64, String) {
+    let record = tokio::time::timeout(Duration::from_secs(10), consumer.recv()).await.expect("in time").unwrap();
+    (record.offset, String::from_utf8(record.value.unwrap().to_vec()).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_producer_follows_a_switchover_to_a_cluster_that_it_has_never_heard_of() {
+    let (east, west) = linked().await;
+    let producer = producer(&east.bootstrap());
+    write(&producer, "before").await;
+    west.append("t", 0, &east.with("t", 0, |p| p.batches[0].clone()));
+    redirect(&east, &west);
+    set_role(&west, 2, false);
+    set_role(&east, 2, true);
+    write(&producer, "after").await;
+    assert_eq!(east.with("t", 0, |p| p.values()), ["before"]);
+    assert_eq!(west.with("t", 0, |p| p.values()), ["before", "after"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_that_names_no_owner_refuses_for_good() {
+    let (_east, west) = linked().await;
+    let producer = producer(&west.bootstrap());
+    let failure = producer.send(ProducerRecord::new("t", "no".to_owned())).await.unwrap().await.unwrap_err();
+    assert_eq!(failure.error.code(), Some(ErrorCode::ReadOnlyMirror));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_member_is_sent_to_the_owner() {
+    let (east, west) = linked().await;
+    redirect(&west, &east);
+    east.append("t", 0, &batch("only at the owner"));
+    let config = ConsumerConfig::new(&west.bootstrap()).unwrap().set("auto.offset.reset", "earliest").unwrap();
+    let mut consumer = Consumer::new(config);
+    consumer.subscribe("t", "g").await.unwrap();
+    assert_eq!(read(&mut consumer).await, (0, "only at the owner".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_whose_region_is_lost_goes_on_after_the_failover() {
+    let (east, west) = linked().await;
+    for cluster in [&east, &west] {
+        cluster.append("t", 0, &batch("before"));
+    }
+    // So that the consumer begins at the owner.
+    west.kill(1).await;
+    let mut consumer = Consumer::new(ConsumerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap());
+    consumer.assign("t", None, Start::Earliest).await.unwrap();
+    assert_eq!(read(&mut consumer).await, (0, "before".to_owned()));
+    west.restart(1).await;
+    east.kill(1).await;
+    set_role(&west, 2, false);
+    west.append("t", 0, &batch("after"));
+    assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
+}
