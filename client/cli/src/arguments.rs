@@ -1,4 +1,4 @@
-//! Values of arguments as people type them: durations, starting points, `KEY=VALUE`, partitions.
+//! Values of arguments as people type them: durations, rates, starting points, `KEY=VALUE`, partitions.
 
 use client_core::consumer::Start;
 use std::fmt::{self, Display, Formatter};
@@ -11,6 +11,34 @@ pub(super) fn duration_ms(text: &str) -> Result<u64, String> {
     let duration = seconds.or_else(|_| humantime::parse_duration(text));
     let ms = duration.map_err(|e| format!("{e}; write 500ms, 10s, 2m or 1h"))?.as_millis();
     u64::try_from(ms).ok().filter(|ms| *ms > 0).ok_or_else(|| "it must be longer than 0".to_owned())
+}
+
+/// Like [`duration_ms`], and reads `off` as 0.
+pub(super) fn duration_ms_or_off(text: &str) -> Result<u64, String> {
+    if text == "off" { Ok(0) } else { duration_ms(text).map_err(|error| format!("{error}, or off")) }
+}
+
+/// Reads bytes per second, such as `100MiB` or `10MB/s`, and `off` as 0.
+pub(super) fn rate_or_off(text: &str) -> Result<u64, String> {
+    if text == "off" {
+        return Ok(0);
+    }
+    let size = text.strip_suffix("/s").unwrap_or(text);
+    let digits = size.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let scale: Option<u64> = match &size[digits.len()..] {
+        "" | "B" => Some(1),
+        "KiB" => Some(1 << 10),
+        "MiB" => Some(1 << 20),
+        "GiB" => Some(1 << 30),
+        "kB" | "KB" => Some(1_000),
+        "MB" => Some(1_000_000),
+        "GB" => Some(1_000_000_000),
+        _ => None,
+    };
+    let bytes = digits.parse::<u64>().ok().zip(scale).and_then(|(number, scale)| number.checked_mul(scale));
+    bytes
+        .filter(|bytes| *bytes > 0)
+        .ok_or_else(|| "write bytes per second, such as 512KiB or 100MiB, or off".to_owned())
 }
 
 /// Reads where to start: `earliest`, `latest`, an offset, `-2h` (ago), `@1700000000000` (ms since 1970) or `2026-11-21T10:00:00`
@@ -108,6 +136,16 @@ mod tests {
         assert_eq!(duration_ms("3"), Ok(3_000));
         assert_eq!(duration_ms("250ms"), Ok(250));
         assert!(duration_ms("0").is_err());
+    }
+
+    #[test]
+    fn only_the_word_off_lifts_a_limit() {
+        assert_eq!(["off", "30s"].map(duration_ms_or_off), [Ok(0), Ok(30_000)]);
+        assert_eq!(["off", "100MiB", "10MB/s", "7"].map(rate_or_off), [Ok(0), Ok(100 << 20), Ok(10_000_000), Ok(7)]);
+        assert!(duration_ms_or_off("0").is_err());
+        for bad in ["0", "", "MiB", "1Mbit", "-1", "99999999999999GiB"] {
+            assert!(rate_or_off(bad).is_err(), "{bad}");
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub enum Exit {
     Usage = 2,
     /// A check failed: the cluster is not healthy, nodes differ, data is damaged.
     ConditionFalse = 3,
-    /// The topic, partition, broker, group or transactional id does not exist.
+    /// The topic, partition, broker, group, transactional id, link or peer does not exist.
     NotFound = 4,
     /// Not authorized.
     Denied = 5,
@@ -149,7 +149,9 @@ pub(super) fn exit_of(code: ErrorCode) -> Exit {
         | E::UnknownBroker
         | E::UnknownGroup
         | E::UnknownTransactionalId
-        | E::UnknownUser => Exit::NotFound,
+        | E::UnknownUser
+        | E::UnknownLink
+        | E::UnknownPeer => Exit::NotFound,
         E::InvalidRequest
         | E::InvalidName
         | E::InvalidReplication
@@ -160,9 +162,12 @@ pub(super) fn exit_of(code: ErrorCode) -> Exit {
         | E::VoterNotCaughtUp
         | E::RefusedBySafetyRule
         | E::EligibleLeadersNotAvailable
-        | E::GroupInUse => Exit::Refused,
-        E::NotAuthorized | E::NotLoggedIn => Exit::Denied,
-        E::Timeout | E::OutcomeUnknown | E::NotReachable | E::NotController => Exit::Unreachable,
+        | E::GroupInUse
+        | E::ReadOnlyMirror
+        | E::LinkClash
+        | E::WrongLinkState => Exit::Refused,
+        E::NotAuthorized | E::NotLoggedIn | E::PeerRefused => Exit::Denied,
+        E::Timeout | E::OutcomeUnknown | E::NotReachable | E::NotController | E::PeerUnreachable => Exit::Unreachable,
         _ => Exit::Other,
     }
 }
@@ -198,6 +203,14 @@ fn advice_for(code: ErrorCode) -> Option<&'static str> {
         E::EligibleLeadersNotAvailable => "`seawall explain partition TOPIC/PARTITION` says why",
         E::VoterNotCaughtUp => "start that controller, check its log and its address, then repeat the command",
         E::MembershipInProgress => "wait for the other change; `seawall quorum status` shows it",
+        E::UnknownLink | E::LinkClash => "`seawall link list` lists the links",
+        E::WrongLinkState => "`seawall link describe NAME` shows its state; check that -b names the right cluster",
+        E::ReadOnlyMirror => "use the cluster that owns the link; `seawall link list` names it as the peer",
+        E::UnknownPeer => "set peer.NAME.bootstrap in the configuration of every broker; no restart is needed",
+        E::PeerUnreachable => {
+            "check peer.NAME.bootstrap, and that the brokers here reach the addresses that the peer advertises"
+        }
+        E::PeerRefused => "check the peer.NAME.* settings of the brokers here, and the ACLs of that login at the peer",
         _ => return None,
     })
 }

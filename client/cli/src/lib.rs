@@ -23,6 +23,7 @@ mod group;
 mod group_reset;
 mod health;
 mod lines;
+mod link;
 mod maintenance;
 mod metadata;
 mod moves;
@@ -77,6 +78,9 @@ pub enum Command {
     /// Show what the loss of each data centre and rack would cost, evacuate one, and go on without one
     #[command(subcommand)]
     Dc(dc::Verb),
+    /// Mirror topics from another cluster, and switch over or fail over to the mirror
+    #[command(subcommand, alias = "links")]
+    Link(link::Verb),
     /// Describe and move partitions, and elect their leaders
     #[command(subcommand, alias = "partitions")]
     Partition(partition::Verb),
@@ -134,6 +138,7 @@ pub async fn perform(command: Command, globals: Globals) -> Exit {
         Command::Quorum(verb) => quorum::run(verb, &context).await,
         Command::Broker(verb) => broker::run(verb, &context).await,
         Command::Dc(verb) => dc::run(verb, &context).await,
+        Command::Link(verb) => link::run(verb, &context).await,
         Command::Partition(verb) => partition::run(verb, &context).await,
         Command::Balance(verb) => balance::run(verb, &context).await,
         Command::User(verb) => access::user::run(verb, &context).await,

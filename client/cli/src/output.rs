@@ -96,6 +96,11 @@ pub(super) fn size(bytes: u64) -> String {
     if bytes < 1_024 { format!("{bytes} B") } else { format!("{:.2} {}", scaled.0, scaled.1) }
 }
 
+/// A time in seconds, such as `0.8 s`, or `unknown`.
+pub(super) fn seconds(seconds: Option<f64>) -> String {
+    seconds.map_or_else(|| "unknown".to_owned(), |seconds| format!("{seconds:.1} s"))
+}
+
 /// `1 partition`, `2 partitions`.
 pub(super) fn counted(count: impl Display, what: &str) -> String {
     let count = count.to_string();

@@ -209,9 +209,28 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
         if view.topics.is_empty() {
             eprintln!("there are no topics; `seawall topic create NAME` creates one");
         }
-        let row = |t: &Topic| cells(&[&t.name, &t.partition_count, &t.replication_factor, &config_text(&t.configs)]);
-        table(&["name", "partitions", "replicas", "configs"], view.topics.iter().map(row))
+        list_text(&view.topics)
     })
+}
+
+/// The column for links is left out if no topic is in one.
+fn list_text(topics: &[Topic]) -> String {
+    let has_links = topics.iter().any(|topic| topic.link.is_some());
+    let row = |t: &Topic| {
+        let mut row = cells(&[&t.name, &t.partition_count, &t.replication_factor]);
+        row.extend(has_links.then(|| link_text(t).unwrap_or_else(|| "-".to_owned())));
+        row.push(config_text(&t.configs));
+        row
+    };
+    let mut columns = vec!["name", "partitions", "replicas"];
+    columns.extend(has_links.then_some("link"));
+    columns.push("configs");
+    table(&columns, topics.iter().map(row))
+}
+
+fn link_text(topic: &Topic) -> Option<String> {
+    let role = if topic.is_mirror { "read-only mirror" } else { "owner" };
+    topic.link.as_ref().map(|link| format!("{link} ({role})"))
 }
 
 async fn describe(arguments: Describe, context: &Context) -> Result<Exit, Failure> {
@@ -288,6 +307,7 @@ fn describe_text(topic: &Topic) -> String {
         ("partitions", topic.partition_count.to_string()),
         ("replicas", factor_text(topic)),
     ];
+    head.extend(link_text(topic).map(|text| ("link", text)));
     head.extend(goal_text(topic).map(|text| ("goal", text)));
     head.extend([("durability", durability_text(topic)), ("configs", config_text(&topic.configs))]);
     let mut text = format!("{}\n{}", facts(&head), partitions_text(&topic.partitions));

@@ -246,6 +246,20 @@ pub const FAILOVER_STEP_MS: u64 = 30_000;
 /// Time between two surveys while `dc failover` waits, ms.
 pub const FAILOVER_POLL_MS: u64 = 200;
 
+/// Time between two questions about a switch of a link, ms. Writes wait for the switch, and scripts for the command.
+pub const LINK_POLL_MS: u64 = 100;
+
+/// How long a switch may be missing from its link's description before the client stops waiting for it, ms: longer than a former
+/// coordinator may go on answering.
+pub const LINK_SWITCH_UNSEEN_MS: u64 = 10_000;
+
+/// Default timeout of the commands that change a link, ms. They wait for the other cluster, and the broker's own error for a peer that
+/// does not answer has to arrive first.
+pub const LINK_COMMAND_MS: u64 = 30_000;
+
+/// Partitions that the table of a switch lists. The JSON has all.
+pub const LINK_OUTCOMES_SHOWN_MAX: usize = 50;
+
 /// Number of nodes that `quorum recover` asks at most: every controller and broker of a large cluster.
 pub const RECOVERY_NODES_MAX: usize = 1_000;
 

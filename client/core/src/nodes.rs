@@ -15,8 +15,8 @@ use protocol::metadata::{image::MetadataImage, snapshot::SnapshotDecoder};
 use protocol::rpc::commands::AdminRequest;
 use protocol::rpc::convert::from_status;
 use protocol::rpc::pb::{
-    admin::v1 as admin, data::v1 as data, diagnosis::v1 as diagnosis, groups::v1 as groups, recovery::v1 as recovery,
-    txn::v1 as txn,
+    admin::v1 as admin, data::v1 as data, diagnosis::v1 as diagnosis, groups::v1 as groups, links::v1 as links,
+    recovery::v1 as recovery, txn::v1 as txn,
 };
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -122,6 +122,11 @@ calls! {
     txn::list_transactions via txn_client(ListTransactionsRequest) -> ListTransactionsResponse;
     txn::describe_transaction via txn_client(DescribeTransactionRequest) -> DescribeTransactionResponse;
     txn::abort_transaction via txn_client(AbortTransactionRequest) -> AbortTransactionResponse;
+    links::describe_links via links_client(DescribeLinksRequest) -> DescribeLinksResponse;
+    links::create_link via links_client(CreateLinkRequest) -> CreateLinkResponse;
+    links::alter_link via links_client(AlterLinkRequest) -> AlterLinkResponse;
+    links::delete_link via links_client(DeleteLinkRequest) -> DeleteLinkResponse;
+    links::switch_link via links_client(SwitchLinkRequest) -> SwitchLinkResponse;
     admin::describe_topics via admin_client(DescribeTopicsRequest) -> DescribeTopicsResponse;
     admin::describe_configs via admin_client(DescribeConfigsRequest) -> DescribeConfigsResponse;
     admin::describe_cluster via admin_client(DescribeClusterRequest) -> DescribeClusterResponse;

@@ -4,6 +4,7 @@
 
 mod older_controller;
 
+use super::link::LinkFigures;
 use super::{each, outage};
 use client_core::admin::{Diagnosed, wire};
 use client_core::{Admin, Error};
@@ -16,6 +17,9 @@ pub struct Health {
     pub healthy: bool,
     /// Worst first.
     pub findings: Vec<Finding>,
+    /// The cluster links, by name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub links: Vec<LinkFigures>,
     /// The number of brokers; 0 if no node describes the cluster.
     #[serde(skip)]
     pub brokers: usize,
@@ -26,7 +30,8 @@ pub struct Health {
 impl Health {
     pub fn new(cluster: &wire::DescribeClusterResponse, findings: Vec<Finding>) -> Self {
         let (brokers, partitions) = (cluster.brokers.len(), cluster.partitions);
-        Self { healthy: is_healthy(&findings), findings, brokers, partitions }
+        let links = cluster.health.as_ref().map(|health| each(&health.links)).unwrap_or_default();
+        Self { healthy: is_healthy(&findings), findings, links, brokers, partitions }
     }
 
     /// Also succeeds if the controllers cannot make decisions.
@@ -66,7 +71,7 @@ impl Health {
             "no leaders are elected and nothing can be changed; present leaders accept acks=all for `lease.grace.ms`";
         let [kind, level, what, cost, next] = [kind, "broken", what, cost, next].map(str::to_owned);
         let finding = Finding { kind, level, what, why, cost, next, ..Finding::default() };
-        Self { healthy: false, findings: vec![finding], brokers: 0, partitions: 0 }
+        Self { healthy: false, findings: vec![finding], links: Vec::new(), brokers: 0, partitions: 0 }
     }
 }
 

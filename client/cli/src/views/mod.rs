@@ -21,6 +21,7 @@ pub mod explain;
 pub mod failover;
 pub mod group;
 pub mod health;
+pub mod link;
 pub mod metadata;
 pub mod moves;
 pub mod offset_reset;

@@ -1,7 +1,7 @@
 //! Pins the JSON of every view, which scripts rely on: names, order of keys, types of numbers, and what is null or absent.
 
 use super::*;
-use client_core::admin::{wire, wire_groups, wire_txn};
+use client_core::admin::{wire, wire_groups, wire_link, wire_links, wire_txn};
 use client_core::{ConsumerRecord, Error, RecordHeader, Start};
 use protocol::rpc::pb::data::v1::{DescribeReplicaResponse, FollowerState};
 
@@ -313,6 +313,53 @@ fn status_and_health_of_the_cluster() {
 }
 
 #[test]
+fn links() {
+    let terms = wire::LinkTerms { topics: vec!["t*".into()], max_lag_ms: 30_000, ..Default::default() };
+    let [name, state, peer_cluster] = ["dr", "mirroring", "c"].map(String::from);
+    let link =
+        wire::LinkRecord { id: id(), name, state, peer_cluster, turn: 1, terms: Some(terms), ..Default::default() };
+    let partitions = vec![wire_links::PartitionStatus { state: 2, cut: Some(4), ..Default::default() }];
+    let described = wire_links::LinkDescription {
+        link: Some(link),
+        lag_records: Some(5),
+        rpo_ms: Some(1_500),
+        topic_status: vec![wire_links::TopicStatus { name: "t".into(), partitions, ..Default::default() }],
+        problems: vec![wire::LinkProblem {
+            kind: "k".into(),
+            is_critical: true,
+            message: "m".into(),
+            cure: "c".into(),
+        }],
+        ..Default::default()
+    };
+    assert_json(
+        &link::Link::from(&described),
+        r#"{"bytes_per_second":0,"delayed":[],"group_count":0,"id":<id>,"lag_records":5,"last_switch":null,"max_lag_seconds":30.0,
+        "name":"dr","partition_count":0,"patterns":{"excluded_topics":[],"groups":[],"topics":["t*"],"transactional_ids":[],"users":[]},
+        "paused":false,"peer":null,"peer_cluster":"c","peer_kind":"seawall","peer_silent_seconds":null,
+        "problems":[{"kind":"k","level":"broken","next":"c","what":"m"}],"redirect":false,"rpo_seconds":1.5,"state":"mirroring",
+        "throttle_bytes_per_second":null,"topic_count":0,"topics":[{"complete":false,"lag_records":null,"name":"t","partition_count":0,
+        "partitions":[{"cut":4,"detail":null,"high_watermark":null,"partition":0,"peer_high_watermark":null,"state":"diverged"}]}],
+        "turn":1}"#,
+    );
+    let outcomes = vec![wire_links::PartitionOutcome { topic: "t".into(), end: 9, ..Default::default() }];
+    let report = wire_links::SwitchReport { kind: 2, has_ended: true, outcomes, ..Default::default() };
+    assert_json(
+        &link::Switch::from(&report),
+        r#"{"aborted_transactions":0,"atomic":false,"began_ms":0,"dry_run":false,"ended":true,"failure":null,"group_count":0,
+        "kind":"failover","lost_records":0,"partition_count":0,"partitions":[{"aborted_transactions":0,"end":9,"incomplete":false,
+        "lost_records":0,"partition":0,"rewound_records":0,"topic":"t","waiting":false}],"rewound_records":0,"rpo_seconds":null,
+        "step":null,"took_ms":0,"turn":0,"warnings":[]}"#,
+    );
+    let gaps = vec![wire_link::Gap { kind: "acl".into(), is_blocking: true, ..Default::default() }];
+    assert_json(
+        &link::LinkCheck::new(None, "east", true, wire_links::CreateLinkResponse { gaps, ..Default::default() }),
+        r#"{"created":false,"gaps":[{"blocking":true,"kind":"acl","message":"","subject":""}],"groups":[],"partition_count":0,
+        "peer":"east","peer_cluster":"","peer_kind":"seawall","possible":false,"topics":[]}"#,
+    );
+}
+
+#[test]
 fn upgrades() {
     let nodes = vec![
         wire::NodeSupport { controller: true, id: 1, highest: 3, runs: true },
@@ -603,6 +650,8 @@ fn gathering_is_send(admin: &client_core::Admin, consumer: &client_core::Consume
     is_send(group::GroupList::gather(admin));
     is_send(group::LagList::gather(admin, consumer, Vec::new()));
     is_send(health::Health::gather(admin));
+    is_send(link::LinkList::gather(admin));
+    is_send(link::Link::gather(admin, "dr", true));
     is_send(metadata::MetadataHashes::gather(admin));
     is_send(moves::FinishedMove::gather(admin, "", 0, &[]));
     is_send(moves::MoveStatus::gather(admin));

@@ -67,6 +67,12 @@ pub struct Topic {
     /// What the ISR of every partition has to span two of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<String>,
+    /// The cluster link that it belongs to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
+    /// Whether the link's other cluster owns it, so that it can only be read here.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_mirror: bool,
     /// The configs that are set on the topic itself.
     #[serde(serialize_with = "as_object")]
     pub configs: Vec<(String, String)>,
@@ -92,6 +98,8 @@ impl From<&wire::TopicDescription> for Topic {
             goal: given(&topic.goal),
             survives: given(&topic.survives),
             spread: given(&topic.spread),
+            link: given(&topic.link),
+            is_mirror: topic.is_mirror,
             configs: topic.configs.iter().map(|config| (config.key.clone(), config.value.clone())).collect(),
             partitions: each(&topic.partitions),
             effective_configs: None,

@@ -1,4 +1,4 @@
-//! Administration: topics, configs, brokers, voters, elections, consumer groups, transactions. Bootstrap addresses may be those of brokers or controllers.
+//! Administration: topics, configs, brokers, voters, elections, consumer groups, transactions, cluster links. Bootstrap addresses may be those of brokers or controllers.
 //!
 //! A request is repeated until the deadline, which is safe because a command names the state that it wants: doing it twice has the
 //! same result as doing it once. Only a deletion is not repeated once it may have been done, since somebody may have made another
@@ -9,6 +9,7 @@ mod balance;
 mod calls;
 mod diagnosis;
 mod groups;
+mod links;
 mod sites;
 mod transactions;
 
@@ -32,6 +33,8 @@ pub use protocol::rpc::pb::admin::v1 as wire;
 pub use protocol::rpc::pb::common::v1 as wire_common;
 pub use protocol::rpc::pb::diagnosis::v1 as wire_diagnosis;
 pub use protocol::rpc::pb::groups::v1 as wire_groups;
+pub use protocol::rpc::pb::link::v1 as wire_link;
+pub use protocol::rpc::pb::links::v1 as wire_links;
 pub use protocol::rpc::pb::txn::v1 as wire_txn;
 
 /// Administers a cluster. Cheap to clone. Every method fails with [`Error::Unreachable`] or [`Error::Timeout`] if no node answers in time.
