@@ -132,7 +132,7 @@ const TABLE: &[Row] = &[
     row(&["admin.ElectLeaders", "ElectLeaders"], &[to(Alter, Cluster)]),
     row(&["admin.ShutdownBroker", "admin.RemoveBroker"], &[to(Alter, Cluster)]),
     row(&["admin.DemoteBrokers"], &[to(Alter, Cluster)]),
-    row(&["admin.ChangeVoters", "admin.UpgradeCluster", "admin.ChangeLink"], &[to(Alter, Cluster)]),
+    row(&["admin.ChangeVoters", "admin.UpgradeCluster"], &[to(Alter, Cluster)]),
     row(&["admin.DescribeAccess", "DescribeAcls", "DescribeUserScramCredentials"], &[to(Describe, Cluster)]),
     row(
         &["admin.AlterAcls", "admin.AlterUsers", "CreateAcls", "DeleteAcls", "AlterUserScramCredentials"],
@@ -147,7 +147,7 @@ const TABLE: &[Row] = &[
     // The other cluster of a link reads credentials, and can close the link's topics.
     row(&["Link"], &[to(ClusterAction, Cluster)]),
     // Between nodes.
-    node(&["links.AskCoordinator", "links.AskBroker"]),
+    node(&["links.AskCoordinator", "links.AskBroker", "admin.ChangeLink"]),
     node(&["replication.Replicate", "metadata.Follow", "transactions.Ask", "audit.Append"]),
     node(&["recovery.Seal", "recovery.Unseal", "recovery.Begin", "recovery.Announce"]),
     node(&["lifecycle.Register", "lifecycle.ProveRestart", "lifecycle.Heartbeat"]),

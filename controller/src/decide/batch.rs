@@ -10,6 +10,7 @@ use super::limits::{BATCH_FACT_BYTES_MAX, COMMANDS_MAX, READ_ONLY_SCANS_MAX};
 use super::sessions::Sessions;
 use super::{decide, deleted};
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicId;
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Fact, LeaderChange, PartitionChange, PartitionsChanged};
@@ -114,9 +115,23 @@ fn record(committed: &MetadataImage, draft: &Draft<MetadataImage>, sessions: &mu
                 let leaders = topic.flat_map(|topic| topic.partitions.iter()).filter_map(|p| p.leader);
                 leaders.for_each(|leader| sessions.deposed(leader, batch));
             }
+            Fact::EpochsRaised(f) => note_new_epochs(committed, draft.state(), f.topic, sessions),
+            Fact::PartitionsRewound(f) => note_new_epochs(committed, draft.state(), f.topic, sessions),
+            Fact::LinkSet(link) if !link.state.owns() => {
+                let topics = draft.state().links.topics_of(link.id);
+                topics.for_each(|topic| note_new_epochs(committed, draft.state(), topic, sessions));
+            }
             _ => {}
         }
     }
+}
+
+/// Tells the sessions which leaders of a topic lose their leader epoch in this batch.
+fn note_new_epochs(committed: &MetadataImage, draft: &MetadataImage, topic: TopicId, sessions: &mut Sessions) {
+    let Some((old, new)) = committed.topics.get(topic).zip(draft.topics.get(topic)) else { return };
+    let raised =
+        old.partitions.iter().zip(new.partitions.iter()).filter(|(old, new)| old.leader_epoch != new.leader_epoch);
+    raised.filter_map(|(old, _)| old.leader).for_each(|leader| sessions.deposed(leader, committed.batch_no.next()));
 }
 
 /// Corrects replies to heartbeats whose broker was fenced later in the batch.

@@ -1,6 +1,7 @@
 //! Config changes. A durability rule that the replicas of some partition could never satisfy is refused.
 
 use super::admin::{ConfigTarget, config_target};
+use super::links::guards;
 use super::{Decide, Deciding, access, decide_or_validate, goal_settings, grace, lookup, placement, position};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::groups::check_group_settings;
@@ -65,7 +66,10 @@ fn alter(draft: &mut Draft<MetadataImage>, request: &wire::AlterConfigsRequest) 
         ConfigTarget::Group(group) => return groups::alter(draft, group, asked(&request.set, &request.unset)?),
     };
     let changes = asked(&request.set, &request.unset)?;
-    check_internal(&request.name, &request.set, &request.unset)?;
+    check_internal(image, &request.name, &request.set, &request.unset)?;
+    if let ConfigResource::Topic(topic) = resource {
+        keys(request).try_for_each(|key| guards::check_config(image, topic, key))?;
+    }
     keys(request).try_for_each(|key| grace::check_key(key))?;
     keys(request).try_for_each(|key| super::replaced_disks::check_key(key))?;
     let (grace_before, changes) = (grace::current(image), resolve(image, resource, changes)?);
@@ -101,10 +105,17 @@ fn check_distinct<'k>(keys: impl Iterator<Item = &'k String>) -> Result<(), ApiE
 }
 
 /// Refuses to change or unset the configs that an internal topic must keep.
-pub(super) fn check_internal(topic: &str, set: &[wire::ConfigEntry], unset: &[String]) -> Result<(), ApiError> {
+pub(super) fn check_internal(
+    image: &MetadataImage,
+    topic: &str,
+    set: &[wire::ConfigEntry],
+    unset: &[String],
+) -> Result<(), ApiError> {
     let policy = (CLEANUP_POLICY, names::INTERNAL_CLEANUP_POLICY);
     let unset = |key: &str| key != CLEANUP_POLICY && unset.iter().any(|k| k == key);
-    for (key, value) in names::INTERNAL_CONFIGS.into_iter().chain([policy]).filter(|_| names::is_internal(topic)) {
+    for (key, value) in
+        names::INTERNAL_CONFIGS.into_iter().chain([policy]).filter(|_| image.cluster.is_internal_name(topic))
+    {
         let other = set.iter().find(|entry| entry.key == key && entry.value != value);
         let other = other.map(|entry| entry.value.as_str()).or(unset(key).then_some("unset"));
         if let Some(other) = other {

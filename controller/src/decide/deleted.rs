@@ -7,6 +7,7 @@
 
 use super::changes::{Work, push_changes, scan};
 use super::limits::{CLUSTER_PARTITIONS_MAX, IDS_NAMED_MAX, PURGE_CHECK_MS, PURGES_MAX, ROOM_CHECK_MS};
+use super::links::guards;
 use super::progress::ScanReason;
 use super::{Decide, Deciding, fencing, position, upgrade};
 use protocol::error::{ApiError, ErrorCode};
@@ -29,29 +30,9 @@ impl Decide for wire::RestoreTopicRequest {
         upgrade::require(image, Feature::TopicRestore, "restoring a topic")?;
         let topic = find(image, &self.topic)?;
         let name = if self.new_name.is_empty() { topic.name.clone() } else { self.new_name.clone() };
-        names::check(&name)?;
-        names::refuse_internal("new_name", &name)?;
-        if image.topics.by_name(&name).is_some() {
-            let limit = "a name that no live topic has; the topic can be restored under another one (--as)";
-            return Err(ApiError::bad(ErrorCode::TopicExists, "name", name, limit));
-        }
-        let count = topic.partitions.len();
-        let room = CLUSTER_PARTITIONS_MAX.saturating_sub(image.topics.partition_count());
-        if count > room {
-            let limit = format!("{room} more, of {CLUSTER_PARTITIONS_MAX} for the whole cluster");
-            return Err(ApiError::bad(ErrorCode::InvalidPartitions, "partitions", count, limit));
-        }
-        let gone = |p: &Partition| !p.replicas.iter().any(|b| image.brokers.get(*b).is_some());
-        if let Some(lost) = topic.partitions.iter().position(gone) {
-            let limit = "partitions with a replica on a broker that was not removed";
-            return Err(ApiError::bad(ErrorCode::InvalidRequest, "topic", format!("{}/{lost}", topic.name), limit));
-        }
         let id = topic.id;
-        on.draft.push(Fact::TopicUndeleted(TopicUndeleted { topic: id, name: name.clone() }));
-        on.sessions.progress.rescan_all();
-        // The topic may lack replicas, because brokers may have been removed while it was deleted.
-        on.sessions.progress.check_replication(id);
-        on.sessions.progress.observers.wake();
+        restore(on, id, &name)?;
+        guards::join(on.draft, id, &name)?;
         let partitions = on.draft.state().topics.get(id).into_iter().flat_map(|t| t.partitions.iter());
         let unproved = (0u32..).zip(partitions).filter(|(_, p)| p.isr.is_empty() && p.elr.is_empty()).map(|(n, _)| n);
         Ok(wire::RestoreTopicResponse {
@@ -61,6 +42,35 @@ impl Decide for wire::RestoreTopicRequest {
             unproved: unproved.collect(),
         })
     }
+}
+
+/// Restores a topic that is restorable.
+pub(super) fn restore(on: &mut Deciding<'_>, id: TopicId, name: &str) -> Result<(), ApiError> {
+    let image = on.draft.state();
+    let topic = image.topics.get(id).expect("the caller has found it in this draft");
+    names::check(name)?;
+    image.cluster.refuse_internal("new_name", name)?;
+    if image.topics.by_name(name).is_some() {
+        let limit = "a name that no live topic has; the topic can be restored under another one (--as)";
+        return Err(ApiError::bad(ErrorCode::TopicExists, "name", name, limit));
+    }
+    let count = topic.partitions.len();
+    let room = CLUSTER_PARTITIONS_MAX.saturating_sub(image.topics.partition_count());
+    if count > room {
+        let limit = format!("{room} more, of {CLUSTER_PARTITIONS_MAX} for the whole cluster");
+        return Err(ApiError::bad(ErrorCode::InvalidPartitions, "partitions", count, limit));
+    }
+    let gone = |p: &Partition| !p.replicas.iter().any(|b| image.brokers.get(*b).is_some());
+    if let Some(lost) = topic.partitions.iter().position(gone) {
+        let limit = "partitions with a replica on a broker that was not removed";
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, "topic", format!("{}/{lost}", topic.name), limit));
+    }
+    on.draft.push(Fact::TopicUndeleted(TopicUndeleted { topic: id, name: name.to_owned() }));
+    on.sessions.progress.rescan_all();
+    // The topic may lack replicas, because brokers may have been removed while it was deleted.
+    on.sessions.progress.check_replication(id);
+    on.sessions.progress.observers.wake();
+    Ok(())
 }
 
 /// Finds the restorable deleted topic with this name, or with this id if no deleted topic has the name.

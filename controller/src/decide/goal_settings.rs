@@ -1,6 +1,7 @@
 //! The settings `survive` and `observers`. A value that the brokers cannot meet is refused, with what is missing.
 
 use super::goals::{self, DEFAULT_FACTOR};
+use super::lookup;
 use super::sessions::Sessions;
 use super::text::counted;
 use protocol::error::{ApiError, ErrorCode};
@@ -9,7 +10,6 @@ use protocol::metadata::configs::{OBSERVERS, SURVIVE};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::{AUDIT_TOPIC, INTERNAL_TOPICS};
 use protocol::metadata::record::ConfigResource;
 use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::Topic;
@@ -107,7 +107,7 @@ pub(super) fn adopt_internal_topics(before: &MetadataImage, draft: &mut Draft<Me
     if !before.cluster.allows(Feature::SurvivalGoals) {
         return;
     }
-    for topic in INTERNAL_TOPICS.into_iter().chain([AUDIT_TOPIC]).filter_map(|name| before.topics.by_name(name)) {
+    for topic in lookup::own_topics(before) {
         let is_newly_set = |resource, key| {
             let value = draft.state().configs.get(resource, key).filter(|value| *value != "none");
             value.is_some() && value != before.configs.get(resource, key)

@@ -4,12 +4,19 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::{AUDIT_TOPIC, INTERNAL_TOPICS, LINKS_TOPIC};
 use protocol::metadata::topics::{Partition, Topic};
 
 /// A live topic by name.
 pub(crate) fn topic<'i>(image: &'i MetadataImage, name: &str) -> Result<&'i Topic, ApiError> {
     let unknown = || ApiError::bad(ErrorCode::UnknownTopic, "topic", name, "the name of a live topic");
     image.topics.by_name(name).ok_or_else(unknown)
+}
+
+/// The live topics that belong to the cluster itself.
+pub(super) fn own_topics(image: &MetadataImage) -> impl Iterator<Item = &Topic> {
+    let names = INTERNAL_TOPICS.into_iter().chain([AUDIT_TOPIC, LINKS_TOPIC]);
+    names.filter_map(|name| image.topics.by_name(name)).filter(|topic| topic.is_written_by_brokers())
 }
 
 /// A partition of this topic.

@@ -32,6 +32,7 @@ mod isr;
 pub(crate) mod leader_preference;
 mod leaving;
 pub mod limits;
+mod links;
 pub(crate) mod lookup;
 pub(crate) mod maintenance;
 pub(crate) mod moves;

@@ -24,7 +24,6 @@ use protocol::metadata::brokers::Broker;
 use protocol::metadata::draft::Draft;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::{AUDIT_TOPIC, INTERNAL_TOPICS};
 use protocol::metadata::record::{Fact, PartitionChange, TopicReplicationChanged};
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
@@ -224,7 +223,7 @@ pub(super) fn continue_changes(work: &mut Work<'_>) {
     let (image, growth) = (work.draft.state(), Growth::of(work.draft.state()));
     let mut topics = progress.topics.take().unwrap_or_else(|| unfinished(image, &growth));
     // The cluster's own topics are few. Those of applications are searched only when they can grow, and could not before.
-    let own = INTERNAL_TOPICS.into_iter().chain([AUDIT_TOPIC]).filter_map(|name| image.topics.by_name(name));
+    let own = lookup::own_topics(image);
     let is_due = growth.concerns_applications() && !progress.has_searched;
     progress.has_searched = growth.concerns_applications();
     let candidates = own.chain(is_due.then(|| image.topics.iter()).into_iter().flatten());

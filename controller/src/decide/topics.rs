@@ -8,6 +8,7 @@ use super::assignment::NewPartitions;
 use super::changes::push_changes;
 use super::command::Execute;
 use super::limits::{CLUSTER_PARTITIONS_MAX, REPLICATION_MAX, TOPIC_PARTITIONS_MAX};
+use super::links::guards;
 use super::text::{broker_list, counted};
 use super::{Decide, Deciding, configs, decide_or_validate, goal_settings, goals, lookup, partition_factors, position};
 use protocol::error::{ApiError, ErrorCode};
@@ -30,7 +31,10 @@ use std::collections::BTreeSet;
 
 impl Decide for wire::CreateTopicRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::CreateTopicResponse, ApiError> {
-        let partitions = decide_or_validate(on.draft, self.validate_only, |draft| create(draft, on.request, self))?;
+        let partitions = decide_or_validate(on.draft, self.validate_only, |draft| {
+            let partitions = create(draft, on.request, self)?;
+            guards::join(draft, TopicId(on.request.id), &self.name).map(|()| partitions)
+        })?;
         if !on.draft.state().wanted_observers(TopicId(on.request.id)).is_empty() {
             on.sessions.progress.observers.wake();
         }
@@ -40,7 +44,7 @@ impl Decide for wire::CreateTopicRequest {
 }
 
 /// Creates a topic with its configs and returns its partitions.
-fn create(
+pub(super) fn create(
     draft: &mut Draft<MetadataImage>,
     asked: &Execute,
     request: &wire::CreateTopicRequest,
@@ -56,8 +60,12 @@ fn create(
     let named = named_replicas(image, &request.assignments, None)?;
     let (partitions, replicas) = counts(request, named.as_deref())?;
     check_count(image, partitions, 0)?;
+    if image.cluster.is_links_topic(&request.name) && partitions != 1 {
+        let limit = format!("1 for {}, which belongs to the cluster itself", request.name);
+        return Err(ApiError::bad(ErrorCode::InvalidPartitions, "partitions", partitions, limit));
+    }
     let asked_configs = configs::asked(&request.configs, &[])?;
-    configs::check_internal(&request.name, &request.configs, &[])?;
+    configs::check_internal(image, &request.name, &request.configs, &[])?;
     let resource = ConfigResource::Topic(id);
     let changes = resolve(image, resource, asked_configs)?;
     let (replicas, follows_goal) = match named {
@@ -71,7 +79,7 @@ fn create(
     configs::push(draft, resource, changes);
     goal_settings::check(image, draft.state(), resource)?;
     check_compaction_lags(draft.state(), resource)?;
-    for (key, value) in names::INTERNAL_CONFIGS.into_iter().filter(|_| names::is_internal(&request.name)) {
+    for (key, value) in names::INTERNAL_CONFIGS.into_iter().filter(|_| image.cluster.is_internal_name(&request.name)) {
         if draft.state().configs.get(resource, key).is_none() {
             draft.push(Fact::ConfigSet(ConfigSet { resource, key: key.to_owned(), value: value.to_owned() }));
         }
@@ -84,10 +92,11 @@ fn create(
 fn first_factor(image: &MetadataImage, id: TopicId, name: &str, asked: u32) -> (u32, bool) {
     let open = u32::from(goals::factor_of_new(image, id));
     if asked == 0 {
-        return (open, goals::chosen_default(image).is_none() || names::is_written_by_brokers(name));
+        let is_own = names::is_written_by_brokers(name) || image.cluster.is_links_topic(name);
+        return (open, goals::chosen_default(image).is_none() || is_own);
     }
     // Brokers ask for as many replicas of an internal topic as there are brokers, up to three. That is a minimum.
-    let is_minimum = names::is_internal(name) && asked <= INTERNAL_REPLICAS_MAX;
+    let is_minimum = image.cluster.is_internal_name(name) && asked <= INTERNAL_REPLICAS_MAX;
     let may_rise = is_minimum && asked == INTERNAL_REPLICAS_MAX && image.cluster.allows(Feature::SurvivalGoals);
     let brokers = to_u32(image.brokers.iter().filter(|b| is_open(image, b)).count());
     (if may_rise { open.min(brokers).max(asked) } else { asked }, is_minimum)
@@ -96,29 +105,37 @@ fn first_factor(image: &MetadataImage, id: TopicId, name: &str, asked: u32) -> (
 /// Deletes a topic. Its data is kept for `delete.grace.ms`.
 impl Decide for wire::DeleteTopicRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::DeleteTopicResponse, ApiError> {
-        names::refuse_internal("name", &self.name)?;
+        on.draft.state().cluster.refuse_internal("name", &self.name)?;
         let topic = lookup::topic(on.draft.state(), &self.name)?.id;
-        let at_ms = on.sessions.clocks.date(on.now, on.request.at_ms);
-        on.draft.push(Fact::TopicDeleted(TopicDeleted { topic, at_ms }));
+        guards::check_topic(on.draft.state(), topic, "delete")?;
+        push_deletion(on, topic);
         Ok(wire::DeleteTopicResponse { topic_id: convert::topic_id_bytes(topic), batch_no: position(on.draft).0 })
     }
+}
+
+pub(super) fn push_deletion(on: &mut Deciding<'_>, topic: TopicId) {
+    let at_ms = on.sessions.clocks.date(on.now, on.request.at_ms);
+    on.draft.push(Fact::TopicDeleted(TopicDeleted { topic, at_ms }));
 }
 
 /// Adds partitions, up to the requested total.
 impl Decide for wire::CreatePartitionsRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::CreatePartitionsResponse, ApiError> {
+        if let Some(topic) = on.draft.state().topics.by_name(&self.topic) {
+            guards::check_topic(on.draft.state(), topic.id, "add partitions to")?;
+        }
         decide_or_validate(on.draft, self.validate_only, |draft| grow(draft, self, on.request))?;
         Ok(wire::CreatePartitionsResponse { batch_no: position(on.draft).0 })
     }
 }
 
-fn grow(
+pub(super) fn grow(
     draft: &mut Draft<MetadataImage>,
     request: &wire::CreatePartitionsRequest,
     asked: &Execute,
 ) -> Result<(), ApiError> {
-    names::refuse_internal("topic", &request.topic)?;
     let image = draft.state();
+    image.cluster.refuse_internal("topic", &request.topic)?;
     let topic = lookup::topic(image, &request.topic)?;
     let (id, has) = (topic.id, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX));
     if request.total <= has {

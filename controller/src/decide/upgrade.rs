@@ -7,6 +7,7 @@ use super::{Decide, Deciding, position};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::LINKS_TOPIC;
 use protocol::metadata::record::{Fact, METADATA_VERSION_MAX, MetadataVersionFinalized};
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -29,6 +30,7 @@ impl Decide for wire::UpgradeClusterRequest {
             let error = ApiError::bad(ErrorCode::UnsupportedVersion, "version", target, "what every node supports");
             return Err(ApiError { message, ..error });
         }
+        check_links_topic(on.draft.state(), target)?;
         if target > current && !self.dry_run {
             let version = u16::try_from(target).expect("limited by METADATA_VERSION_MAX");
             on.draft.push(Fact::MetadataVersionFinalized(MetadataVersionFinalized { version }));
@@ -36,6 +38,20 @@ impl Decide for wire::UpgradeClusterRequest {
         let batch_no = position(on.draft).0;
         Ok(wire::UpgradeClusterResponse { before: current, version: target, newest, batch_no, nodes })
     }
+}
+
+/// Refuses a version at which the cluster would take an application's topic for its own.
+fn check_links_topic(image: &MetadataImage, target: u32) -> Result<(), ApiError> {
+    let since = u32::from(Feature::ClusterLinks.since());
+    if target < since || image.topics.by_name(LINKS_TOPIC).is_none_or(|topic| topic.holds_links) {
+        return Ok(());
+    }
+    let message = format!(
+        "from metadata.version {since} on the cluster needs the name {LINKS_TOPIC} for itself, and a topic has it: \
+         rename that with `seawall topic delete {LINKS_TOPIC}` and `seawall topic restore {LINKS_TOPIC} --as NAME`"
+    );
+    let limit = format!("less than {since} while there is a topic {LINKS_TOPIC}");
+    Err(ApiError { message, ..ApiError::bad(ErrorCode::UnsupportedVersion, "version", target, limit) })
 }
 
 /// Refuses a command that needs a higher `metadata.version`.

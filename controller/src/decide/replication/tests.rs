@@ -4,7 +4,7 @@ use super::*;
 use crate::decide::limits::MOVE_REDIRECT_MS;
 use crate::decide::placement::coverage;
 use crate::decide::tests::world::*;
-use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::metadata::names::{INTERNAL_TOPICS, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::BrokerRef;
 
 fn alter_to(replicas: u32, validate_only: bool) -> wire::AlterReplicationRequest {

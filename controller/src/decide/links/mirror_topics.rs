@@ -1,0 +1,138 @@
+//! Creates, extends and deletes the topics of a mirror.
+//!
+//! A mirror topic has the id that it has at the source. It is linked, and its leader epochs are raised, in the batch that creates it, so
+//! no producer can ever write to it. A live topic outside the link is never adopted, whatever its name or id.
+
+use crate::decide::command::Execute;
+use crate::decide::limits::TOPIC_PARTITIONS_MAX;
+use crate::decide::{Deciding, configs, deleted, topics};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
+use protocol::metadata::configs::copied::is_copied;
+use protocol::metadata::configs::synonyms::resolve;
+use protocol::metadata::draft::Draft;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Link;
+use protocol::metadata::names;
+use protocol::metadata::record::{ConfigResource, EpochsRaised, Fact, RaisedEpoch, TopicLinked, TopicPurged};
+use protocol::rpc::convert;
+use protocol::rpc::pb::admin::v1 as wire;
+
+pub(super) fn mirror(on: &mut Deciding<'_>, link: &Link, request: &wire::MirrorTopic) -> Result<(), ApiError> {
+    let (id, name) = (convert::topic_id(&request.topic_id)?, &request.name);
+    let total = check_fields(link, id, request)?;
+    let image = on.draft.state().clone();
+    check_nothing_is_adopted(&image, link, id, name)?;
+    match image.topics.get(id) {
+        None => create(on, id, total, request)?,
+        Some(topic) if topic.is_live() && topic.name == *name => {}
+        // The source has deleted it, and restored it under another name.
+        Some(topic) if topic.is_live() => {
+            topics::push_deletion(on, id);
+            deleted::restore(on, id, name)?;
+        }
+        Some(topic) if topic.is_restorable() => deleted::restore(on, id, name)?,
+        // Its data were given up. Brokers get a batch in which the id is unknown, and the next command creates it anew.
+        Some(_) => {
+            on.draft.push(Fact::TopicPurged(TopicPurged { topic: id }));
+            return Ok(());
+        }
+    }
+    if on.draft.state().links.of_topic(id).is_none() {
+        on.draft.push(Fact::TopicLinked(TopicLinked { topic: id, link: Some(link.id) }));
+    }
+    if on.draft.state().topics.get(id).is_some_and(|topic| topic.partitions.len() < request.source_epochs.len()) {
+        let growth = wire::CreatePartitionsRequest { topic: name.clone(), total, ..Default::default() };
+        topics::grow(on.draft, &growth, on.request)?;
+    }
+    let resource = ConfigResource::Topic(id);
+    let changes = resolve(on.draft.state(), resource, configs::asked(&request.configs, &[])?)?;
+    configs::push(on.draft, resource, changes);
+    raise_epochs(on.draft, id, &request.source_epochs)
+}
+
+/// Returns the number of partitions.
+fn check_fields(link: &Link, id: TopicId, request: &wire::MirrorTopic) -> Result<u32, ApiError> {
+    names::check(&request.name)?;
+    if !link.terms.selects_topic(&request.name) {
+        let limit = format!("a topic that link {} selects", link.name);
+        return Err(ApiError::bad(ErrorCode::InvalidName, "name", &request.name, limit));
+    }
+    if id.0.is_nil() {
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, "topic_id", id, "an id that is not all zeros"));
+    }
+    if let Some(entry) = request.configs.iter().find(|entry| !is_copied(&entry.key)) {
+        return Err(ApiError::bad(ErrorCode::InvalidConfig, "config key", &entry.key, "a key that links copy"));
+    }
+    let count = request.source_epochs.len();
+    u32::try_from(count).ok().filter(|total| (1..=TOPIC_PARTITIONS_MAX).contains(total)).ok_or_else(|| {
+        let limit = format!("1 to {TOPIC_PARTITIONS_MAX} for one topic");
+        ApiError::bad(ErrorCode::InvalidPartitions, "partitions", count, limit)
+    })
+}
+
+fn check_nothing_is_adopted(image: &MetadataImage, link: &Link, id: TopicId, name: &str) -> Result<(), ApiError> {
+    if image.topics.by_name(name).is_some_and(|topic| topic.id != id) {
+        return Err(ApiError::bad(
+            ErrorCode::LinkClash,
+            "name",
+            name,
+            "a name that no other topic of this cluster has",
+        ));
+    }
+    let is_linked = image.links.of_topic(id).is_some_and(|own| own.id == link.id);
+    match image.topics.get(id).filter(|topic| topic.is_live() && !is_linked) {
+        Some(local) => {
+            let limit = format!("an id that no topic outside link {} has; {} has it", link.name, local.name);
+            Err(ApiError::bad(ErrorCode::LinkClash, "topic_id", id, limit))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Creates it like a topic whose creator leaves the replication factor open.
+fn create(on: &mut Deciding<'_>, id: TopicId, partitions: u32, request: &wire::MirrorTopic) -> Result<(), ApiError> {
+    let (name, configs) = (request.name.clone(), request.configs.clone());
+    let creation = wire::CreateTopicRequest { name, partitions, configs, ..Default::default() };
+    topics::create(on.draft, &Execute { id: id.0, ..on.request.clone() }, &creation)?;
+    if !on.draft.state().wanted_observers(id).is_empty() {
+        on.sessions.progress.observers.wake();
+    }
+    Ok(())
+}
+
+fn raise_epochs(draft: &mut Draft<MetadataImage>, topic: TopicId, of_source: &[u32]) -> Result<(), ApiError> {
+    let mut partitions = Vec::new();
+    for (partition, epoch) in (0..).zip(of_source.iter().copied()) {
+        let log = draft.state().links.foreign_log(TopicPartition { topic, partition });
+        let Some(own_from) = log.raised_for(epoch) else { continue };
+        if own_from.0 > LINKED_EPOCH_MAX {
+            let most = LINKED_EPOCH_MAX - LINK_EPOCH_GAP;
+            let limit = format!("at most {most}, since the mirror's leader epochs have to be higher and below 2^31");
+            return Err(ApiError::bad(ErrorCode::InvalidRequest, "source_epochs", epoch, limit));
+        }
+        partitions.push(RaisedEpoch { partition, own_from });
+    }
+    if !partitions.is_empty() {
+        draft.push(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
+    }
+    Ok(())
+}
+
+/// Deletes a mirror topic like any other, so that it can be restored for `delete.grace.ms`.
+pub(super) fn delete(on: &mut Deciding<'_>, link: &Link, request: &wire::DeleteMirror) -> Result<(), ApiError> {
+    let id = convert::topic_id(&request.topic_id)?;
+    if on.draft.state().topics.get(id).is_some_and(|topic| topic.is_live()) {
+        expect_linked(on.draft.state(), link, id)?;
+        topics::push_deletion(on, id);
+    }
+    Ok(())
+}
+
+pub(super) fn expect_linked(image: &MetadataImage, link: &Link, topic: TopicId) -> Result<(), ApiError> {
+    if image.links.of_topic(topic).is_some_and(|own| own.id == link.id) {
+        return Ok(());
+    }
+    Err(ApiError::bad(ErrorCode::UnknownTopic, "topic_id", topic, format!("a topic of link {}", link.name)))
+}
