@@ -9,7 +9,6 @@ use protocol::ids::TopicId;
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::is_written_by_brokers;
 use protocol::metadata::record::Endpoint;
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -205,7 +204,7 @@ impl Caller {
 
     /// Refuses writes and record deletions on internal topics, unless the caller is the broker itself.
     pub(crate) fn expect_writable(&self, image: &MetadataImage, topic: TopicId) -> Result<(), ApiError> {
-        match image.topics.get(topic).filter(|topic| is_written_by_brokers(&topic.name)) {
+        match image.topics.get(topic).filter(|topic| topic.is_written_by_brokers()) {
             Some(topic) => self.expect_own(&topic.name, "topic", &topic.name, "a topic that is not the cluster's own"),
             None => Ok(()),
         }

@@ -3,7 +3,7 @@
 pub mod escalation;
 
 use access::{CLUSTER, ResourceType};
-use protocol::error::ApiError;
+use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::AUDIT_TOPIC;
@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::Caller;
 use crate::audit_topic::FIXED_CONFIGS;
-use crate::caller::Method;
+use crate::caller::{Listener, Method};
 use crate::limits::AUDIT_RETENTION_MS_MIN;
 
 macro_rules! methods {
@@ -49,6 +49,7 @@ fn restored<'a>(image: &'a MetadataImage, request: &'a RestoreTopicRequest) -> (
 pub(crate) fn check(caller: &Caller, image: &MetadataImage, command: &AdminCommand) -> Result<(), ApiError> {
     let caller = caller.calling(method(command));
     let (resource, name) = match command {
+        AdminCommand::ChangeLink(_) => return expect_coordinator(&caller),
         AdminCommand::CreateTopic(request) => (ResourceType::Topic, request.name.as_str()),
         AdminCommand::DeleteTopic(request) => (ResourceType::Topic, request.name.as_str()),
         AdminCommand::CreatePartitions(request) => (ResourceType::Topic, request.topic.as_str()),
@@ -64,6 +65,16 @@ pub(crate) fn check(caller: &Caller, image: &MetadataImage, command: &AdminComma
     caller.check(image, resource, name)?;
     protect_audit_topic(&caller, image, command)?;
     escalation::check(&caller, image, command)
+}
+
+/// Refuses `ChangeLink` to all but the broker itself, also to super users and in a cluster without authorization. It could give a link two
+/// owners, or rewind partitions.
+fn expect_coordinator(caller: &Caller) -> Result<(), ApiError> {
+    if caller.listener == Listener::Own {
+        return Ok(());
+    }
+    let limit = "any command but this one, which only the coordinator of links gives: use `seawall link`";
+    Err(ApiError::bad(ErrorCode::NotAuthorized, "command", "ChangeLink", limit))
 }
 
 /// Refuses commands that would block writes to the audit topic, erase the record of such a change, or replace the topic

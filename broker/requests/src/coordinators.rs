@@ -7,7 +7,7 @@ use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::Placement;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::TRANSACTIONS_TOPIC;
+use protocol::metadata::names::{LINKS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::{ConfigResource, Endpoint};
 use protocol::rpc::pb::admin::v1 as wire;
 use std::sync::Arc;
@@ -148,7 +148,7 @@ fn creation(topic: &str, image: &MetadataImage) -> wire::CreateTopicRequest {
     let config = |key: &str, value: String| wire::ConfigEntry { key: key.to_owned(), value };
     let mut request = wire::CreateTopicRequest {
         name: topic.to_owned(),
-        partitions: limits::PARTITIONS,
+        partitions: if topic == LINKS_TOPIC { 1 } else { limits::PARTITIONS },
         replicas,
         configs: vec![
             config("retention.ms", "-1".to_owned()),
@@ -218,6 +218,7 @@ mod tests {
                 configs::check(ConfigResource::Topic(TopicId::default()), key, value).expect("a legal value");
             }
         }
+        assert_eq!(creation(LINKS_TOPIC, &brokers()).partitions, 1);
     }
 
     #[test]

@@ -19,8 +19,9 @@ const IN_ORDER_SINCE: u16 = Feature::IdempotentProducers.since();
 /// A producer id that nobody else has or had.
 pub fn init_producer(context: &Context, caller: &Caller) -> Result<i64, ApiError> {
     caller.expect_client()?;
-    caller.check_cluster(&context.images.load())?;
-    context.producer_ids.next()
+    let image = context.images.load();
+    caller.check_cluster(&image)?;
+    context.producer_ids.next(&image.cluster)
 }
 
 /// Refuses while the cluster may have brokers that store batches in whatever order they come. A producer that keeps several

@@ -268,7 +268,7 @@ pub async fn end(
     if topic == OFFSETS_TOPIC {
         return coordinators.end_offsets(at, marker, bumps_epoch).await;
     }
-    if is_written_by_brokers(&topic) {
+    if is_written_by_brokers(&topic) || context.images.load().cluster.is_links_topic(&topic) {
         return Err(ApiError::bad(ErrorCode::InvalidName, "topic", topic, "a topic that is not the cluster's own"));
     }
     write_marker(context, at, marker, bumps_epoch, engine::limits::MARKER_MS).await

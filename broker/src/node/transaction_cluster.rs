@@ -29,7 +29,7 @@ impl Cluster for TransactionCluster {
     }
 
     fn producer_ids(&self) -> Result<Range<i64>, ApiError> {
-        self.context.producer_ids.take(PRODUCER_IDS_TAKEN)
+        self.context.producer_ids.take(&self.context.images.load().cluster, PRODUCER_IDS_TAKEN)
     }
 
     async fn write_markers(

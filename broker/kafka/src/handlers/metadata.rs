@@ -129,7 +129,7 @@ fn described(caller: &Caller, image: &MetadataImage, topic: &Topic, operations: 
         error_code: KafkaError::None.code(),
         name: Some(topic.name.clone()),
         topic_id: topic.id.0,
-        is_internal: names::is_written_by_brokers(&topic.name),
+        is_internal: topic.is_written_by_brokers(),
         partitions: (0..).zip(topic.partitions.iter()).map(partition).collect(),
         topic_authorized_operations: if operations { topic_operations(caller, image, topic) } else { i32::MIN },
     }
@@ -169,8 +169,9 @@ async fn create_missing(
     wanted: &[MetadataRequestTopic],
 ) -> BTreeMap<String, ApiError> {
     let named = wanted.iter().filter(|topic| topic.topic_id.is_nil()).filter_map(|topic| topic.name.as_deref());
-    let missing: BTreeSet<&str> =
-        named.filter(|name| image.topics.by_name(name).is_none() && may_create(name)).collect();
+    let missing: BTreeSet<&str> = named
+        .filter(|name| image.topics.by_name(name).is_none() && may_create(name) && !image.cluster.is_links_topic(name))
+        .collect();
     let missing: Vec<String> = missing.into_iter().map(str::to_owned).collect();
     let results = each(missing, |name| async move {
         let topic = CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..CreatableTopic::default() };
@@ -346,7 +347,7 @@ impl Page {
             error_code: KafkaError::None.code(),
             name: Some(topic.name.clone()),
             topic_id: topic.id.0,
-            is_internal: names::is_written_by_brokers(&topic.name),
+            is_internal: topic.is_written_by_brokers(),
             partitions,
             topic_authorized_operations: topic_operations(caller, image, topic),
         });

@@ -120,7 +120,7 @@ fn topic_result(
 /// and nobody may add those of other internal topics. Kafka returns the same error for that.
 fn refusal(image: &MetadataImage, version: i16, topic: &str, partition: i32) -> Option<KafkaError> {
     let is_of_groups = version >= SEVERAL_TRANSACTIONS_SINCE && topic == OFFSETS_TOPIC;
-    if is_written_by_brokers(topic) && !is_of_groups {
+    if (is_written_by_brokers(topic) && !is_of_groups) || image.cluster.is_links_topic(topic) {
         return Some(KafkaError::TopicAuthorizationFailed);
     }
     (!has(image.topics.by_name(topic), partition)).then_some(KafkaError::UnknownTopicOrPartition)

@@ -46,7 +46,7 @@ impl<'i> Settings<'i> {
 
     /// The settings of a topic that is being created: those that the image has for [`NEW_TOPIC`].
     pub(super) fn of_new_topic(image: &'i MetadataImage, name: &str) -> Self {
-        Self { image, resource: NEW_TOPIC, of_internal_topic: protocol::metadata::names::is_internal(name) }
+        Self { image, resource: NEW_TOPIC, of_internal_topic: image.cluster.is_internal_name(name) }
     }
 
     pub(super) fn is_of_topic(&self) -> bool {
