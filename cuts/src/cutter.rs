@@ -1,0 +1,235 @@
+//! Takes one cut.
+//!
+//! * State: the step under way, the brokers that have yet to answer it, what the others have reported, and the first failure.
+//! * Inputs: exactly one answer or error for each ask. So there is no timer.
+//! * Effects: the asks of the next step, and finally the cut or why there is none.
+//! * Invariants: a step begins only after all answers to the one before. A cut has every partition of its [`Extent`], on which all brokers
+//!   agree, and each transaction coordinator has confirmed its hold in the leader epoch in which it began it. Whoever was asked to hold
+//!   is asked to release, whatever fails. The outcome comes when no ask is open.
+
+use protocol::error::ApiError;
+use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::metadata::topics::{Partition, Topic};
+use protocol::rpc::convert::{topic_id, topic_id_bytes, uuid};
+use protocol::rpc::pb::cuts::v1::{Coordinated, Cut, CutRequest, CutResponse, PartitionEnd, Scope, Step, TopicEnds};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::error::CutError;
+use crate::extent::Extent;
+use crate::limits::HOLD_MS;
+
+/// Requests to send, at most one for each broker.
+pub type Asks = Vec<(BrokerId, CutRequest)>;
+
+/// What follows from an answer.
+#[derive(Debug, Default)]
+pub struct Progress {
+    pub asks: Asks,
+    /// Given once, at the end.
+    pub outcome: Option<Result<Cut, CutError>>,
+}
+
+/// The leader epochs in which the partitions of an internal topic have carried a step out.
+type Epochs = BTreeMap<u32, u32>;
+
+/// A cut that is being taken.
+#[derive(Debug)]
+pub struct Cutter {
+    scope: Scope,
+    extent: Extent,
+    fingerprint: u64,
+    began_at: Millis,
+    transaction_brokers: BTreeSet<BrokerId>,
+    /// Empty if the scope has no groups.
+    group_brokers: BTreeSet<BrokerId>,
+    /// Also those that lead nothing, since a broker's permit to write runs from when it took part.
+    all_brokers: BTreeSet<BrokerId>,
+    step: Step,
+    waiting_for: BTreeSet<BrokerId>,
+    /// The coordinators that have carried out the step under way.
+    coordinated: Epochs,
+    held: Epochs,
+    ends: BTreeMap<TopicPartition, PartitionEnd>,
+    /// Without its ends.
+    cut: Cut,
+    failure: Option<CutError>,
+}
+
+impl Cutter {
+    /// Begins a cut, unless a partition that it needs lacks a leader. Brokers should answer from `image` or a newer one.
+    pub fn begin(id: u64, scope: Scope, image: &MetadataImage, now_ms: Millis) -> Result<(Self, Asks), CutError> {
+        let holder = LinkId(uuid("holder", &scope.holder).map_err(CutError::BadScope)?);
+        image.links.get(holder).ok_or(CutError::UnknownHolder(holder))?;
+        let extent = Extent::of(image, holder);
+        let transactions = image.topics.by_name(TRANSACTIONS_TOPIC);
+        let offsets = image.topics.by_name(OFFSETS_TOPIC).filter(|_| !scope.groups.is_empty());
+        let topics = extent.topics().filter_map(|(id, _)| image.topics.get(id));
+        expect_leaders(image, topics.chain(transactions).chain(offsets))?;
+        let running = image.brokers.iter().filter(|broker| !broker.is_fenced());
+        let all_brokers: BTreeSet<_> = running.map(|broker| broker.id).collect();
+        if all_brokers.is_empty() {
+            return Err(CutError::NoBroker);
+        }
+        let mut cutter = Self {
+            scope,
+            fingerprint: extent.fingerprint(),
+            extent,
+            began_at: now_ms,
+            transaction_brokers: leaders(transactions),
+            group_brokers: leaders(offsets),
+            all_brokers,
+            step: Step::Unspecified,
+            waiting_for: BTreeSet::new(),
+            coordinated: Epochs::new(),
+            held: Epochs::new(),
+            ends: BTreeMap::new(),
+            cut: Cut { id, is_atomic: true, batch_no: u64::MAX, ..Cut::default() },
+            failure: None,
+        };
+        let asks = cutter.ask_next();
+        Ok((cutter, asks))
+    }
+
+    /// Takes a broker's answer to its ask. One that nothing waits for is ignored.
+    pub fn answered(
+        &mut self,
+        from: BrokerId,
+        answer: Result<CutResponse, ApiError>,
+        image: &MetadataImage,
+        now_ms: Millis,
+    ) -> Progress {
+        if !self.waiting_for.remove(&from) {
+            return Progress::default();
+        }
+        if self.failure.is_none() {
+            let answer = answer.map_err(|error| CutError::Failed { broker: from, step: self.step, error });
+            self.failure = answer.and_then(|response| self.take(from, response)).err();
+        }
+        if !self.waiting_for.is_empty() {
+            return Progress::default();
+        }
+        if self.failure.is_none() {
+            self.failure = self.end_step(image, now_ms).err();
+        }
+        let asks = self.ask_next();
+        let outcome = asks.is_empty().then(|| self.outcome());
+        Progress { asks, outcome }
+    }
+
+    /// Begins the next step for which there is anybody to ask. After a failure that can only be the release.
+    fn ask_next(&mut self) -> Asks {
+        let steps = [
+            (Step::Hold, &self.transaction_brokers),
+            (Step::Offsets, &self.group_brokers),
+            (Step::Ends, &self.all_brokers),
+            (Step::Release, &self.transaction_brokers),
+        ];
+        let is_wanted = |step: Step| step > self.step && (self.failure.is_none() || step == Step::Release);
+        let next = steps.into_iter().find(|(step, brokers)| is_wanted(*step) && !brokers.is_empty());
+        let Some((step, brokers)) = next else { return Asks::new() };
+        (self.step, self.waiting_for) = (step, brokers.clone());
+        let scope = Some(self.scope.clone());
+        let request = CutRequest { id: self.cut.id, scope, step: step.into(), hold_ms: HOLD_MS };
+        self.waiting_for.iter().map(|broker| (*broker, request.clone())).collect()
+    }
+
+    fn take(&mut self, broker: BrokerId, response: CutResponse) -> Result<(), CutError> {
+        if response.extent != self.fingerprint {
+            return Err(CutError::ExtentChanged { broker });
+        }
+        self.cut.batch_no = self.cut.batch_no.min(response.batch_no);
+        for Coordinated { partition, leader_epoch } in response.coordinators {
+            // Two brokers have answered for it, one after the other, so its groups or transactions are in the cut twice.
+            if self.coordinated.insert(partition, leader_epoch).is_some() {
+                let topic = if self.step == Step::Offsets { OFFSETS_TOPIC } else { TRANSACTIONS_TOPIC };
+                return Err(not_covered(topic, partition));
+            }
+        }
+        self.cut.groups.extend(response.groups);
+        self.cut.transactional_ids.extend(response.transactional_ids);
+        self.cut.open_transactions += response.open_transactions;
+        for TopicEnds { topic_id: id, partitions } in response.topics {
+            let topic = topic_id(&id).map_err(|error| CutError::Failed { broker, step: self.step, error })?;
+            for end in partitions {
+                // If the leader has changed during this step, both answers are right.
+                let known = self.ends.entry(TopicPartition { topic, partition: end.partition }).or_insert(end);
+                if end.leader_epoch > known.leader_epoch {
+                    *known = end;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the answers to a step cover everything.
+    fn end_step(&mut self, image: &MetadataImage, now_ms: Millis) -> Result<(), CutError> {
+        let coordinated = std::mem::take(&mut self.coordinated);
+        match self.step {
+            Step::Hold => {
+                expect_all(TRANSACTIONS_TOPIC, self.extent.transaction_partitions, |at| coordinated.contains_key(&at))?;
+                self.held = coordinated;
+            }
+            Step::Offsets => {
+                expect_all(OFFSETS_TOPIC, self.extent.offset_partitions, |at| coordinated.contains_key(&at))?;
+            }
+            Step::Ends => {
+                for (topic, partitions) in self.extent.topics() {
+                    let name = image.topics.get(topic).map_or("a deleted topic", |known| known.name.as_str());
+                    let has_end = |partition| self.ends.contains_key(&TopicPartition { topic, partition });
+                    expect_all(name, partitions, has_end)?;
+                }
+            }
+            Step::Release | Step::Unspecified => {
+                let has_held = |at: u32| coordinated.get(&at) == self.held.get(&at);
+                return expect_all(TRANSACTIONS_TOPIC, self.extent.transaction_partitions, has_held);
+            }
+        }
+        // Only the coordinators know whether they still hold. This spares the remaining steps, and gives a clearer reason.
+        let is_late = !self.held.is_empty() && now_ms.saturating_sub(self.began_at) > Millis::from(HOLD_MS);
+        if is_late { Err(CutError::TooSlow) } else { Ok(()) }
+    }
+
+    fn outcome(&mut self) -> Result<Cut, CutError> {
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
+        let mut cut = std::mem::take(&mut self.cut);
+        for (topic, count) in self.extent.topics() {
+            let ends = (0..count).filter_map(|partition| self.ends.remove(&TopicPartition { topic, partition }));
+            cut.topics.push(TopicEnds { topic_id: topic_id_bytes(topic), partitions: ends.collect() });
+        }
+        cut.groups.sort_by(|one, other| one.group.cmp(&other.group));
+        cut.transactional_ids.sort_by(|one, other| one.id.cmp(&other.id));
+        Ok(cut)
+    }
+}
+
+fn leaders(topic: Option<&Topic>) -> BTreeSet<BrokerId> {
+    topic.into_iter().flat_map(|topic| topic.partitions.iter()).filter_map(|partition| partition.leader).collect()
+}
+
+/// A cut that cannot succeed would hold commits for nothing.
+fn expect_leaders<'a>(image: &MetadataImage, topics: impl Iterator<Item = &'a Topic>) -> Result<(), CutError> {
+    let is_led = |partition: &Partition| {
+        partition.leader.and_then(|id| image.brokers.get(id)).is_some_and(|broker| !broker.is_fenced())
+    };
+    let partitions = topics.flat_map(|topic| (0..).zip(topic.partitions.iter()).map(move |at| (topic, at)));
+    let mut leaderless = partitions.filter(|(_, (_, partition))| !is_led(partition));
+    match leaderless.next() {
+        Some((topic, (partition, _))) => {
+            Err(CutError::NoLeader { topic: topic.name.clone(), partition, others: leaderless.count() })
+        }
+        None => Ok(()),
+    }
+}
+
+fn expect_all(topic: &str, partitions: u32, is_covered: impl Fn(u32) -> bool) -> Result<(), CutError> {
+    let missing = (0..partitions).find(|partition| !is_covered(*partition));
+    missing.map_or(Ok(()), |partition| Err(not_covered(topic, partition)))
+}
+
+fn not_covered(topic: &str, partition: u32) -> CutError {
+    CutError::NotCovered { topic: topic.to_owned(), partition }
+}
