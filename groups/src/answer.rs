@@ -5,6 +5,7 @@ use crate::consumer;
 use crate::describe;
 use crate::group::Group;
 use crate::limits::ID_BYTES_MAX;
+use crate::links::LinkRefusal;
 use crate::offsets;
 use crate::pending;
 use crate::requests::{Client, Request, RequestId, Response};
@@ -34,14 +35,14 @@ pub(crate) fn group_of(request: &Request) -> &str {
         Request::DeleteOffsets(request) => &request.group_id,
         Request::ConsumerHeartbeat(request) => &request.group_id,
         Request::Describe(id) | Request::DescribeConsumer(id) | Request::Delete(id) => id,
-        Request::List(_) | Request::EndTransaction(_) => "",
+        Request::List(_) | Request::EndTransaction(_) | Request::Link(_) => "",
     }
 }
 
 /// Whether the group id of a request is too long, or empty where it must not be. Any broker can tell that, not only the coordinator.
 pub fn has_invalid_group_id(request: &Request) -> bool {
     match request {
-        Request::List(_) | Request::EndTransaction(_) => false,
+        Request::List(_) | Request::EndTransaction(_) | Request::Link(_) => false,
         // Old clients without a group commit their offsets under the empty id.
         Request::Commit(_) | Request::FetchOffsets(..) | Request::Describe(_) | Request::Delete(_) => {
             group_of(request).len() > ID_BYTES_MAX
@@ -52,7 +53,18 @@ pub fn has_invalid_group_id(request: &Request) -> bool {
 
 /// The answer to a request for which [`has_invalid_group_id`] holds.
 pub fn refuse_group_id(request: Request) -> Response {
-    let error = KafkaError::InvalidGroupId;
+    match request {
+        Request::ConsumerHeartbeat(_) => Response::ConsumerHeartbeat(ConsumerGroupHeartbeatResponse {
+            error_code: KafkaError::InvalidRequest.code(),
+            error_message: Some("GroupId can't be empty or very long.".to_owned()),
+            ..Default::default()
+        }),
+        request => refuse(request, KafkaError::InvalidGroupId),
+    }
+}
+
+/// The answer to a request that is refused as a whole.
+pub(crate) fn refuse(request: Request, error: KafkaError) -> Response {
     let error_code = error.code();
     match request {
         Request::Join(request) => {
@@ -72,11 +84,9 @@ pub fn refuse_group_id(request: Request) -> Response {
             Response::FetchOffsets(OffsetFetchResponseGroup { group_id, error_code, ..Default::default() })
         }
         Request::DeleteOffsets(_) => Response::DeleteOffsets(OffsetDeleteResponse { error_code, ..Default::default() }),
-        Request::ConsumerHeartbeat(_) => Response::ConsumerHeartbeat(ConsumerGroupHeartbeatResponse {
-            error_code: KafkaError::InvalidRequest.code(),
-            error_message: Some("GroupId can't be empty or very long.".to_owned()),
-            ..Default::default()
-        }),
+        Request::ConsumerHeartbeat(_) => {
+            Response::ConsumerHeartbeat(ConsumerGroupHeartbeatResponse { error_code, ..Default::default() })
+        }
         Request::Describe(group_id) => {
             Response::Describe(DescribeGroupsResponseDescribedGroup { group_id, error_code, ..Default::default() })
         }
@@ -86,6 +96,7 @@ pub fn refuse_group_id(request: Request) -> Response {
         }
         Request::List(_) => Response::List(Vec::new()),
         Request::Delete(_) => Response::Delete(error),
+        Request::Link(_) => Response::Link(Err(LinkRefusal::NotAMirror)),
     }
 }
 
@@ -123,8 +134,8 @@ pub(crate) fn answer(group: &mut Group, step: &mut Step<'_>, id: RequestId, clie
             let response = offsets::commit(group, step, &client, pending::as_commit(request), Some(producer));
             Response::CommitInTransaction(Ok(pending::as_answer(response)))
         }
-        // A marker is not addressed to a single group, so `Coordinator::handle` deals with it before this point.
-        Request::EndTransaction(_) => Response::EndTransaction(KafkaError::InvalidRequest),
+        // These are not addressed to a single group, so `Coordinator::handle` deals with them before this point.
+        request @ (Request::EndTransaction(_) | Request::Link(_)) => refuse(request, KafkaError::InvalidRequest),
         Request::FetchOffsets(request, require_stable) => {
             Response::FetchOffsets(offsets::fetch(group, step.topics, client, request, require_stable))
         }

@@ -1,5 +1,7 @@
 //! One coordinator: the groups of one partition of `__consumer_offsets`.
 
+mod link_requests;
+
 use crate::answer;
 use crate::change::{Change, Position, ReplayError};
 use crate::consumer;
@@ -8,6 +10,7 @@ use crate::group::Group;
 use crate::ids::Ids;
 use crate::interests::Interests;
 use crate::limits::{EXPIRY_STEP, GROUPS_MAX, STATE_BYTES_MAX};
+use crate::links::{changes_group, is_frozen};
 use crate::pending::{Marker, Transactions};
 use crate::requests::{Client, Effect, Now, Record, Request, RequestId, Response};
 use crate::settings::Settings;
@@ -15,6 +18,7 @@ use crate::step::Step;
 use crate::topics::Topics;
 use bytes::Bytes;
 use kafka::error::KafkaError;
+use protocol::ids::LinkId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -41,6 +45,10 @@ pub struct Coordinator {
     /// Set after loading: sessions were started with the default timeout, and the next tick has to apply per-group
     /// timeouts.
     needs_group_timeouts: bool,
+    /// When the links changed, if the groups have yet to follow.
+    links_changed_at: Option<u64>,
+    /// When the last import of each link was asked for.
+    imports: BTreeMap<LinkId, (u32, u64)>,
 }
 
 impl Coordinator {
@@ -58,12 +66,17 @@ impl Coordinator {
             next_expiry_at: u64::MAX,
             expiry_cursor: None,
             needs_group_timeouts: false,
+            links_changed_at: None,
+            imports: BTreeMap::new(),
         }
     }
 
     /// Takes new settings. Timers that are running keep their time, but the search for expired offsets is brought forward if need be.
     pub fn configure(&mut self, settings: Settings, now: Now) {
         self.next_expiry_at = self.next_expiry_at.min(now.mono.saturating_add(settings.retention_check_interval_ms));
+        if !self.settings.links.iter().eq(settings.links.iter()) {
+            self.links_changed_at = Some(now.mono);
+        }
         self.settings = settings;
     }
 
@@ -105,6 +118,7 @@ impl Coordinator {
         self.bytes = self.groups.values().map(Group::bytes).sum();
         self.next_expiry_at = now.mono + self.settings.retention_check_interval_ms;
         self.needs_group_timeouts = true;
+        self.links_changed_at = (!self.settings.links.is_empty()).then_some(now.mono);
         let deadlines = self.groups.iter().map(|(id, group)| (id.clone(), group.next_deadline())).collect::<Vec<_>>();
         deadlines.into_iter().for_each(|(id, deadline)| self.schedule(&id, deadline));
     }
@@ -127,10 +141,17 @@ impl Coordinator {
         if let Request::EndTransaction(marker) = &request {
             return self.end_transaction(id, marker, topics, now);
         }
+        if let Request::Link(request) = &request {
+            return self.handle_link_request(id, request, topics, now);
+        }
         if answer::has_invalid_group_id(&request) {
             return vec![Effect::ReplyNow(id, answer::refuse_group_id(request))];
         }
         let name = answer::group_of(&request).to_owned();
+        if changes_group(&request) && is_frozen(&self.settings.links, &name) {
+            // Clients look for their coordinator again, which leads them to the owner.
+            return vec![Effect::ReplyNow(id, answer::refuse(request, KafkaError::NotCoordinator))];
+        }
         if let Request::CommitInTransaction(request, confirmation) = &request {
             let (producer, epoch) = (request.producer_id, request.producer_epoch);
             let is_open = self.groups.get(&name).is_some_and(|group| group.is_in_transaction(producer, epoch));
@@ -139,12 +160,16 @@ impl Coordinator {
             }
             self.transactions.opened(producer, &name);
         }
-        let is_full =
-            self.bytes >= STATE_BYTES_MAX || self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(&name);
+        let is_full = self.is_full_for(&name);
         self.on_group(&name, topics, now, |group, step| {
             step.is_full = is_full;
             answer::answer(group, step, id, client, request);
         })
+    }
+
+    /// Whether there is no room for what this group would add.
+    fn is_full_for(&self, id: &str) -> bool {
+        self.bytes >= STATE_BYTES_MAX || self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(id)
     }
 
     /// A marker has come: ends the transaction in all groups in which it has offsets.
@@ -153,7 +178,8 @@ impl Coordinator {
             Ok(groups) => groups,
             Err(error) => return vec![Effect::ReplyNow(id, Response::EndTransaction(error))],
         };
-        let mut effects = Vec::new();
+        // The marker must not commit offsets that a change of the links has made void.
+        let mut effects = self.follow_links(topics, now);
         for name in groups {
             effects.extend(self.on_group(&name, topics, now, |group, step| group.end_transaction(step, marker)));
             let left = self.groups.get(&name).into_iter().flat_map(Group::producers);
@@ -170,7 +196,8 @@ impl Coordinator {
         if std::mem::take(&mut self.needs_group_timeouts) {
             self.apply_group_timeouts(topics, now);
         }
-        let mut effects = self.notify_topic_changes(topics, now);
+        let mut effects = self.follow_links(topics, now);
+        effects.extend(self.notify_topic_changes(topics, now));
         let due =
             self.timers.iter().take_while(|(time, _)| *time <= now.mono).map(|(_, id)| id.clone()).collect::<Vec<_>>();
         for id in due {
@@ -194,7 +221,7 @@ impl Coordinator {
     /// When `tick` has something to do, by the monotonic clock.
     pub fn next_deadline(&self) -> Option<u64> {
         let wake = self.timers.first().map(|(time, _)| *time);
-        wake.into_iter().chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
+        wake.into_iter().chain(self.links_changed_at).chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
     }
 
     /// Returns the next part of a snapshot: all live state as records, with which the log can be rewritten. `after` is the last record of
@@ -314,7 +341,8 @@ impl Coordinator {
             if seen >= EXPIRY_STEP {
                 return effects;
             }
-            effects.extend(self.on_group(&id, topics, now, |group, step| seen += group.expire_offsets(step)));
+            let visit = if is_frozen(&self.settings.links, &id) { Group::renew_offsets } else { Group::expire_offsets };
+            effects.extend(self.on_group(&id, topics, now, |group, step| seen += visit(group, step)));
             self.expiry_cursor = Some(id);
         }
         self.expiry_cursor = None;

@@ -362,7 +362,7 @@ impl Group {
     }
 
     /// The committed offset of a partition.
-    fn offset_of(&self, topic: Topic<'_>, partition: i32) -> Option<&OffsetCommitValue> {
+    pub(crate) fn offset_of(&self, topic: Topic<'_>, partition: i32) -> Option<&OffsetCommitValue> {
         let named = self.offsets.get(topic.name).and_then(|offsets| offsets.get(&partition));
         // The topic may have been restored a moment ago.
         let deleted_topic_offsets =
@@ -371,7 +371,7 @@ impl Group {
     }
 
     /// All partitions for which something may be committed, as a request names them.
-    fn committed_topics(&self, topics: &dyn Topics) -> Vec<OffsetFetchRequestTopics> {
+    pub(crate) fn committed_topics(&self, topics: &dyn Topics) -> Vec<OffsetFetchRequestTopics> {
         let mut found = BTreeMap::<&str, BTreeSet<i32>>::new();
         let restored =
             self.deleted_topic_offsets.iter().filter_map(|(id, offsets)| Some((topics.by_id(*id)?.name, offsets)));

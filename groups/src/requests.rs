@@ -1,5 +1,6 @@
 //! What the coordinator is asked, and what it wants done.
 
+use crate::links::{LinkRefusal, LinkRequest, LinkResponse};
 use crate::pending::{Confirmation, Marker};
 use crate::topics::Viewer;
 use kafka::error::KafkaError;
@@ -53,6 +54,7 @@ pub enum Request {
     DescribeConsumer(String),
     List(ListGroupsRequest),
     Delete(String),
+    Link(LinkRequest),
 }
 
 /// The answer to the request of the same name.
@@ -74,6 +76,7 @@ pub enum Response {
     DescribeConsumer(ConsumerGroupDescribeResponseDescribedGroup),
     List(Vec<ListedGroup>),
     Delete(KafkaError),
+    Link(Result<LinkResponse, LinkRefusal>),
 }
 
 /// Something to do for a step, in order.

@@ -1,5 +1,7 @@
 //! What operators can set. Defaults are Kafka's, except for the shortest session timeout.
 
+use protocol::metadata::links::LinksImage;
+
 /// Settings of the coordinators, the same on every broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
@@ -20,6 +22,8 @@ pub struct Settings {
     pub retention_check_interval_ms: u64,
     /// `offset.metadata.max.bytes`: longest text that may be committed with an offset.
     pub offset_metadata_bytes_max: usize,
+    /// The cluster's links to other clusters.
+    pub links: LinksImage,
 }
 
 /// Settings that a single group can override, for members of the consumer protocol.
@@ -53,6 +57,7 @@ impl Default for Settings {
             offsets_retention_ms: 7 * 24 * 3_600_000,
             retention_check_interval_ms: 600_000,
             offset_metadata_bytes_max: 4_096,
+            links: LinksImage::default(),
         }
     }
 }

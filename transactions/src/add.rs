@@ -35,6 +35,9 @@ impl Transaction {
         if topics.iter().all(has_all) {
             return Ok(producer);
         }
+        if step.links.is_draining_for(step.transactional_id, metadata, topics) {
+            return Err(KafkaError::ConcurrentTransactions);
+        }
         let bytes =
             |topic: &AddPartitionsToTxnTopic| TOPIC_BYTES + topic.name.len() + PARTITION_BYTES * topic.partitions.len();
         let bytes = metadata.partitions.bytes() + topics.iter().map(bytes).sum::<usize>();
@@ -49,7 +52,12 @@ impl Transaction {
         for topic in topics {
             topic.partitions.iter().for_each(|partition| metadata.partitions.add(&topic.name, *partition));
         }
-        (metadata.bumps_epoch, metadata.updated) = (bumps_epoch, step.changed());
+        let updated = step.changed();
+        metadata.bumps_epoch = bumps_epoch;
+        // While a link drains, this time says when that began.
+        if self.abort_at.is_none() {
+            metadata.updated = updated;
+        }
         Ok(producer)
     }
 

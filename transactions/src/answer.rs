@@ -4,7 +4,7 @@
 
 use crate::describe;
 use crate::limits::ID_BYTES_MAX;
-use crate::requests::{Request, RequestId, Response};
+use crate::requests::{LinkRefusal, Request, RequestId, Response};
 use crate::settings::Settings;
 use crate::step::Step;
 use crate::transaction::{Producer, Transaction};
@@ -12,7 +12,7 @@ use kafka::error::KafkaError;
 use kafka::messages::*;
 
 /// The first version of AddPartitionsToTxn that brokers send.
-const SENT_BY_BROKERS_SINCE: i16 = 4;
+pub(crate) const SENT_BY_BROKERS_SINCE: i16 = 4;
 
 #[derive(Debug)]
 pub(crate) struct PendingRequest {
@@ -41,12 +41,13 @@ impl PendingRequest {
             }
             Request::AddPartitions(request) => Response::AddPartitions(by_partition(request, |_, _| error)),
             Request::AddOffsets(..) => Response::AddOffsets(AddOffsetsToTxnResponse { throttle_time_ms, error_code }),
-            Request::End(_) => {
+            Request::End(_) | Request::EndWithPermits(..) => {
                 Response::End(EndTxnResponse { throttle_time_ms, error_code, producer_id, producer_epoch })
             }
             Request::Describe(id) => Response::Describe(describe::unknown(id, error)),
             Request::List(_) => Response::List(ListTransactionsResponse { error_code, ..Default::default() }),
             Request::Abort(_) => Response::Abort(error),
+            Request::Link(_) => Response::Link(Err(LinkRefusal::NotHeld)),
         }
     }
 
@@ -71,9 +72,9 @@ pub(crate) fn transactional_id(request: &Request) -> &str {
         Request::InitProducerId(request) => request.transactional_id.as_deref().unwrap_or_default(),
         Request::AddPartitions(request) => &request.transactional_id,
         Request::AddOffsets(request, _) => &request.transactional_id,
-        Request::End(request) => &request.transactional_id,
+        Request::End(request) | Request::EndWithPermits(request, _) => &request.transactional_id,
         Request::Describe(id) | Request::Abort(id) => id,
-        Request::List(_) => "",
+        Request::List(_) | Request::Link(_) => "",
     }
 }
 
@@ -82,7 +83,8 @@ pub(crate) fn adds_state(request: &Request) -> bool {
     match request {
         Request::InitProducerId(_) | Request::AddOffsets(..) => true,
         Request::AddPartitions(request) => !request.verify_only,
-        Request::End(_) | Request::Describe(_) | Request::List(_) | Request::Abort(_) => false,
+        Request::End(_) | Request::EndWithPermits(..) | Request::Abort(_) => false,
+        Request::Describe(_) | Request::List(_) | Request::Link(_) => false,
     }
 }
 
@@ -103,6 +105,9 @@ pub(crate) fn check(request: &Request, settings: &Settings) -> Result<(), KafkaE
 
 /// Answers a request about a transactional id, or leaves that to a later step.
 pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending: PendingRequest) {
+    if let Some(error) = transaction.refusal_by_links(step, &pending) {
+        return pending.refuse(step, error);
+    }
     let result = match &pending.request {
         Request::InitProducerId(request) => transaction.init(step, request),
         Request::AddPartitions(request) => {
@@ -122,12 +127,12 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending
             let topic = AddPartitionsToTxnTopic { name: partition.topic.clone(), partitions };
             transaction.add(step, producer, &[topic], false)
         }
-        Request::End(request) => transaction.end(step, request, pending.version),
+        Request::End(request) | Request::EndWithPermits(request, _) => transaction.end(step, request, pending.version),
         Request::Abort(_) => transaction.abort(step),
         Request::Describe(id) => {
             return step.reply(pending.id, Response::Describe(describe::one(id, transaction)));
         }
-        Request::List(_) => Err(KafkaError::InvalidRequest),
+        Request::List(_) | Request::Link(_) => Err(KafkaError::InvalidRequest),
     };
     let pending = match result {
         Err(KafkaError::ConcurrentTransactions) => transaction.postpone(step, pending),

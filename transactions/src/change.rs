@@ -50,6 +50,18 @@ pub(crate) fn read(record: &Record) -> Result<Option<(String, Option<Transaction
     }
 }
 
+/// Reads the value of a record from another cluster. None unless it is the state of a producer without an open transaction.
+pub(crate) fn read_idle(value: &Bytes) -> Option<TransactionMetadata> {
+    let value = records::read_value::<TransactionLogValue>(value).ok()?;
+    let (state, _) = STATES.get(usize::try_from(value.transaction_status).ok()?)?;
+    let metadata = from_log_value(*state, value);
+    let is_idle = matches!(metadata.state, TransactionState::Empty | TransactionState::Complete(_))
+        && metadata.partitions.is_empty()
+        && metadata.next_id.is_none();
+    let is_sound = metadata.producer.id >= 0 && metadata.producer.epoch >= 0 && metadata.timeout_ms > 0;
+    (is_idle && is_sound).then_some(metadata)
+}
+
 fn from_log_value(state: TransactionState, value: TransactionLogValue) -> TransactionMetadata {
     let mut partitions = Partitions::default();
     for TransactionLogValuePartitions { topic, partition_ids } in value.transaction_partitions.unwrap_or_default() {

@@ -1,8 +1,11 @@
 //! One coordinator: the transactional ids of one partition of `__transaction_state`.
 
+mod link_requests;
+
 use crate::answer::{self, PendingRequest, answer};
 use crate::change::{self, ReplayError};
 use crate::describe;
+use crate::holds::Holds;
 use crate::ids::ProducerIds;
 use crate::limits::{ENDING_WAIT_MS_MAX, EXPIRY_STEP, IDLE_BYTES_MIN, IDS_MAX, STATE_BYTES_MAX};
 use crate::requests::{Effect, MarkerId, Now, Partition, Record, Request, RequestId, Response};
@@ -26,6 +29,11 @@ pub struct Coordinator {
     timers: BTreeSet<(u64, String)>,
     /// Those without an open transaction, by the time of their last use.
     idle: BTreeSet<(i64, String)>,
+    /// Those with an open transaction.
+    open: BTreeSet<String>,
+    holds: Holds,
+    /// When the links changed, if the transactions have yet to follow.
+    links_changed_at: Option<u64>,
     /// Records of unknown types, and damaged ones. They are kept so that snapshots do not lose them.
     unknown_records: BTreeMap<Bytes, Bytes>,
     /// About how many bytes of memory the transactions take.
@@ -47,6 +55,9 @@ impl Coordinator {
             transactions: BTreeMap::new(),
             timers: BTreeSet::new(),
             idle: BTreeSet::new(),
+            open: BTreeSet::new(),
+            holds: Holds::default(),
+            links_changed_at: None,
             unknown_records: BTreeMap::new(),
             bytes: 0,
             idle_bytes: 0,
@@ -75,6 +86,9 @@ impl Coordinator {
     /// Takes new settings. Producers keep the timeouts that they have.
     pub fn configure(&mut self, settings: Settings, now: Now) {
         self.next_expiry_at = self.next_expiry_at.min(now.mono.saturating_add(settings.expiry_check_interval_ms));
+        if !self.settings.links.all.iter().eq(settings.links.all.iter()) {
+            self.links_changed_at = Some(now.mono);
+        }
         self.settings = settings;
     }
 
@@ -90,6 +104,8 @@ impl Coordinator {
         let open = self.transactions.iter().filter(|(_, transaction)| transaction.is_open());
         let open = open.map(|(id, _)| id.clone()).collect::<Vec<_>>();
         let mut effects = open.iter().flat_map(|id| self.run_step(id, now, Transaction::resume)).collect::<Vec<_>>();
+        self.open = open.into_iter().filter(|id| self.transactions.get(id).is_some_and(Transaction::is_open)).collect();
+        effects.extend(self.follow_links(true, now));
         effects.extend(self.ids.should_request_more().then_some(Effect::NeedProducerIds));
         effects
     }
@@ -99,6 +115,9 @@ impl Coordinator {
         if let Request::List(request) = &request {
             let listed = describe::list(self.transactions.iter(), request, now);
             return vec![Effect::Reply(id, Response::List(listed))];
+        }
+        if let Request::Link(request) = request {
+            return self.handle_link_request(id, request, now);
         }
         let refusal = answer::check(&request, &self.settings).err();
         let pending = PendingRequest { id, version, request, deadline: now.mono.saturating_add(ENDING_WAIT_MS_MAX) };
@@ -122,16 +141,22 @@ impl Coordinator {
         if !self.transactions.contains_key(&id.transactional_id) {
             return Vec::new();
         }
-        self.run_step(&id.transactional_id, now, |transaction, step| {
+        let mut effects = self.run_step(&id.transactional_id, now, |transaction, step| {
             transaction.markers_written(step, id.number, partitions)
-        })
+        });
+        effects.extend(self.answer_holds(&id.transactional_id));
+        effects
     }
 
     /// Handles timeouts and expires unused ids. Call it at `next_deadline`.
     pub fn tick(&mut self, now: Now) -> Vec<Effect> {
+        let mut effects = self.expire_holds(now);
+        if self.links_changed_at.is_some() {
+            effects.extend(self.follow_links(false, now));
+        }
         let due = self.timers.iter().take_while(|(time, _)| *time <= now.mono);
         let due = due.map(|(_, id)| id.clone()).collect::<Vec<_>>();
-        let mut effects = due.iter().flat_map(|id| self.run_step(id, now, Transaction::tick)).collect::<Vec<_>>();
+        effects.extend(due.iter().flat_map(|id| self.run_step(id, now, Transaction::tick)));
         effects.extend(self.expire_ids(now));
         effects
     }
@@ -139,7 +164,8 @@ impl Coordinator {
     /// When `tick` has something to do, by the monotonic clock.
     pub fn next_deadline(&self) -> Option<u64> {
         let wake = self.timers.first().map(|(time, _)| *time);
-        wake.into_iter().chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
+        let of_links = self.holds.next_deadline().into_iter().chain(self.links_changed_at);
+        wake.into_iter().chain(of_links).chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
     }
 
     /// Returns the next part of a snapshot: all live state as records, with which the log can be rewritten. `after` is the last record of
@@ -169,15 +195,21 @@ impl Coordinator {
         known.chain(unknown_records).take_while(fits).collect()
     }
 
-    /// Runs `action` on a transactional id, and updates the timers, the memory accounting and the list of idle ids.
+    /// Runs `action` on a transactional id, and updates the timers, the memory accounting and the lists of idle and open ids.
     fn run_step(&mut self, id: &str, now: Now, action: impl FnOnce(&mut Transaction, &mut Step<'_>)) -> Vec<Effect> {
         let is_full = self.is_full_for(id);
-        let mut step = Step::new(id, now, is_full, &mut self.ids, &mut self.ended);
+        let rules = (&self.settings.links, &self.holds);
+        let mut step = Step::new(id, now, is_full, rules, &mut self.ids, &mut self.ended);
         let transaction = self.transactions.entry(id.to_owned()).or_default();
         let (bytes, idle_since) = (transaction.bytes(id), transaction.idle_since());
         let idle_bytes = |transaction: &Transaction| transaction.idle_since().map_or(0, |_| transaction.bytes(id));
-        let idle_before = idle_bytes(transaction);
+        let (idle_before, was_open) = (idle_bytes(transaction), transaction.is_open());
         action(transaction, &mut step);
+        match (was_open, transaction.is_open()) {
+            (false, true) => _ = self.open.insert(id.to_owned()),
+            (true, false) => _ = self.open.remove(id),
+            _ => {}
+        }
         self.bytes = (self.bytes + transaction.bytes(id)).saturating_sub(bytes);
         self.idle_bytes = (self.idle_bytes + idle_bytes(transaction)).saturating_sub(idle_before);
         if transaction.idle_since() != idle_since {

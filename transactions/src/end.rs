@@ -52,6 +52,9 @@ impl Transaction {
         }
         metadata.validate_producer(producer)?;
         match metadata.state {
+            TransactionState::Ongoing if asked == Outcome::Commit && step.holds.postpone(&metadata.partitions) => {
+                return Err(KafkaError::ConcurrentTransactions);
+            }
             TransactionState::Ongoing => {}
             TransactionState::Prepare(_) => return Err(KafkaError::ConcurrentTransactions),
             // No transaction is open, but records that would open one may be in flight. Bumping the epoch fences them.
@@ -95,7 +98,7 @@ impl Transaction {
         }
         (metadata.state, metadata.updated) = (TransactionState::Prepare(outcome), step.changed());
         let current = metadata.current();
-        (self.timeout_at, self.is_ended_by_client) = (None, false);
+        (self.timeout_at, self.abort_at, self.is_ended_by_client) = (None, None, false);
         self.send_markers(step);
         Ok(current)
     }
@@ -134,6 +137,11 @@ impl Transaction {
             (metadata.state, metadata.partitions) = (TransactionState::Complete(outcome), Partitions::default());
             metadata.updated = step.changed();
         }
+        self.answer_waiting(step);
+    }
+
+    /// Tries the requests that wait again. Those that still cannot be answered go on waiting.
+    pub(crate) fn answer_waiting(&mut self, step: &mut Step<'_>) {
         for pending in std::mem::take(&mut self.waiting) {
             answer(self, step, pending);
         }

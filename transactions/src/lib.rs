@@ -15,9 +15,11 @@ mod change;
 mod coordinator;
 mod describe;
 mod end;
+mod holds;
 mod ids;
 mod init;
 pub mod limits;
+mod links;
 mod partitions;
 mod requests;
 mod settings;
@@ -26,5 +28,9 @@ mod transaction;
 
 pub use change::ReplayError;
 pub use coordinator::Coordinator;
-pub use requests::{Effect, MarkerId, Now, Partition, Record, Request, RequestId, Response};
+pub use holds::{Held, Hold};
+pub use links::{Import, Links, Permits, is_importable};
+pub use requests::{
+    Effect, LinkRefusal, LinkRequest, LinkResponse, MarkerId, Now, Partition, Record, Request, RequestId, Response,
+};
 pub use settings::Settings;

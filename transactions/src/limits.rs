@@ -53,3 +53,20 @@ pub const PATTERN_BYTES_MAX: usize = 1_024;
 
 /// Bytes of that expression once it is compiled: enough for `.{0,249}`, and quick to build.
 pub const PATTERN_PROGRAM_BYTES_MAX: usize = 1024 * 1024;
+
+/// Cuts for which commits are held at a time. Each link takes one at a time, and those that were given up stay until they expire.
+pub const HOLDS_MAX: usize = 256;
+
+/// Longest hold that a cut may ask for, ms: far less than clients wait for a commit.
+pub const HOLD_MS_MAX: u64 = 10_000;
+
+/// How long a hold waits for the markers of commits that were decided before it, ms. Markers that take longer lack a leader or replicas.
+/// No further hold begins until they are written, since it would stop all other commits for nothing.
+pub const HOLD_PATIENCE_MS: u64 = 1_000;
+
+/// Cuts that are remembered after their hold has ended, so that a late request does not begin it again: those of several seconds.
+pub const ENDED_HOLDS_MAX: usize = 256;
+
+/// How long open transactions may go on after a switchover has begun, ms. No new ones begin meanwhile, so all other transactional
+/// producers of the link wait for this long at most.
+pub const DRAIN_MS: u64 = 10_000;

@@ -33,6 +33,11 @@ impl Partitions {
         self.0.is_empty()
     }
 
+    /// The names of the topics.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     /// Each topic with its partitions.
     pub(crate) fn topics(&self) -> impl Iterator<Item = (String, Vec<i32>)> {
         self.0.iter().map(|(topic, partitions)| (topic.clone(), partitions.iter().copied().collect()))

@@ -1,8 +1,11 @@
 //! What the coordinator is asked, and what it wants done.
 
+use crate::holds::{Held, Hold};
+use crate::links::{Import, Permits};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 pub use kafka::records::Record;
+use std::sync::Arc;
 
 /// The time of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,11 +45,50 @@ pub enum Request {
     AddOffsets(AddOffsetsToTxnRequest, Partition),
     /// From version 5 on the client follows `transaction.version` 2: its epoch rises.
     End(EndTxnRequest),
+    /// Like `End`, with this broker's permits. Without them no transaction commits in a link that has a mirror.
+    EndWithPermits(EndTxnRequest, Permits),
     /// Describes one transactional id.
     Describe(String),
     List(ListTransactionsRequest),
     /// An operator aborts the open transaction of a transactional id, as a timeout would.
     Abort(String),
+    Link(LinkRequest),
+}
+
+/// What cuts and links ask of a coordinator. It concerns no single transactional id.
+#[derive(Debug, Clone, PartialEq)]
+pub enum LinkRequest {
+    /// Postpones commits. It is answered once those already decided have their markers.
+    Hold(Arc<Hold>),
+    /// Ends the hold of the cut with this id.
+    Release(u64),
+    Import(Import),
+}
+
+/// The answer to the [`LinkRequest`] of the same name.
+#[derive(Debug, Clone, PartialEq)]
+pub enum LinkResponse {
+    Held(Held),
+    /// This coordinator has held without a break.
+    Released,
+    Imported,
+}
+
+/// Why a [`LinkRequest`] has failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LinkRefusal {
+    #[error("the hold has ended, or another coordinator began it")]
+    NotHeld,
+    #[error("too many cuts are under way")]
+    TooManyHolds,
+    #[error("the transaction of {0:?} is committed, and one of its partitions does not take the marker")]
+    Stuck(String),
+    #[error("the link takes writes here, or does not exist")]
+    NotAMirror,
+    #[error("the transaction of {0:?} has not ended yet")]
+    StillOpen(String),
+    #[error("the state of transactional id {0:?} is damaged, or has an open transaction")]
+    BadState(String),
 }
 
 /// The answer to the request of the same name.
@@ -59,6 +101,7 @@ pub enum Response {
     Describe(DescribeTransactionsResponseTransactionState),
     List(ListTransactionsResponse),
     Abort(KafkaError),
+    Link(Result<LinkResponse, LinkRefusal>),
 }
 
 /// Identifies, within one coordinator, a transaction whose markers are being written.

@@ -1,5 +1,7 @@
 //! What operators can set. Defaults are Kafka's.
 
+use crate::links::Links;
+
 /// Settings of the coordinators, the same on every broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
@@ -9,6 +11,8 @@ pub struct Settings {
     pub id_expiration_ms: i64,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`: how often unused ids are looked for.
     pub expiry_check_interval_ms: u64,
+    /// The cluster's links to other clusters.
+    pub links: Links,
 }
 
 impl Default for Settings {
@@ -17,6 +21,7 @@ impl Default for Settings {
             transaction_timeout_max_ms: 900_000,
             id_expiration_ms: 7 * 24 * 3_600_000,
             expiry_check_interval_ms: 3_600_000,
+            links: Links::default(),
         }
     }
 }

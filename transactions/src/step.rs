@@ -1,7 +1,9 @@
 //! One step of a coordinator: what the deciding code may ask, and what it has decided so far.
 
 use crate::change;
+use crate::holds::Holds;
 use crate::ids::ProducerIds;
+use crate::links::Links;
 use crate::requests::{Effect, MarkerId, Now, RequestId, Response};
 use crate::transaction::{Outcome, TransactionMetadata};
 use kafka::error::KafkaError;
@@ -10,7 +12,9 @@ pub(crate) struct Step<'a> {
     pub(crate) now: Now,
     /// Whether the coordinator has no room for more ids and partitions.
     pub(crate) is_full: bool,
-    transactional_id: &'a str,
+    pub(crate) transactional_id: &'a str,
+    pub(crate) links: &'a Links,
+    pub(crate) holds: &'a Holds,
     ids: &'a mut ProducerIds,
     /// How many transactions have ended here.
     ended: &'a mut u64,
@@ -23,10 +27,11 @@ impl<'a> Step<'a> {
         transactional_id: &'a str,
         now: Now,
         is_full: bool,
+        (links, holds): (&'a Links, &'a Holds),
         ids: &'a mut ProducerIds,
         ended: &'a mut u64,
     ) -> Self {
-        Self { now, is_full, transactional_id, ids, ended, is_changed: false, effects: Vec::new() }
+        Self { now, is_full, transactional_id, links, holds, ids, ended, is_changed: false, effects: Vec::new() }
     }
 
     /// Marks the [`TransactionMetadata`] as changed and returns the update timestamp. A step writes one record with the final state,

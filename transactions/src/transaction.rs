@@ -121,9 +121,11 @@ pub(crate) struct Transaction {
     pub(crate) pending_markers: Option<PendingMarkers>,
     /// When the open transaction times out.
     pub(crate) timeout_at: Option<u64>,
+    /// When the open transaction is aborted because its link is changing owners.
+    pub(crate) abort_at: Option<u64>,
     /// Whether the last transaction was ended by its client, and not by a timeout or an operator. A new coordinator does not know that.
     pub(crate) is_ended_by_client: bool,
-    /// Requests that wait until the transaction has ended.
+    /// Requests that wait until the transaction has ended, a hold is released, or a link no longer drains.
     pub(crate) waiting: Vec<PendingRequest>,
     /// The time of its entry in the coordinator's timers.
     pub(crate) wake: Option<u64>,
@@ -158,14 +160,15 @@ impl Transaction {
         for pending in self.waiting.extract_if(.., |pending| pending.deadline <= now) {
             pending.refuse(step, KafkaError::ConcurrentTransactions);
         }
-        if self.timeout_at.is_some_and(|timeout_at| timeout_at <= now) && self.abort(step).is_err() {
-            self.timeout_at = Some(now.saturating_add(PRODUCER_ID_WAIT_MS));
+        let is_due = self.timeout_at.into_iter().chain(self.abort_at).any(|time| time <= now);
+        if is_due && self.abort(step).is_err() {
+            (self.timeout_at, self.abort_at) = (Some(now.saturating_add(PRODUCER_ID_WAIT_MS)), None);
         }
     }
 
     /// When `tick` has to be called next.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        self.waiting.iter().map(|pending| pending.deadline).chain(self.timeout_at).min()
+        self.waiting.iter().map(|pending| pending.deadline).chain(self.timeout_at).chain(self.abort_at).min()
     }
 
     /// Queues a request until the transaction is complete. Returns the request if its deadline has passed or the queue is full.

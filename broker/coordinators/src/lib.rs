@@ -10,11 +10,14 @@
 
 mod batches;
 pub mod core;
+pub mod cut_step;
 pub mod decider;
 mod handle;
+pub mod imports;
 mod jobs;
 pub mod leaderships;
 pub mod limits;
+pub mod link_gates;
 pub mod markers;
 mod partition_log;
 mod supervisor;

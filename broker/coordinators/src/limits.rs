@@ -27,6 +27,9 @@ pub const ANSWER_PATIENCE_MS: Millis = 10_000;
 /// Bytes of batches that all coordinators of a broker write at once. They don't wait for the budget of producers.
 pub const APPEND_BUDGET_BYTES: usize = 4 * BATCH_BYTES_MAX;
 
+/// The longest string that older versions of Kafka's messages and records can carry.
+pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
+
 /// Requests that wait until the task of their partition takes them; then their connections wait.
 pub const QUEUE: usize = 1_024;
 /// Accepted but unanswered requests of one partition, mostly members that wait for others to join: a broker's limit of

@@ -11,6 +11,7 @@ use kafka::messages::*;
 use protocol::error::{ApiError, Effect};
 use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::topics::Topic;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use transactions::Partition;
@@ -104,7 +105,7 @@ impl Markers {
         !self.sorted.is_empty()
     }
 
-    /// The calls to begin now, and partitions that exist no longer.
+    /// The calls to begin now, and partitions that need no marker: they exist no longer, or another cluster owns them.
     pub fn next(&mut self, image: &MetadataImage, now: Millis) -> (Vec<Call>, Vec<TransactionJobDone>) {
         if std::mem::replace(&mut self.image, image.batch_no) != image.batch_no {
             self.unsorted.extend(std::mem::take(&mut self.sorted).into_values().flatten());
@@ -115,7 +116,9 @@ impl Markers {
         let mut gone = Vec::new();
         for missing in std::mem::take(&mut self.unsorted) {
             let Partition { topic, index } = missing.partition();
-            let topic = image.topics.by_name(topic);
+            // The owner's markers end transactions in a mirror, and a failover aborts the rest.
+            let is_owned = |topic: &&Topic| image.links.of_topic(topic.id).is_none_or(|link| link.state.owns());
+            let topic = image.topics.by_name(topic).filter(is_owned);
             let partition = topic.zip(u32::try_from(*index).ok()).and_then(|(topic, index)| topic.partition(index));
             match partition.map(|partition| partition.leader) {
                 None => gone.push(missing),

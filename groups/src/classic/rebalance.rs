@@ -145,6 +145,18 @@ impl ClassicGroup {
         }
     }
 
+    /// Removes all members, and those that are about to join.
+    pub(crate) fn dismiss(&mut self, step: &mut Step<'_>) {
+        self.pending.clear();
+        for id in self.members.keys().cloned().collect::<Vec<_>>() {
+            self.remove(step, &id);
+        }
+        if self.phase != ClassicGroupState::Empty {
+            self.sync_deadline = None;
+            self.complete(step);
+        }
+    }
+
     /// Handles expired deadlines: ends the join phase, and removes members whose session has expired or that have not
     /// sent SyncGroup in time.
     pub(crate) fn expire(&mut self, step: &mut Step<'_>) {

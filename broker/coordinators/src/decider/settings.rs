@@ -5,8 +5,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
 use std::str::FromStr;
 
-/// The longest string that older versions of Kafka's messages and records can carry.
-const STRING_BYTES_MAX: usize = i16::MAX as usize;
+use crate::limits::STRING_BYTES_MAX;
 
 fn number<T: FromStr>(image: &MetadataImage, key: &str) -> T {
     image.config_number(ConfigResource::Cluster, key).expect("values were checked before they entered the log")
@@ -22,6 +21,7 @@ pub(super) fn of_groups(image: &MetadataImage) -> groups::Settings {
         offsets_retention_ms: number::<i64>(image, "offsets.retention.minutes") * 60_000,
         retention_check_interval_ms: number(image, "offsets.retention.check.interval.ms"),
         offset_metadata_bytes_max: number::<usize>(image, "offset.metadata.max.bytes").min(STRING_BYTES_MAX),
+        links: image.links.clone(),
     }
 }
 
@@ -30,6 +30,7 @@ pub(super) fn of_transactions(image: &MetadataImage) -> transactions::Settings {
         transaction_timeout_max_ms: number(image, TRANSACTION_TIMEOUT_MAX),
         id_expiration_ms: number(image, "transactional.id.expiration.ms"),
         expiry_check_interval_ms: number(image, "transaction.remove.expired.transaction.cleanup.interval.ms"),
+        links: transactions::Links::of(image),
     }
 }
 

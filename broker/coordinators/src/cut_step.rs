@@ -1,0 +1,220 @@
+//! One broker's part in a step of a cut: what its coordinators are asked, and how their answers become the response.
+//!
+//! Invariants: the response has the number of an image that is no newer than any that a coordinator or a shard has answered from. And it
+//! is given only if the cut has the same extent in that image and in the one that requests are served from at the end.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use cuts::Extent;
+use groups::GroupOffsets;
+use kafka::error::KafkaError;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{LinkState, Patterns};
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::rpc::convert::{topic_id_bytes, uuid};
+use protocol::rpc::pb::cuts::v1 as wire;
+use protocol::rpc::pb::links::v1::TopicSurvey;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use transactions::{Hold, LinkRefusal, LinkRequest, LinkResponse};
+
+use crate::core::Answer;
+
+/// What a broker has to do for a step.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Work {
+    /// Ask the transaction coordinators in these partitions.
+    Transactions(Vec<TopicPartition>, transactions::Request),
+    /// Ask the group coordinators in these partitions.
+    Groups(Vec<TopicPartition>, groups::Request),
+    /// Ask the shards about the partitions of this link.
+    Survey(LinkId),
+}
+
+/// A step that is being carried out.
+#[derive(Debug)]
+pub struct CutStep {
+    holder: LinkId,
+    extent: Extent,
+    work: Work,
+    /// The coordinators that are asked.
+    led: BTreeMap<TopicPartition, LeaderEpoch>,
+    response: wire::CutResponse,
+    /// The first reason why there can be no response.
+    failure: Option<ApiError>,
+}
+
+impl CutStep {
+    /// `image` has to be loaded before any of the work begins.
+    pub fn new(image: &MetadataImage, me: BrokerId, request: &wire::CutRequest) -> Result<Self, ApiError> {
+        let bad = |field, value: &str, limit| ApiError::bad(ErrorCode::InvalidRequest, field, value, limit);
+        let scope = request.scope.as_ref().ok_or_else(|| bad("scope", "absent", "what the cut covers"))?;
+        // A link that has been deleted has no topics, which discards the cut. Its holds are still released.
+        let holder = LinkId(uuid("holder", &scope.holder)?);
+        let extent = Extent::of(image, holder);
+        let step = request.step();
+        let led = match step {
+            wire::Step::Hold | wire::Step::Release => led_by(image, TRANSACTIONS_TOPIC, me),
+            wire::Step::Offsets => led_by(image, OFFSETS_TOPIC, me),
+            wire::Step::Ends | wire::Step::Unspecified => BTreeMap::new(),
+        };
+        let partitions = led.keys().copied().collect();
+        let work = match step {
+            wire::Step::Hold => {
+                let hold = LinkRequest::Hold(Arc::new(hold(image, (holder, &extent), scope, request)));
+                Work::Transactions(partitions, transactions::Request::Link(hold))
+            }
+            wire::Step::Offsets => {
+                let offsets = groups::LinkRequest::Offsets(Patterns(scope.groups.clone()));
+                Work::Groups(partitions, groups::Request::Link(offsets))
+            }
+            wire::Step::Ends => Work::Survey(holder),
+            wire::Step::Release => {
+                Work::Transactions(partitions, transactions::Request::Link(LinkRequest::Release(request.id)))
+            }
+            wire::Step::Unspecified => return Err(bad("step", &request.step.to_string(), "1 to 4")),
+        };
+        let response =
+            wire::CutResponse { batch_no: image.batch_no.0, extent: extent.fingerprint(), ..Default::default() };
+        Ok(Self { holder, extent, work, led, response, failure: None })
+    }
+
+    pub fn work(&self) -> Work {
+        self.work.clone()
+    }
+
+    /// Takes an answer to [`Work::Transactions`].
+    pub fn transactions_answered(&mut self, at: TopicPartition, answer: Answer<transactions::Coordinator>) {
+        let outcome = transactions_outcome(at, answer).map(|response| {
+            let LinkResponse::Held(held) = response else { return };
+            self.response.open_transactions += held.open_transactions;
+            let ids = held.ids.into_iter().map(|(id, record_value)| wire::TransactionalId { id, record_value });
+            self.response.transactional_ids.extend(ids);
+        });
+        self.coordinated(at, outcome);
+    }
+
+    /// Takes an answer to [`Work::Groups`].
+    pub fn groups_answered(&mut self, at: TopicPartition, answer: Answer) {
+        let outcome = groups_outcome(at, answer).map(|response| {
+            let groups::LinkResponse::Offsets(groups) = response else { return };
+            let groups = groups.into_iter().map(|(group, offsets)| group_offsets(&self.extent, group, offsets));
+            self.response.groups.extend(groups.filter(|group| !group.offsets.is_empty()));
+        });
+        self.coordinated(at, outcome);
+    }
+
+    fn coordinated(&mut self, at: TopicPartition, outcome: Result<(), ApiError>) {
+        match outcome {
+            Ok(()) => {
+                let coordinated =
+                    |epoch: &LeaderEpoch| wire::Coordinated { partition: at.partition, leader_epoch: epoch.0 };
+                self.response.coordinators.extend(self.led.get(&at).map(coordinated));
+            }
+            Err(error) => _ = self.failure.get_or_insert(error),
+        }
+    }
+
+    /// Takes the answer to [`Work::Survey`], with the number of an image that all shards had taken.
+    pub fn surveyed(&mut self, batch_no: BatchNo, topics: Vec<TopicSurvey>) {
+        self.response.batch_no = self.response.batch_no.min(batch_no.0);
+        let ends = |topic: TopicSurvey| wire::TopicEnds {
+            topic_id: topic.topic_id,
+            partitions: topic.partitions.into_iter().filter_map(|partition| partition.end).collect(),
+        };
+        self.response.topics.extend(topics.into_iter().map(ends));
+    }
+
+    /// `image` has to be loaded after all of the work has ended.
+    pub fn finish(self, image: &MetadataImage) -> Result<wire::CutResponse, ApiError> {
+        if let Some(failure) = self.failure {
+            return Err(failure);
+        }
+        if image.batch_no.0 != self.response.batch_no && Extent::of(image, self.holder) != self.extent {
+            return Err(ApiError::new(ErrorCode::LeaderNotAvailable, "topics or partitions came or went meanwhile"));
+        }
+        Ok(self.response)
+    }
+}
+
+fn led_by(image: &MetadataImage, topic: &str, me: BrokerId) -> BTreeMap<TopicPartition, LeaderEpoch> {
+    let Some(topic) = image.topics.by_name(topic) else { return BTreeMap::new() };
+    let led = (0..).zip(topic.partitions.iter()).filter(|(_, state)| state.leader == Some(me));
+    led.map(|(partition, state)| (TopicPartition { topic: topic.id, partition }, state.leader_epoch)).collect()
+}
+
+fn hold(
+    image: &MetadataImage,
+    (holder, extent): (LinkId, &Extent),
+    scope: &wire::Scope,
+    request: &wire::CutRequest,
+) -> Hold {
+    let link = image.links.get(holder);
+    let topics = extent.topics().filter_map(|(id, _)| image.topics.get(id));
+    Hold {
+        cut: request.id,
+        ms: request.hold_ms.into(),
+        topics: topics.map(|topic| topic.name.clone()).collect(),
+        has_groups: !scope.groups.is_empty(),
+        counted_ids: link.map(|link| link.terms.transactional_ids.clone()).unwrap_or_default(),
+        carried_ids: Patterns(scope.transactional_ids.clone()),
+        is_exact: !scope.transactional_ids.is_empty() || link.is_some_and(|link| link.state != LinkState::Owning),
+    }
+}
+
+/// The offsets of a group in the partitions of the cut.
+fn group_offsets(extent: &Extent, group: String, offsets: GroupOffsets) -> wire::GroupOffsets {
+    let offsets = offsets.into_iter().filter_map(|((topic, partition), committed)| {
+        let at = TopicPartition { topic: TopicId(topic), partition: u32::try_from(partition).ok()? };
+        let groups::Committed { offset, leader_epoch, metadata } = committed;
+        let (topic_id, partition) = (topic_id_bytes(at.topic), at.partition);
+        extent.contains(at).then_some(wire::CommittedOffset { topic_id, partition, offset, leader_epoch, metadata })
+    });
+    wire::GroupOffsets { group, offsets: offsets.collect() }
+}
+
+/// What a transaction coordinator has answered to a [`LinkRequest`].
+pub(crate) fn transactions_outcome(
+    at: TopicPartition,
+    answer: Answer<transactions::Coordinator>,
+) -> Result<LinkResponse, ApiError> {
+    let refusal = match answer {
+        Ok(transactions::Response::Link(Ok(response))) => return Ok(response),
+        Ok(transactions::Response::Link(Err(refusal))) => refusal,
+        other => return Err(unanswered(TRANSACTIONS_TOPIC, at, other.err())),
+    };
+    let code = match refusal {
+        LinkRefusal::NotHeld => ErrorCode::CoordinatorLoading,
+        LinkRefusal::TooManyHolds => ErrorCode::Overloaded,
+        LinkRefusal::Stuck(_) | LinkRefusal::StillOpen(_) => ErrorCode::TransactionEnding,
+        LinkRefusal::NotAMirror => ErrorCode::WrongLinkState,
+        LinkRefusal::BadState(_) => ErrorCode::InvalidRequest,
+    };
+    Err(ApiError::new(code, format!("partition {} of {TRANSACTIONS_TOPIC}: {refusal}", at.partition)))
+}
+
+/// What a group coordinator has answered to a [`groups::LinkRequest`].
+pub(crate) fn groups_outcome(at: TopicPartition, answer: Answer) -> Result<groups::LinkResponse, ApiError> {
+    let refusal = match answer {
+        Ok(groups::Response::Link(Ok(response))) => return Ok(response),
+        Ok(groups::Response::Link(Err(refusal))) => refusal,
+        other => return Err(unanswered(OFFSETS_TOPIC, at, other.err())),
+    };
+    let code = match refusal {
+        groups::LinkRefusal::NotAMirror => ErrorCode::WrongLinkState,
+        groups::LinkRefusal::Overtaken => ErrorCode::StaleCoordinator,
+        groups::LinkRefusal::Full(_) => ErrorCode::GroupFull,
+    };
+    Err(ApiError::new(code, format!("partition {} of {OFFSETS_TOPIC}: {refusal}", at.partition)))
+}
+
+fn unanswered(topic: &str, at: TopicPartition, error: Option<KafkaError>) -> ApiError {
+    let (code, why) = match error {
+        Some(KafkaError::NotCoordinator) => (ErrorCode::NotCoordinator, "another broker leads it"),
+        Some(KafkaError::CoordinatorLoadInProgress) => (ErrorCode::CoordinatorLoading, "its coordinator is loading"),
+        Some(KafkaError::CoordinatorNotAvailable) => (ErrorCode::Overloaded, "its coordinator has too much to do"),
+        _ => (ErrorCode::Internal, "its coordinator has failed"),
+    };
+    ApiError::new(code, format!("partition {} of {topic}: {why}", at.partition))
+}

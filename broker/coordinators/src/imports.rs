@@ -1,0 +1,138 @@
+//! Checks the offsets and transactional ids that a link brings from its other cluster, and shares them out among this broker's coordinators.
+//!
+//! Nothing is asked of any coordinator unless the whole request is sound, and all of them are here. Imports are exact, so one that has
+//! failed halfway is simply sent again.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use bytes::Bytes;
+use groups::{Committed, GroupOffsets};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, LinkId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::cuts::v1::CommittedOffset;
+use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions};
+use std::collections::BTreeMap;
+
+use crate::core::Answer;
+use crate::cut_step::{groups_outcome, transactions_outcome};
+use crate::leaderships::leads;
+use crate::limits::STRING_BYTES_MAX;
+use crate::topics::partition_of;
+
+/// Requests, each for the coordinator in a partition.
+pub type Questions<R> = Vec<(TopicPartition, R)>;
+
+/// For each partition: what it gets by name, and whether that is all that the link has there.
+type Shares<T> = BTreeMap<TopicPartition, (BTreeMap<String, T>, bool)>;
+
+/// Fails unless the image has the link, in a state in which it takes no writes.
+pub fn expect_closed(image: &MetadataImage, link: LinkId) -> Result<(), ApiError> {
+    let unknown = || ApiError::bad(ErrorCode::UnknownLink, "link_id", link, "a link that exists");
+    let link = image.links.get(link).ok_or_else(unknown)?;
+    if link.state.takes_writes() {
+        let text = format!("link {} is {} here, so nothing is imported", link.name, link.state.name());
+        return Err(ApiError::new(ErrorCode::WrongLinkState, text));
+    }
+    Ok(())
+}
+
+/// What group coordinators are asked for an import that the link's coordinator has sent in this epoch.
+pub fn offsets(
+    image: &MetadataImage,
+    me: BrokerId,
+    (link, coordinator_epoch): (LinkId, u32),
+    import: ImportOffsets,
+) -> Result<Questions<groups::Request>, ApiError> {
+    expect_closed(image, link)?;
+    let mut named = Vec::with_capacity(import.groups.len());
+    for group in import.groups {
+        expect_length("bytes of a group id", &group.group, groups::limits::ID_BYTES_MAX)?;
+        named.push((group.group, group_offsets(group.offsets)?));
+    }
+    let asked = (coordinator_epoch, import.asked_at);
+    let question = |(at, (groups, is_complete))| {
+        let import = groups::Import { link, asked, groups, is_complete };
+        (at, groups::Request::Link(groups::LinkRequest::Import(import)))
+    };
+    Ok(share_out(image, me, OFFSETS_TOPIC, &import.partitions, named)?.into_iter().map(question).collect())
+}
+
+/// What transaction coordinators are asked for an import.
+pub fn transactions(
+    image: &MetadataImage,
+    me: BrokerId,
+    link: LinkId,
+    import: ImportTransactions,
+) -> Result<Questions<transactions::Request>, ApiError> {
+    expect_closed(image, link)?;
+    let mut named: Vec<(String, Bytes)> = Vec::with_capacity(import.ids.len());
+    for state in import.ids {
+        expect_length("bytes of a transactional id", &state.id, transactions::limits::ID_BYTES_MAX)?;
+        if !transactions::is_importable(&state.id, &state.record_value) {
+            let limit = "an id whose record can be read, and has no open transaction";
+            return Err(ApiError::bad(ErrorCode::InvalidRequest, "transactional id", state.id, limit));
+        }
+        named.push((state.id, state.record_value));
+    }
+    let question = |(at, (ids, is_complete))| {
+        let import = transactions::Import { link, ids, is_complete };
+        (at, transactions::Request::Link(transactions::LinkRequest::Import(import)))
+    };
+    Ok(share_out(image, me, TRANSACTIONS_TOPIC, &import.partitions, named)?.into_iter().map(question).collect())
+}
+
+/// What has come of a question from [`offsets`].
+pub fn offsets_answered(at: TopicPartition, answer: Answer) -> Result<(), ApiError> {
+    groups_outcome(at, answer).map(drop)
+}
+
+/// What has come of a question from [`transactions()`].
+pub fn transactions_answered(at: TopicPartition, answer: Answer<transactions::Coordinator>) -> Result<(), ApiError> {
+    transactions_outcome(at, answer).map(drop)
+}
+
+fn expect_length(field: &str, text: &str, limit: usize) -> Result<(), ApiError> {
+    if text.len() > limit {
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, field, text.len(), limit));
+    }
+    Ok(())
+}
+
+fn group_offsets(offsets: Vec<CommittedOffset>) -> Result<GroupOffsets, ApiError> {
+    let read = |CommittedOffset { topic_id: topic, partition, offset, leader_epoch, metadata }| {
+        expect_length("bytes of an offset's metadata", &metadata, STRING_BYTES_MAX)?;
+        let too_high = |_| ApiError::bad(ErrorCode::InvalidRequest, "partition", partition, i32::MAX);
+        let at = (topic_id(&topic)?.0, i32::try_from(partition).map_err(too_high)?);
+        Ok::<_, ApiError>((at, Committed { offset, leader_epoch, metadata }))
+    };
+    offsets.into_iter().map(read).collect()
+}
+
+/// Sorts what is named into the partitions of an internal topic. Fails unless this broker leads those, and the `complete` ones.
+fn share_out<T>(
+    image: &MetadataImage,
+    me: BrokerId,
+    topic: &str,
+    complete: &[u32],
+    named: Vec<(String, T)>,
+) -> Result<Shares<T>, ApiError> {
+    let mut shares = Shares::new();
+    if complete.is_empty() && named.is_empty() {
+        return Ok(shares);
+    }
+    let missing = || ApiError::new(ErrorCode::NotCoordinator, format!("{topic} does not exist yet"));
+    let known = image.topics.by_name(topic).ok_or_else(missing)?;
+    for partition in complete {
+        shares.insert(TopicPartition { topic: known.id, partition: *partition }, (BTreeMap::new(), true));
+    }
+    for (name, value) in named {
+        shares.entry(partition_of(known, &name)).or_default().0.insert(name, value);
+    }
+    if let Some(at) = shares.keys().find(|at| leads(image, me, **at).is_none()) {
+        let text = format!("broker {me} does not lead partition {} of {topic}", at.partition);
+        return Err(ApiError::new(ErrorCode::NotCoordinator, text));
+    }
+    Ok(shares)
+}

@@ -1,0 +1,111 @@
+//! What cuts and links do to all groups of a coordinator: reports of offsets, imports, and changes of a link's state.
+
+use super::Coordinator;
+use crate::group::Group;
+use crate::limits::BATCH_BYTES;
+use crate::links::{GroupOffsets, Import, LinkRefusal, LinkRequest, LinkResponse};
+use crate::requests::{Effect, Now, Record, RequestId, Response};
+use crate::topics::Topics;
+use protocol::metadata::links::Patterns;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+impl Coordinator {
+    pub(super) fn handle_link_request(
+        &mut self,
+        id: RequestId,
+        request: &LinkRequest,
+        topics: &dyn Topics,
+        now: Now,
+    ) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        let outcome = match request {
+            LinkRequest::Offsets(patterns) => {
+                let groups = self.matching(patterns).into_iter();
+                Ok(LinkResponse::Offsets(groups.map(|(id, group)| (id.clone(), group.committed(topics))).collect()))
+            }
+            LinkRequest::Import(import) => self.import(import, topics, now, &mut effects),
+        };
+        effects.push(Effect::Reply(id, Response::Link(outcome)));
+        merge_appends(effects)
+    }
+
+    /// The groups that match, without a look at the others.
+    fn matching(&self, patterns: &Patterns) -> BTreeMap<&String, &Group> {
+        let mut found = BTreeMap::new();
+        for pattern in &patterns.0 {
+            let Some(prefix) = pattern.strip_suffix('*') else {
+                found.extend(self.groups.get_key_value(pattern));
+                continue;
+            };
+            let following = self.groups.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+            found.extend(following.take_while(|(id, _)| id.starts_with(prefix)));
+        }
+        found
+    }
+
+    fn import(
+        &mut self,
+        import: &Import,
+        topics: &dyn Topics,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Result<LinkResponse, LinkRefusal> {
+        let link = self.settings.links.get(import.link).filter(|link| !link.state.takes_writes());
+        let patterns = link.ok_or(LinkRefusal::NotAMirror)?.terms.groups.clone();
+        if self.imports.get(&import.link).is_some_and(|last| import.asked < *last) {
+            return Err(LinkRefusal::Overtaken);
+        }
+        self.imports.insert(import.link, import.asked);
+        let mut ids: BTreeSet<String> = import.groups.keys().filter(|id| patterns.matches(id)).cloned().collect();
+        if import.is_complete {
+            ids.extend(self.matching(&patterns).into_keys().cloned());
+        }
+        let (none, mut outcome) = (GroupOffsets::new(), Ok(LinkResponse::Imported));
+        for id in ids {
+            let (wanted, is_full) = (import.groups.get(&id).unwrap_or(&none), self.is_full_for(&id));
+            effects.extend(self.on_group(&id, topics, now, |group, step| {
+                step.is_full = is_full;
+                if !group.import(step, import.link, wanted) {
+                    outcome = Err(LinkRefusal::Full(id.clone()));
+                }
+            }));
+        }
+        outcome
+    }
+
+    /// If the links have changed, freezes the groups of those that take no writes.
+    pub(super) fn follow_links(&mut self, topics: &dyn Topics, now: Now) -> Vec<Effect> {
+        if self.links_changed_at.take().is_none() {
+            return Vec::new();
+        }
+        self.imports.retain(|link, _| self.settings.links.get(*link).is_some());
+        let closed = self.settings.links.iter().filter(|link| !link.state.takes_writes());
+        let ids: Vec<String> = closed.flat_map(|link| self.matching(&link.terms.groups).into_keys().cloned()).collect();
+        merge_appends(ids.iter().flat_map(|id| self.on_group(id, topics, now, Group::freeze)).collect())
+    }
+}
+
+/// Merges the records of many groups into few appends, because requests are rejected while too many appends are pending.
+fn merge_appends(effects: Vec<Effect>) -> Vec<Effect> {
+    let size = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, |value| value.len());
+    let (mut appends, mut others, mut last_bytes) = (Vec::<Vec<Record>>::new(), Vec::new(), 0);
+    for effect in effects {
+        let Effect::Append(records) = effect else {
+            others.push(effect);
+            continue;
+        };
+        let bytes: usize = records.iter().map(size).sum();
+        match appends.last_mut().filter(|_| last_bytes + bytes <= BATCH_BYTES) {
+            Some(last) => {
+                last.extend(records);
+                last_bytes += bytes;
+            }
+            None => {
+                appends.push(records);
+                last_bytes = bytes;
+            }
+        }
+    }
+    appends.into_iter().map(Effect::Append).chain(others).collect()
+}

@@ -1,0 +1,178 @@
+//! What cluster links mean for one group. Where its link takes no writes, the group is **frozen**: it has no members, clients can only
+//! read it, its offsets do not expire, and only imports change them.
+//!
+//! The coordinator refuses by the same image from which it reports offsets. So no commit is acknowledged that the last cut of a switchover
+//! lacks.
+
+use crate::change::Change;
+use crate::consumer;
+use crate::group::Group;
+use crate::requests::Request;
+use crate::step::Step;
+use crate::topics::Topics;
+use kafka::messages::OffsetCommitValue;
+use protocol::ids::{LinkId, TopicId};
+use protocol::metadata::links::{LinksImage, Patterns};
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// A committed offset, as cuts carry it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Committed {
+    pub offset: i64,
+    pub leader_epoch: i32,
+    pub metadata: String,
+}
+
+/// The offsets of a group, by topic id and partition.
+pub type GroupOffsets = BTreeMap<(Uuid, i32), Committed>;
+
+/// Offsets from the other cluster of a link.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Import {
+    pub link: LinkId,
+    /// The epoch of the link's coordinator, and the time on its clock.
+    pub asked: (u32, u64),
+    /// Each group gets exactly these offsets in the link's topics. What does not belong to the link here is left out.
+    pub groups: BTreeMap<String, GroupOffsets>,
+    /// Whether the link's other groups lose their offsets in its topics.
+    pub is_complete: bool,
+}
+
+/// What cuts and links ask of a coordinator. It concerns no single group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LinkRequest {
+    /// The committed offsets of the groups that match. Those of open transactions are not committed.
+    Offsets(Patterns),
+    Import(Import),
+}
+
+/// The answer to the [`LinkRequest`] of the same name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LinkResponse {
+    Offsets(BTreeMap<String, GroupOffsets>),
+    Imported,
+}
+
+/// Why an import has failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LinkRefusal {
+    #[error("the link takes writes here, or does not exist")]
+    NotAMirror,
+    #[error("a later import has overtaken this one")]
+    Overtaken,
+    #[error("there is no room for more offsets of group {0:?}")]
+    Full(String),
+}
+
+/// Whether a frozen group refuses this request.
+pub fn changes_group(request: &Request) -> bool {
+    match request {
+        Request::Join(_) | Request::Sync(_) | Request::Heartbeat(_) | Request::Leave(_) => true,
+        Request::ConsumerHeartbeat(_) | Request::Commit(_) | Request::CommitInTransaction(..) => true,
+        Request::DeleteOffsets(_) | Request::Delete(_) => true,
+        Request::FetchOffsets(..) | Request::Describe(_) | Request::DescribeConsumer(_) | Request::List(_) => false,
+        Request::EndTransaction(_) | Request::Link(_) => false,
+    }
+}
+
+pub(crate) fn is_frozen(links: &LinksImage, group: &str) -> bool {
+    links.of_group(group).is_some_and(|link| !link.state.takes_writes())
+}
+
+impl Group {
+    /// Its offsets in the topics that exist.
+    pub(crate) fn committed(&self, topics: &dyn Topics) -> GroupOffsets {
+        let mut found = GroupOffsets::new();
+        for known in self.committed_topics(topics) {
+            let Some(topic) = topics.by_name(&known.name) else { continue };
+            for partition in known.partition_indexes {
+                let Some(value) = self.offset_of(topic, partition) else { continue };
+                let (offset, leader_epoch, metadata) = (value.offset, value.leader_epoch, value.metadata.clone());
+                found.insert((topic.id, partition), Committed { offset, leader_epoch, metadata });
+            }
+        }
+        found
+    }
+
+    /// Removes the members of a frozen group. Its pending offsets go as well, unless the link can still open again with its history.
+    pub(crate) fn freeze(&mut self, step: &mut Step<'_>) {
+        if let Some(classic) = &mut self.classic {
+            step.changed_members |= !classic.members.is_empty() || !classic.pending.is_empty();
+            classic.dismiss(step);
+        }
+        let members: BTreeSet<_> = self.consumer.iter().flat_map(|group| group.members.keys().cloned()).collect();
+        consumer::remove(self, step, &members);
+        if step.settings.links.of_group(&step.group).is_some_and(|link| link.state.owns()) {
+            return;
+        }
+        let pending = self.pending.iter();
+        let pending =
+            pending.flat_map(|(of, offsets)| offsets.keys().map(move |at| Change::Pending(of.clone(), *at, None)));
+        for change in pending.collect::<Vec<_>>() {
+            self.write(step, change);
+            step.may_split();
+        }
+    }
+
+    /// Gives a frozen group exactly these offsets in the topics of its link, and writes only what differs. Returns false if some were left
+    /// out for lack of room.
+    pub(crate) fn import(&mut self, step: &mut Step<'_>, link: LinkId, wanted: &GroupOffsets) -> bool {
+        self.freeze(step);
+        // Otherwise the old offsets of a topic that was just restored would come back afterwards.
+        if !self.deleted_topic_offsets.is_empty() {
+            self.follow_topics(step);
+        }
+        let (topics, settings) = (step.topics, step.settings);
+        let is_linked = |id: Uuid| settings.links.of_topic(TopicId(id)).is_some_and(|its| its.id == link);
+        let present = self.committed(topics);
+        let surplus = present.keys().filter(|at| is_linked(at.0) && !wanted.contains_key(*at));
+        let surplus = surplus.filter_map(|(id, partition)| Some((topics.by_id(*id)?.name.to_owned(), *partition)));
+        self.delete_offsets(step, surplus.collect());
+        let mut has_room = true;
+        for (&(id, partition), committed) in wanted {
+            let Some(topic) = topics.by_id(id).filter(|topic| is_linked(id) && topic.has(partition)) else { continue };
+            match present.get(&(id, partition)) {
+                Some(known) if known == committed => {}
+                None if step.is_full => has_room = false,
+                _ => {
+                    let Committed { offset, leader_epoch, metadata } = committed.clone();
+                    let (commit_timestamp, expire_timestamp, topic_id) = (step.now.wall, -1, id);
+                    let value = OffsetCommitValue {
+                        offset,
+                        leader_epoch,
+                        metadata,
+                        commit_timestamp,
+                        expire_timestamp,
+                        topic_id,
+                    };
+                    self.place(step, topic.name, partition, value);
+                    step.may_split();
+                }
+            }
+        }
+        has_room
+    }
+
+    /// Takes the place of expiry in a frozen group. An offset that stands still is not imported again, and would otherwise expire right
+    /// after a failover, before the members are back. Returns how many offsets it has looked at.
+    pub(crate) fn renew_offsets(&mut self, step: &mut Step<'_>) -> usize {
+        let (now, retention_ms) = (step.now.wall, step.settings.offsets_retention_ms);
+        let (mut seen, mut renewed) = (1, Vec::new());
+        for (topic, offsets) in &self.offsets {
+            seen += offsets.len();
+            let is_old = |value: &OffsetCommitValue| {
+                value.expire_timestamp >= 0 || now.saturating_sub(value.commit_timestamp) >= retention_ms / 2
+            };
+            for (partition, value) in offsets.iter().filter(|(_, value)| is_old(value)) {
+                let value = OffsetCommitValue { commit_timestamp: now, expire_timestamp: -1, ..value.clone() };
+                renewed.push(Change::Offset(topic.clone(), *partition, Some(value)));
+            }
+        }
+        for change in renewed {
+            self.write(step, change);
+            step.may_split();
+        }
+        seen
+    }
+}

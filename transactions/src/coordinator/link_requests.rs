@@ -1,0 +1,139 @@
+//! What cuts and links do to all transactional ids of a coordinator: holds, imports, and changes of a link's state.
+
+use super::{Coordinator, merge_appends};
+use crate::change;
+use crate::holds::{Held, Hold};
+use crate::limits::HOLD_PATIENCE_MS;
+use crate::links::{Import, importable};
+use crate::partitions::Partitions;
+use crate::requests::{Effect, LinkRefusal, LinkRequest, LinkResponse, Now, RequestId, Response};
+use crate::transaction::{Outcome, Transaction, TransactionMetadata, TransactionState};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The partitions that lack the marker of a commit, and when that was decided, in ms since 1970.
+fn unfinished_commit(transaction: &Transaction) -> Option<(&Partitions, i64)> {
+    let metadata = transaction.metadata.as_ref()?;
+    let markers = transaction.pending_markers.as_ref()?;
+    (metadata.state == TransactionState::Prepare(Outcome::Commit)).then_some((&markers.left, metadata.updated))
+}
+
+impl Coordinator {
+    pub(super) fn handle_link_request(&mut self, id: RequestId, request: LinkRequest, now: Now) -> Vec<Effect> {
+        let effects = match request {
+            LinkRequest::Hold(hold) => self.hold(id, &hold, now),
+            LinkRequest::Release(cut) => Ok(self.release(id, cut, now)),
+            LinkRequest::Import(import) => self.import(id, &import, now),
+        };
+        effects.unwrap_or_else(|refusal| vec![Effect::ReplyNow(id, Response::Link(Err(refusal)))])
+    }
+
+    fn open_transactions(&self) -> impl Iterator<Item = (&String, &Transaction)> {
+        self.open.iter().filter_map(|id| self.transactions.get_key_value(id))
+    }
+
+    fn hold(&mut self, request: RequestId, hold: &Arc<Hold>, now: Now) -> Result<Vec<Effect>, LinkRefusal> {
+        let mut finishing = BTreeSet::new();
+        for (id, transaction) in self.open_transactions() {
+            let commit = unfinished_commit(transaction).filter(|(left, _)| hold.is_touched_by(left));
+            let Some((_, decided_at)) = commit else { continue };
+            if u64::try_from(now.wall.saturating_sub(decided_at)).is_ok_and(|ms| ms >= HOLD_PATIENCE_MS) {
+                return Err(LinkRefusal::Stuck(id.clone()));
+            }
+            finishing.insert(id.clone());
+        }
+        let is_ready = self.holds.begin(request, hold, finishing, now.mono)?;
+        Ok(is_ready.then(|| self.held(request, hold)).into_iter().collect())
+    }
+
+    /// After markers of this transactional id were written: answers the holds that waited for them last.
+    pub(super) fn answer_holds(&mut self, id: &str) -> Vec<Effect> {
+        let left = self.transactions.get(id).and_then(unfinished_commit).map(|(left, _)| left);
+        let ready = self.holds.markers_written(id, left);
+        ready.into_iter().map(|(request, hold)| self.held(request, &hold)).collect()
+    }
+
+    /// Open transactions are counted here, before the ends are read. So whatever does not count has all its markers in the cut.
+    fn held(&self, request: RequestId, hold: &Hold) -> Effect {
+        let counts = |(id, transaction): &(&String, &Transaction)| {
+            let has_topic = |metadata: &TransactionMetadata| hold.has_topic_of(&metadata.partitions);
+            hold.counted_ids.matches(id) || transaction.metadata.as_ref().is_some_and(has_topic)
+        };
+        let mut held =
+            Held { open_transactions: self.open_transactions().filter(counts).count() as u64, ids: Vec::new() };
+        if !hold.carried_ids.0.is_empty() {
+            let idle = self.transactions.iter().filter(|(_, transaction)| !transaction.is_open());
+            for (id, transaction) in idle.filter(|(id, _)| hold.carried_ids.matches(id)) {
+                let value = change::record(id, transaction.metadata.as_ref()).value;
+                held.ids.extend(value.map(|value| (id.clone(), value)));
+            }
+        }
+        let response = Response::Link(Ok(LinkResponse::Held(held)));
+        // The markers are committed in their partitions, whatever becomes of the records here.
+        if hold.is_exact { Effect::Reply(request, response) } else { Effect::ReplyNow(request, response) }
+    }
+
+    fn release(&mut self, request: RequestId, cut: u64, now: Now) -> Vec<Effect> {
+        let (has_held, refusal) = self.holds.end(cut);
+        let outcome = if has_held { Ok(LinkResponse::Released) } else { Err(LinkRefusal::NotHeld) };
+        let mut effects = vec![Effect::ReplyNow(request, Response::Link(outcome))];
+        effects.extend(refusal);
+        effects.extend(self.resume_commits(now));
+        effects
+    }
+
+    pub(super) fn expire_holds(&mut self, now: Now) -> Vec<Effect> {
+        let expired = self.holds.expired(now.mono);
+        if expired.is_empty() {
+            return Vec::new();
+        }
+        let mut effects: Vec<_> = expired.into_iter().filter_map(|cut| self.holds.end(cut).1).collect();
+        effects.extend(self.resume_commits(now));
+        effects
+    }
+
+    /// Decides the postponed commits that no other hold touches.
+    fn resume_commits(&mut self, now: Now) -> Vec<Effect> {
+        let waiting = self.open_transactions().filter(|(_, transaction)| !transaction.waiting.is_empty());
+        let waiting: Vec<_> = waiting.map(|(id, _)| id.clone()).collect();
+        waiting.iter().flat_map(|id| self.run_step(id, now, Transaction::answer_waiting)).collect()
+    }
+
+    /// Shows the links to every id that has a timer, which is every id with an ongoing transaction or a waiting request.
+    pub(super) fn follow_links(&mut self, is_resumed: bool, now: Now) -> Vec<Effect> {
+        self.links_changed_at = None;
+        let ids: Vec<_> = self.timers.iter().map(|(_, id)| id.clone()).collect();
+        let follow =
+            |id: &String| self.run_step(id, now, |transaction, step| transaction.follow_links(step, is_resumed));
+        ids.iter().flat_map(follow).collect()
+    }
+
+    /// Stores the ids that differ, after all of them were checked.
+    fn import(&mut self, request: RequestId, import: &Import, now: Now) -> Result<Vec<Effect>, LinkRefusal> {
+        let link = self.settings.links.all.get(import.link).filter(|link| !link.state.takes_writes());
+        let patterns = &link.ok_or(LinkRefusal::NotAMirror)?.terms.transactional_ids;
+        // Its partitions outside the link would never get their markers.
+        if let Some(id) = self.open.iter().find(|id| patterns.matches(id)) {
+            return Err(LinkRefusal::StillOpen(id.clone()));
+        }
+        let mut changed = Vec::new();
+        for (id, value) in import.ids.iter().filter(|(id, _)| patterns.matches(id)) {
+            let metadata = importable(id, value).ok_or_else(|| LinkRefusal::BadState(id.clone()))?;
+            if self.transactions.get(id).and_then(|known| known.metadata.as_ref()) != Some(&metadata) {
+                changed.push((id, metadata));
+            }
+        }
+        let is_forgotten = |id: &&String| import.is_complete && patterns.matches(id) && !import.ids.contains_key(*id);
+        let forgotten: Vec<String> = self.transactions.keys().filter(is_forgotten).cloned().collect();
+        let mut effects: Vec<_> = forgotten.iter().flat_map(|id| self.run_step(id, now, Transaction::forget)).collect();
+        for (id, metadata) in changed {
+            effects.extend(self.evict_idle_ids(id, now));
+            effects.extend(self.run_step(id, now, |transaction, step| {
+                step.changed();
+                (transaction.metadata, transaction.is_ended_by_client) = (Some(metadata), false);
+            }));
+        }
+        effects.push(Effect::Reply(request, Response::Link(Ok(LinkResponse::Imported))));
+        Ok(merge_appends(effects))
+    }
+}
