@@ -233,6 +233,12 @@ pub const BROKERS: &[Metric] = &[
         &[],
         "Lines that a broker could not write to the file or the topic of its audit log.",
     ),
+    metric(
+        "seawall_link_copied_bytes_total",
+        Kind::Counter,
+        &["link"],
+        "Bytes of batches that this broker has copied from the link's other cluster and committed.",
+    ),
 ];
 
 /// What controllers report.
