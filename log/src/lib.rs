@@ -34,6 +34,7 @@ pub use engine::flush::{FlushJob, Flushed};
 pub use engine::head::{Dropped, HeadDropped, HeadJob};
 pub use engine::read::LimitedRead;
 pub use engine::recovery::{Cut, Recovery};
+pub use engine::shared::Provenance;
 pub use engine::times::TimesChecked;
 pub use epochs::{EpochEnd, EpochStart, EpochTable};
 pub use error::{Damage, LogError};

@@ -18,6 +18,10 @@ pub const BROKER_DIRECTORY_VERSION: u32 = 3;
 /// [`COMPACTED_SEGMENT_VERSION`] would mistake them for damage, so they must not open the directory.
 pub const COMPACTED_DIRECTORY_VERSION: u32 = 4;
 
+/// Version of the part of a log's state that holds its provenance. Only logs that have batches of another cluster, or were
+/// rewound, have that part.
+pub const PROVENANCE_VERSION: u8 = 1;
+
 /// Version of a controller's data directory while the controller is sealed or has left its incarnation. Builds without
 /// failovers would vote in spite of that, so they must not open the directory.
 pub const SEALED_DIRECTORY_VERSION: u32 = 2;

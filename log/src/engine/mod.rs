@@ -16,6 +16,7 @@ mod open;
 mod producer_snapshot;
 pub(crate) mod read;
 pub(crate) mod recovery;
+mod rewind;
 mod segments;
 pub(crate) mod shared;
 pub(crate) mod times;
@@ -30,7 +31,7 @@ use parking_lot::Mutex;
 use self::compact::CleanPart;
 use self::config::LogConfig;
 use self::segments::{Active, Frozen};
-use self::shared::SharedLogState;
+use self::shared::{Provenance, SharedLogState};
 use self::times::TimesChecks;
 use crate::epochs::EpochTable;
 use crate::limits::SEGMENT_HEADER_BYTES;
@@ -57,6 +58,7 @@ pub struct Log {
     generation: u64,
     reset_count: u64,
     forgotten: u64,
+    provenance: Provenance,
     dir_exists: bool,
     /// The directory still holds the segments that `set_aside_for_copy` moved aside.
     has_former: bool,
@@ -138,7 +140,7 @@ impl Log {
 
     /// Compaction may have removed tombstones and transaction markers below this offset, so this log cannot tell
     /// whether older records were deleted or aborted. 0 if compaction has removed none. A copy inherits the value from
-    /// its source. The value decreases only when the log is reset.
+    /// its source. The value decreases only when the log is reset or rewound.
     pub fn forgotten(&self) -> u64 {
         self.forgotten
     }

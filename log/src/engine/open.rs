@@ -64,6 +64,7 @@ impl Log {
             generation: 0,
             reset_count: state.reset_count,
             forgotten: state.forgotten,
+            provenance: state.provenance,
             dir_exists,
             has_former,
             parent_unsynced: dir_exists && names_unsynced,

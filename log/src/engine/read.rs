@@ -382,16 +382,28 @@ impl Log {
             }
         };
         while next < upto {
-            next = self.segment_headers(&self.segment_at(next)?, next, &mut visit_below)?;
+            next = self.segment_headers(&self.segment_at(next)?, next, usize::MAX, &mut visit_below)?;
         }
         Ok(())
     }
 
-    /// Returns the offset after the segment.
+    /// Like `headers_and_controls`, for at most `most` batches of one segment, so that a long walk can be made in steps. Returns
+    /// the offset from which to go on.
+    pub fn some_headers(&self, from: u64, most: usize, mut visit: impl FnMut(&Header, &[u8])) -> Result<u64, LogError> {
+        self.shared.check()?;
+        let from = from.max(self.start);
+        if from >= self.end {
+            return Ok(from);
+        }
+        Ok(self.segment_headers(&self.segment_at(from)?, from, most.max(1), &mut visit)?)
+    }
+
+    /// Returns the offset after the segment, or after `most` batches.
     fn segment_headers(
         &self,
         segment: &Opened,
         from: u64,
+        mut most: usize,
         visit: &mut dyn FnMut(&Header, &[u8]),
     ) -> Result<u64, Damage> {
         let entry = segment.index.floor(from);
@@ -399,6 +411,10 @@ impl Log {
         let mut cursor = Cursor::new(&segment.index, entry);
         let (mut held, mut held_at): (Vec<u8>, u64) = (Vec::new(), cursor.position);
         while cursor.next < segment.index.next {
+            if most == 0 {
+                let next = cursor.next;
+                return self.confirm(segment, &mut cursor, &[]).map(|()| next);
+            }
             let mut rest = held.get((cursor.position - held_at) as usize..).unwrap_or_default();
             if rest.len() < Header::LEN {
                 let left = segment.index.end.saturating_sub(cursor.position) as usize;
@@ -412,6 +428,7 @@ impl Log {
                     false => Cow::default(),
                 };
                 visit(&header, &control);
+                most -= 1;
             }
             cursor.step(segment, &header)?;
         }

@@ -15,9 +15,19 @@ use super::truncate::remove_segment;
 use crate::epochs::EpochStart;
 use crate::error::{Damage, LogError};
 use crate::journal::Journal;
+use crate::limits::PROVENANCE_VERSION;
 use crate::segment::{SegmentEnd, SegmentFile, SegmentIndex, write_index};
 use crate::state_file::StateFile;
 use crate::storage::Storage;
+
+/// Which history of its partition a log belongs to. A reset keeps it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Provenance {
+    /// The number of the last rewind that was applied to the log.
+    pub rewinds: u32,
+    /// When its topic was created, which tells two topics with the same id apart. None if that was never recorded.
+    pub topic_created_ms: Option<u64>,
+}
 
 /// What is stored in the log's directory beside its segments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,16 +44,34 @@ pub(crate) struct DirState {
     /// See [`crate::Log::forgotten`]. Stored after the other fields, where older versions ignore it.
     #[serde(skip)]
     pub(crate) forgotten: u64,
+    /// Stored with `unfilled` after `forgotten`, behind [`PROVENANCE_VERSION`], unless both have their defaults.
+    #[serde(skip)]
+    pub(crate) provenance: Provenance,
+    /// A rewind to this offset is in progress, and has to fill the offsets below it with a gap of this epoch.
+    #[serde(skip)]
+    pub(crate) unfilled: Option<EpochStart>,
 }
 
 impl DirState {
     /// A log that never had any records.
     pub(crate) fn new() -> DirState {
-        DirState { reset_count: 0, start: 0, empty: true, truncating: None, epochs: Vec::new(), forgotten: 0 }
+        DirState {
+            reset_count: 0,
+            start: 0,
+            empty: true,
+            truncating: None,
+            epochs: Vec::new(),
+            forgotten: 0,
+            provenance: Provenance::default(),
+            unfilled: None,
+        }
     }
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.forgotten {
+            forgotten if self.provenance != Provenance::default() || self.unfilled.is_some() => {
+                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, self.provenance, self.unfilled))
+            }
             0 => postcard::to_stdvec(self),
             forgotten => postcard::to_stdvec(&(self, forgotten)),
         };
@@ -52,8 +80,16 @@ impl DirState {
 
     fn decode(record: &[u8]) -> Result<DirState, postcard::Error> {
         let (state, behind) = postcard::take_from_bytes::<DirState>(record)?;
-        let forgotten = if behind.is_empty() { 0 } else { postcard::from_bytes(behind)? };
-        Ok(DirState { forgotten, ..state })
+        if behind.is_empty() {
+            return Ok(state);
+        }
+        let (forgotten, behind) = postcard::take_from_bytes::<u64>(behind)?;
+        let (provenance, unfilled) = match behind.split_first() {
+            None => (Provenance::default(), None),
+            Some((&PROVENANCE_VERSION, rest)) => postcard::from_bytes(rest)?,
+            Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
+        };
+        Ok(DirState { forgotten, provenance, unfilled, ..state })
     }
 }
 

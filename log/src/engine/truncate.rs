@@ -50,7 +50,7 @@ impl Log {
     /// Returns the index of the segment that contains `to`, cut back to the last batch boundary at or below `to`. Also
     /// verifies the chain hash at the next known point. The truncation may remove that point, and afterwards nothing
     /// could reveal that an earlier batch is damaged.
-    fn index_up_to(&self, to: u64) -> Result<SegmentIndex, LogError> {
+    pub(super) fn index_up_to(&self, to: u64) -> Result<SegmentIndex, LogError> {
         let segment = self.segment_at(to)?;
         let full = &segment.index;
         let mut index = full.rewound(to);
@@ -157,7 +157,8 @@ impl Log {
         let shared = self.shared.clone();
         let mut locked = shared.lock();
         shared.finish_switch(None)?;
-        let new = DirState { reset_count: self.reset_count + 1, start, forgotten, ..DirState::new() };
+        let (reset_count, provenance, unfilled) = (self.reset_count + 1, self.provenance, locked.state.unfilled);
+        let new = DirState { reset_count, start, forgotten, provenance, unfilled, ..DirState::new() };
         let keep = keep && !self.has_former && self.end > self.start;
         if keep {
             self.begin_former(&locked.state)?;
@@ -197,7 +198,7 @@ impl Log {
     }
 
     /// Syncs the parent directory if the log's own directory is new.
-    fn sync_name(&mut self) -> Result<(), LogError> {
+    pub(super) fn sync_name(&mut self) -> Result<(), LogError> {
         if self.parent_unsynced
             && let Some(parent) = self.dir.parent()
         {
