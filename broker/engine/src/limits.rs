@@ -180,3 +180,15 @@ pub const CLOCK_HEARD_MS_MAX: Millis = 60_000;
 /// This broker's clock is taken for wrong if it differs from the median of the cluster's clocks by more than this, ms.
 /// With NTP, clocks differ by less, and so does the error of the comparison.
 pub const CLOCK_TOLERANCE_MS: i64 = 10_000;
+/// Time for foreign batches to be committed, ms: several times what a silent follower stays in the ISR.
+pub const FOREIGN_APPEND_MS: Millis = 30_000;
+/// Pause before a leader tries again to abort foreign transactions, ms. It lacks a lease or disk space, and readers wait meanwhile.
+pub const FOREIGN_ABORT_RETRY_MS: Millis = 200;
+/// Bytes of a tail that one step of a rewind copies and syncs: some tens of milliseconds, for which the shard does nothing else.
+pub const REWIND_STEP_BYTES: u64 = 4 << 20;
+/// Steps of rewinds in one turn of a shard. Each takes a few syncs, and requests get their turn in between.
+pub const REWIND_STEPS_PER_TURN: usize = 4;
+/// Batches whose headers a shard reads at a time in a search for commit markers: some milliseconds' work.
+pub const END_SEARCH_STEP_BATCHES: usize = 512;
+/// Steps of such searches for one message.
+pub const END_SEARCH_STEPS_PER_MESSAGE: usize = 8;

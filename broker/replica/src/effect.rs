@@ -85,7 +85,7 @@ pub enum Effect {
     /// Append batches. Answered by `Appended` or `AppendFailed`.
     Append {
         /// True: append the batch of the current produce request. The caller writes the base offset and leader epoch
-        /// into it before anything else reads it. False: append the batches of the current push, byte for byte.
+        /// into it before anything else reads it. False: append the batches of the current input, byte for byte.
         produced: bool,
         /// First offset; equal to the end of the log.
         base: u64,

@@ -8,6 +8,7 @@ use crate::producers::{Producers, Sequence};
 use crate::view::PartitionView;
 
 pub use crate::producers::request::{Acks, Produce, RequestId};
+use log::Provenance;
 use log::epochs::EpochTable;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
@@ -35,6 +36,8 @@ pub struct RecoveredLog {
     pub damaged: bool,
     /// Tombstones below this offset may be gone.
     pub forgotten: u64,
+    /// Which history of the partition it belongs to.
+    pub provenance: Provenance,
 }
 
 impl RecoveredLog {
@@ -50,6 +53,7 @@ impl RecoveredLog {
             directory_saved: false,
             damaged: false,
             forgotten: 0,
+            provenance: Provenance::default(),
         }
     }
 }
@@ -175,6 +179,32 @@ pub struct Pushed {
     pub log_start: u64,
 }
 
+/// Batches of another cluster for a leader's log. The caller has checked their checksums and keeps their bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForeignBatches {
+    /// The request to answer once they are committed. The answer's `base` is the offset after the last batch.
+    pub id: RequestId,
+    /// When to give up waiting and answer that the outcome is unknown.
+    pub deadline: Millis,
+    /// The leader epoch in which the caller has learned where the log ends.
+    pub leader_epoch: LeaderEpoch,
+    /// That end, from which on the other cluster has sent its log.
+    pub from: u64,
+    /// At least one whole batch, in order.
+    pub batches: Vec<BatchSpan>,
+}
+
+/// A log that has been rewound. All of it is on disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RewoundLog {
+    pub start: u64,
+    pub end: u64,
+    pub epochs: EpochTable,
+    pub producers: Producers,
+    pub forgotten: u64,
+    pub provenance: Provenance,
+}
+
 /// The outcome of an attempt to change the ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IsrOutcome {
@@ -199,6 +229,10 @@ pub enum Input {
 
     /// A client wants a batch appended. The caller has made sure that the disk has room for it.
     Produce(Produce),
+    /// Batches of another cluster are to be appended as they are.
+    Foreign(ForeignBatches),
+    /// The caller has carried out [`crate::Replica::rewind_due`].
+    Rewound(Box<RewoundLog>),
     /// A client wants all records below an offset deleted.
     DeleteRecords {
         /// The request to answer.

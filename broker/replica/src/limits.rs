@@ -71,3 +71,11 @@ pub const TRANSACTIONAL_PRODUCERS_MAX: usize = 4_096;
 /// Aborted transactions in one page of the log's producer snapshot, 24 bytes each. About as many are in memory before
 /// they fill a page.
 pub const ABORTED_PER_PAGE: usize = 4_096;
+
+/// Offsets that one gap between foreign batches may span: more than any log has ever had records. Each 2^31 of them take an empty
+/// batch, so without a limit one false offset could fill the disk.
+pub const FOREIGN_GAP_MAX: u64 = 1 << 42;
+
+/// Longest delay of the answer to a producer while a link nears its bound, ms. It slows a producer down to a few batches a second,
+/// and is far below the time after which clients send a batch again.
+pub const THROTTLED_ANSWER_MS_MAX: Millis = 1_000;

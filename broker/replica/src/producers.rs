@@ -4,6 +4,7 @@
 //! Each replica derives this state from its own log, so a new leader has it before it accepts its first batch.
 
 pub mod aborted;
+mod foreign;
 pub(crate) mod request;
 pub mod transactions;
 
@@ -122,6 +123,8 @@ struct Producer {
     heard_ms: Millis,
     /// Its last batches, in order.
     batches: VecDeque<StoredBatch>,
+    /// The earliest batch that was refused since its last one, if that is foreign.
+    resending: Option<foreign::Resending>,
 }
 
 impl Producer {
@@ -225,7 +228,7 @@ impl Producers {
         let StoredBatch { sequence, end, .. } = batch;
         let producer = self.entry(sequence.producer);
         (producer.epoch, producer.next) = (sequence.epoch, Next::Exactly(later(sequence.last, 1)));
-        (producer.heard_at, producer.heard_ms) = (end, now);
+        (producer.heard_at, producer.heard_ms, producer.resending) = (end, now, None);
         if producer.batches.len() >= PRODUCER_BATCHES {
             producer.batches.pop_front();
         }
@@ -246,6 +249,7 @@ impl Producers {
                 heard_at: log_end,
                 heard_ms: now,
                 batches: VecDeque::new(),
+                resending: None,
             };
         }
     }
@@ -260,6 +264,7 @@ impl Producers {
             heard_at: 0,
             heard_ms: 0,
             batches: VecDeque::with_capacity(PRODUCER_BATCHES),
+            resending: None,
         };
         self.known.entry(producer).or_insert_with(new)
     }

@@ -1,5 +1,6 @@
 //! What the applied image says about one partition, reduced to what its replica needs.
 
+use crate::foreign::ForeignView;
 use crate::small_map::SmallMap;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicPartition};
 use protocol::metadata::brokers::BrokerState;
@@ -68,6 +69,8 @@ pub struct PartitionView {
     /// No recovery of the cluster and no unclean election has lost a committed record of this epoch or a later one.
     /// None: the latest recovery may have, or there was none.
     pub lossless_since: Option<LeaderEpoch>,
+    /// What concerns other clusters.
+    pub foreign: ForeignView,
     /// The durability rule.
     pub rule: DurabilityRule,
     /// Configs in force.
@@ -105,6 +108,7 @@ impl PartitionView {
             adding: partition.adding.iter().copied().collect(),
             recovering: partition.recovery == RecoveryState::Recovering,
             lossless_since: image.cluster.lossless_since.map(|since| since.max(unclean)),
+            foreign: ForeignView::of(image, at, topic.created_ms),
             rule: image.partition_rule(topic, partition),
             config: ReplicaConfig {
                 flush_policy: config.flush_policy,
@@ -136,6 +140,8 @@ impl PartitionView {
 
     /// Whether the leader may lack records that an earlier incarnation of the cluster committed up to this epoch.
     pub fn may_lack(&self, epoch: LeaderEpoch) -> bool {
+        // A foreign epoch is always far below the leader's, and says nothing about the recoveries of this cluster.
+        let epoch = epoch.max(self.foreign.log.own_from);
         is_across_recovery(epoch, self.leader_epoch) && self.lossless_since.is_none_or(|since| epoch < since)
     }
 

@@ -21,6 +21,7 @@ pub mod diagnosis;
 pub mod fetch;
 pub mod groups;
 pub mod limits;
+pub mod link_partitions;
 pub mod logins;
 mod lookup;
 mod metrics;

@@ -8,8 +8,9 @@ use log::{Compaction, Flushed, LogError};
 use parking_lot::Mutex;
 use protocol::batch::{BatchInfo, Violation};
 use protocol::error::ApiError;
-use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::rpc::pb::links::v1::{FoundEnd, TopicSurvey};
 use std::fmt;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -17,6 +18,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use super::answer::{Batches, PartitionAnswer, ReplicaState};
 use super::room::Room;
 use crate::metadata::feed::Change;
+use crate::partition::end_search::EndSearch;
 use crate::partition::expiring::{Expiring, Retention};
 use crate::partition::io::{PartitionInstance, RegistryEntry};
 use crate::partition::{FoundOffset, OffsetQuestion};
@@ -27,6 +29,8 @@ use replica::describe::{Description, ProducerDescription};
 use replica::input::{Acks, FollowerLog, IsrOutcome, SubscriptionId};
 use replica::read::FetchQuery;
 use replica::transactions::{Confirmation, TransactionBatch};
+
+pub use replica::LogShape;
 
 /// Completions and orders. `done` is answered once an image is applied, or with whether all logs were closed cleanly.
 #[derive(Debug)]
@@ -78,6 +82,10 @@ pub enum Request {
     // What these values of `retention.ms` and `retention.bytes` would delete. None: the partition is not here.
     Expiring { at: TopicPartition, retention: Retention, wall_ms: i64, reply: oneshot::Sender<Option<Expiring>> },
     Confirm(Confirm),
+    Mirror(Mirror),
+    // Only a leader answers it.
+    LogShape { at: TopicPartition, reply: oneshot::Sender<Result<LogShape, ApiError>> },
+    Link(LinkOrder),
     FromFollower { stream: Arc<FollowerStream>, event: FollowerEvent },
     FromLeader { leader: BrokerId, event: LeaderEvent },
 }
@@ -96,6 +104,42 @@ pub struct Append {
     /// The batch's share of the broker's budget for bytes being written.
     pub budget: OwnedSemaphorePermit,
     pub reply: ProduceReply,
+}
+
+/// Appends batches of another cluster at a mirror's leader. Several requests for a partition may be in flight, in order.
+#[derive(Debug)]
+pub struct Mirror {
+    pub at: TopicPartition,
+    /// That of the [`LogShape`] from which the sender has learned the log end.
+    pub leader_epoch: LeaderEpoch,
+    /// The log end. The first batch begins there, or later after a gap. In an empty log it may begin earlier.
+    pub from: u64,
+    /// Whole batches whose checksums were checked.
+    pub batches: Bytes,
+    /// One for each of them.
+    pub infos: Vec<BatchInfo>,
+    /// Gets the offset after the last batch once they are committed. After an error, any number of them may be in the log.
+    ///
+    /// `OffsetOutOfRange`: the log does not end at `from`. `CorruptMessage`: the batches do not continue it. `UnknownLeaderEpoch`:
+    /// their epoch is too close to this cluster's, which has to be raised first. `WrongLinkState`: the link does not copy.
+    pub reply: oneshot::Sender<Result<u64, ApiError>>,
+}
+
+/// What the coordinator of a link asks about the partitions of one shard.
+#[derive(Debug)]
+pub enum LinkOrder {
+    Survey { link: LinkId, reply: oneshot::Sender<Vec<TopicSurvey>> },
+    // The searches that have not ended come back, to be sent again.
+    FindEnds { searches: Vec<EndSearch>, reply: oneshot::Sender<Result<SearchProgress, ApiError>> },
+    Keep { holder: LinkId, offsets: Vec<(TopicPartition, u64)> },
+    Trim { before: Vec<(TopicPartition, u64)>, reply: oneshot::Sender<Result<(), ApiError>> },
+}
+
+/// How far the searches of a [`LinkOrder::FindEnds`] have come.
+#[derive(Debug)]
+pub struct SearchProgress {
+    pub found: Vec<FoundEnd>,
+    pub left: Vec<EndSearch>,
 }
 
 /// Asks whether the next batch of a producer's transaction needs the coordinator's confirmation.

@@ -77,6 +77,13 @@ pub(super) fn remove_pages(log: &Log, transactions: &Transactions) -> Result<(),
     transactions.aborted().pages().try_for_each(|page| log.remove_snapshot_page(&name_of(page)))
 }
 
+/// Removes the pages that the log had `before` a rewind and no longer has `after` it.
+pub(super) fn remove_pages_beyond(log: &Log, before: &Transactions, after: &Transactions) -> Result<(), LogError> {
+    let last = after.aborted().pages().last().map(|page| page.number);
+    let mut gone = before.aborted().pages().filter(|page| Some(page.number) > last);
+    gone.try_for_each(|page| log.remove_snapshot_page(&name_of(page)))
+}
+
 fn store(log: &mut Log, at: TopicPartition, page: &AbortedPage, all: Vec<AbortedTransaction>) -> Result<(), LogError> {
     let (_, last) = page.markers;
     let content: Content = (VERSION, last, log.epochs().epoch_at(last), all);

@@ -48,6 +48,16 @@ impl CompactionState {
         self.running = self.running.filter(|running| offset >= running.removes_upto);
     }
 
+    /// Cancels a running compaction if it reaches beyond this offset.
+    pub(super) fn stay_below(&mut self, offset: u64) {
+        self.running = self.running.filter(|running| running.task.upto <= offset);
+    }
+
+    /// The log is about to be rewound.
+    pub(super) fn cancel(&mut self) {
+        (self.running, self.tried) = (None, None);
+    }
+
     /// Applies new topic settings. Cancels a running compaction that might remove records which the new settings keep.
     pub(super) fn configure(&mut self, config: Option<CompactionConfig>) {
         let (lag, retention) = config.map_or((u64::MAX, u64::MAX), |new| (new.lag_ms, new.delete_retention_ms));
@@ -65,7 +75,7 @@ impl Partition {
     }
 
     fn plan_compaction(&mut self, config: &CompactionConfig, wall_ms: i64) -> Option<CompactionPlan> {
-        let stable = self.replica.compactable_to().filter(|_| !self.dead)?;
+        let stable = self.replica.compactable_to().filter(|_| !self.dead)?.min(self.held_from());
         let plan = self.log.compaction_plan(stable, config.lag_ms, wall_ms)?;
         Some(plan).filter(|plan| self.compaction.tried != Some(self.task(plan)))
     }
@@ -108,7 +118,9 @@ impl Partition {
 
     /// Switches the log to a segment that the compaction has ready. False: the compaction has to end.
     pub fn switch(&mut self, compaction: &mut Compaction, now: Now, out: &mut dyn PartitionIo) -> bool {
-        if self.dead || self.compaction.running.is_none() {
+        let held_from = self.held_from();
+        self.compaction.stay_below(held_from);
+        if self.dead || self.compaction.running.is_none() || self.replica.rewind_due().is_some() {
             return false;
         }
         match self.log.switch(compaction) {

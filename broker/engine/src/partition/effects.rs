@@ -38,8 +38,8 @@ impl Partition {
             }
             Effect::StopPump { follower, subscription } => self.pumps.stop(follower, subscription),
             Effect::ToLeader { leader, message } => out.to_leader(self.at, leader, message),
-            Effect::Reply { id, outcome } => out.reply(self.at, id, outcome, self.replica.wire_state()),
-            Effect::DeleteReply { id, outcome } => out.delete_reply(self.at, id, outcome, self.replica.wire_state()),
+            Effect::Reply { id, outcome } => self.answer(id, outcome, now, out),
+            Effect::DeleteReply { id, outcome } => out.delete_reply(self.at, id, outcome, self.replica.shown_state()),
             Effect::Moved(checkpoint) => {
                 out.moved(self.at, checkpoint);
                 let stable = self.replica.last_stable_offset();

@@ -50,6 +50,7 @@ impl Partition {
         self.log.close_idle_file();
         // With thousands of partitions, empty buffers add up.
         (self.effects, self.scratch, self.payload) = (VecDeque::new(), Vec::new(), VecDeque::new());
+        self.writing.shrink();
         self.idle.busy = false;
         true
     }

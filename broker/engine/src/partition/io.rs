@@ -7,10 +7,12 @@ use protocol::batch::{Header, Parts};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::links::Writing;
 
 use crate::fatal::Fatal;
 use replica::Checkpoint;
 use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use replica::foreign::LinkView;
 use replica::input::{Produce, RequestId, SubscriptionId, ToFollower};
 use replica::read::WireState;
 use replica::transactions::TransactionBatch;
@@ -144,6 +146,10 @@ pub trait PartitionIo {
     fn moved(&mut self, at: TopicPartition, checkpoint: Option<Checkpoint>);
     /// The last stable offset has changed: wakes `read_committed` readers.
     fn stable_moved(&mut self, _at: TopicPartition) {}
+    /// Whether this broker may write for a link, by its permit. `now` is the time at which the step began.
+    fn writing(&self, link: &LinkView, now: Millis) -> Writing {
+        link.writing(None, now)
+    }
     /// Stops the process.
     fn fatal(&mut self, fatal: Fatal);
 }

@@ -6,19 +6,24 @@ mod aborted;
 mod compaction;
 pub(crate) mod compaction_choice;
 mod effects;
+pub mod end_search;
 pub mod expiring;
 mod flush;
+pub mod foreign;
+mod holding;
 mod idle;
 pub mod io;
 pub mod markers;
 pub(crate) mod producers;
 mod pump;
 mod read;
+mod rewind;
 pub mod set_aside;
 mod stalled;
 pub mod strays;
 #[cfg(test)]
 mod tests;
+mod writing;
 
 use bytes::Bytes;
 use log::data_dir::DataDir;
@@ -26,7 +31,7 @@ use log::retention::{self, Arrival, RetentionLimits};
 use log::{Log, LogConfig, LogError};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, LinkId, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, TopicConfig};
 use protocol::vitals::Load;
 use std::collections::VecDeque;
@@ -45,10 +50,13 @@ use replica::effect::{Effect, ProduceOutcome};
 use replica::input::{Input, IsrOutcome, Produce};
 use replica::producers::Producers;
 use replica::{Checkpoint, Identity, Now, RecoveredLog, Replica, RoleName};
+use rewind::Rewinding;
 use stalled::OpenTransaction;
+use writing::WritingState;
 
 pub(crate) use flush::flushed_too_late;
 pub use read::{FoundOffset, OffsetQuestion, end_of};
+pub use rewind::RewindProgress;
 
 /// A partition's log and what is known of it, as recovery has found it, or for a new partition.
 #[derive(Debug)]
@@ -95,6 +103,11 @@ pub struct Partition {
     stable: u64,
     compaction: CompactionState,
     open_transaction: OpenTransaction,
+    writing: WritingState,
+    /// How far retention and compaction may go, and who has said so.
+    kept_from: Option<(LinkId, u64)>,
+    /// A rewind that has begun.
+    rewinding: Option<Box<Rewinding>>,
     dead: bool,
     idle: IdleState,
     load: LoadMeter,
@@ -114,6 +127,7 @@ impl Partition {
             directory_saved,
             damaged,
             forgotten: log.forgotten(),
+            provenance: log.provenance(),
         };
         Self {
             at,
@@ -133,6 +147,9 @@ impl Partition {
             stable: 0,
             compaction: CompactionState::default(),
             open_transaction: OpenTransaction::default(),
+            writing: WritingState::default(),
+            kept_from: None,
+            rewinding: None,
             dead: false,
             idle: IdleState::default(),
             load: LoadMeter::default(),
@@ -174,6 +191,12 @@ impl Partition {
         if self.dead {
             return;
         }
+        if let Input::Assign(view) = &input
+            && view.foreign.has_foreign_epochs()
+        {
+            let known = self.replica.topic_created_ms();
+            self.log.belong_to_topic(known.unwrap_or(view.foreign.topic_created_ms));
+        }
         self.snapshot.step(&input, &payload);
         self.payload = payload;
         let mut next = Some(input);
@@ -190,10 +213,17 @@ impl Partition {
         }
         self.payload.clear();
         self.stamped = None;
+        self.release_answers(now, out);
     }
 
     /// Appends a client's batch if this replica leads. The log reserves space first, before the batch gets an offset.
     pub fn produce(&mut self, request: Produce, batch: Bytes, now: Now, out: &mut dyn PartitionIo) {
+        if self.admits(&request, now, out) {
+            self.append_own(request, batch, now, out);
+        }
+    }
+
+    fn append_own(&mut self, request: Produce, batch: Bytes, now: Now, out: &mut dyn PartitionIo) {
         if self.dead {
             return;
         }
@@ -215,7 +245,7 @@ impl Partition {
     /// Refuses a batch for a transient reason, without passing it to the replica as an input.
     pub fn refuse(&mut self, request: &Produce, code: ErrorCode, now: Now, out: &mut dyn PartitionIo) {
         self.replica.refused(request, now);
-        out.reply(self.at, request.id, ProduceOutcome::Refused(code), self.replica.wire_state());
+        self.answer(request.id, ProduceOutcome::Refused(code), now, out);
     }
 
     /// Runs retention: closes a segment that is old enough, so that the next run may delete it, and proposes a new log
@@ -244,7 +274,7 @@ impl Partition {
             return;
         }
         let limits = RetentionLimits { max_age_ms: config.retention_ms, max_bytes: config.retention_bytes };
-        let highest = self.replica.retention_limit();
+        let highest = self.replica.retention_limit().min(self.held_from());
         if let Some(upto) = retention::new_start(&self.log.segments(), &limits, wall_ms, highest) {
             self.step(Input::Retain { upto }, now, out);
         }
@@ -252,6 +282,10 @@ impl Partition {
 
     /// Starts a flush and sends batches to followers. Call after the inputs of a turn.
     pub fn flush_and_push(&mut self, now: Now, out: &mut dyn PartitionIo) {
+        if self.dead {
+            return;
+        }
+        self.abort_foreign(now, out);
         if self.dead {
             return;
         }
@@ -263,6 +297,11 @@ impl Partition {
         {
             self.fail("save of producers", &error, out);
         }
+    }
+
+    /// When the next `Tick` is needed, even if no other input arrives.
+    pub fn next_deadline(&self, now: Millis) -> Option<Millis> {
+        self.replica.next_deadline(now).into_iter().chain(self.writing.next_deadline()).min()
     }
 
     /// An operation on the log has failed.

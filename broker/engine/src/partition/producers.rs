@@ -12,11 +12,11 @@ use log::{Log, LogError};
 use protocol::batch::Parts;
 use protocol::ids::TopicPartition;
 use serde::Serialize;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::{Partition, aborted, markers};
 use crate::limits;
-use replica::input::Input;
+use replica::input::{ForeignBatches, Input, Pushed};
 use replica::producers::{Producers, Sequence, StoredBatch};
 use replica::transactions::Transactions;
 
@@ -260,14 +260,16 @@ pub(super) struct SnapshotState {
     copy_behind: u64,
     /// Copies that this process has stored.
     copies: usize,
+    /// A rewind has cut the log, and the replica's producers are still those from before. They must not be stored.
+    pub(super) is_void: bool,
 }
 
 impl SnapshotState {
     pub(super) fn step(&mut self, input: &Input, payload: &VecDeque<Parts>) {
         self.needs = match input {
             Input::Produce(request) => Needs::of(request.sequence.is_some(), request.transaction.is_some()),
-            Input::Pushed(push) => {
-                let needs = push.batches.iter().map(|b| Needs::of(b.sequence.is_some(), b.transaction.is_some()));
+            Input::Pushed(Pushed { batches, .. }) | Input::Foreign(ForeignBatches { batches, .. }) => {
+                let needs = batches.iter().map(|b| Needs::of(b.sequence.is_some(), b.transaction.is_some()));
                 needs.max().unwrap_or_default()
             }
             _ => return,
@@ -300,7 +302,7 @@ impl Partition {
 
     /// Replaces the snapshot if more than `most` bytes were appended since. On a full disk the old one stays.
     pub(super) fn renew_snapshot(&mut self, most: u64) -> Result<(), LogError> {
-        if self.snapshot.behind <= most || !self.log.has_producer_snapshot() {
+        if self.snapshot.behind <= most || self.snapshot.is_void || !self.log.has_producer_snapshot() {
             return Ok(());
         }
         match self.store_snapshot() {
@@ -331,7 +333,7 @@ impl Partition {
 
     /// Replaces an older copy, if there are any and the log has grown. To be called about once a minute.
     pub(super) fn renew_copy(&mut self) -> Result<(), LogError> {
-        if self.snapshot.copies == 0 || self.snapshot.copy_behind == 0 {
+        if self.snapshot.copies == 0 || self.snapshot.copy_behind == 0 || self.snapshot.is_void {
             return Ok(());
         }
         match self.copy_snapshot() {
@@ -354,6 +356,26 @@ impl Partition {
             *self.replica.producers_mut() = recover(&mut self.log, self.at)?;
         }
         Ok(())
+    }
+
+    /// The producers of a log that a rewind may have cut. The replica remembers too few batches to undo such a cut.
+    pub(super) fn producers_after_rewind(&mut self) -> Result<Producers, LogError> {
+        if !self.snapshot.is_void {
+            return Ok(self.replica.producers().clone());
+        }
+        let producers = recover(&mut self.log, self.at)?;
+        aborted::remove_pages_beyond(&self.log, self.replica.producers().transactions(), producers.transactions())?;
+        Ok(producers)
+    }
+
+    /// The latest offset up to `offset` for which a snapshot says which producers have a transaction open, and those producers. The
+    /// log start if there is none.
+    pub(super) fn open_before(&mut self, offset: u64) -> Result<(u64, BTreeSet<i64>), LogError> {
+        let stored = self.log.load_producer_snapshot()?.into_iter().chain(load_copies(&self.log)?);
+        let saved = stored.filter_map(|stored| ProducerSnapshot::decode(self.at, &stored));
+        let newest = saved.filter(|saved| saved.end <= offset && saved.is_of(&self.log)).max_by_key(|saved| saved.end);
+        let open = |saved: ProducerSnapshot| (saved.end, saved.producers.transactions().open_below(saved.end));
+        Ok(newest.map_or((self.log.start_offset(), BTreeSet::new()), open))
     }
 
     /// Removes the snapshot's copies and pages, because the log was reset.

@@ -153,7 +153,7 @@ impl Partition {
     /// Epoch of the record at an offset, or the current one at the end of the log.
     fn epoch_at(&self, offset: u64) -> Option<LeaderEpoch> {
         if offset >= self.log.end_offset() {
-            return Some(self.replica.wire_state().leader_epoch);
+            return self.replica.epoch_at_end();
         }
         self.log.epochs().epoch_at(offset).map(LeaderEpoch)
     }

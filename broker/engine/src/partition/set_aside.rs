@@ -9,7 +9,7 @@ use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{Partition, strays};
 use crate::limits::{DISK_FLOOR_BYTES, SMALL_COPY_BYTES};
@@ -18,8 +18,10 @@ impl Partition {
     /// Keeps what is about to be cut. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
     /// never have had the records from this offset on.
     pub(super) fn keep_cut(&self, overruled: Option<u64>, unsure: Option<u64>) -> Result<(), LogError> {
-        let now = self.replica.wire_state().leader_epoch;
-        let before_recovery = self.log.epochs().last().filter(|last| is_across_recovery(LeaderEpoch(last.epoch), now));
+        let (now, own_from) = (self.replica.wire_state().leader_epoch, self.replica.foreign().log.own_from);
+        // A foreign epoch is always far below the leader's.
+        let is_recovered = |epoch: u32| is_across_recovery(LeaderEpoch(epoch).max(own_from), now);
+        let before_recovery = self.log.epochs().last().filter(|last| is_recovered(last.epoch));
         match (overruled, unsure, before_recovery) {
             (Some(from), _, Some(last)) => {
                 self.check_room_for_copy(from)?;
@@ -39,7 +41,7 @@ impl Partition {
 
     /// Fails unless a copy of the records from this offset on leaves the free space that producers need. Otherwise it would stop the
     /// other partitions. A small copy may use some of that space, or a full disk could never get rid of the log.
-    fn check_room_for_copy(&self, from: u64) -> Result<(), LogError> {
+    pub(super) fn check_room_for_copy(&self, from: u64) -> Result<(), LogError> {
         let from = from.max(self.log.start_offset());
         if from >= self.log.end_offset() {
             return Ok(());
@@ -59,14 +61,24 @@ impl Partition {
 /// so no crash leaves it set aside without a report.
 pub(crate) fn keep_log(data: &DataDir, at: TopicPartition, offsets: &Range<u64>) -> Result<PathBuf, LogError> {
     let dir = acknowledged_dir(data);
-    create_dir_durably(&**data.storage(), &dir).map_err(LogError::room("create directory", &dir, 0))?;
+    data.set_aside_as(at.topic.0, at.partition, &dir, &name_for_log(data, &dir, at, offsets)?)
+}
+
+/// Creates the directory `aside`, and returns a free name in it for a log with these offsets.
+pub(super) fn name_for_log(
+    data: &DataDir,
+    aside: &Path,
+    at: TopicPartition,
+    offsets: &Range<u64>,
+) -> Result<String, LogError> {
+    create_dir_durably(&**data.storage(), aside).map_err(LogError::room("create directory", aside, 0))?;
     let exists = |path: PathBuf| data.storage().exists(&path).map_err(|source| LogError::Read { path, source });
     let mut number = 0_u64;
     loop {
         let name = format!("{}-{}.{}-{}.{number}.partition", at.topic, at.partition, offsets.start, offsets.end);
         // The name has to be free for dismissing, too.
-        if !exists(dir.join(&name))? && !exists(dismissed_dir(data).join(&name))? {
-            return data.set_aside_as(at.topic.0, at.partition, &dir, &name);
+        if !exists(acknowledged_dir(data).join(&name))? && !exists(dismissed_dir(data).join(&name))? {
+            return Ok(name);
         }
         number += 1;
     }

@@ -4,8 +4,10 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod compactions;
+mod foreign;
 mod images;
 mod loads;
+mod rewinds;
 #[cfg(test)]
 mod tests;
 
@@ -37,6 +39,7 @@ use replica::effect::ProduceOutcome;
 use replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
 use replica::lease::Now;
 use replica::read::{FetchQuery, ReadRefusal, WireState};
+use rewinds::Rewinds;
 
 /// What a shard needs done around it, besides what its partitions do.
 pub trait CoreIo: PartitionIo {
@@ -117,6 +120,7 @@ pub struct ShardCore<Io> {
     deadline_of: BTreeMap<TopicPartition, Millis>,
     housekeeping: Housekeeping,
     compactions: Compactions,
+    rewinds: Rewinds,
 }
 
 /// What is due when, and which partitions need it.
@@ -165,6 +169,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 loads: LoadRound::default(),
             },
             compactions: Compactions::default(),
+            rewinds: Rewinds::default(),
         }
     }
 
@@ -310,6 +315,11 @@ impl<Io: CoreIo> ShardCore<Io> {
         deadline: Millis,
         now: Now,
     ) {
+        if let Some(replica) = self.partitions.get(&at).map(|partition| partition.replica())
+            && let Some(code) = replica.foreign().delete_refusal()
+        {
+            return self.io.delete_reply(at, id, Err(code), replica.shown_state());
+        }
         if !self.step(at, Input::DeleteRecords { id, before, deadline }, now) {
             let code = self.why_absent(at);
             self.io.delete_reply(at, id, Err(code), NOTHING_HERE);
@@ -398,7 +408,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             // If the read found damage, the replica has changed.
             self.touched.insert(at);
         }
-        (outcome, partition.replica().wire_state())
+        (outcome, partition.replica().shown_state())
     }
 
     /// Whether work is pending that needs a turn even if no message arrives.
@@ -413,6 +423,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             self.forget_deadline(at);
             self.step(at, Input::Tick, now);
         }
+        self.rewind_some(now);
         let touched = std::mem::take(&mut self.touched);
         for at in &touched {
             let Some(partition) = self.partitions.get_mut(at) else { continue };
@@ -421,7 +432,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             if partition.mark_busy() {
                 self.housekeeping.busy.push(*at);
             }
-            let due = partition.replica().next_deadline(now.at);
+            let due = partition.next_deadline(now.at);
             self.set_deadline(*at, due);
         }
         touched
@@ -432,7 +443,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         // Without partitions there is hardly anything to do.
         let delay = if self.partitions.is_empty() { limits::EMPTY_SHARD_DELAY_MS } else { 0 };
         let housekeeping = self.housekeeping.next.saturating_add(delay);
-        self.deadlines.first().map_or(Millis::MAX, |(due, _)| *due).min(housekeeping)
+        let rewind = self.rewinds.next_deadline().unwrap_or(Millis::MAX);
+        self.deadlines.first().map_or(Millis::MAX, |(due, _)| *due).min(housekeeping).min(rewind)
     }
 
     fn forget_deadline(&mut self, at: TopicPartition) {

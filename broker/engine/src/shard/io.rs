@@ -8,6 +8,7 @@ use log::retention::Arrival;
 use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Writing;
 use protocol::vitals::Load;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,6 +47,7 @@ use crate::vitals::Monitor;
 use crate::vitals::progress::Progress;
 use replica::Checkpoint;
 use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use replica::foreign::LinkView;
 use replica::input::{RequestId, ToFollower};
 use replica::lease::{Guard, Lease, Now};
 use replica::read::{ReadRefusal, WireState};
@@ -54,6 +56,7 @@ use replica::read::{ReadRefusal, WireState};
 pub(super) enum Open {
     Produce { reply: ProduceReply, budget: OwnedSemaphorePermit, began: Millis, bytes: u64 },
     Delete(oneshot::Sender<Result<(u64, ReplicaState), ApiError>>),
+    Mirror(oneshot::Sender<Result<u64, ApiError>>),
 }
 
 #[derive(Debug)]
@@ -203,7 +206,10 @@ impl ShardIo {
                 let message = format!("partition {at} takes batches of at most {limit}");
                 ApiError { field: "batch".into(), limit, ..ApiError::new(code, message) }
             }
-            _ => ApiError::new(code, format!("partition {at}")),
+            _ => match self.link_reason(at, code) {
+                Some(why) => ApiError::new(code, format!("partition {at}: {why}")),
+                None => ApiError::new(code, format!("partition {at}")),
+            },
         };
         let Some(partition) = self.image.topics.partition(at) else { return error };
         let Some(leader) = partition.leader.and_then(|id| self.image.brokers.get(id)) else { return error };
@@ -211,7 +217,30 @@ impl ShardIo {
             node_id: leader.id.0,
             host: leader.client.host.clone(),
             port: leader.client.port,
-            leader_epoch: Some(partition.leader_epoch.0),
+            leader_epoch: Some(self.image.shown_leader_epoch(at).0),
+        })
+    }
+
+    /// Explains a refusal that is due to the partition's link.
+    fn link_reason(&self, at: TopicPartition, code: ErrorCode) -> Option<String> {
+        let link = self.image.links.of_topic(at.topic)?;
+        let (name, state) = (&link.name, link.state.name());
+        Some(match code {
+            ErrorCode::ReadOnlyMirror => {
+                format!("link {name:?} is {state} here, so write to cluster {}", link.peer_cluster)
+            }
+            ErrorCode::LagBoundReached => {
+                let bound = link.terms.max_lag_ms.unwrap_or(0);
+                format!("the mirror of link {name:?} has confirmed nothing for {bound} ms, which is its --max-lag")
+            }
+            ErrorCode::LinkClosed if self.image.links.foreign_log(at).is_waiting => {
+                format!("it has yet to follow the failover of link {name:?}")
+            }
+            ErrorCode::LinkClosed if link.state.takes_writes() => {
+                format!("this broker has not opened link {name:?} yet: see `seawall link describe {name}`")
+            }
+            ErrorCode::LinkClosed | ErrorCode::WrongLinkState => format!("link {name:?} is {state}"),
+            _ => return None,
         })
     }
 
@@ -231,8 +260,15 @@ impl ShardIo {
 
 impl PartitionIo for ShardIo {
     fn reply(&mut self, at: TopicPartition, id: RequestId, outcome: ProduceOutcome, known: WireState) {
-        let Some(Open::Produce { reply, budget, began, bytes }) = self.open.remove(&id) else { return };
         let now = self.services.lease.now();
+        let (reply, budget, began, bytes) = match self.open.remove(&id) {
+            Some(Open::Produce { reply, budget, began, bytes }) => (reply, budget, began, bytes),
+            Some(Open::Mirror(reply)) => {
+                reply.send(answer::produced(outcome, &now).map_err(|code| self.refusal(at, code))).ok();
+                return;
+            }
+            Some(Open::Delete(_)) | None => return,
+        };
         let append_time_ms = match outcome {
             ProduceOutcome::Written { append_time_ms, .. } => append_time_ms,
             ProduceOutcome::Refused(_) => None,
@@ -334,6 +370,11 @@ impl PartitionIo for ShardIo {
 
     fn stable_moved(&mut self, at: TopicPartition) {
         self.stable_waiters.wake(at);
+    }
+
+    fn writing(&self, link: &LinkView, _: Millis) -> Writing {
+        // Read the clock again: the process may have been paused since the step began.
+        link.writing(self.services.lease.permit(link.id), clock::now())
     }
 
     fn fatal(&mut self, fatal: Fatal) {

@@ -14,11 +14,12 @@ use super::io::{Open, Services, ShardIo};
 use crate::limits;
 use crate::mailbox::answer::{Batches, PartitionAnswer};
 use crate::mailbox::message::{
-    Append, Confirm, Control, DeleteRecords, DescribedReplica, ListOffset, PartitionRead, Read, Request,
-    UNCHECKED_TIMES,
+    Append, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, ListOffset, Mirror, PartitionRead, Read,
+    Request, SearchProgress, UNCHECKED_TIMES,
 };
 use crate::mailbox::room::Room;
 use crate::mailbox::{ShardQueues, ShardSender};
+use crate::partition::foreign::ForeignAppend;
 use replica::input::Produce;
 use replica::lease::Now;
 use replica::producers::Sequence;
@@ -183,6 +184,11 @@ impl Shard {
                 reply.send(described.map_err(|code| self.core.io.refusal(at, code))).ok();
             }
             Request::Confirm(confirm) => self.confirm(confirm),
+            Request::Mirror(mirror) => self.mirror(mirror),
+            Request::LogShape { at, reply } => {
+                reply.send(self.core.log_shape(at).map_err(|code| self.core.io.refusal(at, code))).ok();
+            }
+            Request::Link(order) => self.on_link_order(order),
             Request::FromFollower { stream, event } => self.from_follower(&stream, event),
             Request::FromLeader { leader, event } => self.from_leader(leader, event),
         }
@@ -201,10 +207,40 @@ impl Shard {
         self.core.produce(at, request, batch, now);
     }
 
+    fn mirror(&mut self, mirror: Mirror) {
+        let Mirror { at, leader_epoch, from, batches, infos, reply } = mirror;
+        let (id, now) = (self.core.io.enter(Open::Mirror(reply)), self.now());
+        let deadline = now.at.saturating_add(limits::FOREIGN_APPEND_MS);
+        self.core.append_foreign(at, ForeignAppend { id, deadline, leader_epoch, from, batches, infos }, now);
+    }
+
+    fn on_link_order(&mut self, order: LinkOrder) {
+        let now = self.now();
+        match order {
+            LinkOrder::Survey { link, reply } => {
+                reply.send(self.core.survey(link, now)).ok();
+            }
+            LinkOrder::FindEnds { mut searches, reply } => {
+                let found = self.core.find_ends(&mut searches, now);
+                let progress = found.map(|found| SearchProgress { found, left: searches });
+                reply.send(progress.map_err(|(at, code)| self.core.io.refusal(at, code))).ok();
+            }
+            LinkOrder::Keep { holder, offsets } => self.core.keep(holder, &offsets),
+            LinkOrder::Trim { before, reply } => {
+                let trimmed = self.core.trim(&before, now);
+                reply.send(trimmed.map_err(|(at, code)| self.core.io.refusal(at, code))).ok();
+            }
+        }
+    }
+
     fn confirm(&mut self, confirm: Confirm) {
         let Confirm { at, producer, bumps_epoch, reply } = confirm;
         let needed = match self.core.partition(at) {
-            Some(partition) => partition.replica().confirmation(producer, bumps_epoch),
+            // The link's refusal says more than whatever the coordinator would answer.
+            Some(partition) => partition.replica().confirmation(producer, bumps_epoch).and_then(|needed| {
+                let refusal = needed.and_then(|_| partition.link_refusal(self.now(), &self.core.io));
+                refusal.map_or(Ok(needed), Err)
+            }),
             None => Err(self.core.why_absent(at)),
         };
         reply.send(needed.map_err(|code| self.core.io.refusal(at, code))).ok();

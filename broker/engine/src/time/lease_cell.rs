@@ -1,8 +1,12 @@
 //! The broker's lease, shared between threads: the lifecycle task sets it, shards read it at every step and every
-//! answer.
+//! answer. With it go the permits to write for links.
 //!
 //! The two times are not written together. For a moment a reader may see a shorter grace time, never a longer lease.
 
+use parking_lot::RwLock;
+use protocol::ids::LinkId;
+use protocol::metadata::links::Permit;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use transport::clock;
@@ -13,6 +17,7 @@ use replica::lease::{Lease, Now};
 pub struct LeaseCell {
     valid_until: Arc<AtomicU64>,
     grace_until: Arc<AtomicU64>,
+    permits: Arc<RwLock<BTreeMap<LinkId, Permit>>>,
 }
 
 impl LeaseCell {
@@ -24,6 +29,18 @@ impl LeaseCell {
     pub fn get(&self) -> Lease {
         let grace_until = self.grace_until.load(Ordering::Acquire);
         Lease { valid_until: self.valid_until.load(Ordering::Acquire), grace_until }
+    }
+
+    pub fn set_permit(&self, link: LinkId, permit: Option<Permit>) {
+        let mut permits = self.permits.write();
+        match permit {
+            Some(permit) => permits.insert(link, permit),
+            None => permits.remove(&link),
+        };
+    }
+
+    pub fn permit(&self, link: LinkId) -> Option<Permit> {
+        self.permits.read().get(&link).copied()
     }
 
     /// The time and the lease, for a step or an answer.

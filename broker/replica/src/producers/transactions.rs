@@ -292,6 +292,37 @@ impl Transactions {
     }
 }
 
+/// Transactions that other coordinators have run: those of the batches below `foreign_end`.
+impl Transactions {
+    /// The marker as it is to be judged. The epochs of other coordinators cannot be compared with this cluster's, so a foreign marker
+    /// makes no coordinator stale.
+    pub(crate) fn outranking_foreign(&self, marker: Marker, foreign_end: u64) -> Marker {
+        let last = self.known.get(&marker.producer).and_then(|known| known.last).filter(|last| last.end <= foreign_end);
+        last.map_or(marker, |last| Marker { coordinator_epoch: last.marker.coordinator_epoch, ..marker })
+    }
+
+    /// The markers that abort the open foreign transactions. They keep the producer's epoch, which may live on at a coordinator
+    /// here, and have the lowest coordinator epoch.
+    pub(crate) fn foreign_aborts(&self, foreign_end: u64) -> Vec<Marker> {
+        if self.unstable.first().is_none_or(|first| *first >= foreign_end) {
+            return Vec::new();
+        }
+        let open = self.producers().filter(|(_, known)| known.open.is_some_and(|first| first < foreign_end));
+        open.map(|(producer, known)| Marker { producer, epoch: known.epoch, coordinator_epoch: 0, commit: false })
+            .collect()
+    }
+
+    /// Whether the log may have a marker at or after this offset.
+    pub fn may_have_markers_from(&self, offset: u64) -> bool {
+        self.forgotten > offset || self.known.values().any(|known| known.last.is_some_and(|last| last.end > offset))
+    }
+
+    /// The producers whose open transactions begin below this offset.
+    pub fn open_below(&self, offset: u64) -> BTreeSet<i64> {
+        self.producers().filter(|(_, known)| known.open.is_some_and(|first| first < offset)).map(|(id, _)| id).collect()
+    }
+}
+
 /// A leader's checks before it appends.
 impl Transactions {
     /// Issues a confirmation token. None if the producer's transaction is already open in this epoch, so the

@@ -13,6 +13,7 @@ use protocol::ids::BrokerId;
 enum Wanted {
     Idle,
     Leaderless,
+    Rewind,
     Lead,
     Resign,
     Follow(BrokerId),
@@ -24,11 +25,17 @@ impl Replica {
             return;
         }
         self.applied = Some(view.partition_epoch);
+        self.own.foreign = view.foreign;
+        self.own.log.provenance.topic_created_ms.get_or_insert(view.foreign.topic_created_ms);
         let wanted = self.wanted(&view);
         self.own.log.policy.want(view.config.flush_policy, self.own.log.end);
         match wanted {
             Wanted::Idle => self.become_idle(effects),
             Wanted::Leaderless => self.become_leaderless(view, effects),
+            Wanted::Rewind => {
+                self.become_idle(effects);
+                self.role = Role::Rewinding(Box::new(view));
+            }
             Wanted::Resign => {
                 self.become_idle(effects);
                 self.role = Role::Resigned(Box::new(view));
@@ -48,6 +55,9 @@ impl Replica {
         }
         if !view.registered(me, epoch) {
             return Wanted::Idle;
+        }
+        if view.foreign.rewind_for(self.own.log.provenance).is_some() {
+            return Wanted::Rewind;
         }
         match view.leader {
             None => Wanted::Leaderless,
@@ -112,7 +122,7 @@ impl Replica {
         match std::mem::replace(&mut self.role, Role::Idle) {
             Role::Leader(leadership) => leadership.end(effects),
             Role::Follower(following) => following.end(effects),
-            Role::Idle | Role::Leaderless(_) | Role::Resigned(_) => {}
+            Role::Idle | Role::Leaderless(_) | Role::Resigned(_) | Role::Rewinding(_) => {}
         }
     }
 }

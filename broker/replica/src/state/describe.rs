@@ -108,10 +108,10 @@ impl Replica {
         Ok(found.into_values().collect())
     }
 
-    /// Where the oldest open transaction begins, if this replica leads.
+    /// Where the oldest open transaction begins, if this replica leads and it is for this cluster to end it.
     pub fn first_open_transaction(&self) -> Option<u64> {
         match &self.role {
-            Role::Leader(_) => self.own.producers.transactions().first_open(),
+            Role::Leader(_) if self.own.foreign.takes_writes() => self.own.producers.transactions().first_open(),
             _ => None,
         }
     }
@@ -171,6 +171,9 @@ impl Replica {
                 "named as leader in epoch {}, which this process may not lead: a new leader epoch is needed",
                 view.leader_epoch
             )),
+            Role::Rewinding(_) => {
+                notes.push("the log is being rewound, which needs room on the disk for a copy of its tail".into());
+            }
             Role::Follower(_) => {}
             Role::Leader(leadership) => {
                 if leadership.known_high_watermark(&self.own).is_none() {
@@ -184,6 +187,9 @@ impl Replica {
         }
         if self.shortfall().under_min_isr {
             notes.push("the ISR does not satisfy the durability rule: acks=all is refused".into());
+        }
+        if self.own.foreign.log.is_waiting {
+            notes.push("a failover has gone on without this partition: it serves nobody until it has followed".into());
         }
         if self.own.log.damaged {
             notes.push("part of this log was damaged".into());

@@ -283,9 +283,12 @@ impl Following {
     fn cut(&mut self, to: u64, reset: bool, own: &mut Own, effects: &mut Vec<Effect>) -> Option<LogOp> {
         let high_watermark = own.high_watermark.get();
         let overruled = to < high_watermark;
-        // The metadata of a new incarnation does not know what the old one went on to commit.
+        // The metadata of a new incarnation does not know what the old one went on to commit. This holds for a log that ends in a
+        // foreign batch, too, and rightly: it may have been copied a second time, and then a checkpoint of the first copy fits it.
         let is_recovered = own.log.last_epoch().is_some_and(|last| is_across_recovery(last, self.epoch()));
-        if overruled && !is_recovered && self.is_member(own) {
+        // An empty mirror starts earlier if the first foreign batch reaches below its start.
+        let has_nothing_to_lose = own.foreign.has_foreign_epochs() && own.log.start == own.log.end;
+        if overruled && !is_recovered && !has_nothing_to_lose && self.is_member(own) {
             effects.push(Effect::Fatal(FatalReason::TruncateBelowHighWatermark { to, high_watermark }));
             return None;
         }

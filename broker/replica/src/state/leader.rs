@@ -28,7 +28,7 @@ pub(super) struct Leadership {
     pub(super) epoch_start: u64,
     pub(super) positions: Positions,
     pub(super) isr: Isr,
-    rule_satisfied: bool,
+    pub(super) rule_satisfied: bool,
     /// With acks=all: answered when the high watermark has passed the batch.
     by_high_watermark: WaitingProduces,
     /// With acks=1: answered when this replica's own position has passed the batch.
@@ -92,6 +92,11 @@ impl Leadership {
             answer(&produce, Guard::Lease, now, effects);
         }
         self.expire(now, effects);
+        // Foreign batches that wait hold a budget which the broker's other mirrors need.
+        if !self.rule_satisfied && own.foreign.copies() {
+            let outcome = ProduceOutcome::Refused(ErrorCode::NotEnoughReplicasAfterAppend);
+            effects.extend(self.by_high_watermark.drain().map(|waiting| Effect::Reply { id: waiting.id, outcome }));
+        }
         if !self.deletes.is_empty() {
             let confirmed = self.isr_log_start(own);
             self.deletes.answer(confirmed, now, effects);
@@ -162,7 +167,6 @@ impl Leadership {
             Acks::None | Acks::Leader => Guard::Lease,
             Acks::All => Guard::Grace,
         };
-        let waiting = self.by_high_watermark.len() + self.by_own_position.len();
         let is_stored = matches!(verdict, Verdict::Stored(_) | Verdict::Marked { .. });
         if request.offsets == 0 {
             Some(ErrorCode::CorruptMessage)
@@ -170,7 +174,7 @@ impl Leadership {
             Some(ErrorCode::LeaseExpired)
         } else if request.acks == Acks::All && !self.rule_satisfied && !is_stored {
             Some(ErrorCode::NotEnoughReplicas)
-        } else if waiting >= PENDING_ANSWERS_MAX {
+        } else if self.has_too_many_waiting() {
             Some(ErrorCode::Overloaded)
         } else {
             let is_marker = matches!(request.transaction, Some(TransactionBatch::Marker { .. }));
@@ -190,6 +194,10 @@ impl Leadership {
         }
     }
 
+    pub(super) fn has_too_many_waiting(&self) -> bool {
+        self.by_high_watermark.len() + self.by_own_position.len() >= PENDING_ANSWERS_MAX
+    }
+
     /// A batch was appended: it is answered when its acks are fulfilled.
     pub(super) fn appended(&mut self, batch: ProducedBatch, own: &mut Own, now: Now, effects: &mut Vec<Effect>) {
         let ProducedBatch { request, base, end, .. } = batch;
@@ -204,7 +212,7 @@ impl Leadership {
     }
 
     /// Answers a request whose batch is in the log, or lets it wait until its acks are fulfilled.
-    fn wait(&mut self, acks: Acks, waiting: WaitingProduce, own: &Own, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn wait(&mut self, acks: Acks, waiting: WaitingProduce, own: &Own, now: Now, effects: &mut Vec<Effect>) {
         match acks {
             Acks::None if own.log.directory_is_saved() => answer(&waiting, Guard::Lease, now, effects),
             Acks::None | Acks::Leader => self.by_own_position.push(waiting),
@@ -479,7 +487,9 @@ impl Leadership {
         match log.epochs.divergence(s.last_epoch.map(|e| e.0), s.log_end, log.end) {
             None if s.log_end <= log.end => {
                 let high_watermark = self.known_high_watermark(own);
-                ToFollower::Started { leader_epoch, from: s.log_end, high_watermark, log_start: log.start }
+                let started =
+                    ToFollower::Started { leader_epoch, from: s.log_end, high_watermark, log_start: log.start };
+                self.cut_before_gap(s, own).unwrap_or(started)
             }
             None => ToFollower::Diverged { leader_epoch, epoch: None, end: log.end },
             Some(EpochEnd { epoch: Some(epoch), end }) if end >= log.start => {

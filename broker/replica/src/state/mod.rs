@@ -5,6 +5,7 @@ mod assign;
 mod compacted;
 pub mod describe;
 mod follower;
+mod foreign;
 mod isr;
 mod leader;
 mod observers;
@@ -13,6 +14,7 @@ mod own_log;
 mod policy;
 mod positions;
 pub mod read;
+mod rewind;
 mod waiting;
 mod watermark;
 
@@ -23,6 +25,7 @@ use follower::Following;
 use leader::Leadership;
 use own::{LogOp, Own};
 
+pub use foreign::{Admission, CommittedEnd, LogShape};
 pub use own::Identity;
 
 use crate::effect::{Effect, FatalReason, LogEndReport, ProduceOutcome};
@@ -48,12 +51,14 @@ enum Role {
     /// The image names this broker as leader, but this process does not lead in that epoch: it has given up the
     /// leadership, or an earlier process had it.
     Resigned(Box<PartitionView>),
+    /// The log has to be rewound before this replica may take the role that the image gives it.
+    Rewinding(Box<PartitionView>),
 }
 
 /// A replica's role, for others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoleName {
-    /// This broker has no replica, or the image does not show its registration yet.
+    /// This broker has no replica, the image does not show its registration yet, or the log is being rewound.
     Idle,
     /// Nobody leads.
     Leaderless,
@@ -172,6 +177,8 @@ impl Replica {
             Input::DamageFound => self.on_damage(),
             Input::Compacted { forgotten } => self.compacted(forgotten),
             Input::Produce(request) => self.on_produce(request, now, effects),
+            Input::Foreign(foreign) => self.on_foreign(foreign, now, effects),
+            Input::Rewound(log) => self.rewound(*log, now, effects),
             Input::DeleteRecords { id, before, deadline } => {
                 if let Role::Leader(leadership) = &mut self.role {
                     self.outstanding = leadership.delete_records(id, before, deadline, &self.own, now, effects);
@@ -281,7 +288,7 @@ impl Replica {
         match &self.role {
             Role::Leader(leadership) => leadership.isr.may_be_only(me),
             Role::Follower(following) => only_me(&following.view),
-            Role::Leaderless(view) | Role::Resigned(view) => only_me(view),
+            Role::Leaderless(view) | Role::Resigned(view) | Role::Rewinding(view) => only_me(view),
             // The topic may have been deleted, and may yet be restored from this data.
             Role::Idle => true,
         }
@@ -300,6 +307,9 @@ impl Replica {
                 if leadership.append_failed(batch, effects) {
                     self.resign(effects);
                 }
+            }
+            (op @ (LogOp::AppendForeign(_) | LogOp::ResetForForeign(_)), result, Role::Leader(leadership)) => {
+                self.outstanding = leadership.on_foreign_result(op, &result, own, now, effects);
             }
             (LogOp::AppendPushed(push), Input::Appended, Role::Follower(following)) => {
                 self.outstanding = following.appended(&push, own, now, effects);
@@ -355,7 +365,7 @@ impl Replica {
     fn view(&self) -> Option<&PartitionView> {
         match &self.role {
             Role::Idle => None,
-            Role::Leaderless(view) | Role::Resigned(view) => Some(view),
+            Role::Leaderless(view) | Role::Resigned(view) | Role::Rewinding(view) => Some(view),
             Role::Leader(leadership) => Some(&leadership.view),
             Role::Follower(following) => Some(&following.view),
         }
@@ -364,7 +374,7 @@ impl Replica {
     /// This replica's role.
     pub fn role(&self) -> RoleName {
         match &self.role {
-            Role::Idle => RoleName::Idle,
+            Role::Idle | Role::Rewinding(_) => RoleName::Idle,
             Role::Leaderless(_) => RoleName::Leaderless,
             Role::Leader(leadership) => RoleName::Leader(leadership.epoch()),
             Role::Follower(following) => RoleName::Follower(following.leader, following.epoch()),

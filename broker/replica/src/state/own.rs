@@ -4,7 +4,8 @@ use super::own_log::OwnLog;
 use super::waiting::WaitingDelete;
 use super::watermark::HighWatermark;
 use crate::effect::Effect;
-use crate::input::{BatchSpan, Checkpoint, Produce, Pushed, RecoveredLog, SubscriptionId};
+use crate::foreign::ForeignView;
+use crate::input::{BatchSpan, Checkpoint, ForeignBatches, Produce, Pushed, RecoveredLog, SubscriptionId};
 use crate::producers::transactions::TransactionBatch;
 use crate::producers::{Producers, StoredBatch, Verdict};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
@@ -32,6 +33,8 @@ pub(super) struct Own {
     pub(super) high_watermark: HighWatermark,
     /// The latest epoch in which this process has led, or has found that its log is a prefix of the leader's.
     pub(super) agreed_in: Option<LeaderEpoch>,
+    /// What the applied image says about other clusters, whatever the role.
+    pub(super) foreign: ForeignView,
     subscriptions: u32,
     /// Counts ISR proposals. It survives changes of leadership, so that a late answer to an earlier attempt matches no
     /// later one.
@@ -48,6 +51,7 @@ impl Own {
             producers,
             high_watermark,
             agreed_in: None,
+            foreign: ForeignView::default(),
             subscriptions: 0,
             isr_attempts: 0,
         }
@@ -56,6 +60,12 @@ impl Own {
     /// The latest epoch whose leader is known to have had all records of this log. None if the log has no epochs.
     pub(super) fn agreed_epoch(&self) -> Option<LeaderEpoch> {
         self.log.last_epoch().map(|last| last.max(self.agreed_in.unwrap_or_default()))
+    }
+
+    /// The batches below this offset are foreign.
+    pub(super) fn foreign_end(&self) -> u64 {
+        let last_foreign = self.foreign.log.own_from.0.checked_sub(1);
+        last_foreign.map_or(0, |epoch| self.log.epochs.end_offset_for(epoch, self.log.end).end)
     }
 
     /// Batches were appended to the log.
@@ -78,9 +88,13 @@ impl Own {
             // What earlier leaders have appended may be committed, although this one does not know that yet.
             let own = self.log.epochs.last().filter(|last| last.epoch == leader_epoch.0);
             let uncommitted = self.high_watermark.get().max(own.map_or(self.log.end, |own| own.start));
-            return transactions.judge_marker(marker, *bumps_epoch, uncommitted);
+            let marker = transactions.outranking_foreign(*marker, self.foreign_end());
+            return transactions.judge_marker(&marker, *bumps_epoch, uncommitted);
         }
-        let verdict = request.sequence.map_or(Verdict::Append, |batch| self.producers.judge(&batch, now));
+        let verdict = request.sequence.map_or(Verdict::Append, |batch| {
+            let after_foreign = self.producers.judge_after_foreign(&batch, self.foreign_end(), now);
+            after_foreign.unwrap_or_else(|| self.producers.judge(&batch, now))
+        });
         match transactions.refusal(request, leader_epoch) {
             Some(code) if !matches!(verdict, Verdict::Stored(_)) => Verdict::Refuse(code),
             _ => verdict,
@@ -90,6 +104,8 @@ impl Own {
     /// Records that a batch was refused for a transient reason.
     pub(super) fn refused(&mut self, request: &Produce, now: Millis) {
         if let Some(sequence) = &request.sequence {
+            let foreign_end = self.foreign_end();
+            self.producers.refused_after_foreign(sequence, foreign_end, now);
             self.producers.refused(sequence, self.log.end, now);
         }
     }
@@ -160,6 +176,9 @@ impl Own {
 pub(super) enum LogOp {
     AppendProduced(ProducedBatch),
     AppendPushed(Box<Pushed>),
+    AppendForeign(Box<ForeignBatches>),
+    /// A reset of an empty log to the first offset of these batches, which are appended next.
+    ResetForForeign(Box<ForeignBatches>),
     Cut {
         reset: bool,
         /// The log's `forgotten` offset after a reset.

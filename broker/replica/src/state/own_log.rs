@@ -5,6 +5,7 @@
 use super::policy::SavedPolicy;
 use crate::effect::Effect;
 use crate::input::{BatchSpan, RecoveredLog};
+use log::Provenance;
 use log::epochs::EpochTable;
 use protocol::ids::{LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
@@ -35,6 +36,7 @@ pub(super) struct OwnLog {
     pub(super) damaged: bool,
     /// Tombstones below this offset may be gone: see [`super::compacted`].
     pub(super) forgotten: u64,
+    pub(super) provenance: Provenance,
 }
 
 impl OwnLog {
@@ -51,6 +53,7 @@ impl OwnLog {
             dirty_since: None,
             damaged: log.damaged,
             forgotten: log.forgotten,
+            provenance: log.provenance,
         }
     }
 
@@ -111,6 +114,12 @@ impl OwnLog {
         self.durable_end = self.durable_end.min(end).max(start);
         self.generation += 1;
         self.flush_requested = 0;
+    }
+
+    /// The log was rewound, and is on disk as a whole.
+    pub(super) fn rewound(&mut self, start: u64, end: u64, epochs: EpochTable) {
+        self.cut(true, start, end);
+        (self.epochs, self.durable_end) = (epochs, end);
     }
 
     pub(super) fn start_advanced(&mut self, start: u64) {

@@ -5,6 +5,9 @@
 //! A follower in the ISR, or an observer that keeps up, serves reads too, if the client allows it (KIP-392).
 //! Records below its own high watermark are committed: only an unclean election could undo them, and that waits for the leases of all replicas. Only the leader
 //! can tell which offsets are out of range, and whose history is right.
+//!
+//! A mirror's log is a prefix of a longer one, and its clients may have read from that. So it accepts any current leader epoch, shows
+//! none of its own, and answers "not available" about everything that it has not copied yet.
 
 use super::follower::Following;
 use super::leader::{Leadership, epoch_refusal};
@@ -13,6 +16,10 @@ use crate::lease::{Guard, Now};
 use log::epochs::EpochEnd;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch};
+
+/// The end of a mirror's last epoch: the largest offset that Kafka's protocol has. The epoch may go on in the other cluster, so a reader
+/// that is ahead has lost nothing. "Not available" would stop all readers of an idle partition whenever its leader changes.
+const OPEN_END: u64 = i64::MAX.unsigned_abs();
 
 /// Where a client wants to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +80,9 @@ impl Replica {
 
     fn check_leader(&self, query: &FetchQuery, now: Now) -> Result<(), ReadRefusal> {
         let leadership = self.reading(query.leader_epoch, now)?;
+        if self.own.foreign.is_mirror() && self.is_ahead_of_copy(query) {
+            return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable));
+        }
         if let Some(ours) = self.divergence(query) {
             return Err(ReadRefusal::Diverged { epoch: ours.epoch.map(LeaderEpoch), end: ours.end });
         }
@@ -88,7 +98,7 @@ impl Replica {
 
     /// Checks a read from a follower. A follower gets no grace time, because the client can ask the leader instead.
     fn check_follower(&self, following: &Following, query: &FetchQuery, now: Now) -> Result<(), ReadRefusal> {
-        if let Some(code) = epoch_refusal(query.leader_epoch, following.epoch()) {
+        if let Some(code) = self.reader_refusal(query.leader_epoch, following.epoch()) {
             return Err(ReadRefusal::Code(code));
         }
         let (view, me) = (&following.view, self.own.id.me);
@@ -102,6 +112,19 @@ impl Replica {
             return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable));
         }
         Ok(())
+    }
+
+    fn reader_refusal(&self, expected: Option<LeaderEpoch>, actual: LeaderEpoch) -> Option<ErrorCode> {
+        if self.own.foreign.log.is_waiting {
+            return Some(ErrorCode::LinkClosed);
+        }
+        epoch_refusal(expected.filter(|_| !self.own.foreign.is_mirror()), actual)
+    }
+
+    /// Whether the client has read a record that this log does not have yet.
+    fn is_ahead_of_copy(&self, query: &FetchQuery) -> bool {
+        let log = &self.own.log;
+        query.offset > log.end || log.last_epoch().is_some_and(|last| query.last_fetched_epoch > Some(last))
     }
 
     /// Whether a read may begin there: at a record of this log, or at its end.
@@ -126,7 +149,15 @@ impl Replica {
         leader_epoch: Option<LeaderEpoch>,
         now: Now,
     ) -> Result<Option<(LeaderEpoch, u64)>, ReadRefusal> {
-        if epoch > self.reading(leader_epoch, now)?.epoch() {
+        let leadership = self.reading(leader_epoch, now)?;
+        if self.own.foreign.is_mirror() {
+            match self.own.log.last_epoch() {
+                Some(last) if epoch < last => {}
+                Some(last) if epoch == last => return Ok(Some((epoch, OPEN_END))),
+                _ => return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),
+            }
+        }
+        if epoch > leadership.epoch() {
             return Ok(None);
         }
         let ours = self.own.log.epochs.end_offset_for(epoch.0, self.own.log.end);
@@ -151,7 +182,7 @@ impl Replica {
     fn reading(&self, expected: Option<LeaderEpoch>, now: Now) -> Result<&Leadership, ReadRefusal> {
         let refused = |code| Err(ReadRefusal::Code(code));
         let Role::Leader(leadership) = &self.role else { return refused(self.not_leading()) };
-        match epoch_refusal(expected, leadership.epoch()) {
+        match self.reader_refusal(expected, leadership.epoch()) {
             Some(code) => refused(code),
             None if now.permits(Guard::Grace) => Ok(leadership),
             None => refused(ErrorCode::LeaseExpired),
@@ -174,6 +205,18 @@ impl Replica {
         let leader_epoch = self.view().map(|v| v.leader_epoch).unwrap_or_default();
         let last_stable = high_watermark.map(|_| self.last_stable_offset());
         WireState { leader_epoch, high_watermark, last_stable, log_start: self.own.log.start }
+    }
+
+    /// The same for clients, whom a mirror shows another leader epoch.
+    pub fn shown_state(&self) -> WireState {
+        let state = self.wire_state();
+        WireState { leader_epoch: self.own.foreign.shown_epoch.unwrap_or(state.leader_epoch), ..state }
+    }
+
+    /// The epoch that a client is to remember with the offset at the end of the log. At a mirror that is the last batch's, because
+    /// the client may go on in the other cluster.
+    pub fn epoch_at_end(&self) -> Option<LeaderEpoch> {
+        if self.own.foreign.is_mirror() { self.own.log.last_epoch() } else { Some(self.wire_state().leader_epoch) }
     }
 
     /// All records below this offset are committed. Where [`WireState::high_watermark`] is unknown, more may be.

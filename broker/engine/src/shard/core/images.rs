@@ -93,6 +93,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                     partition.configure(&self.image.topic_config(at.topic));
                 }
                 self.step(at, Input::Assign(view), now);
+                self.queue_rewind(at, now);
                 self.io.moved(at, None);
             }
             Op::Park(at) => {

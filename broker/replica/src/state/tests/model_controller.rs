@@ -60,6 +60,7 @@ impl Controller {
             adding: Default::default(),
             recovering: false,
             lossless_since: None,
+            foreign: Default::default(),
             rule,
             config,
         };

@@ -1,0 +1,165 @@
+//! Carries out a rewind, in steps between which the shard serves its other partitions. The replica has no role meanwhile, so nothing
+//! is appended.
+//!
+//! 1. What is to go is kept aside durably: a tail by copying it, a whole log by renaming its files.
+//! 2. The log is cut, and stores the rewind's number.
+//! 3. Producers and transactions are derived from what is left, and the replica takes its role.
+//!
+//! Every step can be repeated. So after a power cut, or when the disk had no room, the rewind simply begins again. The directory stays
+//! in its place, and is synced before it changes, so the restart proof means the same before, during and after a rewind.
+
+use log::{Log, LogConfig, LogError};
+use protocol::metadata::links::RewindTo;
+use std::ops::Range;
+use std::path::Path;
+
+use super::io::PartitionIo;
+use super::strays::{TailCopy, tails_dir};
+use super::{Partition, set_aside};
+use crate::limits::REWIND_STEP_BYTES;
+use replica::foreign::RewindOrder;
+use replica::input::{Input, RewoundLog};
+use replica::lease::Now;
+use replica::producers::Producers;
+
+/// What a step of a rewind has led to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RewindProgress {
+    /// No rewind is due any more.
+    Done,
+    /// There is more to do.
+    Working,
+    /// Disk space or file descriptors have run out. Try again after a pause.
+    NoRoom,
+}
+
+/// A rewind that has begun.
+#[derive(Debug)]
+pub(super) struct Rewinding {
+    order: RewindOrder,
+    copy: Option<TailCopy>,
+    has_complained: bool,
+}
+
+impl Partition {
+    /// Takes the next step of the rewind that [`replica::Replica::rewind_due`] asks for.
+    pub fn rewind(&mut self, now: Now, out: &mut dyn PartitionIo) -> RewindProgress {
+        let begun = self.rewinding.take();
+        let Some(order) = self.replica.rewind_due().filter(|_| !self.dead) else { return RewindProgress::Done };
+        let new = || Box::new(Rewinding { order, copy: None, has_complained: false });
+        let mut rewinding = begun.filter(|begun| begun.order.provenance == order.provenance).unwrap_or_else(new);
+        let progress = match self.rewind_log(&mut rewinding) {
+            Ok(Some(log)) => {
+                self.step(Input::Rewound(Box::new(log)), now, out);
+                out.moved(self.at, None);
+                return RewindProgress::Done;
+            }
+            Ok(None) => RewindProgress::Working,
+            Err(error) if error.shortage().is_some() && !self.log.is_poisoned() => {
+                if !std::mem::replace(&mut rewinding.has_complained, true) {
+                    tracing::error!(partition = %self.at, %error, "no room to rewind the log: the replica waits");
+                }
+                RewindProgress::NoRoom
+            }
+            Err(error) => {
+                self.fail("rewind", &error, out);
+                return RewindProgress::Done;
+            }
+        };
+        self.rewinding = Some(rewinding);
+        progress
+    }
+
+    /// None: a part of the tail is still to be copied.
+    fn rewind_log(&mut self, rewinding: &mut Rewinding) -> Result<Option<RewoundLog>, LogError> {
+        let RewindOrder { to, provenance, is_reported } = rewinding.order;
+        let aside = if is_reported { set_aside::acknowledged_dir(&self.data) } else { tails_dir(&self.data) };
+        let before = self.log.start_offset()..self.log.end_offset();
+        self.compaction.cancel();
+        // What is kept aside has its offsets in its name, so a second attempt has to find the same ones.
+        self.log.sync()?;
+        // An earlier attempt may have left a former log. It would be deleted like that of a finished copy.
+        if let Some(former) = self.log.former() {
+            let offsets = self.offsets_in(&former)?;
+            self.move_former_aside(&former, &aside, &offsets)?;
+        }
+        let producers = match to {
+            RewindTo::End(end) if end >= before.start => {
+                if !self.copy_tail(rewinding, &aside, end)? {
+                    return Ok(None);
+                }
+                self.snapshot.is_void |= end < before.end;
+                self.log.rewind(end, provenance)?;
+                self.producers_after_rewind()?
+            }
+            RewindTo::End(start) | RewindTo::Empty(start) => {
+                self.snapshot.is_void = true;
+                self.move_log_aside(&aside, start)?;
+                self.forget_pages()?;
+                self.log.rewind(start, provenance)?;
+                Producers::default()
+            }
+        };
+        let (start, end) = (self.log.start_offset(), self.log.end_offset());
+        if !before.is_empty() && before != (start..end) {
+            let aside = aside.display();
+            tracing::warn!(partition = %self.at, ?before, start, end, %aside, "rewound the log, and set the rest aside");
+        }
+        self.flush.forget();
+        self.pumps.forget_kept();
+        self.kept_from = None;
+        self.snapshot.is_void = false;
+        self.snapshot.outdate();
+        let (epochs, forgotten) = (self.log.epochs().clone(), self.log.forgotten());
+        Ok(Some(RewoundLog { start, end, epochs, producers, forgotten, provenance }))
+    }
+
+    /// Copies some more of the records from `from` on. True: all of them are kept aside.
+    fn copy_tail(&self, rewinding: &mut Rewinding, aside: &Path, from: u64) -> Result<bool, LogError> {
+        let copy = match rewinding.copy.take() {
+            Some(copy) => Some(copy),
+            None => {
+                self.check_room_for_copy(from)?;
+                // With the epoch in its name, the file cannot replace other records that once had the same offsets.
+                let (epoch, number) = (self.log.last_epoch().unwrap_or(0), rewinding.order.provenance.rewinds);
+                TailCopy::begin(aside, &format!("{epoch}-{number}.batches"), &self.log, &self.data, self.at, from)?
+            }
+        };
+        let Some(mut copy) = copy else { return Ok(true) };
+        let is_complete = copy.step(&self.log, &self.data, REWIND_STEP_BYTES)?;
+        rewinding.copy = (!is_complete).then_some(copy);
+        Ok(is_complete)
+    }
+
+    /// Moves all segments aside, as a log of their own, and leaves an empty log that begins at `start`.
+    fn move_log_aside(&mut self, aside: &Path, start: u64) -> Result<(), LogError> {
+        let offsets = self.log.start_offset()..self.log.end_offset();
+        if offsets != (start..start) || self.log.last_epoch().is_some() || self.log.forgotten() > 0 {
+            self.log.set_aside_for_copy(start, 0)?;
+        }
+        self.log.former().map_or(Ok(()), |former| self.move_former_aside(&former, aside, &offsets))
+    }
+
+    fn offsets_in(&self, former: &Path) -> Result<Range<u64>, LogError> {
+        match Log::open(self.data.storage().clone(), former, LogConfig::default()) {
+            Ok((log, _)) => Ok(log.start_offset()..log.end_offset()),
+            Err(LogError::Damaged(damage)) => {
+                tracing::warn!(partition = %self.at, %damage, "a log is set aside whose offsets are not known");
+                Ok(0..0)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn move_former_aside(&mut self, former: &Path, aside: &Path, offsets: &Range<u64>) -> Result<(), LogError> {
+        let to = aside.join(set_aside::name_for_log(&self.data, aside, self.at, offsets)?);
+        let storage = self.data.storage();
+        storage.rename(former, &to).map_err(LogError::room("rename", former, 0))?;
+        self.log.former_is_gone();
+        for dir in [aside, self.log.dir()] {
+            let failed = |source| LogError::Io { op: "sync of directory", path: dir.to_owned(), source };
+            storage.sync_dir(dir).map_err(failed)?;
+        }
+        Ok(())
+    }
+}

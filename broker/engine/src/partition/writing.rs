@@ -1,0 +1,154 @@
+//! This cluster's own writes to a partition that has a link or foreign batches.
+//!
+//! Invariants: a producer's batch is appended only while the link allows writing, and acknowledged only if it still does when the
+//! answer leaves. No batch is appended while a foreign transaction is open.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use protocol::error::ErrorCode;
+use protocol::ids::Millis;
+use protocol::metadata::links::Writing;
+use std::collections::{BTreeSet, VecDeque};
+
+use super::io::{Need, PartitionIo};
+use super::{Partition, markers};
+use crate::limits::{FOREIGN_ABORT_RETRY_MS, MARKER_MS};
+use replica::effect::ProduceOutcome;
+use replica::foreign::write_refusal;
+use replica::input::{Acks, Produce, RequestId};
+use replica::lease::{Guard, Now};
+use replica::limits::PENDING_ANSWERS_MAX;
+use replica::transactions::TransactionBatch;
+use replica::{Admission, RoleName};
+
+/// The request of a marker that the leader writes by itself. Nobody waits for its answer.
+const OWN_REQUEST: RequestId = RequestId(u64::MAX);
+
+#[derive(Debug, Default)]
+pub(super) struct WritingState {
+    /// Unanswered requests of a linked partition that are not a producer's: markers and foreign batches.
+    exempt: BTreeSet<RequestId>,
+    /// Answers that the throttle holds back, with the times at which they leave, in order.
+    delayed: VecDeque<(Millis, RequestId, ProduceOutcome)>,
+    /// When to try again to abort foreign transactions.
+    abort_at: Option<Millis>,
+}
+
+impl WritingState {
+    pub(super) fn exempt(&mut self, id: RequestId) {
+        self.exempt.insert(id);
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.delayed.front().map(|(due, ..)| *due).into_iter().chain(self.abort_at).min()
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.delayed.shrink_to_fit();
+    }
+}
+
+impl Partition {
+    /// Why no producer may write here now, as far as the link is concerned.
+    pub fn link_refusal(&self, now: Now, out: &dyn PartitionIo) -> Option<ErrorCode> {
+        let foreign = self.replica.foreign();
+        let waiting = foreign.log.is_waiting.then_some(ErrorCode::LinkClosed);
+        waiting.or_else(|| write_refusal(out.writing(&foreign.link?, now.at)))
+    }
+
+    /// Whether a batch may go on to the replica. If not, it has been answered.
+    pub(super) fn admits(&mut self, request: &Produce, now: Now, out: &mut dyn PartitionIo) -> bool {
+        let refusal = match self.replica.admission(request, now) {
+            Admission::Ordinary => {
+                if self.replica.foreign().link.is_some() {
+                    self.writing.exempt(request.id);
+                }
+                None
+            }
+            Admission::IfWriting => self.link_refusal(now, out),
+            Admission::Refused(code) => Some(code),
+            Admission::Delivered => {
+                let (base, guard) = (self.log.end_offset(), Guard::Lease);
+                self.send(request.id, ProduceOutcome::Written { base, guard, append_time_ms: None }, out);
+                return false;
+            }
+        };
+        let refusal = refusal.or_else(|| (!self.abort_foreign(now, out)).then_some(ErrorCode::LinkClosed));
+        if let Some(code) = refusal {
+            self.refuse(request, code, now, out);
+        }
+        refusal.is_none()
+    }
+
+    /// Aborts the open foreign transactions, if this replica leads and takes writes. False: some are still open.
+    pub(super) fn abort_foreign(&mut self, now: Now, out: &mut dyn PartitionIo) -> bool {
+        self.writing.abort_at = None;
+        let aborts = self.replica.foreign_aborts();
+        if aborts.is_empty() {
+            return true;
+        }
+        if now.permits(Guard::Lease) && out.has_room(self.at, Need::Coordination) {
+            for marker in &aborts {
+                let batch = markers::batch_of(marker, out.wall_ms());
+                let request = Produce {
+                    id: OWN_REQUEST,
+                    // The marker is appended even if the durability rule does not hold, as the first own batch may be.
+                    acks: Acks::None,
+                    deadline: now.at.saturating_add(MARKER_MS),
+                    leader_epoch: None,
+                    offsets: 1,
+                    bytes: u32::try_from(batch.len()).unwrap_or(u32::MAX),
+                    sequence: None,
+                    append_time_ms: None,
+                    transaction: Some(TransactionBatch::Marker { marker: *marker, bumps_epoch: false }),
+                };
+                self.append_own(request, batch, now, out);
+            }
+        }
+        if self.replica.foreign_aborts().is_empty() {
+            tracing::info!(partition = %self.at, count = aborts.len(), "aborted the open transactions of the other cluster");
+            return true;
+        }
+        self.writing.abort_at = Some(now.at.saturating_add(FOREIGN_ABORT_RETRY_MS));
+        false
+    }
+
+    /// Answers a request, now or after the throttle's delay.
+    pub(super) fn answer(&mut self, id: RequestId, outcome: ProduceOutcome, now: Now, out: &mut dyn PartitionIo) {
+        if id == OWN_REQUEST {
+            return;
+        }
+        let is_exempt = self.writing.exempt.remove(&id) || matches!(outcome, ProduceOutcome::Refused(_));
+        let Some(link) = self.replica.foreign().link.filter(|_| !is_exempt) else { return self.send(id, outcome, out) };
+        match out.writing(&link.for_answers(), now.at) {
+            Writing::Throttled { left_ms } if self.writing.delayed.len() < PENDING_ANSWERS_MAX => {
+                let earliest = self.writing.delayed.back().map_or(0, |(due, ..)| *due);
+                let due = now.at.saturating_add(link.throttle_ms(left_ms)).max(earliest);
+                self.writing.delayed.push_back((due, id, outcome));
+            }
+            writing => self.send(id, acknowledged(outcome, writing), out),
+        }
+    }
+
+    /// Sends the delayed answers that are due. All of them are once the throttle or the leadership has ended.
+    pub(super) fn release_answers(&mut self, now: Now, out: &mut dyn PartitionIo) {
+        while let Some(&(due, id, outcome)) = self.writing.delayed.front() {
+            let link = self.replica.foreign().link;
+            let writing = link.map_or(Writing::Allowed, |link| out.writing(&link.for_answers(), now.at));
+            let leads = matches!(self.replica.role(), RoleName::Leader(_));
+            if now.at < due && leads && matches!(writing, Writing::Throttled { .. }) {
+                return;
+            }
+            self.writing.delayed.pop_front();
+            self.send(id, acknowledged(outcome, writing), out);
+        }
+    }
+
+    fn send(&self, id: RequestId, outcome: ProduceOutcome, out: &mut dyn PartitionIo) {
+        out.reply(self.at, id, outcome, self.replica.shown_state());
+    }
+}
+
+/// The answer for a batch that is in the log. If the other cluster may have taken over, nobody knows whether the batch will survive.
+fn acknowledged(outcome: ProduceOutcome, writing: Writing) -> ProduceOutcome {
+    if writing.is_allowed() { outcome } else { ProduceOutcome::Refused(ErrorCode::NotEnoughReplicasAfterAppend) }
+}

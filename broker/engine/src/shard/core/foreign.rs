@@ -1,0 +1,128 @@
+//! What a shard does for a link: it appends foreign batches, reports where its logs end, holds back retention, and trims mirrors.
+
+use protocol::error::ErrorCode;
+use protocol::ids::{LinkId, TopicPartition};
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::cuts::v1::PartitionEnd;
+use protocol::rpc::pb::links::v1::{FoundEnd, PartitionSurvey, TopicSurvey};
+
+use super::{CoreIo, NOTHING_HERE, ShardCore};
+use crate::limits::END_SEARCH_STEPS_PER_MESSAGE;
+use crate::partition::Partition;
+use crate::partition::end_search::EndSearch;
+use crate::partition::foreign::ForeignAppend;
+use crate::partition::io::Need;
+use replica::effect::ProduceOutcome;
+use replica::input::Input;
+use replica::lease::Now;
+use replica::{CommittedEnd, LogShape};
+
+/// A partition that cannot do what it was asked, and why.
+type Refused = (TopicPartition, ErrorCode);
+
+impl<Io: CoreIo> ShardCore<Io> {
+    /// Appends foreign batches if this replica leads a mirror. [`crate::partition::io::PartitionIo::reply`] gets the answer.
+    pub fn append_foreign(&mut self, at: TopicPartition, request: ForeignAppend, now: Now) {
+        let Some(partition) = self.partitions.get_mut(&at) else {
+            let refusal = ProduceOutcome::Refused(self.why_absent(at));
+            return self.io.reply(at, request.id, refusal, NOTHING_HERE);
+        };
+        // They count as produced, so that followers have room for what this leader accepts.
+        let (bytes, end) = (request.batches.len(), partition.log().end_offset());
+        if !self.io.take_room(at, Need::Produced, bytes) {
+            let refusal = ProduceOutcome::Refused(ErrorCode::DiskFull);
+            return self.io.reply(at, request.id, refusal, partition.replica().shown_state());
+        }
+        partition.append_foreign(request, now, &mut self.io);
+        if partition.log().end_offset() == end {
+            self.io.give_back_room(bytes);
+        }
+        self.touched.insert(at);
+    }
+
+    /// The shape of a log that is led here.
+    pub fn log_shape(&self, at: TopicPartition) -> Result<LogShape, ErrorCode> {
+        self.partition(at).ok_or_else(|| self.why_absent(at))?.replica().log_shape()
+    }
+
+    /// The ends of the link's partitions that are led here, under the lease, with a known high watermark.
+    pub fn survey(&self, link: LinkId, now: Now) -> Vec<TopicSurvey> {
+        let of_topic = |topic| {
+            let at = |partition| TopicPartition { topic, partition };
+            let here = self.partitions.range(at(0)..=at(u32::MAX));
+            let partitions: Vec<_> = here.filter_map(|(_, partition)| surveyed(partition, now)).collect();
+            (!partitions.is_empty()).then(|| TopicSurvey { topic_id: topic_id_bytes(topic), partitions })
+        };
+        self.image.links.topics_of(link).filter_map(of_topic).collect()
+    }
+
+    /// Works on the searches for a while. Removes those that have ended, and returns what they found.
+    pub fn find_ends(&mut self, searches: &mut Vec<EndSearch>, now: Now) -> Result<Vec<FoundEnd>, Refused> {
+        let (mut found, mut steps) = (Vec::new(), 0);
+        while steps < END_SEARCH_STEPS_PER_MESSAGE
+            && let Some(mut search) = searches.pop()
+        {
+            let at = search.at;
+            let Some(partition) = self.partitions.get_mut(&at) else { return Err((at, self.why_absent(at))) };
+            self.io.progressed();
+            match partition.search_end(&mut search, now, &mut self.io) {
+                Ok(Some(end)) => found.push(end),
+                Ok(None) => {
+                    searches.push(search);
+                    steps += 1;
+                }
+                Err(code) => {
+                    // If the search found damage, the replica has changed.
+                    self.touched.insert(at);
+                    return Err((at, code));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// `holder` allows retention and compaction below these offsets. Partitions that are not here are skipped.
+    pub fn keep(&mut self, holder: LinkId, offsets: &[(TopicPartition, u64)]) {
+        for (at, offset) in offsets {
+            if let Some(partition) = self.partitions.get_mut(at) {
+                partition.keep_from(holder, *offset);
+            }
+        }
+    }
+
+    /// Deletes the records of mirrors below these offsets, or below their high watermarks. A partition that refuses does not stop the
+    /// others.
+    pub fn trim(&mut self, before: &[(TopicPartition, u64)], now: Now) -> Result<(), Refused> {
+        let mut outcome = Ok(());
+        for &(at, upto) in before {
+            self.io.progressed();
+            let now = self.io.time_after(now);
+            outcome = outcome.and(self.trim_one(at, upto, now).map_err(|code| (at, code)));
+        }
+        outcome
+    }
+
+    fn trim_one(&mut self, at: TopicPartition, upto: u64, now: Now) -> Result<(), ErrorCode> {
+        let replica = self.partition(at).ok_or_else(|| self.why_absent(at))?.replica();
+        if !replica.foreign().link.is_some_and(|link| link.state.copies()) {
+            return Err(ErrorCode::WrongLinkState);
+        }
+        let upto = upto.min(replica.committed_end(now)?.high_watermark);
+        self.step(at, Input::Retain { upto }, now);
+        if self.log_of(at).is_some_and(|log| log.start_offset() >= upto) { Ok(()) } else { Err(ErrorCode::DiskFull) }
+    }
+}
+
+fn surveyed(partition: &Partition, now: Now) -> Option<PartitionSurvey> {
+    let CommittedEnd { leader_epoch, log_start, high_watermark, last_epoch, is_settled, rewinds } =
+        partition.replica().committed_end(now).ok()?;
+    let end = PartitionEnd {
+        partition: partition.at().partition,
+        high_watermark,
+        last_epoch: last_epoch.map(|epoch| epoch.0),
+        log_start,
+        leader_epoch: leader_epoch.0,
+        is_settled,
+    };
+    Some(PartitionSurvey { end: Some(end), rewinds, ..PartitionSurvey::default() })
+}

@@ -1,0 +1,64 @@
+//! Producers whose last batch is foreign. The other cluster may have acknowledged later batches that never arrived here, and some
+//! clients stop for good when they are told of a gap. So such a producer may jump ahead once.
+//!
+//! It does so like an unknown producer: its batch is refused once and accepted on its retry. Otherwise a later batch could overtake
+//! one that was refused, and that one could then never be stored.
+
+use super::{Producer, Producers, Sequence, Verdict, is_after};
+use crate::limits::PRODUCER_REFUSED_MS;
+use protocol::error::ErrorCode;
+use protocol::ids::Millis;
+
+/// A batch that was refused, and that its producer will send again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Resending {
+    epoch: i16,
+    first: i32,
+    refused_ms: Millis,
+}
+
+/// Whether a batch comes after this sequence number of this producer epoch.
+fn is_beyond(batch: &Sequence, epoch: i16, sequence: i32) -> bool {
+    batch.epoch > epoch || (batch.epoch == epoch && is_after(batch.first, sequence))
+}
+
+impl Producer {
+    /// Whether the last batch is foreign, and `batch` comes after it.
+    fn continues_foreign(&self, batch: &Sequence, foreign_end: u64) -> bool {
+        let last = self.batches.back().filter(|last| last.end <= foreign_end);
+        last.is_some_and(|last| is_beyond(batch, last.sequence.epoch, last.sequence.last))
+    }
+
+    /// Whether `batch` would overtake one that the producer is about to send again. None if there is no such batch.
+    fn overtakes(&self, batch: &Sequence, now: Millis) -> Option<bool> {
+        let resending =
+            self.resending.filter(|resending| now.saturating_sub(resending.refused_ms) < PRODUCER_REFUSED_MS);
+        resending.map(|resending| is_beyond(batch, resending.epoch, resending.first))
+    }
+}
+
+impl Producers {
+    /// Decides on a batch that leaves a gap after a foreign one. None for all other batches.
+    pub(crate) fn judge_after_foreign(&self, batch: &Sequence, foreign_end: u64, now: Millis) -> Option<Verdict> {
+        if foreign_end == 0 {
+            return None;
+        }
+        let known = self.get(batch.producer, now).filter(|known| known.continues_foreign(batch, foreign_end))?;
+        let out_of_order = Verdict::Refuse(ErrorCode::OutOfOrderSequence);
+        (known.judge(batch) == out_of_order).then(|| match known.overtakes(batch, now) {
+            None => Verdict::Refuse(ErrorCode::UnknownProducer),
+            Some(true) => out_of_order,
+            Some(false) => Verdict::Append,
+        })
+    }
+
+    /// Records that a batch after a foreign one was refused.
+    pub(crate) fn refused_after_foreign(&mut self, batch: &Sequence, foreign_end: u64, now: Millis) {
+        if let Some(known) = self.known.get_mut(&batch.producer)
+            && known.continues_foreign(batch, foreign_end)
+            && known.overtakes(batch, now) != Some(true)
+        {
+            known.resending = Some(Resending { epoch: batch.epoch, first: batch.first, refused_ms: now });
+        }
+    }
+}
