@@ -22,6 +22,33 @@ pub const DEV_READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// leaders, which the last ones cannot do.
 pub const DEV_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Round trip between the two regions of a dev cluster, in ms, unless another is given: as between two continents.
+pub const DEV_WAN_RTT_MS: u64 = 150;
+
+/// Longest such round trip, in ms. No request would be answered in time beyond it.
+pub const DEV_WAN_RTT_MS_MAX: u64 = 10_000;
+
+/// How often the process between two regions looks for new conditions.
+pub const DEV_WAN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long `seawall dev` waits for the first cut of a new link. It takes a few round trips; a slower link is reported and left to go on.
+pub const DEV_LINK_PATIENCE: Duration = Duration::from_secs(15);
+
+/// Bytes that the simulated WAN reads at once: about as much as a socket has ready.
+pub const WAN_CHUNK_BYTES: usize = 64 * 1024;
+
+/// Chunks on their way in one direction of a connection. With a round trip of 150 ms they permit 400 MiB/s, and take at most 32 MiB.
+pub const WAN_CHUNKS_IN_FLIGHT: usize = 512;
+
+/// Connections to one address through the simulated WAN. Further ones wait until one has ended.
+pub const WAN_CONNECTIONS_MAX: usize = 256;
+
+/// How long a new connection waits for a cut to heal before it is closed, as its client would have given up by then.
+pub const WAN_CONNECT_PATIENCE: Duration = Duration::from_secs(10);
+
+/// For how long unused bandwidth can be made up. Timers fire up to a few ms late, which would otherwise lower the limit.
+pub const WAN_BURST: Duration = Duration::from_millis(10);
+
 /// `max.inter.dc.rtt.ms` of a single node: the largest value with the shortest election timeout, which each start waits for once.
 pub const STANDALONE_RTT_MS: u64 = 8;
 

@@ -19,7 +19,7 @@ pub(super) fn duration_ms_or_off(text: &str) -> Result<u64, String> {
 }
 
 /// Reads bytes per second, such as `100MiB` or `10MB/s`, and `off` as 0.
-pub(super) fn rate_or_off(text: &str) -> Result<u64, String> {
+pub fn rate_or_off(text: &str) -> Result<u64, String> {
     if text == "off" {
         return Ok(0);
     }

@@ -23,7 +23,7 @@ const HEADING: &str = "Global options";
 /// Options that all client commands have.
 #[derive(Debug, Clone, Args)]
 pub struct Globals {
-    /// Brokers to connect to first [default: those of the running `seawall dev` cluster]
+    /// Brokers to connect to first, or a region of `seawall dev` [default: those of the running `seawall dev` cluster]
     #[arg(short, long, env = "SEAWALL_BOOTSTRAP", global = true, value_name = "HOST:PORT,...", help_heading = HEADING)]
     pub bootstrap: Option<String>,
     /// Connect with TLS, and trust brokers whose certificate is signed by this CA (PEM)
@@ -106,7 +106,10 @@ impl Context {
     /// Options for a producer, consumer or admin, with the addresses from `--bootstrap`, its variable, or the dev cluster.
     pub(super) fn client_config(&self) -> Result<ClientConfig, Failure> {
         let (bootstrap, found, login) = match &self.globals.bootstrap {
-            Some(list) => (list.clone(), None, None),
+            Some(list) => match discover::region(list) {
+                Some(dev) => (dev.bootstrap.join(","), dev.tls, dev.login),
+                None => (list.clone(), None, None),
+            },
             None => {
                 let dev = discover::read().map_err(Failure::no_cluster)?;
                 (dev.bootstrap.join(","), dev.tls, dev.login)

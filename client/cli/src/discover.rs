@@ -2,6 +2,7 @@
 //! from a cluster that no longer runs.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use transport::tls::{Files, KeyPair};
@@ -19,6 +20,9 @@ pub struct DevCluster {
     /// The administrator's login; `None` if the cluster does not check logins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<DevLogin>,
+    /// For two linked regions, the brokers' addresses by the name of their region. The certificates and the login are the same for both.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub regions: BTreeMap<String, Vec<String>>,
 }
 
 /// A user of a dev cluster.
@@ -67,6 +71,16 @@ fn stopped_path() -> Option<PathBuf> {
 /// Reads the file. Errors: why there is no such cluster.
 pub fn read() -> Result<DevCluster, String> {
     read_from(path())
+}
+
+/// The region of the dev cluster that has this name, as a cluster of its own. Addresses always have a port, so none is taken for a name.
+pub fn region(name: &str) -> Option<DevCluster> {
+    if name.contains(':') {
+        return None;
+    }
+    let mut dev = read().ok()?;
+    dev.bootstrap = dev.regions.remove(name)?;
+    Some(dev)
 }
 
 /// The dev cluster that was stopped last.

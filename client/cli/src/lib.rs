@@ -39,6 +39,7 @@ mod transaction;
 mod upgrade;
 pub mod views;
 
+pub use arguments::rate_or_off;
 pub use context::Globals;
 pub use exit::{EXIT_CODES, Exit, Failure};
 pub use output::{Format, Output, cells, columns};

@@ -322,7 +322,7 @@ fn node_status(state: &State, node: &Node) -> NodeStatus {
     }
 }
 
-fn wait_until_gone<'a>(processes: impl IntoIterator<Item = &'a ProcessId>) {
+pub(super) fn wait_until_gone<'a>(processes: impl IntoIterator<Item = &'a ProcessId>) {
     let deadline = Instant::now() + limits::DEV_STOP_TIMEOUT;
     for process in processes {
         while process.state() != ProcessState::Gone && Instant::now() < deadline {

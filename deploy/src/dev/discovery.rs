@@ -3,10 +3,11 @@
 use super::cluster::Cluster;
 use super::error::DevError;
 use super::layout::bootstrap;
+use super::regions::Regions;
 use super::state::State;
 use clap::Args;
 use client::cli::discover::{self, DevCluster};
-use std::io;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Which dev cluster a command is for.
@@ -18,9 +19,15 @@ pub(crate) struct ClusterDir {
 }
 
 impl ClusterDir {
-    /// The cluster in the folder. Without a folder, the running cluster that was started last. If none runs, the one that was stopped last, or
-    /// the one in the default folder.
+    /// The cluster of [`ClusterDir::place`], or the first region if there are two.
     pub(crate) fn cluster(&self) -> Result<Cluster, DevError> {
+        let place = self.place()?;
+        Ok(Regions::at(&place).map_or(place, |regions| regions.clusters()[0].clone()))
+    }
+
+    /// The cluster in the folder. Without a folder, the running cluster that was started last. If none runs, the one that was stopped last, or
+    /// the one in the default folder. It may stand for two [`Regions`].
+    pub(super) fn place(&self) -> Result<Cluster, DevError> {
         match (&self.data_dir, announced()) {
             (None, Some(root)) => Cluster::new(&root, &program()?),
             (None, None) => {
@@ -42,8 +49,13 @@ impl ClusterDir {
 /// The folder of the cluster that was stopped last, if commands mean it and not the default one: `seawall dev purge` must not delete the
 /// wrong cluster.
 fn instead_of(default: &Cluster, stopped: Option<PathBuf>) -> Option<PathBuf> {
-    let is_running = || default.running().is_ok_and(|nodes| nodes > 0);
-    stopped.filter(|root| State::load(root).is_ok() && !is_running())
+    let has_regions =
+        |root: &Path| Cluster::new(root, default.program()).is_ok_and(|place| Regions::at(&place).is_some());
+    stopped.filter(|root| (State::load(root).is_ok() || has_regions(root)) && !is_running(default))
+}
+
+fn is_running(place: &Cluster) -> bool {
+    Regions::at(place).map_or_else(|| place.running(), |regions| regions.running()).is_ok_and(|nodes| nodes > 0)
 }
 
 /// This program, which also runs the nodes.
@@ -64,22 +76,30 @@ fn default_root() -> Result<PathBuf, DevError> {
 pub(super) fn other_than(cluster: &Cluster) -> Option<PathBuf> {
     let root = announced().filter(|root| root != cluster.root())?;
     let other = Cluster::new(&root, cluster.program()).ok()?;
-    other.running().is_ok_and(|running| running > 0).then_some(root)
+    is_running(&other).then_some(root)
 }
 
-/// Announces a running cluster.
-pub(super) fn announce(root: &Path, state: &State) -> io::Result<()> {
-    let tls = state.spec.tls.then(|| super::tls::client(root));
-    let login = state.spec.secure.then(|| super::secure::login(root));
-    discover::write(&DevCluster { bootstrap: bootstrap(&state.nodes), data_dir: root.to_path_buf(), tls, login })
+/// Announces a running cluster, or two regions. Commands without `--bootstrap` then use the first.
+pub(super) fn announce(place: &Cluster) -> Result<(), DevError> {
+    let regions = Regions::at(place);
+    let first = regions.as_ref().map_or(place, |regions| &regions.clusters()[0]);
+    let state = first.state()?;
+    let mut dev = DevCluster {
+        bootstrap: bootstrap(&state.nodes),
+        data_dir: place.root().to_path_buf(),
+        tls: state.spec.tls.then(|| super::tls::client(first.root())),
+        login: state.spec.secure.then(|| super::secure::login(first.root())),
+        regions: BTreeMap::new(),
+    };
+    for (name, cluster) in regions.iter().flat_map(Regions::named) {
+        dev.regions.insert(name.to_owned(), bootstrap(&cluster.state()?.nodes));
+    }
+    discover::write(&dev).map_err(DevError::io("cannot announce the cluster"))
 }
 
 /// Announces a cluster again if it is the announced one: a broker may have another address since it was restarted.
-pub(super) fn refresh(cluster: &Cluster) -> Result<(), DevError> {
-    if announced().is_none_or(|root| root != cluster.root()) {
-        return Ok(());
-    }
-    announce(cluster.root(), &cluster.state()?).map_err(DevError::io("cannot announce the cluster to other commands"))
+pub(super) fn refresh(place: &Cluster) -> Result<(), DevError> {
+    if announced().is_some_and(|root| root == place.root()) { announce(place) } else { Ok(()) }
 }
 
 /// Removes the announcement of a cluster, if there is one.

@@ -32,7 +32,7 @@ pub struct Spec {
     pub secure: bool,
 }
 
-/// The layouts of docs/operations/layout.md. Each data centre with brokers has two racks.
+/// The layouts of docs/operations/layout.md, in which each data centre with brokers has two racks, and that of docs/operations/links.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 pub enum Layout {
     /// Three data centres, each with one controller and two brokers
@@ -47,6 +47,10 @@ pub enum Layout {
     #[value(name = "2dc")]
     #[serde(rename = "2dc")]
     Two,
+    /// Two linked clusters, east and west, each with one controller and three brokers, and a slow WAN between them
+    #[value(name = "2regions")]
+    #[serde(rename = "2regions")]
+    TwoRegions,
 }
 
 impl Layout {
@@ -56,15 +60,17 @@ impl Layout {
             Self::Three => "3dc",
             Self::TwoAndAHalf => "2.5dc",
             Self::Two => "2dc",
+            Self::TwoRegions => "2regions",
         }
     }
 
-    /// How many controllers, brokers and data centres it has.
+    /// How many controllers, brokers and data centres each of its clusters has.
     pub fn size(self) -> (u32, u32, u32) {
         match self {
             Self::Three => (3, 6, 3),
             Self::TwoAndAHalf => (5, 4, 3),
             Self::Two => (4, 4, 2),
+            Self::TwoRegions => (1, 3, 1),
         }
     }
 
@@ -75,6 +81,7 @@ impl Layout {
             (Self::Three, _) => (index % 3 + 1, index / 3 + 1),
             (Self::TwoAndAHalf, Role::Controller) if name.id == 5 => (3, 1),
             (Self::TwoAndAHalf | Self::Two, _) => (index % 2 + 1, index / 2 % 2 + 1),
+            (Self::TwoRegions, _) => (1, 1),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The users of a dev cluster with `--secure`: `admin`, who may do everything, and `app`, a program that has topics and consumer
-//! groups of its own. Their passwords are made with the cluster.
+//! groups of its own. Two regions also have `link`, as which each logs in at the other. Their passwords are
+//! made with the cluster.
 
 use super::error::DevError;
 use super::layout::{Node, Role};
@@ -13,13 +14,14 @@ use std::path::{Path, PathBuf};
 use transport::machine::secret_bytes;
 
 const ADMIN: &str = "admin";
-const APP: &str = "app";
+pub(super) const APP: &str = "app";
+pub(super) const LINK: &str = "link";
 
 pub(super) fn folder(root: &Path) -> PathBuf {
     root.join("users")
 }
 
-fn password_file(root: &Path, user: &str) -> PathBuf {
+pub(super) fn password_file(root: &Path, user: &str) -> PathBuf {
     folder(root).join(format!("{user}.password"))
 }
 
@@ -57,10 +59,7 @@ pub(super) fn create(root: &Path) -> Result<(), DevError> {
     let folder = folder(root);
     std::fs::create_dir_all(&folder).map_err(DevError::io(folder.display()))?;
     for user in [ADMIN, APP] {
-        let password = secret_bytes::<16>().iter().fold(String::new(), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        });
+        let password = new_password();
         let ca = super::tls::client(root).ca;
         let text = format!(
             "security.protocol=SASL_SSL
@@ -76,6 +75,41 @@ ssl.truststore.location={}
         }
     }
     Ok(())
+}
+
+fn new_password() -> String {
+    secret_bytes::<16>().iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+/// Makes the password of `link`, and gives the cluster in `to` the same passwords as that in `from`.
+pub(super) fn share(from: &Path, to: &Path) -> Result<(), DevError> {
+    replace(&password_file(from, LINK), &new_password(), 0o600).map_err(|error| DevError::Other(error.to_string()))?;
+    let passwords = [ADMIN, APP, LINK].map(|user| (password_file(from, user), password_file(to, user)));
+    let options = [ADMIN, APP].map(|user| (properties(from, user), properties(to, user)));
+    for (from, to) in passwords.into_iter().chain(options) {
+        std::fs::copy(from, &to).map_err(DevError::io(to.display()))?;
+    }
+    Ok(())
+}
+
+/// Creates the user `link`, with what a mirror needs.
+pub(super) async fn add_link_user(root: &Path, admin: &Admin) -> Result<(), Error> {
+    let password = std::fs::read_to_string(password_file(root, LINK)).unwrap_or_default();
+    admin.set_password(LINK, &password, &ScramMechanism::ALL).await?;
+    let acl = |(resource, name, operation): (&str, &str, &str)| wire::Acl {
+        resource: resource.to_owned(),
+        pattern: "literal".to_owned(),
+        name: name.to_owned(),
+        principal: format!("User:{LINK}"),
+        host: "*".to_owned(),
+        operation: operation.to_owned(),
+        effect: "allow".to_owned(),
+    };
+    let needed = [("cluster", access::CLUSTER, "cluster-action"), ("topic", "*", "read"), ("topic", "*", "describe")];
+    admin.alter_acls(wire::AlterAclsRequest { add: needed.map(acl).to_vec(), ..Default::default() }).await.map(drop)
 }
 
 /// Creates the users with their ACLs in a cluster that has just started for the first time. Before there is a user, only the

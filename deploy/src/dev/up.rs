@@ -1,10 +1,13 @@
 //! `seawall dev` without a subcommand: creates a cluster if there is none, starts it, and stays in the foreground unless `--detach` is
 //! given. If anything fails before the cluster is ready, all nodes are stopped again.
 
+mod linked;
+
 use super::cluster::Cluster;
 use super::discovery::{self, ClusterDir};
 use super::error::DevError;
 use super::layout::{HOST, Layout, Node, NodeName, Role, Setting, Spec, bootstrap};
+use super::regions::Regions;
 use super::state::State;
 use super::{ports, secure};
 use crate::signals::Signals;
@@ -15,7 +18,7 @@ use client::admin::Admin;
 use client::admin::wire::ResourceKind;
 use client::cli::Exit;
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct UpArgs {
@@ -48,6 +51,12 @@ pub(super) struct UpArgs {
     /// Use TLS, require passwords, and enforce ACLs
     #[arg(long)]
     secure: bool,
+    /// With --layout 2regions: the round trip between them, in ms [default: 150]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(..=limits::DEV_WAN_RTT_MS_MAX))]
+    wan_rtt: Option<u64>,
+    /// With --layout 2regions: make them peers, but create no link
+    #[arg(long)]
+    no_link: bool,
     /// Set a configuration key of all nodes, or of one role as in broker:KEY=VALUE; can be repeated
     #[arg(short = 'X', value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
@@ -96,24 +105,25 @@ impl UpArgs {
 /// Runs the command. If it fails, no node is left running.
 pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
     let cluster = args.dir.to_start()?;
+    let is_new = matches!(cluster.state(), Err(DevError::NoCluster(_)));
+    let has_regions = Regions::at(&cluster).is_some() || (is_new && args.layout == Some(Layout::TwoRegions));
+    if args.layout != Some(Layout::TwoRegions) && !has_regions && (args.wan_rtt.is_some() || args.no_link) {
+        return Err(DevError::Usage("--wan-rtt and --no-link need --layout 2regions".to_owned()));
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_wait)?;
     runtime.block_on(async {
         // Installed before the first node starts, so that a signal always stops all of them.
         let mut signals = Signals::install().map_err(cannot_wait)?;
+        if has_regions {
+            return linked::run(&cluster, args, &mut signals).await;
+        }
         prepare(&cluster, args)?;
         let outcome = tokio::select! {
-            outcome = start(&cluster) => outcome,
+            outcome = start(&cluster, "") => outcome,
             _ = signals.next() => {
                 stop(&cluster)?;
                 return Ok(Exit::Other);
             }
-        };
-        let outcome = match outcome {
-            Ok(state) if state.spec.secure && !state.has_users => {
-                let made = secure::set_up(cluster.root(), &state.nodes).await;
-                made.and_then(|()| State::add_users(cluster.root())).map(|()| state)
-            }
-            outcome => outcome,
         };
         let state = match outcome {
             Ok(state) => state,
@@ -122,12 +132,7 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
                 return Err(error);
             }
         };
-        let other = discovery::other_than(&cluster);
-        if other.is_none()
-            && let Err(error) = discovery::announce(cluster.root(), &state)
-        {
-            eprintln!("seawall dev: other commands will need --bootstrap to find this cluster: {error}");
-        }
+        let other = announce(&cluster);
         print!("{}", welcome(&cluster, &state, &command_name(), other.as_deref()));
         if args.detach {
             println!("  {} dev stop{}", command_name(), data_dir_option(&cluster, other.is_some()));
@@ -140,24 +145,40 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
     })
 }
 
-/// Starts all nodes. A new cluster with few brokers gets its settings before they start, so that no client comes too early.
-async fn start(cluster: &Cluster) -> Result<State, DevError> {
+/// Lets other commands find the cluster. If they already find another one that runs, returns its folder instead.
+fn announce(place: &Cluster) -> Option<PathBuf> {
+    let other = discovery::other_than(place);
+    if other.is_none()
+        && let Err(error) = discovery::announce(place)
+    {
+        eprintln!("seawall dev: other commands will need --bootstrap to find this cluster: {error}");
+    }
+    other
+}
+
+/// Starts all nodes, and creates the users. A new cluster with few brokers gets its settings before they start, so that no client comes too
+/// early. `prefix` goes before the names of nodes.
+async fn start(cluster: &Cluster, prefix: &str) -> Result<State, DevError> {
     let (state, mut names) = (cluster.state()?, cluster.names()?);
     let settings = few_brokers::settings(state.spec.brokers);
     if state.lacks_settings && !settings.is_empty() {
-        start_nodes(cluster, names.extract_if(.., |name| name.role == Role::Controller).collect()).await?;
+        start_nodes(cluster, names.extract_if(.., |name| name.role == Role::Controller).collect(), prefix).await?;
         let admin = admin_of_controllers(cluster.root(), &state)?;
         let set = admin.alter_configs(ResourceKind::ResourceCluster, "", &settings, &[], false).await;
         set.map_err(|error| DevError::Other(format!("cannot give the cluster its settings: {error}")))?;
         State::add_settings(cluster.root())?;
     }
-    start_nodes(cluster, names).await?;
+    start_nodes(cluster, names, prefix).await?;
+    if state.spec.secure && !state.has_users {
+        secure::set_up(cluster.root(), &state.nodes).await?;
+        State::add_users(cluster.root())?;
+    }
     cluster.state()
 }
 
-async fn start_nodes(cluster: &Cluster, names: Vec<NodeName>) -> Result<(), DevError> {
-    let cluster = cluster.clone();
-    let start = move || cluster.start_and_wait(&names, |name| eprintln!("{name} is ready"));
+async fn start_nodes(cluster: &Cluster, names: Vec<NodeName>, prefix: &str) -> Result<(), DevError> {
+    let (cluster, prefix) = (cluster.clone(), prefix.to_owned());
+    let start = move || cluster.start_and_wait(&names, |name| eprintln!("{prefix}{name} is ready"));
     tokio::task::spawn_blocking(start).await.unwrap_or_else(|error| Err(cannot_wait(std::io::Error::other(error))))
 }
 
@@ -219,7 +240,7 @@ async fn watch(cluster: &Cluster, signals: &mut Signals) -> Result<(), DevError>
         tokio::select! {
             _ = signals.next() => return stop(cluster),
             _ = interval.tick() => {
-                if !print_changes(cluster, &mut stopped) {
+                if !print_changes(cluster, "", &mut stopped) {
                     eprintln!("all nodes have stopped");
                     return Ok(());
                 }
@@ -229,17 +250,17 @@ async fn watch(cluster: &Cluster, signals: &mut Signals) -> Result<(), DevError>
 }
 
 /// Prints which nodes have stopped or started since the last call. False if none runs.
-fn print_changes(cluster: &Cluster, stopped: &mut BTreeSet<NodeName>) -> bool {
+fn print_changes(cluster: &Cluster, prefix: &str, stopped: &mut BTreeSet<NodeName>) -> bool {
     let Ok(state) = cluster.state() else { return false };
     let mut any = false;
     for node in &state.nodes {
         let runs = state.running(node.name).is_some();
         any |= runs;
         if runs && stopped.remove(&node.name) {
-            eprintln!("{} is running again", node.name);
+            eprintln!("{prefix}{} is running again", node.name);
         }
         if !runs && stopped.insert(node.name) {
-            eprintln!("{} has stopped; its log is {}", node.name, node.log_file(cluster.root()).display());
+            eprintln!("{prefix}{} has stopped; its log is {}", node.name, node.log_file(cluster.root()).display());
         }
     }
     any
@@ -278,6 +299,25 @@ fn for_kafka(cluster: &Cluster, state: &State) -> String {
     text + "\n"
 }
 
+/// The lines that give a shell the cluster's certificates and login.
+fn credentials(cluster: &Cluster, state: &State) -> String {
+    let mut text = String::new();
+    if state.spec.tls {
+        let files = super::tls::client(cluster.root());
+        for (name, file) in [("CA", files.ca), ("CERT", files.cert), ("KEY", files.key)] {
+            text.push_str(&format!("  export SEAWALL_BOOTSTRAP_TLS_{name}={}\n", file.display()));
+        }
+    }
+    if state.spec.secure {
+        let login = secure::login(cluster.root());
+        let (user, file) = (login.user, login.password_file.display().to_string());
+        text.push_str(&format!(
+            "  export SEAWALL_BOOTSTRAP_USER={user}\n  export SEAWALL_BOOTSTRAP_PASSWORD_FILE={file}\n"
+        ));
+    }
+    text
+}
+
 /// What to try with a new cluster. `other` is the folder of another one that commands without options use.
 fn welcome(cluster: &Cluster, state: &State, command: &str, other: Option<&Path>) -> String {
     let Spec { controllers, brokers, dcs, .. } = state.spec;
@@ -285,26 +325,11 @@ fn welcome(cluster: &Cluster, state: &State, command: &str, other: Option<&Path>
     let addresses = bootstrap(&state.nodes).join(",");
     let intro = match other {
         None => "Seawall's own commands find the cluster by themselves:\n".to_owned(),
-        Some(other) => {
-            let mut text = format!(
-                "Another dev cluster is running in {}, and commands will find that one. To use this one:\n\n  export SEAWALL_BOOTSTRAP={addresses}\n",
-                other.display()
-            );
-            if state.spec.tls {
-                let files = super::tls::client(cluster.root());
-                for (name, file) in [("CA", files.ca), ("CERT", files.cert), ("KEY", files.key)] {
-                    text.push_str(&format!("  export SEAWALL_BOOTSTRAP_TLS_{name}={}\n", file.display()));
-                }
-            }
-            if state.spec.secure {
-                let login = secure::login(cluster.root());
-                let (user, file) = (login.user, login.password_file.display().to_string());
-                text.push_str(&format!(
-                    "  export SEAWALL_BOOTSTRAP_USER={user}\n  export SEAWALL_BOOTSTRAP_PASSWORD_FILE={file}\n"
-                ));
-            }
-            text
-        }
+        Some(other) => format!(
+            "Another dev cluster is running in {}, and commands will find that one. To use this one:\n\n  export SEAWALL_BOOTSTRAP={addresses}\n{}",
+            other.display(),
+            credentials(cluster, state)
+        ),
     };
     let option = data_dir_option(cluster, other.is_some());
     format!(
