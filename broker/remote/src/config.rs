@@ -119,6 +119,7 @@ impl fmt::Debug for Secret {
 
 /// Whether the value of this key of a broker must not be shown. Misspelt keys count, too.
 pub fn is_secret(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
     (key.contains("password") || key.contains("secret")) && !key.ends_with(".file")
 }
 

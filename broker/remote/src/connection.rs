@@ -6,7 +6,6 @@ use crate::errors::{some_of, unreachable};
 use crate::limits::{CONNECT, FIND_BROKER, NEXT_ADDRESS, STEP};
 use crate::login::{log_in, missing_login};
 use crate::peer::Peer;
-use crate::versions::Versions;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka::frame::Request;
@@ -68,8 +67,8 @@ impl Connection {
         self.channel.versions.of::<R>()
     }
 
-    pub(crate) fn versions(&self) -> &Versions {
-        &self.channel.versions
+    pub(crate) fn is_seawall(&self) -> bool {
+        self.channel.versions.is_seawall()
     }
 
     pub fn address(&self) -> &Endpoint {

@@ -9,6 +9,7 @@
 //! is too large, and for the refusals of a Seawall peer, which keep their codes.
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 
+mod apache;
 mod channel;
 pub mod config;
 mod connection;

@@ -67,8 +67,8 @@ pub const TOKEN_USED_PERCENT: u64 = 70;
 /// Time after which an unused connection is closed, ms. Load balancers often forget one after a minute.
 pub const IDLE_MS_MAX: u64 = 50_000;
 
-/// Unused connections that are kept for each broker of a peer. A cut from Kafka uses three at once.
-pub const IDLE_PER_BROKER_MAX: usize = 4;
+/// Unused connections that are kept for each broker of a peer. Reading Kafka's metadata uses up to six at once.
+pub const IDLE_PER_BROKER_MAX: usize = 8;
 
 /// Brokers of a peer that are remembered and asked.
 pub const BROKERS_MAX: usize = 1_000;
@@ -78,3 +78,31 @@ pub const SHOWN_CHARS_MAX: usize = 1_000;
 
 /// Addresses or names that one message lists.
 pub const SHOWN_ITEMS_MAX: usize = 3;
+
+/// Time for which a Kafka broker may be silent after a request about metadata. Two brokers can be tried within [`ASK`].
+pub const KAFKA_SILENCE: Duration = Duration::from_secs(3);
+
+/// Time after which a cut from Kafka is given up, from the start of the exchange. It ends before [`ASK`], so that the catalog arrives.
+pub const KAFKA_CUT: Duration = Duration::from_secs(8);
+
+/// Age at which Kafka's topics, configs, groups, ACLs and quotas are read again, ms. Listing them costs Kafka far more than a cut.
+pub const SURVEY_MS: u64 = 4_000;
+
+/// Topics, and groups, whose configs are read each time. Each has some 40 configs, so this is about 10 MB.
+pub const CONFIGS_READ_MAX: usize = 5_000;
+
+/// Groups in one OffsetFetch, so that the response stays within [`RESPONSE_ELEMENTS_MAX`] with 1,000 partitions for each.
+pub const GROUPS_PER_REQUEST: usize = 1_000;
+
+/// Time for which Kafka has to deny knowing a topic id before the topic counts as deleted, ms. A broker whose metadata lags says the
+/// same of a new topic.
+pub const DELETED_AFTER_MS: u64 = 4_000;
+
+/// Time for which a deleted topic stays in the catalog, ms. The mirror acts on it within seconds, unless its controllers are down.
+pub const DELETED_KEPT_MS: u64 = 3_600_000;
+
+/// Topics of a link that are no longer listed and whose fate is asked about: all that a cluster can have.
+pub const ABSENT_MAX: usize = 100_000;
+
+/// Gaps of one kind that a check lists by name. A further one counts the rest.
+pub const GAPS_PER_KIND_MAX: usize = 100;

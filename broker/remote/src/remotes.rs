@@ -4,10 +4,11 @@
 //! as unknown or as refusing the login. A broker that has no peers and is never asked for one reads nothing. What cannot be read or is
 //! wrong replaces nothing: the last good peer stays in use, and the problem is logged once and added to errors.
 
+use crate::apache::Kafka;
 use crate::config::{PeerConfig, PeerSource, Peers};
 use crate::connection::Connection;
-use crate::errors::{about, refused, unreachable};
-use crate::limits::{ASK, RELOAD};
+use crate::errors::{about, unreachable};
+use crate::limits::{ASK, KAFKA_CUT, RELOAD};
 use crate::peer::Peer;
 use crate::pool::Pool;
 use crate::seawall;
@@ -20,7 +21,7 @@ use protocol::rpc::pb::link::v1::{PeerRequest, PeerResponse, peer_request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use transport::{clock, machine};
 
 /// The other clusters of a broker. Cheap to clone, and usable from any runtime.
@@ -49,6 +50,7 @@ struct InUse {
 #[derive(Debug)]
 struct Remote {
     pool: Pool,
+    kafka: Kafka,
 }
 
 impl Remotes {
@@ -246,7 +248,7 @@ impl Remote {
     fn renewed(name: &str, config: &PeerConfig, old: Option<&Arc<Self>>) -> Result<(Arc<Self>, bool), String> {
         match old.filter(|old| old.pool.peer.is_current(config)) {
             Some(old) => Ok((Arc::clone(old), old.pool.peer.renew_secret()?)),
-            None => Ok((Arc::new(Self { pool: Pool::new(Peer::load(name, config)?) }), true)),
+            None => Ok((Arc::new(Self { pool: Pool::new(Peer::load(name, config)?), kafka: Kafka::default() }), true)),
         }
     }
 
@@ -258,12 +260,14 @@ impl Remote {
     }
 
     async fn ask(&self, request: &PeerRequest) -> Result<PeerResponse, ApiError> {
+        let deadline = Instant::now() + KAFKA_CUT;
         let connection = self.pool.take(None).await?;
-        let versions = connection.versions().clone();
+        let is_seawall = connection.is_seawall();
         self.pool.put_back(connection);
-        if versions.is_seawall() {
-            return seawall::ask(&self.pool, request).await;
+        if is_seawall {
+            seawall::ask(&self.pool, request).await
+        } else {
+            self.kafka.ask(&self.pool, request, deadline).await
         }
-        Err(refused(&self.pool.peer.name, "does not speak link.v1"))
     }
 }

@@ -47,8 +47,6 @@ pub(crate) enum TooOld {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Versions {
     chosen: BTreeMap<i16, i16>,
-    /// The levels of its cluster's features.
-    pub(crate) features: BTreeMap<String, i16>,
 }
 
 impl Versions {
@@ -58,8 +56,7 @@ impl Versions {
             let version = last.min(offered.max_version);
             (version >= first.max(offered.min_version)).then_some((key, version))
         };
-        let features = offer.finalized_features.iter().map(|feature| (feature.name.clone(), feature.max_version_level));
-        let versions = Self { chosen: SPOKEN.iter().filter_map(choose).collect(), features: features.collect() };
+        let versions = Self { chosen: SPOKEN.iter().filter_map(choose).collect() };
         if !versions.is_seawall() && has_seawalls_features(&offer.supported_features) {
             return Err(TooOld::Seawall);
         }

@@ -1,0 +1,77 @@
+//! Takes a cut from Kafka in three round trips: the offsets of groups, then the ends of partitions, and last what shows whether those
+//! can be relied on. In this order no group is ahead of the records. Kafka cannot hold its commits, so the cut may tear transactions.
+
+use super::calls;
+use super::ends::{self, Answers, Mark, Marks};
+use super::layout::{self, Layout};
+use super::survey::Survey;
+use crate::errors::some_of;
+use crate::limits::KAFKA_CUT;
+use crate::pool::Pool;
+use protocol::rpc::pb::cuts::v1::Cut;
+use tokio::time::{Instant, timeout_at};
+use transport::machine;
+
+/// The error says why there is no cut.
+pub(super) async fn take(pool: &Pool, survey: &Survey, is_switching: bool, deadline: Instant) -> Result<Cut, String> {
+    let late = |_| format!("Kafka's brokers have not reported their offsets within {KAFKA_CUT:?}");
+    let answers = timeout_at(deadline, ask(pool, survey, is_switching)).await.map_err(late)??;
+    answers.cut(machine::random().max(1), &survey.layout, &survey.terms)
+}
+
+async fn ask(pool: &Pool, survey: &Survey, is_switching: bool) -> Result<Answers, String> {
+    let Survey { layout, terms, .. } = survey;
+    // A cut without such a topic would pass for a complete one.
+    let hidden = survey.absent.hidden();
+    if !hidden.is_empty() {
+        let topics = some_of(&hidden, ", ");
+        return Err(format!(
+            "the link's login may no longer see {topics}; allow it Read there, or exclude them from the link"
+        ));
+    }
+    // Stable offsets are refused while any transaction has one pending, which in a running pipeline is most of the time. The others are
+    // the last committed ones, and only a switchover needs to know that none will follow.
+    let requests = match &survey.groups {
+        Ok(groups) => ends::fetch_offsets(groups, terms, is_switching),
+        Err(_) if terms.groups.0.is_empty() => Vec::new(),
+        Err(why) => return Err(why.clone()),
+    };
+    let offsets = calls::each(pool, layout, requests).await?;
+    let (starts, high_watermarks) =
+        tokio::join!(marks(pool, layout, Mark::Start), marks(pool, layout, Mark::HighWatermark));
+    let (starts, high_watermarks) = (starts?, high_watermarks?);
+    let by_id = layout::by_id(layout.topics.keys());
+    let (last_stable, log_ends, transactions, topics) = tokio::join!(
+        marks(pool, layout, Mark::LastStable),
+        log_ends(pool, layout, is_switching),
+        calls::each(pool, layout, ends::list_transactions(layout, terms)),
+        calls::at(pool, &survey.informant, by_id),
+    );
+    let topics = topics.map_err(|error| error.message)?;
+    Ok(Answers {
+        offsets,
+        starts,
+        high_watermarks,
+        last_stable: last_stable?,
+        log_ends,
+        transactions: transactions?,
+        topics,
+    })
+}
+
+async fn marks(pool: &Pool, layout: &Layout, mark: Mark) -> Result<Marks, String> {
+    let requests = ends::list_offsets(layout, mark)?;
+    ends::marks(layout, &calls::each(pool, layout, requests).await?)
+}
+
+/// Producers with `acks=1` have been told that records beyond the high watermark are written, so a switchover waits for those. Services
+/// that only imitate Kafka may not tell the log end; then the high watermark is all that is known.
+async fn log_ends(pool: &Pool, layout: &Layout, is_switching: bool) -> Marks {
+    if !is_switching {
+        return Marks::new();
+    }
+    marks(pool, layout, Mark::LogEnd).await.unwrap_or_else(|why| {
+        tracing::warn!(why, "the switchover goes by Kafka's high watermarks, since its log ends are not known");
+        Marks::new()
+    })
+}

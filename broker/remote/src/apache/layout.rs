@@ -1,0 +1,197 @@
+//! What Kafka's Metadata and ListGroups say about a link: its topics with their leaders, its groups with their coordinators, and what has
+//! become of topics that are no longer listed. Pure.
+//!
+//! A topic counts as deleted only after Kafka has said for a while that it does not know the id. A topic that is merely not listed may
+//! be hidden by an ACL.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use crate::errors::{code_name, quoted};
+use crate::limits::{ABSENT_MAX, BROKERS_MAX, DELETED_AFTER_MS, DELETED_KEPT_MS};
+use crate::peer::address_of;
+use kafka::error::KafkaError;
+use kafka::messages::{
+    ListGroupsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+};
+use protocol::ids::Millis;
+use protocol::metadata::links::Terms;
+use protocol::metadata::record::Endpoint;
+use protocol::rpc::pb::link::v1::Identity;
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Layout {
+    pub(super) cluster_id: String,
+    pub(super) brokers: BTreeMap<i32, Endpoint>,
+    /// Those that the terms select.
+    pub(super) topics: BTreeMap<Uuid, Topic>,
+    /// Whether a partition of `__consumer_offsets` is known to have no leader, so that nobody lists its groups.
+    pub(super) lacks_coordinator: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Topic {
+    pub(super) name: String,
+    /// By partition.
+    pub(super) leaders: Vec<Leader>,
+    /// A bit for each operation that the login may do. None: Kafka was not asked, or does not say.
+    pub(super) operations: Option<i32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Leader {
+    /// Negative: there is none.
+    pub(super) broker: i32,
+    /// Negative: unknown.
+    pub(super) epoch: i32,
+}
+
+impl Leader {
+    pub(super) fn epoch_or_zero(self) -> u32 {
+        u32::try_from(self.epoch).unwrap_or(0)
+    }
+}
+
+impl Layout {
+    /// The error goes on from "peer NAME".
+    pub(super) fn read(answer: &MetadataResponse, terms: &Terms) -> Result<Self, String> {
+        let cluster_id =
+            answer.cluster_id.as_deref().filter(|id| !id.is_empty()).ok_or("does not tell its cluster id")?;
+        let brokers =
+            answer.brokers.iter().take(BROKERS_MAX).filter_map(|broker| Some((broker.node_id, address_of(broker)?)));
+        let mut layout = Self { cluster_id: quoted(cluster_id), brokers: brokers.collect(), ..Self::default() };
+        for topic in &answer.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            if name == "__consumer_offsets" {
+                layout.lacks_coordinator = topic.partitions.iter().any(|partition| partition.leader_id < 0);
+            }
+            if topic.is_internal || topic.partitions.is_empty() || !terms.selects_topic(name) {
+                continue;
+            }
+            if topic.topic_id.is_nil() {
+                return Err(format!(
+                    "has no id for topic {}; raise its inter.broker.protocol.version to 3.1",
+                    quoted(name)
+                ));
+            }
+            let leaders =
+                leaders(topic).ok_or_else(|| format!("lists topic {} with partitions missing", quoted(name)))?;
+            let operations = Some(topic.topic_authorized_operations).filter(|bits| *bits != i32::MIN);
+            layout.topics.insert(topic.topic_id, Topic { name: name.to_owned(), leaders, operations });
+        }
+        Ok(layout)
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        Identity { cluster_id: self.cluster_id.clone(), is_kafka: true, producer_prefix: 0 }
+    }
+}
+
+/// None unless the partitions are numbered from 0 without a gap. Kafka lists them in any order.
+fn leaders(topic: &MetadataResponseTopic) -> Option<Vec<Leader>> {
+    let mut leaders = vec![None; topic.partitions.len()];
+    for partition in &topic.partitions {
+        let leader = leaders.get_mut(usize::try_from(partition.partition_index).ok()?)?;
+        *leader = Some(Leader { broker: partition.leader_id, epoch: partition.leader_epoch });
+    }
+    leaders.into_iter().collect()
+}
+
+/// Asks about these topics only.
+pub(super) fn by_id<'a>(ids: impl Iterator<Item = &'a Uuid>) -> MetadataRequest {
+    let topics = ids.map(|id| MetadataRequestTopic { topic_id: *id, name: None }).collect();
+    MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..Default::default() }
+}
+
+/// Topics that the link has had and that Kafka no longer lists.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Absent(BTreeMap<Uuid, Absence>);
+
+#[derive(Debug, Clone, Default)]
+struct Absence {
+    /// None: only the id is known.
+    name: Option<String>,
+    /// Since when every answer has been UNKNOWN_TOPIC_ID.
+    unknown_since: Option<Millis>,
+    is_deleted: bool,
+    is_hidden: bool,
+}
+
+impl Absent {
+    /// Adds the topics of the last layout and of the mirror, and keeps those that are absent now.
+    pub(super) fn update(&mut self, last: Option<&Layout>, mirrored: &[Uuid], now: &Layout, terms: &Terms) {
+        let had = last.into_iter().flat_map(|last| &last.topics).map(|(id, topic)| (id, Some(&topic.name)));
+        for (id, name) in had.chain(mirrored.iter().map(|id| (id, None))) {
+            if !now.topics.contains_key(id) && !id.is_nil() && self.0.len() < ABSENT_MAX {
+                self.0.entry(*id).or_insert_with(|| Absence { name: name.cloned(), ..Absence::default() });
+            }
+        }
+        self.0.retain(|id, absence| {
+            !now.topics.contains_key(id) && absence.name.as_ref().is_none_or(|name| terms.selects_topic(name))
+        });
+    }
+
+    /// What to ask Kafka, if there are any.
+    pub(super) fn question(&self) -> Option<MetadataRequest> {
+        (!self.0.is_empty()).then(|| by_id(self.0.keys()))
+    }
+
+    pub(super) fn answered(&mut self, answer: &MetadataResponse, now: Millis) {
+        for topic in &answer.topics {
+            let Some(absence) = self.0.get_mut(&topic.topic_id) else { continue };
+            let error = KafkaError::from_code(topic.error_code);
+            absence.is_hidden = error == Some(KafkaError::TopicAuthorizationFailed);
+            absence.unknown_since =
+                (error == Some(KafkaError::UnknownTopicId)).then(|| absence.unknown_since.unwrap_or(now));
+            let unknown_ms = absence.unknown_since.map(|since| now.saturating_sub(since));
+            absence.is_deleted = unknown_ms.is_some_and(|ms| ms >= DELETED_AFTER_MS);
+            if error == Some(KafkaError::None) || unknown_ms.is_some_and(|ms| ms > DELETED_KEPT_MS) {
+                self.0.remove(&topic.topic_id);
+            }
+        }
+    }
+
+    pub(super) fn deleted(&self) -> impl Iterator<Item = Uuid> {
+        self.0.iter().filter(|(_, absence)| absence.is_deleted).map(|(id, _)| *id)
+    }
+
+    /// The names of topics that belong to the link and that the login may no longer see.
+    pub(super) fn hidden(&self) -> Vec<&str> {
+        self.0.values().filter(|absence| absence.is_hidden).filter_map(|absence| absence.name.as_deref()).collect()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Group {
+    pub(super) coordinator: i32,
+    /// `classic`, `consumer`, `share` or `streams`. Kafka 3 leaves it empty.
+    pub(super) kind: String,
+}
+
+pub(super) type Groups = BTreeMap<String, Group>;
+
+/// All groups, from the answers of all brokers. The error says why some may be missing.
+pub(super) fn groups(layout: &Layout, answers: Vec<(i32, ListGroupsResponse)>) -> Result<Groups, String> {
+    if layout.lacks_coordinator {
+        return Err("a partition of Kafka's __consumer_offsets has no leader".to_owned());
+    }
+    let mut groups = Groups::new();
+    for (coordinator, answer) in answers {
+        if answer.error_code != KafkaError::None.code() {
+            return Err(format!(
+                "Kafka's broker {coordinator} does not list its groups: {}",
+                code_name(answer.error_code)
+            ));
+        }
+        for group in answer.groups {
+            groups.insert(group.group_id, Group { coordinator, kind: group.group_type.to_ascii_lowercase() });
+        }
+    }
+    Ok(groups)
+}
+
+/// The groups whose offsets a link with these terms copies. Share groups have none.
+pub(super) fn selected<'a>(groups: &'a Groups, terms: &'a Terms) -> impl Iterator<Item = (&'a String, &'a Group)> {
+    groups.iter().filter(|(name, group)| terms.groups.matches(name) && group.kind != "share")
+}

@@ -1,0 +1,116 @@
+//! `link.v1` for a peer that is Apache Kafka: its answers are put together from Kafka's own requests, all of which only read.
+//!
+//! The state is the last [`Survey`] of each link, in memory only. Losing it costs a new survey: the ids of the topics that the mirror has
+//! come with its confirmed cut. `layout`, `catalog`, `ends` and `gaps` decide and are pure; the other modules send the requests.
+
+mod calls;
+mod catalog;
+mod cut;
+mod ends;
+mod gaps;
+mod inspect;
+mod layout;
+mod survey;
+
+use crate::limits::SURVEY_MS;
+use crate::pool::Pool;
+use parking_lot::Mutex;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::LinkId;
+use protocol::limits::LINKS_MAX;
+use protocol::metadata::links::{Link, LinkState};
+use protocol::rpc::links;
+use protocol::rpc::pb::link::v1::{PeerRequest, PeerResponse, SyncRequest, SyncResponse, peer_request, peer_response};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use survey::{Purpose, Survey};
+use tokio::time::Instant;
+use transport::clock;
+use uuid::Uuid;
+
+#[derive(Debug, Default)]
+pub(crate) struct Kafka {
+    surveys: Mutex<BTreeMap<LinkId, Arc<Survey>>>,
+}
+
+impl Kafka {
+    /// A cut that is not done by the deadline is left out of the answer.
+    pub(crate) async fn ask(
+        &self,
+        pool: &Pool,
+        request: &PeerRequest,
+        deadline: Instant,
+    ) -> Result<PeerResponse, ApiError> {
+        let response = match &request.request {
+            Some(peer_request::Request::Inspect(asked)) => {
+                peer_response::Response::Inspect(inspect::answer(pool, asked, deadline).await?)
+            }
+            Some(peer_request::Request::Sync(asked)) => {
+                peer_response::Response::Sync(self.sync(pool, asked, deadline).await?)
+            }
+            None => return Err(missing("request")),
+        };
+        Ok(PeerResponse { response: Some(response) })
+    }
+
+    async fn sync(&self, pool: &Pool, request: &SyncRequest, deadline: Instant) -> Result<SyncResponse, ApiError> {
+        let link = links::link(request.link.as_ref().ok_or_else(|| missing("link"))?)?;
+        if request.is_deleted || link.state.owns() {
+            self.surveys.lock().remove(&link.id);
+            return Ok(SyncResponse { identity: Some(inspect::identity(pool).await?), ..Default::default() });
+        }
+        let is_switching = link.state == LinkState::TakingOver || request.switchover != 0;
+        let kept = self.surveys.lock().get(&link.id).cloned();
+        let mut recent = kept.filter(|kept| {
+            !is_switching && kept.terms == link.terms && clock::now().saturating_sub(kept.at) < SURVEY_MS
+        });
+        loop {
+            let (survey, is_fresh) = match recent.take() {
+                Some(survey) => (survey, false),
+                None => (self.survey(pool, &link, request).await?, true),
+            };
+            let mut response = SyncResponse { identity: Some(survey.layout.identity()), ..Default::default() };
+            // Another cluster knows none of the link's topics, which must not look like their deletion.
+            if survey.layout.cluster_id != link.peer_cluster {
+                response.no_cut =
+                    format!("peer {} is now another cluster, {}", pool.peer.name, survey.layout.cluster_id);
+                return Ok(response);
+            }
+            if request.wants_cut {
+                match cut::take(pool, &survey, is_switching, deadline).await {
+                    Ok(cut) => response.cut = Some(cut),
+                    // A leader or a coordinator may have moved since the survey.
+                    Err(_) if !is_fresh && Instant::now() < deadline => continue,
+                    Err(why) => response.no_cut = why,
+                }
+            }
+            response.catalog = (request.catalog_hash != survey.catalog.hash).then(|| survey.catalog.clone());
+            return Ok(response);
+        }
+    }
+
+    async fn survey(&self, pool: &Pool, link: &Link, request: &SyncRequest) -> Result<Arc<Survey>, ApiError> {
+        let confirmed = request.confirmed.iter().flat_map(|cut| &cut.topics);
+        let mirrored: Vec<Uuid> = confirmed.filter_map(|topic| Uuid::from_slice(&topic.topic_id).ok()).collect();
+        let last = self.surveys.lock().get(&link.id).cloned();
+        let survey = Arc::new(Survey::take(pool, &link.terms, Purpose::Sync, last.as_deref(), &mirrored).await?);
+        if survey.layout.cluster_id == link.peer_cluster {
+            self.keep(link.id, Arc::clone(&survey));
+        }
+        Ok(survey)
+    }
+
+    fn keep(&self, link: LinkId, survey: Arc<Survey>) {
+        let mut surveys = self.surveys.lock();
+        surveys.insert(link, survey);
+        // Those of links that were deleted while another broker was the coordinator.
+        let oldest = surveys.iter().min_by_key(|(_, survey)| survey.at).map(|(link, _)| *link);
+        if let Some(oldest) = oldest.filter(|_| surveys.len() > LINKS_MAX) {
+            surveys.remove(&oldest);
+        }
+    }
+}
+
+fn missing(field: &str) -> ApiError {
+    ApiError::bad(ErrorCode::InvalidRequest, field, "missing", "a value")
+}

@@ -1,0 +1,109 @@
+//! Reads all that a link needs to know about Kafka apart from offsets, in two round trips: Metadata first, and then everything else at
+//! once. Configs of groups take a third, if any group can have some. Only a failure of Metadata fails the survey.
+
+use super::calls;
+use super::catalog::{self, Configs, Parts};
+use super::layout::{self, Absent, Groups, Layout};
+use crate::errors::refused;
+use crate::pool::Pool;
+use kafka::frame::Request;
+use kafka::messages::{DescribeClientQuotasRequest, ListGroupsRequest, MetadataRequest};
+use protocol::error::ApiError;
+use protocol::ids::Millis;
+use protocol::metadata::links::Terms;
+use protocol::metadata::record::Endpoint;
+use protocol::rpc::pb::admin::v1::ConfigEntry;
+use protocol::rpc::pb::link::v1::Catalog;
+use std::collections::BTreeMap;
+use transport::clock;
+use uuid::Uuid;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Sync,
+    /// Also asks what the login may do, and lists groups even if the link has none.
+    Inspect,
+}
+
+#[derive(Debug)]
+pub(super) struct Survey {
+    pub(super) at: Millis,
+    pub(super) terms: Terms,
+    /// The broker that has answered Metadata.
+    pub(super) informant: Endpoint,
+    pub(super) layout: Layout,
+    pub(super) absent: Absent,
+    pub(super) configs: Configs,
+    /// All groups, or why some may be missing.
+    pub(super) groups: Result<Groups, String>,
+    group_configs: BTreeMap<String, Vec<ConfigEntry>>,
+    pub(super) catalog: Catalog,
+}
+
+impl Survey {
+    /// `mirrored`: ids of topics that the mirror has.
+    pub(super) async fn take(
+        pool: &Pool,
+        terms: &Terms,
+        purpose: Purpose,
+        last: Option<&Self>,
+        mirrored: &[Uuid],
+    ) -> Result<Self, ApiError> {
+        let request = MetadataRequest {
+            topics: None,
+            allow_auto_topic_creation: false,
+            include_topic_authorized_operations: purpose == Purpose::Inspect,
+            ..Default::default()
+        };
+        let (informant, answer) = calls::any(pool, &request).await?;
+        pool.peer.learn(&answer.brokers);
+        let layout = Layout::read(&answer, terms).map_err(|why| refused(&pool.peer.name, why))?;
+        drop(answer);
+        let (mut absent, mut configs, mut group_configs) = last
+            .map(|last| (last.absent.clone(), last.configs.clone(), last.group_configs.clone()))
+            .unwrap_or_default();
+        absent.update(last.map(|last| &last.layout), mirrored, &layout, terms);
+        let (fates, described, acls, quotas, groups) = tokio::join!(
+            if_any(pool, &informant, absent.question()),
+            if_any(pool, &informant, configs.question(&layout)),
+            calls::at(pool, &informant, catalog::all_acls()),
+            calls::at(pool, &informant, DescribeClientQuotasRequest::default()),
+            list_groups(pool, &layout, purpose == Purpose::Inspect || !terms.groups.0.is_empty()),
+        );
+        let at = clock::now();
+        absent.answered(&fates, at);
+        configs.answered(&layout, described, at);
+        if let Ok(groups) = &groups {
+            group_configs.retain(|group, _| terms.groups.matches(group) && groups.contains_key(group));
+            // Only Kafka 4 has such groups, and older versions refuse to describe a group.
+            let question = {
+                let of_kafka_4 = layout::selected(groups, terms).filter(|(_, group)| group.kind == "consumer");
+                Some(catalog::describe(catalog::GROUP, of_kafka_4.map(|(name, _)| name.as_str())))
+            };
+            let question = question.filter(|question| !question.resources.is_empty());
+            catalog::update_groups(&mut group_configs, if_any(pool, &informant, question).await);
+        }
+        let (acls, quotas) = (catalog::acls(acls), catalog::quotas(quotas));
+        let parts =
+            Parts { layout: &layout, absent: &absent, configs: &configs, group_configs: &group_configs, acls, quotas };
+        let catalog = parts.catalog();
+        Ok(Self { at, terms: terms.clone(), informant, layout, absent, configs, groups, group_configs, catalog })
+    }
+}
+
+/// Sends a request if there is one. Without a response the result is empty, so that what is known stays as it is.
+pub(super) async fn if_any<R: Request>(pool: &Pool, address: &Endpoint, request: Option<R>) -> R::Response {
+    let Some(request) = request else { return R::Response::default() };
+    calls::at(pool, address, request).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "Kafka has not answered {}", R::NAME);
+        R::Response::default()
+    })
+}
+
+async fn list_groups(pool: &Pool, layout: &Layout, is_wanted: bool) -> Result<Groups, String> {
+    if !is_wanted {
+        return Ok(Groups::new());
+    }
+    let requests = layout.brokers.keys().map(|broker| (*broker, ListGroupsRequest::default())).collect();
+    layout::groups(layout, calls::each(pool, layout, requests).await?)
+}
