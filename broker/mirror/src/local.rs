@@ -1,0 +1,56 @@
+//! Carries the planner's requests to the shards, in order. Each shard has its own queue here, so a busy one delays no other.
+
+use engine::mailbox::message::{LogShape, Mirror, Request};
+use engine::mailbox::{ShardSender, Shards};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicPartition;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::planner::{Append, Done, Shape};
+
+#[derive(Debug)]
+pub(crate) struct LocalLeaders {
+    shards: Shards,
+    /// The planner bounds these: appends by its budget, and shapes by the number of partitions.
+    queues: Vec<mpsc::UnboundedSender<Request>>,
+}
+
+impl LocalLeaders {
+    /// Starts a task for each shard, which ends when this is dropped.
+    pub(crate) fn start(shards: Shards) -> Self {
+        let start = |shard: &ShardSender| {
+            let (shard, (queue, mut requests)) = (shard.clone(), mpsc::unbounded_channel());
+            tokio::spawn(async move {
+                while let Some(request) = requests.recv().await {
+                    shard.request(request).await;
+                }
+            });
+            queue
+        };
+        let queues = shards.iter().map(start).collect();
+        Self { shards, queues }
+    }
+
+    fn send(&self, at: TopicPartition, request: Request) {
+        self.queues[self.shards.index_of(at)].send(request).ok();
+    }
+
+    pub(crate) fn shape(&self, at: TopicPartition) -> impl Future<Output = Done> + use<> {
+        let (reply, answer) = oneshot::channel();
+        self.send(at, Request::LogShape { at, reply });
+        async move {
+            let shape = |LogShape { leader_epoch, start, end, epochs }| Shape { leader_epoch, start, end, epochs };
+            answer.await.unwrap_or_else(|_| Err(stopped())).map(shape).map_or_else(Done::Failed, Done::Shape)
+        }
+    }
+
+    pub(crate) fn append(&self, append: Append) -> impl Future<Output = Done> + use<> {
+        let (Append { at, leader_epoch, from, batches, infos, .. }, (reply, answer)) = (append, oneshot::channel());
+        self.send(at, Request::Mirror(Mirror { at, leader_epoch, from, batches, infos, reply }));
+        async move { answer.await.unwrap_or_else(|_| Err(stopped())).map_or_else(Done::Failed, |_| Done::Committed) }
+    }
+}
+
+fn stopped() -> ApiError {
+    ApiError::new(ErrorCode::NotLeader, "the partition was closed before it answered")
+}

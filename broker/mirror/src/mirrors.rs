@@ -1,0 +1,204 @@
+//! The thread that runs the planner: it passes images and answers in, and starts the jobs that come out.
+//!
+//! While the image gives this broker nothing to copy, it has no timer and no connection.
+
+use engine::mailbox::Shards;
+use engine::metadata::images::Images;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use metrics::{Counter, counter};
+use parking_lot::Mutex;
+use protocol::error::ApiError;
+use protocol::ids::{BrokerId, LinkId, Millis};
+use protocol::rpc::pb::links::v1::SurveyResponse;
+use remote::Remotes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use transport::clock;
+use transport::machine::{SpawnError, Worker};
+
+use crate::exchange::{Learned, Line, Route};
+use crate::limits::{CONNECTION_IDLE_MS, OVERSIZE_BUDGET_BYTES};
+use crate::local::LocalLeaders;
+use crate::peer::{LineId, Peer};
+use crate::planner::{Ask, Done, Effect, JobId, Planner};
+
+/// Bytes of batches that were copied and committed. Label `link`: its name.
+const COPIED_BYTES: &str = "seawall_link_copied_bytes_total";
+
+/// A broker's copying for all of its links. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Mirrors {
+    planner: Arc<Mutex<Planner>>,
+}
+
+impl Mirrors {
+    /// Starts the thread, which ends with `stop`.
+    pub fn start(
+        me: BrokerId,
+        images: Arc<Images>,
+        shards: Shards,
+        remotes: Remotes,
+        stop: CancellationToken,
+    ) -> Result<(Self, Worker), SpawnError> {
+        let mirrors = Self { planner: Arc::default() };
+        let planner = mirrors.planner.clone();
+        let worker = Worker::start_with_sockets("mirror", move || {
+            let shell = Shell {
+                me,
+                images,
+                remotes,
+                planner,
+                leaders: LocalLeaders::start(shards),
+                peers: BTreeMap::new(),
+                copied: BTreeMap::new(),
+                oversize: Arc::new(Semaphore::new(OVERSIZE_BUDGET_BYTES)),
+                running: FuturesUnordered::new(),
+                close_idle_at: 0,
+            };
+            Ok::<_, SpawnError>(shell.run(stop))
+        })?;
+        Ok((mirrors, worker))
+    }
+
+    /// Adds what the fetchers know about a link to a survey of its leaders.
+    pub fn add_to(&self, link: LinkId, survey: &mut SurveyResponse) {
+        self.planner.lock().add_to(link, survey, clock::now());
+    }
+}
+
+struct Shell {
+    me: BrokerId,
+    images: Arc<Images>,
+    remotes: Remotes,
+    planner: Arc<Mutex<Planner>>,
+    leaders: LocalLeaders,
+    peers: BTreeMap<LinkId, Peer>,
+    copied: BTreeMap<LinkId, Counter>,
+    oversize: Arc<Semaphore>,
+    running: FuturesUnordered<LocalBoxFuture<'static, Finished>>,
+    close_idle_at: Millis,
+}
+
+enum Finished {
+    Local(JobId, Done),
+    Remote { id: JobId, link: LinkId, line: LineId, result: Box<Result<(Done, Learned, Line), ApiError>> },
+    Abandoned,
+}
+
+impl Shell {
+    async fn run(mut self, stop: CancellationToken) {
+        let (mut images, mut changes) = (self.images.subscribe(), self.remotes.changes());
+        images.mark_changed();
+        loop {
+            let deadline = self.carry_out();
+            let pause = Duration::from_millis(deadline.unwrap_or(0).saturating_sub(clock::now()));
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                Ok(()) = images.changed() => self.take_image(),
+                Ok(()) = changes.changed() => self.planner.lock().reconnect(),
+                Some(finished) = self.running.next() => {
+                    self.finish(finished);
+                    // Plan once for all that have finished, so that their partitions share requests.
+                    while let Some(Some(finished)) = self.running.next().now_or_never() {
+                        self.finish(finished);
+                    }
+                }
+                () = tokio::time::sleep(pause), if deadline.is_some() => {}
+            }
+        }
+    }
+
+    fn take_image(&mut self) {
+        let (image, mut planner) = (self.images.load(), self.planner.lock());
+        planner.set_image(&image, self.me, clock::now());
+        let active = image.links.iter().filter(|link| planner.origin(link.id).is_some());
+        self.copied = active.map(|link| (link.id, counter!(COPIED_BYTES, "link" => link.name.clone()))).collect();
+    }
+
+    /// Starts the planner's jobs. Returns when to ask it again.
+    fn carry_out(&mut self) -> Option<Millis> {
+        let now = clock::now();
+        let (effects, deadline) = {
+            let mut planner = self.planner.lock();
+            (planner.effects(now), planner.next_deadline())
+        };
+        for effect in effects {
+            match effect {
+                Effect::Ask(ask) => self.ask(ask),
+                Effect::Disconnect(link) => drop(self.peers.remove(&link)),
+                Effect::Shape { id, at } => {
+                    self.running.push(self.leaders.shape(at).map(move |done| Finished::Local(id, done)).boxed_local());
+                }
+                Effect::Append(append) => {
+                    let (id, bytes, copied) = (append.id, append.batches.len(), self.copied.get(&append.link).cloned());
+                    let finish = move |done| {
+                        if let (Done::Committed, Some(copied)) = (&done, copied) {
+                            copied.increment(bytes as u64);
+                        }
+                        Finished::Local(id, done)
+                    };
+                    self.running.push(self.leaders.append(append).map(finish).boxed_local());
+                }
+            }
+        }
+        if now >= self.close_idle_at {
+            self.close_idle_at = now + CONNECTION_IDLE_MS;
+            self.peers.values_mut().for_each(|peer| peer.close_idle(now));
+        }
+        deadline.map(|deadline| deadline.min(self.close_idle_at))
+    }
+
+    fn ask(&mut self, Ask { id, link, broker, lane, question }: Ask) {
+        let peer = self.peers.entry(link).or_insert_with(|| {
+            let origin = self.planner.lock().origin(link).cloned().expect("the planner asks only for its own links");
+            let (remotes, oversize) = (self.remotes.clone(), self.oversize.clone());
+            Peer::new(Route { remotes, peer: origin.peer, cluster: origin.cluster, oversize })
+        });
+        let line = (broker, lane);
+        let exchange = peer.exchange(line, question);
+        let asking = async move {
+            let result = match exchange {
+                Ok(exchange) => exchange.run().await,
+                Err(error) => Err(error),
+            };
+            Finished::Remote { id, link, line, result: Box::new(result) }
+        };
+        let dropped = peer.dropped.clone();
+        self.running.push(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = dropped.cancelled() => Finished::Abandoned,
+                finished = asking => finished,
+            }
+        }));
+    }
+
+    fn finish(&mut self, finished: Finished) {
+        let now = clock::now();
+        let (id, done) = match finished {
+            Finished::Abandoned => return,
+            Finished::Local(id, done) => (id, done),
+            Finished::Remote { id, link, line, result } => {
+                let Some(peer) = self.peers.get_mut(&link) else { return };
+                match *result {
+                    Ok((done, learned, connection)) => {
+                        peer.answered(line, connection, learned, now);
+                        (id, done)
+                    }
+                    Err(error) => {
+                        tracing::debug!(%link, broker = ?line.0, %error, "a request to the source has failed");
+                        peer.failed(line.0);
+                        (id, Done::Failed(error))
+                    }
+                }
+            }
+        };
+        self.planner.lock().done(id, done, now);
+    }
+}

@@ -1,0 +1,279 @@
+//! What a link does with the answers of the source's leaders, and with those of the shards to its appends.
+
+use bytes::Bytes;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{Millis, TopicPartition};
+use protocol::rpc::pb::links::v1::CopyState;
+use std::collections::BTreeMap;
+
+use super::batches::{Run, Stop};
+use super::jobs::{Jobs, Part, Pending, Request};
+use super::link::{LinkCopy, Phase};
+use super::messages::{Answer, Append, Effect, Fetched, JobId, Lane, Outcome};
+use super::search::Verdict;
+use super::stream::Stream;
+use crate::limits::{BACKOFF_MS_MAX, DOUBT_MS, SOURCE_THROTTLE_MS_MAX};
+
+/// What the partitions of one response have in common.
+#[derive(Debug, Clone, Copy)]
+struct Response {
+    id: JobId,
+    broker: u32,
+    lane: Lane,
+    /// It is larger than its reservation.
+    is_oversize: bool,
+    /// A partition without records may have been passed over, for others or because of a quota.
+    is_rationed: bool,
+}
+
+fn record_bytes(answer: &Answer) -> usize {
+    match &answer.outcome {
+        Outcome::Records(records) => records.len(),
+        _ => 0,
+    }
+}
+
+impl LinkCopy {
+    /// Frees the request's connection, and settles what it has cost.
+    fn finish(&mut self, request: &Request, received: Option<usize>, now: Millis) {
+        self.throttle.settle(request.charged, received.unwrap_or(0), now);
+        if let Some(source) = self.sources.get_mut(&request.broker) {
+            source.busy.remove(&request.lane);
+            source.is_answering = received.is_some();
+        }
+        if received.is_some() {
+            self.error = None;
+        }
+    }
+
+    pub(super) fn request_failed(&mut self, request: &Request, error: &ApiError, jobs: &mut Jobs, now: Millis) {
+        self.finish(request, None, now);
+        let is_too_large = error.code == ErrorCode::MessageTooLarge;
+        let detail = format!("broker {} of the source: {}", request.broker, error.message);
+        for part in &request.parts {
+            let Some(partition) = self.current(*part) else { continue };
+            partition.goes_alone |= is_too_large;
+            if is_too_large && request.parts.len() == 1 {
+                self.stop(part.at, CopyState::Failed, &detail, jobs, now);
+            } else {
+                self.retry(part.at, &detail, jobs, now);
+            }
+        }
+    }
+
+    pub(super) fn starts_found(
+        &mut self,
+        request: &Request,
+        starts: &BTreeMap<TopicPartition, u64>,
+        jobs: &mut Jobs,
+        now: Millis,
+    ) {
+        self.finish(request, Some(0), now);
+        for part in &request.parts {
+            let Some(Phase::Comparing(search)) = self.current(*part).map(|partition| &mut partition.phase) else {
+                continue;
+            };
+            match starts.get(&part.at) {
+                Some(start) => {
+                    search.start_found(*start);
+                    self.sources.entry(request.broker).or_default().to_compare.insert(part.at);
+                }
+                None => self.retry(part.at, "the source does not say where its log starts", jobs, now),
+            }
+        }
+    }
+
+    pub(super) fn fetched(&mut self, id: JobId, request: &Request, mut fetched: Fetched, jobs: &mut Jobs, now: Millis) {
+        let (broker, lane) = (request.broker, request.lane);
+        let bytes: usize = fetched.partitions.values().map(record_bytes).sum();
+        jobs.budget.shrink(id, bytes);
+        self.finish(request, Some(bytes), now);
+        let (source, is_throttled) = (self.sources.entry(broker).or_default(), fetched.throttle_ms > 0);
+        source.measure(lane, bytes, now.saturating_sub(request.sent_at.saturating_add(fetched.connect_ms)));
+        source.quiet_until = source.quiet_until.max(now + fetched.throttle_ms.min(SOURCE_THROTTLE_MS_MAX));
+        let is_rationed = is_throttled || (bytes > 0 && request.parts.len() > 1);
+        let response = Response { id, broker, lane, is_oversize: bytes > request.reserved, is_rationed };
+        for part in &request.parts {
+            match fetched.partitions.remove(&part.at) {
+                None if lane == Lane::Poll => {}
+                _ if self.current(*part).is_none() => {}
+                Some(answer) => self.answered(*part, answer, response, jobs, now),
+                None if !is_throttled => self.retry(part.at, "the source has left the partition out", jobs, now),
+                None if lane == Lane::Check => self.decide(*part, Verdict::AskAgain, broker, jobs, now),
+                None => self.received(*part, Bytes::new(), None, response, jobs, now),
+            }
+        }
+    }
+
+    fn answered(&mut self, part: Part, answer: Answer, response: Response, jobs: &mut Jobs, now: Millis) {
+        let Answer { high_watermark, log_start, outcome } = answer;
+        let (at, Some(partition)) = (part.at, self.current(part)) else { return };
+        let status = &mut partition.status;
+        // The ranges of one attempt can overtake each other.
+        let floor = status.peer_high_watermark.filter(|_| response.lane != Lane::Check);
+        status.peer_high_watermark = high_watermark.max(floor).or(status.peer_high_watermark);
+        status.peer_log_start = log_start.or(status.peer_log_start);
+        let epoch = partition.leader.map(|leader| leader.epoch);
+        let verdict = match (outcome, &mut partition.phase) {
+            (Outcome::Records(_), Phase::Comparing(search)) => search.accepted(log_start, high_watermark),
+            (Outcome::Diverged(theirs), Phase::Comparing(search)) => search.diverged(theirs),
+            (Outcome::OutOfRange, Phase::Comparing(search)) => search.out_of_range(log_start, high_watermark),
+            (Outcome::Records(records), _) => return self.received(part, records, high_watermark, response, jobs, now),
+            (Outcome::Diverged(_) | Outcome::OutOfRange, _) => {
+                Verdict::Unknown(format!("the source's log no longer continues this one at offset {}", part.offset))
+            }
+            (Outcome::NotAvailable, _) => Verdict::Unknown("the source's leader cannot serve this offset yet".into()),
+            (Outcome::Moved(Some(leader)), _) if Some(leader.epoch) > epoch => return self.begin(at, leader, jobs),
+            (Outcome::Moved(_), _) => {
+                Verdict::Unknown(format!("broker {} of the source does not lead the partition", response.broker))
+            }
+            (Outcome::Denied, _) => {
+                return self.stop(at, CopyState::Missing, "the link's login may not read the topic", jobs, now);
+            }
+            (Outcome::Failed(what), _) => Verdict::Unknown(format!("the source answers with {what}")),
+        };
+        self.decide(part, verdict, response.broker, jobs, now);
+    }
+
+    fn decide(&mut self, part: Part, verdict: Verdict, broker: u32, jobs: &mut Jobs, now: Millis) {
+        let at = part.at;
+        match verdict {
+            Verdict::AskAgain => _ = self.sources.entry(broker).or_default().to_compare.insert(at),
+            Verdict::FindStart => _ = self.sources.entry(broker).or_default().to_find_start.insert(at),
+            Verdict::Unknown(why) => self.retry(at, &why, jobs, now),
+            Verdict::Agrees if self.origin.copies => self.start_copying(part, broker),
+            Verdict::Agrees => self.conclude(at, CopyState::Agrees, None, jobs, now),
+            Verdict::Overtaken => self.conclude(at, CopyState::Overtaken, None, jobs, now),
+            Verdict::Diverged(offset) if self.believes_divergence(part, now) => {
+                self.conclude(at, CopyState::Diverged, Some(offset), jobs, now);
+            }
+            Verdict::Diverged(_) => {
+                if let Some(partition) = self.rest(at, now + BACKOFF_MS_MAX, jobs) {
+                    partition.doubts_leader = true;
+                    partition
+                        .status
+                        .set(CopyState::Unspecified, "the source's leader has an older epoch than this log");
+                }
+            }
+        }
+    }
+
+    /// A deposed leader lacks the epochs of its successors, so a leader below our last epoch has to keep saying so.
+    fn believes_divergence(&mut self, part: Part, now: Millis) -> bool {
+        let Some(partition) = self.current(part) else { return false };
+        let Phase::Comparing(search) = &partition.phase else { return false };
+        partition.leader.map(|leader| leader.epoch) >= search.tip().epoch
+            || now >= *partition.diverging_since.get_or_insert(now) + DOUBT_MS
+    }
+
+    fn conclude(&mut self, at: TopicPartition, state: CopyState, offset: Option<u64>, jobs: &mut Jobs, now: Millis) {
+        self.stop(at, state, "", jobs, now);
+        if let Some(partition) = self.partitions.get_mut(&at) {
+            partition.status.peer_leader_epoch = partition.leader.map(|leader| leader.epoch);
+            (partition.status.diverges_at, partition.failures) = (offset, 0);
+            partition.diverging_since = partition.diverging_since.filter(|_| offset.is_some());
+        }
+    }
+
+    fn start_copying(&mut self, part: Part, broker: u32) {
+        let Some(partition) = self.current(part) else { return };
+        let Phase::Comparing(search) = &partition.phase else { return };
+        let stream = Stream::new(search.tip(), partition.status.peer_high_watermark.unwrap_or(0));
+        let is_caught_up = stream.is_caught_up();
+        if is_caught_up {
+            (partition.failures, partition.goes_alone) = (0, false);
+        }
+        // A partition that has failed at its next batch will probably do so again, so that stands until one is committed.
+        if is_caught_up || partition.status.state != CopyState::Failed {
+            partition.status.set(CopyState::Agrees, "");
+        }
+        partition.status.peer_leader_epoch = partition.leader.map(|leader| leader.epoch);
+        (partition.phase, partition.diverging_since) = (Phase::Copying(stream), None);
+        let source = self.sources.entry(broker).or_default();
+        source.copying.insert(part.at);
+        if !is_caught_up {
+            source.enqueue(part.at, false);
+        }
+    }
+
+    /// Takes the records that a fetch has brought, which may be none.
+    fn received(
+        &mut self,
+        part: Part,
+        records: Bytes,
+        high_watermark: Option<u64>,
+        response: Response,
+        jobs: &mut Jobs,
+        now: Millis,
+    ) {
+        let Some(Phase::Copying(stream)) = self.current(part).map(|partition| &mut partition.phase) else { return };
+        stream.forget(part.offset);
+        stream.extend_to(high_watermark.unwrap_or(0));
+        let run = Run::check(records, part.offset);
+        let is_empty = run.infos.is_empty() && run.stop.is_none();
+        if !is_empty {
+            jobs.budget.share(response.id);
+            stream.arrived(part.offset, response.id, run);
+        } else if response.lane != Lane::Poll && !response.is_rationed {
+            // The source has nothing to send below its high watermark. Polls will ask again, at their pace.
+            stream.give_up().into_iter().for_each(|held| jobs.budget.release(held));
+        }
+        self.append_in_turn(part, jobs, now);
+        let Some(Phase::Copying(stream)) = self.current(part).map(|partition| &mut partition.phase) else { return };
+        // Memory beyond a reservation must not wait for other records, which may need it themselves.
+        if response.is_oversize
+            && let Some(held) = stream.forget(part.offset)
+        {
+            jobs.budget.release(held);
+        }
+        if !stream.is_caught_up() {
+            let is_urgent = is_empty || response.lane == Lane::Poll;
+            self.sources.entry(response.broker).or_default().enqueue(part.at, is_urgent);
+        }
+    }
+
+    /// Appends the ranges that continue the log.
+    fn append_in_turn(&mut self, part: Part, jobs: &mut Jobs, now: Millis) {
+        let (link, at) = (self.id, part.at);
+        let Some(partition) = self.current(part) else { return };
+        let (Phase::Copying(stream), led) = (&mut partition.phase, partition.led) else { return };
+        let stop = loop {
+            let Some((from, response, Run { bytes, infos, stop })) = stream.take(led.own_from) else { return };
+            if infos.is_empty() {
+                jobs.budget.release(response);
+            } else {
+                let (pending, leader_epoch) =
+                    (Pending::Append { part, response, bytes: bytes.len() }, led.leader_epoch);
+                let append = |id| Effect::Append(Append { id, link, at, leader_epoch, from, batches: bytes, infos });
+                jobs.begin(link, pending, append);
+            }
+            if let Some(stop) = stop {
+                break stop;
+            }
+        };
+        let (state, detail) = match stop {
+            Stop::Margin(epoch) => (
+                CopyState::Unspecified,
+                format!("the source's leader epoch {epoch} waits for the epochs here to be raised"),
+            ),
+            Stop::Invalid(why) => (CopyState::Failed, format!("the source's log cannot be copied {why}")),
+            Stop::Straddles(base) => {
+                let end = stream.tip.end;
+                (CopyState::Failed, format!("the log ends at offset {end}, inside the source's batch at offset {base}"))
+            }
+        };
+        self.stop(at, state, &detail, jobs, now);
+    }
+
+    pub(super) fn committed(&mut self, part: Part, bytes: usize, now: Millis) {
+        self.meter.add(bytes, now);
+        let Some(partition) = self.current(part) else { return };
+        let (Phase::Copying(stream), Some(leader)) = (&mut partition.phase, partition.leader) else { return };
+        stream.committed(bytes);
+        (partition.failures, partition.goes_alone) = (0, false);
+        partition.status.set(CopyState::Agrees, "");
+        if !stream.is_caught_up() {
+            self.sources.entry(leader.broker).or_default().enqueue(part.at, false);
+        }
+    }
+}

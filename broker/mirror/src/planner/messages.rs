@@ -1,0 +1,158 @@
+//! What the planner asks for, and the answers that it gets. They say what Kafka's messages say, without their encoding.
+
+use bytes::Bytes;
+use log::epochs::{EpochEnd, EpochTable};
+use protocol::batch::BatchInfo;
+use protocol::error::ApiError;
+use protocol::ids::{LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
+use std::collections::BTreeMap;
+
+/// Pairs an [`Effect`] with its [`Done`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobId(pub u64);
+
+/// A partition's leader in the source cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Leader {
+    /// Its node id, which can be 0 in Kafka.
+    pub broker: u32,
+    pub epoch: u32,
+}
+
+/// What a connection to a source broker is used for. Each has at most one request in flight.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// Finding leaders.
+    Leaders,
+    /// Comparing logs.
+    Check,
+    /// Waiting for the next records of caught-up partitions.
+    Poll,
+    /// Reading lagging partitions.
+    Bulk(u8),
+}
+
+/// Work for the shell. Each effect with an id gets exactly one [`Done`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// Ask the source. The answer must come within a bounded time.
+    Ask(Ask),
+    /// Drop all connections of the link. Its outstanding [`Ask`]s need no answers.
+    Disconnect(LinkId),
+    /// Ask the local leader for the shape of its log, after all earlier appends to it.
+    Shape { id: JobId, at: TopicPartition },
+    /// Hand batches to the local leader, in the order of these effects.
+    Append(Append),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ask {
+    pub id: JobId,
+    pub link: LinkId,
+    /// None: any bootstrap server.
+    pub broker: Option<u32>,
+    pub lane: Lane,
+    pub question: Question,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Question {
+    /// Who leads the partitions of these topics.
+    Leaders(Vec<TopicId>),
+    /// Where these logs start, each asked under the given leader epoch.
+    Starts(Vec<(TopicPartition, u32)>),
+    Fetch(Fetch),
+}
+
+/// An uncommitted read, as a consumer makes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fetch {
+    /// How long the source may wait for the first record.
+    pub max_wait_ms: Millis,
+    /// The limit for all partitions together. The first batch of the response may exceed it.
+    pub max_bytes: usize,
+    /// The bytes of records for which memory is reserved. The shell has to find room for any more.
+    pub reserved_bytes: usize,
+    pub partitions: Vec<Wanted>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Wanted {
+    pub at: TopicPartition,
+    /// The source must refuse the read under any other leader epoch.
+    pub leader_epoch: u32,
+    pub offset: u64,
+    /// The epoch of our record before `offset`, for the source to compare.
+    pub last_epoch: Option<u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Append {
+    pub id: JobId,
+    pub link: LinkId,
+    pub at: TopicPartition,
+    /// The local leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The log end before these batches.
+    pub from: u64,
+    pub batches: Bytes,
+    pub infos: Vec<BatchInfo>,
+}
+
+/// The result of an [`Effect`].
+#[derive(Debug, Clone)]
+pub enum Done {
+    /// The partitions that the source has, with their leaders if they have one.
+    Leaders(BTreeMap<TopicPartition, Option<Leader>>),
+    /// The log starts that the source could tell.
+    Starts(BTreeMap<TopicPartition, u64>),
+    Fetched(Fetched),
+    Shape(Shape),
+    /// The batches of an append are committed.
+    Committed,
+    /// The job failed as a whole. `MessageTooLarge` means that a response was too large to be read.
+    Failed(ApiError),
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Fetched {
+    /// How long the source's quota asks us to pause. Such a response may leave out any partition.
+    pub throttle_ms: Millis,
+    /// The time that was spent on opening the connection, which says nothing about its speed.
+    pub connect_ms: Millis,
+    /// A poll may leave out partitions that have nothing new.
+    pub partitions: BTreeMap<TopicPartition, Answer>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Answer {
+    pub high_watermark: Option<u64>,
+    pub log_start: Option<u64>,
+    pub outcome: Outcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// Unchecked batches, of which the last may be cut off.
+    Records(Bytes),
+    /// The source's largest epoch that is not above ours, and where it ends there.
+    Diverged(EpochEnd),
+    OutOfRange,
+    /// The leader cannot tell yet, because it is new or its cluster is still a mirror.
+    NotAvailable,
+    /// The broker does not lead the partition in that epoch. It may know who does.
+    Moved(Option<Leader>),
+    /// The link's login may not read the topic.
+    Denied,
+    /// Anything else, in words.
+    Failed(String),
+}
+
+/// A local log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shape {
+    pub leader_epoch: LeaderEpoch,
+    pub start: u64,
+    pub end: u64,
+    pub epochs: EpochTable,
+}
