@@ -2,6 +2,7 @@
 //! those of `.ci/run core-sim`. `seawall-sim --seed N` repeats a seed and prints what happens.
 
 use integration_tests::service_sim::old_disk;
+use integration_tests::sim::linked::{self, LinkPlan, Scene};
 use integration_tests::sim::regressions::{Regression, built_in_folder};
 use integration_tests::sim::runner::combine_features;
 use integration_tests::sim::{Feature, Plan, Sometimes, run};
@@ -41,6 +42,27 @@ fn a_seed_passes_and_its_plan_file_gives_the_same_run() {
     let tally = run(plan).unwrap_or_else(|why| panic!("{why}"));
     assert!(tally.acked > 0 && tally.faults_taken() > 0, "a run without writes or faults proves nothing: {tally:?}");
     assert_eq!(run(stored), Ok(tally));
+}
+
+/// `seawall-sim links --seed N` repeats a seed and tells its story.
+#[test]
+fn two_linked_clusters_keep_the_laws_of_links_while_the_owner_changes() {
+    let mut missing = vec![Scene::Switchover, Scene::AcknowledgedRecordsLost, Scene::ResyncRewoundToDivergence];
+    let has_seen_all = (1..=12).any(|seed| {
+        let tally = linked::run(LinkPlan::of(seed)).unwrap_or_else(|why| panic!("{why}"));
+        missing.retain(|scene| !tally.seen.contains_key(scene));
+        missing.is_empty()
+    });
+    assert!(has_seen_all, "no seed has {missing:?}");
+}
+
+#[test]
+fn the_plan_file_of_a_link_gives_the_same_run() {
+    let text = LinkPlan::of(3).to_toml().replace("faults_until_ms = 60000", "faults_until_ms = 20000");
+    let run = || linked::run(LinkPlan::from_toml(&text).expect("a valid plan")).unwrap_or_else(|why| panic!("{why}"));
+    let tally = run();
+    assert!(tally.acked > 0 && tally.commits > 0, "a run without writes proves nothing: {tally:?}");
+    assert_eq!(run(), tally);
 }
 
 #[test]

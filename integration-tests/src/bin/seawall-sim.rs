@@ -1,5 +1,5 @@
-//! `seawall-sim`: the core simulation. `seawall-sim services` runs the service simulation, `seawall-sim mutants` tests the
-//! tests with planted bugs.
+//! `seawall-sim`: the core simulation. `seawall-sim links` runs it with two linked clusters, `seawall-sim services` runs the
+//! service simulation, `seawall-sim mutants` tests the tests with planted bugs.
 
 use integration_tests::{mutants, service_sim, sim};
 use std::process::ExitCode;
@@ -12,6 +12,7 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.split_first() {
         Some((verb, rest)) if verb == "mutants" => mutants::main(rest),
+        Some((verb, rest)) if verb == "links" => sim::linked::cli::main(rest),
         // `ring2` is its former name.
         Some((verb, rest)) if verb == "services" || verb == "ring2" => service_sim::main(rest),
         _ => sim::cli::main(words.into_iter()),

@@ -20,6 +20,7 @@ const USAGE: &str = "usage:
   seawall-sim pairs [--without FEATURE]            check that every pair of features works together in some run
   seawall-sim regressions [--dir DIR]              check that each regression plan still reproduces its bug
   seawall-sim regressions --renew [--seeds A..B]   the same, and find a new seed for each plan that does not
+  seawall-sim links ...                            two clusters with a link; without arguments it says more
 PLANS says how a seed becomes a plan. By default the seed draws all of it.
   --with FEATURE, --without FEATURE                force a feature on or off; may be repeated
   --hopeless, --recovering                         short for --with hopeless and --with recoveries
@@ -100,11 +101,11 @@ fn feature(name: &str) -> Result<Feature, String> {
     Feature::ALL.into_iter().find(|feature| feature.name() == name).ok_or_else(unknown)
 }
 
-fn bug(name: &str) -> Result<Bug, String> {
+pub(super) fn bug(name: &str) -> Result<Bug, String> {
     Bug::named(name).ok_or_else(|| format!("no bug {name:?}; known: {}", Bug::ALL.map(Bug::name).join(", ")))
 }
 
-fn range(text: &str) -> Result<Range<u64>, String> {
+pub(super) fn range(text: &str) -> Result<Range<u64>, String> {
     let ends = text.split_once("..").and_then(|(a, b)| Some(a.parse().ok()?..b.parse().ok()?));
     ends.ok_or_else(|| format!("--seeds is {text:?}, wanted: A..B"))
 }

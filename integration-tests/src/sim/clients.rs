@@ -4,7 +4,7 @@
 //! Never: knows more than a broker told it.
 
 use super::buggify::Point;
-
+use super::linked::outside::Outbound;
 use super::told::Told;
 use super::wire::{Answer, Ask, Event, Heard, ToBroker};
 use super::world::World;
@@ -246,6 +246,9 @@ impl World {
 
     /// A broker answered: the answer travels, and may be lost.
     pub(super) fn answered(&mut self, op: u64, answer: Answer) {
+        if self.outside.is_some() {
+            return self.send_out(Outbound::Application(op, Heard::Leader(answer)));
+        }
         if let Some(worker) = self.worker_who_asked(op) {
             return self.worker_answered(worker, op, Heard::Leader(answer));
         }

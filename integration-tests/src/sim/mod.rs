@@ -18,6 +18,7 @@ mod features;
 mod follow;
 mod laws;
 mod layouts;
+pub mod linked;
 mod measures;
 mod members;
 mod moves;

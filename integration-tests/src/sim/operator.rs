@@ -35,11 +35,16 @@ impl World {
         self.operate_with(request, Uuid::nil(), 0);
     }
 
-    fn operate_with(&mut self, request: impl AdminRequest, id: Uuid, seed: u64) {
+    /// An admin command, as a controller's shell hands it to the decisions.
+    pub(super) fn admin_command(&self, request: impl AdminRequest, id: Uuid, seed: u64) -> Command {
         let at_ms = u64::try_from(super::clock::wall(self.now)).unwrap_or(0);
         let request =
             Execute { command: request.into(), id, seed, at_ms, controllers: Vec::new(), secret: Secret(vec![7; 32]) };
-        let command = Box::new(Command::Execute(Box::new(request)));
+        Command::Execute(Box::new(request))
+    }
+
+    fn operate_with(&mut self, request: impl AdminRequest, id: Uuid, seed: u64) {
+        let command = Box::new(self.admin_command(request, id, seed));
         let delay = self.rng.between(1, 10);
         self.after(delay, Event::Controller(ToController::Command(command, Origin::Nobody)));
     }

@@ -7,13 +7,16 @@ use broker::partition::io::{
 };
 use broker::replica::Checkpoint;
 use broker::replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use broker::replica::foreign::LinkView;
 use broker::replica::input::{RequestId, ToFollower};
 use broker::replica::read::WireState;
 use broker::shard::core::CoreIo;
 use log::retention::Arrival;
 use log::{Compaction, FlushJob};
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
+use protocol::metadata::links::{Permit, Writing};
+use std::collections::BTreeMap;
 
 #[derive(Debug)]
 pub(super) enum Out {
@@ -44,11 +47,20 @@ pub(super) struct Outbox {
     pub(super) wall: WallTime,
     /// Streams take what they are given; else one push a turn.
     pub(super) credits: bool,
+    /// What the coordinator of links has granted the process.
+    pub(super) permits: BTreeMap<LinkId, Option<Permit>>,
 }
 
 impl Outbox {
     pub(super) fn new() -> Self {
-        Self { out: Vec::new(), full: false, refuses: false, wall: WallTime::exactly(0), credits: true }
+        Self {
+            out: Vec::new(),
+            full: false,
+            refuses: false,
+            wall: WallTime::exactly(0),
+            credits: true,
+            permits: BTreeMap::new(),
+        }
     }
 }
 
@@ -113,6 +125,10 @@ impl PartitionIo for Outbox {
 
     fn moved(&mut self, at: TopicPartition, checkpoint: Option<Checkpoint>) {
         self.out.extend(checkpoint.map(|checkpoint| Out::Moved(at, checkpoint)));
+    }
+
+    fn writing(&self, link: &LinkView, now: Millis) -> Writing {
+        link.writing(self.permits.get(&link.id).copied().flatten(), now)
     }
 
     fn fatal(&mut self, fatal: Fatal) {

@@ -23,7 +23,7 @@ pub(super) const LEDGER: &str = "ledger";
 pub(super) const TABLE: &str = "table";
 
 /// The longest time that a plan may name: one simulated hour.
-const DURATION_MAX_MS: Millis = 3_600_000;
+pub(super) const DURATION_MAX_MS: Millis = 3_600_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -221,7 +221,7 @@ impl Plan {
     }
 
     /// Refuses values with which the simulator would panic or never end. The controllers check the topics' configs.
-    fn validate(&self) -> Result<(), String> {
+    pub(super) fn validate(&self) -> Result<(), String> {
         let (brokers, nodes) = (self.brokers.len() as u64, (self.brokers.len() + self.controllers.len()) as u64);
         within("the number of brokers", brokers, 3..=9)?;
         within("the number of controllers", self.controllers.len() as u64, 3..=6)?;
@@ -266,7 +266,7 @@ impl Plan {
     }
 }
 
-fn within(field: &str, value: u64, allowed: RangeInclusive<u64>) -> Result<(), String> {
+pub(super) fn within(field: &str, value: u64, allowed: RangeInclusive<u64>) -> Result<(), String> {
     if allowed.contains(&value) {
         return Ok(());
     }

@@ -11,6 +11,10 @@ use std::fmt::Arguments;
 pub(super) struct Trace {
     hash: u64,
     echo: bool,
+    /// Notes are printed even if nothing else is.
+    echoes_notes: bool,
+    /// Of the cluster, in a run with two.
+    name: Option<&'static str>,
     /// How often each kind of event happened.
     kinds: BTreeMap<u64, u64>,
 }
@@ -18,7 +22,12 @@ pub(super) struct Trace {
 impl Trace {
     /// One that also prints, if `echo`.
     pub(super) fn new(echo: bool) -> Self {
-        Self { hash: 0, echo, kinds: BTreeMap::new() }
+        Self { echo, ..Self::default() }
+    }
+
+    /// One whose lines begin with a name.
+    pub(super) fn named(name: &'static str, echo: bool, echoes_notes: bool) -> Self {
+        Self { echo, echoes_notes, name: Some(name), ..Self::default() }
     }
 
     /// Hash over everything so far.
@@ -58,14 +67,21 @@ impl Trace {
             .bytes()
             .fold(0xCBF2_9CE4_8422_2325_u64, |sum, byte| (sum ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01B3));
         self.fold([now, who.map_or(0, |id| u64::from(id.0)), sum]);
-        self.line(now, who, &text);
+        if self.echo || self.echoes_notes {
+            self.print(now, who, &text);
+        }
     }
 
     /// Something frequent: printed only.
     pub(super) fn line(&self, now: Millis, who: Option<BrokerId>, what: &str) {
         if self.echo {
-            let who = who.map_or_else(|| "-".to_owned(), |id| format!("b{id}"));
-            println!("{:>6}.{:03} {who:<4} {what}", now / 1_000, now % 1_000);
+            self.print(now, who, what);
         }
+    }
+
+    fn print(&self, now: Millis, who: Option<BrokerId>, what: &str) {
+        let name = self.name.map_or_else(String::new, |name| format!("{name} "));
+        let who = who.map_or_else(|| "-".to_owned(), |id| format!("b{id}"));
+        println!("{:>6}.{:03} {name}{who:<4} {what}", now / 1_000, now % 1_000);
     }
 }

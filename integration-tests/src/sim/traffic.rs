@@ -2,6 +2,7 @@
 
 use super::buggify::Point;
 use super::laws::Law;
+use super::linked::outside::LinkMessage;
 use super::node::Node;
 use super::outbox::Out;
 use super::quorum::Answered;
@@ -413,7 +414,7 @@ impl World {
         for (origin, reply) in answers {
             let to = match &origin {
                 Origin::Nobody => continue,
-                Origin::Register(id, _) | Origin::Proof(id, _) | Origin::Alter(id, ..) => *id,
+                Origin::Register(id, _) | Origin::Proof(id, _) | Origin::Alter(id, ..) | Origin::Link(id, ..) => *id,
             };
             let from = self.net.controller(self.quorum.active.unwrap_or(0));
             let site = self.net.broker(to);
@@ -452,6 +453,9 @@ impl World {
                 }
             }
             (Origin::Alter(id, life, attempts), reply) => self.refuse_all(id, life, attempts, reply.err(), delay),
+            (Origin::Link(id, life, number), reply) => {
+                self.to_broker(id, life, delay, LinkMessage::changed(number, reply))
+            }
             (Origin::Nobody, _) => {}
         }
     }

@@ -1,5 +1,6 @@
 //! What travels between the simulated processes, and what is due in one. Data only.
 
+use super::linked::outside::LinkMessage;
 use super::told::Who;
 use broker::lifecycle::state::HeartbeatAnswer;
 use broker::partition::io::PartitionInstance;
@@ -56,9 +57,14 @@ pub(super) enum Ask {
         batch: InTransaction,
         patience: Millis,
     },
+    /// Append a batch of an idempotent producer, outside of any transaction.
+    Idempotent {
+        batch: InTransaction,
+        patience: Millis,
+    },
 }
 
-/// A batch of a transaction.
+/// A batch of a producer that has an id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct InTransaction {
     pub(super) producer: (i64, i16),
@@ -76,6 +82,8 @@ pub(super) enum Answer {
     },
     /// How far the records go, and the epoch of the last batch. None: there are none.
     Records(Option<u64>, Option<LeaderEpoch>),
+    /// The records themselves, by offset. Applications get them in runs with a link.
+    Values(Vec<(u64, u64)>),
     Diverged(u64),
     Offset(u64),
     Confirmation(Option<Confirmation>),
@@ -91,6 +99,8 @@ pub(super) enum Asks {
     Worker(u64),
     /// The leader of a partition of the groups' topic, which has got a marker.
     Marker,
+    /// The broker itself, for a link.
+    Link,
     /// Whoever did has given up.
     Nobody,
 }
@@ -182,6 +192,7 @@ pub(super) enum ToBroker {
     AskTransactions(Box<Question<transactions::Request>>),
     WriteMarkers(Box<MarkersCall>),
     MarkersWritten(Box<MarkersAnswer>),
+    Link(Box<LinkMessage>),
     /// An answer that was made leaves.
     Leave(u64),
     /// A signal: stop cleanly.
@@ -195,6 +206,8 @@ pub(super) enum Origin {
     Register(BrokerId, u64),
     Proof(BrokerId, u64),
     Alter(BrokerId, u64, Vec<Attempt>),
+    /// The coordinator of links, with the number of its call.
+    Link(BrokerId, u64, u64),
 }
 
 /// What a broker says about itself in a heartbeat.
@@ -349,6 +362,7 @@ impl ToBroker {
             Self::AskTransactions(_) => 16,
             Self::WriteMarkers(_) => 17,
             Self::MarkersWritten(_) => 18,
+            Self::Link(_) => 19,
         }
     }
 

@@ -4,6 +4,7 @@ use super::buggify::Point;
 use super::clients::{Client, Op};
 use super::clock::Clock;
 use super::laws::Laws;
+use super::linked::outside::Outside;
 use super::measures::Measures;
 use super::members::Members;
 use super::network::Network;
@@ -104,6 +105,8 @@ pub(super) struct World {
     pub(super) outage: Option<Outage>,
     /// When the last faults ended. `Millis::MAX` during a drill.
     pub(super) healed_at: Millis,
+    /// What it exchanges with the other cluster, applications and the operator, in a run with a link.
+    pub(super) outside: Option<Outside>,
 }
 
 /// Runs a plan to its end.
@@ -181,7 +184,34 @@ impl World {
             balancer: Default::default(),
             outage: None,
             healed_at: 0,
+            outside: None,
         }
+    }
+
+    /// One of two linked clusters, about to start. Its applications are outside of it.
+    pub(super) fn linked(plan: Plan, trace: Trace) -> Self {
+        let mut world =
+            Self { trace, clients: Vec::new(), outside: Some(Outside::default()), ..Self::new(plan, false) };
+        world.laws.is_linked = true;
+        world.begin();
+        world
+    }
+
+    /// The process of a broker, if it runs.
+    pub(super) fn process(&self, id: BrokerId) -> Option<&Process> {
+        self.nodes.get(&id)?.process.as_ref()
+    }
+
+    /// When the next event is due.
+    pub(super) fn next_at(&self) -> Millis {
+        self.queue.peek().map_or(Millis::MAX, |Reverse(next)| next.at)
+    }
+
+    /// Lets the next event happen, at the present time. Returns the broker that it concerns.
+    pub(super) fn step(&mut self) -> Result<Option<BrokerId>, String> {
+        let Some(Reverse(next)) = self.queue.pop() else { return Ok(None) };
+        let (_, who) = next.event.kind();
+        self.happen(next.event).map(|()| who)
     }
 
     pub(super) fn begin(&mut self) {
@@ -294,7 +324,15 @@ impl World {
         if node.armed.as_ref().is_some_and(|(fault, _)| *fault == super::faults::Fault::ReadFlip) {
             node.unhook();
         }
-        let setup = Setup { id, life: node.life, timers, incarnation, clock: node.clock, buggify };
+        let setup = Setup {
+            id,
+            life: node.life,
+            timers,
+            incarnation,
+            clock: node.clock,
+            buggify,
+            is_linked: self.outside.is_some(),
+        };
         let sound = !node.tainted;
         let mut process = Process::start(setup, &node.disk, node.remembered.clone())?;
         let (who, wishes) = (process.who(), std::mem::take(&mut process.wishes));
@@ -346,6 +384,7 @@ impl World {
         if !is_waited_for {
             return Ok(());
         }
+        process.links.is_short_of_room = self.outside.as_ref().is_some_and(|outside| outside.short_until > now);
         process.take(message, now, &mut self.laws)?;
         self.laws.after(now, id, &self.nodes)?;
         self.carry_out_turn(id, life)
@@ -362,6 +401,7 @@ impl World {
         let delayed = std::mem::take(&mut process.delayed);
         let answers = std::mem::take(&mut process.answers);
         let (coordinators, markers) = (process.take_coordinators_answers(), process.take_markers());
+        let (who, for_links) = (process.who(), std::mem::take(&mut process.links.out));
         for number in started {
             let delay = self.begin_sync(id);
             self.to_broker(id, life, delay, ToBroker::RunFlush(number));
@@ -379,6 +419,7 @@ impl World {
         self.pass_on(coordinators);
         markers.0.into_iter().for_each(|(to, call)| self.ask_for_markers(to, call));
         markers.1.into_iter().for_each(|answer| self.markers_answered(id, answer));
+        for_links.into_iter().for_each(|out| self.carry_for_link(who, out));
         for wish in wishes {
             self.grant(id, life, wish)?;
         }
@@ -418,10 +459,13 @@ impl World {
             ToBroker::AskTransactions(question) => (question.asks, question.call),
             _ => return true,
         };
+        if let Some(outside) = &self.outside {
+            return outside.waited_for.contains(&call);
+        }
         match asks {
             Asks::Member(member) => self.members.wait_for(member, call),
             Asks::Worker(worker) => self.work.wait_for(worker, call),
-            Asks::Marker | Asks::Nobody => true,
+            Asks::Marker | Asks::Link | Asks::Nobody => true,
         }
     }
 

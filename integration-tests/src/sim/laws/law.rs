@@ -108,6 +108,25 @@ planted::listed! {
         LeadersStayOnSlowDisks,
         /// While a whole data centre is away, no replica is made anywhere.
         OutageCopiesNothing,
+        /// L1: every log of a linked partition is part of one history, up to compaction, and a mirror has only what its source has
+        /// committed.
+        MirrorIsAPrefix,
+        /// L2: across both clusters of a link, a leader epoch and an offset name one batch.
+        EpochAndOffsetNameOneBatch,
+        /// L3: whatever the owners of a link were, each transaction is whole or absent, and none hangs.
+        FailoverKeepsTransactionsWhole,
+        /// L4: a linked group's offsets match the output that has survived, and never exceed the records.
+        OffsetsMatchTheOutput,
+        /// L5: only a failover loses what was acknowledged, and no change of the owner stores a batch twice.
+        SwitchoverLosesNothing,
+        /// L6: with a bound, what a failover loses spans at most that time, and two clusters never acknowledge writes at once.
+        BoundHolds,
+        /// L7: a replica keeps the committed records that a rewind removes among its strays.
+        RewoundRecordsAreKept,
+        /// An old owner whose brokers have all started after a failover takes no write.
+        OldSourceTakesNoWrite,
+        /// After the faults, applications get on, both clusters have the same logs, and the link reports no problem.
+        LinkComesToRest,
         /// The metadata log never stops the nodes.
         LogIsLegal,
         /// A broker whose disk is sound starts.

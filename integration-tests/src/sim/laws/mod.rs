@@ -46,7 +46,9 @@ use protocol::rpc::pb::metadata::v1::{FeedBatch, FeedItem, feed_item::Item};
 use replicas::{Ack, Replicas};
 pub(super) use rule::{Rule, may_degrade, setting};
 use std::collections::{BTreeMap, BTreeSet};
+pub(super) use tables::judge as judge_table;
 use transactions::Transactions;
+pub(super) use transactions::is_commit;
 use values::Values;
 
 /// Values by offset, of one replica's log.
@@ -73,6 +75,8 @@ pub(super) struct Laws {
     /// How long a lease lasts on the slowest broker's clock, ms.
     pub(super) lease_bound_ms: Millis,
     pub(super) lease_ms: Millis,
+    /// The cluster has a link, which may rewind the topics of applications. The laws of links check their records.
+    pub(super) is_linked: bool,
     pub(super) tally: Tally,
 }
 
@@ -169,6 +173,9 @@ impl Laws {
             if let Fact::TopicDeleted(deleted) = fact {
                 self.groups.topic_deleted(deleted.topic);
             }
+        }
+        if self.is_linked {
+            super::linked::partitions_in(after).for_each(|(at, _)| self.give_up(at));
         }
         self.balancer.committed(before, after, &mut self.tally)?;
         self.replicas.retained(after);
@@ -341,6 +348,9 @@ impl Laws {
         if partition.is_some_and(|partition| partition.protection.degraded.is_some()) {
             self.tally.sometimes(Sometimes::AckedWhileDegraded);
         }
+        if self.is_linked && self.replicas.is_given_up(at) {
+            return Ok(());
+        }
         let known = self.acked.entry(at).or_default();
         for (offset, value) in (base..).zip(values) {
             if let Some(before) = known.insert(offset, *value)
@@ -379,7 +389,7 @@ impl Laws {
     pub(super) fn compacted(&self, id: BrokerId, partition: &Partition) -> Result<(), String> {
         let (at, high_watermark) = (partition.at(), partition.replica().high_watermark());
         match self.replicas.history(at) {
-            Some(history) => tables::judge(at, id, history, partition.log(), high_watermark),
+            Some(history) => tables::judge(at, id, history.batches_from(0), partition.log(), high_watermark),
             None => Ok(()),
         }
     }

@@ -1,7 +1,6 @@
 //! The laws of compacted partitions, checked as by a consumer that reads a whole log with `read_committed` and keeps the
 //! latest value of each key. They do not say which records a replica should have removed.
 
-use super::history::History;
 use super::law::{Law, holds};
 use super::transactions::is_commit;
 use crate::sim::process::value_of;
@@ -57,15 +56,15 @@ impl Reader {
 
 /// A log up to its high watermark gives the same table as everything that was committed from its start offset on. How far the start
 /// may rise is the matter of [`Law::TrimsAreCommitted`].
-pub(super) fn judge(
+pub(in crate::sim) fn judge<'a>(
     at: TopicPartition,
     id: BrokerId,
-    history: &History,
+    committed: impl Iterator<Item = &'a Bytes>,
     log: &Log,
     high_watermark: u64,
 ) -> Result<(), String> {
     let (mut expected, mut found) = (Reader::default(), Reader::default());
-    history.batches_from(0).for_each(|batch| expected.read(batch));
+    committed.for_each(|batch| expected.read(batch));
     let mut next = log.start_offset();
     while next < high_watermark {
         let read = log.read(next, 1, high_watermark, true).map_err(|e| format!("{at}: {e}"))?;

@@ -305,7 +305,7 @@ impl Transactions {
 }
 
 /// Whether a marker commits or aborts its transaction. None: the batch holds no marker.
-pub(super) fn is_commit(batch: &Bytes) -> Option<bool> {
+pub(in crate::sim) fn is_commit(batch: &Bytes) -> Option<bool> {
     let record = records(batch, &Limits::default()).ok()?.next()?.ok()?.record;
     EndTransactionMarker::read(&record.key?, &record.value?).ok()?.map(|marker| marker.commit)
 }

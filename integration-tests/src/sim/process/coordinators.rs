@@ -23,6 +23,7 @@ use broker::replica::read::FetchQuery;
 use broker::requests::coordinators::partition_of;
 use bytes::Bytes;
 use kafka::error::KafkaError;
+use linking::decider::LinkDecider;
 use protocol::batch::{Limits, batches, records};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
@@ -75,16 +76,16 @@ pub(super) struct Whose {
     pub(super) number: u64,
 }
 
-/// What differs between coordinators of groups and of transactions.
+/// What differs between coordinators of groups, of transactions and of links.
 pub(super) trait Coordinator: Decider {
     /// What it has under way outside of its log.
     type Jobs: Debug;
 
     fn of(process: &mut Process) -> &mut Coordinators<Self>;
-    fn settings() -> Self::Settings;
+    fn settings(image: &MetadataImage) -> Self::Settings;
     fn jobs(epoch: LeaderEpoch) -> Self::Jobs;
     /// Begins a job. Returns what has come of it at once.
-    fn begin_job(process: &mut Process, whose: Whose, job: Self::Job) -> Option<Self::Done>;
+    fn begin_job(process: &mut Process, whose: Whose, job: Self::Job, now: Millis) -> Option<Self::Done>;
     fn end_jobs(jobs: &mut Self::Jobs);
     /// What is in the log before the first coordinator reads it.
     fn first_batch() -> Option<Bytes>;
@@ -97,8 +98,9 @@ impl Coordinator for groups::Coordinator {
         &mut process.groups
     }
 
-    fn settings() -> groups::Settings {
+    fn settings(image: &MetadataImage) -> groups::Settings {
         groups::Settings {
+            links: image.links.clone(),
             session_timeout_min_ms: SESSION_MS,
             initial_rebalance_delay_ms: 300,
             consumer_session_timeout_ms: u64::from(SESSION_MS.unsigned_abs()),
@@ -108,7 +110,7 @@ impl Coordinator for groups::Coordinator {
 
     fn jobs(_: LeaderEpoch) {}
 
-    fn begin_job(_: &mut Process, _: Whose, job: Self::Job) -> Option<Self::Done> {
+    fn begin_job(_: &mut Process, _: Whose, job: Self::Job, _: Millis) -> Option<Self::Done> {
         match job {}
     }
 
@@ -126,15 +128,15 @@ impl Coordinator for transactions::Coordinator {
         &mut process.transactions
     }
 
-    fn settings() -> transactions::Settings {
-        transactions::Settings::default()
+    fn settings(image: &MetadataImage) -> transactions::Settings {
+        transactions::Settings { links: transactions::Links::of(image), ..Default::default() }
     }
 
     fn jobs(epoch: LeaderEpoch) -> MarkerJobs {
         MarkerJobs::new(epoch)
     }
 
-    fn begin_job(process: &mut Process, whose: Whose, job: TransactionJob) -> Option<TransactionJobDone> {
+    fn begin_job(process: &mut Process, whose: Whose, job: TransactionJob, _: Millis) -> Option<TransactionJobDone> {
         match job {
             TransactionJob::ProducerIds => Some(TransactionJobDone::ProducerIds(process.producer_ids())),
             TransactionJob::Mark(marks) => {
@@ -175,13 +177,17 @@ impl Process {
 
     /// Producer ids that nobody has or had.
     fn producer_ids(&mut self) -> std::ops::Range<i64> {
+        if let Some(first) = self.first_prefixed_id() {
+            self.given_ids += PRODUCER_IDS;
+            return first + self.given_ids - PRODUCER_IDS..first + self.given_ids;
+        }
         let (id, life) = (i64::from(self.setup.id.0), i64::try_from(self.setup.life).unwrap_or(0));
         let first = (id << 48) + (life << 24) + self.given_ids;
         self.given_ids += PRODUCER_IDS;
         first..first + PRODUCER_IDS
     }
 
-    fn coordinators_time(&self, now: Millis) -> groups::Now {
+    pub(super) fn coordinators_time(&self, now: Millis) -> groups::Now {
         groups::Now { mono: self.setup.clock.shows(now), wall: self.wall(now).ms }
     }
 
@@ -193,13 +199,16 @@ impl Process {
             let own = due(hosted.core.due(), hosted.has_news);
             own.min(hosted.jobs.due().unwrap_or(Millis::MAX))
         });
-        groups.chain(transactions).min().unwrap_or(Millis::MAX)
+        let links =
+            self.links.coordinators.running.iter().map(|(_, _, hosted)| due(hosted.core.due(), hosted.has_news));
+        groups.chain(transactions).chain(links).min().unwrap_or(Millis::MAX)
     }
 
     /// A newer image is in force: coordinators begin and end with leaderships.
     pub(super) fn follow_leaderships(&mut self, now: Millis) {
         self.follow::<groups::Coordinator>(now);
         self.follow::<transactions::Coordinator>(now);
+        self.follow::<LinkDecider>(now);
     }
 
     fn follow<D: Coordinator>(&mut self, now: Millis) {
@@ -208,7 +217,7 @@ impl Process {
         let begin = |at: TopicPartition, leadership: Leadership| {
             *begun += 1;
             let seed = setup.incarnation.as_u64_pair().0.wrapping_add(*begun << 32);
-            let config = Config { settings: D::settings(), log: LOG };
+            let config = Config { settings: D::settings(&image), log: LOG };
             let core = Core::new(config, seed, time.mono + leadership.quiet_ms(&setup.timers));
             let epoch = leads(&image, setup.id, at).unwrap_or_default();
             Hosted { number: *begun, core, jobs: D::jobs(epoch), has_news: true }
@@ -218,6 +227,9 @@ impl Process {
             let ended = open.iter().filter(|(_, number)| !numbers.contains(number));
             answers.extend(ended.map(|(caller, _)| (*caller, Err(KafkaError::NotCoordinator))));
             open.retain(|_, number| numbers.contains(number));
+        }
+        for (_, _, hosted) in running.iter_mut().filter(|_| setup.is_linked) {
+            hosted.core.configure(D::settings(&image), time);
         }
         let waiting = running.iter_mut().map(|(_, _, hosted)| hosted).filter(|hosted| hosted.core.wants_topics());
         waiting.for_each(|hosted| hosted.core.topics_changed(time));
@@ -258,6 +270,7 @@ impl Process {
         }
         self.run::<groups::Coordinator>(now, laws)?;
         self.run::<transactions::Coordinator>(now, laws)?;
+        self.run::<LinkDecider>(now, laws)?;
         self.send_markers(now);
         Ok(())
     }
@@ -317,7 +330,7 @@ impl Process {
                 self.delete(asker, at, Some(offset), patience, now, laws)
             }
             Effect::Do(job) => {
-                let (time, done) = (self.coordinators_time(now), D::begin_job(self, whose, job));
+                let (time, done) = (self.coordinators_time(now), D::begin_job(self, whose, job, now));
                 if let Some((hosted, done)) = self.hosted::<D>(at, number).zip(done) {
                     hosted.core.done(done, time);
                 }
@@ -358,10 +371,12 @@ impl Process {
         let outcome = outcome.map(|base| Appended { base, log_start });
         let outcome = outcome.map_err(|code| ApiError::new(code, "the replica refused it"));
         let time = self.coordinators_time(now);
-        // One of them has no coordinator there: each kind has a topic of its own.
+        // At most one of them has a coordinator there: each kind has a topic of its own.
         if let Some(hosted) = self.hosted::<groups::Coordinator>(at, number) {
             hosted.core.appended(outcome, time);
         } else if let Some(hosted) = self.hosted::<transactions::Coordinator>(at, number) {
+            hosted.core.appended(outcome, time);
+        } else if let Some(hosted) = self.hosted::<LinkDecider>(at, number) {
             hosted.core.appended(outcome, time);
         }
     }
@@ -373,6 +388,8 @@ impl Process {
         if let Some(hosted) = self.hosted::<groups::Coordinator>(at, number) {
             hosted.core.deleted(outcome, time);
         } else if let Some(hosted) = self.hosted::<transactions::Coordinator>(at, number) {
+            hosted.core.deleted(outcome, time);
+        } else if let Some(hosted) = self.hosted::<LinkDecider>(at, number) {
             hosted.core.deleted(outcome, time);
         }
     }

@@ -125,6 +125,7 @@ impl Process {
         laws.observe(now, &Told::Image { who: self.who(), before, image: &image })?;
         self.core.take_image(image, change, self.now(now));
         self.follow_leaderships(now);
+        self.plan_copying(now);
         self.live(LifeInput::Image(ImageSummary::of(self.image(), self.setup.id)), now);
         self.live(LifeInput::Reconciled(self.image().batch_no), now);
         if !self.may_register && self.image().cluster.is_formed() {

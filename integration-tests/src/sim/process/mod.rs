@@ -4,12 +4,15 @@
 
 mod coordinators;
 mod life;
+mod links;
 mod look;
 mod markers;
 mod serve;
 
 use self::coordinators::Coordinators;
 pub(super) use self::coordinators::partition_of_name;
+use self::links::LinkShell;
+pub(super) use self::links::{CopyRequest, CopyResponse, PEER};
 use self::markers::MarkerWork;
 pub(super) use self::markers::OLD_PRODUCER;
 use super::buggify::Point;
@@ -19,7 +22,7 @@ use super::node::{ROOT, Remembered};
 use super::outbox::{Out, Outbox};
 use super::sometimes::Sometimes;
 use super::told::{Told, Who};
-use super::wire::{Answer, Attempt, ToBroker, Wish};
+use super::wire::{Answer, Attempt, Question, ToBroker, Wish};
 use broker::checkpoints::Checkpoints;
 use broker::lifecycle::clocks::{Clocks, WallTime};
 use broker::lifecycle::state::{Input as LifeInput, Lifecycle};
@@ -66,6 +69,8 @@ pub(super) struct Setup {
     pub(super) incarnation: Uuid,
     pub(super) clock: Clock,
     pub(super) buggify: u64,
+    /// The cluster is one of two with a link.
+    pub(super) is_linked: bool,
 }
 
 /// Where the feed of this process comes from.
@@ -109,6 +114,7 @@ pub(super) struct Process {
     groups: Coordinators<groups::Coordinator>,
     transactions: Coordinators<transactions::Coordinator>,
     marking: MarkerWork,
+    pub(super) links: LinkShell,
     /// How many producer ids this process has given out.
     given_ids: i64,
     /// The disk has no room for records at present.
@@ -182,6 +188,7 @@ impl Process {
             groups: Coordinators::default(),
             transactions: Coordinators::default(),
             marking: MarkerWork::default(),
+            links: LinkShell::default(),
             given_ids: 0,
             full: false,
             truncations: 0,
@@ -271,22 +278,27 @@ impl Process {
             ToBroker::Ask { op, at, ask } => self.ask(op, at, ask, now, laws)?,
             ToBroker::AskGroup(question) => self.ask_coordinator::<groups::Coordinator>(*question, now),
             ToBroker::AskTransactions(question) => {
-                self.ask_coordinator::<transactions::Coordinator>(*question, now);
+                let request = self.with_permits(question.request);
+                self.ask_coordinator::<transactions::Coordinator>(Question { request, ..*question }, now);
             }
             ToBroker::WriteMarkers(call) => self.write_markers(*call, now, laws)?,
             ToBroker::MarkersWritten(answer) => self.markers_written(*answer, now),
+            ToBroker::Link(message) => self.take_for_link(*message, now),
             ToBroker::Leave(number) => self.leave(number, now, laws)?,
             ToBroker::Stop => self.live(LifeInput::Stop, now),
         }
+        self.run_links(now);
         self.run_coordinators(now, laws)?;
         self.end_turn(now, laws)?;
         self.take_own_answers();
+        self.take_answers_for_links(now);
         Ok(())
     }
 
     /// When it wants to be woken, on the world's clock.
     pub(super) fn due(&self) -> Millis {
-        let due = self.core.next_deadline().min(self.housekeeping_at()).min(self.coordinators_due());
+        let due =
+            self.core.next_deadline().min(self.housekeeping_at()).min(self.coordinators_due()).min(self.links_due());
         let due = self.lifecycle.next_deadline().map_or(due, |lifecycle| lifecycle.min(due));
         self.setup.clock.when(due)
     }

@@ -33,6 +33,8 @@ pub(super) enum Asker {
     Coordinator(u64),
     /// Whoever has asked for the marker of this number.
     Marker(u64),
+    /// The mirror's planner, for this job.
+    Copy(mirror::planner::JobId),
     Nobody,
 }
 
@@ -121,10 +123,15 @@ impl Process {
                 let InTransaction { producer: (producer, epoch), confirmation, .. } = batch;
                 let transaction = Some(TransactionBatch::Records { producer, epoch, confirmation });
                 let batch = Batch {
-                    bytes: self.batch(at, &batch.values, Some(&batch), now),
+                    bytes: self.batch(at, &batch.values, Some((&batch, true)), now),
                     values: batch.values,
                     transaction,
                 };
+                self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
+            }
+            Ask::Idempotent { batch, patience } => {
+                let bytes = self.batch(at, &batch.values, Some((&batch, false)), now);
+                let batch = Batch { bytes, values: batch.values, transaction: None };
                 self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
             }
             Ask::Confirm { producer, bumps_epoch } => {
@@ -210,6 +217,11 @@ impl Process {
         self.core.partition(at).map(|p| p.replica().wire_state().leader_epoch).unwrap_or_default()
     }
 
+    /// Notes a request to append foreign batches.
+    pub(super) fn enter_append(&mut self, asker: Asker, at: TopicPartition) -> RequestId {
+        self.enter(asker, What::Produce { acks: Acks::All, epoch: self.leader_epoch(at), values: Vec::new() })
+    }
+
     fn enter(&mut self, asker: Asker, what: What) -> RequestId {
         self.next_request += 1;
         let id = RequestId(self.next_request);
@@ -217,7 +229,14 @@ impl Process {
         id
     }
 
-    fn batch(&self, at: TopicPartition, values: &[u64], transaction: Option<&InTransaction>, now: Millis) -> Bytes {
+    /// `producer`: the batch as its producer has numbered it, and whether it is in a transaction.
+    fn batch(
+        &self,
+        at: TopicPartition,
+        values: &[u64],
+        producer: Option<(&InTransaction, bool)>,
+        now: Millis,
+    ) -> Bytes {
         let large = self.is(Point::LargeBatches);
         let config = self.image().topic_config(at.topic);
         let mut builder = BatchBuilder::new(Compression::None);
@@ -230,11 +249,11 @@ impl Process {
             bytes.resize(8 + padding(*value, large, config.retention_bytes.is_some()), 0);
             builder.push(wall(now), None, Some(&bytes), &[]).expect("a value of a few bytes fits a batch");
         }
-        if let Some(InTransaction { producer: (id, epoch), sequence, .. }) = transaction {
+        if let Some((InTransaction { producer: (id, epoch), sequence, .. }, _)) = producer {
             builder.set_producer(*id, *epoch, *sequence);
         }
         let mut batch = builder.build().expect("a batch of a few values is within the limits");
-        if transaction.is_some() {
+        if producer.is_some_and(|(_, is_transactional)| is_transactional) {
             set_transactional(&mut batch, false);
         }
         Bytes::from(batch)
@@ -256,6 +275,7 @@ impl Process {
         match asker {
             Asker::Coordinator(number) => self.appended(at, number, outcome, now),
             Asker::Marker(number) => self.marker_answered(number, outcome),
+            Asker::Copy(job) => self.copied(job, outcome, now),
             Asker::Client(_) | Asker::Nobody => {}
         }
         let code = match outcome {
@@ -327,7 +347,8 @@ impl Process {
     fn leave_later(&mut self, op: u64, at: TopicPartition, made: Made, known: WireState, moment: Now) {
         let state = ReplicaState {
             broker: self.setup.id,
-            leader_epoch: known.leader_epoch,
+            // A mirror shows clients another epoch than the one in which it serves them.
+            leader_epoch: self.leader_epoch(at),
             high_watermark: known.high_watermark,
             last_stable: known.last_stable,
             log_start: known.log_start,
@@ -360,7 +381,8 @@ impl Process {
                 if let Some((from, next)) = stable_from.zip(next) {
                     laws.observe(now, &Told::StableRead { who, at, from, next, records: &records })?;
                 }
-                self.answers.push((op, Answer::Records(next, last)));
+                let answer = if self.setup.is_linked { Answer::Values(records) } else { Answer::Records(next, last) };
+                self.answers.push((op, answer));
             }
             Made::Latest(offset) => {
                 laws.observe(now, &Told::Latest { who, at, epoch, flagged, offset })?;

@@ -4,10 +4,11 @@
 //! Each producer has one request in flight. Where a broker may have forwarded a request, it can arrive after the producer has
 //! given up on it.
 
-mod worker;
+pub(super) mod worker;
 
 use super::buggify::Point;
 use super::laws::{Law, holds};
+use super::linked::outside::Outbound;
 use super::plan::{LEDGER, TABLE};
 use super::process::{OLD_PRODUCER, partition_of_name};
 use super::sometimes::Sometimes;
@@ -196,6 +197,9 @@ impl World {
 
     /// Somebody has answered: the answer travels, and may be lost.
     pub(super) fn worker_answered(&mut self, worker: u64, call: u64, heard: Heard) {
+        if self.outside.is_some() {
+            return self.send_out(Outbound::Application(call, heard));
+        }
         if self.faults && self.rng.below(1_000) < self.plan.net.loss {
             return;
         }

@@ -23,14 +23,14 @@ const READ_INDEX: i32 = 0;
 
 /// Something to write in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Piece {
+pub(in crate::sim) enum Piece {
     Batch { at: TopicPartition, topic: String, values: Vec<u64> },
     Offset,
 }
 
 /// What it does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(in crate::sim) enum Step {
     /// Gets an id and an epoch.
     Begin,
     /// Asks how far its group has got.
@@ -50,7 +50,7 @@ pub(super) enum Step {
 
 /// A question to somebody.
 #[derive(Debug)]
-pub(super) enum Says {
+pub(in crate::sim) enum Says {
     Transactions(i16, transactions::Request),
     Group(i16, groups::Request),
     Leader(TopicPartition, Ask),
@@ -66,7 +66,7 @@ pub(super) struct Call {
 
 /// What the laws have to hear of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum News {
+pub(in crate::sim) enum News {
     Nothing,
     OffsetTaken,
     /// Its group is there.
@@ -78,15 +78,17 @@ pub(super) enum News {
 }
 
 #[derive(Debug)]
-pub(super) struct Worker {
-    pub(super) name: TransactionName,
-    pub(super) id: String,
+pub(in crate::sim) struct Worker {
+    pub(in crate::sim) name: TransactionName,
+    pub(in crate::sim) id: String,
     /// Whether it follows `transaction.version` 2.
     pub(super) bumps_epoch: bool,
     me: Option<(i64, i16)>,
-    pub(super) step: Step,
+    pub(in crate::sim) step: Step,
     pub(super) pieces: VecDeque<Piece>,
-    pub(super) commits: bool,
+    pub(in crate::sim) commits: bool,
+    /// The offset that the transaction commits: its number, unless something else is set after it has begun.
+    pub(in crate::sim) offset: i64,
     /// Partitions that it has added, or written to.
     added: BTreeSet<(String, i32)>,
     sequences: BTreeMap<TopicPartition, i32>,
@@ -96,7 +98,7 @@ pub(super) struct Worker {
     pub(super) call: Option<Call>,
     /// Whom it believes to coordinate its transactions, and its group.
     pub(super) coordinators: [Option<BrokerId>; 2],
-    pub(super) acts_at: Millis,
+    pub(in crate::sim) acts_at: Millis,
     /// Another process has its transactional id.
     pub(super) is_replaced: bool,
     pub(super) has_ended: bool,
@@ -107,7 +109,12 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(name: TransactionName, id: String, bumps_epoch: bool, reads: (String, uuid::Uuid)) -> Self {
+    pub(in crate::sim) fn new(
+        name: TransactionName,
+        id: String,
+        bumps_epoch: bool,
+        reads: (String, uuid::Uuid),
+    ) -> Self {
         Self {
             name,
             id,
@@ -116,6 +123,7 @@ impl Worker {
             step: Step::Begin,
             pieces: VecDeque::new(),
             commits: true,
+            offset: 0,
             added: BTreeSet::new(),
             sequences: BTreeMap::new(),
             tries: 0,
@@ -131,14 +139,15 @@ impl Worker {
     }
 
     /// Begins its next transaction with these pieces.
-    pub(super) fn begin(&mut self, number: u64, pieces: VecDeque<Piece>, commits: bool) {
+    pub(in crate::sim) fn begin(&mut self, number: u64, pieces: VecDeque<Piece>, commits: bool) {
         (self.name.number, self.pieces, self.commits) = (number, pieces, commits);
+        self.offset = i64::try_from(number).unwrap_or(i64::MAX);
         self.added.clear();
         self.step = self.next_piece();
     }
 
     /// A transaction is over. Whether something else comes before the next one.
-    pub(super) fn pauses(&mut self, asks_for_position: bool) -> bool {
+    pub(in crate::sim) fn pauses(&mut self, asks_for_position: bool) -> bool {
         let begins_anew = std::mem::take(&mut self.begins_anew);
         if begins_anew || asks_for_position {
             self.step = if begins_anew { Step::Begin } else { Step::Position };
@@ -171,7 +180,7 @@ impl Worker {
 
     /// What it says next. `offsets`: the partition of the groups' topic that its group belongs to. None: nothing was
     /// written, so that nothing has to end.
-    pub(super) fn says(&self, offsets: &Partition) -> Option<Says> {
+    pub(in crate::sim) fn says(&self, offsets: &Partition) -> Option<Says> {
         let (producer_id, producer_epoch) = self.me.unwrap_or((-1, -1));
         let transactional_id = self.id.clone();
         let add = |partition: Partition, verify_only| {
@@ -242,11 +251,10 @@ impl Worker {
         groups::Request::FetchOffsets(request, true)
     }
 
-    /// The number of its transaction, for its group.
     fn offset_to_commit(&self, producer_id: i64, producer_epoch: i16) -> TxnOffsetCommitRequest {
         let partitions = vec![TxnOffsetCommitRequestPartition {
             partition_index: READ_INDEX,
-            committed_offset: i64::try_from(self.name.number).unwrap_or(i64::MAX),
+            committed_offset: self.offset,
             ..Default::default()
         }];
         let (name, topic_id) = self.reads.clone();
@@ -309,7 +317,7 @@ impl Worker {
     }
 
     /// Hears an answer. None: there was none.
-    pub(super) fn hear(&mut self, heard: Option<Heard>, now: Millis, rng: &mut Random) -> News {
+    pub(in crate::sim) fn hear(&mut self, heard: Option<Heard>, now: Millis, rng: &mut Random) -> News {
         let Some(heard) = heard else {
             self.coordinators = [None; 2];
             self.again(now, rng);
