@@ -4,8 +4,10 @@
 //! remembers what the coordinator has permitted it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub mod catalog;
 mod effects;
 mod gate;
+pub mod inspect;
 pub mod limits;
 
 pub use effects::{Done, Effect, Job, JobId, Now, Record, RequestId};

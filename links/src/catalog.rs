@@ -1,0 +1,122 @@
+//! The metadata that follows the records: what an owner tells its mirror, and how the mirror follows it.
+//!
+//! A catalog never names a super user or the login that reads it, and has credentials only for a reader with TLS. It has ACLs as they are
+//! at the source, like the catalogs that are made of Kafka's answers: the mirror decides how much of each it may take.
+
+mod acls;
+mod configs;
+pub(crate) mod findings;
+mod follower;
+pub(crate) mod rights;
+pub(crate) mod topics;
+
+pub use follower::{Followed, Follower};
+
+use access::Principal;
+use access::quotas::Name;
+use prost::Message;
+use protocol::cluster_id::kafka_form;
+use protocol::ids::{LinkId, TopicPartition};
+use protocol::metadata::batch::chain;
+use protocol::metadata::configs::groups::GROUP_SCHEMA;
+use protocol::metadata::features::Feature;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::names::INTERNAL_TOPICS;
+use protocol::metadata::topics::Topic;
+use protocol::rpc::access::{credential_wire, quota_wire};
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::admin::v1::{self as admin, ConfigEntry};
+use protocol::rpc::pb::link::v1 as pb;
+
+/// Who asks for a catalog.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Reader<'a> {
+    /// Whether its connection has TLS.
+    pub is_encrypted: bool,
+    /// The user that it has logged in as. Empty if none.
+    pub login: &'a str,
+}
+
+fn entry(key: &str, value: &str) -> ConfigEntry {
+    ConfigEntry { key: key.to_owned(), value: value.to_owned() }
+}
+
+/// The cluster's id as its Kafka clients see it.
+pub(crate) fn cluster_id(image: &MetadataImage) -> String {
+    let id = image.cluster.cluster_id;
+    if image.cluster.allows(Feature::KafkaClusterId) { kafka_form(id) } else { id.to_string() }
+}
+
+/// What a link with these terms copies. Once `link` exists here, only its own topics are listed.
+pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, reader: &Reader<'_>) -> pb::Catalog {
+    let link = link.filter(|link| image.links.get(*link).is_some());
+    let is_selected = |topic: &&Topic| terms.selects_topic(&topic.name);
+    let is_offered = |topic: &&Topic| topic.is_live() && image.links.of_topic(topic.id).map(|own| own.id) == link;
+    let topics = image.topics.iter().filter(is_selected).filter(is_offered).map(|topic| pb::CatalogTopic {
+        topic_id: topic_id_bytes(topic.id),
+        name: topic.name.clone(),
+        leader_epochs: topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect(),
+        configs: configs::listed(image, topic.id),
+    });
+    let groups = image.group_configs.groups().filter(|group| terms.groups.matches(group)).map(|group| {
+        let own =
+            GROUP_SCHEMA.iter().filter_map(|known| Some(entry(known.key, image.group_configs.get(group, known.key)?)));
+        pb::CatalogGroup { group: group.to_owned(), configs: own.collect() }
+    });
+    let mut catalog = pb::Catalog {
+        topics: topics.collect(),
+        deleted_topics: image.topics.deleted().filter(is_selected).map(|topic| topic_id_bytes(topic.id)).collect(),
+        group_configs: groups.collect(),
+        ..pb::Catalog::default()
+    };
+    add_access(&mut catalog, image, terms, reader);
+    // 0 stands for no catalog.
+    catalog.hash = chain(0, &catalog.encode_to_vec()).max(1);
+    catalog
+}
+
+fn add_access(catalog: &mut pb::Catalog, image: &MetadataImage, terms: &Terms, reader: &Reader<'_>) {
+    let access = &image.access;
+    let is_hidden = |user: &str| user == reader.login || access.authorizer.super_users.contains(&Principal::user(user));
+    let is_copied = |user: &str| terms.users.matches(user) && !is_hidden(user);
+    let listed =
+        access.authorizer.acls.iter().filter(|acl| !is_hidden(acl.principal.name()) && acls::concerns(terms, acl));
+    catalog.acls = listed.map(|acl| admin::Acl::from(&acl)).collect();
+    let quotas =
+        access.quotas.iter().filter(|(_, entity, _)| matches!(&entity.user, Some(Name::Only(user)) if is_copied(user)));
+    catalog.quotas = quotas.map(|(kind, entity, value)| quota_wire(entity, kind, value)).collect();
+    if reader.is_encrypted {
+        let users = access.credentials.iter().filter(|(user, _)| is_copied(user));
+        catalog.credentials =
+            users.flat_map(|(user, all)| all.iter().map(move |one| credential_wire(user, one))).collect();
+    } else if access.credentials.iter().any(|(user, _)| is_copied(user)) {
+        catalog.credentials_missing =
+            "password hashes travel only over TLS, and the link's connection has none".to_owned();
+    }
+}
+
+/// Where the clients of a link find this cluster.
+pub fn directory(image: &MetadataImage, link: &Link) -> pb::Directory {
+    let brokers = image.brokers.iter().filter(|broker| !broker.is_fenced()).map(|broker| {
+        let named = broker.listeners.iter().map(|listener| (listener.name.as_str(), &listener.endpoint));
+        let listeners = std::iter::once(("", &broker.client)).chain(named);
+        let listeners =
+            listeners.map(|(name, at)| pb::DirectoryListener { name: name.to_owned(), endpoint: Some(at.into()) });
+        pb::DirectoryBroker { id: broker.id.0, rack: broker.locality.to_string(), listeners: listeners.collect() }
+    });
+    let linked = image.links.topics_of(link.id).filter_map(|id| image.topics.get(id));
+    let internal = INTERNAL_TOPICS.into_iter().filter_map(|name| image.topics.by_name(name));
+    let topics = linked.chain(internal).map(|topic| {
+        let partitions = (0..).zip(topic.partitions.iter()).map(|(partition, state)| pb::DirectoryPartition {
+            leader: state.leader.map(|leader| leader.0),
+            leader_epoch: image.shown_leader_epoch(TopicPartition { topic: topic.id, partition }).0,
+        });
+        pb::DirectoryTopic {
+            topic_id: topic_id_bytes(topic.id),
+            name: topic.name.clone(),
+            partitions: partitions.collect(),
+        }
+    });
+    pb::Directory { cluster_id: cluster_id(image), brokers: brokers.collect(), topics: topics.collect() }
+}

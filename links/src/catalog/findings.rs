@@ -1,0 +1,139 @@
+//! What a mirror cannot take from a catalog. The same findings are the gaps of `seawall link check` and the problems of a running link.
+//!
+//! They quote another cluster, so their number and length are bounded here.
+
+use crate::limits::{FINDING_CHARS_MAX, FINDINGS_LISTED_MAX, FINDINGS_NAMED_MAX};
+use protocol::rpc::pb::admin::v1::LinkProblem;
+use protocol::rpc::pb::link::v1::Gap;
+use std::collections::BTreeMap;
+
+/// The kind of a [`Gap`] for two things with one name.
+pub(crate) const NAME_CLASH: &str = "name-clash";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    Clash,
+    UnusableTopic,
+    MissingTopic,
+    TopicConfig,
+    GroupConfig,
+    /// Clients of the link would have other rights here.
+    Acl,
+    /// A right on something outside the link, which is no loss to the link.
+    OutsideAcl,
+    User,
+    Quota,
+    /// A quota that is for more than the link's users.
+    OutsideQuota,
+    /// The source could not list its ACLs, passwords or quotas.
+    Incomplete,
+}
+
+impl Kind {
+    fn gap(self) -> &'static str {
+        match self {
+            Self::Clash => NAME_CLASH,
+            Self::UnusableTopic | Self::MissingTopic => "topic",
+            Self::TopicConfig => "topic-config",
+            Self::GroupConfig => "group-config",
+            Self::Acl | Self::OutsideAcl => "acl",
+            Self::User => "user",
+            Self::Quota | Self::OutsideQuota => "quota",
+            Self::Incomplete => "access",
+        }
+    }
+
+    /// None: a running link has no problem with it.
+    fn problem(self) -> Option<&'static str> {
+        match self {
+            Self::Clash => Some("link-name-clash"),
+            Self::UnusableTopic => Some("link-topic-unusable"),
+            Self::MissingTopic => Some("link-topic-missing"),
+            Self::TopicConfig => Some("link-topic-config-skipped"),
+            Self::GroupConfig => Some("link-group-config-skipped"),
+            Self::Acl => Some("link-acl-skipped"),
+            Self::User => Some("link-user-skipped"),
+            Self::Quota => Some("link-quota-skipped"),
+            Self::Incomplete => Some("link-access-incomplete"),
+            Self::OutsideAcl | Self::OutsideQuota => None,
+        }
+    }
+
+    fn cure(self) -> &'static str {
+        match self {
+            Self::Clash => "Delete the topic in this cluster, or exclude it from the link",
+            Self::UnusableTopic => "Exclude the topic from the link",
+            Self::MissingTopic => {
+                "If the source still has it, give the link's login its rights back. Otherwise exclude the topic from the link; the copy stays"
+            }
+            Self::TopicConfig | Self::GroupConfig => "Change the config at the source, or go on without it",
+            Self::Acl | Self::OutsideAcl => "If it is needed here, add it with `seawall acl`",
+            Self::User => "Give the user a password here with `seawall user`",
+            Self::Quota | Self::OutsideQuota => "If it is needed here, set it with `seawall quota`",
+            Self::Incomplete => "Remove the cause, or manage them in this cluster yourself",
+        }
+    }
+
+    /// Whether records are not being copied because of it.
+    fn is_grave(self) -> bool {
+        matches!(self, Self::Clash | Self::UnusableTopic)
+    }
+}
+
+#[derive(Debug, Default)]
+struct OfKind {
+    count: usize,
+    /// Subject and message of the first ones.
+    listed: Vec<(String, String)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Findings(BTreeMap<Kind, OfKind>);
+
+/// A text from the other cluster, cut to a bounded length and without control characters.
+pub(crate) fn shown(text: &str) -> String {
+    text.chars().take(FINDING_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+impl Findings {
+    /// `message` says what will happen to `subject`, without naming it.
+    pub(crate) fn add(&mut self, kind: Kind, subject: &str, message: &str) {
+        let of_kind = self.0.entry(kind).or_default();
+        of_kind.count += 1;
+        if of_kind.listed.len() < FINDINGS_LISTED_MAX {
+            of_kind.listed.push((shown(subject), shown(message)));
+        }
+    }
+
+    /// One problem for each kind.
+    pub(crate) fn problems(&self) -> Vec<LinkProblem> {
+        let problem = |(kind, found): (&Kind, &OfKind)| {
+            let named =
+                found.listed.iter().take(FINDINGS_NAMED_MAX).map(|(subject, what)| format!("{subject}: {what}"));
+            let rest =
+                (found.count > FINDINGS_NAMED_MAX).then(|| format!("and {} more", found.count - FINDINGS_NAMED_MAX));
+            Some(LinkProblem {
+                kind: kind.problem()?.to_owned(),
+                is_critical: kind.is_grave(),
+                message: named.chain(rest).collect::<Vec<_>>().join("; "),
+                cure: kind.cure().to_owned(),
+            })
+        };
+        self.0.iter().filter_map(problem).collect()
+    }
+
+    pub(crate) fn gaps(&self) -> Vec<Gap> {
+        let mut gaps = Vec::new();
+        for (kind, found) in &self.0 {
+            let unlisted = found.count - found.listed.len();
+            let rest = (unlisted > 0).then(|| (format!("{unlisted} more"), "they are not listed".to_owned()));
+            gaps.extend(found.listed.iter().cloned().chain(rest).map(|(subject, what)| Gap {
+                kind: kind.gap().to_owned(),
+                subject,
+                message: format!("{what}. {}", kind.cure()),
+                is_blocking: kind.is_grave(),
+            }));
+        }
+        gaps
+    }
+}

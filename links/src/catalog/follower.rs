@@ -1,0 +1,83 @@
+//! Turns the difference between a catalog and the mirror's image into commands.
+//!
+//! It keeps no record of the commands that it has given. One that was lost or refused is found again in the next round, and one that
+//! arrives twice changes nothing. So its memory can be lost at any time.
+
+use super::configs::{Round, Waits};
+use super::findings::Findings;
+use super::rights::{Comparison, Seen};
+use super::topics;
+use crate::limits::TOPIC_CHANGES_MAX;
+use protocol::ids::{BatchNo, Millis};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Link;
+use protocol::rpc::pb::admin::v1::LinkProblem;
+use protocol::rpc::pb::admin::v1::change_link_request::Change;
+use protocol::rpc::pb::link::v1::Catalog;
+
+/// The result of one round.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Followed {
+    /// The commands to give now, in any order.
+    pub changes: Vec<Change>,
+    /// At most one of each kind.
+    pub problems: Vec<LinkProblem>,
+    /// The changes at the source that wait for `delete.grace.ms`.
+    pub delayed: Vec<String>,
+}
+
+/// A round in which nothing had to be changed. Its result holds until an input changes or a wait ends.
+#[derive(Debug)]
+struct Idle {
+    /// The hash of the catalog, the number of the image, and the step of the link.
+    inputs: (u64, BatchNo, u64),
+    until: Option<Millis>,
+    followed: Followed,
+}
+
+/// Follows the catalogs of one link.
+#[derive(Debug, Default)]
+pub struct Follower {
+    waits: Waits,
+    seen: Seen,
+    /// How many rounds had too many changes. Each begins elsewhere, so that topics which keep failing do not starve the others.
+    full_rounds: usize,
+    idle: Option<Idle>,
+}
+
+impl Follower {
+    /// Compares the image with the owner's latest catalog. `now_ms` is from a monotonic clock. A link that does not copy changes nothing.
+    pub fn follow(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog, now_ms: Millis) -> Followed {
+        if !link.state.copies() {
+            *self = Self::default();
+            return Followed::default();
+        }
+        let inputs = (catalog.hash, image.batch_no, link.step);
+        if let Some(idle) =
+            self.idle.as_ref().filter(|idle| idle.inputs == inputs && idle.until.is_none_or(|until| now_ms < until))
+        {
+            return idle.followed.clone();
+        }
+        let (mut findings, mut round) =
+            (Findings::default(), Round::new(image, std::mem::take(&mut self.waits), now_ms));
+        let mut changes = topics::changes(image, link, catalog, &mut round, &mut findings);
+        if changes.len() > TOPIC_CHANGES_MAX {
+            let first = self.full_rounds.wrapping_mul(TOPIC_CHANGES_MAX) % changes.len();
+            self.full_rounds = self.full_rounds.wrapping_add(1);
+            changes.rotate_left(first);
+            changes.truncate(TOPIC_CHANGES_MAX);
+        }
+        let access = Comparison::new(image, &link.terms, catalog, &mut findings).changes(&mut self.seen);
+        changes.extend(access.into_iter().map(Change::MirrorAccess));
+        let Round { waits, due_at, mut delayed, unlisted, .. } = round;
+        delayed.extend((unlisted > 0).then(|| format!("and {unlisted} more")));
+        let followed = Followed { changes, problems: findings.problems(), delayed };
+        self.waits = waits;
+        self.idle = (followed.changes.is_empty() && catalog.hash != 0).then(|| Idle {
+            inputs,
+            until: due_at,
+            followed: followed.clone(),
+        });
+        followed
+    }
+}

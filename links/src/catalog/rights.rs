@@ -1,0 +1,323 @@
+//! The difference between the users, ACLs, quotas and group configs of a catalog and those of the mirror.
+//!
+//! The other cluster must not be able to take this one over, or to lock itself out. So nothing is changed for a super user, or for a user
+//! who may alter this cluster or act as its peer. Nothing is removed for being absent from an incomplete list. An empty list removes only
+//! what the source was seen to have, because a source without authorization has no ACLs and the mirror may need its own.
+
+use super::acls::{self, Fit};
+use super::entry;
+use super::findings::{Findings, Kind};
+use crate::limits::ACCESS_CHANGES_MAX;
+use access::limits::PRINCIPAL_BYTES_MAX;
+use access::quotas::{Entity, Name, QuotaKind};
+use access::scram::ScramMechanism;
+use access::{Acl, AclFilter, Effect, NameMatch, Operation, Principal, ResourceType};
+use protocol::metadata::configs::groups::{
+    GROUP_SCHEMA, check_group_bounds, check_group_id, check_group_value, group_definition,
+};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Terms;
+use protocol::rpc::access as convert;
+use protocol::rpc::pb::admin::v1 as wire;
+use protocol::rpc::pb::link::v1::Catalog;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the source has listed, as long as it or this cluster has it. It holds no secrets.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    acls: BTreeSet<Acl>,
+    passwords: BTreeSet<(String, ScramMechanism)>,
+    quotas: BTreeSet<(Entity, QuotaKind)>,
+    group_configs: BTreeSet<(String, &'static str)>,
+}
+
+/// Returns what has to be removed of `local`, and remembers `listed`. `local` also says of each item whether its absence is enough.
+fn surplus<K: Ord + Clone>(
+    seen: &mut BTreeSet<K>,
+    listed: BTreeSet<K>,
+    local: impl Iterator<Item = (K, bool)>,
+    is_complete: bool,
+) -> Vec<K> {
+    let trusts_absence = is_complete && !listed.is_empty();
+    let gone = local
+        .filter(|(key, is_enough)| !listed.contains(key) && (seen.contains(key) || (trusts_absence && *is_enough)));
+    let gone: Vec<K> = gone.map(|(key, _)| key).collect();
+    *seen = listed;
+    seen.extend(gone.iter().cloned());
+    if is_complete { gone } else { Vec::new() }
+}
+
+fn bounded<T>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    items.into_iter().take(ACCESS_CHANGES_MAX).collect()
+}
+
+/// One comparison with a catalog.
+pub(crate) struct Comparison<'a> {
+    image: &'a MetadataImage,
+    terms: &'a Terms,
+    catalog: &'a Catalog,
+    /// The users for whom nothing is changed.
+    protected: BTreeSet<Principal>,
+    findings: &'a mut Findings,
+}
+
+impl<'a> Comparison<'a> {
+    pub(crate) fn new(
+        image: &'a MetadataImage,
+        terms: &'a Terms,
+        catalog: &'a Catalog,
+        findings: &'a mut Findings,
+    ) -> Self {
+        let authorizer = &image.access.authorizer;
+        let is_powerful = |acl: &Acl| {
+            (acl.pattern.resource, acl.effect) == (ResourceType::Cluster, Effect::Allow)
+                && matches!(acl.operation, Operation::All | Operation::Alter | Operation::ClusterAction)
+        };
+        let powerful = authorizer.acls.iter().filter(is_powerful).map(|acl| acl.principal);
+        let protected = powerful.chain(authorizer.super_users.iter().cloned()).collect();
+        Self { image, terms, catalog, protected, findings }
+    }
+
+    /// The next changes. Each kind has a command of its own, so that one that is refused does not hold up the others.
+    pub(crate) fn changes(mut self, seen: &mut Seen) -> Vec<wire::MirrorAccess> {
+        self.note_incomplete();
+        let none = wire::MirrorAccess::default;
+        let changes = [
+            wire::MirrorAccess { users: self.users(&mut seen.passwords), ..none() },
+            wire::MirrorAccess { acls: self.acls(&mut seen.acls), ..none() },
+            wire::MirrorAccess { quotas: self.quotas(&mut seen.quotas), ..none() },
+            wire::MirrorAccess { group_configs: self.group_configs(&mut seen.group_configs), ..none() },
+        ];
+        changes.into_iter().filter(|change| *change != none()).collect()
+    }
+
+    fn note_incomplete(&mut self) {
+        let (catalog, has_users) = (self.catalog, !self.terms.users.0.is_empty());
+        let lists = [
+            ("ACLs", &catalog.acls_missing, !self.image.access.authorizer.is_open),
+            ("passwords", &catalog.credentials_missing, has_users),
+            ("quotas", &catalog.quotas_missing, has_users),
+        ];
+        for (subject, reason, matters) in lists {
+            if matters && !reason.is_empty() {
+                self.findings.add(Kind::Incomplete, subject, &format!("not all are copied: {reason}"));
+            }
+        }
+    }
+
+    fn is_copied(&self, user: &str) -> bool {
+        (1..=PRINCIPAL_BYTES_MAX).contains(&user.len())
+            && self.terms.users.matches(user)
+            && !self.protected.contains(&Principal::user(user))
+    }
+
+    fn is_protected(&self, acl: &Acl) -> bool {
+        acl.principal != Principal::everyone() && self.protected.contains(&acl.principal)
+    }
+
+    fn users(&mut self, seen: &mut BTreeSet<(String, ScramMechanism)>) -> Option<wire::AlterUsersRequest> {
+        let (access, catalog) = (&self.image.access, self.catalog);
+        let (mut listed, mut set) = (BTreeSet::new(), Vec::new());
+        for given in catalog.credentials.iter().filter(|given| self.terms.users.matches(&given.user)) {
+            let (user, subject) = (&given.user, format!("user {}", given.user));
+            match convert::credential(given) {
+                Ok(credential) if self.is_copied(user) => {
+                    if listed.insert((user.clone(), credential.mechanism()))
+                        && !access.credentials.of(user).contains(&credential)
+                    {
+                        set.push(given.clone());
+                    }
+                }
+                Ok(_) if access.credentials.of(user).is_empty() => {
+                    self.findings.add(
+                        Kind::User,
+                        &subject,
+                        "a link sets no password for an administrator of this cluster",
+                    );
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    self.findings.add(Kind::User, &subject, &format!("the password is not copied: {}", error.limit))
+                }
+            }
+        }
+        // Unless ACLs single it out, the peer's login here looks like any other user.
+        let knows_logins = !access.authorizer.is_open && !self.protected.contains(&Principal::everyone());
+        let local = access.credentials.iter().filter(|(user, _)| self.is_copied(user));
+        let local =
+            local.flat_map(|(user, all)| all.iter().map(move |one| ((user.to_owned(), one.mechanism()), knows_logins)));
+        let remove = surplus(seen, listed, local, catalog.credentials_missing.is_empty()).into_iter().map(
+            |(user, mechanism)| wire::Credential { user, mechanism: mechanism.name().to_owned(), ..Default::default() },
+        );
+        let request = wire::AlterUsersRequest { set: bounded(set), remove: bounded(remove) };
+        (request != wire::AlterUsersRequest::default()).then_some(request)
+    }
+
+    /// The ACLs that this cluster should have.
+    fn listed_acls(&mut self) -> BTreeSet<Acl> {
+        let (mut listed, catalog, authorizer) = (BTreeSet::new(), self.catalog, &self.image.access.authorizer);
+        for given in &catalog.acls {
+            let acl = match convert::acl(given) {
+                Ok(acl) if acls::concerns(self.terms, &acl) && !authorizer.super_users.contains(&acl.principal) => acl,
+                Ok(_) => continue,
+                Err(error) => {
+                    let subject = format!("an ACL of {} on {} {}", given.principal, given.resource, given.name);
+                    self.findings.add(Kind::Acl, &subject, &format!("Seawall has none like it: {}", error.message));
+                    continue;
+                }
+            };
+            let ((fit, taken), is_protected) = (acls::narrow(self.terms, &acl), self.is_protected(&acl));
+            let finding = match fit {
+                Fit::Outside if acl.pattern.resource == ResourceType::Cluster => {
+                    Some((Kind::Acl, "a link gives no rights on this cluster"))
+                }
+                Fit::Outside => Some((Kind::OutsideAcl, "it is not copied, because its resources are not in the link")),
+                _ if is_protected => Some((Kind::Acl, "a link changes no rights of an administrator of this cluster")),
+                Fit::Inside => None,
+                Fit::Narrowed => Some((Kind::OutsideAcl, "it is copied only for the resources that are in the link")),
+                Fit::Inexact if acl.effect == Effect::Deny => {
+                    Some((Kind::OutsideAcl, "here it also holds for topics that the link leaves out"))
+                }
+                Fit::Inexact => {
+                    Some((Kind::Acl, "it is not copied in full, because it would cover excluded or internal topics"))
+                }
+            };
+            if let Some((kind, what)) = finding.filter(|_| !authorizer.acls.contains(&acl)) {
+                self.findings.add(kind, &acls::describe(&acl), what);
+            }
+            listed.extend(taken.into_iter().filter(|_| !is_protected));
+        }
+        listed
+    }
+
+    fn acls(&mut self, seen: &mut BTreeSet<Acl>) -> Option<wire::AlterAclsRequest> {
+        let listed = self.listed_acls();
+        // A former owner has the wide ACLs whose narrowed forms come back to it. Those would outlive them if they were added.
+        let (mut in_effect, mut local) = (BTreeSet::new(), Vec::new());
+        for acl in self.image.access.authorizer.acls.iter().filter(|acl| !self.is_protected(acl)) {
+            let (fit, taken) = acls::narrow(self.terms, &acl);
+            if taken.contains(&acl) {
+                local.push((acl, fit == Fit::Inside));
+            }
+            in_effect.extend(taken);
+        }
+        let mut add: Vec<Acl> = listed.difference(&in_effect).cloned().collect();
+        let mut remove = surplus(seen, listed, local.into_iter(), self.catalog.acls_missing.is_empty());
+        // If this takes several rounds, nobody gets more in between than before or after.
+        let narrows =
+            add.iter().any(|acl| acl.effect == Effect::Deny) || remove.iter().any(|acl| acl.effect == Effect::Allow);
+        if narrows && add.len().max(remove.len()) > ACCESS_CHANGES_MAX {
+            add.retain(|acl| acl.effect == Effect::Deny);
+            remove.retain(|acl| acl.effect == Effect::Allow);
+        }
+        let (add, remove) = (bounded(add.iter().map(wire::Acl::from)), bounded(remove.into_iter().map(exactly)));
+        (!add.is_empty() || !remove.is_empty()).then_some(wire::AlterAclsRequest { add, remove, validate_only: false })
+    }
+
+    fn is_of_link(&self, entity: &Entity) -> bool {
+        matches!(&entity.user, Some(Name::Only(user)) if self.is_copied(user))
+    }
+
+    fn quotas(&mut self, seen: &mut BTreeSet<(Entity, QuotaKind)>) -> Option<wire::AlterQuotasRequest> {
+        let (quotas, catalog) = (&self.image.access.quotas, self.catalog);
+        let (mut listed, mut set) = (BTreeSet::new(), Vec::new());
+        for given in &catalog.quotas {
+            let read = convert::quota_key(given).map_err(|error| error.message).and_then(|(entity, kind)| {
+                entity.check(kind, given.value).map(|()| (entity, kind)).map_err(|error| error.to_string())
+            });
+            match read {
+                Ok((entity, kind)) if self.is_of_link(&entity) => {
+                    let differs = quotas.get(&entity, kind) != Some(given.value);
+                    if listed.insert((entity, kind)) && differs {
+                        set.push(given.clone());
+                    }
+                }
+                Ok((entity, kind)) if quotas.get(&entity, kind).is_some() => {}
+                Ok(_) => self.findings.add(
+                    Kind::OutsideQuota,
+                    &describe_quota(given),
+                    "only quotas of the link's users are copied",
+                ),
+                Err(reason) => self.findings.add(
+                    Kind::Quota,
+                    &describe_quota(given),
+                    &format!("Seawall has none like it: {reason}"),
+                ),
+            }
+        }
+        let local = quotas
+            .iter()
+            .filter(|(_, entity, _)| self.is_of_link(entity))
+            .map(|(kind, entity, _)| ((entity.clone(), kind), true));
+        let remove = surplus(seen, listed, local, catalog.quotas_missing.is_empty());
+        let (set, remove) =
+            (bounded(set), bounded(remove.iter().map(|(entity, kind)| convert::quota_wire(entity, *kind, 0.0))));
+        (!set.is_empty() || !remove.is_empty()).then_some(wire::AlterQuotasRequest {
+            set,
+            remove,
+            validate_only: false,
+        })
+    }
+
+    fn group_configs(&mut self, seen: &mut BTreeSet<(String, &'static str)>) -> Vec<wire::AlterConfigsRequest> {
+        let (image, terms, catalog) = (self.image, self.terms, self.catalog);
+        let mut listed = BTreeSet::new();
+        let mut requests: BTreeMap<String, wire::AlterConfigsRequest> = BTreeMap::new();
+        for given in catalog.group_configs.iter().filter(|given| terms.groups.matches(&given.group)) {
+            for wire::ConfigEntry { key, value } in &given.configs {
+                match group_value(image, &given.group, key, value) {
+                    Ok((key, value)) => {
+                        let differs = image.group_configs.get(&given.group, key) != Some(value.as_str());
+                        if listed.insert((given.group.clone(), key)) && differs {
+                            requests.entry(given.group.clone()).or_default().set.push(entry(key, &value));
+                        }
+                    }
+                    Err(reason) => self.findings.add(Kind::GroupConfig, &format!("group {}", given.group), &reason),
+                }
+            }
+        }
+        let local = image.group_configs.groups().filter(|group| terms.groups.matches(group)).flat_map(|group| {
+            let own = GROUP_SCHEMA.iter().filter(move |known| image.group_configs.get(group, known.key).is_some());
+            own.map(move |known| ((group.to_owned(), known.key), true))
+        });
+        for (group, key) in surplus(seen, listed, local, true) {
+            requests.entry(group).or_default().unset.push(key.to_owned());
+        }
+        let kind = i32::from(wire::ResourceKind::ResourceGroup);
+        bounded(requests.into_iter().map(|(name, request)| wire::AlterConfigsRequest { kind, name, ..request }))
+    }
+}
+
+/// A config of a group as this cluster would store it, or why it does not accept it.
+fn group_value(image: &MetadataImage, group: &str, key: &str, value: &str) -> Result<(&'static str, String), String> {
+    let known =
+        group_definition(key).map_err(|_| format!("Seawall has no config {key}, which is {value} at the source"))?;
+    let value = known.normalized(value);
+    let checked = check_group_id(group)
+        .and_then(|()| check_group_value(key, &value))
+        .and_then(|()| check_group_bounds(image, key, &value));
+    checked.map(|()| (known.key, value)).map_err(|error| error.message)
+}
+
+/// The filter that selects this ACL and no other.
+fn exactly(acl: Acl) -> wire::AclFilter {
+    wire::AclFilter::from(&AclFilter {
+        resource: Some(acl.pattern.resource),
+        matching: NameMatch::SamePatternOf(acl.pattern.kind),
+        name: Some(acl.pattern.name),
+        principal: Some(acl.principal),
+        host: Some(acl.host),
+        operation: Some(acl.operation),
+        effect: Some(acl.effect),
+    })
+}
+
+fn describe_quota(quota: &wire::Quota) -> String {
+    let wire::QuotaEntity { user, client_id, address } = quota.entity.clone().unwrap_or_default();
+    let part = |(what, name): (&str, Option<String>)| {
+        name.map(|name| if name.is_empty() { format!("every {what}") } else { format!("{what} {name}") })
+    };
+    let parts: Vec<String> =
+        [("user", user), ("client id", client_id), ("address", address)].into_iter().filter_map(part).collect();
+    format!("{} of {}", quota.kind, parts.join(" and "))
+}

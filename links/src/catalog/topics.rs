@@ -1,0 +1,149 @@
+//! The difference between the topics of a catalog and those of the mirror.
+//!
+//! A mirror topic is deleted only if the source names its id as deleted, or has another topic under its name. Mere absence deletes
+//! nothing, because a lost ACL looks the same. A topic outside the link is never touched.
+
+use super::configs::{self, Round};
+use super::findings::{Findings, Kind};
+use crate::limits::MIRROR_TOPIC_PARTITIONS_MAX;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::names;
+use protocol::metadata::topics::Topic;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::admin::v1::change_link_request::Change;
+use protocol::rpc::pb::admin::v1::{DeleteMirror, MirrorTopic};
+use protocol::rpc::pb::link::v1::{Catalog, CatalogTopic};
+use std::collections::BTreeSet;
+
+/// The id of a topic that can be mirrored, or why it cannot.
+fn check(topic: &CatalogTopic) -> Result<TopicId, String> {
+    names::check(&topic.name).map_err(|error| error.message)?;
+    let id = topic_id(&topic.topic_id).ok().filter(|id| !id.0.is_nil()).ok_or("the source gives it no id")?;
+    let count = topic.leader_epochs.len();
+    if !(1..=MIRROR_TOPIC_PARTITIONS_MAX).contains(&count) {
+        return Err(format!("it has {count} partitions, allowed: 1 to {MIRROR_TOPIC_PARTITIONS_MAX}"));
+    }
+    let most = LINKED_EPOCH_MAX - LINK_EPOCH_GAP;
+    match topic.leader_epochs.iter().find(|epoch| **epoch > most) {
+        Some(epoch) => Err(format!("it has leader epoch {epoch}, allowed: at most {most}")),
+        None => Ok(id),
+    }
+}
+
+/// The topics of a catalog that the terms select and that can be mirrored. The source may know other terms than this cluster.
+pub(crate) fn usable<'c>(
+    terms: &Terms,
+    catalog: &'c Catalog,
+    findings: &mut Findings,
+) -> Vec<(TopicId, &'c CatalogTopic)> {
+    let (mut ids, mut names, mut found) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for topic in catalog.topics.iter().filter(|topic| terms.selects_topic(&topic.name)) {
+        let reason = match check(topic) {
+            Ok(id) if ids.insert(id) && names.insert(&topic.name) => {
+                found.push((id, topic));
+                continue;
+            }
+            Ok(_) => "the source lists its name or id twice".to_owned(),
+            Err(reason) => reason,
+        };
+        findings.add(Kind::UnusableTopic, &format!("topic {}", topic.name), &reason);
+    }
+    found
+}
+
+/// Finds what a link that does not exist yet could not copy of these topics.
+pub(crate) fn judge(
+    image: &MetadataImage,
+    terms: &Terms,
+    topics: &[(TopicId, &CatalogTopic)],
+    findings: &mut Findings,
+) {
+    for local in image.topics.iter().filter(|local| local.is_live() && terms.selects_topic(&local.name)) {
+        let what = "this cluster has a topic of that name, and a link never adopts one";
+        findings.add(Kind::Clash, &format!("topic {}", local.name), what);
+    }
+    for (id, topic) in topics {
+        if let Some(local) = image.topics.get(*id).filter(|local| local.is_live() && !terms.selects_topic(&local.name))
+        {
+            note_same_id(local, topic, findings);
+        }
+        configs::read(*id, topic, findings);
+    }
+}
+
+fn note_same_id(local: &Topic, topic: &CatalogTopic, findings: &mut Findings) {
+    let what =
+        format!("it is not copied, because topic {} of this cluster has its id and is not in the link", local.name);
+    findings.add(Kind::Clash, &format!("topic {}", topic.name), &what);
+}
+
+/// The changes that bring the link's topics in line with the catalog.
+pub(super) fn changes(
+    image: &MetadataImage,
+    link: &Link,
+    catalog: &Catalog,
+    round: &mut Round,
+    findings: &mut Findings,
+) -> Vec<Change> {
+    let is_linked = |topic: &Topic| image.links.of_topic(topic.id).is_some_and(|own| own.id == link.id);
+    let (mut changes, mut replaced) = (Vec::new(), BTreeSet::new());
+    for (id, topic) in usable(&link.terms, catalog, findings) {
+        let namesake = image.topics.by_name(&topic.name).filter(|local| local.id != id);
+        match (namesake, image.topics.get(id).filter(|local| local.is_live() && !is_linked(local))) {
+            (Some(local), _) if !is_linked(local) => {
+                let what = "it is not copied, because this cluster has another topic of that name";
+                findings.add(Kind::Clash, &format!("topic {}", topic.name), what);
+            }
+            (_, Some(local)) => note_same_id(local, topic, findings),
+            // It was created anew. The new one is mirrored once the name is free.
+            (Some(local), None) => _ = replaced.insert(local.id),
+            (None, None) => changes.extend(mirror(image, (id, topic), round, findings)),
+        }
+    }
+    let listed: BTreeSet<TopicId> = catalog.topics.iter().filter_map(|topic| topic_id(&topic.topic_id).ok()).collect();
+    let deleted: BTreeSet<TopicId> = catalog.deleted_topics.iter().filter_map(|id| topic_id(id).ok()).collect();
+    for local in image.links.topics_of(link.id).filter_map(|id| image.topics.get(id)) {
+        if replaced.contains(&local.id) || (deleted.contains(&local.id) && !listed.contains(&local.id)) {
+            changes.push(Change::DeleteMirror(DeleteMirror { topic_id: topic_id_bytes(local.id) }));
+        } else if !listed.contains(&local.id) {
+            findings.add(Kind::MissingTopic, &format!("topic {}", local.name), "the source does not list it");
+        }
+    }
+    let was_mirrored =
+        |topic: &&Topic| image.links.foreign_log(TopicPartition { topic: topic.id, partition: 0 }).own_from.0 > 0;
+    let kept = image.topics.deleted().filter(|topic| topic.is_restorable() && link.terms.selects_topic(&topic.name));
+    for topic in kept.filter(was_mirrored) {
+        round.note_delay(|| {
+            format!("topic {} ({}) is deleted, and its copy can still be restored", topic.name, topic.id)
+        });
+    }
+    changes
+}
+
+/// None: the mirror topic is as it should be.
+fn mirror(
+    image: &MetadataImage,
+    (id, topic): (TopicId, &CatalogTopic),
+    round: &mut Round,
+    findings: &mut Findings,
+) -> Option<Change> {
+    let local = image.topics.get(id).filter(|local| local.is_live() || local.is_restorable());
+    let configs = round.changes(image, (id, topic), local.is_some(), findings);
+    let (here, there) = (local.map_or(0, |local| local.partitions.len()), topic.leader_epochs.len());
+    if here > there {
+        let what = format!("the source has {there} partitions, and this cluster has {here}");
+        findings.add(Kind::MissingTopic, &format!("topic {}", topic.name), &what);
+    }
+    // A partition that does not exist yet has no gap at all.
+    let lacks_gap = (0..).zip(&topic.leader_epochs).any(|(partition, epoch)| {
+        image.links.foreign_log(TopicPartition { topic: id, partition }).raised_for(*epoch).is_some()
+    });
+    let exists = local.is_some_and(|local| local.is_live() && local.name == topic.name);
+    (!exists || lacks_gap || !configs.is_empty()).then(|| {
+        let (name, source_epochs) = (topic.name.clone(), topic.leader_epochs.clone());
+        Change::MirrorTopic(MirrorTopic { topic_id: topic_id_bytes(id), name, source_epochs, configs })
+    })
+}

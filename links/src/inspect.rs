@@ -1,0 +1,216 @@
+//! Checks a link before it is created: the source says what it would give, and the mirror judges what it could take. Neither changes
+//! anything.
+
+use crate::catalog::findings::{Findings, NAME_CLASH, shown};
+use crate::catalog::rights::{Comparison, Seen};
+use crate::catalog::{self, Reader, topics};
+use crate::limits::{FINDINGS_LISTED_MAX, MIRROR_PARTITIONS_MAX, PEER_GAPS_MAX};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::limits::{LINKS_MAX, PEER_CLUSTER_BYTES_MAX};
+use protocol::metadata::features::Feature;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Terms;
+use protocol::metadata::record::ConfigResource;
+use protocol::rpc::links;
+use protocol::rpc::pb::admin::v1::{LinkTerms, MirrorAccess};
+use protocol::rpc::pb::link::v1::{Catalog, Gap, Identity, InspectRequest, InspectResponse};
+use protocol::rpc::pb::links::v1::{CreateLinkRequest, CreateLinkResponse};
+
+/// Who this cluster is.
+pub fn identity(image: &MetadataImage) -> Identity {
+    Identity {
+        cluster_id: catalog::cluster_id(image),
+        is_kafka: false,
+        producer_prefix: image.cluster.producer_prefix().into(),
+    }
+}
+
+fn read_terms(terms: Option<&LinkTerms>) -> Result<Terms, ApiError> {
+    let terms = terms.filter(|terms| !terms.topics.is_empty());
+    links::terms(
+        terms.ok_or_else(|| ApiError::bad(ErrorCode::InvalidRequest, "topics", "empty", "at least one pattern"))?,
+    )
+}
+
+fn warning(kind: &str, subject: &str, message: String) -> Gap {
+    Gap { kind: kind.to_owned(), subject: shown(subject), message, is_blocking: false }
+}
+
+fn blocking(kind: &str, subject: &str, message: String) -> Gap {
+    Gap { is_blocking: true, ..warning(kind, subject, message) }
+}
+
+/// What keeps a new link from existing beside those of this cluster, which the messages call `cluster`.
+fn beside_others(image: &MetadataImage, name: &str, terms: &Terms, cluster: &str) -> Vec<Gap> {
+    let mut gaps = Vec::new();
+    for other in image.links.iter() {
+        if other.name == name {
+            let message = format!("{cluster} has a link of that name. Choose another, or delete that link");
+            gaps.push(blocking(NAME_CLASH, &format!("link {name}"), message));
+        } else if let Some((list, ours, theirs)) = terms.overlap(&other.terms) {
+            let message = format!(
+                "they overlap with {theirs} of link {} in {cluster}. A name can be in one link only",
+                other.name
+            );
+            gaps.push(blocking(NAME_CLASH, &format!("{list} {ours}"), message));
+        }
+    }
+    if image.links.iter().count() >= LINKS_MAX {
+        gaps.push(blocking("limit", "links", format!("{cluster} has {LINKS_MAX} links, and cannot have more")));
+    }
+    gaps
+}
+
+/// Answers a cluster that is about to link to this one. Errors: `InvalidName` and `InvalidRequest` with the field, and
+/// `UnsupportedVersion` if this cluster has not been upgraded.
+pub fn answer(
+    image: &MetadataImage,
+    request: &InspectRequest,
+    reader: &Reader<'_>,
+) -> Result<InspectResponse, ApiError> {
+    let response = InspectResponse { identity: Some(identity(image)), ..InspectResponse::default() };
+    if request.name.is_empty() {
+        return Ok(response);
+    }
+    if !image.cluster.allows(Feature::ClusterLinks) {
+        let limit =
+            format!("{} or more for links: run `seawall cluster upgrade` in the source", Feature::ClusterLinks.since());
+        return Err(ApiError::bad(
+            ErrorCode::UnsupportedVersion,
+            "metadata.version",
+            image.cluster.metadata_version,
+            limit,
+        ));
+    }
+    links::check_name(&request.name)?;
+    let terms = read_terms(request.terms.as_ref())?;
+    let gaps = beside_others(image, &request.name, &terms, "the source");
+    Ok(InspectResponse { catalog: Some(catalog::of_image(image, &terms, None, reader)), gaps, ..response })
+}
+
+/// Judges a new link by the source's answer. Errors: those for bad fields; and, unless it is a dry run, the first blocking gap, as
+/// `LinkClash` if two things have one name and otherwise as `InvalidRequest`.
+pub fn judge(
+    image: &MetadataImage,
+    request: &CreateLinkRequest,
+    inspected: &InspectResponse,
+) -> Result<CreateLinkResponse, ApiError> {
+    links::check_name(&request.name)?;
+    let terms = read_terms(request.terms.as_ref())?;
+    let lacks = |what: &str| {
+        ApiError::new(ErrorCode::PeerRefused, format!("the answer of peer {} lacks {what}", shown(&request.peer)))
+    };
+    let peer = inspected.identity.as_ref().filter(|peer| (1..=PEER_CLUSTER_BYTES_MAX).contains(&peer.cluster_id.len()));
+    let peer = peer.ok_or_else(|| lacks("a cluster id"))?;
+    let mut response = CreateLinkResponse { peer: Some(peer.clone()), ..CreateLinkResponse::default() };
+    if peer.cluster_id == catalog::cluster_id(image) {
+        let message =
+            "it is this cluster itself, which cannot be its own mirror. Check its `bootstrap` setting".to_owned();
+        response.gaps.push(blocking("peer", &format!("peer {}", request.peer), message));
+    } else {
+        let catalog = inspected.catalog.as_ref().ok_or_else(|| lacks("its topics"))?;
+        response.gaps = beside_others(image, &request.name, &terms, "this cluster");
+        response.gaps.extend(of_peer(image, &terms, peer));
+        response.gaps.extend(reported(&inspected.gaps));
+        response.groups = inspected.groups.iter().filter(|group| terms.groups.matches(group)).cloned().collect();
+        judge_catalog(image, &terms, catalog, &mut response);
+    }
+    response.gaps.sort_by_key(|gap| !gap.is_blocking);
+    match response.gaps.first().filter(|gap| gap.is_blocking && !request.dry_run) {
+        Some(first) => Err(refusal(first, response.gaps.iter().filter(|gap| gap.is_blocking).count() - 1)),
+        None => Ok(response),
+    }
+}
+
+fn refusal(gap: &Gap, others: usize) -> ApiError {
+    let code = if gap.kind == NAME_CLASH { ErrorCode::LinkClash } else { ErrorCode::InvalidRequest };
+    let more = if others > 0 { format!(" ({others} more: `seawall link check` lists them)") } else { String::new() };
+    ApiError {
+        message: format!("{}: {}{more}", gap.subject, gap.message),
+        ..ApiError::bad(code, &gap.kind, &gap.subject, &gap.message)
+    }
+}
+
+/// The gaps that the source has found itself. If they are too many, the blocking ones are kept.
+fn reported(gaps: &[Gap]) -> impl Iterator<Item = Gap> {
+    let ordered = gaps.iter().filter(|gap| gap.is_blocking).chain(gaps.iter().filter(|gap| !gap.is_blocking));
+    let kept = ordered.take(PEER_GAPS_MAX).map(|gap| Gap {
+        is_blocking: gap.is_blocking,
+        ..warning(&shown(&gap.kind), &gap.subject, shown(&gap.message))
+    });
+    let unlisted = gaps.len().saturating_sub(PEER_GAPS_MAX);
+    kept.chain(
+        (unlisted > 0)
+            .then(|| warning("limit", &format!("{unlisted} more"), "the source has found further gaps".to_owned())),
+    )
+}
+
+fn of_peer(image: &MetadataImage, terms: &Terms, peer: &Identity) -> Option<Gap> {
+    if peer.is_kafka {
+        let message =
+            "Apache Kafka cannot be made to stop its producers, so the bound could not be enforced. Leave it out";
+        return terms.max_lag_ms.map(|_| blocking("max-lag", "--max-lag", message.to_owned()));
+    }
+    let message = "both clusters have given out ids with this prefix. This one will take another; restart its idempotent and transactional producers before they use the link's topics";
+    let is_same = peer.producer_prefix == u32::from(image.cluster.producer_prefix());
+    is_same.then(|| warning("producer-ids", &format!("prefix {}", peer.producer_prefix), message.to_owned()))
+}
+
+fn judge_catalog(image: &MetadataImage, terms: &Terms, catalog: &Catalog, response: &mut CreateLinkResponse) {
+    let mut findings = Findings::default();
+    let usable = topics::usable(terms, catalog, &mut findings);
+    topics::judge(image, terms, &usable, &mut findings);
+    let access = Comparison::new(image, terms, catalog, &mut findings).changes(&mut Seen::default());
+    let partitions: usize = usable.iter().map(|(_, topic)| topic.leader_epochs.len()).sum();
+    response.topics = usable.iter().map(|(_, topic)| topic.name.clone()).collect();
+    response.topics.sort();
+    response.partitions = partitions as u64;
+    let gaps = &mut response.gaps;
+    gaps.extend(findings.gaps());
+    gaps.extend(access.iter().flat_map(|change| overwritten(image, change).into_iter().take(FINDINGS_LISTED_MAX)));
+    let room = MIRROR_PARTITIONS_MAX.saturating_sub(image.topics.partition_count());
+    if partitions > room {
+        let message = format!("this cluster has room for {room} more, of {MIRROR_PARTITIONS_MAX}. Link fewer topics");
+        gaps.push(blocking("limit", &format!("{partitions} partitions"), message));
+    }
+    if catalog.topics.is_empty() {
+        let message = "no topic of the source matches yet, or the link's login may not describe any".to_owned();
+        gaps.push(warning("topic", &format!("topics {}", terms.topics.0.join(",")), message));
+    }
+    let factor: usize = image.config_number(ConfigResource::Cluster, "default.replication.factor").unwrap_or(1);
+    let brokers = image.brokers.iter().count();
+    if brokers < factor {
+        let message = format!(
+            "it is {factor}, and this cluster has {brokers} brokers, so no mirror topic can be created. Add brokers, or lower it"
+        );
+        gaps.push(warning("replication", "default.replication.factor", message));
+    }
+}
+
+/// What this cluster has set up itself and would lose to the link.
+fn overwritten(image: &MetadataImage, change: &MirrorAccess) -> Vec<Gap> {
+    let gap = |kind: &str, subject: String, fate: &str| {
+        warning(
+            kind,
+            &subject,
+            format!("this cluster has it, and the link will {fate}. Narrow the link's patterns to keep it"),
+        )
+    };
+    let (removal, mut gaps) = ("remove it, because the source lacks it", Vec::new());
+    if let Some(users) = &change.users {
+        let known = users.set.iter().filter(|set| !image.access.credentials.of(&set.user).is_empty());
+        gaps.extend(
+            known.map(|set| gap("user", format!("the password of {}", set.user), "replace it with the source's")),
+        );
+        gaps.extend(users.remove.iter().map(|old| gap("user", format!("the password of {}", old.user), removal)));
+    }
+    for old in change.acls.iter().flat_map(|acls| &acls.remove) {
+        let subject = format!("{} {} {} on {} {}", old.effect, old.principal, old.operation, old.resource, old.name);
+        gaps.push(gap("acl", subject, removal));
+    }
+    for old in change.quotas.iter().flat_map(|quotas| &quotas.remove) {
+        let user = old.entity.as_ref().and_then(|entity| entity.user.as_deref()).unwrap_or_default();
+        gaps.push(gap("quota", format!("{} of user {user}", old.kind), removal));
+    }
+    gaps
+}
