@@ -233,3 +233,6 @@ fn expect_all(topic: &str, partitions: u32, is_covered: impl Fn(u32) -> bool) ->
 fn not_covered(topic: &str, partition: u32) -> CutError {
     CutError::NotCovered { topic: topic.to_owned(), partition }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,6 +2,7 @@
 
 pub(crate) mod fake_cluster;
 mod fake_log;
+mod links;
 mod transactions;
 
 use crate::core::Answer;

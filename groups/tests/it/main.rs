@@ -2,6 +2,7 @@
 
 mod classic;
 mod consumer;
+mod links;
 mod migration;
 mod offsets;
 mod patterns;

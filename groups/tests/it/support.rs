@@ -164,6 +164,7 @@ answers! {
     Describe: DescribeGroupsResponseDescribedGroup;
     DescribeConsumer: ConsumerGroupDescribeResponseDescribedGroup;
     List: Vec<ListedGroup>;
+    Link: Result<groups::LinkResponse, groups::LinkRefusal>;
 }
 
 impl Answer for KafkaError {
@@ -184,7 +185,9 @@ pub(crate) fn promises_nothing(response: &Response) -> bool {
         Response::Commit(response) => {
             response.topics.iter().flat_map(|topic| &topic.partitions).all(|partition| partition.error_code != 0)
         }
-        Response::CommitInTransaction(response) => response.is_err(),
+        Response::CommitInTransaction(Ok(response)) => {
+            response.topics.iter().flat_map(|topic| &topic.partitions).all(|partition| partition.error_code != 0)
+        }
         Response::EndTransaction(outcome) => *outcome != KafkaError::None,
         _ => true,
     }

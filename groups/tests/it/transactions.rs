@@ -8,7 +8,7 @@ use kafka::messages::*;
 const UNSTABLE: i16 = 88;
 
 /// A request of producer 7 to commit an offset for partition 0 of `events`.
-fn request(epoch: i16, offset: i64) -> TxnOffsetCommitRequest {
+pub(crate) fn request(epoch: i16, offset: i64) -> TxnOffsetCommitRequest {
     let partition = TxnOffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
     let topic =
         TxnOffsetCommitRequestTopic { name: "events".into(), partitions: vec![partition], ..Default::default() };
@@ -23,12 +23,12 @@ fn request(epoch: i16, offset: i64) -> TxnOffsetCommitRequest {
 }
 
 /// The marker of a coordinator under `transaction.version` 1.
-fn marker(epoch: i16, coordinator_epoch: i32, commit: bool) -> Marker {
+pub(crate) fn marker(epoch: i16, coordinator_epoch: i32, commit: bool) -> Marker {
     Marker { producer: 7, epoch, coordinator_epoch, commit, bumps_epoch: false }
 }
 
 impl World {
-    fn send_offsets(
+    pub(crate) fn send_offsets(
         &mut self,
         request: TxnOffsetCommitRequest,
         confirmation: Option<Confirmation>,
@@ -39,7 +39,7 @@ impl World {
     }
 
     /// Commits an offset in a transaction that its coordinator confirms whenever it is asked.
-    fn transact(&mut self, epoch: i16, offset: i64) {
+    pub(crate) fn transact(&mut self, epoch: i16, offset: i64) {
         let mut sent = self.send_offsets(request(epoch, offset), None);
         if let Err(needed) = sent {
             sent = self.send_offsets(request(epoch, offset), Some(needed));
@@ -47,7 +47,7 @@ impl World {
         assert_eq!(sent, Ok(0));
     }
 
-    fn end(&mut self, marker: Marker) -> KafkaError {
+    pub(crate) fn end(&mut self, marker: Marker) -> KafkaError {
         self.ask(0, Request::EndTransaction(marker))
     }
 

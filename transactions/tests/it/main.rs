@@ -1,6 +1,8 @@
 //! A coordinator with its log and a clock, all in memory. Each test tells what clients see.
 
 mod ending;
+mod holds;
+mod links;
 mod operators;
 mod producers;
 mod simulation;

@@ -37,7 +37,11 @@ answers! {
     Describe: DescribeTransactionsResponseTransactionState;
     List: ListTransactionsResponse;
     Abort: kafka::error::KafkaError;
+    Link: Linked;
 }
+
+/// The answer to what a cut or a link has asked.
+pub(crate) type Linked = Result<transactions::LinkResponse, transactions::LinkRefusal>;
 
 /// Markers that a coordinator wants to have written.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,0 +1,155 @@
+//! Cuts, imports, gates and markers of a link that has topic `t10`, and the groups and transactional ids that begin with `shop`.
+
+use bytes::Bytes;
+use engine::testing::{at, groups_topic, led_by};
+use groups::{Coordinator, Now, RequestId};
+use kafka::error::KafkaError;
+use protocol::error::ErrorCode;
+use protocol::ids::{LeaderEpoch, LinkId, TopicPartition};
+use protocol::metadata::draft::Fold;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, LinkState, Patterns, Permit, Terms};
+use protocol::metadata::record::{Assignment, Fact, PartitionsCreated};
+use protocol::rpc::convert::{topic_id_bytes, uuid_bytes};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, CutRequest, GroupOffsets, Scope, Step, TransactionalId};
+use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions};
+use std::sync::Arc;
+use transactions::{MarkerId, Partition};
+use uuid::Uuid;
+
+use super::{ME, OTHER, client, commit};
+use crate::cut_step::{CutStep, Work};
+use crate::decider::{Decider, Marks};
+use crate::imports;
+use crate::link_gates::{expect_commit_allowed, expect_group_open, expect_id_open};
+use crate::markers::Markers;
+use crate::topics::ImageTopics;
+
+const LINK: LinkId = LinkId(Uuid::from_u128(77));
+const NOW: Now = Now { mono: 5_000, wall: 1_700_000_000_000 };
+
+/// This broker coordinates all groups, in one partition.
+fn linked(state: LinkState) -> MetadataImage {
+    let (mut image, shop) = (led_by(ME, 1), Patterns(vec!["shop*".into()]));
+    let (topics, max_lag_ms) = (Patterns(vec!["t10".into()]), Some(1_000));
+    let terms = Terms { topics, groups: shop.clone(), transactional_ids: shop, max_lag_ms, ..Terms::default() };
+    let link = Link { id: LINK, name: "dr".into(), terms, turn: 1, is_mirrored: true, ..Link::default() };
+    image.fold(&Fact::LinkSet(Link { state: LinkState::Owning, step: 1, ..link.clone() }));
+    image.fold(&Fact::LinkSet(Link { state, step: 2, ..link }));
+    image
+}
+
+fn coordinator(image: &MetadataImage) -> Coordinator {
+    let mut coordinator = Coordinator::new(Coordinator::settings_in(image), 1);
+    coordinator.begin(NOW);
+    coordinator
+}
+
+fn ask(coordinator: &mut Coordinator, image: &MetadataImage, request: groups::Request) -> groups::Response {
+    let topics = ImageTopics(Arc::new(image.clone()));
+    match coordinator.handle(RequestId(1), &client(), request, &topics, NOW).pop() {
+        Some(groups::Effect::Reply(_, response)) => response,
+        other => panic!("{other:?} is no answer"),
+    }
+}
+
+fn step(image: &MetadataImage, step: Step) -> CutStep {
+    let scope = Scope { holder: uuid_bytes(LINK.0), groups: vec!["shop*".into()], transactional_ids: Vec::new() };
+    CutStep::new(image, ME, &CutRequest { id: 7, scope: Some(scope), step: step.into(), hold_ms: 100 }).unwrap()
+}
+
+fn offsets_in_cut(coordinator: &mut Coordinator, image: &MetadataImage) -> Vec<GroupOffsets> {
+    let mut step = step(image, Step::Offsets);
+    let Work::Groups(partitions, request) = step.work() else { panic!("no group is asked") };
+    step.groups_answered(partitions[0], Ok(ask(coordinator, image, request)));
+    let response = step.finish(image).unwrap();
+    assert_eq!(response.coordinators.len(), 1);
+    response.groups
+}
+
+#[test]
+fn offsets_travel_from_the_owner_to_the_mirror_unchanged() {
+    let (owning, mirroring) = (linked(LinkState::Owning), linked(LinkState::Mirroring));
+    let (mut owner, mut mirror) = (coordinator(&owning), coordinator(&mirroring));
+    for group in ["shop.cart", "local"] {
+        ask(&mut owner, &owning, commit(group, 42, "note"));
+    }
+    let groups = offsets_in_cut(&mut owner, &owning);
+    assert_eq!((groups.len(), groups[0].group.as_str(), groups[0].offsets[0].offset), (1, "shop.cart", 42));
+    let import = ImportOffsets { groups: groups.clone(), partitions: vec![0], asked_at: 1 };
+    for (at, request) in imports::offsets(&mirroring, ME, (LINK, 0), import).unwrap() {
+        assert_eq!(imports::offsets_answered(at, Ok(ask(&mut mirror, &mirroring, request))), Ok(()));
+    }
+    assert_eq!(offsets_in_cut(&mut mirror, &mirroring), groups);
+}
+
+#[test]
+fn a_broker_gives_no_answer_if_a_coordinator_fails_or_a_partition_has_appeared_meanwhile() {
+    let image = linked(LinkState::Owning);
+    let mut loading = step(&image, Step::Offsets);
+    let first = TopicPartition { topic: groups_topic(), partition: 0 };
+    loading.groups_answered(first, Err(KafkaError::CoordinatorLoadInProgress));
+    assert_eq!(loading.finish(&image).unwrap_err().code, ErrorCode::CoordinatorLoading);
+    let mut newer = image.clone();
+    newer.batch_no.0 += 1;
+    assert_eq!(step(&image, Step::Ends).finish(&newer).map(|response| response.batch_no), Ok(image.batch_no.0));
+    let assignment = Assignment { replicas: vec![ME], isr: vec![ME], leader: Some(ME), ..Assignment::default() };
+    let (topic, assignments) = (at(10, 0).topic, vec![assignment]);
+    newer.fold(&Fact::PartitionsCreated(PartitionsCreated { topic, first: 3, assignments }));
+    assert!(step(&image, Step::Ends).finish(&newer).is_err());
+}
+
+#[test]
+fn an_import_is_refused_as_a_whole() {
+    let sound = CommittedOffset { topic_id: topic_id_bytes(at(10, 0).topic), ..Default::default() };
+    let refusal = |state, me, partition, offset: &CommittedOffset| {
+        let groups = vec![GroupOffsets { group: "shop".into(), offsets: vec![offset.clone()] }];
+        let import = ImportOffsets { groups, partitions: vec![partition], asked_at: 1 };
+        imports::offsets(&linked(state), me, (LINK, 0), import).err().map(|error| error.code)
+    };
+    assert_eq!(refusal(LinkState::Mirroring, ME, 0, &sound), None);
+    assert_eq!(refusal(LinkState::Draining, ME, 0, &sound), Some(ErrorCode::WrongLinkState));
+    assert_eq!(refusal(LinkState::Mirroring, OTHER, 0, &sound), Some(ErrorCode::NotCoordinator));
+    assert_eq!(refusal(LinkState::Mirroring, ME, 1, &sound), Some(ErrorCode::NotCoordinator));
+    for bad in [
+        CommittedOffset { topic_id: Bytes::from_static(b"short"), ..sound.clone() },
+        CommittedOffset { partition: u32::MAX, ..sound.clone() },
+        CommittedOffset { metadata: "x".repeat(40_000), ..sound.clone() },
+    ] {
+        assert_eq!(refusal(LinkState::Mirroring, ME, 0, &bad), Some(ErrorCode::InvalidRequest));
+    }
+    let ids = vec![TransactionalId { id: "shop".into(), record_value: Bytes::from_static(b"damaged") }];
+    let import = ImportTransactions { ids, partitions: Vec::new() };
+    let refused = imports::transactions(&linked(LinkState::TakingOver), ME, LINK, import).unwrap_err();
+    assert_eq!((refused.code, refused.value.as_str()), (ErrorCode::InvalidRequest, "shop"));
+}
+
+#[test]
+fn refusals_name_the_link() {
+    let refused = expect_group_open(&linked(LinkState::Mirroring), "shop.cart").unwrap_err();
+    assert_eq!(refused.code, ErrorCode::ReadOnlyMirror);
+    assert_eq!(refused.message, "group shop.cart belongs to link dr, which the other cluster owns");
+    assert_eq!(expect_id_open(&linked(LinkState::Closed), "shop.pay").unwrap_err().code, ErrorCode::LinkClosed);
+    assert_eq!(expect_group_open(&linked(LinkState::Mirroring), "local"), Ok(()));
+    let image = linked(LinkState::Owning);
+    assert_eq!(expect_group_open(&image, "shop.cart"), Ok(()), "groups need no permit");
+    let commit = |permit: Option<Permit>, now| {
+        expect_commit_allowed(&image, "local", ["t10"].into_iter(), |_| permit, now).map_err(|error| error.code)
+    };
+    let permit = Some(Permit { turn: 1, confirmed_at: Some(0) });
+    assert_eq!(commit(None, 0), Err(ErrorCode::LinkClosed));
+    assert_eq!((commit(permit, 999), commit(permit, 1_000)), (Ok(()), Err(ErrorCode::LagBoundReached)));
+}
+
+#[test]
+fn markers_count_as_delivered_where_another_cluster_owns_the_partition() {
+    use LinkState::{Closed, Draining, Fenced, Mirroring, Stopping};
+    for (state, sent) in [(Draining, 1), (Closed, 1), (Fenced, 0), (Mirroring, 0), (Stopping, 0)] {
+        let mut markers = Markers::new(LeaderEpoch(3));
+        let id = MarkerId { transactional_id: "local".into(), number: 1 };
+        let partitions = vec![Partition { topic: "t10".into(), index: 0 }];
+        markers.add(Marks { id, producer: 7, epoch: 0, commit: true, transaction_version: 2, partitions });
+        let (calls, delivered) = markers.next(&linked(state), 0);
+        assert_eq!((calls.len(), delivered.len()), (sent, 1 - sent), "{state:?}");
+    }
+}

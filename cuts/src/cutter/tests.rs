@@ -1,0 +1,214 @@
+//! Cuts among brokers that answer from an image. Broker 1 coordinates transactions and 2 groups, both lead `orders`, and 3 leads nothing.
+
+use super::*;
+use protocol::error::ErrorCode;
+use protocol::ids::{BrokerEpoch, TopicId};
+use protocol::metadata::draft::Fold;
+use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
+use protocol::metadata::record::{
+    Assignment, BrokerRef, BrokerRegistered, ClusterFormed, Endpoint, Fact, METADATA_VERSION_MAX, PartitionsCreated,
+    TopicCreated,
+};
+use protocol::rpc::convert::uuid_bytes;
+use protocol::rpc::pb::cuts::v1::GroupOffsets;
+use std::collections::VecDeque;
+use uuid::Uuid;
+
+const LINK: LinkId = LinkId(Uuid::from_u128(77));
+const ORDERS: TopicId = TopicId(Uuid::from_u128(10));
+
+fn register(image: &mut MetadataImage, id: u32) {
+    let (broker, epoch) = (BrokerId(id), BrokerEpoch(id.into()));
+    let endpoint = Endpoint { host: "h".into(), port: 1 };
+    let seen = image.brokers.view(broker);
+    image.fold(&Fact::BrokerRegistered(BrokerRegistered {
+        broker,
+        epoch,
+        process_id: Uuid::from_u128(id.into()),
+        internal: endpoint.clone(),
+        client: endpoint,
+        locality: "eu/dc/r".parse().unwrap(),
+        directories: vec![Uuid::from_u128(id.into())],
+        min_metadata_version: 1,
+        max_metadata_version: METADATA_VERSION_MAX,
+        seen,
+        proof_admissible: false,
+    }));
+    image.fold(&Fact::BrokerProved(BrokerRef { broker, epoch }));
+    image.fold(&Fact::BrokerUnfenced(BrokerRef { broker, epoch }));
+}
+
+fn add_partitions(image: &mut MetadataImage, topic: TopicId, first: u32, leaders: &[u32]) {
+    let assignment = |leader: &u32| {
+        let replicas = vec![BrokerId(*leader)];
+        Assignment { isr: replicas.clone(), replicas, leader: Some(BrokerId(*leader)), ..Assignment::default() }
+    };
+    let assignments = leaders.iter().map(assignment).collect();
+    image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic, first, assignments }));
+}
+
+fn create(image: &mut MetadataImage, number: u128, name: &str, leaders: &[u32]) {
+    let (topic, name) = (TopicId(Uuid::from_u128(number)), name.to_owned());
+    image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
+    add_partitions(image, topic, 0, leaders);
+}
+
+/// Before any client has needed a coordinator.
+fn new_cluster() -> MetadataImage {
+    let (mut image, metadata_version) = (MetadataImage::default(), METADATA_VERSION_MAX);
+    image.fold(&Fact::ClusterFormed(ClusterFormed {
+        cluster_id: Uuid::from_u128(9),
+        incarnation: 1,
+        metadata_version,
+    }));
+    (1..=3).for_each(|id| register(&mut image, id));
+    create(&mut image, 10, "orders", &[1, 2]);
+    let terms = Terms { topics: Patterns(vec!["orders".into()]), ..Terms::default() };
+    let (name, state) = ("dr".to_owned(), LinkState::Owning);
+    image.fold(&Fact::LinkSet(Link { id: LINK, name, terms, state, turn: 1, step: 1, ..Link::default() }));
+    image
+}
+
+fn cluster() -> MetadataImage {
+    let mut image = new_cluster();
+    create(&mut image, 50, OFFSETS_TOPIC, &[2, 2]);
+    create(&mut image, 51, TRANSACTIONS_TOPIC, &[1, 1]);
+    image
+}
+
+fn scope() -> Scope {
+    Scope { holder: uuid_bytes(LINK.0), groups: vec!["*".into()], transactional_ids: Vec::new() }
+}
+
+fn response(image: &MetadataImage, me: BrokerId, step: Step) -> CutResponse {
+    let led = |name: &str| -> Vec<u32> {
+        let partitions = image.topics.by_name(name).into_iter().flat_map(|topic| (0..).zip(topic.partitions.iter()));
+        partitions.filter(|(_, state)| state.leader == Some(me)).map(|(number, _)| number).collect()
+    };
+    let coordinated = |name: &str| -> Vec<Coordinated> {
+        led(name).into_iter().map(|partition| Coordinated { partition, leader_epoch: 4 }).collect()
+    };
+    let extent = Extent::of(image, LINK).fingerprint();
+    let mut response = CutResponse { batch_no: 100 - u64::from(me.0), extent, ..Default::default() };
+    match step {
+        Step::Hold => (response.coordinators, response.open_transactions) = (coordinated(TRANSACTIONS_TOPIC), 3),
+        Step::Offsets => {
+            response.coordinators = coordinated(OFFSETS_TOPIC);
+            response.groups = vec![GroupOffsets { group: "g".into(), offsets: Vec::new() }];
+        }
+        Step::Ends => {
+            let end = |partition: u32| PartitionEnd { partition, high_watermark: me.0.into(), ..Default::default() };
+            let partitions = led("orders").into_iter().map(end).collect();
+            response.topics = vec![TopicEnds { topic_id: topic_id_bytes(ORDERS), partitions }];
+        }
+        Step::Release | Step::Unspecified => response.coordinators = coordinated(TRANSACTIONS_TOPIC),
+    }
+    response
+}
+
+/// Takes a cut in which each answer takes `pause_ms`, and passes through `change`. Returns who was asked for what, and the outcome.
+fn take(
+    image: &MetadataImage,
+    pause_ms: Millis,
+    change: impl Fn(Step, u32, CutResponse) -> Result<CutResponse, ApiError>,
+) -> (Vec<(Step, u32)>, Result<Cut, CutError>) {
+    let (mut cutter, asks) = Cutter::begin(7, scope(), image, 0).unwrap();
+    let (mut open, mut asked, mut now) = (VecDeque::from(asks), Vec::new(), 0);
+    loop {
+        let (to, request) = open.pop_front().expect("there is an ask or an outcome");
+        asked.push((request.step(), to.0));
+        now += pause_ms;
+        let answer = change(request.step(), to.0, response(image, to, request.step()));
+        let progress = cutter.answered(to, answer, image, now);
+        assert!(open.is_empty() || progress.asks.is_empty() && progress.outcome.is_none(), "a step is still open");
+        open.extend(progress.asks);
+        if let Some(outcome) = progress.outcome {
+            return (asked, outcome);
+        }
+    }
+}
+
+const STEPS: [(Step, u32); 6] =
+    [(Step::Hold, 1), (Step::Offsets, 2), (Step::Ends, 1), (Step::Ends, 2), (Step::Ends, 3), (Step::Release, 1)];
+
+#[test]
+fn each_step_waits_for_the_one_before_and_every_broker_takes_part() {
+    let (asked, cut) = take(&cluster(), 1, |_, _, response| Ok(response));
+    let cut = cut.unwrap();
+    assert_eq!(asked, STEPS);
+    assert_eq!((cut.id, cut.is_atomic, cut.batch_no, cut.open_transactions, cut.groups.len()), (7, true, 97, 3, 1));
+    let ends: Vec<_> = cut.topics[0].partitions.iter().map(|end| (end.partition, end.high_watermark)).collect();
+    assert_eq!(ends, [(0, 1), (1, 2)]);
+}
+
+#[test]
+fn a_cut_is_discarded_if_a_coordinator_has_moved_during_the_hold() {
+    let (_, outcome) = take(&cluster(), 1, |step, _, mut response| {
+        if step == Step::Release {
+            response.coordinators[1].leader_epoch += 1;
+        }
+        Ok(response)
+    });
+    assert_eq!(outcome, Err(not_covered(TRANSACTIONS_TOPIC, 1)));
+}
+
+#[test]
+fn a_cut_is_discarded_unless_it_covers_every_partition() {
+    for (short, topic) in [
+        (Step::Hold, TRANSACTIONS_TOPIC),
+        (Step::Offsets, OFFSETS_TOPIC),
+        (Step::Ends, "orders"),
+        (Step::Release, TRANSACTIONS_TOPIC),
+    ] {
+        let (_, outcome) = take(&cluster(), 1, |step, _, mut response| {
+            if step == short {
+                response.coordinators.retain(|coordinated| coordinated.partition != 1);
+                response.topics.iter_mut().for_each(|topic| topic.partitions.retain(|end| end.partition != 1));
+            }
+            Ok(response)
+        });
+        assert_eq!(outcome, Err(not_covered(topic, 1)), "{short:?}");
+    }
+}
+
+#[test]
+fn commits_are_released_whatever_fails() {
+    for failing in STEPS {
+        let error = ApiError::new(ErrorCode::Timeout, "no answer");
+        let change = |step, to, response| if (step, to) == failing { Err(error.clone()) } else { Ok(response) };
+        let (asked, outcome) = take(&cluster(), 1, change);
+        assert_eq!(asked.last(), Some(&(Step::Release, 1)));
+        assert!(asked.iter().all(|(step, _)| *step <= failing.0 || *step == Step::Release), "{asked:?}");
+        assert_eq!(outcome, Err(CutError::Failed { broker: BrokerId(failing.1), step: failing.0, error }));
+    }
+    let (asked, outcome) = take(&cluster(), Millis::from(HOLD_MS) + 1, |_, _, response| Ok(response));
+    assert_eq!((asked, outcome), (vec![(Step::Hold, 1), (Step::Release, 1)], Err(CutError::TooSlow)));
+}
+
+#[test]
+fn a_cut_is_discarded_if_any_broker_knows_of_a_partition_that_it_lacks() {
+    let (asked, outcome) = take(&new_cluster(), 1, |_, _, response| Ok(response));
+    assert!(asked.iter().all(|(step, _)| *step == Step::Ends) && outcome.is_ok(), "there are no coordinators to ask");
+    let (mut grown, mut with_transactions) = (new_cluster(), new_cluster());
+    add_partitions(&mut grown, ORDERS, 2, &[1]);
+    create(&mut with_transactions, 51, TRANSACTIONS_TOPIC, &[1]);
+    for newer in [grown, with_transactions] {
+        let (_, outcome) = take(&new_cluster(), 1, |step, to, usual| {
+            Ok(if to == 3 { response(&newer, BrokerId(to), step) } else { usual })
+        });
+        assert_eq!(outcome, Err(CutError::ExtentChanged { broker: BrokerId(3) }));
+    }
+}
+
+#[test]
+fn no_commit_is_held_while_a_partition_lacks_a_leader() {
+    let mut image = cluster();
+    image.fold(&Fact::BrokerFenced(BrokerRef { broker: BrokerId(2), epoch: BrokerEpoch(2) }));
+    let error = Cutter::begin(7, scope(), &image, 0).unwrap_err();
+    assert_eq!(error.to_string(), "partition 1 of orders has no leader, like 2 more that the cut needs");
+}
+
+#[test]
+fn brokers_of_every_release_have_the_same_fingerprint() {
+    assert_eq!(Extent::of(&cluster(), LINK).fingerprint(), 0x454d_57e0_203f_142d);
+}

@@ -1,0 +1,176 @@
+//! Groups of a link that has the topic `events`, and the groups that begin with `g`.
+
+use crate::consumer::first_beat;
+use crate::support::*;
+use crate::transactions::{marker, request};
+use groups::{Committed, GroupOffsets, Import, LinkRefusal, LinkRequest, LinkResponse, Request};
+use kafka::error::KafkaError;
+use kafka::messages::*;
+use protocol::ids::{LinkId, TopicId};
+use protocol::metadata::draft::Fold;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
+use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX, TopicCreated};
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+const LINK: LinkId = LinkId(Uuid::from_u128(77));
+const IMPORTED: Linked = Ok(LinkResponse::Imported);
+
+type Linked = Result<LinkResponse, LinkRefusal>;
+
+fn patterns(pattern: &str) -> Patterns {
+    Patterns(vec![pattern.to_owned()])
+}
+
+impl World {
+    /// Changes the state of the link. The coordinator gets no tick.
+    fn link(&mut self, state: LinkState) {
+        let (mut image, metadata_version) = (MetadataImage::default(), METADATA_VERSION_MAX);
+        let (cluster_id, topic, name) = (Uuid::from_u128(9), TopicId(self.topics.id("events")), "events".to_owned());
+        image.fold(&Fact::ClusterFormed(ClusterFormed { cluster_id, incarnation: 1, metadata_version }));
+        image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
+        let terms = Terms { topics: patterns("events"), groups: patterns("g*"), ..Terms::default() };
+        let link = Link { id: LINK, name: "dr".to_owned(), terms, turn: 1, ..Link::default() };
+        image.fold(&Fact::LinkSet(Link { state: LinkState::Owning, step: 1, ..link.clone() }));
+        image.fold(&Fact::LinkSet(Link { state, step: 2, ..link }));
+        self.settings.links = image.links;
+        self.coordinator.configure(self.settings.clone(), self.now());
+    }
+
+    /// Offsets by partition of a topic, as [`commit`] makes them.
+    fn offsets_in(&self, topic: &str, offsets: &[(i32, i64)]) -> GroupOffsets {
+        let committed = |offset: i64| Committed { offset, leader_epoch: 5, metadata: "note".to_owned() };
+        offsets.iter().map(|(partition, offset)| ((self.topics.id(topic), *partition), committed(*offset))).collect()
+    }
+
+    fn import(&mut self, asked_at: u64, groups: &[(&str, &GroupOffsets)]) -> Linked {
+        let groups = groups.iter().map(|(group, offsets)| ((*group).to_owned(), (*offsets).clone())).collect();
+        let import = Import { link: LINK, asked: (1, asked_at), groups, is_complete: true };
+        self.ask(0, Request::Link(LinkRequest::Import(import)))
+    }
+
+    fn reported(&mut self, pattern: &str) -> BTreeMap<String, GroupOffsets> {
+        match self.ask::<Linked>(0, Request::Link(LinkRequest::Offsets(patterns(pattern)))) {
+            Ok(LinkResponse::Offsets(groups)) => groups,
+            other => panic!("{other:?} has no offsets"),
+        }
+    }
+}
+
+fn commit_of(group: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
+    let mut request = OffsetCommitRequest { group_id: group.to_owned(), ..commit("", -1, 0, offset) };
+    request.topics[0].name = topic.to_owned();
+    request
+}
+
+#[test]
+fn no_commit_is_taken_after_a_closed_link_has_reported_its_offsets() {
+    let (mut world, elsewhere) = (World::new(), KafkaError::NotCoordinator.code());
+    let (ids, generation) = world.classic_members(2);
+    assert_eq!(world.commit(8, commit(&ids[0], generation, 0, 3)), 0);
+    world.link(LinkState::Closed);
+    let last = world.reported("g*");
+    assert_eq!(last["g"], world.offsets_in("events", &[(0, 3)]));
+    assert_eq!(world.commit(8, commit(&ids[0], generation, 0, 4)), elsewhere);
+    assert_eq!(world.send_offsets(request(0, 4), None), Ok(elsewhere));
+    assert_eq!(world.beat(&ids[0], generation, None), elsewhere);
+    assert_eq!(world.ask::<JoinGroupResponse>(5, Request::Join(join("", None))).error_code, elsewhere);
+    assert_eq!(world.ask::<KafkaError>(2, Request::Delete("g".to_owned())), KafkaError::NotCoordinator);
+    assert_eq!((world.reported("g*"), world.committed(0).committed_offset), (last, 3));
+    assert_eq!(world.commit(8, commit_of("local", "events", 9)), 0, "other groups may read the link's topics");
+}
+
+#[test]
+fn members_of_either_protocol_are_removed_and_can_join_again_once_the_link_opens() {
+    let mut world = World::new();
+    let (ids, generation) = world.classic_members(2);
+    let joining = world.send(3, Request::Join(join("", None)));
+    world.link(LinkState::Closed);
+    world.pass(0);
+    let refused = world.answer::<JoinGroupResponse>(joining).map(|response| response.error_code);
+    assert_eq!(refused, Some(KafkaError::UnknownMemberId.code()));
+    world.link(LinkState::Owning);
+    world.fail_over();
+    assert_eq!(world.state(), "Empty");
+    assert_eq!(world.beat(&ids[0], generation, None), KafkaError::UnknownMemberId.code());
+    let joined: ConsumerGroupHeartbeatResponse = world.ask(1, Request::ConsumerHeartbeat(first_beat("a")));
+    assert_eq!(joined.error_code, 0);
+    world.link(LinkState::Fenced);
+    world.fail_over();
+    assert_eq!(world.state(), "Empty");
+}
+
+#[test]
+fn a_cut_has_the_committed_offsets_of_its_groups_and_no_pending_ones() {
+    let mut world = World::new();
+    for group in ["f", "g", "g2", "h"] {
+        assert_eq!(world.commit(8, commit_of(group, "events", 3)), 0);
+    }
+    world.transact(0, 10);
+    let committed = world.offsets_in("events", &[(0, 3)]);
+    let expected = ["g", "g2"].map(|group| (group.to_owned(), committed.clone()));
+    assert_eq!(world.reported("g*"), BTreeMap::from(expected));
+    assert_eq!(world.reported("g").len(), 1);
+}
+
+#[test]
+fn pending_offsets_are_dropped_once_the_link_has_another_owner() {
+    for (state, expected) in [(LinkState::Closed, 10), (LinkState::Fenced, -1), (LinkState::Mirroring, -1)] {
+        let mut world = World::new();
+        world.transact(0, 10);
+        world.link(state);
+        assert_eq!(world.end(marker(0, 1, true)), KafkaError::None);
+        assert_eq!(world.committed(0).committed_offset, expected, "{state:?}");
+    }
+}
+
+#[test]
+fn an_import_is_exact_and_appends_only_what_differs() {
+    let mut world = World::new();
+    world.topics.set("other", 1);
+    for (group, topic) in [("g", "events"), ("g", "other"), ("gone", "events"), ("local", "events")] {
+        assert_eq!(world.commit(8, commit_of(group, topic, 3)), 0);
+    }
+    world.link(LinkState::Mirroring);
+    let mut sent = world.offsets_in("events", &[(1, 10), (2, 20), (99, 1)]);
+    sent.extend(world.offsets_in("other", &[(0, 77)]));
+    assert_eq!(world.import(1, &[("g", &sent), ("local", &sent)]), IMPORTED);
+    world.fail_over();
+    let mut expected = world.offsets_in("events", &[(1, 10), (2, 20)]);
+    expected.extend(world.offsets_in("other", &[(0, 3)]));
+    let local = world.offsets_in("events", &[(0, 3)]);
+    assert_eq!(world.reported("*"), BTreeMap::from([("g".to_owned(), expected), ("local".to_owned(), local)]));
+    let records = world.log.len();
+    sent.extend(world.offsets_in("events", &[(1, 9)]));
+    for asked_at in [2, 3] {
+        assert_eq!((world.import(asked_at, &[("g", &sent)]), world.log.len()), (IMPORTED, records + 1));
+    }
+}
+
+#[test]
+fn a_late_import_changes_nothing() {
+    let mut world = World::new();
+    world.link(LinkState::Stopping);
+    let (old, new) = (world.offsets_in("events", &[(0, 1)]), world.offsets_in("events", &[(0, 2)]));
+    assert_eq!(world.import(20, &[("g", &new)]), IMPORTED);
+    assert_eq!(world.import(10, &[("g", &old)]), Err(LinkRefusal::Overtaken));
+    world.link(LinkState::Owning);
+    assert_eq!(world.import(30, &[("g", &old)]), Err(LinkRefusal::NotAMirror));
+    assert_eq!(world.committed(0).committed_offset, 2);
+}
+
+#[test]
+fn imported_offsets_do_not_expire_at_the_mirror_or_right_after_a_failover() {
+    let mut world = World::new();
+    let retention_ms = world.settings.offsets_retention_ms.cast_unsigned();
+    world.link(LinkState::Mirroring);
+    let offsets = world.offsets_in("events", &[(0, 7)]);
+    assert_eq!(world.import(1, &[("g", &offsets)]), IMPORTED);
+    world.pass(3 * retention_ms);
+    world.link(LinkState::Owning);
+    world.pass(retention_ms / 3);
+    assert_eq!(world.committed(0).committed_offset, 7);
+    world.pass(retention_ms);
+    assert_eq!(world.committed(0).committed_offset, -1);
+}

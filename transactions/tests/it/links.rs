@@ -1,0 +1,180 @@
+//! Transactions while their link changes owners. The link has the topic `events`.
+
+use crate::holds::{hold, of_events};
+use crate::support::*;
+use bytes::Bytes;
+use kafka::error::KafkaError;
+use kafka::messages::*;
+use protocol::ids::{LinkId, TopicId};
+use protocol::metadata::draft::Fold;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, LinkState, Patterns, Permit, Terms};
+use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX, TopicCreated};
+use transactions::limits::{DRAIN_MS, ENDING_WAIT_MS_MAX};
+use transactions::{Hold, Import, LinkRefusal, LinkRequest, LinkResponse, Links, Partition, Permits, Request};
+use uuid::Uuid;
+
+const LINK: LinkId = LinkId(Uuid::from_u128(77));
+
+fn patterns(pattern: &str) -> Patterns {
+    Patterns(vec![pattern.to_owned()])
+}
+
+/// The link in a state, with these transactional ids.
+fn link(state: LinkState, ids: &str) -> Link {
+    let terms = Terms { topics: patterns("events"), transactional_ids: patterns(ids), ..Terms::default() };
+    Link { id: LINK, name: "dr".to_owned(), terms, state, turn: 1, step: 2, ..Link::default() }
+}
+
+impl World {
+    fn link(&mut self, link: Link) {
+        let (mut image, metadata_version) = (MetadataImage::default(), METADATA_VERSION_MAX);
+        let (cluster_id, topic, name) = (Uuid::from_u128(9), TopicId(Uuid::from_u128(10)), "events".to_owned());
+        image.fold(&Fact::ClusterFormed(ClusterFormed { cluster_id, incarnation: 1, metadata_version }));
+        image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
+        image.fold(&Fact::LinkSet(Link { state: LinkState::Owning, step: 1, ..link.clone() }));
+        image.fold(&Fact::LinkSet(link));
+        self.settings.links = Links::of(&image);
+        self.coordinator.configure(self.settings.clone(), self.now());
+        self.pass(0);
+    }
+
+    /// What the last cut of a switchover carries.
+    fn carried(&mut self) -> Vec<(String, Bytes)> {
+        let last = Hold { carried_ids: patterns("t"), counted_ids: patterns("t"), is_exact: true, ..of_events(9) };
+        let Ok(LinkResponse::Held(held)) = self.ask::<Linked>(0, hold(last)) else { panic!("it does not hold") };
+        assert_eq!((held.open_transactions, self.release(9)), (0, Ok(LinkResponse::Released)));
+        held.ids
+    }
+
+    fn import(&mut self, ids: &[(String, Bytes)]) -> Linked {
+        let import = Import { link: LINK, ids: ids.iter().cloned().collect(), is_complete: true };
+        self.ask(0, Request::Link(LinkRequest::Import(import)))
+    }
+}
+
+#[test]
+fn no_transaction_joins_a_link_that_drains_and_open_ones_can_finish() {
+    for ids in ["t", "others"] {
+        let (mut world, producer) = World::in_transaction(3);
+        world.link(link(LinkState::Draining, ids));
+        assert_eq!((world.add(3, producer, 1), world.end(3, producer, true)), (0, Ok(producer)));
+        world.write_markers();
+        let refused = world.send(3, add(producer, 0));
+        world.pass(ENDING_WAIT_MS_MAX);
+        let refused = world.answer::<AddPartitionsToTxnResult>(refused).map(|result| error(&result));
+        assert_eq!(refused, Some(KafkaError::ConcurrentTransactions.code()));
+        let waiting = world.send(3, add(producer, 0));
+        world.link(link(LinkState::Owning, ids));
+        assert_eq!(world.answer::<AddPartitionsToTxnResult>(waiting).map(|result| error(&result)), Some(0));
+    }
+}
+
+#[test]
+fn a_transaction_that_is_open_elsewhere_does_not_join_a_link_that_drains() {
+    let mut world = World::new();
+    let producer = world.init(None).expect("it is the first");
+    world.link(link(LinkState::Draining, "others"));
+    let elsewhere = Partition { topic: "elsewhere".to_owned(), index: 0 };
+    assert_eq!(world.ask::<AddOffsetsToTxnResponse>(3, add_offsets(producer, &elsewhere)).error_code, 0);
+    let waiting = world.send(3, add(producer, 0));
+    assert!(world.answer::<AddPartitionsToTxnResult>(waiting).is_none());
+    world.link(link(LinkState::Closed, "others"));
+    let refused = world.answer::<AddPartitionsToTxnResult>(waiting).map(|result| error(&result));
+    assert_eq!((refused, world.state().as_str()), (Some(KafkaError::NotCoordinator.code()), "Ongoing"));
+}
+
+#[test]
+fn open_transactions_are_aborted_ten_seconds_after_draining_began_whoever_coordinates_then() {
+    for is_cancelled in [false, true] {
+        let mut world = World::new();
+        let Request::InitProducerId(usual) = init(None) else { panic!("another request") };
+        let patient = Request::InitProducerId(InitProducerIdRequest { transaction_timeout_ms: 600_000, ..usual });
+        let producer = producer(&world.ask(5, patient)).expect("it is the first");
+        assert_eq!(world.add(5, producer, 0), 0);
+        world.pass(60_000);
+        world.link(link(LinkState::Draining, "t"));
+        world.pass(4_000);
+        assert_eq!(world.add(5, producer, 1), 0);
+        world.fail_over();
+        world.pass(DRAIN_MS - 4_001);
+        assert_eq!(world.state(), "Ongoing");
+        if is_cancelled {
+            world.link(link(LinkState::Owning, "t"));
+        }
+        world.pass(1);
+        assert_eq!(world.state(), if is_cancelled { "Ongoing" } else { "PrepareAbort" });
+    }
+}
+
+#[test]
+fn the_ids_of_a_link_that_takes_no_writes_do_not_change() {
+    let (mut world, producer) = World::in_transaction(3);
+    world.link(link(LinkState::Fenced, "t"));
+    assert_eq!(world.state(), "PrepareAbort");
+    assert_eq!(world.import(&[]), Err(LinkRefusal::StillOpen("t".to_owned())));
+    world.write_markers();
+    let (records, elsewhere) = (world.log.len(), KafkaError::NotCoordinator.code());
+    assert_eq!((world.init(None), world.end(5, producer, false)), (Err(elsewhere), Err(elsewhere)));
+    assert_eq!(world.add(3, producer, 0), elsewhere);
+    assert_eq!(world.add(5, producer, 0), KafkaError::ConcurrentTransactions.code(), "a leader asks");
+    assert_eq!(world.log.len(), records);
+}
+
+#[test]
+fn a_commit_needs_a_permit_within_the_bound() {
+    for ids in ["t", "others"] {
+        let (mut world, producer) = World::in_transaction(5);
+        let mut bounded = Link { is_mirrored: true, ..link(LinkState::Owning, ids) };
+        bounded.terms.max_lag_ms = Some(1_000);
+        world.link(bounded);
+        let Request::End(request) = end(producer, true) else { panic!("another request") };
+        let (now, refused) = (world.now().mono, KafkaError::NotCoordinator.code());
+        assert_eq!(world.end(5, producer, true), Err(refused));
+        for (confirmed_at, expected) in [(now - 1_000, refused), (now - 999, 0)] {
+            let permits = Permits::from([(LINK, Permit { turn: 1, confirmed_at: Some(confirmed_at) })]);
+            let ended: EndTxnResponse = world.ask(5, Request::EndWithPermits(request.clone(), permits));
+            assert_eq!(ended.error_code, expected);
+        }
+    }
+}
+
+#[test]
+fn a_producer_continues_in_the_other_cluster_even_if_the_answer_to_its_commit_was_lost() {
+    for version in [3, 5] {
+        let (mut owner, producer) = World::in_transaction(version);
+        let next = owner.end(version, producer, true).expect("nothing is in its way");
+        owner.write_markers();
+        owner.link(link(LinkState::Closed, "t"));
+        let (carried, mut mirror) = (owner.carried(), World::new());
+        mirror.link(link(LinkState::TakingOver, "t"));
+        for _ in 0..2 {
+            assert_eq!((mirror.import(&carried), mirror.log.len()), (Ok(LinkResponse::Imported), 1));
+        }
+        mirror.link(link(LinkState::Owning, "t"));
+        mirror.fail_over();
+        assert_eq!(mirror.end(version, producer, true), Ok(next));
+        assert_eq!(mirror.add(version, next, 0), 0);
+        assert_eq!(mirror.import(&carried), Err(LinkRefusal::NotAMirror));
+    }
+}
+
+#[test]
+fn a_new_mirror_forgets_the_ids_of_the_link_and_takes_no_damaged_ones() {
+    let (mut world, producer) = World::in_transaction(5);
+    let ongoing = world.log.last().and_then(|record| record.value.clone()).expect("it was appended");
+    assert!(world.end(5, producer, true).is_ok());
+    world.write_markers();
+    assert_eq!(world.ask::<InitProducerIdResponse>(5, of("local", init(None))).error_code, 0);
+    world.link(link(LinkState::Mirroring, "t"));
+    for value in [ongoing, Bytes::from_static(&[0, 1, 7]), Bytes::new()] {
+        assert_eq!(world.import(&[("t".to_owned(), value)]), Err(LinkRefusal::BadState("t".to_owned())));
+    }
+    assert_eq!(world.state(), "CompleteCommit");
+    assert_eq!(world.import(&[]), Ok(LinkResponse::Imported));
+    world.fail_over();
+    let all = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
+    let listed: ListTransactionsResponse = world.ask(0, Request::List(all));
+    let ids: Vec<_> = listed.transaction_states.iter().map(|state| state.transactional_id.as_str()).collect();
+    assert_eq!(ids, ["local"]);
+}
