@@ -462,7 +462,8 @@ fn kafka_service(
 ) -> Result<(kafka_api::Service, Vec<Worker>), StartError> {
     let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
     let groups = Coordinators::new(data.me, handles.images.clone());
-    let transactions = Transactions::new(data.me, &groups, Peers::new(handles.images.clone(), dialer));
+    let peers = Peers::new(handles.images.clone(), dialer);
+    let transactions = Transactions::new(data.me, &groups, peers, data.context.lease.clone());
     let cluster = TransactionCluster { context: data.context.clone(), transactions: transactions.clone() };
     let coordinators = (&groups, &transactions.coordinators);
     let open_log = requests::coordinator_log::opener(data.me, &data.context);

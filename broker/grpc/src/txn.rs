@@ -187,7 +187,12 @@ impl Txn for TxnService {
                 Ok(Response::new(CommitOffsetsResponse { refused }))
             }
             Err(error) if is_of_transaction(error) => Err(status(refusal(error, &id))),
-            Err(error) => Err(status(refused(groups, &self.groups.admin, &caller, &group, error).await)),
+            Err(error) => {
+                if error == KafkaError::NotCoordinator {
+                    transaction_offsets::expect_links_open(&groups.images.load(), &commit).map_err(status)?;
+                }
+                Err(status(refused(groups, &self.groups.admin, &caller, &group, error).await))
+            }
         }
     }
 

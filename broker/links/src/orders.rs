@@ -39,7 +39,9 @@ impl Links {
             Request::Grant(grant) => self.take_grant(&image, link, grant).await,
             Request::FindEnds(wanted) => response.ends = link_partitions::find_ends(context, *me, &wanted).await?,
             Request::Trim(trim) => link_partitions::trim(context, *me, &trim).await?,
-            Request::ImportOffsets(import) => link_imports::offsets(groups, admin, link, import).await?,
+            Request::ImportOffsets(import) => {
+                link_imports::offsets(groups, admin, (link, request.coordinator_epoch), import).await?
+            }
             Request::ImportTransactions(import) => {
                 link_imports::transactions(transactions, admin, link, import).await?
             }

@@ -13,6 +13,7 @@ use crate::admin::Admin;
 use crate::coordinators::refer;
 use crate::{Caller, has_metadata};
 use coordinators::Coordinators;
+use coordinators::link_gates::expect_group_open;
 
 /// Describes a client to a coordinator. `version` is the Kafka API version of the request.
 pub fn client(caller: &Caller, version: i16) -> Client {
@@ -32,6 +33,13 @@ pub async fn ask(
     caller.expect_client()?;
     let image = groups.images.load();
     has_metadata(&image)?;
+    if groups::changes_group(&request)
+        && let Err(closed) = expect_group_open(&image, group)
+    {
+        // Whoever may not use the group does not learn of its link.
+        group_access::check_group(caller, &image, group).map_err(|denied| refusal(denied, group))?;
+        return Err(closed);
+    }
     let begins = matches!(request, Request::ConsumerHeartbeat(_) | Request::Commit(_));
     if !begins && image.topics.by_name(OFFSETS_TOPIC).is_none() {
         let denied = group_access::check_group(caller, &image, group).err();
@@ -88,6 +96,7 @@ pub fn refusal(error: KafkaError, group: &str) -> ApiError {
         K::CoordinatorLoadInProgress => (ErrorCode::CoordinatorLoading, "its coordinator is reading the log"),
         K::UnstableOffsetCommit => (ErrorCode::CoordinatorLoading, "a transaction is committing offsets"),
         K::CoordinatorNotAvailable => (ErrorCode::Overloaded, "its coordinator has too much to do"),
+        K::PolicyViolation => (ErrorCode::ReadOnlyMirror, "it belongs to a link that the other cluster owns"),
         K::GroupIdNotFound => (ErrorCode::UnknownGroup, "there is no such group"),
         K::UnknownMemberId | K::FencedMemberEpoch => (ErrorCode::UnknownMember, "the member has to join it again"),
         K::StaleMemberEpoch | K::IllegalGeneration | K::RebalanceInProgress => {

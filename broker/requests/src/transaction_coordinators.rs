@@ -21,8 +21,10 @@ use crate::limits::{CONFIRMATION_MS, TRANSACTIONS_LISTED_BYTES_MAX};
 use crate::peers::Peers;
 use crate::transactions::{TransactionCoordinators, expect_transactions};
 use crate::{Caller, has_metadata};
+use coordinators::link_gates::{expect_commit_allowed, expect_id_open, with_permits};
 use coordinators::{Coordinators, is_retriable};
 use engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
+use engine::time::lease_cell::LeaseCell;
 use replica::transactions::Marker;
 
 /// The version of AddPartitionsToTxn that brokers send to each other. It supports every error code.
@@ -36,6 +38,8 @@ pub struct Transactions {
     pub coordinators: Coordinators<Coordinator>,
     groups: Coordinators,
     pub peers: Peers,
+    /// Has this broker's permits to write to links.
+    lease: LeaseCell,
 }
 
 /// Names a partition of `__consumer_offsets` as a participant of a transaction.
@@ -56,12 +60,22 @@ pub async fn ask(
     let (coordinators, begins) = (&transactions.coordinators, matches!(request, Request::InitProducerId(_)));
     let image = coordinators.images.load();
     has_metadata(&image)?;
+    if (begins || matches!(request, Request::End(_)))
+        && let Err(closed) = expect_id_open(&image, id)
+    {
+        // Whoever may not use the id does not learn of its link.
+        check_id(caller, &image, id).map_err(|denied| refusal(denied, id))?;
+        return Err(closed);
+    }
     if begins {
         expect_transactions(&image)?;
     } else if image.topics.by_name(TRANSACTIONS_TOPIC).is_none() {
         return Err(refusal(check_id(caller, &image, id).err().unwrap_or(KafkaError::TransactionalIdNotFound), id));
     }
     match ask_own(transactions, caller, version, id, request).await {
+        Ok(Response::End(ended)) if ended.error_code == KafkaError::NotCoordinator.code() => {
+            Err(transactions.closed_link(id).await)
+        }
         Ok(response) => Ok(response),
         Err(error @ KafkaError::NotCoordinator) => {
             Err(refer(coordinators, admin, caller, id, refusal(error, id)).await)
@@ -84,6 +98,8 @@ pub async fn ask_own(
         check_group(caller, &image, &request.group_id)?;
     }
     let abort = matches!(request, Request::Abort(_)).then(|| caller.begin_change(&request));
+    let is_linked_commit = !image.links.is_empty() && matches!(&request, Request::End(end) if end.committed);
+    let request = with_permits(&image, request, |link| transactions.lease.permit(link));
     let answer = transactions.coordinators.ask(id, client(caller, version), request).await;
     if let (Some(change), Ok(Response::Abort(outcome)) | Err(outcome)) = (abort, &answer) {
         change.end((*outcome != KafkaError::None).then(|| refusal(*outcome, id)).as_ref());
@@ -91,6 +107,13 @@ pub async fn ask_own(
     let mut answer = answer?;
     if let Response::Describe(described) = &mut answer {
         described.topics.retain(|topic| caller.may_see(&image, ResourceType::Topic, &topic.topic));
+    }
+    // The permit may have run out while the decision was appended. This error leaves the outcome open, so the client asks again.
+    if is_linked_commit
+        && matches!(&answer, Response::End(ended) if ended.error_code == KafkaError::None.code())
+        && transactions.expect_commit_allowed(id, std::iter::empty()).is_err()
+    {
+        return Err(KafkaError::CoordinatorLoadInProgress);
     }
     Ok(answer)
 }
@@ -184,9 +207,26 @@ fn own(version: i16) -> Client {
 }
 
 impl Transactions {
-    pub fn new(me: BrokerId, groups: &Coordinators, peers: Peers) -> Self {
+    pub fn new(me: BrokerId, groups: &Coordinators, peers: Peers, lease: LeaseCell) -> Self {
         let coordinators = Coordinators::new(me, Arc::clone(&groups.images));
-        Self { me, coordinators, groups: groups.clone(), peers }
+        Self { me, coordinators, groups: groups.clone(), peers, lease }
+    }
+
+    /// Fails unless this broker may write to the links of a transactional id and of these topics.
+    fn expect_commit_allowed<'a>(&self, id: &str, topics: impl Iterator<Item = &'a str>) -> Result<(), ApiError> {
+        let (image, now) = (self.coordinators.images.load(), self.lease.now().at);
+        expect_commit_allowed(&image, id, topics, |link| self.lease.permit(link), now)
+    }
+
+    /// Finds out which link has made the coordinator refuse the end of a transaction.
+    async fn closed_link(&self, id: &str) -> ApiError {
+        let topics = match self.coordinators.ask(id, own(0), Request::Describe(id.to_owned())).await {
+            Ok(Response::Describe(described)) => described.topics,
+            _ => Vec::new(),
+        };
+        let allowed = self.expect_commit_allowed(id, topics.iter().map(|topic| topic.topic.as_str()));
+        let was_closed = || ApiError::new(ErrorCode::LinkClosed, format!("transactional id {id}: its link was closed"));
+        allowed.err().unwrap_or_else(was_closed)
     }
 
     /// Asks the coordinator of the transactional id once.

@@ -7,6 +7,8 @@
 use groups::{Client, Request, Response};
 use kafka::error::KafkaError;
 use kafka::messages::*;
+use protocol::error::ApiError;
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::OFFSETS_TOPIC;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -19,6 +21,7 @@ use crate::limits::CONFIRMATION_MS;
 use crate::transaction_coordinators::{check_id, offsets_partition};
 use crate::transactions::TransactionCoordinators;
 use coordinators::Coordinators;
+use coordinators::link_gates::{expect_group_open, expect_id_open};
 
 /// The first version whose clients leave it to the brokers to add the partition, as under `transaction.version` 2.
 const BROKERS_ADD_SINCE: i16 = 5;
@@ -37,6 +40,7 @@ pub async fn commit(
     let image = groups.images.load();
     check_id(caller, &image, &request.transactional_id)?;
     check_group(caller, &image, &request.group_id)?;
+    expect_links_open(&image, request).map_err(|_| KafkaError::NotCoordinator)?;
     let mut request = request.clone();
     let refused = take_refused(&mut request.topics, |t| permits(caller, &image, &t.name, t.topic_id));
     let mut answer = match request.topics.is_empty() && !refused.is_empty() {
@@ -45,6 +49,12 @@ pub async fn commit(
     };
     answer.topics.extend(refused.into_iter().map(refused_topic));
     Ok(answer)
+}
+
+/// Fails if the link of the group or of the transactional id takes no writes. [`commit`] says NOT_COORDINATOR then.
+pub fn expect_links_open(image: &MetadataImage, request: &TxnOffsetCommitRequest) -> Result<(), ApiError> {
+    expect_group_open(image, &request.group_id)?;
+    expect_id_open(image, &request.transactional_id)
 }
 
 fn refused_topic(topic: TxnOffsetCommitRequestTopic) -> TxnOffsetCommitResponseTopic {

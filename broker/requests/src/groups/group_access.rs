@@ -14,6 +14,7 @@ use crate::Caller;
 use crate::audit::Change;
 use crate::groups::{client, refusal};
 use coordinators::Coordinators;
+use coordinators::link_gates::expect_group_open;
 
 const REFUSED: KafkaError = KafkaError::TopicAuthorizationFailed;
 
@@ -57,6 +58,12 @@ pub async fn ask(
 ) -> Result<Response, KafkaError> {
     let image = groups.images.load();
     check_group(caller, &image, group)?;
+    // Only tools delete. They would look for another coordinator until they time out.
+    if matches!(request, Request::Delete(_) | Request::DeleteOffsets(_))
+        && expect_group_open(&image, group).is_err_and(|error| error.code == ErrorCode::ReadOnlyMirror)
+    {
+        return Err(KafkaError::PolicyViolation);
+    }
     let ask = async |request| ask_coordinator(groups, client(caller, version), group, request, patiently).await;
     match request {
         Request::Commit(mut request) => {
