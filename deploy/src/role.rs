@@ -38,7 +38,7 @@ pub(crate) fn failed(error: impl Display) -> Failure {
 pub(crate) fn run(role: Role, args: &RoleArgs) -> Result<Exit, Failure> {
     let named = |failure: Failure| Failure { text: format!("cannot start the {role}: {}", failure.text), ..failure };
     let settings = config::load(args.config.as_deref(), &args.overrides).map_err(|error| named(wrong(error)))?;
-    match start_and_serve(role, &settings) {
+    match start_and_serve(role, args, &settings) {
         Ok(()) => Ok(Exit::Ok),
         Err(failure) => {
             let source = settings.source(&failure.text);
@@ -47,12 +47,12 @@ pub(crate) fn run(role: Role, args: &RoleArgs) -> Result<Exit, Failure> {
     }
 }
 
-fn start_and_serve(role: Role, settings: &Settings) -> Result<(), Failure> {
+fn start_and_serve(role: Role, args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
     let render = prepare_process(role, settings)?;
     block_on(async {
         match role {
             Role::Controller => controller(settings, render).await,
-            Role::Broker => broker(settings, render).await,
+            Role::Broker => broker(args, settings, render).await,
         }
     })
 }
@@ -146,8 +146,9 @@ async fn controller(settings: &Settings, render: Render) -> Result<(), Failure> 
     }
 }
 
-async fn broker(settings: &Settings, render: Render) -> Result<(), Failure> {
+async fn broker(args: &RoleArgs, settings: &Settings, render: Render) -> Result<(), Failure> {
     let mut config = config::broker(settings).map_err(wrong)?;
+    config.peer_source = config::peer_source(args.config.as_deref(), &args.overrides);
     let (dir, storage) = storage(&config.data_dir, config.power_loss)?;
     config.data_dir = dir;
     let mut signals = Signals::install().map_err(failed)?;

@@ -102,6 +102,16 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_and_files_of_peers_are_checked() {
+        let peer = ["peer.east.bootstrap=e:1", "peer.east.user=link", "peer.east.password.file=nowhere/password"];
+        let (_, warnings) = checked_with(BROKER, &peer).expect("the file may be on another machine");
+        assert!(warnings[0].starts_with("peer.east.password.file: nowhere/password cannot be read"), "{warnings:?}");
+        assert_eq!(checked_with(BROKER, &peer[..1]), Ok((Role::Broker, vec![])));
+        let error = checked_with(BROKER, &["peer.east.bootstrap=e"]).expect_err("it lacks a port");
+        assert!(error.contains("peer.east.bootstrap is set by -X"), "{error}");
+    }
+
+    #[test]
     fn a_scheme_is_refused_in_front_of_every_address() {
         let of_broker = [
             "client.listen",

@@ -1,7 +1,8 @@
 //! The part of `seawall config check` that goes beyond keys and values: the addresses that a node would advertise, and the certificate
-//! files of each of its listeners. What would stop the node from starting is an error. The rest are warnings, because a file is often
+//! files of each of its listeners and peers. What would stop the node from starting is an error. The rest are warnings, because a file is often
 //! checked on another machine than the one that it is for, or is completed by `-X` when the node starts.
 
+use broker::remote::Remotes;
 use protocol::identity::{NodeIdentity, NodeRole};
 use protocol::metadata::record::Endpoint;
 use std::net::IpAddr;
@@ -22,6 +23,8 @@ pub(super) fn of_broker(config: &broker::config::Config) -> Result<Vec<String>, 
             warnings.extend(certificates(&format!("{prefix}tls.*"), load(files, Use::Listener))?);
         }
     }
+    // A broker starts whatever is wrong with the files of its peers.
+    warnings.extend(Remotes::new(config.peers.clone(), None).problem());
     Ok(warnings)
 }
 

@@ -7,12 +7,14 @@ mod listeners;
 
 pub(crate) use environment::{CONTAINER_VARIABLE, ENV_PREFIX};
 
+use broker::remote::config::{PeerSource, is_secret};
 use client::cli::text;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 
 /// The configuration of a node as text, with the source of each value.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
+#[derive(Default, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Values by their dotted key. Items of lists are separated by commas.
     pub values: BTreeMap<String, String>,
@@ -20,6 +22,17 @@ pub struct Settings {
     sources: BTreeMap<String, String>,
     /// Environment variables that were ignored because Kubernetes sets them for a Service.
     pub ignored: Vec<String>,
+}
+
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.values.iter().map(|(key, value)| (key, shown(key, value)))).finish()
+    }
+}
+
+/// A value, unless it is a secret.
+fn shown(key: &str, value: impl fmt::Display) -> String {
+    if is_secret(key) { "(secret)".to_owned() } else { value.to_string() }
 }
 
 impl Settings {
@@ -51,6 +64,13 @@ pub(crate) fn load(file: Option<&Path>, overrides: &[String]) -> Result<Settings
     read(file, environment::for_nodes(std::env::vars_os())?, overrides)
 }
 
+/// Lets a running broker [`load`] its configuration again, for the keys of peers. None: there is no file that could change. A pipe
+/// would be empty the second time.
+pub(crate) fn peer_source(file: Option<&Path>, overrides: &[String]) -> Option<PeerSource> {
+    let (file, overrides) = (file.filter(|file| file.is_file())?.to_owned(), overrides.to_vec());
+    Some(PeerSource::new(move || load(Some(&file), &overrides).map(|settings| settings.values)))
+}
+
 /// Reads the configuration of another node, without the environment variables of this process.
 pub(crate) fn load_file(file: &Path, overrides: &[String]) -> Result<Settings, String> {
     read(Some(file), [], overrides)
@@ -78,7 +98,8 @@ fn read(
         }
     }
     for pair in overrides {
-        let (key, value) = pair.split_once('=').ok_or_else(|| format!("-X {pair:?}, allowed: KEY=VALUE"))?;
+        let (key, value) =
+            pair.split_once('=').ok_or_else(|| format!("-X {:?}, allowed: KEY=VALUE", shown(pair, pair)))?;
         settings.set(key.trim().to_owned(), value.trim().to_owned(), "-X".to_owned());
     }
     Ok(settings)
@@ -90,10 +111,19 @@ pub fn parse(path: &Path, text: &str) -> Result<Settings, String> {
     let mut settings = Settings::default();
     let table: Result<toml::Table, _> = toml::from_str(text);
     table
-        .map_err(|error| format!("the file is not TOML: {error}"))
+        .map_err(|error| format!("the file is not TOML: {}", syntax_error(text, &error)))
         .and_then(|table| flatten(&source, "", &table, &mut settings))
         .map_err(|error| format!("{source}: {error}"))?;
     Ok(settings)
+}
+
+/// The parser's error quotes the line, so a file that may have a secret gets only its number.
+fn syntax_error(text: &str, error: &toml::de::Error) -> String {
+    if !text.lines().any(is_secret) {
+        return error.to_string();
+    }
+    let before = text.as_bytes().iter().take(error.span().map_or(0, |span| span.start));
+    format!("line {}: {}", before.filter(|byte| **byte == b'\n').count() + 1, error.message())
 }
 
 /// Checks the settings as a controller does when it starts. The error has key, value and what is allowed.
@@ -114,7 +144,8 @@ fn flatten(source: &str, prefix: &str, table: &toml::Table, settings: &mut Setti
             continue;
         }
         let allowed = "text, a number, true or false, or a list of those";
-        let text = as_text(value).ok_or_else(|| format!("config {key} is {value}, allowed: {allowed}"))?;
+        let text =
+            as_text(value).ok_or_else(|| format!("config {key} is {}, allowed: {allowed}", shown(&key, value)))?;
         if settings.values.contains_key(&key) {
             return Err(format!("config {key} is set twice"));
         }
@@ -191,6 +222,31 @@ mod tests {
             ["node.idd"],
             "a misspelt key is kept, so that the node reports it"
         );
+    }
+
+    #[test]
+    fn neither_an_error_nor_a_debug_text_shows_a_secret() {
+        let unquoted = read_all("a = 1\npeer.east.password = hunter2\n", &[], &[]).expect_err("it needs quotes");
+        assert!(unquoted.contains("line 2") && !unquoted.contains("hunter2"), "{unquoted}");
+        let nested = read_all("peer.east.password = [[\"hunter2\"]]\n", &[], &[]).expect_err("no key takes that");
+        let no_sign = read_all("", &[], &["peer.east.password:hunter2"]).expect_err("it lacks =");
+        let good = read_all("", &[("SEAWALL_PEER_EAST_OAUTH_CLIENT_SECRET", "hunter2")], &[]).expect("good");
+        assert_eq!(good.values["peer.east.oauth.client.secret"], "hunter2");
+        assert!(!format!("{nested} {no_sign} {good:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn peers_are_read_again_from_the_file_and_arguments_still_win() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("node.toml");
+        std::fs::write(&path, "node.id = 1\n").expect("writable");
+        let source = peer_source(Some(&path), &["peer.east.bootstrap=e:1".to_owned()]).expect("there is a file");
+        assert_eq!(source.read().expect("good").len(), 1);
+        std::fs::write(&path, "[peer.east]\nbootstrap = \"old:1\"\n[peer.west]\nbootstrap = [\"w:1\", \"w:2\"]\n")
+            .expect("writable");
+        let peers = source.read().expect("good");
+        assert_eq!((peers["east"].bootstrap[0].host.as_str(), peers["west"].bootstrap.len()), ("e", 2));
+        assert!(peer_source(None, &[]).is_none());
     }
 
     #[test]

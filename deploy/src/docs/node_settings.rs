@@ -256,6 +256,57 @@ const BROKER: &[Setting] = &[
     ),
 ];
 
+const PEER: &[Setting] = &[
+    setting(
+        "peer.NAME.bootstrap",
+        Required,
+        Text("a list of host:port"),
+        "Some brokers of the other cluster, at a listener for applications",
+    ),
+    setting(
+        "peer.NAME.tls.enable",
+        Derived("`true` if another key for TLS is set"),
+        Words(&["false", "true"]),
+        "Whether to speak TLS. `plain` and `oauthbearer` work without it only if this is set to `false`",
+    ),
+    setting("peer.NAME.tls.ca", Derived("the system's CAs"), PEM, "The CAs that sign the certificates of its brokers"),
+    setting("peer.NAME.tls.cert", Unset, PEM, "The certificate to show, if its listener asks for one"),
+    setting("peer.NAME.tls.key", Unset, PEM, "The private key of `peer.NAME.tls.cert`"),
+    setting("peer.NAME.tls.min.version", Word("1.2"), Words(&["1.2", "1.3"]), "The oldest TLS version"),
+    setting(
+        "peer.NAME.authentication",
+        Derived("`scram-sha-512` with a user, `oauthbearer` with a token, else `none`"),
+        Words(&["none", "certificate", "scram-sha-256", "scram-sha-512", "plain", "oauthbearer"]),
+        "How to log in. Kerberos is not supported",
+    ),
+    setting("peer.NAME.user", Unset, Text("text"), "The user for SCRAM and `plain`"),
+    setting("peer.NAME.password", Unset, Text("text"), "The user's password"),
+    setting("peer.NAME.password.file", Unset, Text("a file"), "A file with that password, instead"),
+    setting(
+        "peer.NAME.token.file",
+        Unset,
+        Text("a file"),
+        "A file with a token for `oauthbearer`, which another program renews",
+    ),
+    setting(
+        "peer.NAME.oauth.endpoint",
+        Unset,
+        Text("an https address"),
+        "Instead of a file, the issuer's token endpoint, at which the broker gets tokens with client credentials",
+    ),
+    setting("peer.NAME.oauth.ca", Derived("the system's CAs"), PEM, "The CAs to trust at that endpoint"),
+    setting("peer.NAME.oauth.client.id", Unset, Text("text"), "The client that gets the tokens"),
+    setting("peer.NAME.oauth.client.secret", Unset, Text("text"), "That client's secret"),
+    setting("peer.NAME.oauth.client.secret.file", Unset, Text("a file"), "A file with that secret, instead"),
+    setting("peer.NAME.oauth.scope", Unset, Text("text"), "The scope to ask the issuer for"),
+    setting(
+        "peer.NAME.oauth.extensions",
+        Unset,
+        Text("a list of `NAME=VALUE`"),
+        "SASL extensions to send with a token",
+    ),
+];
+
 /// Adds the section about nodes.
 pub(super) fn describe(page: &mut Page) {
     page.heading(2, "Nodes");
@@ -273,6 +324,13 @@ pub(super) fn describe(page: &mut Page) {
         "A broker can have further listeners for applications. Each has the keys that begin with `client.`, under a name of your \
          choice: `listener.NAME.listen`, `listener.NAME.tls.cert`, and so on.",
     );
+    page.heading(3, "Keys of peers");
+    page.paragraph(
+        "A peer is another cluster, Seawall or Apache Kafka, that links can name. Give every broker the same peers. NAME has up to 32 \
+         small letters and digits. A broker reads these keys and the files that they name again every two seconds, and when a new link \
+         names a peer. If an edit is wrong, it logs that and goes on with what worked before.",
+    );
+    page.table(["key", "default", "allowed", "meaning"], PEER.iter().map(row));
 }
 
 fn row(setting: &Setting) -> [String; 4] {
@@ -330,6 +388,12 @@ mod tests {
             let described: BTreeSet<&str> = documented(role).map(|setting| setting.key).chain([UNDOCUMENTED]).collect();
             assert_eq!(described, keys.iter().copied().collect(), "{role}");
         }
+    }
+
+    #[test]
+    fn exactly_the_keys_of_peers_are_documented() {
+        let keys: Vec<String> = broker::remote::config::KEYS.iter().map(|key| format!("peer.NAME.{key}")).collect();
+        assert_eq!(PEER.iter().map(|setting| setting.key).collect::<Vec<_>>(), keys);
     }
 
     #[test]

@@ -66,7 +66,7 @@ pub(crate) fn run(args: &StandaloneArgs) -> Result<Exit, Failure> {
     let plan = read_plan(args).map_err(wrong).map_err(named)?;
     let outcome = role::prepare_process(Role::Broker, &plan.broker).and_then(|render| {
         plan.notes.iter().for_each(|note| tracing::warn!("{note}"));
-        role::block_on(serve(&plan, render, args.container, began))
+        role::block_on(serve(args, &plan, render, began))
     });
     outcome.map(|()| Exit::Ok).map_err(|failure| {
         let source = plan.broker.source(&failure.text);
@@ -90,7 +90,7 @@ fn read_plan(args: &StandaloneArgs) -> Result<Plan, String> {
     Plan::new(args, config::load(args.config.as_deref(), &args.overrides)?, file, &machine)
 }
 
-async fn serve(plan: &Plan, render: Render, is_container: bool, began: Instant) -> Result<(), Failure> {
+async fn serve(args: &StandaloneArgs, plan: &Plan, render: Render, began: Instant) -> Result<(), Failure> {
     let mut signals = Signals::install().map_err(failed)?;
     // The port is a new one at each start, so that any number of nodes can run on a machine.
     let port = TcpListener::bind((LOOPBACK, 0)).and_then(|socket| socket.local_addr()).map_err(failed)?.port();
@@ -106,6 +106,7 @@ async fn serve(plan: &Plan, render: Render, is_container: bool, began: Instant) 
     // Some tools take an open port for readiness, and a broker that is not active yet cannot create their topics.
     let (open_to_clients, opens) = tokio::sync::watch::channel(false);
     broker_config.opens_to_clients = Some(opens);
+    broker_config.peer_source = config::peer_source(args.config.as_deref(), &args.overrides);
 
     let controller =
         Controller::start(controller_config, controller_storage, Arc::clone(&render)).await.map_err(failed)?;
@@ -139,7 +140,7 @@ async fn serve(plan: &Plan, render: Render, is_container: bool, began: Instant) 
         if is_active().await {
             let clients =
                 advertised.map_or(broker.addresses().client.to_string(), |at| format!("{}:{}", at.host, at.port));
-            let text = welcome(&broker, &clients, &directory, began.elapsed().as_millis(), is_container);
+            let text = welcome(&broker, &clients, &directory, began.elapsed().as_millis(), args.container);
             // The node has to run even if nobody reads its output.
             let _ = std::io::stdout().write_all(text.as_bytes());
         }
