@@ -308,4 +308,16 @@ mod tests {
         assert_eq!(old.encode(), postcard::to_stdvec(&old).expect("plain numbers"), "as it always was");
         assert_eq!(postcard::from_bytes::<DirState>(&new.encode()), Ok(old), "an older version reads what it knows");
     }
+
+    #[test]
+    fn a_provenance_has_a_version_and_follows_what_older_versions_stored() {
+        let old = DirState { start: 7, empty: false, forgotten: 3, ..DirState::new() };
+        assert_eq!(DirState::decode(&[0, 7, 0, 0, 0, 3]), Ok(old.clone()));
+        let provenance = Provenance { rewinds: 2, topic_created_ms: Some(9) };
+        let new = DirState { provenance, unfilled: Some(EpochStart { epoch: 4, start: 8 }), ..old };
+        let mut stored = [0, 7, 0, 0, 0, 3, 1, 2, 1, 9, 1, 4, 8];
+        assert_eq!((new.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(new)));
+        stored[6] = PROVENANCE_VERSION + 1;
+        assert!(DirState::decode(&stored).is_err());
+    }
 }

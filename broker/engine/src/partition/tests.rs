@@ -1,8 +1,10 @@
 //! Three replicas of a partition over real logs on simulated disks, driven without a runtime.
 
 mod compaction;
+mod foreign;
 mod producers;
 mod recoveries;
+mod rewinds;
 mod transactions;
 
 use super::io::{IsrProposal, Need, PushedBatches, Subscription};
@@ -15,7 +17,9 @@ use log::storage::memory::{Call, Fault, MemStorage, Op};
 use protocol::batch::{BatchBuilder, BatchError, Compression, Header, Limits, Origin, RecordHeader, check};
 use protocol::ids::{LeaderEpoch, Millis, TopicId};
 use protocol::limits::BULK_BYTES_MIN;
+use protocol::metadata::links::{Permit, Writing};
 use replica::effect::{LogEndReport, ToLeader};
+use replica::foreign::LinkView;
 use replica::input::{Acks, FollowerLog, IsrOutcome, RequestId, ToFollower};
 use replica::lease::Lease;
 use replica::producers::Sequence;
@@ -50,6 +54,7 @@ struct Queue {
     wall_ms: i64,
     /// How far ahead another clock is, which may be the right one.
     ahead_ms: i64,
+    permit: Option<Permit>,
 }
 
 impl PartitionIo for Queue {
@@ -95,6 +100,9 @@ impl PartitionIo for Queue {
     }
     fn report_log_end(&mut self, _: TopicPartition, _: LogEndReport) {}
     fn moved(&mut self, _: TopicPartition, _: Option<Checkpoint>) {}
+    fn writing(&self, link: &LinkView, now: Millis) -> Writing {
+        link.writing(self.permit, now)
+    }
     fn fatal(&mut self, fatal: Fatal) {
         self.fatal.get_or_insert(fatal);
     }
@@ -242,6 +250,9 @@ impl Trio {
     fn settle(&mut self) {
         for _ in 0..10_000 {
             for id in ids() {
+                while !self.cut_off.contains(&id)
+                    && self.with(id.0, |p, now, out| p.rewind(now, out)) == RewindProgress::Working
+                {}
                 self.with(id.0, |p, now, out| p.flush_and_push(now, out));
             }
             let moved: Vec<bool> = ids().into_iter().map(|id| self.turn(id)).collect();
@@ -254,9 +265,10 @@ impl Trio {
 
     fn turn(&mut self, id: BrokerId) -> bool {
         let out = std::mem::take(&mut self.nodes.get_mut(&id).expect("one of three").out);
-        let Queue { sent, replies, deletes, jobs, entries, proposals, fatal, disk_full, wall_ms, ahead_ms } = out;
+        let Queue { sent, replies, deletes, jobs, entries, proposals, fatal, disk_full, wall_ms, ahead_ms, permit } =
+            out;
         let busy = !(sent.is_empty() && jobs.is_empty() && entries.is_empty() && proposals.is_empty());
-        let kept = Queue { replies, deletes, fatal, disk_full, wall_ms, ahead_ms, ..Queue::default() };
+        let kept = Queue { replies, deletes, fatal, disk_full, wall_ms, ahead_ms, permit, ..Queue::default() };
         self.nodes.get_mut(&id).expect("one of three").out = kept;
         for message in sent {
             self.deliver(id, message);

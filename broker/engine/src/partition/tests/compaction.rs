@@ -8,7 +8,7 @@ use protocol::metadata::image::MetadataImage;
 use replica::limits::ABORTED_PER_PAGE;
 
 /// Compacts whatever can be, and keeps no tombstones.
-fn compacted_topic() -> TopicConfig {
+pub(super) fn compacted_topic() -> TopicConfig {
     let compaction = CompactionConfig { dirty_millionths: 0, lag_ms: 0, lag_max_ms: u64::MAX, delete_retention_ms: 0 };
     TopicConfig { compaction: Some(compaction), deletes: false, ..MetadataImage::default().topic_config(AT.topic) }
 }
@@ -18,14 +18,14 @@ type Values = BTreeMap<String, String>;
 
 impl Trio {
     /// A topic that is compacted, in a cluster whose nodes all know gaps.
-    fn compacted() -> Self {
+    pub(super) fn compacted() -> Self {
         let mut trio = Self::new();
         trio.commit(|view| (view.config.compacts, view.config.takes_gaps) = (true, true));
         trio
     }
 
     /// Writes a record through the leader. Without a value it deletes the key.
-    fn put(&mut self, key: &str, value: Option<&str>) {
+    pub(super) fn put(&mut self, key: &str, value: Option<&str>) {
         let mut builder = BatchBuilder::new(Compression::None);
         builder.push(1_000, Some(key.as_bytes()), value.map(str::as_bytes), &[]).expect("small");
         let leader = self.view.leader.expect("somebody leads").0;
@@ -34,19 +34,19 @@ impl Trio {
     }
 
     /// Ends the newest segment everywhere, so that it can be compacted.
-    fn seal(&mut self) {
+    pub(super) fn seal(&mut self) {
         for id in ids() {
             self.with(id.0, |p, _, _| p.log.roll()).expect("room");
         }
         self.put("newest", Some("0"));
     }
 
-    fn begin(&mut self, id: u32, wall_ms: i64) -> Option<log::Compaction> {
+    pub(super) fn begin(&mut self, id: u32, wall_ms: i64) -> Option<log::Compaction> {
         self.with(id, |p, now, out| p.begin_compaction(&compacted_topic(), wall_ms, now, out))
     }
 
     /// Steps a compaction to its end. False: it had to end earlier.
-    fn finish(&mut self, id: u32, mut compaction: log::Compaction) -> bool {
+    pub(super) fn finish(&mut self, id: u32, mut compaction: log::Compaction) -> bool {
         let is_done = loop {
             match compaction.step(1 << 20).expect("a sound disk") {
                 Progress::Working(_) => {}
@@ -61,7 +61,7 @@ impl Trio {
         is_done
     }
 
-    fn compact(&mut self, id: u32, wall_ms: i64) {
+    pub(super) fn compact(&mut self, id: u32, wall_ms: i64) {
         let compaction = self.begin(id, wall_ms).expect("there is something to compact");
         assert!(self.finish(id, compaction));
     }

@@ -1,5 +1,6 @@
 //! A shard's partitions over a simulated disk, without threads: images, housekeeping, removal.
 
+mod links;
 mod recoveries;
 
 use super::*;
@@ -39,13 +40,16 @@ struct TestIo {
     loads: Vec<(TopicPartition, Option<Load>)>,
     replies: Vec<ProduceOutcome>,
     is_full: bool,
+    deletes: Vec<Result<u64, ErrorCode>>,
 }
 
 impl PartitionIo for TestIo {
     fn reply(&mut self, _: TopicPartition, _: RequestId, outcome: ProduceOutcome, _: WireState) {
         self.replies.push(outcome);
     }
-    fn delete_reply(&mut self, _: TopicPartition, _: RequestId, _: Result<u64, ErrorCode>, _: WireState) {}
+    fn delete_reply(&mut self, _: TopicPartition, _: RequestId, outcome: Result<u64, ErrorCode>, _: WireState) {
+        self.deletes.push(outcome);
+    }
     fn to_follower(&mut self, _: Subscription, _: ToFollower) {}
     fn may_push(&self, _: Subscription) -> bool {
         true

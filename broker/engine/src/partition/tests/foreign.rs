@@ -1,0 +1,481 @@
+//! A partition of a link over real logs: it copies foreign batches, serves readers as a mirror, and takes writes as the owner.
+
+use super::super::end_search::EndSearch;
+use super::super::foreign::ForeignAppend;
+use super::super::markers::batch_of;
+use super::compaction::compacted_topic;
+use super::*;
+use crate::limits::{END_SEARCH_STEP_BATCHES, TRANSACTION_OVERDUE_MS};
+use protocol::batch::{batches, set_transactional, stamp};
+use protocol::limits::LINK_EPOCH_GAP;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::LinkState;
+use replica::limits::FOREIGN_GAP_MAX;
+use replica::transactions::Marker;
+
+/// The source's leader epoch when the mirror was made.
+pub(super) const SOURCE_EPOCH: u32 = 5;
+const MAX_LAG_MS: Millis = 10_000;
+
+fn stamped(mut batch: Vec<u8>, base: u64, epoch: u32) -> Vec<u8> {
+    stamp(&mut batch, base, epoch);
+    batch
+}
+
+fn built(mut builder: BatchBuilder, records: usize, bytes: usize) -> Vec<u8> {
+    for _ in 0..records {
+        builder.push(1_000, None, Some(&vec![b'x'; bytes]), &[]).expect("small");
+    }
+    builder.build().expect("not empty")
+}
+
+/// A batch of the source with so many records of so many bytes.
+pub(super) fn plain(base: u64, records: usize, bytes: usize) -> Vec<u8> {
+    stamped(built(BatchBuilder::new(Compression::None), records, bytes), base, SOURCE_EPOCH)
+}
+
+/// One record of an idempotent producer.
+fn numbered(producer: i64, sequence: i32) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.set_producer(producer, 0, sequence);
+    built(builder, 1, 10)
+}
+
+pub(super) fn in_transaction(base: u64, producer: i64, sequence: i32) -> Vec<u8> {
+    let mut batch = numbered(producer, sequence);
+    set_transactional(&mut batch, false);
+    stamped(batch, base, SOURCE_EPOCH)
+}
+
+/// A marker of a coordinator whose epoch is higher than any here.
+pub(super) fn marker(base: u64, producer: i64, commit: bool) -> Vec<u8> {
+    stamped(batch_of(&Marker { producer, epoch: 0, coordinator_epoch: 90, commit }, 1_000).to_vec(), base, SOURCE_EPOCH)
+}
+
+impl Trio {
+    /// An empty mirror.
+    pub(super) fn mirror() -> Self {
+        let mut trio = Self::new();
+        trio.commit(|view| {
+            view.leader_epoch = LeaderEpoch(SOURCE_EPOCH + LINK_EPOCH_GAP);
+            view.config.takes_gaps = true;
+            view.foreign.log.own_from = view.leader_epoch;
+        });
+        trio.link(|link| link.turn = 1);
+        trio
+    }
+
+    pub(super) fn link(&mut self, change: impl FnOnce(&mut LinkView)) {
+        self.commit(|view| {
+            let link = view.foreign.link.get_or_insert_default();
+            change(link);
+            view.foreign.shown_epoch = (!link.state.owns()).then_some(LeaderEpoch(SOURCE_EPOCH));
+        });
+        self.settle();
+    }
+
+    /// An owner with a bound, whose mirror has just confirmed a cut.
+    fn bounded() -> Self {
+        let mut trio = Self::new();
+        trio.link(|link| {
+            (link.state, link.turn, link.is_mirrored, link.max_lag_ms) = (LinkState::Owning, 1, true, Some(MAX_LAG_MS));
+        });
+        trio.with(1, |_, now, out| out.permit = Some(Permit { turn: 1, confirmed_at: Some(now.at) }));
+        trio
+    }
+
+    fn leader(&self) -> u32 {
+        self.view.leader.expect("somebody leads").0
+    }
+
+    fn offer_from(&mut self, from: u64, all: &[Vec<u8>]) {
+        self.requests += 1;
+        let info = |batch: &Vec<u8>| check(batch, &Limits::default(), Origin::Cluster).expect("a sound batch");
+        let request = ForeignAppend {
+            id: RequestId(self.requests),
+            deadline: self.now.at + 10_000,
+            leader_epoch: self.view.leader_epoch,
+            from,
+            batches: all.concat().into(),
+            infos: all.iter().map(info).collect(),
+        };
+        self.with(self.leader(), |p, now, out| p.append_foreign(request, now, out));
+    }
+
+    /// Copies batches to the end of the leader's log.
+    pub(super) fn copy(&mut self, all: &[Vec<u8>]) -> Option<Result<u64, ErrorCode>> {
+        self.offer_from(self.log(self.leader()).1, all);
+        self.settle();
+        self.last_outcome()
+    }
+
+    /// The answer to the last request, if it has one.
+    pub(super) fn last_outcome(&self) -> Option<Result<u64, ErrorCode>> {
+        let replies = &self.nodes[&BrokerId(self.leader())].out.replies;
+        replies.iter().find(|(id, _)| id.0 == self.requests).map(|(_, outcome)| match *outcome {
+            ProduceOutcome::Written { base, .. } => Ok(base),
+            ProduceOutcome::Refused(code) => Err(code),
+        })
+    }
+
+    fn send(&mut self, batch: Vec<u8>) -> Option<Result<u64, ErrorCode>> {
+        self.produce_batch(self.leader(), batch.into(), Acks::All);
+        self.settle();
+        self.last_outcome()
+    }
+
+    fn end_transaction(&mut self, producer: i64) -> Option<Result<u64, ErrorCode>> {
+        self.mark(self.leader(), producer, true);
+        self.settle();
+        self.last_outcome()
+    }
+
+    fn fetch_at(&mut self, offset: u64, current: Option<u32>, last: Option<u32>) -> Result<u64, ReadRefusal> {
+        let (leader_epoch, last_fetched_epoch) = (current.map(LeaderEpoch), last.map(LeaderEpoch));
+        let query = FetchQuery { offset, leader_epoch, last_fetched_epoch, from_replica: false, stable_only: false };
+        self.with(self.leader(), |p, now, _| p.replica().fetch(&query, now))
+    }
+
+    fn offset_and_epoch(&mut self, question: OffsetQuestion) -> Result<Option<(u64, Option<u32>)>, ReadRefusal> {
+        let found = self.with(self.leader(), |p, now, out| p.offset_for(question, None, now, out))?;
+        Ok(found.map(|found| (found.offset, found.leader_epoch.map(|epoch| epoch.0))))
+    }
+
+    /// The first commit marker from an offset on, who is open there, and how many steps the search took.
+    fn search_from(&mut self, from: u64) -> (u64, Vec<i64>, usize) {
+        let mut search = EndSearch::new(AT, from);
+        for steps in 1..100 {
+            if let Some(found) = self.with(1, |p, now, out| p.search_end(&mut search, now, out)).expect("it leads") {
+                return (found.end, found.open_producers, steps);
+            }
+        }
+        panic!("the search never ends");
+    }
+}
+
+#[test]
+fn foreign_batches_reach_all_replicas_unchanged_and_are_answered_once_committed() {
+    let mut trio = Trio::mirror();
+    trio.commit(|view| view.config.max_batch_bytes = 100);
+    let mut all: Vec<_> = (0..300).map(|n| plain(2 * n, 2, 4_000)).collect();
+    all.extend([in_transaction(600, 7, 3), marker(601, 7, false), stamped(numbered(8, 40), 602, SOURCE_EPOCH + 2)]);
+    trio.offer_from(0, &all);
+    let pushes = trio.nodes[&BrokerId(1)].out.sent.iter().filter(|sent| matches!(sent, Sent::Push(..))).count();
+    assert_eq!((pushes, trio.last_outcome()), (6, None), "three pushes of at most 1 MiB for each follower");
+    trio.settle();
+    assert_eq!(trio.last_outcome(), Some(Ok(603)));
+    trio.assert_equal(603);
+    assert!(trio.log(1).2 == all.concat());
+    for node in trio.nodes.values() {
+        let producers = node.partition.replica.producers();
+        assert_eq!((producers.batches().len(), producers.transactions().aborted().is_empty()), (2, false));
+        assert!(node.partition.log.has_producer_snapshot());
+    }
+}
+
+#[test]
+fn gaps_are_filled_and_an_empty_log_may_start_inside_a_batch() {
+    let mut trio = Trio::mirror();
+    trio.rewind_to(protocol::metadata::links::RewindTo::Empty(12));
+    assert_eq!(trio.copy(&[plain(10, 4, 10), plain(20, 1, 10)]), Some(Ok(21)));
+    assert_eq!(trio.copy(&[plain(30, 1, 10)]), Some(Ok(31)));
+    trio.assert_equal(31);
+    let (start, _, bytes) = trio.log(2);
+    let headers = batches(&bytes).map(|batch| Header::parse(&batch.expect("whole")).expect("whole"));
+    let spans: Vec<_> = headers.map(|header| (header.base_offset, header.record_count)).collect();
+    assert_eq!((start, spans), (12, vec![(10, 4), (14, 0), (20, 1), (21, 0), (30, 1)]));
+}
+
+#[test]
+fn foreign_batches_that_do_not_fit_are_refused_and_change_nothing() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[plain(0, 3, 10)]);
+    let in_epoch = |epoch| stamped(plain(0, 1, 10), 3, epoch);
+    let highest = SOURCE_EPOCH + LINK_EPOCH_GAP / 2;
+    let cases = [
+        (vec![], ErrorCode::CorruptMessage),
+        (vec![plain(2, 2, 10)], ErrorCode::CorruptMessage),
+        (vec![plain(3, 2, 10), plain(4, 1, 10)], ErrorCode::CorruptMessage),
+        (vec![plain(4 + FOREIGN_GAP_MAX, 1, 10)], ErrorCode::CorruptMessage),
+        (vec![in_epoch(SOURCE_EPOCH - 1)], ErrorCode::CorruptMessage),
+        (vec![in_epoch(highest + 1)], ErrorCode::UnknownLeaderEpoch),
+    ];
+    for (all, code) in cases {
+        assert_eq!(trio.copy(&all), Some(Err(code)));
+    }
+    trio.offer_from(4, &[plain(4, 1, 10)]);
+    assert_eq!(trio.last_outcome(), Some(Err(ErrorCode::OffsetOutOfRange)));
+    trio.with(1, |_, _, out| out.disk_full = true);
+    assert_eq!(trio.copy(&[plain(3, 1, 10)]), Some(Err(ErrorCode::DiskFull)));
+    trio.with(1, |_, _, out| out.disk_full = false);
+    trio.assert_equal(3);
+    assert_eq!(trio.copy(&[in_epoch(highest)]), Some(Ok(4)));
+    trio.link(|link| link.state = LinkState::Stopping);
+    assert_eq!(trio.copy(&[stamped(plain(0, 1, 10), 4, highest)]), Some(Err(ErrorCode::WrongLinkState)));
+}
+
+#[test]
+fn a_change_of_the_mirrors_leader_is_not_mistaken_for_a_recovery() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[plain(0, 3, 10)]);
+    trio.cut_off = [BrokerId(1)].into();
+    trio.copy(&[plain(3, 2, 10)]);
+    trio.power_cycle(1);
+    trio.lead(2);
+    trio.reconnect();
+    trio.assert_equal(3);
+    assert_eq!(trio.kept(1), (0, 0), "the tail was never committed");
+}
+
+#[test]
+fn replicas_converge_if_the_source_has_compacted_between_two_copies() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[plain(0, 3, 10)]);
+    let later = |base| stamped(plain(0, 1, 10), base, SOURCE_EPOCH + 1);
+    trio.cut_off = [BrokerId(1)].into();
+    trio.copy(&[later(3)]);
+    trio.lead(2);
+    trio.settle();
+    trio.copy(&[later(6)]);
+    trio.reconnect();
+    trio.assert_equal(7);
+}
+
+#[test]
+fn a_reader_that_is_ahead_of_a_mirror_waits_and_is_told_the_divergence_after_a_failover() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[stamped(plain(0, 2, 10), 0, 3), plain(2, 2, 10)]);
+    let waits = ReadRefusal::Code(ErrorCode::OffsetNotAvailable);
+    assert_eq!(trio.fetch_at(1, Some(77), Some(3)), Ok(4), "whatever epoch the client knows");
+    assert_eq!(trio.fetch_at(9, None, None), Err(waits));
+    assert_eq!(trio.fetch_at(9, None, Some(SOURCE_EPOCH)), Err(waits));
+    assert_eq!(trio.fetch_at(4, None, Some(SOURCE_EPOCH + 1)), Err(waits));
+    let end_of = |epoch| OffsetQuestion::EpochEnd(LeaderEpoch(epoch));
+    assert_eq!(trio.offset_and_epoch(end_of(3)), Ok(Some((2, Some(3)))));
+    assert_eq!(trio.offset_and_epoch(end_of(SOURCE_EPOCH)), Ok(Some((i64::MAX as u64, Some(SOURCE_EPOCH)))));
+    assert_eq!(trio.offset_and_epoch(end_of(SOURCE_EPOCH + 1)), Err(waits));
+    assert_eq!(trio.offset_and_epoch(OffsetQuestion::Latest), Ok(Some((4, Some(SOURCE_EPOCH)))));
+    assert_eq!(trio.with(1, |p, _, _| p.replica().shown_state().leader_epoch), LeaderEpoch(SOURCE_EPOCH));
+
+    trio.link(|link| link.state = LinkState::Owning);
+    let diverged = ReadRefusal::Diverged { epoch: Some(LeaderEpoch(SOURCE_EPOCH)), end: 4 };
+    assert_eq!(trio.fetch_at(9, None, Some(SOURCE_EPOCH + 1)), Err(diverged));
+    assert_eq!(trio.offset_and_epoch(end_of(SOURCE_EPOCH)), Ok(Some((4, Some(SOURCE_EPOCH)))));
+    assert_eq!(trio.fetch_at(1, Some(SOURCE_EPOCH), None), Err(ReadRefusal::Code(ErrorCode::FencedLeaderEpoch)));
+}
+
+#[test]
+fn each_state_of_a_link_lets_through_only_its_own_kind_of_batches() {
+    let (read_only, closed) = (Err(ErrorCode::ReadOnlyMirror), Err(ErrorCode::LinkClosed));
+    // The answers to a producer and to a coordinator, and the log end after both.
+    let cases = [
+        (LinkState::Mirroring, read_only, Ok(0), 0),
+        (LinkState::Resyncing, read_only, Ok(0), 0),
+        (LinkState::Fenced, read_only, Ok(0), 0),
+        (LinkState::TakingOver, closed, Ok(0), 0),
+        (LinkState::Stopping, closed, Ok(0), 0),
+        (LinkState::Closed, closed, closed, 0),
+        (LinkState::Draining, Ok(0), Ok(1), 2),
+        (LinkState::Owning, Ok(0), Ok(1), 2),
+    ];
+    for (state, produced, marked, end) in cases {
+        let mut trio = Trio::mirror();
+        trio.link(|link| link.state = state);
+        assert_eq!(trio.send(plain(0, 1, 10)), Some(produced), "{state:?}");
+        assert_eq!(trio.end_transaction(7), Some(marked), "{state:?}");
+        assert_eq!(trio.view.foreign.delete_refusal(), produced.err(), "{state:?}");
+        trio.assert_equal(end);
+    }
+}
+
+#[test]
+fn a_waiting_partition_serves_nobody_and_aborts_nothing() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[in_transaction(0, 7, 0)]);
+    trio.commit(|view| view.foreign.log.is_waiting = true);
+    trio.link(|link| link.state = LinkState::Owning);
+    assert_eq!(trio.send(plain(0, 1, 10)), Some(Err(ErrorCode::LinkClosed)));
+    assert_eq!(trio.end_transaction(7), Some(Err(ErrorCode::LinkClosed)));
+    assert_eq!(trio.fetch_at(0, None, None), Err(ReadRefusal::Code(ErrorCode::LinkClosed)));
+    assert_eq!(trio.search_from(0), (1, vec![7], 1));
+    trio.assert_equal(1);
+}
+
+#[test]
+fn nothing_is_acknowledged_once_the_bound_has_passed_or_the_link_is_fenced() {
+    let unknown = Err(ErrorCode::NotEnoughReplicasAfterAppend);
+    let cases = [
+        (LinkState::Owning, 4_000, Ok(0)),
+        (LinkState::Owning, MAX_LAG_MS, unknown),
+        (LinkState::Closed, 4_000, Ok(0)),
+        (LinkState::Closed, MAX_LAG_MS, unknown),
+        (LinkState::Fenced, 4_000, unknown),
+    ];
+    for (state, passed_ms, expected) in cases {
+        let mut trio = Trio::bounded();
+        trio.commit(|view| view.config.lag_max_ms = 2 * MAX_LAG_MS);
+        trio.wait(4_000);
+        trio.produce(1, "a", 1, Acks::All);
+        trio.now.at += passed_ms - 4_000;
+        trio.link(|link| link.state = state);
+        assert_eq!(trio.last_outcome(), Some(expected), "{state:?}, {passed_ms}");
+    }
+}
+
+#[test]
+fn answers_are_delayed_more_and_more_and_then_writes_are_refused_but_markers_are_not() {
+    let mut trio = Trio::bounded();
+    assert_eq!(trio.send(plain(0, 1, 10)), Some(Ok(0)));
+    trio.wait(6_000);
+    assert_eq!(trio.send(plain(0, 1, 10)), None);
+    assert_eq!(trio.with(1, |p, now, _| p.next_deadline(now.at)), Some(trio.now.at + 200));
+    trio.wait(199);
+    assert_eq!(trio.last_outcome(), None);
+    trio.wait(1);
+    assert_eq!(trio.last_outcome(), Some(Ok(1)));
+    trio.wait(1_800);
+    assert_eq!(trio.send(plain(0, 1, 10)), None);
+    assert_eq!(trio.with(1, |p, now, _| p.next_deadline(now.at)), Some(trio.now.at + 600));
+    trio.wait(2_000);
+    assert_eq!(trio.last_outcome(), Some(Err(ErrorCode::NotEnoughReplicasAfterAppend)), "the process was paused");
+    assert_eq!(trio.send(plain(0, 1, 10)), Some(Err(ErrorCode::LagBoundReached)));
+    assert_eq!(trio.end_transaction(7), Some(Ok(3)));
+    trio.with(1, |_, _, out| out.permit = None);
+    assert_eq!(trio.send(plain(0, 1, 10)), Some(Err(ErrorCode::LinkClosed)));
+}
+
+#[test]
+fn open_foreign_transactions_are_aborted_before_the_first_write_and_also_without_one() {
+    for writes in [true, false] {
+        let mut trio = Trio::mirror();
+        trio.copy(&[in_transaction(0, 7, 0), marker(1, 7, true), in_transaction(2, 7, 1), in_transaction(3, 8, 0)]);
+        // The link is deleted.
+        trio.commit(|view| (view.foreign.link, view.foreign.shown_epoch) = (None, None));
+        if writes {
+            assert_eq!(trio.send(plain(0, 1, 10)), Some(Ok(6)));
+        }
+        trio.settle();
+        let end = 6 + u64::from(writes);
+        trio.assert_equal(end);
+        for node in trio.nodes.values() {
+            let replica = &node.partition.replica;
+            let aborted = replica.producers().transactions().aborted().recent_in(0..end);
+            assert_eq!(aborted.map(|one| (one.producer, one.first)).collect::<Vec<_>>(), [(7, 2), (8, 3)]);
+            assert_eq!(replica.last_stable_offset(), end);
+        }
+    }
+}
+
+#[test]
+fn the_next_leader_aborts_what_a_leader_without_room_could_not() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[in_transaction(0, 7, 0)]);
+    trio.with(1, |_, _, out| out.disk_full = true);
+    trio.link(|link| link.state = LinkState::Owning);
+    assert_eq!(trio.send(plain(0, 1, 10)), Some(Err(ErrorCode::LinkClosed)));
+    assert!(trio.with(1, |p, now, _| p.next_deadline(now.at)).is_some(), "it tries again by itself");
+    trio.lead(2);
+    trio.with(1, |_, _, out| out.disk_full = false);
+    trio.settle();
+    trio.assert_equal(2);
+    assert_eq!(trio.with(2, |p, _, _| p.replica().last_stable_offset()), 2);
+}
+
+#[test]
+fn a_foreign_transaction_is_never_stalled_and_a_foreign_marker_makes_no_coordinator_stale() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[in_transaction(0, 7, 0), marker(1, 7, false), in_transaction(2, 8, 0)]);
+    for _ in 0..2 {
+        trio.with(1, |p, now, _| p.watch_transactions(0, now));
+        trio.wait(TRANSACTION_OVERDUE_MS);
+    }
+    assert_eq!(trio.with(1, |p, _, _| p.count().stalled), 0);
+    trio.link(|link| link.state = LinkState::Owning);
+    trio.write(1, 7, "own");
+    assert_eq!(trio.end_transaction(7), Some(Ok(6)));
+}
+
+#[test]
+fn a_producer_may_jump_ahead_once_after_a_foreign_batch_and_its_retries_are_recognised() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[stamped(numbered(7, 0), 0, SOURCE_EPOCH), stamped(numbered(8, 0), 1, SOURCE_EPOCH)]);
+    trio.link(|link| link.state = LinkState::TakingOver);
+    assert_eq!(trio.send(numbered(8, 1)), Some(Err(ErrorCode::LinkClosed)));
+    trio.link(|link| link.state = LinkState::Owning);
+    let (once, gap) = (Some(Err(ErrorCode::UnknownProducer)), Some(Err(ErrorCode::OutOfOrderSequence)));
+    assert_eq!(trio.send(numbered(7, 5)), once);
+    assert_eq!(trio.send(numbered(7, 6)), gap, "it must not overtake the batch that was refused");
+    assert_eq!(trio.send(numbered(7, 0)), Some(Ok(0)), "the other cluster has stored it");
+    assert_eq!(trio.send(numbered(7, 5)), Some(Ok(2)));
+    for _ in 0..2 {
+        assert_eq!(trio.send(numbered(7, 9)), gap);
+        assert_eq!(trio.send(numbered(8, 2)), gap, "the batch before it was refused while the link was closed");
+    }
+    assert_eq!(trio.send(numbered(8, 1)), Some(Ok(3)));
+}
+
+#[test]
+fn a_leader_is_settled_only_when_the_logs_of_the_whole_isr_end_at_the_high_watermark() {
+    let mut trio = Trio::mirror();
+    let end = |trio: &mut Trio, id| {
+        let end = trio.with(id, |p, now, _| p.replica().committed_end(now));
+        end.map(|end| (end.high_watermark, end.last_epoch, end.is_settled))
+    };
+    let last = Some(LeaderEpoch(SOURCE_EPOCH));
+    trio.copy(&[plain(0, 3, 10)]);
+    assert_eq!((end(&mut trio, 1), end(&mut trio, 2)), (Ok((3, last, true)), Err(ErrorCode::NotLeader)));
+    trio.cut_off = [BrokerId(3)].into();
+    trio.lead(2);
+    trio.settle();
+    assert_eq!(end(&mut trio, 2), Ok((3, last, false)), "broker 3 may have more");
+    trio.copy(&[plain(3, 1, 10)]);
+    trio.lead(1);
+    trio.settle();
+    assert_eq!(end(&mut trio, 1), Err(ErrorCode::OffsetNotAvailable));
+    trio.wait(600);
+    assert_eq!(end(&mut trio, 1), Ok((4, last, true)));
+    trio.now.lease.valid_until = 0;
+    assert_eq!(end(&mut trio, 1), Err(ErrorCode::LeaseExpired));
+}
+
+#[test]
+fn the_search_ends_at_the_first_commit_marker_beyond_the_cut_and_knows_what_is_open_there() {
+    let mut trio = Trio::mirror();
+    let mut all = vec![in_transaction(0, 7, 0), in_transaction(1, 8, 0), in_transaction(2, 9, 0), marker(3, 9, true)];
+    let long = 4 + 2 * END_SEARCH_STEP_BATCHES as u64;
+    all.extend((4..long).map(|base| plain(base, 1, 1)));
+    all.extend([marker(long, 8, false), in_transaction(long + 1, 6, 0), marker(long + 2, 7, true)]);
+    all.extend([in_transaction(long + 3, 5, 0), marker(long + 4, 6, true)]);
+    trio.copy(&all);
+    let (end, open, steps) = trio.search_from(4);
+    assert_eq!((end, open), (long + 2, vec![6, 7]), "producer 7 has no record after the cut");
+    assert!(steps > 2, "{steps}");
+    assert_eq!(trio.search_from(3).0, 3);
+    assert_eq!(trio.search_from(long + 5), (long + 5, vec![5], 1));
+}
+
+#[test]
+fn retention_and_compaction_stay_below_what_the_link_has_confirmed() {
+    let mut trio = Trio::compacted();
+    trio.link(|link| (link.state, link.holds_back) = (LinkState::Owning, true));
+    for _ in 0..3 {
+        trio.put("key", Some("value"));
+        trio.seal();
+    }
+    let link = trio.view.foreign.link.expect("it is linked").id;
+    let config = TopicConfig { retention_bytes: Some(0), ..MetadataImage::default().topic_config(AT.topic) };
+    let upto = |trio: &mut Trio| {
+        trio.with(1, |p, now, out| p.retain(&config, 1_000, now, out));
+        trio.settle();
+        (trio.log(1).0, trio.with(2, |p, _, _| p.compaction_need(&compacted_topic(), 1_000)).is_some())
+    };
+    assert_eq!(upto(&mut trio), (0, false), "nobody has told the replicas");
+    trio.with(1, |p, _, _| p.keep_from(link, 2));
+    assert_eq!(upto(&mut trio), (1, false), "the second segment ends at 3");
+    trio.with(2, |p, _, _| p.keep_from(link, 5));
+    let compaction = trio.begin(2, 1_000).expect("there is something to compact");
+    trio.with(2, |p, _, _| p.keep_from(link, 3));
+    assert!(!trio.finish(2, compaction), "it reaches too far now");
+    trio.link(|link| link.holds_back = false);
+    assert_eq!(upto(&mut trio).0, 5);
+}

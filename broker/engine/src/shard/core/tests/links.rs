@@ -1,0 +1,64 @@
+//! A shard whose partitions mirror another cluster's, driven by real images.
+
+use super::*;
+use crate::limits::REWIND_STEPS_PER_TURN;
+use crate::partition::end_search::EndSearch;
+use crate::testing::{brokers, create};
+use protocol::ids::LinkId;
+use protocol::limits::LINK_EPOCH_GAP;
+use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
+use protocol::metadata::record::{EpochsRaised, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicLinked};
+
+const LINK: LinkId = LinkId(Uuid::from_u128(4));
+const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_until: 1 << 40, grace_until: 1 << 41 } };
+const PARTITIONS: u32 = 10;
+
+/// Topic 10 is a mirror that this broker has alone. Its logs are to begin at offset 7.
+fn mirror() -> MetadataImage {
+    let (mut image, topic) = (brokers(), at(10, 0).topic);
+    create(&mut image, 10, &[&[1_u32] as &[u32]; PARTITIONS as usize]);
+    let terms = Terms { topics: Patterns(vec!["t*".to_owned()]), ..Terms::default() };
+    image.fold(&Fact::LinkSet(Link { id: LINK, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }));
+    image.fold(&Fact::TopicLinked(TopicLinked { topic, link: Some(LINK) }));
+    let raised = |partition| RaisedEpoch { partition, own_from: LeaderEpoch(LINK_EPOCH_GAP + 3) };
+    image.fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions: (0..PARTITIONS).map(raised).collect() }));
+    let rewound = |partition| RewoundPartition { partition, rewind: Rewind { number: 1, to: RewindTo::Empty(7) } };
+    let partitions = (0..PARTITIONS).map(rewound).collect();
+    image.fold(&Fact::PartitionsRewound(PartitionsRewound { topic, partitions }));
+    image
+}
+
+fn surveyed(core: &Core, now: Now) -> Vec<(u64, u32)> {
+    let partitions = core.survey(LINK, now).into_iter().flat_map(|topic| topic.partitions);
+    partitions.map(|partition| (partition.end.expect("an end").high_watermark, partition.rewinds)).collect()
+}
+
+#[test]
+fn a_shard_rewinds_a_few_partitions_in_each_turn_and_reports_only_those_that_are_done() {
+    let mut core = core(&MemStorage::new());
+    take(&mut core, mirror());
+    core.run_housekeeping(LEASED);
+    assert_eq!(surveyed(&core, LEASED), []);
+    core.finish_turn(LEASED);
+    assert_eq!(surveyed(&core, LEASED).len(), REWIND_STEPS_PER_TURN);
+    assert_eq!(core.next_deadline(), NOW.at);
+    (0..PARTITIONS).for_each(|_| _ = core.finish_turn(LEASED));
+    assert_eq!(surveyed(&core, LEASED), [(7, 1); PARTITIONS as usize]);
+    assert!(core.next_deadline() > NOW.at);
+    assert_eq!(surveyed(&core, NOW), [], "without a lease");
+}
+
+#[test]
+fn a_mirror_is_trimmed_by_its_link_and_not_by_clients() {
+    let (mut core, first, absent) = (core(&MemStorage::new()), at(10, 0), at(11, 0));
+    take(&mut core, mirror());
+    core.finish_turn(LEASED);
+    core.delete_records(first, RequestId(1), None, NOW.at + 100, LEASED);
+    assert_eq!(core.io.deletes, [Err(ErrorCode::ReadOnlyMirror)]);
+    assert_eq!(core.trim(&[(first, 100)], LEASED), Ok(()));
+    assert_eq!(core.trim(&[(absent, 1), (first, 1)], LEASED), Err((absent, ErrorCode::UnknownTopic)));
+    let found = core.find_ends(&mut vec![EndSearch::new(first, 0)], LEASED).expect("it is led here");
+    assert_eq!(found.iter().map(|found| found.end).collect::<Vec<_>>(), [7]);
+    let (_, state) = core.offset_for(first, OffsetQuestion::Earliest, Some(LeaderEpoch(99)), LEASED);
+    assert_eq!((state.leader_epoch, state.log_start), (LeaderEpoch(3), 7));
+}
