@@ -13,6 +13,7 @@ pub mod network_tests;
 pub mod observe;
 pub mod panics;
 pub mod random;
+pub mod regions;
 pub mod service_sim;
 pub mod sim;
 pub mod slots;

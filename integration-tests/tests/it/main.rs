@@ -17,6 +17,7 @@ mod operator;
 #[cfg(feature = "planted-bugs")]
 mod planted_bugs;
 mod recovery;
+mod regions;
 mod rotation;
 mod sizes;
 mod smoke;
