@@ -139,3 +139,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} has no place left for connections to {{ $labels.listener }}"
+      - alert: SeawallLinkRpoHigh
+        expr: max by (link) (seawall_link_rpo_seconds{job="seawall"}) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "a failover of link {{ $labels.link }} would lose the writes of {{ $value | humanizeDuration }}"
+      - alert: SeawallLinkNearBound
+        expr: >-
+          max by (link) (seawall_link_rpo_seconds{job="seawall"})
+          / max by (link) (seawall_link_max_lag_seconds{job="seawall"} > 0) > 0.5
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "link {{ $labels.link }} is at {{ $value | humanizePercentage }} of its --max-lag: producers are slowed down or refused"
+      - alert: SeawallLinkFenced
+        expr: max by (link) (seawall_link_state{job="seawall", state="fenced"}) == 1
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "the other cluster has taken link {{ $labels.link }} over, and nothing is copied: see `seawall link resync`"

@@ -1,6 +1,7 @@
 //! A run: every query of the dashboard must return data, and every alert must fire for its cause, and only then.
 
 use super::causes::{self, CAUSES, Damage, Repair};
+use super::links;
 use super::prometheus::{self, Prometheus, RANGE};
 use crate::cluster::{Options, TestCluster};
 use crate::tidy;
@@ -32,6 +33,11 @@ pub fn refusal() -> Option<String> {
 /// # Panics
 /// When the cluster does not start.
 pub fn all(program: &str) -> Result<(), String> {
+    one_cluster(program)?;
+    links::all(program, &read("deploy/prometheus/alerts.yaml")?, |prometheus| dashboard(prometheus, true))
+}
+
+fn one_cluster(program: &str) -> Result<(), String> {
     let cluster = TestCluster::start(program, &Options { tls: true, ..Options::default() }.alone());
     for (topic, replicas) in TOPICS {
         cluster.cli_ok(&["topic", "create", topic, "--partitions", "6", "--replicas", replicas]);
@@ -52,8 +58,9 @@ pub fn all(program: &str) -> Result<(), String> {
         config.map_err(|error| error.to_string())
     };
     let load = [runtime.spawn(produce(config()?, stop.clone())), runtime.spawn(consume(config()?, stop.clone()))];
-    let outcome =
-        dashboard(&prometheus).and_then(|()| no_alert_fires(&prometheus)).and_then(|()| alerts(&prometheus, &cluster));
+    let outcome = dashboard(&prometheus, false)
+        .and_then(|()| no_alert_fires(&prometheus))
+        .and_then(|()| alerts(&prometheus, &cluster));
     stop.store(true, Ordering::Relaxed);
     load.into_iter().for_each(|task| task.abort());
     runtime.shutdown_background();
@@ -67,7 +74,8 @@ fn read(path: &str) -> Result<String, String> {
 /// Checks that every rule has a cause, and every cause a rule.
 fn every_rule_has_a_cause(prometheus: &Prometheus) -> Result<(), String> {
     let loaded: BTreeSet<String> = prometheus.rules()?.into_iter().collect();
-    let caused: BTreeSet<String> = CAUSES.iter().flat_map(|(_, alerts, _)| *alerts).map(|a| (*a).to_owned()).collect();
+    let caused = CAUSES.iter().flat_map(|(_, alerts, _)| *alerts).chain(&links::ALERTS);
+    let caused: BTreeSet<String> = caused.map(|a| (*a).to_owned()).collect();
     if loaded != caused {
         return Err(format!("the rules are {loaded:?}, but there are causes for {caused:?}"));
     }
@@ -75,14 +83,17 @@ fn every_rule_has_a_cause(prometheus: &Prometheus) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that every query of the dashboard returns data.
-fn dashboard(prometheus: &Prometheus) -> Result<(), String> {
+/// Checks that every query of the dashboard returns data: those about links, or the others.
+fn dashboard(prometheus: &Prometheus, of_links: bool) -> Result<(), String> {
     let text = read("deploy/grafana/dashboards/seawall.json")?;
     let dashboard: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     let mut queries = 0;
     for panel in dashboard["panels"].as_array().into_iter().flatten() {
         for target in panel["targets"].as_array().into_iter().flatten() {
             let expression = target["expr"].as_str().ok_or_else(|| format!("no expression: {target}"))?;
+            if expression.contains("seawall_link_") != of_links {
+                continue;
+            }
             let expression = expression.replace("$__rate_interval", RANGE);
             within_patience(&format!("{} has data: {expression}", panel["title"]), || {
                 match prometheus.query(&expression)? {
