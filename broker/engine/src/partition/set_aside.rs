@@ -1,6 +1,7 @@
 //! Records that a recovery of the cluster has overruled: the ends of logs, and whole logs that the new incarnation never knew, has moved
 //! away, or cannot compare with its own. Those that may have been committed go to `strays/acknowledged/`, and are reported for as long as
-//! they are there. Dismissing them moves them to `strays/tails/`.
+//! they are there. Dismissing them moves them to `strays/tails/`. So it is with the diverged records that a link's resync
+//! rewinds.
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
