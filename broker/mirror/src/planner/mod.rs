@@ -26,6 +26,8 @@ mod requests;
 mod search;
 mod source;
 mod stream;
+#[cfg(test)]
+mod tests;
 
 pub use assignment::{Assignment, Led, Origin, assignments};
 pub use link::Status;

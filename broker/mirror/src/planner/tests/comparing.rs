@@ -1,0 +1,184 @@
+//! What the planner reports about two logs, against both kinds of source.
+
+use protocol::metadata::links::PeerKind;
+use protocol::rpc::pb::cuts::v1::PartitionEnd;
+use protocol::rpc::pb::links::v1::{CopyState, PartitionSurvey, SurveyResponse, TopicSurvey};
+
+use super::logs::{LocalLog, SourceLog, template};
+use super::world::{KINDS, LINK, World, at};
+use crate::limits::{DOUBT_MS, RECHECK_MS};
+use crate::planner::Outcome;
+
+/// A log with these epochs and counts of records. Its leader has the last epoch.
+fn log(history: &[(u32, usize)]) -> SourceLog {
+    let (mut log, template) = (SourceLog::on(1), template(1, 10));
+    for (epoch, count) in history {
+        log.leader.epoch = *epoch;
+        log.write(&template, *count);
+    }
+    log
+}
+
+fn linked(kind: PeerKind, ours: LocalLog, theirs: SourceLog) -> World {
+    let mut world = World::new(kind, 1);
+    world.locals.insert(at(0), ours);
+    world.sources.insert(at(0), theirs);
+    world.assign();
+    world
+}
+
+/// The first thing that is reported.
+fn verdict(world: &mut World) -> (CopyState, Option<u64>) {
+    world.run_until(2 * DOUBT_MS, |world| world.status(0).state != CopyState::Unspecified);
+    (world.status(0).state, world.status(0).diverges_at)
+}
+
+#[test]
+fn the_divergence_is_found_exactly_and_nothing_is_appended_after_it() {
+    for seed in 0..300 {
+        let mut rng = protocol::testing::Rng::new(seed);
+        let common: Vec<(u32, usize)> = (0..rng.below(3) as u32).map(|epoch| (2 * epoch, 1 + rng.below(5))).collect();
+        let fork: usize = common.iter().map(|(_, count)| count).sum();
+        let (first, mut sides) = (common.last().map_or(0, |(epoch, _)| *epoch), [common.clone(), common]);
+        // Each further epoch, and the rest of the last common one, is in at most one of the logs.
+        for epoch in first..first + 6 {
+            if let Some(side) = sides.get_mut(rng.below(3)) {
+                side.push((epoch, 1 + rng.below(5)));
+            }
+        }
+        let (ours, mut theirs) = (log(&sides[0]), log(&sides[1]));
+        theirs.leader.epoch += if rng.one_in(2) { 100 } else { 0 };
+        let expected = match ours.end == fork as u64 {
+            true => (CopyState::Agrees, None),
+            false => (CopyState::Diverged, Some(fork as u64)),
+        };
+        let mut world = linked(KINDS[rng.below(2)], ours.copy(), theirs);
+        world.origin.copies = rng.one_in(2);
+        world.assign();
+        assert_eq!(verdict(&mut world), expected, "seed {seed}: {sides:?}");
+        world.run(RECHECK_MS + 1_000);
+        assert_eq!((world.status(0).state, world.status(0).diverges_at), expected, "seed {seed}");
+        assert!(world.copied_bytes() == 0 || (world.origin.copies && world.is_in_sync(0)), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_deposed_leader_causes_no_report_of_a_divergence() {
+    for kind in KINDS {
+        let mut world = linked(kind, log(&[(1, 5), (2, 5)]).copy(), log(&[(1, 5)]));
+        for _ in 0..DOUBT_MS / 100 {
+            world.run(100);
+            assert_eq!(world.status(0).state, CopyState::Unspecified);
+        }
+        *world.source(0) = log(&[(1, 5), (2, 7)]);
+        assert_eq!(verdict(&mut world), (CopyState::Agrees, None));
+    }
+}
+
+#[test]
+fn a_log_that_was_overtaken_reports_the_start_and_is_copied_from_there() {
+    for kind in KINDS {
+        for ours in [LocalLog::default(), log(&[(1, 5)]).copy()] {
+            let mut theirs = log(&[(1, 10)]);
+            theirs.write(&template(10, 10), 2);
+            theirs.start = 15;
+            let mut world = linked(kind, ours, theirs);
+            assert_eq!(verdict(&mut world), (CopyState::Overtaken, None));
+            assert_eq!((world.status(0).peer_log_start, world.status(0).peer_high_watermark), (Some(15), Some(30)));
+
+            // The source's log starts inside a batch.
+            *world.local(0) = LocalLog { start: 15, end: 15, ..LocalLog::default() };
+            world.local(0).led.leader_epoch.0 += 1;
+            world.assign();
+            world.run_until(1_000, |world| world.is_in_sync(0));
+        }
+    }
+}
+
+#[test]
+fn a_divergence_below_the_sources_log_start_is_not_taken_for_agreement() {
+    // Seawall remembers the epoch before its log start. Kafka does not, so none of our records can be vouched for.
+    for (kind, offset) in [(PeerKind::Seawall, 10), (PeerKind::Kafka, 0)] {
+        let mut theirs = log(&[(1, 10), (3, 20)]);
+        theirs.start = 15;
+        let mut world = linked(kind, log(&[(1, 20)]).copy(), theirs);
+        assert_eq!(verdict(&mut world), (CopyState::Diverged, Some(offset)));
+    }
+}
+
+#[test]
+fn an_empty_log_agrees_unless_it_begins_beyond_the_source() {
+    for kind in KINDS {
+        assert_eq!(verdict(&mut linked(kind, LocalLog::default(), log(&[]))), (CopyState::Agrees, None));
+        let beyond = LocalLog { start: 9, end: 9, ..LocalLog::default() };
+        assert_eq!(verdict(&mut linked(kind, beyond, log(&[(1, 4)]))), (CopyState::Diverged, Some(4)));
+    }
+}
+
+#[test]
+fn agreement_is_withdrawn_until_a_new_leader_has_confirmed_it() {
+    for kind in KINDS {
+        let mut world = linked(kind, log(&[(1, 10)]).copy(), log(&[(1, 10)]));
+        assert_eq!(verdict(&mut world), (CopyState::Agrees, None));
+        assert_eq!(world.status(0).peer_leader_epoch, Some(1));
+        for refusal in [None, Some(Outcome::NotAvailable)] {
+            let source = world.source(0);
+            source.leader.epoch += 1;
+            (source.uncommitted, source.refusal) = (3, refusal);
+            world.run(1_000);
+            for _ in 0..2_000 {
+                world.run(1);
+                assert_eq!(world.status(0).state, CopyState::Unspecified);
+            }
+            (world.source(0).uncommitted, world.source(0).refusal) = (0, None);
+            assert_eq!(verdict(&mut world), (CopyState::Agrees, None));
+        }
+        assert_eq!(world.status(0).peer_leader_epoch, Some(3));
+
+        // An unclean election, without any new record.
+        *world.source(0) = log(&[(1, 6), (4, 0)]);
+        world.run(1_000);
+        assert_eq!(verdict(&mut world), (CopyState::Diverged, Some(6)));
+    }
+}
+
+#[test]
+fn a_source_that_has_fallen_silent_is_not_said_to_have_overtaken_the_only_copy() {
+    let mut theirs = log(&[(1, 10)]);
+    theirs.start = 8;
+    let mut world = linked(PeerKind::Seawall, log(&[(1, 5)]).copy(), theirs);
+    assert_eq!(verdict(&mut world).0, CopyState::Overtaken);
+    world.network.silent.insert(1);
+    world.run_until(3 * RECHECK_MS, |world| world.status(0).state == CopyState::Unspecified);
+    assert_eq!(world.status(0).peer_high_watermark, Some(10));
+}
+
+#[test]
+fn a_missing_partition_is_copied_once_it_appears() {
+    let mut world = linked(PeerKind::Kafka, LocalLog::default(), log(&[]));
+    world.sources.clear();
+    assert_eq!(verdict(&mut world).0, CopyState::Missing);
+    world.run(60_000);
+    assert_eq!(world.status(0).state, CopyState::Missing);
+    assert!(world.requests < 40, "{}", world.requests);
+    world.sources.insert(at(0), log(&[(1, 5)]));
+    world.run_until(3_000, |world| world.is_in_sync(0));
+}
+
+#[test]
+fn a_survey_from_another_leader_epoch_gets_no_state() {
+    let mut world = linked(PeerKind::Seawall, log(&[(1, 8)]).copy(), log(&[(1, 5), (2, 1)]));
+    verdict(&mut world);
+    let current = world.local(0).led.leader_epoch.0;
+    let surveyed = |leader_epoch| PartitionSurvey {
+        end: Some(PartitionEnd { leader_epoch, ..Default::default() }),
+        ..Default::default()
+    };
+    let topic_id = at(0).topic.0.as_bytes().to_vec().into();
+    let topics = vec![TopicSurvey { topic_id, partitions: vec![surveyed(current), surveyed(current + 1)] }];
+    let mut survey = SurveyResponse { topics, ..Default::default() };
+    world.planner.add_to(LINK, &mut survey, world.now);
+    let [found, other] = &survey.topics[0].partitions[..] else { panic!("two partitions") };
+    assert_eq!((found.state(), found.diverges_at, found.peer_leader_epoch), (CopyState::Diverged, Some(5), Some(2)));
+    assert_eq!(*other, surveyed(current + 1));
+}
