@@ -257,7 +257,7 @@ pub const LINK_SWITCH_UNSEEN_MS: u64 = 10_000;
 /// does not answer has to arrive first.
 pub const LINK_COMMAND_MS: u64 = 30_000;
 
-/// Partitions that the table of a switch lists. The JSON has all.
+/// Partitions that the table of a switch lists. The JSON has all that the coordinator reports.
 pub const LINK_OUTCOMES_SHOWN_MAX: usize = 50;
 
 /// Number of nodes that `quorum recover` asks at most: every controller and broker of a large cluster.

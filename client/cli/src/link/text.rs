@@ -171,7 +171,7 @@ fn outcomes(all: &[Outcome]) -> String {
     };
     let more = match all.len() - shown.len() {
         0 => String::new(),
-        rest => format!("\nand {rest} more, which are affected no worse; -o json lists all"),
+        rest => format!("\nand {rest} more, which are affected no worse; -o json lists them"),
     };
     let head = ["topic", "partition", "end", "lost", "set aside", "aborted", "note"];
     format!("\n{}{more}", table(&head, shown.into_iter().map(row)))

@@ -67,7 +67,7 @@ fn set_aside(broker: BrokerId, aside: &SetAside) -> Finding {
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Finding {
         why: format!(
-            "an earlier incarnation of the cluster may have acknowledged them, and this one may lack them: up to {records} in {}{more}",
+            "they may have been acknowledged before a failover or a recovery, and the cluster may lack them now: up to {records} in {}{more}",
             examples.join(", ")
         ),
         cost: "consumers do not get them".to_owned(),
