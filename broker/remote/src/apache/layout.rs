@@ -195,3 +195,72 @@ pub(super) fn groups(layout: &Layout, answers: Vec<(i32, ListGroupsResponse)>) -
 pub(super) fn selected<'a>(groups: &'a Groups, terms: &'a Terms) -> impl Iterator<Item = (&'a String, &'a Group)> {
     groups.iter().filter(|(name, group)| terms.groups.matches(name) && group.kind != "share")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::metadata::links::Patterns;
+
+    const ID: Uuid = Uuid::from_u128(7);
+
+    fn terms() -> Terms {
+        Terms { topics: Patterns(vec!["*".to_owned()]), ..Terms::default() }
+    }
+
+    fn says(error: KafkaError) -> MetadataResponse {
+        let topic = MetadataResponseTopic { topic_id: ID, error_code: error.code(), ..Default::default() };
+        MetadataResponse { topics: vec![topic], ..Default::default() }
+    }
+
+    /// The mirror has the topic, and Kafka does not list it.
+    fn absent() -> Absent {
+        let mut absent = Absent::default();
+        absent.update(None, &[ID], &Layout::default(), &terms());
+        absent
+    }
+
+    #[test]
+    fn a_topic_is_deleted_only_after_kafka_has_denied_its_id_for_a_while() {
+        let mut absent = absent();
+        absent.answered(&says(KafkaError::UnknownTopicId), 100);
+        absent.answered(&says(KafkaError::UnknownTopicId), 99 + DELETED_AFTER_MS);
+        assert_eq!(absent.deleted().count(), 0);
+        absent.answered(&says(KafkaError::UnknownTopicId), 100 + DELETED_AFTER_MS);
+        assert_eq!(absent.deleted().collect::<Vec<_>>(), [ID]);
+        absent.answered(&says(KafkaError::UnknownTopicId), 101 + DELETED_KEPT_MS);
+        assert!(absent.question().is_none(), "it is forgotten in the end");
+    }
+
+    #[test]
+    fn no_other_answer_deletes_a_topic() {
+        for error in KafkaError::ALL.iter().filter(|error| **error != KafkaError::UnknownTopicId) {
+            let mut absent = absent();
+            absent.answered(&says(KafkaError::UnknownTopicId), 0);
+            absent.answered(&says(*error), DELETED_AFTER_MS);
+            absent.answered(&says(KafkaError::UnknownTopicId), 2 * DELETED_AFTER_MS);
+            assert_eq!(absent.deleted().count(), 0, "{error:?}");
+        }
+    }
+
+    #[test]
+    fn partitions_that_are_not_numbered_from_zero_are_refused() {
+        let read = |numbers: &[i32]| {
+            let partition = |n: &i32| kafka::messages::MetadataResponsePartition {
+                partition_index: *n,
+                leader_id: *n,
+                ..Default::default()
+            };
+            let partitions = numbers.iter().map(partition).collect();
+            let topic =
+                MetadataResponseTopic { name: Some("t".to_owned()), topic_id: ID, partitions, ..Default::default() };
+            Layout::read(
+                &MetadataResponse { cluster_id: Some("c".to_owned()), topics: vec![topic], ..Default::default() },
+                &terms(),
+            )
+        };
+        assert_eq!(read(&[1, 0]).expect("any order will do").topics[&ID].leaders[1].broker, 1);
+        for numbers in [[0, 0], [0, 2], [-1, 0], [0, i32::MAX]] {
+            assert!(read(&numbers).is_err(), "{numbers:?}");
+        }
+    }
+}

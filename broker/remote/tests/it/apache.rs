@@ -1,0 +1,204 @@
+//! Inspect and Sync with a peer that is Apache Kafka.
+
+use crate::mock::{CLUSTER, Mock, State, Topic};
+use crate::setup::{inspect, remotes};
+use broker_remote::Remotes;
+use kafka::error::KafkaError;
+use kafka::frame::Request;
+use kafka::messages::{ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
+use protocol::rpc::pb::admin::v1::{ConfigEntry, LinkRecord, LinkTerms};
+use protocol::rpc::pb::link::v1::{
+    InspectResponse, PeerRequest, SyncRequest, SyncResponse, peer_request, peer_response,
+};
+
+fn terms() -> LinkTerms {
+    LinkTerms { topics: vec!["shop.*".to_owned()], groups: vec!["shop.*".to_owned()], ..Default::default() }
+}
+
+async fn kafka() -> (Mock, Remotes) {
+    let configs = vec![
+        ("retention.ms", "604800000", 5),
+        ("min.insync.replicas", "2", 1),
+        ("confluent.tier", "on", 1),
+        ("confluent.other", "off", 5),
+        ("remote.storage.enable", "true", 1),
+        ("message.format.version", "0.10.2-IV0", 4),
+    ];
+    let orders = Topic { id: 1, marks: [10, 50, 50, 50], configs, ..Topic::default() };
+    let topics = [("shop.orders", orders), ("other", Topic { id: 2, ..Topic::default() })].into();
+    let groups = [
+        ("shop.billing", ("consumer", 42)),
+        ("shop.ahead", ("classic", 99)),
+        ("shop.queue", ("share", 0)),
+        ("x", ("classic", 1)),
+    ];
+    let mock = Mock::start(State { topics, groups: groups.into(), ..State::default() }).await;
+    let remotes = remotes(&mock.address, &[]);
+    (mock, remotes)
+}
+
+fn request(state: &str) -> SyncRequest {
+    let link = LinkRecord {
+        id: vec![1; 16].into(),
+        name: "dr".to_owned(),
+        peer: "east".to_owned(),
+        peer_cluster: CLUSTER.to_owned(),
+        is_peer_kafka: true,
+        terms: Some(terms()),
+        state: state.to_owned(),
+        turn: 1,
+        step: 1,
+        ..Default::default()
+    };
+    SyncRequest { link: Some(link), wants_cut: true, ..Default::default() }
+}
+
+async fn sync(remotes: &Remotes, request: SyncRequest) -> SyncResponse {
+    let request = PeerRequest { request: Some(peer_request::Request::Sync(request)) };
+    match remotes.ask("east", request).await.expect("Kafka answers").response {
+        Some(peer_response::Response::Sync(response)) => response,
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn check(remotes: &Remotes, terms: LinkTerms) -> InspectResponse {
+    match remotes.ask("east", inspect(terms)).await.expect("Kafka answers").response {
+        Some(peer_response::Response::Inspect(response)) => response,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn keys(configs: &[ConfigEntry]) -> Vec<&str> {
+    configs.iter().map(|entry| entry.key.as_str()).collect()
+}
+
+fn change_orders(mock: &Mock, change: impl FnOnce(&mut Topic)) {
+    change(mock.state.lock().topics.get_mut("shop.orders").expect("it exists"));
+}
+
+#[tokio::test]
+async fn the_catalog_has_the_selected_topics_without_local_configs_and_is_sent_once() {
+    let (_mock, remotes) = kafka().await;
+    let response = sync(&remotes, request("mirroring")).await;
+    assert!(response.identity.is_some_and(|identity| identity.is_kafka && identity.cluster_id == CLUSTER));
+    let catalog = response.catalog.expect("the mirror has none");
+    let [topic] = &catalog.topics[..] else { panic!("{catalog:?}") };
+    assert_eq!((topic.name.as_str(), &topic.leader_epochs[..]), ("shop.orders", &[5][..]));
+    assert_eq!(keys(&topic.configs), ["confluent.tier", "retention.ms"]);
+    assert_eq!(keys(&catalog.group_configs[0].configs), ["consumer.session.timeout.ms"]);
+    let acl = protocol::rpc::access::acl(&catalog.acls[0]).expect("Seawall has such ACLs");
+    assert_eq!((acl.pattern.kind, acl.operation), (access::PatternType::Prefixed, access::Operation::Read));
+    assert_eq!(catalog.quotas[0].entity.as_ref().and_then(|entity| entity.user.as_deref()), Some(""));
+    let again = sync(&remotes, SyncRequest { catalog_hash: catalog.hash, ..request("taking-over") }).await;
+    assert_eq!(again.catalog, None, "a new survey has the same hash");
+}
+
+#[tokio::test]
+async fn a_cut_reads_groups_before_ends_and_no_group_is_beyond_them() {
+    let (mock, remotes) = kafka().await;
+    sync(&remotes, request("mirroring")).await;
+    mock.state.lock().asked.clear();
+    let cut = sync(&remotes, request("mirroring")).await.cut.expect("every partition has a leader");
+    let mut asked = mock.state.lock().asked.clone();
+    asked.retain(|key| [OffsetFetchRequest::KEY, ListOffsetsRequest::KEY].contains(key));
+    assert_eq!(
+        asked,
+        [OffsetFetchRequest::KEY, ListOffsetsRequest::KEY, ListOffsetsRequest::KEY, ListOffsetsRequest::KEY]
+    );
+    assert!(mock.state.lock().asked.contains(&MetadataRequest::KEY));
+    let end = &cut.topics[0].partitions[0];
+    assert_eq!((end.log_start, end.high_watermark, end.leader_epoch, end.is_settled), (10, 50, 5, true));
+    assert!(cut.id != 0 && !cut.is_atomic && cut.open_transactions == 0 && cut.topics.len() == 1);
+    let groups = cut
+        .groups
+        .iter()
+        .map(|it| (it.group.as_str(), it.offsets.len(), it.offsets[0].offset, it.offsets[0].leader_epoch));
+    assert_eq!(groups.collect::<Vec<_>>(), [("shop.ahead", 1, 50, -1), ("shop.billing", 1, 42, 4)]);
+}
+
+#[tokio::test]
+async fn a_switchover_sees_open_transactions_unreplicated_records_and_new_topics_at_once() {
+    let (mock, remotes) = kafka().await;
+    for (marks, expected) in
+        [([0, 40, 50, 50], (false, 1)), ([0, 50, 50, 51], (false, 0)), ([0, 51, 51, 51], (true, 0))]
+    {
+        change_orders(&mock, |topic| topic.marks = marks);
+        let cut = sync(&remotes, request("taking-over")).await.cut.expect("every partition has a leader");
+        assert_eq!((cut.topics[0].partitions[0].is_settled, cut.open_transactions), expected, "{marks:?}");
+    }
+    mock.state.lock().topics.insert("shop.new", Topic { id: 3, ..Topic::default() });
+    assert_eq!(sync(&remotes, request("taking-over")).await.cut.expect("as before").topics.len(), 2);
+}
+
+#[tokio::test]
+async fn a_lost_permission_deletes_nothing_and_stops_cuts() {
+    let (mock, remotes) = kafka().await;
+    sync(&remotes, request("mirroring")).await;
+    change_orders(&mock, |topic| topic.is_hidden = true);
+    mock.state.lock().cluster_error = KafkaError::ClusterAuthorizationFailed.code();
+    let response = sync(&remotes, request("mirroring")).await;
+    assert!(response.cut.is_none() && response.no_cut.contains("may no longer see shop.orders"), "{response:?}");
+    let catalog = response.catalog.expect("it has changed");
+    assert!(catalog.topics.is_empty() && catalog.deleted_topics.is_empty() && catalog.acls.is_empty());
+    assert!(catalog.acls_missing.contains("Describe on the cluster") && !catalog.quotas_missing.is_empty());
+}
+
+#[tokio::test]
+async fn the_offsets_of_a_topic_that_is_created_anew_never_pass_for_those_of_the_old_one() {
+    let (mock, remotes) = kafka().await;
+    mock.state.lock().recreates_topics = true;
+    let response = sync(&remotes, request("mirroring")).await;
+    assert!(response.cut.is_none() && response.no_cut.contains("during the cut"), "{response:?}");
+    let cut = sync(&remotes, request("mirroring")).await.cut.expect("the next one works");
+    assert_eq!(cut.topics[0].topic_id[..], 101_u128.to_be_bytes());
+}
+
+#[tokio::test]
+async fn another_cluster_at_the_same_address_gives_no_catalog() {
+    let (_mock, remotes) = kafka().await;
+    let mut request = request("mirroring");
+    request.link.as_mut().expect("it has one").peer_cluster = "another".to_owned();
+    let response = sync(&remotes, request).await;
+    assert!(response.catalog.is_none() && response.cut.is_none() && response.no_cut.contains(CLUSTER), "{response:?}");
+}
+
+fn gaps(response: &InspectResponse) -> Vec<(&str, &str, bool)> {
+    response.gaps.iter().map(|gap| (gap.kind.as_str(), gap.subject.as_str(), gap.is_blocking)).collect()
+}
+
+#[tokio::test]
+async fn a_check_lists_what_seawall_lacks() {
+    let (_mock, remotes) = kafka().await;
+    let response = check(&remotes, terms()).await;
+    assert_eq!(response.groups, ["shop.ahead", "shop.billing"]);
+    let expected = [
+        ("delegation-token", "1 tokens", false),
+        ("message-format", "shop.orders", false),
+        ("share-group", "shop.queue", false),
+        ("tiered-storage", "shop.orders", false),
+        ("two-phase-commit", "transaction.two.phase.commit.enable", false),
+        ("user", "ann", false),
+    ];
+    assert_eq!(gaps(&response), expected);
+}
+
+#[tokio::test]
+async fn a_check_blocks_on_topics_that_cannot_be_read_and_says_what_it_could_not_see() {
+    let (mock, remotes) = kafka().await;
+    change_orders(&mock, |topic| topic.is_unreadable = true);
+    mock.state.lock().topics.insert("secret", Topic { id: 3, is_hidden: true, ..Topic::default() });
+    mock.state.lock().cluster_error = KafkaError::ClusterAuthorizationFailed.code();
+    let topics = ["shop.*", "secret", "typo"].map(str::to_owned).to_vec();
+    let response = check(&remotes, LinkTerms { topics, ..terms() }).await;
+    let gaps = gaps(&response);
+    assert_eq!(gaps[..2], [("permission", "secret", true), ("permission", "shop.orders", true)]);
+    for (kind, subject) in [
+        ("no-topic", "typo"),
+        ("permission", "ACLs"),
+        ("permission", "quotas"),
+        ("unchecked", "users"),
+        ("unchecked", "brokers"),
+    ] {
+        assert!(gaps.contains(&(kind, subject, false)), "{kind} {subject}: {gaps:?}");
+    }
+}
