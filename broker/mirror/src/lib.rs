@@ -12,6 +12,8 @@ mod mirrors;
 mod peer;
 pub mod planner;
 mod session;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 pub use mirrors::Mirrors;

@@ -45,3 +45,36 @@ impl Session {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use engine::testing::at;
+
+    /// Polls these partitions at these offsets. Returns the session's id and epoch, and the partitions named and forgotten.
+    fn poll(session: &mut Session, offsets: &[(u32, u64)]) -> (i32, i32, Vec<i32>, Vec<i32>) {
+        let wanted = |&(partition, offset): &(u32, u64)| Wanted {
+            at: at(1, partition),
+            leader_epoch: 0,
+            offset,
+            last_epoch: None,
+        };
+        let partitions = offsets.iter().map(wanted).collect();
+        let request = session.request(&Fetch { max_wait_ms: 0, max_bytes: 1, reserved_bytes: 1, partitions });
+        let named = request.topics.iter().flat_map(|topic| &topic.partitions).map(|wanted| wanted.partition).collect();
+        let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.clone()).collect();
+        (request.session_id, request.session_epoch, named, forgotten)
+    }
+
+    #[test]
+    fn only_changes_are_sent_while_the_source_keeps_the_session() {
+        let mut session = Session::default();
+        assert_eq!(poll(&mut session, &[(0, 5), (1, 5), (2, 5)]), (0, 0, vec![0, 1, 2], vec![]));
+        session.answered(9);
+        assert_eq!(poll(&mut session, &[(0, 5), (2, 6), (3, 0)]), (9, 1, vec![2, 3], vec![1]));
+        session.answered(9);
+        assert_eq!(poll(&mut session, &[(0, 5), (2, 6), (3, 0)]), (9, 2, vec![], vec![]));
+        session.answered(0);
+        assert_eq!(poll(&mut session, &[(0, 5), (2, 6)]), (0, 0, vec![0, 2], vec![]));
+    }
+}
