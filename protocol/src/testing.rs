@@ -4,6 +4,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod links;
 mod survival;
 
 use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
@@ -111,6 +112,9 @@ impl FactGen {
         }
         if image.cluster.allows(Feature::SurvivalGoals) && self.rng.one_in(5) {
             return self.survival(image);
+        }
+        if image.cluster.allows(Feature::ClusterLinks) && self.rng.one_in(6) {
+            return self.links(image);
         }
         match self.rng.below(100) {
             0 => Some(self.formed(image.cluster.incarnation + 1, image.cluster.metadata_version)),

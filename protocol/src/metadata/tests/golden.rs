@@ -16,6 +16,7 @@ use rpds::VectorSync;
 use std::path::PathBuf;
 use uuid::Uuid;
 
+mod links;
 mod size;
 mod variants;
 
@@ -129,6 +130,9 @@ fn facts() -> Vec<Fact> {
         Fact::DataCentreReturned(loss().dc),
         Fact::TopicFollowsGoal(TopicFollowsGoal { topic: topic(), follows: true }),
     ]
+    .into_iter()
+    .chain(links::facts())
+    .collect()
 }
 
 fn loss() -> DataCentreLost {
@@ -266,6 +270,9 @@ fn restored() -> Vec<Restored> {
         Restored::FollowsGoalRestored(TopicFollowsGoal { topic: topic(), follows: true }),
         Restored::LosslessRestored(LosslessRestored { since: LeaderEpoch(300) }),
     ]
+    .into_iter()
+    .chain(links::restored())
+    .collect()
 }
 
 fn path(name: &str) -> PathBuf {
@@ -345,7 +352,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_016, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_020, .. })), "{error:?}");
 }
 
 #[test]

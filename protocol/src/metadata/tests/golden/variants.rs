@@ -78,6 +78,7 @@ fn version_1_of_each_kind_needs_the_metadata_version_that_released_programs_expe
             20..=21 => 4,
             22..=23 => 5,
             24..=26 => 6,
+            27..=33 => 7,
             _ => continue,
         };
         assert_eq!(fact.since(), expected, "{}", fact.name());

@@ -21,8 +21,13 @@ fn partitions(image: &MetadataImage) -> BTreeSet<TopicPartition> {
 /// What differs between two images, found by comparing everything.
 fn differences(old: &MetadataImage, new: &MetadataImage) -> Delta {
     let (cluster, access) = (old.cluster != new.cluster, old.access != new.access);
-    let mut delta =
-        Delta { cluster, access, group_configs: old.group_configs != new.group_configs, ..Delta::default() };
+    let mut delta = Delta {
+        cluster,
+        access,
+        group_configs: old.group_configs != new.group_configs,
+        links: old.links != new.links,
+        ..Delta::default()
+    };
     for (resource, key, value) in old.configs.iter().chain(new.configs.iter()) {
         if [old, new].iter().any(|image| image.configs.get(resource, key) != Some(value)) {
             delta.configs.insert(resource);
@@ -42,7 +47,9 @@ fn differences(old: &MetadataImage, new: &MetadataImage) -> Delta {
     }
     for at in partitions(old).union(&partitions(new)) {
         let unlike = old.topics.partition(*at) != new.topics.partition(*at)
-            || old.topics.last_unclean(*at) != new.topics.last_unclean(*at);
+            || old.topics.last_unclean(*at) != new.topics.last_unclean(*at)
+            || old.links.foreign_log(*at) != new.links.foreign_log(*at)
+            || old.links.of_topic(at.topic) != new.links.of_topic(at.topic);
         if unlike || delta.topics.contains(&at.topic) {
             delta.partitions.insert(*at);
         }
@@ -53,6 +60,7 @@ fn differences(old: &MetadataImage, new: &MetadataImage) -> Delta {
 fn covers(wide: &Delta, narrow: &Delta) -> bool {
     wide.cluster >= narrow.cluster
         && wide.access >= narrow.access
+        && wide.links >= narrow.links
         && wide.configs.is_superset(&narrow.configs)
         && wide.brokers.is_superset(&narrow.brokers)
         && wide.topics.is_superset(&narrow.topics)

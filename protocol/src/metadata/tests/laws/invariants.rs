@@ -1,7 +1,7 @@
 //! What is true of every image, and of every change by one fact.
 
 use super::histories;
-use crate::ids::{BrokerId, TopicPartition};
+use crate::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use crate::metadata::image::MetadataImage;
 use crate::metadata::record::{ConfigResource, Fact, LeaderChange};
 use crate::metadata::topics::{Partition, Topic};
@@ -77,9 +77,12 @@ fn lists_hold(p: &Partition) {
     assert!(p.unclean_epoch.is_none_or(|e| e <= p.leader_epoch), "{p:?}");
 }
 
-fn step_holds(old: &Partition, new: &Partition) {
+fn step_holds(old: &Partition, new: &Partition, own_from: LeaderEpoch) {
     assert!(new.partition_epoch >= old.partition_epoch && new.leader_epoch >= old.leader_epoch, "epochs fall");
-    assert!(new.leader_epoch.0 - old.leader_epoch.0 <= 1, "one election a fact");
+    assert!(
+        new.leader_epoch <= old.leader_epoch.next().max(own_from),
+        "one election a fact, or a link raises the epoch"
+    );
     assert!(new == old || new.partition_epoch == old.partition_epoch.next(), "every change raises the partition epoch");
     assert!(
         new.leader == old.leader || new.leader_epoch == old.leader_epoch.next(),
@@ -115,7 +118,7 @@ fn epochs_never_fall_and_isr_and_elr_stay_disjoint() {
             for (at, partition) in live(new) {
                 lists_hold(partition);
                 if let Some(before) = old.topics.partition(at) {
-                    step_holds(before, partition);
+                    step_holds(before, partition, new.links.foreign_log(at).own_from);
                 }
             }
         }
@@ -184,6 +187,33 @@ fn no_elr_is_left_where_a_changed_protection_lets_the_leader_commit() {
         }
     });
     assert!(commits > 10 && observers_in_sync > 10, "the histories reach the cases: {commits} {observers_in_sync}");
+}
+
+#[test]
+fn linked_topics_are_live_and_selected_and_a_foreign_log_changes_only_with_the_partition_epoch() {
+    let mut changes = 0;
+    histories(16, |history| {
+        for pair in history.images.windows(2) {
+            let (old, new) = (&pair[0], &pair[1]);
+            for topic in new.topics.iter() {
+                let link = new.links.of_topic(topic.id);
+                assert!(link.is_none_or(|link| topic.is_live() && link.terms.selects_topic(&topic.name)));
+                let listed = new.links.iter().filter(|link| new.links.topics_of(link.id).any(|id| id == topic.id));
+                assert!(listed.eq(link), "seed {}", history.seed);
+            }
+            for (at, partition) in live(new) {
+                let (before, log) = (old.links.foreign_log(at), new.links.foreign_log(at));
+                assert!(before.own_from <= log.own_from && log.own_from <= partition.leader_epoch);
+                assert!(!log.is_waiting || new.links.of_topic(at.topic).is_some());
+                let Some(earlier) = old.topics.partition(at).filter(|_| log != before) else { continue };
+                assert_eq!(partition.partition_epoch, earlier.partition_epoch.next(), "seed {}", history.seed);
+                let keeps_epoch = (log.own_from, log.rewind) == (before.own_from, before.rewind);
+                assert_eq!(partition.leader_epoch == earlier.leader_epoch, keeps_epoch, "seed {}", history.seed);
+                changes += 1;
+            }
+        }
+    });
+    assert!(changes > 50, "the histories reach the case: {changes}");
 }
 
 #[test]

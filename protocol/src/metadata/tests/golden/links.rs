@@ -1,0 +1,79 @@
+//! The examples of the facts about links.
+
+use super::topic;
+use crate::ids::{LeaderEpoch, LinkId, TopicPartition};
+use crate::metadata::links::*;
+use crate::metadata::record::*;
+use crate::metadata::snapshot::Restored;
+use uuid::Uuid;
+
+const LINK: LinkId = LinkId(Uuid::from_u128(0x11c));
+
+fn link() -> Link {
+    let list = |patterns: &[&str]| Patterns(patterns.iter().map(|pattern| (*pattern).to_owned()).collect());
+    let terms = Terms {
+        revision: 300,
+        topics: list(&["orders.*", "stock"]),
+        excluded_topics: list(&["orders.tmp"]),
+        groups: list(&["billing"]),
+        transactional_ids: list(&["*"]),
+        users: list(&["ann"]),
+        max_lag_ms: Some(30_000),
+        throttle: Some(1 << 40),
+        redirects: true,
+        is_paused: false,
+    };
+    Link {
+        id: LINK,
+        name: "dr".to_owned(),
+        peer: "east".to_owned(),
+        peer_cluster: "ASNFZ4mrze8BI0VniavN7w".to_owned(),
+        peer_kind: PeerKind::Kafka,
+        terms,
+        state: LinkState::Draining,
+        turn: 3,
+        step: 70_000,
+        is_mirrored: false,
+        holds_back: true,
+    }
+}
+
+fn linked() -> TopicLinked {
+    TopicLinked { topic: topic(), link: Some(LINK) }
+}
+
+pub(super) fn facts() -> [Fact; 7] {
+    let raised = RaisedEpoch { partition: 300, own_from: LeaderEpoch(1 << 20) };
+    let rewound = |partition, number, to| RewoundPartition { partition, rewind: Rewind { number, to } };
+    let partitions = vec![rewound(300, 1, RewindTo::End(1 << 40)), rewound(0, 200, RewindTo::Empty(7))];
+    [
+        Fact::LinkSet(link()),
+        Fact::LinkRemoved(LinkRemoved { link: LINK }),
+        Fact::TopicLinked(linked()),
+        Fact::EpochsRaised(EpochsRaised { topic: topic(), partitions: vec![raised] }),
+        Fact::PartitionsRewound(PartitionsRewound { topic: topic(), partitions }),
+        Fact::PartitionsWaiting(PartitionsWaiting { topic: topic(), partitions: vec![2, 300], is_waiting: true }),
+        Fact::ProducerPrefixChosen(ProducerPrefixChosen { prefix: 2_000 }),
+    ]
+}
+
+pub(super) fn restored() -> [Restored; 4] {
+    let rewind = Some(Rewind { number: 2, to: RewindTo::End(1 << 40) });
+    let log = ForeignLog { own_from: LeaderEpoch(1 << 20), rewind, is_waiting: true };
+    [
+        Restored::LinkRestored(link()),
+        Restored::LinkedTopicRestored(linked()),
+        Restored::ForeignLogRestored(ForeignLogRestored { at: TopicPartition { topic: topic(), partition: 300 }, log }),
+        Restored::PrefixRestored(ProducerPrefixChosen { prefix: 2_000 }),
+    ]
+}
+
+#[test]
+fn every_state_of_a_link_keeps_its_byte() {
+    let names = ["mirroring", "resyncing", "taking-over", "stopping", "owning", "draining", "closed", "fenced"];
+    for state in LinkState::ALL {
+        let bytes = Fact::LinkSet(Link { state, step: 1, ..link() }).to_envelope().bytes;
+        // Turn, step and two flags follow it.
+        assert_eq!(names[usize::from(bytes[bytes.len() - 5])], state.name());
+    }
+}
