@@ -8,6 +8,10 @@ mod configs;
 pub(crate) mod findings;
 mod follower;
 pub(crate) mod rights;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
 pub(crate) mod topics;
 
 pub use follower::{Followed, Follower};

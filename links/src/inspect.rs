@@ -214,3 +214,92 @@ fn overwritten(image: &MetadataImage, change: &MirrorAccess) -> Vec<Gap> {
     }
     gaps
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::testing::*;
+    use protocol::metadata::links::LinkState;
+    use protocol::rpc::pb::admin::v1::{Acl, Quota, QuotaEntity};
+    use protocol::rpc::pb::link::v1::CatalogTopic;
+
+    fn request(name: &str, dry_run: bool) -> CreateLinkRequest {
+        CreateLinkRequest { name: name.to_owned(), peer: "east".to_owned(), terms: Some((&terms()).into()), dry_run }
+    }
+
+    fn inspected(source: &Cluster, name: &str) -> InspectResponse {
+        let asked = InspectRequest { from: None, terms: Some((&terms()).into()), name: name.to_owned() };
+        answer(&source.image, &asked, &OVER_TLS).expect("the request is sound")
+    }
+
+    fn gaps(mirror: &Cluster, inspected: &InspectResponse) -> Vec<(String, bool)> {
+        let judged = judge(&mirror.image, &request("new", true), inspected).expect("a dry run lists its gaps");
+        judged.gaps.into_iter().map(|gap| (gap.kind, gap.is_blocking)).collect()
+    }
+
+    fn source() -> Cluster {
+        let mut source = Cluster::new(1);
+        source.create(id(1), "shop.orders");
+        source.create(id(2), "stock");
+        source
+    }
+
+    #[test]
+    fn a_link_without_obstacles_lists_its_topics_and_no_gaps() {
+        let judged = judge(&Cluster::new(2).image, &request("new", false), &inspected(&source(), "new"))
+            .expect("it can be created");
+        assert_eq!((judged.topics, judged.partitions, judged.gaps), (vec!["shop.orders".to_owned()], 1, Vec::new()));
+        assert_eq!(inspected(&source(), "").catalog, None, "only the identity was wanted");
+    }
+
+    #[test]
+    fn a_link_to_the_cluster_itself_and_every_clash_block() {
+        let refusal = |mirror: &Cluster, source: &Cluster| {
+            let inspected = inspected(source, "new");
+            assert!(gaps(mirror, &inspected)[0].1);
+            judge(&mirror.image, &request("new", false), &inspected).expect_err("it is blocked")
+        };
+        assert!(refusal(&source(), &source()).message.contains("this cluster itself"));
+        let (mut with_topic, mut with_link, mut linked_source) = (Cluster::new(2), Cluster::new(2), source());
+        with_topic.create(id(3), "shop.orders");
+        with_link.set_link(LinkState::Owning, terms());
+        linked_source.set_link(LinkState::Mirroring, terms());
+        for (mirror, source) in [(with_topic, source()), (with_link, source()), (Cluster::new(2), linked_source)] {
+            let error = refusal(&mirror, &source);
+            assert!(error.code == ErrorCode::LinkClash && error.value.contains("shop."), "{error}");
+        }
+    }
+
+    #[test]
+    fn whatever_kafka_has_and_seawall_lacks_is_a_gap() {
+        let entity = Some(QuotaEntity { client_id: Some("app".to_owned()), ..QuotaEntity::default() });
+        let catalog = Catalog {
+            topics: vec![
+                listed(1, "shop.tiered", &[("remote.storage.enable", "true"), ("min.insync.replicas", "1")]),
+                CatalogTopic { leader_epochs: vec![0; 10_001], ..listed(2, "shop.wide", &[]) },
+            ],
+            acls: vec![Acl { principal: "Group:ops".to_owned(), ..(&acl("allow ann read topic shop.*")).into() }],
+            quotas: vec![Quota { entity, kind: "producer_byte_rate".to_owned(), value: 1.0 }],
+            credentials_missing: "Kafka reveals no passwords".to_owned(),
+            ..Catalog::default()
+        };
+        let kafka = InspectResponse {
+            identity: Some(Identity { cluster_id: "kafka".to_owned(), is_kafka: true, producer_prefix: 0 }),
+            catalog: Some(catalog),
+            groups: Vec::new(),
+            gaps: vec![warning("share-group", "group shop.queue", "it is not copied".to_owned())],
+        };
+        let expected = ["topic", "share-group", "topic-config", "acl", "quota", "access"];
+        assert_eq!(gaps(&Cluster::new(2), &kafka), expected.map(|kind| (kind.to_owned(), kind == "topic")));
+    }
+
+    #[test]
+    fn a_check_names_the_passwords_and_acls_that_the_link_would_overwrite() {
+        let (mut source, mut mirror) = (source(), Cluster::new(2));
+        source.set_password("shop", 1);
+        mirror.set_password("shop", 2);
+        source.add_acls(&["allow ann read topic shop.*"]);
+        mirror.add_acls(&["allow bob read topic shop.*"]);
+        assert_eq!(gaps(&mirror, &inspected(&source, "new")), ["user", "acl"].map(|kind| (kind.to_owned(), false)));
+    }
+}

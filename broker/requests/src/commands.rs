@@ -131,3 +131,20 @@ pub(crate) fn changes_nothing(command: &AdminCommand) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::rpc::pb::admin::v1::ChangeLinkRequest;
+
+    #[test]
+    fn only_the_broker_itself_changes_a_link() {
+        let (image, command) = (MetadataImage::default(), AdminCommand::from(ChangeLinkRequest::default()));
+        assert_eq!(check(&Caller::own(), &image, &command), Ok(()));
+        for listener in [Listener::Client, Listener::Internal] {
+            let refused =
+                check(&Caller { listener, ..Caller::own() }, &image, &command).expect_err("it is not the broker");
+            assert_eq!((refused.code, refused.value.as_str()), (ErrorCode::NotAuthorized, "ChangeLink"));
+        }
+    }
+}

@@ -180,3 +180,6 @@ fn check_beside_others(image: &MetadataImage, new: &Link) -> Result<(), ApiError
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,332 @@
+//! `ChangeLink`, and what links forbid to other commands.
+
+use super::*;
+use crate::decide::tests::world::*;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
+use protocol::metadata::links::{Patterns, Terms};
+use protocol::metadata::record::TopicDiscarded;
+use protocol::rpc::convert::topic_id_bytes;
+use uuid::Uuid;
+
+const LINK: LinkId = LinkId(Uuid::from_u128(9));
+const AT: TopicPartition = TopicPartition { topic: TopicId(Uuid::from_u128(77)), partition: 0 };
+
+fn patterns(pattern: &str) -> Patterns {
+    Patterns(vec![pattern.to_owned()])
+}
+
+fn link(state: LinkState, turn: u64) -> Link {
+    let terms = Terms { topics: patterns("shop.*"), users: patterns("shop*"), ..Terms::default() };
+    Link { id: LINK, name: "dr".to_owned(), terms, state, turn, ..Link::default() }
+}
+
+/// The change as the present coordinator asks for it.
+fn request(world: &World, change: Change) -> wire::ChangeLinkRequest {
+    let home = world.image.topics.by_name(LINKS_TOPIC).and_then(|topic| topic.partition(0)).expect("it was created");
+    wire::ChangeLinkRequest {
+        link_id: links::link_id_bytes(LINK),
+        coordinator_epoch: home.leader_epoch.0,
+        step: world.image.links.get(LINK).map_or(0, |link| link.step),
+        change: Some(change),
+        peer_prefix: 0,
+    }
+}
+
+fn change(world: &mut World, change: Change) {
+    world.execute(request(world, change)).expect("the change is legal");
+}
+
+fn refusal(world: &mut World, change: Change) -> ApiError {
+    world.refused(execute(request(world, change)))
+}
+
+fn to(state: LinkState, turn: u64) -> Change {
+    Change::Set((&link(state, turn)).into())
+}
+
+fn unlinked() -> World {
+    let mut world = World::of(3);
+    world.topic(LINKS_TOPIC, 1, 3, &[]);
+    world
+}
+
+fn linked(state: LinkState) -> World {
+    let mut world = unlinked();
+    change(&mut world, to(state, 1));
+    world
+}
+
+fn source(name: &str, epochs: &[u32]) -> Change {
+    Change::MirrorTopic(wire::MirrorTopic {
+        topic_id: topic_id_bytes(AT.topic),
+        name: name.to_owned(),
+        source_epochs: epochs.to_vec(),
+        configs: vec![wire::ConfigEntry { key: "retention.ms".to_owned(), value: "-1".to_owned() }],
+    })
+}
+
+/// A mirror with the topic `shop.orders`, which is in leader epoch 5 at the source.
+fn mirror() -> World {
+    let mut world = linked(LinkState::Mirroring);
+    change(&mut world, source("shop.orders", &[5]));
+    world
+}
+
+fn rewind(number: u32, offset: u64) -> Change {
+    let asked =
+        wire::PartitionRewind { topic_id: topic_id_bytes(AT.topic), partition: 0, number, offset, is_empty: false };
+    Change::Rewind(wire::RewindPartitions { partitions: vec![asked] })
+}
+
+fn restore(topic: &str, new_name: &str) -> wire::RestoreTopicRequest {
+    wire::RestoreTopicRequest { topic: topic.to_owned(), new_name: new_name.to_owned() }
+}
+
+#[test]
+fn a_delayed_command_or_one_of_a_former_coordinator_changes_nothing() {
+    let mut world = linked(LinkState::Owning);
+    change(&mut world, to(LinkState::Closed, 1));
+    let reopening = request(&world, to(LinkState::Owning, 1));
+    change(&mut world, to(LinkState::Mirroring, 2));
+    assert_names(&world.refused(execute(reopening)), ErrorCode::WrongLinkState, "step", "2");
+
+    let failover = request(&world, to(LinkState::Stopping, 3));
+    let home =
+        world.image.topics.by_name(LINKS_TOPIC).and_then(|topic| topic.partition(0)).and_then(|home| home.leader);
+    world.kill(&[home.expect("it has a leader").0]);
+    assert_eq!(world.refused(execute(failover)).code, ErrorCode::FencedLeaderEpoch);
+}
+
+#[test]
+fn no_state_takes_writes_without_stopping_first_and_the_turn_never_falls() {
+    for from in LinkState::ALL.into_iter().filter(|from| !from.owns() && *from != LinkState::Stopping) {
+        assert!(LinkState::ALL.into_iter().all(|to| !to.owns() || !may_follow(from, to)), "{from:?}");
+    }
+    let mut world = linked(LinkState::Mirroring);
+    assert_names(&refusal(&mut world, to(LinkState::Owning, 2)), ErrorCode::WrongLinkState, "state", "owning");
+    change(&mut world, to(LinkState::Stopping, 2));
+    assert_names(&refusal(&mut world, to(LinkState::Owning, 1)), ErrorCode::WrongLinkState, "turn", "1");
+    change(&mut world, to(LinkState::Owning, 2));
+    assert_names(&refusal(&mut world, to(LinkState::Mirroring, 3)), ErrorCode::WrongLinkState, "state", "mirroring");
+}
+
+#[test]
+fn two_links_share_no_name() {
+    let mut world = linked(LinkState::Owning);
+    let id = LinkId(Uuid::from_u128(10));
+    let second = |world: &World, name: &str, terms| {
+        let record = (&Link { id, name: name.to_owned(), terms, ..link(LinkState::Mirroring, 1) }).into();
+        execute(wire::ChangeLinkRequest {
+            link_id: links::link_id_bytes(id),
+            step: 0,
+            ..request(world, Change::Set(record))
+        })
+    };
+    let stock = Terms { topics: patterns("stock"), ..Terms::default() };
+    assert_names(&world.refused(second(&world, "dr", stock.clone())), ErrorCode::LinkClash, "name", "dr");
+    let wide = Terms { users: patterns("s*"), ..stock.clone() };
+    assert_names(&world.refused(second(&world, "back", wide)), ErrorCode::LinkClash, "users", "s*");
+    world.run(second(&world, "back", stock)).expect("they share nothing");
+}
+
+#[test]
+fn a_mirror_topic_has_the_id_of_the_source_and_epochs_far_above_it() {
+    let mut world = mirror();
+    let topic = world.image.topics.by_name("shop.orders").expect("it is live");
+    assert_eq!((topic.id, topic.replication_factor, topic.follows_goal), (AT.topic, 3, true));
+    assert_eq!(world.image.topic_config(AT.topic).retention_ms, None);
+    assert_eq!((world.partition(AT).leader_epoch.0, world.image.shown_leader_epoch(AT).0), (5 + LINK_EPOCH_GAP, 5));
+
+    let (before, half) = (world.image.batch_no, 5 + LINK_EPOCH_GAP / 2);
+    change(&mut world, source("shop.orders", &[half]));
+    assert_eq!(world.image.batch_no, before, "half of the gap is left");
+    let proposal = world.proposal(AT, &[world.roles(AT).0.expect("it has a leader")]);
+    change(&mut world, source("shop.orders", &[half + 1, 0]));
+    let own_from = |partition| world.image.links.foreign_log(TopicPartition { partition, ..AT }).own_from.0;
+    assert_eq!([own_from(0), own_from(1)], [half + 1 + LINK_EPOCH_GAP, LINK_EPOCH_GAP]);
+    let leader = proposal.isr[0].0;
+    assert_eq!(world.alter(leader.0, proposal).error, Some(ErrorCode::FencedLeaderEpoch));
+
+    let error = refusal(&mut world, source("shop.orders", &[LINKED_EPOCH_MAX, 0]));
+    assert_names(&error, ErrorCode::InvalidRequest, "source_epochs", &LINKED_EPOCH_MAX.to_string());
+}
+
+#[test]
+fn a_link_never_adopts_a_local_topic_by_name_or_by_id() {
+    let mut world = unlinked();
+    let local = world.topic("shop.local", 1, 3, &[]).topic;
+    world.run(create_as(77, create("other", 1, 3, &[]))).expect("created");
+    change(&mut world, to(LinkState::Mirroring, 1));
+    assert_names(&refusal(&mut world, source("shop.local", &[0])), ErrorCode::LinkClash, "name", "shop.local");
+    assert_eq!(refusal(&mut world, source("shop.orders", &[0])).field, "topic_id");
+    let deletion = Change::DeleteMirror(wire::DeleteMirror { topic_id: topic_id_bytes(local) });
+    assert_eq!(refusal(&mut world, deletion).code, ErrorCode::UnknownTopic);
+}
+
+#[test]
+fn a_topic_that_the_source_restores_returns_to_the_mirror() {
+    let mut world = mirror();
+    let deletion = Change::DeleteMirror(wire::DeleteMirror { topic_id: topic_id_bytes(AT.topic) });
+    let is_mirrored_as = |world: &World, name: &str| {
+        world.image.topics.by_name(name).is_some_and(|topic| topic.id == AT.topic)
+            && world.image.links.of_topic(AT.topic).is_some()
+            && world.partition(AT).leader.is_some()
+    };
+    change(&mut world, rewind(1, 10));
+    change(&mut world, deletion.clone());
+    assert_eq!(world.refused(execute(restore("shop.orders", ""))).code, ErrorCode::ReadOnlyMirror);
+    for name in ["shop.orders", "shop.renamed"] {
+        change(&mut world, source(name, &[6]));
+        assert!(is_mirrored_as(&world, name) && world.image.links.foreign_log(AT).rewinds() == 1, "{name}");
+    }
+    change(&mut world, deletion);
+    world.apply(vec![Fact::TopicDiscarded(TopicDiscarded { topic: AT.topic })]);
+    change(&mut world, source("shop.orders", &[7]));
+    assert!(world.image.topics.get(AT.topic).is_none(), "brokers first see that the old one is gone");
+    change(&mut world, source("shop.orders", &[7]));
+    assert!(is_mirrored_as(&world, "shop.orders") && world.image.links.foreign_log(AT).rewinds() == 0);
+}
+
+#[test]
+fn the_topics_of_a_mirror_change_only_through_the_link() {
+    let mut world = mirror();
+    let alter =
+        |set: &[(&str, &str)], unset: &[&str]| configs(wire::ResourceKind::ResourceTopic, "shop.orders", set, unset);
+    let commands = [
+        execute(delete("shop.orders")),
+        execute(grow("shop.orders", 2)),
+        execute(alter(&[], &["retention.ms"])),
+        execute(create("shop.new", 1, 3, &[])),
+    ];
+    let refuses_all = |world: &mut World, code| {
+        for command in &commands {
+            let error = world.refused(command.clone());
+            assert!(error.code == code && error.message.contains("link dr"), "{error}");
+        }
+    };
+    refuses_all(&mut world, ErrorCode::ReadOnlyMirror);
+    assert_eq!(world.refused(execute(create("shop.orders", 1, 3, &[]))).code, ErrorCode::TopicExists);
+    world.execute(alter(&[("min.insync.replicas", "1"), ("flush.ms", "100")], &[])).expect("durability is local");
+    change(&mut world, to(LinkState::Stopping, 2));
+    refuses_all(&mut world, ErrorCode::LinkClosed);
+    change(&mut world, to(LinkState::Owning, 2));
+    for command in commands.into_iter().rev() {
+        world.run(command).expect("the owner may");
+    }
+}
+
+#[test]
+fn the_owner_links_a_topic_in_the_batch_that_creates_or_restores_it() {
+    let mut world = linked(LinkState::Owning);
+    let (inside, outside) = (world.topic("shop.orders", 1, 3, &[]).topic, world.topic("stock", 1, 3, &[]).topic);
+    assert!(world.image.links.topics_of(LINK).eq([inside]));
+    world.delete("shop.orders");
+    world.delete("stock");
+    world.execute(restore("shop.orders", "orders")).expect("restored");
+    world.execute(restore("stock", "shop.stock")).expect("restored");
+    assert!(world.image.links.topics_of(LINK).eq([outside]));
+}
+
+#[test]
+fn a_rewind_is_ordered_once_and_never_where_this_cluster_has_taken_writes() {
+    let mut world = mirror();
+    change(&mut world, rewind(1, 10));
+    let before = world.image.batch_no;
+    change(&mut world, rewind(1, 10));
+    assert_eq!(world.image.batch_no, before);
+    for (number, offset) in [(1, 11), (3, 10)] {
+        assert_names(
+            &refusal(&mut world, rewind(number, offset)),
+            ErrorCode::WrongLinkState,
+            "number",
+            &number.to_string(),
+        );
+    }
+    let wait = |is_waiting| {
+        Change::AwaitPartitions(wire::AwaitPartitions {
+            topic_id: topic_id_bytes(AT.topic),
+            partitions: vec![0],
+            is_waiting,
+        })
+    };
+    for step in [to(LinkState::Stopping, 2), wait(true), to(LinkState::Owning, 2), rewind(2, 5), wait(false)] {
+        change(&mut world, step);
+    }
+    for state in [LinkState::Owning, LinkState::Closed] {
+        change(&mut world, to(state, 2));
+        for refused in [rewind(3, 0), wait(true), source("shop.orders", &[5])] {
+            assert_names(&refusal(&mut world, refused), ErrorCode::WrongLinkState, "state", state.name());
+        }
+    }
+}
+
+#[test]
+fn a_link_copies_no_rights_on_the_cluster_and_nothing_of_a_super_user() {
+    let mut world = mirror();
+    world
+        .execute(configs(wire::ResourceKind::ResourceCluster, "", &[("super.users", "User:shop-root")], &[]))
+        .expect("set");
+    let acl = |resource: &str, name: &str| {
+        let [resource, name, pattern, principal, host, operation, effect] =
+            [resource, name, "literal", "User:shop", "*", "all", "allow"].map(str::to_owned);
+        let add = vec![wire::Acl { resource, pattern, name, principal, host, operation, effect }];
+        let acls = Some(wire::AlterAclsRequest { add, ..Default::default() });
+        Change::MirrorAccess(wire::MirrorAccess { acls, ..Default::default() })
+    };
+    let removal = |user: &str| {
+        let remove = vec![wire::Credential { user: user.to_owned(), ..Default::default() }];
+        let users = Some(wire::AlterUsersRequest { set: Vec::new(), remove });
+        Change::MirrorAccess(wire::MirrorAccess { users, ..Default::default() })
+    };
+    for refused in [acl("cluster", "kafka-cluster"), acl("topic", "*"), removal("shop-root"), removal("ann")] {
+        assert_eq!(refusal(&mut world, refused).code, ErrorCode::RefusedBySafetyRule);
+    }
+    change(&mut world, acl("topic", "shop.orders"));
+    assert_eq!(world.image.access.authorizer.acls.len(), 1);
+}
+
+#[test]
+fn the_prefix_of_producer_ids_rises_once_if_the_peer_has_the_same() {
+    let mut world = mirror();
+    let first = world.image.cluster.producer_prefix();
+    let asked = wire::ChangeLinkRequest { change: None, peer_prefix: first.into(), ..request(&world, rewind(1, 0)) };
+    world.execute(asked.clone()).expect("it needs no change");
+    let second = world.image.cluster.producer_prefix();
+    world.execute(asked).expect("it needs no change");
+    assert!(second > first && world.image.cluster.producer_prefix() == second);
+}
+
+#[test]
+fn the_links_topic_is_internal_and_has_one_partition() {
+    let mut world = World::of(3);
+    assert_names(
+        &world.refused(execute(create(LINKS_TOPIC, 2, 3, &[]))),
+        ErrorCode::InvalidPartitions,
+        "partitions",
+        "2",
+    );
+    let id = world.topic(LINKS_TOPIC, 1, 3, &[]).topic;
+    assert!(world.image.topics.get(id).is_some_and(|topic| topic.is_internal() && topic.follows_goal));
+    assert_eq!(world.image.topic_config(id).retention_ms, None);
+    for command in [execute(delete(LINKS_TOPIC)), execute(grow(LINKS_TOPIC, 2))] {
+        assert_eq!(world.refused(command).code, ErrorCode::InvalidName);
+    }
+}
+
+#[test]
+fn an_applications_topic_named_links_works_as_before_and_the_upgrade_names_it() {
+    let mut world = World::formed(Feature::ClusterLinks.since() - 1);
+    world.start(1, "eu/dc1/r1", 1);
+    let id = world.topic(LINKS_TOPIC, 2, 1, &[("retention.ms", "1000")]).topic;
+    world.execute(grow(LINKS_TOPIC, 3)).expect("it is an ordinary topic");
+    assert!(world.image.topics.get(id).is_some_and(|topic| !topic.is_written_by_brokers()));
+    assert_eq!(refusal(&mut world, to(LinkState::Owning, 1)).code, ErrorCode::UnsupportedVersion);
+
+    let upgrade = execute(wire::UpgradeClusterRequest::default());
+    assert!(world.refused(upgrade.clone()).message.contains("seawall topic restore __links --as"));
+    world.delete(LINKS_TOPIC);
+    world.run(upgrade).expect("the name is free");
+    assert_eq!(world.refused(execute(restore(LINKS_TOPIC, ""))).code, ErrorCode::InvalidName);
+    world.execute(restore(LINKS_TOPIC, "links")).expect("it keeps its records under another name");
+}
