@@ -9,7 +9,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::limits::{LINKS_MAX, PEER_CLUSTER_BYTES_MAX};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::Terms;
+use protocol::metadata::links::{PeerKind, Terms};
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{LinkTerms, MirrorAccess};
@@ -160,7 +160,12 @@ fn judge_catalog(image: &MetadataImage, terms: &Terms, catalog: &Catalog, respon
     let mut findings = Findings::default();
     let usable = topics::usable(terms, catalog, &mut findings);
     topics::judge(image, terms, &usable, &mut findings);
-    let access = Comparison::new(image, terms, catalog, &mut findings).changes(&mut Seen::default());
+    let mut comparison = Comparison::new(image, terms, catalog, &mut findings);
+    // What Kafka does not reveal is among the gaps of its answer.
+    if response.peer.as_ref().is_some_and(|peer| !peer.is_kafka) {
+        comparison.note_incomplete(PeerKind::Seawall);
+    }
+    let access = comparison.changes(&mut Seen::default());
     let partitions: usize = usable.iter().map(|(_, topic)| topic.leader_epochs.len()).sum();
     response.topics = usable.iter().map(|(_, topic)| topic.name.clone()).collect();
     response.topics.sort();
@@ -289,7 +294,7 @@ mod tests {
             groups: Vec::new(),
             gaps: vec![warning("share-group", "group shop.queue", "it is not copied".to_owned())],
         };
-        let expected = ["topic", "share-group", "topic-config", "acl", "quota", "access"];
+        let expected = ["topic", "share-group", "topic-config", "acl", "quota"];
         assert_eq!(gaps(&Cluster::new(2), &kafka), expected.map(|kind| (kind.to_owned(), kind == "topic")));
     }
 

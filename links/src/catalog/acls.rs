@@ -6,6 +6,7 @@
 use access::{Acl, Effect, Pattern, PatternType, ResourceType, WILDCARD};
 use protocol::metadata::links::{Patterns, Terms};
 use protocol::metadata::names::{AUDIT_TOPIC, INTERNAL_TOPICS, LINKS_TOPIC};
+use protocol::rpc::pb::admin::v1 as wire;
 
 /// How the resources of an ACL lie to those of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +24,14 @@ pub(super) enum Fit {
 /// Whether an ACL is about a resource or a user of the link.
 pub(super) fn concerns(terms: &Terms, acl: &Acl) -> bool {
     terms.users.matches(acl.principal.name()) || narrow(terms, acl).0 != Fit::Outside
+}
+
+/// Like [`concerns`], for an ACL that this cluster cannot read. Kafka lists all of its ACLs.
+pub(super) fn may_concern(terms: &Terms, acl: &wire::Acl) -> bool {
+    let of_link = ResourceType::from_name(&acl.resource).and_then(|resource| patterns(terms, resource));
+    let is_of_user = acl.principal.strip_prefix("User:").is_some_and(|user| terms.users.matches(user));
+    let prefix = if acl.name == WILDCARD { "" } else { acl.name.as_str() };
+    is_of_user || of_link.is_some_and(|own| own.match_some_with(prefix))
 }
 
 fn patterns(terms: &Terms, resource: ResourceType) -> Option<&Patterns> {

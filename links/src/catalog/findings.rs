@@ -62,7 +62,7 @@ impl Kind {
     fn cure(self) -> &'static str {
         match self {
             Self::Clash => "Delete the topic in this cluster, or exclude it from the link",
-            Self::UnusableTopic => "Exclude the topic from the link",
+            Self::UnusableTopic => "Remove the cause, or exclude the topic from the link",
             Self::MissingTopic => {
                 "If the source still has it, give the link's login its rights back. Otherwise exclude the topic from the link; the copy stays"
             }

@@ -67,7 +67,9 @@ impl Follower {
             changes.rotate_left(first);
             changes.truncate(TOPIC_CHANGES_MAX);
         }
-        let access = Comparison::new(image, &link.terms, catalog, &mut findings).changes(&mut self.seen);
+        let mut comparison = Comparison::new(image, &link.terms, catalog, &mut findings);
+        comparison.note_incomplete(link.peer_kind);
+        let access = comparison.changes(&mut self.seen);
         changes.extend(access.into_iter().map(Change::MirrorAccess));
         let Round { waits, due_at, mut delayed, unlisted, .. } = round;
         delayed.extend((unlisted > 0).then(|| format!("and {unlisted} more")));

@@ -16,7 +16,7 @@ use protocol::metadata::configs::groups::{
     GROUP_SCHEMA, check_group_bounds, check_group_id, check_group_value, group_definition,
 };
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::Terms;
+use protocol::metadata::links::{PeerKind, Terms};
 use protocol::rpc::access as convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::link::v1::Catalog;
@@ -80,7 +80,6 @@ impl<'a> Comparison<'a> {
 
     /// The next changes. Each kind has a command of its own, so that one that is refused does not hold up the others.
     pub(crate) fn changes(mut self, seen: &mut Seen) -> Vec<wire::MirrorAccess> {
-        self.note_incomplete();
         let none = wire::MirrorAccess::default;
         let changes = [
             wire::MirrorAccess { users: self.users(&mut seen.passwords), ..none() },
@@ -91,11 +90,12 @@ impl<'a> Comparison<'a> {
         changes.into_iter().filter(|change| *change != none()).collect()
     }
 
-    fn note_incomplete(&mut self) {
+    /// Reports the lists that the source could not complete. Kafka never reveals passwords, which only a check has to say.
+    pub(crate) fn note_incomplete(&mut self, peer: PeerKind) {
         let (catalog, has_users) = (self.catalog, !self.terms.users.0.is_empty());
         let lists = [
             ("ACLs", &catalog.acls_missing, !self.image.access.authorizer.is_open),
-            ("passwords", &catalog.credentials_missing, has_users),
+            ("passwords", &catalog.credentials_missing, has_users && peer == PeerKind::Seawall),
             ("quotas", &catalog.quotas_missing, has_users),
         ];
         for (subject, reason, matters) in lists {
@@ -160,6 +160,7 @@ impl<'a> Comparison<'a> {
             let acl = match convert::acl(given) {
                 Ok(acl) if acls::concerns(self.terms, &acl) && !authorizer.super_users.contains(&acl.principal) => acl,
                 Ok(_) => continue,
+                Err(_) if !acls::may_concern(self.terms, given) => continue,
                 Err(error) => {
                     let subject = format!("an ACL of {} on {} {}", given.principal, given.resource, given.name);
                     self.findings.add(Kind::Acl, &subject, &format!("Seawall has none like it: {}", error.message));
@@ -168,7 +169,7 @@ impl<'a> Comparison<'a> {
             };
             let ((fit, taken), is_protected) = (acls::narrow(self.terms, &acl), self.is_protected(&acl));
             let finding = match fit {
-                Fit::Outside if acl.pattern.resource == ResourceType::Cluster => {
+                Fit::Outside if is_clients_right_on_cluster(&acl) => {
                     Some((Kind::Acl, "a link gives no rights on this cluster"))
                 }
                 Fit::Outside => Some((Kind::OutsideAcl, "it is not copied, because its resources are not in the link")),
@@ -238,11 +239,12 @@ impl<'a> Comparison<'a> {
                     &describe_quota(given),
                     "only quotas of the link's users are copied",
                 ),
-                Err(reason) => self.findings.add(
-                    Kind::Quota,
-                    &describe_quota(given),
-                    &format!("Seawall has none like it: {reason}"),
-                ),
+                Err(reason) => {
+                    let user = given.entity.as_ref().and_then(|entity| entity.user.as_deref());
+                    let kind =
+                        if user.is_some_and(|user| self.is_copied(user)) { Kind::Quota } else { Kind::OutsideQuota };
+                    self.findings.add(kind, &describe_quota(given), &format!("Seawall has none like it: {reason}"));
+                }
             }
         }
         let local = quotas
@@ -286,6 +288,13 @@ impl<'a> Comparison<'a> {
         let kind = i32::from(wire::ResourceKind::ResourceGroup);
         bounded(requests.into_iter().map(|(name, request)| wire::AlterConfigsRequest { kind, name, ..request }))
     }
+}
+
+/// Whether an ACL on the cluster is one that a client would miss. Brokers of Kafka have the other rights, and writing needs no more than
+/// the right on a topic.
+fn is_clients_right_on_cluster(acl: &Acl) -> bool {
+    acl.pattern.resource == ResourceType::Cluster
+        && !matches!(acl.operation, Operation::ClusterAction | Operation::IdempotentWrite)
 }
 
 /// A config of a group as this cluster would store it, or why it does not accept it.

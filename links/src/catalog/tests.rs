@@ -134,12 +134,13 @@ fn what_this_cluster_does_not_accept_is_skipped_and_reported() {
         listed(0, "shop.nil", &odd),
         listed(4, "shop./", &odd),
         listed(5, "stock", &odd),
+        listed(8, "shop.secret", &[]),
         pb::CatalogTopic { leader_epochs: vec![u32::MAX], ..listed(6, "shop.old", &odd) },
         pb::CatalogTopic { leader_epochs: Vec::new(), ..listed(7, "shop.empty", &odd) },
     ]);
     let followed = mirror.follow(&catalog, 0);
     assert_eq!(kinds(&followed), ["link-topic-unusable", "link-topic-config-skipped"]);
-    assert!(followed.problems[0].message.ends_with("and 2 more"), "{followed:?}");
+    assert!(followed.problems[0].message.ends_with("and 3 more"), "{followed:?}");
     assert_eq!(mirror.image.topics.iter().count(), 2);
     let config = mirror.image.topic_config(id(2));
     assert_eq!((config.retention_ms, config.segment_ms), (None, 5_000));

@@ -70,8 +70,18 @@ pub(crate) fn judge(
         {
             note_same_id(local, topic, findings);
         }
-        configs::read(*id, topic, findings);
+        if topic.configs.is_empty() {
+            note_unknown_configs(topic, findings);
+        } else {
+            configs::read(*id, topic, findings);
+        }
     }
+}
+
+/// With this cluster's defaults, retention could delete records that the source keeps.
+fn note_unknown_configs(topic: &CatalogTopic, findings: &mut Findings) {
+    let what = "it is not copied until the source shows its configs, for which the link's login needs DescribeConfigs";
+    findings.add(Kind::UnusableTopic, &format!("topic {}", topic.name), what);
 }
 
 fn note_same_id(local: &Topic, topic: &CatalogTopic, findings: &mut Findings) {
@@ -131,6 +141,10 @@ fn mirror(
     findings: &mut Findings,
 ) -> Option<Change> {
     let local = image.topics.get(id).filter(|local| local.is_live() || local.is_restorable());
+    if local.is_none() && topic.configs.is_empty() {
+        note_unknown_configs(topic, findings);
+        return None;
+    }
     let configs = round.changes(image, (id, topic), local.is_some(), findings);
     let (here, there) = (local.map_or(0, |local| local.partitions.len()), topic.leader_epochs.len());
     if here > there {
