@@ -6,6 +6,7 @@ use log::data_dir::DataDir;
 use log::{Damage, LogError, StateFile};
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::features::Feature;
 use protocol::metadata::record::Endpoint;
 use protocol::metadata::recovery::follows;
 use protocol::rpc::pb::common::v1::SetAside;
@@ -164,19 +165,21 @@ impl Succession {
         Ok(set_aside::dismissed_dir(&self.data).display().to_string())
     }
 
-    /// Keeps the count of set-aside records current. A cluster that was never recovered has none.
+    /// Keeps the count of set-aside records current. It changes only in a cluster that was recovered or has links.
     pub async fn watch_set_aside(self: Arc<Self>, stop: CancellationToken) {
         let mut checks = tokio::time::interval(Duration::from_millis(SET_ASIDE_CHECK_MS));
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        // A link that has been deleted may have left records, also before this process began.
+        let mut had_links = true;
         while stop.run_until_cancelled(checks.tick()).await.is_some() {
-            match self.controllers.history.incarnation() {
-                0 => {}
-                1 => return,
-                _ => {
-                    let succession = Arc::clone(&self);
-                    if let Ok(Err(error)) = machine::blocking(move || succession.count(false)).await {
-                        tracing::warn!(%error, "the records that were set aside cannot be listed");
-                    }
+            let (image, incarnation) = (self.images.load(), self.controllers.history.incarnation());
+            let has_links = !image.links.is_empty();
+            let may_be_linked = image.cluster.allows(Feature::ClusterLinks)
+                && (std::mem::replace(&mut had_links, has_links) || has_links);
+            if incarnation > 1 || may_be_linked {
+                let succession = Arc::clone(&self);
+                if let Ok(Err(error)) = machine::blocking(move || succession.count(false)).await {
+                    tracing::warn!(%error, "the records that were set aside cannot be listed");
                 }
             }
         }
@@ -231,6 +234,20 @@ mod tests {
         assert_eq!(new.hear(announced(1, "c1")).await, Ok(newer));
         assert_eq!(new.hear(announced(rival, "c5")).await, Ok(newer));
         assert_eq!((new.controllers.history.next(), new.controllers.all().len()), (None, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_a_resync_has_set_aside_is_reported_in_a_cluster_that_was_never_recovered() {
+        let (data, stop) = (formatted(), CancellationToken::new());
+        let name = format!("{}-0.5-12.3-1.batches", Uuid::nil());
+        let dir = set_aside::acknowledged_dir(&data);
+        data.storage().create_dir(&dir).expect("room");
+        data.storage().create(&dir.join(name)).expect("room");
+        let succession = start(&data);
+        succession.images.publish(Arc::new(engine::testing::image()));
+        let watching = Arc::clone(&succession).watch_set_aside(stop);
+        tokio::time::timeout(Duration::from_millis(3 * SET_ASIDE_CHECK_MS), watching).await.expect_err("it goes on");
+        assert_eq!(succession.controllers.history.set_aside().map(|report| report.records), Some(7));
     }
 
     #[test]
