@@ -79,7 +79,8 @@ pub struct TestCluster {
     program: PathBuf,
     state: State,
     folder: tempfile::TempDir,
-    _slot: Slot,
+    /// None: it runs in the slot of its pair of regions.
+    _slot: Option<Slot>,
 }
 
 impl TestCluster {
@@ -124,7 +125,7 @@ impl TestCluster {
                 secure: options.secure,
             };
             match cluster.create(spec) {
-                Ok(state) => return Self { cluster, program, state, folder, _slot: slot },
+                Ok(state) => return Self { cluster, program, state, folder, _slot: Some(slot) },
                 Err(DevError::PortTaken { .. }) => {}
                 Err(error) => panic!("cannot lay out a cluster: {error}"),
             }
@@ -171,7 +172,13 @@ impl TestCluster {
         let program = PathBuf::from(program);
         let cluster = Cluster::new(&folder.path().join("cluster"), &program).expect("the path is absolute");
         let state = cluster.state().unwrap_or_else(|error| panic!("{error}"));
-        Self { cluster, program, state, folder, _slot: slot }
+        Self { cluster, program, state, folder, _slot: Some(slot) }
+    }
+
+    /// One of two regions, which have been created elsewhere.
+    pub(crate) fn of_region(cluster: &Cluster) -> Self {
+        let state = cluster.state().unwrap_or_else(|error| panic!("{error}"));
+        Self { cluster: cluster.clone(), program: cluster.program().into(), state, folder: new_folder(), _slot: None }
     }
 
     /// Starts nodes and waits until they are ready.
@@ -505,7 +512,7 @@ impl Drop for TestCluster {
     }
 }
 
-fn new_folder() -> tempfile::TempDir {
+pub(crate) fn new_folder() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("seawall-test-").tempdir().expect("a temporary folder can be made")
 }
 

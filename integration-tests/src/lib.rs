@@ -8,6 +8,7 @@ pub mod compose;
 pub mod damage;
 pub mod fuzz;
 pub mod hostile;
+pub mod linked;
 pub mod mutants;
 pub mod network_tests;
 pub mod observe;

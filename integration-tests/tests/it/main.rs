@@ -12,6 +12,7 @@ mod drain;
 mod failover;
 mod health;
 mod lines;
+mod links;
 mod main_job;
 mod operator;
 #[cfg(feature = "planted-bugs")]

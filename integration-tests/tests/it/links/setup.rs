@@ -1,0 +1,129 @@
+//! Links between secured clusters: what goes wrong when they are set up, and what happens to passwords.
+
+use crate::program;
+use deploy::dev::layout::{NodeName, Role};
+use integration_tests::linked::{CREATE, Pair, Region};
+use integration_tests::wait::eventually;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+const BROKER: NodeName = NodeName { role: Role::Broker, id: 1 };
+const PASSWORDS: [&str; 3] = ["first-secret-of-the-link", "second-secret-of-the-link", "secret-of-the-shop"];
+
+/// Gives the broker another peer, with the CA and the login that it has for its first.
+fn add_peer(region: &Region, name: &str, address: &str) {
+    let file = region.config_file(BROKER);
+    let text = std::fs::read_to_string(&file).expect("the test's own file");
+    let copied = text.lines().filter(|line| line.starts_with("\"peer.east.") && !line.contains("bootstrap"));
+    let copied: String = copied.map(|line| line.replacen("east", name, 1) + "\n").collect();
+    let mut file = std::fs::File::options().append(true).open(file).expect("the test's own file");
+    file.write_all(format!("\"peer.{name}.bootstrap\" = [\"{address}\"]\n{copied}").as_bytes())
+        .expect("it can be written");
+}
+
+/// Writes a password to a file outside the clusters' folders.
+fn password_file(region: &Region, password: &str) -> String {
+    let file = region.folder().join("password");
+    std::fs::write(&file, password).expect("the test's own folder");
+    file.display().to_string()
+}
+
+fn set_password(region: &Region, user: &str, password: &str) {
+    region.run(&format!("user set {user} --new-password-file {}", password_file(region, password)));
+}
+
+fn allow_link(region: &Region) {
+    region.run("acl allow link cluster-action --cluster");
+    region.run("acl allow link read,describe --topic shop. --prefixed");
+}
+
+fn files_in(folder: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
+}
+
+/// Each mistake in turn. Leaves both clusters without a link, and with what one needs.
+fn make_every_mistake(Pair { east, west, .. }: &Pair) {
+    let create = |peer: &str| CREATE.replace("east", peer);
+    west.refuses(&create("north"), &["north", "peer"]);
+    set_password(east, "link", "another-password");
+    west.refuses(CREATE, &["peer east", "wrong user or password"]);
+    set_password(east, "link", PASSWORDS[0]);
+    eventually("the missing permission is named", || match west.try_run(CREATE) {
+        Err(said) if said.contains("User:link may not") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    set_password(west, "link", PASSWORDS[0]);
+    allow_link(east);
+    allow_link(west);
+
+    // The port after a controller's own two belongs to this test, and nothing listens there.
+    let unused = west.node(NodeName::controller(1)).metrics_port + 1;
+    add_peer(west, "gone", &format!("127.0.0.1:{unused}"));
+    add_peer(west, "west", &west.bootstrap());
+    for (peer, cause) in [("gone", "cannot be reached"), ("west", "this cluster itself")] {
+        eventually(&format!("the cause is named: {cause}"), || match west.try_run(&create(peer)) {
+            Err(said) if said.contains(cause) && said.contains(&format!("peer {peer}")) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    }
+    west.run("topic create shop.orders");
+    west.refuses(CREATE, &["topic shop.orders", "of that name"]);
+    west.run("topic delete shop.orders --yes");
+    for region in [east, west] {
+        assert_eq!(region.report("link list")["links"], serde_json::json!([]), "nothing has changed");
+    }
+}
+
+#[test]
+fn each_mistake_in_the_setup_is_named_users_follow_and_no_password_is_stored() {
+    let pair = Pair::secure(program());
+    let Pair { east, west, .. } = &pair;
+    for region in pair.both() {
+        std::fs::write(region.link_password_file(), PASSWORDS[0]).expect("the test's own file");
+    }
+    east.run("topic create shop.orders");
+    east.produce("shop.orders", 0..10);
+    make_every_mistake(&pair);
+
+    set_password(east, "shop", PASSWORDS[2]);
+    east.run("acl allow shop read --topic shop. --prefixed");
+    west.run(&format!("{CREATE} --users shop"));
+    assert_eq!(pair.await_equal("shop.orders"), 10);
+    let as_shop = format!(
+        "--user shop --password-file {} consume shop.orders --from earliest --until-end",
+        password_file(west, PASSWORDS[2])
+    );
+    assert_eq!(west.run_soon(&as_shop).lines().count(), 10);
+    east.run("acl remove shop read --topic shop. --prefixed");
+    eventually("the right is gone at the mirror too", || west.try_run(&as_shop).map_or(Ok(()), Err));
+
+    set_password(east, "link", PASSWORDS[1]);
+    west.await_finding("link-refused");
+    east.produce("shop.orders", 10..20);
+    std::fs::write(west.link_password_file(), PASSWORDS[1]).expect("the test's own file");
+    assert_eq!(pair.await_equal("shop.orders"), 20);
+    west.await_sound("mirroring");
+
+    east.run("acl remove link read,describe --topic shop. --prefixed");
+    west.await_report("cluster health", "the topic is not copied", |health| {
+        health["findings"].to_string().contains("shop.orders")
+    });
+    assert_eq!(west.records("shop.orders").map(|records| records.len()), Ok(20), "the copy stays");
+    allow_link(east);
+    east.produce("shop.orders", 20..30);
+    assert_eq!(pair.await_equal("shop.orders"), 30);
+    west.await_sound("mirroring");
+
+    let own = pair.both().map(Region::link_password_file);
+    let stored = files_in(pair.root()).into_iter().filter(|file| !own.contains(file)).collect::<Vec<_>>();
+    assert!(
+        stored.iter().any(|file| file.ends_with("process.log"))
+            && stored.iter().any(|file| file.to_string_lossy().contains("/raft/"))
+    );
+    for file in stored {
+        // A file may have been removed meanwhile.
+        let bytes = std::fs::read(&file).unwrap_or_default();
+        assert!(!String::from_utf8_lossy(&bytes).contains("secret-of-the-"), "{} has a password", file.display());
+    }
+}
