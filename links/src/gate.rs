@@ -11,7 +11,7 @@ use protocol::metadata::links::Permit;
 use protocol::rpc::pb::links::v1::Grant;
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::limits::CUTS_REMEMBERED;
+use crate::limits::{CUTS_REMEMBERED, PENDING_CUTS_MAX};
 
 /// A broker's memory of permits and cuts. It is never stored, so a process starts without a permit.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl Gate {
     /// Notes a step of a cut, before it is carried out. `now_ms` is by the clock that [`protocol::metadata::links::Link::writing`] gets.
     pub fn took_part(&mut self, link: LinkId, cut: u64, now_ms: Millis) {
         let cuts = &mut self.links.entry(link).or_default().cuts;
-        if cuts.iter().rev().any(|(id, _)| *id == cut) {
+        if cuts.back().is_some_and(|(id, _)| *id == cut) {
             return;
         }
         if cuts.len() == CUTS_REMEMBERED {
@@ -49,9 +49,12 @@ impl Gate {
                 _ => memory.permit = Some(Permit { turn, confirmed_at: None }),
             }
         }
-        if let Some(permit) = &mut memory.permit {
-            let took_part = memory.cuts.iter().rev().find(|(id, _)| *id == grant.confirmed_cut);
-            permit.confirmed_at = permit.confirmed_at.max(took_part.map(|(_, at)| *at));
+        if let Some(permit) = &mut memory.permit
+            && let Some(index) = memory.cuts.iter().position(|(id, _)| *id == grant.confirmed_cut)
+        {
+            permit.confirmed_at = permit.confirmed_at.max(Some(memory.cuts[index].1));
+            // A few stay, because the steps of two cuts can arrive out of order.
+            memory.cuts.drain(..index.saturating_sub(PENDING_CUTS_MAX));
         }
         memory.permit
     }

@@ -5,10 +5,23 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod catalog;
+mod context;
+mod coordinator;
+mod creation;
 mod effects;
+mod exchange;
 mod gate;
+mod grants;
+mod imports;
 pub mod inspect;
+mod lane;
 pub mod limits;
+mod pending;
+mod run;
+mod store;
+mod stored;
+mod survey;
 
+pub use coordinator::Coordinator;
 pub use effects::{Done, Effect, Job, JobId, Now, Record, RequestId};
 pub use gate::Gate;

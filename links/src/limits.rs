@@ -1,8 +1,5 @@
 //! Limits and timers of cluster links, with their reasons.
 
-/// Cuts of one link whose time a broker remembers. A mirror waits for a few at a time; the others failed or got lost on the way.
-pub const CUTS_REMEMBERED: usize = 4_096;
-
 /// Topics that a mirror creates, changes or deletes in one round. Each is a command, and the controller has others to decide, too.
 pub const TOPIC_CHANGES_MAX: usize = 128;
 
@@ -18,7 +15,7 @@ pub const MIRROR_PARTITIONS_MAX: usize = 200_000;
 /// Gaps of one kind, and delayed changes, that are listed. The others are counted, since a config can be the same on thousands of topics.
 pub const FINDINGS_LISTED_MAX: usize = 100;
 
-/// Subjects that one problem names. It has to fit a line of `seawall health`.
+/// Subjects that one problem names. It has to fit a line of `seawall cluster health`.
 pub const FINDINGS_NAMED_MAX: usize = 3;
 
 /// Characters of a text that quotes the other cluster: the longest name of a topic, and a sentence about it.
@@ -26,3 +23,98 @@ pub const FINDING_CHARS_MAX: usize = 500;
 
 /// Gaps that are taken from the source's answer. More than that nobody reads.
 pub const PEER_GAPS_MAX: usize = 1_000;
+
+/// Unconfirmed cuts of one link whose time a broker remembers: one a second for longer than the highest `--max-lag`, in 2 MiB.
+pub const CUTS_REMEMBERED: usize = 1 << 17;
+
+/// Time between a mirror's requests for a cut, ms. The RPO is this, a round trip, and the time to copy.
+pub const ROUND_MS: u64 = 1_000;
+/// Time between surveys and between grants while nothing happens, ms. A broker forgets after 5 s that the owner is open.
+pub const IDLE_ROUND_MS: u64 = 2 * ROUND_MS;
+/// Pause before a switch asks again for something that is about to happen, ms: about one round of replication.
+pub const POLL_MS: u64 = 20;
+/// Pause between surveys while a fresh cut has not been reached, ms. It adds to the RPO.
+pub const CATCH_UP_POLL_MS: u64 = 100;
+/// Partitions that add a millisecond to the pause between surveys, so that a large link does not keep its coordinator busy.
+pub const PARTITIONS_PER_POLL_MS: u64 = 100;
+/// Pause before a failed job is tried again, ms: the next leader or controller is often known by then.
+pub const RETRY_MS: u64 = 200;
+/// A job without a result counts as failed after this time, ms. The shell gives up on each one earlier.
+pub const JOB_PATIENCE_MS: u64 = 60_000;
+/// Longest time that an answer to the peer waits for a change of state, ms. Waiting saves the peer a round trip.
+pub const SYNC_HOLD_MS: u64 = 1_000;
+/// Longest time that an answer to the peer waits for a cut, ms: less than the peer waits for the answer.
+pub const CUT_PATIENCE_MS: u64 = 4_000;
+/// Longest time that an operator's command waits for its outcome, ms: less than the broker waits for the coordinator.
+pub const ORDER_PATIENCE_MS: u64 = 25_000;
+/// Silence after which a peer no longer counts as present, ms: two lost rounds.
+pub const SILENCE_MS: u64 = 3 * ROUND_MS;
+/// Time for which a failure has to last before it is reported, ms: elections and restarts of coordinators take less.
+pub const PROBLEM_AFTER_MS: u64 = 5_000;
+/// RPO above which a link has a problem, ms: ten times that of a healthy one.
+pub const RPO_PROBLEM_MS: u64 = 10_000;
+/// Pause between searches for the other cluster among the configured peers, ms. Each one connects to all of them.
+pub const FIND_PEER_MS: u64 = 5_000;
+
+/// Cuts that a mirror keeps until it has reached them. With a steady lag, they add about a seventh of it to the RPO.
+pub const PENDING_CUTS_MAX: usize = 8;
+/// A topic that was added to a link without a bound joins the cuts once it is at most this far behind, ms.
+pub const JOIN_LAG_MS: u64 = 30_000;
+/// With a bound, it joins at this share of it, so that it does not make the source slow its producers down.
+pub const JOIN_SHARE: u64 = 4;
+/// Times that a mirror compares the catalog with its metadata for one answer of the peer: a change may need an earlier one.
+pub const FOLLOWS_MAX: u8 = 4;
+/// Commands of one kind and link that are with the controller at a time.
+pub const COMMANDS_MAX: usize = 16;
+/// Partitions in one command, so that its facts fit one metadata batch.
+pub const PARTITIONS_PER_COMMAND: usize = 2_000;
+/// Size from which an import takes no further partition of an internal topic, bytes.
+pub const IMPORT_BYTES: usize = 1 << 20;
+
+/// Time without a confirmed cut after which retention and compaction go on, ms: a day of records fits most disks.
+pub const HOLD_BACK_MS: u64 = 86_400_000;
+/// Time for which all brokers must have had room before they are held back again, ms, so that this does not flap.
+pub const ROOM_AGAIN_MS: u64 = 60_000;
+/// How often the time of the last confirmed cut is stored, ms. It is only compared with a day.
+pub const CONFIRMATION_STORED_MS: u64 = 60_000;
+/// Lag below which a compacted topic is never copied anew, however short `delete.retention.ms` is, ms: Kafka's cleaner
+/// pauses that long between its passes.
+pub const RECOPY_LAG_MS_MIN: u64 = 15_000;
+/// Shortest time between two new copies of a compacted topic, ms. Each sets a whole log aside.
+pub const RECOPY_PAUSE_MS: u64 = 3_600_000;
+/// Time for which a log that was set aside is reported, ms.
+pub const LOSS_SHOWN_MS: u64 = 86_400_000;
+/// Topics whose latest loss is remembered.
+pub const LOSSES_MAX: usize = 100;
+/// Deleted links whose ids are remembered, so that a late first request of their mirrors does not create them again.
+pub const DELETED_LINKS_MAX: usize = 100;
+
+/// RPO above which a switchover is refused, ms: writes would pause until the mirror has caught up.
+pub const SWITCHOVER_RPO_MS_MAX: u64 = 5_000;
+/// Longest time that an owner stays closed for a switchover, ms.
+pub const CLOSED_MS_MAX: u64 = 10_000;
+/// Longest switchover, ms: 10 s for open transactions, the time for being closed, and as much again.
+pub const SWITCHOVER_MS_MAX: u64 = 30_000;
+/// Time for which Kafka's log ends and group offsets must stand still in a switchover, ms.
+pub const STANDSTILL_MS: u64 = 3_000;
+/// Time that a failover waits for a partition before it goes on without it, ms. It waits at most three times.
+pub const OFFLINE_PATIENCE_MS: u64 = 1_500;
+/// Time that a failover gives each survey, even if it is out of patience, ms.
+pub const SURVEY_MS_MIN: u64 = 500;
+/// A failover waits for the bound and this share of it, for clocks that run at different speeds.
+pub const FENCE_MARGIN_SHARE: u64 = 10;
+/// Partitions that a report lists. Its totals cover all of them.
+pub const OUTCOMES_MAX: usize = 10_000;
+/// Dry runs of one link at a time. Each reads the logs from the last cut on.
+pub const DRY_RUNS_MAX: usize = 4;
+
+/// Size from which an append to `__links` takes no further record, bytes: that of the shell's batches.
+pub const APPEND_BYTES: usize = 512 << 10;
+/// Partitions of a topic in one record. A change in one of them rewrites the record.
+pub const ENDS_PER_RECORD: usize = 1_000;
+/// Offsets of a group in one record, which fits a batch even with the longest metadata.
+pub const OFFSETS_PER_RECORD: usize = 200;
+/// Longest metadata of a committed offset, bytes: the longest string in Kafka's records.
+pub const OFFSET_METADATA_BYTES_MAX: usize = 32_767;
+/// Longest transactional id with its state, bytes. Without an open transaction, the state takes about 50.
+pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 64 << 10;

@@ -1,0 +1,236 @@
+//! The coordinator of all links of a cluster.
+//!
+//! * State: the records of `__links` ([`crate::store`]), a [`Run`] for each link in the image, and links that are being created.
+//! * Inputs: images, requests of operators and of peers, results of jobs, the time.
+//! * Effects: records, answers and jobs.
+//! * Invariants: every request gets one answer. Without links and requests there is no deadline.
+
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{LinkId, Millis};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Link;
+use protocol::rpc::links::check_name;
+use protocol::rpc::pb::link::v1::SyncResponse;
+use protocol::rpc::pb::links::v1::{CoordinatorRequest, DescribeLinksRequest, DescribeLinksResponse, PeerSync};
+use protocol::rpc::pb::links::v1::{coordinator_request::Request, coordinator_response::Response};
+use std::collections::BTreeMap;
+
+use crate::context::{Cx, Out};
+use crate::creation::{Created, Creations};
+use crate::effects::{Done, Effect, Now, Record, RequestId};
+use crate::exchange::Incoming;
+use crate::inspect;
+use crate::run::Run;
+use crate::store::Store;
+
+/// Decides everything about the links of one cluster. It changes at once, as if every [`Effect::Append`] had succeeded.
+#[derive(Debug)]
+pub struct Coordinator {
+    image: MetadataImage,
+    is_image_new: bool,
+    store: Store,
+    out: Out,
+    runs: BTreeMap<LinkId, Run>,
+    creations: Creations,
+}
+
+impl Coordinator {
+    /// Creates an empty state. The seed must be random, because ids of links and cuts come from it.
+    pub fn new(image: MetadataImage, seed: u64) -> Self {
+        let (store, creations) = (Store::default(), Creations::default());
+        Self { image, is_image_new: true, store, out: Out::new(seed), runs: BTreeMap::new(), creations }
+    }
+
+    /// Takes a newer image. If it may matter, [`Self::next_deadline`] is due at once.
+    pub fn set_image(&mut self, image: MetadataImage) {
+        if image.batch_no > self.image.batch_no || image.cluster.incarnation > self.image.cluster.incarnation {
+            (self.image, self.is_image_new) = (image, true);
+        }
+    }
+
+    /// A record that changes nothing.
+    pub fn nothing() -> Record {
+        Store::nothing()
+    }
+
+    /// Replays a record of the log. Returns an error if it cannot be decoded; such a record stays in the log.
+    pub fn replay(&mut self, record: &Record) -> Result<(), String> {
+        self.store.replay(record)
+    }
+
+    /// The next part of the live state. `after` is the last record of the previous part; an empty part marks the end.
+    pub fn snapshot(&self, after: Option<&Record>, max_bytes: usize) -> Vec<Record> {
+        self.store.snapshot(after, max_bytes)
+    }
+
+    /// Starts serving, after the whole log has been replayed. The image must be one in which this broker leads `__links`.
+    pub fn begin(&mut self, now: Now) -> Vec<Effect> {
+        self.out.now = now;
+        for link in self.store.links().into_iter().filter(|link| self.image.links.get(*link).is_none()) {
+            self.store.remove_link(&mut self.out, link);
+        }
+        self.tick(now)
+    }
+
+    /// Does what is due.
+    pub fn tick(&mut self, now: Now) -> Vec<Effect> {
+        self.catch_up(now);
+        while let Some(done) = self.out.overdue() {
+            self.deliver(done);
+        }
+        let due = self.runs.iter().filter(|(_, run)| run.wake.is_some_and(|wake| wake <= now.mono));
+        for link in due.map(|(link, _)| *link).collect::<Vec<_>>() {
+            self.step(link, |_, _, _| {});
+        }
+        self.finish()
+    }
+
+    /// When [`Self::tick`] has something to do.
+    pub fn next_deadline(&self) -> Option<Millis> {
+        if self.image.links.is_empty() && self.runs.is_empty() && self.creations.is_empty() {
+            return None;
+        }
+        if self.is_image_new {
+            return Some(0);
+        }
+        self.runs.values().filter_map(|run| run.wake).chain(self.out.next_overdue()).min()
+    }
+
+    /// Takes the result of a job.
+    pub fn done(&mut self, done: Done, now: Now) -> Vec<Effect> {
+        self.catch_up(now);
+        self.deliver(done);
+        self.finish()
+    }
+
+    /// Answers a request, perhaps later.
+    pub fn handle(&mut self, id: RequestId, request: CoordinatorRequest, now: Now) -> Vec<Effect> {
+        self.catch_up(now);
+        if let Err(error) = self.accept(id, request) {
+            self.out.reply_now(id, Err(error));
+        }
+        self.finish()
+    }
+
+    fn accept(&mut self, id: RequestId, request: CoordinatorRequest) -> Result<(), ApiError> {
+        let unknown =
+            || ApiError::new(ErrorCode::UnsupportedVersion, "the coordinator of links does not know this request");
+        match request.request.ok_or_else(unknown)? {
+            Request::Describe(request) => {
+                let response = self.describe(&request)?;
+                self.out.reply_now(id, Ok(Response::Describe(response)));
+            }
+            Request::Create(request) => self.creations.create(&self.image, &mut self.out, id, request)?,
+            Request::Alter(request) => self.order(id, &request.name, |run, cx, _| run.alter(cx, id, &request))?,
+            Request::Delete(request) => {
+                self.order(id, &request.name, |run, cx, _| run.delete(cx, id, request.force))?
+            }
+            Request::Switch(request) => {
+                self.order(id, &request.name, |run, cx, store| run.switch(cx, store, id, &request))?
+            }
+            Request::Sync(sync) => self.sync(id, sync)?,
+        }
+        Ok(())
+    }
+
+    fn named(&self, name: &str) -> Result<&Link, ApiError> {
+        check_name(name)?;
+        self.image.links.by_name(name).ok_or_else(|| {
+            let names: Vec<_> = self.image.links.iter().map(|link| link.name.as_str()).collect();
+            let limit =
+                if names.is_empty() { "none, since this cluster has no links".to_owned() } else { names.join(", ") };
+            ApiError::bad(ErrorCode::UnknownLink, "name", name, limit)
+        })
+    }
+
+    fn describe(&self, request: &DescribeLinksRequest) -> Result<DescribeLinksResponse, ApiError> {
+        let mut links: Vec<_> =
+            if request.name.is_empty() { self.image.links.iter().collect() } else { vec![self.named(&request.name)?] };
+        links.sort_by_key(|link| &link.name);
+        let describe = |link: &Link| Some(self.runs.get(&link.id)?.describe(&self.image, link, request, self.out.now));
+        Ok(DescribeLinksResponse { links: links.into_iter().filter_map(describe).collect() })
+    }
+
+    fn order(
+        &mut self,
+        id: RequestId,
+        name: &str,
+        give: impl FnOnce(&mut Run, &mut Cx, &mut Store) -> Result<(), ApiError>,
+    ) -> Result<(), ApiError> {
+        let link = self.named(name)?.id;
+        self.step(link, |run, cx, store| {
+            if let Err(error) = give(run, cx, store) {
+                cx.out.reply_now(id, Err(error));
+            }
+        });
+        Ok(())
+    }
+
+    fn sync(&mut self, id: RequestId, sync: PeerSync) -> Result<(), ApiError> {
+        let incoming = Incoming::read(&self.image, id, sync)?;
+        let link = incoming.theirs.id;
+        if self.runs.contains_key(&link) {
+            self.step(link, |run, cx, store| run.called(cx, store, incoming));
+        } else if incoming.request.is_new && !incoming.request.is_deleted && !self.store.was_deleted(link) {
+            self.creations.arrive(&self.image, &mut self.out, incoming)?;
+        } else {
+            let response = SyncResponse { identity: Some(inspect::identity(&self.image)), ..SyncResponse::default() };
+            self.out.reply(id, Ok(Response::Sync(response)));
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, done: Done) {
+        let Some(link) = self.out.finish(&done) else { return };
+        if let Some(done) = self.creations.done(&self.image, &mut self.out, link, done) {
+            self.step(link, |run, cx, store| run.done(cx, store, done));
+        }
+    }
+
+    /// Gives a link an input, and lets it do all that it can.
+    fn step(&mut self, link: LinkId, input: impl FnOnce(&mut Run, &mut Cx, &mut Store)) {
+        let (Some(link), Some(run)) = (self.image.links.get(link), self.runs.get_mut(&link)) else { return };
+        let mut cx = Cx { image: &self.image, link, now: self.out.now, out: &mut self.out, wake: None };
+        run.observe(&mut cx, &mut self.store);
+        input(run, &mut cx, &mut self.store);
+        run.advance(&mut cx, &mut self.store);
+        run.wake = cx.wake;
+    }
+
+    /// Brings the runs in line with the image, so that no input meets a link in a state that it has left.
+    fn catch_up(&mut self, now: Now) {
+        self.out.now = now;
+        if !std::mem::take(&mut self.is_image_new) {
+            return;
+        }
+        let gone: Vec<_> = self.runs.keys().copied().filter(|link| self.image.links.get(*link).is_none()).collect();
+        for link in gone {
+            self.store.remove_link(&mut self.out, link);
+            if let Some(run) = self.runs.remove(&link) {
+                run.end(&self.image, &mut self.out);
+            }
+        }
+        for link in self.image.links.iter() {
+            self.runs.entry(link.id).or_insert_with(|| Run::load(&mut self.store, &mut self.out, link.id));
+        }
+        self.hand_over();
+        for link in self.runs.keys().copied().collect::<Vec<_>>() {
+            self.step(link, |_, _, _| {});
+        }
+    }
+
+    /// Passes the requests that have created links on to their runs.
+    fn hand_over(&mut self) {
+        for (link, created) in self.creations.take_finished(&self.image, &mut self.out) {
+            self.step(link, |run, cx, store| match created {
+                Created::Mirror(id, response) => run.created(cx, id, response),
+                Created::Source(incoming) => run.called(cx, store, *incoming),
+            });
+        }
+    }
+
+    fn finish(&mut self) -> Vec<Effect> {
+        self.hand_over();
+        self.out.take()
+    }
+}

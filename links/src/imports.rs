@@ -1,0 +1,180 @@
+//! Brings the offsets of groups, or the transactional ids, of a link in line with a cut.
+//!
+//! Each partition of the internal topic is told all that it should have for the link, and only when that has changed. It has one
+//! request under way at a time, so an older content does not follow a newer one.
+
+use protocol::ids::{BrokerId, Millis};
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::rpc::pb::cuts::v1::{GroupOffsets, TransactionalId};
+use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions, broker_request::Request};
+use std::collections::BTreeMap;
+
+use crate::context::{Cx, Trouble};
+use crate::effects::{JobId, Now};
+use crate::limits::{IMPORT_BYTES, RETRY_MS, ROUND_MS};
+use crate::survey::Answer;
+
+/// What a coordinator of groups or of transactions stores under a name.
+pub(crate) trait Item: prost::Message + Clone + PartialEq {
+    const TOPIC: &'static str;
+    fn name(&self) -> &str;
+    fn request(items: Vec<Self>, partitions: Vec<u32>, now: Now) -> Request;
+}
+
+impl Item for GroupOffsets {
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+
+    fn name(&self) -> &str {
+        &self.group
+    }
+
+    fn request(groups: Vec<Self>, partitions: Vec<u32>, now: Now) -> Request {
+        Request::ImportOffsets(ImportOffsets { groups, partitions, asked_at: now.mono })
+    }
+}
+
+impl Item for TransactionalId {
+    const TOPIC: &'static str = TRANSACTIONS_TOPIC;
+
+    fn name(&self) -> &str {
+        &self.id
+    }
+
+    fn request(ids: Vec<Self>, partitions: Vec<u32>, _: Now) -> Request {
+        Request::ImportTransactions(ImportTransactions { ids, partitions })
+    }
+}
+
+/// The partition of an internal topic that has a name: by the hash that Java gives it, as in Kafka.
+pub(crate) fn partition_of(name: &str, partitions: usize) -> usize {
+    let hash = name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+    hash.checked_abs().unwrap_or(0).unsigned_abs() as usize % partitions.max(1)
+}
+
+/// One partition of the internal topic.
+#[derive(Debug, Default)]
+struct Slot<T> {
+    items: Vec<T>,
+    is_stored: bool,
+    job: Option<(JobId, BrokerId)>,
+    /// The job carries these items.
+    is_sent: bool,
+    retry_at: Millis,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Imports<T> {
+    /// What is wanted, until it has been sorted into slots.
+    unsorted: Option<Vec<T>>,
+    slots: Vec<Slot<T>>,
+    nudge_at: Millis,
+    pub(crate) trouble: Trouble,
+}
+
+impl<T: Item + Default> Imports<T> {
+    pub(crate) fn want(&mut self, items: Vec<T>) {
+        self.unsorted = Some(items);
+    }
+
+    /// Like [`Self::want`], but tells every partition, whatever it is believed to have.
+    pub(crate) fn want_anew(&mut self, items: Vec<T>) {
+        for slot in &mut self.slots {
+            (slot.is_stored, slot.is_sent, slot.retry_at) = (false, false, 0);
+        }
+        self.want(items);
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.unsorted.is_none() && self.slots.iter().all(|slot| slot.is_stored)
+    }
+
+    /// Whether only partitions are left that have nothing to store, but may have something to forget.
+    pub(crate) fn has_stored_all(&self) -> bool {
+        self.unsorted.is_none() && self.slots.iter().all(|slot| slot.is_stored || slot.items.is_empty())
+    }
+
+    pub(crate) fn advance(&mut self, cx: &mut Cx) {
+        let image = cx.image;
+        let Some(topic) = image.topics.by_name(T::TOPIC) else { return self.without_topic(cx) };
+        if let Some(items) = self.unsorted.take() {
+            self.sort(items, topic.partitions.len());
+        }
+        let mut due: BTreeMap<BrokerId, Vec<u32>> = BTreeMap::new();
+        for ((number, slot), partition) in (0..).zip(&mut self.slots).zip(topic.partitions.iter()) {
+            // A former leader can store nothing any more.
+            slot.job.take_if(|(_, broker)| partition.leader != Some(*broker));
+            if slot.is_stored || slot.job.is_some() || !cx.is_due(slot.retry_at) {
+                continue;
+            }
+            match partition.leader {
+                Some(leader) => due.entry(leader).or_default().push(number),
+                None => self.trouble.note(cx.now, format!("{}/{number} has no leader", T::TOPIC)),
+            }
+        }
+        for (leader, numbers) in due {
+            self.send(cx, leader, &numbers);
+        }
+        if self.is_done() {
+            self.trouble.clear();
+        }
+    }
+
+    /// Without the topic there is nothing to forget. A request makes a broker create it.
+    fn without_topic(&mut self, cx: &mut Cx) {
+        self.unsorted.take_if(|items| items.is_empty());
+        let image = cx.image;
+        if self.unsorted.is_some() && cx.is_due(self.nudge_at) {
+            self.nudge_at = cx.now.mono + ROUND_MS;
+            self.trouble.note(cx.now, format!("{} does not exist yet", T::TOPIC));
+            if let Some(broker) = image.brokers.iter().find(|broker| broker.is_active()) {
+                cx.ask_broker(broker.id, T::request(Vec::new(), Vec::new(), cx.now));
+            }
+        }
+    }
+
+    fn sort(&mut self, items: Vec<T>, partitions: usize) {
+        let mut sorted = vec![Vec::new(); partitions.max(1)];
+        for item in items {
+            sorted[partition_of(item.name(), partitions)].push(item);
+        }
+        self.slots.resize_with(sorted.len(), Slot::default);
+        for (slot, items) in self.slots.iter_mut().zip(sorted) {
+            if slot.items != items {
+                (slot.items, slot.is_stored, slot.is_sent) = (items, false, false);
+            }
+        }
+    }
+
+    fn send(&mut self, cx: &mut Cx, leader: BrokerId, mut numbers: &[u32]) {
+        while !numbers.is_empty() {
+            let (mut items, mut count, mut bytes) = (Vec::new(), 0, 0);
+            while count < numbers.len() && bytes < IMPORT_BYTES {
+                let slot = &self.slots[numbers[count] as usize];
+                bytes += slot.items.iter().map(T::encoded_len).sum::<usize>();
+                items.extend(slot.items.iter().cloned());
+                count += 1;
+            }
+            let (sent, rest) = numbers.split_at(count);
+            let job = cx.ask_broker(leader, T::request(items, sent.to_vec(), cx.now));
+            for number in sent {
+                let slot = &mut self.slots[*number as usize];
+                (slot.job, slot.is_sent) = (Some((job, leader)), true);
+            }
+            numbers = rest;
+        }
+    }
+
+    pub(crate) fn done(&mut self, job: JobId, answer: &Answer, now: Now) {
+        for slot in &mut self.slots {
+            let Some((_, broker)) = slot.job.take_if(|(id, _)| *id == job) else { continue };
+            match answer {
+                Some(Ok(_)) => slot.is_stored = slot.is_sent,
+                Some(Err(error)) => {
+                    slot.retry_at = now.mono + RETRY_MS;
+                    self.trouble.note(now, format!("broker {broker} cannot write to {}: {}", T::TOPIC, error.message));
+                }
+                None => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Cuts that a mirror has received and not reached yet, and the rule by which a partition has reached one.
+//!
+//! Invariant: the queue is bounded, and its oldest cut is only dropped for a newer one that is stored, or when the source may have
+//! lost records. So the mirror reaches a cut however large its lag is.
+
+use bytes::Bytes;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::limits::GROUP_ID_BYTES_MAX;
+use protocol::metadata::links::Terms;
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, PartitionEnd, TopicEnds};
+use protocol::rpc::pb::links::v1::CopyState;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
+use std::sync::Arc;
+
+use crate::effects::Now;
+use crate::limits::{OFFSET_METADATA_BYTES_MAX, PENDING_CUTS_MAX, TRANSACTIONAL_ID_BYTES_MAX};
+use crate::stored::Head;
+use crate::survey::Log;
+
+/// A cut whose fields have been checked.
+#[derive(Debug, Clone)]
+pub(crate) struct Pending {
+    pub(crate) head: Head,
+    /// When it was asked for. It has everything that was committed by then.
+    pub(crate) asked: Now,
+    /// By partition.
+    pub(crate) topics: BTreeMap<TopicId, Vec<PartitionEnd>>,
+    pub(crate) groups: BTreeMap<String, Vec<CommittedOffset>>,
+    pub(crate) transactional_ids: BTreeMap<String, Bytes>,
+    pub(crate) open_transactions: u64,
+}
+
+fn invalid(field: &str, value: impl Display, limit: impl Display) -> ApiError {
+    ApiError::bad(ErrorCode::InvalidRequest, field, value, limit)
+}
+
+fn check_length(field: &str, length: usize, max: usize) -> Result<(), ApiError> {
+    if length <= max { Ok(()) } else { Err(invalid(field, format!("{length} bytes"), format!("at most {max} bytes"))) }
+}
+
+/// Reads the ends of a cut. Every topic must have each of its partitions once.
+pub(crate) fn ends(list: Vec<TopicEnds>) -> Result<BTreeMap<TopicId, Vec<PartitionEnd>>, ApiError> {
+    let mut topics: BTreeMap<TopicId, Vec<PartitionEnd>> = BTreeMap::new();
+    for topic in list.into_iter().filter(|topic| !topic.partitions.is_empty()) {
+        topics.entry(topic_id(&topic.topic_id)?).or_default().extend(topic.partitions);
+    }
+    for (topic, ends) in &mut topics {
+        ends.sort_by_key(|end| end.partition);
+        for (number, end) in (0..).zip(ends.iter()) {
+            if end.partition != number {
+                return Err(invalid("partition", format!("{} in topic {topic}", end.partition), number));
+            }
+            if i64::try_from(end.high_watermark).is_err() {
+                return Err(invalid("high_watermark", end.high_watermark, format!("at most {}", i64::MAX)));
+            }
+        }
+    }
+    Ok(topics)
+}
+
+impl Pending {
+    /// Reads a cut that was taken under the terms `theirs`. Groups and transactional ids that `ours` do not select are left out.
+    pub(crate) fn new(cut: Cut, asked: Now, ours: &Terms, theirs: &Terms) -> Result<Self, ApiError> {
+        if cut.id == 0 {
+            return Err(invalid("id", 0, "any other number"));
+        }
+        let mut groups: BTreeMap<String, Vec<CommittedOffset>> = BTreeMap::new();
+        for group in cut.groups.into_iter().filter(|group| ours.groups.matches(&group.group)) {
+            check_length("group", group.group.len(), GROUP_ID_BYTES_MAX)?;
+            for offset in &group.offsets {
+                topic_id(&offset.topic_id)?;
+                check_length("metadata", offset.metadata.len(), OFFSET_METADATA_BYTES_MAX)?;
+            }
+            groups.entry(group.group).or_default().extend(group.offsets);
+        }
+        groups.retain(|_, offsets| !offsets.is_empty());
+        groups.values_mut().for_each(|offsets| sort(offsets));
+        let mut transactional_ids = BTreeMap::new();
+        for id in cut.transactional_ids.into_iter().filter(|id| ours.transactional_ids.matches(&id.id)) {
+            check_length("transactional_id", id.id.len() + id.record_value.len(), TRANSACTIONAL_ID_BYTES_MAX)?;
+            transactional_ids.insert(id.id, id.record_value);
+        }
+        let head = Head {
+            id: cut.id,
+            is_atomic: cut.is_atomic,
+            asked_wall: asked.wall,
+            topics: theirs.topics.0.clone(),
+            excluded_topics: theirs.excluded_topics.0.clone(),
+            ..Head::default()
+        };
+        let (topics, open_transactions) = (ends(cut.topics)?, cut.open_transactions);
+        Ok(Self { head, asked, topics, groups, transactional_ids, open_transactions })
+    }
+
+    pub(crate) fn end(&self, at: TopicPartition) -> Option<&PartitionEnd> {
+        self.topics.get(&at.topic)?.get(at.partition as usize)
+    }
+
+    /// Its partitions.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (TopicPartition, &PartitionEnd)> {
+        self.topics.iter().flat_map(|(topic, ends)| {
+            ends.iter().map(move |end| (TopicPartition { topic: *topic, partition: end.partition }, end))
+        })
+    }
+}
+
+/// Gives offsets one order, so that equal ones are stored and imported only once.
+pub(crate) fn sort(offsets: &mut [CommittedOffset]) {
+    offsets.sort_by(|one, other| (&one.topic_id, one.partition).cmp(&(&other.topic_id, other.partition)));
+}
+
+/// Whether a log has exactly the records that the source had up to `end`, committed.
+///
+/// `same_until`: up to this leader epoch, the source is known to have lost no committed record since the cut.
+pub(crate) fn has_reached(log: &Log, end: &PartitionEnd, same_until: u32) -> bool {
+    // An epoch and an offset name one batch in both clusters, and with it all before.
+    let has_same_epoch = end.last_epoch.is_some() && log.end.last_epoch == end.last_epoch;
+    match log.state {
+        _ if log.end.high_watermark < end.high_watermark => false,
+        CopyState::Diverged => false,
+        _ if log.end.high_watermark == end.high_watermark && (has_same_epoch || end.high_watermark == 0) => true,
+        // An earlier leader may have had other records than that of the cut, and so may a later one after an unclean election.
+        CopyState::Agrees => {
+            let is_of_this_history = |epoch: u32| (end.leader_epoch..=same_until).contains(&epoch);
+            has_same_epoch || log.copy.peer_leader_epoch.is_some_and(is_of_this_history)
+        }
+        _ => false,
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    /// Oldest first.
+    cuts: VecDeque<Arc<Pending>>,
+    /// It stays when it has been stored.
+    newest: Option<Arc<Pending>>,
+    history: u64,
+}
+
+impl Queue {
+    pub(crate) fn newest(&self) -> Option<Arc<Pending>> {
+        self.newest.clone()
+    }
+
+    /// Newest first.
+    pub(crate) fn cuts(&self) -> impl Iterator<Item = &Arc<Pending>> {
+        self.cuts.iter().rev()
+    }
+
+    /// Adds a cut. Returns false if the source may have lost records since the one before, which voids all earlier cuts.
+    pub(crate) fn push(&mut self, cut: Pending, history: u64) -> bool {
+        // Kafka does not tell of unclean elections, but an end that has gone back does.
+        let has_shrunk = |old: &Arc<Pending>| {
+            old.iter().any(|(at, end)| cut.end(at).is_some_and(|new| new.high_watermark < end.high_watermark))
+        };
+        let continues = history == self.history && !self.newest.as_ref().is_some_and(has_shrunk);
+        if !continues {
+            self.cuts.clear();
+        }
+        let cut = Arc::new(cut);
+        (self.history, self.newest) = (history, Some(cut.clone()));
+        self.cuts.push_back(cut);
+        if self.cuts.len() > PENDING_CUTS_MAX {
+            // The one that leaves the smallest gap, so that the rest spread evenly over the lag.
+            let gap = |index: &usize| self.cuts[index + 1].asked.mono.saturating_sub(self.cuts[index - 1].asked.mono);
+            if let Some(index) = (1..self.cuts.len() - 1).min_by_key(gap) {
+                self.cuts.remove(index);
+            }
+        }
+        continues
+    }
+
+    /// Drops a cut that has been stored, and those before it.
+    pub(crate) fn drop_through(&mut self, stored: &Arc<Pending>) {
+        if let Some(index) = self.cuts.iter().position(|cut| Arc::ptr_eq(cut, stored)) {
+            self.cuts.drain(..=index);
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Commands of operators that are answered when they have taken effect: create, alter and delete. A link has one at a time.
+//!
+//! They live in memory only. If the coordinator ends, the operator gets an error and can see what has become of the link.
+
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::Millis;
+use protocol::metadata::links::{Link, LinkState, Terms};
+use protocol::rpc::links;
+use protocol::rpc::pb::admin::v1::{LinkRecord, LinkTerms};
+use protocol::rpc::pb::link::v1::{InspectRequest, PeerResponse, SyncRequest, peer_request};
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, AlterLinkResponse, CreateLinkResponse, DeleteLinkResponse};
+use protocol::rpc::pb::links::v1::{PatternList, coordinator_response::Response};
+
+use super::switches::wrong_state;
+use super::{Run, is_kafka};
+use crate::context::{Cx, Out, seconds, topics_of};
+use crate::creation::check_bound;
+use crate::effects::{JobId, RequestId};
+use crate::exchange::{check_identity, inspected, synced};
+use crate::inspect;
+use crate::limits::ORDER_PATIENCE_MS;
+use crate::store::Store;
+
+#[derive(Debug)]
+enum What {
+    Create(CreateLinkResponse),
+    Alter(Box<AlterLinkRequest>),
+    Delete { is_forced: bool },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The peer has been asked.
+    Asking(JobId),
+    /// The controller is next.
+    Ready,
+    Commanded,
+}
+
+#[derive(Debug)]
+pub(super) struct Order {
+    id: RequestId,
+    what: What,
+    stage: Stage,
+    since: Millis,
+    warnings: Vec<String>,
+}
+
+impl Order {
+    pub(super) fn waits_for(&self, job: JobId) -> bool {
+        self.stage == Stage::Asking(job)
+    }
+
+    pub(super) fn is_deletion(&self) -> bool {
+        matches!(self.what, What::Delete { .. })
+    }
+
+    /// Answers when the link is gone. That is an error unless it was to be deleted.
+    pub(super) fn end(self, out: &mut Out, error: ApiError) {
+        let is_wanted = self.is_deletion();
+        out.reply(
+            self.id,
+            if is_wanted { Ok(Response::Delete(DeleteLinkResponse { warnings: self.warnings })) } else { Err(error) },
+        );
+    }
+}
+
+fn is_switching(link: &Link) -> bool {
+    matches!(link.state, LinkState::TakingOver | LinkState::Stopping | LinkState::Draining | LinkState::Closed)
+}
+
+impl Run {
+    fn take_order(&mut self, cx: &Cx, id: RequestId, what: What, stage: Stage, warnings: Vec<String>) {
+        self.order = Some(Order { id, what, stage, since: cx.now.mono, warnings });
+    }
+
+    fn check_no_order(&self, link: &Link) -> Result<(), ApiError> {
+        match self.order {
+            Some(_) => {
+                Err(ApiError::new(ErrorCode::Overloaded, format!("link {} is busy with another command", link.name)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The mirror's end exists. The operator is answered once the source has its own, or has refused.
+    pub(crate) fn created(&mut self, cx: &mut Cx, id: RequestId, response: CreateLinkResponse) {
+        if self.order.is_some() {
+            return cx.out.reply(id, Ok(Response::Create(response)));
+        }
+        self.take_order(cx, id, What::Create(response), Stage::Commanded, Vec::new());
+    }
+
+    pub(crate) fn alter(&mut self, cx: &mut Cx, id: RequestId, request: &AlterLinkRequest) -> Result<(), ApiError> {
+        let link = cx.link;
+        self.check_no_order(link)?;
+        let next = self.altered(link, request)?;
+        let stage = if next.peer == link.peer {
+            Stage::Ready
+        } else {
+            let inspect = InspectRequest { from: Some(inspect::identity(cx.image)), ..InspectRequest::default() };
+            Stage::Asking(cx.out.ask_peer(link.id, &next.peer, peer_request::Request::Inspect(inspect)))
+        };
+        self.take_order(cx, id, What::Alter(Box::new(request.clone())), stage, Vec::new());
+        Ok(())
+    }
+
+    /// The link after an alteration.
+    fn altered(&self, link: &Link, request: &AlterLinkRequest) -> Result<Link, ApiError> {
+        if is_switching(link) {
+            return Err(wrong_state(format!("link {} cannot be altered while it is {}", link.name, link.state.name())));
+        }
+        let old = LinkTerms::from(&link.terms);
+        let list = |new: &Option<PatternList>, old: Vec<String>| new.as_ref().map_or(old, |new| new.patterns.clone());
+        let mut terms = links::terms(&LinkTerms {
+            revision: old.revision,
+            topics: list(&request.topics, old.topics),
+            excluded_topics: list(&request.excluded_topics, old.excluded_topics),
+            groups: list(&request.groups, old.groups),
+            transactional_ids: list(&request.transactional_ids, old.transactional_ids),
+            users: list(&request.users, old.users),
+            max_lag_ms: request.max_lag_ms.unwrap_or(old.max_lag_ms),
+            throttle: request.throttle.unwrap_or(old.throttle),
+            redirects: request.redirects.unwrap_or(old.redirects),
+            is_paused: request.is_paused.unwrap_or(old.is_paused),
+        })?;
+        check_bound(link.peer_kind, &terms)?;
+        // Also to undo terms of the peer that this cluster has not been able to take.
+        if terms != link.terms || self.newer_terms(link).is_some() {
+            terms.revision = self.peer.end.as_ref().map_or(0, |theirs| theirs.terms.revision).max(terms.revision) + 1;
+        }
+        let next = Link { terms, peer: request.peer.clone().unwrap_or_else(|| link.peer.clone()), ..link.clone() };
+        links::link(&LinkRecord::from(&next))
+    }
+
+    fn warnings_about(&self, cx: &Cx, new: &Terms) -> Vec<String> {
+        let (link, old, mut warnings) = (cx.link, &cx.link.terms, Vec::new());
+        if let Some(bound) = old.max_lag_ms.filter(|bound| new.max_lag_ms.is_none_or(|new| new > *bound)) {
+            warnings.push(match (link.state.owns(), new.max_lag_ms) {
+                (true, _) => format!(
+                    "this voids the fence: until the mirror hears of it, a failover there waits only for the old bound of {}, \
+                     and both clusters could take writes",
+                    seconds(bound)
+                ),
+                (false, None) => "this voids the fence: after a failover, an owner that is cut off goes on taking writes".to_owned(),
+                (false, Some(new)) => format!("a failover now waits for the bound of {}, and a tenth more", seconds(new)),
+            });
+        }
+        if let Some(bound) =
+            new.max_lag_ms.filter(|_| (new.max_lag_ms, new.is_paused) != (old.max_lag_ms, old.is_paused))
+        {
+            if new.is_paused {
+                warnings
+                    .push(format!("while the link is paused, the owner stops taking writes after {}", seconds(bound)));
+            } else if !old.is_paused && self.confirmed.is_some_and(|asked| asked.age(cx.now) > bound / 2) {
+                warnings.push("the mirror is so far behind that the owner will slow down or refuse writes".to_owned());
+            }
+        }
+        let leaving = topics_of(cx.image, link.id).filter(|topic| !new.selects_topic(&topic.name)).count();
+        if leaving > 0 {
+            warnings
+                .push(format!("{leaving} topics leave the link; their copies become ordinary topics that take writes"));
+        }
+        if new != old && !is_kafka(link) && !self.peer.is_present(cx.now) {
+            warnings.push("the other cluster does not answer, and keeps the old terms until it does".to_owned());
+        }
+        warnings
+    }
+
+    pub(crate) fn delete(&mut self, cx: &mut Cx, id: RequestId, is_forced: bool) -> Result<(), ApiError> {
+        let link = cx.link;
+        self.check_no_order(link)?;
+        let risk = match link.state {
+            LinkState::Owning if self.opening.waiting.is_none() => None,
+            LinkState::Owning => Some("partitions that wait for the rewind of a failover would take writes without it"),
+            LinkState::Draining | LinkState::Closed => Some("a switchover is under way"),
+            LinkState::Fenced => {
+                Some("its topics would take writes again, although the other cluster has taken them over")
+            }
+            _ => Some("its topics would take writes without a cut, with transactions torn; switch or fail over first"),
+        };
+        if let Some(risk) = risk.filter(|_| !is_forced) {
+            return Err(wrong_state(format!("link {} is deleted here only with --force, because {risk}", link.name)));
+        }
+        let mut warnings = Vec::new();
+        if link.state.owns() && !is_kafka(link) && !self.peer.is_gone {
+            warnings.push(
+                "the other cluster keeps its copies read-only until the link is failed over or deleted there"
+                    .to_owned(),
+            );
+        } else if !link.state.owns() {
+            warnings.push("the topics take writes from now on, and may have parts of transactions".to_owned());
+        }
+        let stage = if is_kafka(link) || link.peer.is_empty() {
+            Stage::Ready
+        } else {
+            let request = SyncRequest { is_deleted: true, ..Self::introduction(cx) };
+            Stage::Asking(cx.out.ask_peer(link.id, &link.peer, peer_request::Request::Sync(request)))
+        };
+        self.take_order(cx, id, What::Delete { is_forced }, stage, warnings);
+        Ok(())
+    }
+
+    pub(super) fn order_answered(&mut self, cx: &mut Cx, result: Result<PeerResponse, ApiError>) {
+        let link = cx.link;
+        let Some(mut order) = self.order.take() else { return };
+        let checked = match order.what {
+            What::Delete { is_forced } => match synced(cx.image, link, result).map(|synced| synced.theirs) {
+                Ok(Some(theirs)) if theirs.turn > link.turn && !is_forced => Err(wrong_state(format!(
+                    "the other cluster has taken link {} over; only --force deletes it",
+                    link.name
+                ))),
+                Ok(_) => Ok(()),
+                Err(error) if is_forced => {
+                    order.warnings.push(format!(
+                        "the other cluster was not told ({}); delete the link there, too",
+                        error.message
+                    ));
+                    Ok(())
+                }
+                Err(error) => {
+                    let message = format!(
+                        "the other cluster cannot be told ({}); --force deletes the link anyway",
+                        error.message
+                    );
+                    Err(ApiError { message, ..error })
+                }
+            },
+            _ => inspected(result).and_then(|(identity, _)| check_identity(link, &identity)),
+        };
+        match checked {
+            Ok(()) => self.order = Some(Order { stage: Stage::Ready, ..order }),
+            Err(error) => cx.out.reply(order.id, Err(error)),
+        }
+    }
+
+    pub(super) fn obey(&mut self, cx: &mut Cx, store: &mut Store) {
+        let Some(mut order) = self.order.take() else { return };
+        let outcome = self.carry_out(cx, store, &mut order).transpose().or_else(|| {
+            let why = self.peer.error.as_ref().filter(|_| matches!(order.what, What::Create(_)));
+            let message = match why {
+                Some(why) => format!("the link exists here, but its source has not confirmed it yet: {}", why.message),
+                None => {
+                    format!("the command has not taken effect within {}, but still may", seconds(ORDER_PATIENCE_MS))
+                }
+            };
+            cx.is_due(order.since + ORDER_PATIENCE_MS).then(|| Err(ApiError::new(ErrorCode::OutcomeUnknown, message)))
+        });
+        match outcome {
+            Some(outcome) => cx.out.reply(order.id, outcome),
+            None => self.order = Some(order),
+        }
+    }
+
+    /// Takes an order further. Returns its answer once there is one.
+    fn carry_out(&mut self, cx: &mut Cx, store: &mut Store, order: &mut Order) -> Result<Option<Response>, ApiError> {
+        let link = cx.link;
+        let is_idle = self.record_lane.is_idle(cx.image);
+        match (&order.what, order.stage) {
+            (What::Create(response), _) => return Ok(self.memo.is_synced.then(|| Response::Create(response.clone()))),
+            (_, Stage::Asking(_)) => {}
+            _ if !is_idle => {}
+            (What::Delete { .. }, Stage::Ready) => {
+                self.remove(cx, store);
+                order.stage = Stage::Commanded;
+            }
+            (What::Alter(request), Stage::Ready) => {
+                let next = self.altered(link, request)?;
+                order.warnings = self.warnings_about(cx, &next.terms);
+                if next == *link {
+                    return Ok(Some(Response::Alter(AlterLinkResponse {
+                        link: Some(link.into()),
+                        warnings: Vec::new(),
+                    })));
+                }
+                self.set(cx, next);
+                order.stage = Stage::Commanded;
+            }
+            (_, Stage::Commanded) => {
+                if let Some(error) = &self.record_lane.error {
+                    return Err(error.clone());
+                }
+                let response = AlterLinkResponse { link: Some(link.into()), warnings: order.warnings.clone() };
+                // A deletion is answered when the link has left the image.
+                return Ok((!order.is_deletion()).then_some(Response::Alter(response)));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,271 @@
+//! Orders what removes records at a mirror: rewinds of partitions that cannot be copied any further, and trims.
+//!
+//! Invariants: a diverged log is rewound only in `Resyncing`. Records are set aside only after the report about them is in the log.
+//! A partition is rewound again only once all its in-sync replicas have applied the last rewind.
+
+use protocol::ids::{Millis, TopicId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{LinkState, RewindTo};
+use protocol::metadata::record::ConfigResource;
+use protocol::metadata::topics::Topic;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::admin::v1::{AwaitPartitions, PartitionRewind, RewindPartitions, change_link_request::Change};
+use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind, Trim, broker_request::Request};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Run;
+use crate::context::{Cx, Moment, name_of, numbered, partitions_of, seconds, since_wall, topics_of};
+use crate::limits::{
+    LOSSES_MAX, PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, ROUND_MS,
+};
+use crate::pending::Pending;
+use crate::store::{Kind, Store, key};
+use crate::stored::{Loss, Recopy, Starts};
+use crate::survey::{Log, by_leader};
+
+#[derive(Debug, Default)]
+pub(super) struct Repairs {
+    /// Log starts of the source that the mirror follows once they are old enough.
+    pub(super) starts: BTreeMap<TopicId, Starts>,
+    trim_at: Millis,
+    /// In a resync: the first partition that is not known to agree.
+    pub(super) unresolved: Option<TopicPartition>,
+}
+
+/// The commands for these rewinds.
+pub(super) fn rewind(image: &MetadataImage, rewinds: &[(TopicPartition, RewindTo)]) -> Vec<Change> {
+    let order = |(at, to): &(TopicPartition, RewindTo)| {
+        let (RewindTo::End(offset) | RewindTo::Empty(offset)) = *to;
+        let (number, is_empty) = (image.links.foreign_log(*at).rewinds() + 1, matches!(to, RewindTo::Empty(_)));
+        PartitionRewind { topic_id: topic_id_bytes(at.topic), partition: at.partition, number, offset, is_empty }
+    };
+    let command = |some: &[_]| Change::Rewind(RewindPartitions { partitions: some.iter().map(order).collect() });
+    rewinds.chunks(PARTITIONS_PER_COMMAND).map(command).collect()
+}
+
+/// The commands that make these partitions wait, or stop waiting. Those of a topic should follow each other.
+pub(super) fn wait(partitions: &[TopicPartition], is_waiting: bool) -> Vec<Change> {
+    let of_topics = partitions.chunk_by(|one, other| one.topic == other.topic);
+    let command = |some: &[TopicPartition]| {
+        let partitions = some.iter().map(|at| at.partition).collect();
+        Change::AwaitPartitions(AwaitPartitions { topic_id: topic_id_bytes(some[0].topic), partitions, is_waiting })
+    };
+    of_topics.flat_map(|all| all.chunks(PARTITIONS_PER_COMMAND)).map(command).collect()
+}
+
+fn may_be_rewound(image: &MetadataImage, at: TopicPartition, log: &Log) -> bool {
+    // A log that is being copied is rarely settled, but its high watermark passes a rewind only with all in-sync replicas.
+    let has_passed = |(RewindTo::End(offset) | RewindTo::Empty(offset)): RewindTo| log.end.high_watermark > offset;
+    log.is_settled || image.links.foreign_log(at).rewind.is_none_or(|rewind| has_passed(rewind.to))
+}
+
+fn records(log: &Log) -> u64 {
+    log.end.high_watermark.saturating_sub(log.end.log_start)
+}
+
+/// How long the source keeps the tombstones of a topic. None if it is not compacted.
+fn tombstone_ms(image: &MetadataImage, topic: TopicId) -> Option<Millis> {
+    image.topic_config(topic).compaction.map(|compaction| compaction.delete_retention_ms)
+}
+
+impl Run {
+    /// Acts on a survey. Returns whether the next one should follow soon.
+    pub(super) fn repair(&mut self, cx: &mut Cx, store: &mut Store) -> bool {
+        let (image, link) = (cx.image, cx.link);
+        if link.terms.is_paused || !self.peer.is_present(cx.now) || !self.peer.is_owner(link) {
+            return false;
+        }
+        if let Some(newest) = self.mirror.queue.newest() {
+            self.find_missed_tombstones(cx, store, &newest);
+            self.trim(cx, store, &newest);
+        }
+        if !self.partition_lane.is_ready(cx) {
+            return true;
+        }
+        let recopies = self.recopies(cx, store);
+        let (mut rewinds, mut outcomes, mut released) = (Vec::new(), Vec::new(), Vec::new());
+        let mut overtaken = BTreeMap::new();
+        for topic in topics_of(image, link.id) {
+            for (at, _) in numbered(topic) {
+                // What a failover has left undone here is found as a divergence.
+                released.extend(image.links.foreign_log(at).is_waiting.then_some(at));
+                let Some(log) = self.seen.get(at).filter(|log| may_be_rewound(image, at, log)) else { continue };
+                let start = self.source_start(at, log);
+                if log.state == CopyState::Overtaken && start > log.end.high_watermark {
+                    rewinds.push((at, RewindTo::Empty(start)));
+                    if records(log) > 0 {
+                        overtaken.entry(topic.id).or_insert((at, log.end.high_watermark, start, 0)).3 += 1;
+                    }
+                } else if let Some((to, outcome)) =
+                    self.resync_of(cx, topic, at).filter(|_| link.state == LinkState::Resyncing)
+                {
+                    rewinds.push((at, to));
+                    outcomes.push(outcome);
+                } else if recopies.contains(&at) {
+                    rewinds.push((at, RewindTo::Empty(start)));
+                }
+            }
+        }
+        for (topic, (at, from, to, count)) in overtaken {
+            let others =
+                if count > 1 { format!(", and others of {} more partitions,", count - 1) } else { String::new() };
+            let lost = format!("the records of {} from offset {from} to {}{others}", name_of(image, at), to - 1);
+            self.note_loss(cx, store, topic, format!("the source has deleted {lost} before they were copied"));
+        }
+        self.report(cx, store, SwitchKind::Resync, outcomes);
+        let mut changes = rewind(image, &rewinds);
+        changes.extend(wait(&released, false));
+        let is_busy = !changes.is_empty();
+        self.partition_lane.submit(cx, changes);
+        if link.state == LinkState::Resyncing {
+            self.check_resync(cx, store, is_busy || !recopies.is_empty());
+        }
+        is_busy || (link.state == LinkState::Resyncing && cx.now.mono < self.state_since + PROBLEM_AFTER_MS)
+    }
+
+    /// Where the source's log starts, or lower.
+    fn source_start(&self, at: TopicPartition, log: &Log) -> u64 {
+        let in_cut = || Some(self.mirror.queue.newest()?.end(at)?.log_start);
+        log.copy.peer_log_start.or_else(in_cut).unwrap_or(0)
+    }
+
+    /// What a resync does to a partition, if that has diverged.
+    pub(super) fn resync_of(&self, cx: &Cx, topic: &Topic, at: TopicPartition) -> Option<(RewindTo, PartitionOutcome)> {
+        let log = self.seen.get(at).filter(|log| log.state == CopyState::Diverged)?;
+        let from = log.copy.diverges_at.filter(|from| *from < log.end.high_watermark)?;
+        // Compaction may have removed values for the sake of records that go now. A former owner has compacted only below what
+        // the new one has, and a mirror below its cuts.
+        let was_mirror = self.running(SwitchKind::Resync).map_or(cx.link.state.copies(), |switch| switch.uses_cut);
+        let is_below_cut = was_mirror && self.cut.as_ref().and_then(|cut| cut.end(at)).is_none_or(|end| from < end);
+        let is_spoilt = (is_below_cut || !cx.link.holds_back) && tombstone_ms(cx.image, topic.id).is_some();
+        let (to, end, rewound_records) = if is_spoilt || from < log.end.log_start {
+            let start = self.source_start(at, log);
+            (RewindTo::Empty(start), start, records(log))
+        } else {
+            (RewindTo::End(from), from, log.end.high_watermark - from)
+        };
+        let (topic, partition) = (topic.name.clone(), at.partition);
+        Some((to, PartitionOutcome { topic, partition, end, rewound_records, ..PartitionOutcome::default() }))
+    }
+
+    /// Ends a resync once every log agrees. One that the source does not have is reported, and not waited for.
+    fn check_resync(&mut self, cx: &mut Cx, store: &mut Store, is_busy: bool) {
+        let is_resolved = |at: TopicPartition| {
+            let agrees = |log: &Log| matches!(log.state, CopyState::Agrees | CopyState::Missing);
+            self.seen.get(at).is_some_and(|log| agrees(log) && may_be_rewound(cx.image, at, log))
+        };
+        self.repairs.unresolved = partitions_of(cx.image, cx.link.id).map(|(at, _)| at).find(|at| !is_resolved(*at));
+        let has_compared = self.mirror.queue.newest().is_some();
+        if self.repairs.unresolved.is_none() && has_compared && !is_busy && self.running(SwitchKind::Resync).is_some() {
+            self.end_switch(cx, store, None);
+        }
+    }
+
+    fn note_loss(&mut self, cx: &mut Cx, store: &mut Store, topic: TopicId, message: String) {
+        let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
+        losses.retain(|loss| loss.topic_id != topic_id);
+        losses.push(Loss { topic_id, wall: cx.now.wall, message });
+        losses.drain(..losses.len().saturating_sub(LOSSES_MAX));
+        self.remember(cx, store);
+    }
+
+    /// Decides to copy compacted topics anew if the source may have removed tombstones that the mirror has not seen. It must run
+    /// before the survey counts as progress: by then the fetchers may have passed the gap.
+    fn find_missed_tombstones(&mut self, cx: &mut Cx, store: &mut Store, newest: &Pending) {
+        let (image, link) = (cx.image, cx.link);
+        if self.peer.end.as_ref().is_some_and(|theirs| theirs.holds_back) {
+            return;
+        }
+        let is_former_owner =
+            self.running(SwitchKind::Resync).is_some_and(|switch| !switch.uses_cut) && self.cut.is_none();
+        for topic in topics_of(image, link.id).filter(|topic| newest.topics.contains_key(&topic.id)) {
+            let lag = self.mirror.current_at.get(&topic.id).map(|at| at.until(Moment::at(newest.asked.mono)));
+            if lag.map_or(!is_former_owner, |lag| lag <= RECOPY_LAG_MS_MIN) {
+                continue;
+            }
+            let Some(kept_ms) = tombstone_ms(image, topic.id).filter(|kept| lag.is_none_or(|lag| lag > *kept)) else {
+                continue;
+            };
+            let topic_id = topic_id_bytes(topic.id);
+            let is_recent = |loss: &Loss| loss.topic_id == topic_id && since_wall(loss.wall, cx.now) < RECOPY_PAUSE_MS;
+            let has_moved = |at: &TopicPartition| {
+                let stored = self.cut.as_ref().and_then(|cut| cut.end(*at)).unwrap_or(0);
+                newest.end(*at).is_some_and(|end| end.high_watermark > stored)
+            };
+            let recopy = |at: TopicPartition| {
+                let number = image.links.foreign_log(at).rewinds() + 1;
+                Recopy { topic_id: topic_id.clone(), partition: at.partition, number }
+            };
+            let recopies: Vec<_> = numbered(topic).map(|(at, _)| at).filter(has_moved).map(recopy).collect();
+            let is_ordered = self.memo.recopies.iter().any(|recopy| recopy.topic_id == topic_id);
+            if recopies.is_empty() || is_ordered || self.memo.losses.iter().any(is_recent) {
+                continue;
+            }
+            let why =
+                format!("its source keeps tombstones only for {}, and some may have been missed", seconds(kept_ms));
+            self.memo.recopies.extend(recopies);
+            self.note_loss(cx, store, topic.id, format!("the compacted topic {} is copied anew: {why}", topic.name));
+        }
+    }
+
+    /// The partitions that still have to be copied anew.
+    fn recopies(&mut self, cx: &mut Cx, store: &mut Store) -> BTreeSet<TopicPartition> {
+        let (image, mut open) = (cx.image, BTreeSet::new());
+        let before = self.memo.recopies.len();
+        self.memo.recopies.retain(|recopy| {
+            let Ok(topic) = topic_id(&recopy.topic_id) else { return false };
+            let at = TopicPartition { topic, partition: recopy.partition };
+            let log = image.links.foreign_log(at);
+            // A rewind to a divergence that has taken the number leaves the order open.
+            let is_done =
+                log.rewind.is_some_and(|last| last.number >= recopy.number && matches!(last.to, RewindTo::Empty(_)));
+            !is_done && image.links.of_topic(topic).is_some() && open.insert(at)
+        });
+        if self.memo.recopies.len() != before {
+            self.remember(cx, store);
+        }
+        open
+    }
+
+    /// Follows the source's log starts once `delete.grace.ms` has passed. One set of them waits at a time for each topic.
+    fn trim(&mut self, cx: &mut Cx, store: &mut Store, newest: &Pending) {
+        let (image, link) = (cx.image, cx.link);
+        if cx.now.mono < self.repairs.trim_at {
+            return;
+        }
+        self.repairs.trim_at = cx.now.mono + ROUND_MS;
+        let grace_ms = image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
+        let (mut trims, mut wanted) = (Vec::new(), BTreeMap::new());
+        for (topic, stored) in self.cut.iter().flat_map(|cut| &cut.topics) {
+            let place = |partition: u32| TopicPartition { topic: *topic, partition };
+            let start = |(number, end): (u32, &u64)| newest.end(place(number)).map_or(0, |new| new.log_start.min(*end));
+            let present: Vec<u64> = (0..).zip(&stored.ends).map(start).collect();
+            let old = self.repairs.starts.get(topic);
+            let starts = old.cloned().unwrap_or_else(|| Starts { wall: cx.now.wall, offsets: present.clone() });
+            let offsets = (0..).map(place).zip(starts.offsets.iter().zip(&present).map(|(old, new)| *old.min(new)));
+            let is_open = |(at, offset): &(TopicPartition, u64)| match self.seen.get(*at) {
+                Some(log) => log.end.log_start < *offset,
+                None => old.is_some() && *offset > 0 && image.links.of_topic(*topic).is_some(),
+            };
+            let open: Vec<_> = offsets.filter(is_open).collect();
+            if !open.is_empty() {
+                if since_wall(starts.wall, cx.now) >= grace_ms {
+                    trims.extend(open);
+                }
+                wanted.insert(*topic, starts);
+            }
+        }
+        let name = |topic: &TopicId| key(Kind::Starts, link.id, topic.0.as_bytes());
+        for topic in self.repairs.starts.keys().filter(|topic| !wanted.contains_key(*topic)) {
+            store.remove(cx.out, &name(topic));
+        }
+        for (topic, starts) in wanted.iter().filter(|(topic, _)| !self.repairs.starts.contains_key(*topic)) {
+            store.put(cx.out, name(topic), starts);
+        }
+        self.repairs.starts = wanted;
+        // The next survey shows whether they have worked.
+        for (leader, before) in by_leader(image, trims) {
+            cx.ask_broker(leader, Request::Trim(Trim { before }));
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! What the coordinator keeps in `__links`. These are stored formats: a field keeps its number and its meaning for good.
+
+use bytes::Bytes;
+use prost::Message;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::metadata::links::{Patterns, Terms};
+use protocol::metadata::topics::Topic;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, TransactionalId};
+use protocol::rpc::pb::links::v1::SwitchReport;
+use std::collections::BTreeMap;
+
+use crate::limits::{ENDS_PER_RECORD, OFFSETS_PER_RECORD};
+
+/// Small things about a link that the next coordinator has to know.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Memo {
+    /// The peer has answered, so it is never asked to create its end again.
+    #[prost(bool, tag = "1")]
+    pub(crate) is_synced: bool,
+    /// The largest bound that the owner may believe in. 0: none.
+    #[prost(uint64, tag = "2")]
+    pub(crate) fence_ms: u64,
+    /// The owner is known to enforce a bound.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_fence_sure: bool,
+    /// The latest turn in which this cluster has forgotten the link's transactional ids.
+    #[prost(uint64, tag = "4")]
+    pub(crate) forgotten_turn: u64,
+    /// The turn of `confirmed_wall`.
+    #[prost(uint64, tag = "5")]
+    pub(crate) turn: u64,
+    /// About when a cut was last confirmed, or else when the turn began.
+    #[prost(int64, tag = "6")]
+    pub(crate) confirmed_wall: i64,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) losses: Vec<Loss>,
+    #[prost(message, repeated, tag = "8")]
+    pub(crate) recopies: Vec<Recopy>,
+    /// A turn in which both clusters were owners, until one mirrors the other again. 0: none.
+    #[prost(uint64, tag = "9")]
+    pub(crate) disputed_turn: u64,
+}
+
+/// Logs of a topic were set aside, to be copied anew.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Loss {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) topic_id: Bytes,
+    #[prost(int64, tag = "2")]
+    pub(crate) wall: i64,
+    #[prost(string, tag = "3")]
+    pub(crate) message: String,
+}
+
+/// A partition has to be copied anew, by the rewind with this number.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Recopy {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) topic_id: Bytes,
+    #[prost(uint32, tag = "2")]
+    pub(crate) partition: u32,
+    #[prost(uint32, tag = "3")]
+    pub(crate) number: u32,
+}
+
+/// The latest switch of a link. While it has not ended, it is the order that the coordinator carries out.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Switch {
+    #[prost(message, required, tag = "1")]
+    pub(crate) report: SwitchReport,
+    #[prost(bool, tag = "2")]
+    pub(crate) keeps_all: bool,
+    /// A failover of a mirror, and not of a fenced owner.
+    #[prost(bool, tag = "3")]
+    pub(crate) uses_cut: bool,
+    /// The report has the first plan of a failover, whose rewinds may have begun.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_planned: bool,
+    /// A switchover in which this cluster is the old owner.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_giving: bool,
+    /// The step of the closed link at which the mirror has confirmed the last cut. 0: it has not.
+    #[prost(uint64, tag = "6")]
+    pub(crate) handed_step: u64,
+}
+
+/// Where the logs of a topic began at the source.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Starts {
+    #[prost(int64, tag = "1")]
+    pub(crate) wall: i64,
+    #[prost(uint64, repeated, tag = "2")]
+    pub(crate) offsets: Vec<u64>,
+}
+
+/// Links that were deleted here, oldest first.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Deleted {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub(crate) links: Vec<Bytes>,
+}
+
+/// The record that makes the parts of a cut count.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Head {
+    /// Parts of later generations belong to a cut that was not written to its end.
+    #[prost(uint64, tag = "1")]
+    pub(crate) generation: u64,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) id: u64,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_atomic: bool,
+    /// The source was closed, or stood still.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_last: bool,
+    #[prost(int64, tag = "5")]
+    pub(crate) asked_wall: i64,
+    /// The patterns by which the source chose its topics.
+    #[prost(string, repeated, tag = "6")]
+    pub(crate) topics: Vec<String>,
+    #[prost(string, repeated, tag = "7")]
+    pub(crate) excluded_topics: Vec<String>,
+    /// Ids of topics that existed, and that the cut leaves out.
+    #[prost(bytes = "bytes", repeated, tag = "8")]
+    pub(crate) incomplete: Vec<Bytes>,
+}
+
+/// A piece of a cut: some partitions of a topic, some offsets of a group, or a transactional id.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Part {
+    /// The cuts from this generation on do not have this piece.
+    #[prost(bool, tag = "1")]
+    pub(crate) is_removed: bool,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) topic_id: Bytes,
+    #[prost(uint64, repeated, tag = "3")]
+    pub(crate) ends: Vec<u64>,
+    #[prost(uint64, tag = "4")]
+    pub(crate) rewinds: u64,
+    #[prost(message, optional, tag = "5")]
+    pub(crate) group: Option<GroupOffsets>,
+    #[prost(message, optional, tag = "6")]
+    pub(crate) transactional_id: Option<TransactionalId>,
+}
+
+/// A topic in a stored cut.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct CutTopic {
+    /// By partition.
+    pub(crate) ends: Vec<u64>,
+    /// How many rewinds these partitions had had. After another one, the ends may name other records.
+    pub(crate) rewinds: u64,
+}
+
+/// The cut that a failover would use.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct StoredCut {
+    pub(crate) head: Head,
+    pub(crate) topics: BTreeMap<TopicId, CutTopic>,
+    pub(crate) groups: BTreeMap<String, Vec<CommittedOffset>>,
+    pub(crate) transactional_ids: BTreeMap<String, Bytes>,
+}
+
+impl StoredCut {
+    /// Whether the cut says where a topic's partitions ended. It does so, too, for a topic that was created after it.
+    pub(crate) fn covers(&self, topic: &Topic) -> bool {
+        let is_younger = || {
+            let (topics, excluded_topics) = (self.head.topics.clone(), self.head.excluded_topics.clone());
+            let terms =
+                Terms { topics: Patterns(topics), excluded_topics: Patterns(excluded_topics), ..Terms::default() };
+            terms.selects_topic(&topic.name) && !self.leaves_out(topic.id)
+        };
+        self.topics.contains_key(&topic.id) || is_younger()
+    }
+
+    pub(crate) fn leaves_out(&self, topic: TopicId) -> bool {
+        self.head.incomplete.iter().any(|id| id[..] == topic.0.as_bytes()[..])
+    }
+
+    pub(crate) fn end(&self, at: TopicPartition) -> Option<u64> {
+        self.topics.get(&at.topic)?.ends.get(at.partition as usize).copied()
+    }
+
+    /// Whether it has none of the topics that there are, so that its age says nothing about a loss.
+    pub(crate) fn is_hollow(&self) -> bool {
+        self.topics.is_empty() && !self.head.incomplete.is_empty()
+    }
+
+    pub(crate) fn ends(&self) -> BTreeMap<TopicId, Vec<u64>> {
+        self.topics.iter().map(|(id, topic)| (*id, topic.ends.clone())).collect()
+    }
+
+    /// Its pieces by name. Those of one topic or group sort in their order.
+    pub(crate) fn parts(&self) -> BTreeMap<Vec<u8>, Part> {
+        let name = |kind: u8, of: &[u8], piece: u32| [&[kind][..], of, &piece.to_be_bytes()[..]].concat();
+        let mut parts = BTreeMap::new();
+        for (id, topic) in &self.topics {
+            for (piece, ends) in (0..).zip(topic.ends.chunks(ENDS_PER_RECORD)) {
+                let (topic_id, ends) = (topic_id_bytes(*id), ends.to_vec());
+                let part = Part { topic_id, ends, rewinds: topic.rewinds, ..Part::default() };
+                parts.insert(name(b't', id.0.as_bytes(), piece), part);
+            }
+        }
+        for (group, offsets) in &self.groups {
+            for (piece, offsets) in (0..).zip(offsets.chunks(OFFSETS_PER_RECORD)) {
+                let offsets = GroupOffsets { group: group.clone(), offsets: offsets.to_vec() };
+                parts.insert(name(b'g', group.as_bytes(), piece), Part { group: Some(offsets), ..Part::default() });
+            }
+        }
+        for (id, value) in &self.transactional_ids {
+            let transactional_id = Some(TransactionalId { id: id.clone(), record_value: value.clone() });
+            parts.insert(name(b'x', id.as_bytes(), 0), Part { transactional_id, ..Part::default() });
+        }
+        parts
+    }
+
+    /// Puts pieces together that come in the order of their names.
+    pub(crate) fn of_parts(head: Head, parts: impl Iterator<Item = Part>) -> Self {
+        let mut cut = Self { head, ..Self::default() };
+        for part in parts {
+            if let Ok(id) = topic_id(&part.topic_id) {
+                let topic = cut.topics.entry(id).or_default();
+                topic.ends.extend(part.ends);
+                topic.rewinds = part.rewinds;
+            }
+            if let Some(group) = part.group {
+                cut.groups.entry(group.group).or_default().extend(group.offsets);
+            }
+            cut.transactional_ids.extend(part.transactional_id.map(|id| (id.id, id.record_value)));
+        }
+        cut
+    }
+}
