@@ -33,6 +33,7 @@ step_few-seeds() {
 step_core-sim() {
   "$SIMS/seawall-sim" run --seeds 1..701 --jobs "$(nproc)"
   "$SIMS/seawall-sim" twice --seeds 1..11
+  "$SIMS/seawall-sim" links --seeds 1..101 --jobs "$(nproc)"
 }
 
 # Unoptimised, a single seed takes over a minute.

@@ -208,6 +208,24 @@ listed! {
         SlowDisksNotCompared,
         /// The balancer replaces the brokers of a data centre that is away.
         OutageCountsAsGone,
+        /// A mirror's fetches do not name the epoch of its last batch, so it never learns of a divergence.
+        MirrorIgnoresDivergence,
+        /// A mirror's leader epochs are only one above its source's.
+        MirrorEpochsOneAbove,
+        /// A failover keeps the commit markers that came after the cut.
+        FailoverKeepsLateCommits,
+        /// The new owner does not abort the transactions that the old one has left open.
+        ForeignTransactionsStayOpen,
+        /// Groups get the offsets of the newest cut, although the mirror's logs have not reached it.
+        OffsetsOfUnreachedCut,
+        /// A mirror confirms the last cut of a switchover before it has the records.
+        LastCutNotAwaited,
+        /// A failover does not wait until the old owner's bound has run out.
+        FailoverIgnoresBound,
+        /// A rewind truncates the log without a copy of the tail.
+        RewindDropsTail,
+        /// An owner that has restarted takes writes before it has heard its peer's turn.
+        PermitWithoutPeer,
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod core_sim;
 mod hunt;
+mod link_sim;
 mod service_sim;
 mod table;
 
@@ -44,6 +45,7 @@ pub struct Detector {
 /// All detectors, in the order in which they are tried.
 pub const DETECTORS: &[Detector] = &[
     core_sim::DETECTOR,
+    link_sim::DETECTOR,
     service_sim::DETECTOR,
     service_sim::OLD_DISK,
     crate::torture::DETECTOR,

@@ -1,0 +1,54 @@
+//! Bugs in cluster links, which the simulation of two clusters should notice. Each run is a seed.
+//!
+//! A bug counts as caught only by the law that it was planted for, so that every law is shown to work.
+
+use super::{Detector, Seen};
+use crate::sim::Law;
+use crate::sim::linked::{LinkPlan, run};
+use planted::{Bug, planted};
+
+/// The core simulation with two linked clusters.
+pub(super) const DETECTOR: Detector =
+    Detector { name: "link simulation", bugs: &BUGS, attempt, parallel: true, runs_max: 500 };
+
+const LAWS: [(Bug, Law); 9] = [
+    (Bug::MirrorIgnoresDivergence, Law::MirrorIsAPrefix),
+    (Bug::MirrorEpochsOneAbove, Law::EpochAndOffsetNameOneBatch),
+    (Bug::FailoverKeepsLateCommits, Law::FailoverKeepsTransactionsWhole),
+    (Bug::ForeignTransactionsStayOpen, Law::FailoverKeepsTransactionsWhole),
+    (Bug::OffsetsOfUnreachedCut, Law::OffsetsMatchTheOutput),
+    (Bug::LastCutNotAwaited, Law::SwitchoverLosesNothing),
+    (Bug::FailoverIgnoresBound, Law::BoundHolds),
+    (Bug::RewindDropsTail, Law::RewoundRecordsAreKept),
+    (Bug::PermitWithoutPeer, Law::OldSourceTakesNoWrite),
+];
+
+const BUGS: [Bug; LAWS.len()] = {
+    let (mut bugs, mut place) = ([LAWS[0].0; LAWS.len()], 0);
+    while place < LAWS.len() {
+        bugs[place] = LAWS[place].0;
+        place += 1;
+    }
+    bugs
+};
+
+/// The plan of a hunt's run. A bug that drawn plans rarely reach has a plan that repeats the incident in which it shows.
+fn plan(bug: Bug, seed: u64) -> LinkPlan {
+    let text = match bug {
+        Bug::LastCutNotAwaited => include_str!("../../tests/plans/last-cut-not-awaited.toml"),
+        Bug::FailoverIgnoresBound => include_str!("../../tests/plans/failover-ignores-bound.toml"),
+        Bug::PermitWithoutPeer => include_str!("../../tests/plans/permit-without-peer.toml"),
+        _ => return LinkPlan::of(seed),
+    };
+    LinkPlan::from_toml(text).expect("the stored plans are valid").with_seed(seed)
+}
+
+fn attempt(bug: Bug, seed: u64) -> Seen {
+    let Err(text) = planted(bug, || run(plan(bug, seed))) else { return Seen::Nothing };
+    let Some(law) = Law::named_in(&text).filter(|law| LAWS.contains(&(bug, *law))) else { return Seen::Unnamed(text) };
+    // It does not count if the seed fails without the bug as well.
+    match run(plan(bug, seed)) {
+        Ok(_) => Seen::By(law.name()),
+        Err(text) => Seen::Unnamed(format!("without the bug: {text}")),
+    }
+}
