@@ -1,4 +1,4 @@
-"""Follows docs/migrate-from-kafka.md with its own commands: three groups and a producer move from a running Kafka to Seawall and back.
+"""Follows docs/migrate-with-mirrormaker.md with its own commands: three groups and a producer move from a running Kafka to Seawall and back.
 Fails if a group misses a record, or if one for which the producer paused reads a record again."""
 
 import collections
@@ -18,7 +18,8 @@ import systems
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
-GUIDE = pathlib.Path(__file__).parents[3] / "docs/migrate-from-kafka.md"
+# The first page has the preparations. Where both have a heading, the second counts.
+GUIDES = [pathlib.Path(__file__).parents[3] / "docs" / name for name in ("migrate-from-kafka.md", "migrate-with-mirrormaker.md")]
 TOPICS = {"orders": 4, "payments": 2}  # with their numbers of partitions
 INTERVAL = 0.01  # between the records that are written during the migration
 # Kafka's scripts that the guide uses: the jars and the class of each.
@@ -37,7 +38,7 @@ class Guide:
     def __init__(self, place, kafka, seawall):
         self.place = place
         self.addresses = {"kafka-1:9092": kafka, "seawall-1:9092": seawall, "9999": str(systems.free_ports(10))}
-        sections = re.split(r"^## ", GUIDE.read_text(), flags=re.MULTILINE)[1:]
+        sections = [section for guide in GUIDES for section in re.split(r"^## ", guide.read_text(), flags=re.MULTILINE)[1:]]
         self.blocks = {section.partition("\n")[0]: re.findall(r"^```\n(.*?)^```", section, re.DOTALL | re.MULTILINE) for section in sections}
         (place.folder / "bin").mkdir()
         for name, (jars, main) in SCRIPTS.items():
