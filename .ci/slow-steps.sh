@@ -166,6 +166,14 @@ step_datacentres() {
     2.5dc-kill-dc 2.5dc-cut-link cut-leader 2dc-kill-dc
 }
 
+# Applications of three clients follow a link to its other cluster, and pipelines stay exact when a region is lost.
+step_links() {
+  install_tool mvn maven
+  install_tool go golang
+  if_possible kafka "applications across switches of a link: the clients cannot be installed here" \
+    "$CLIENTS/links/run" --runs 2 --outcomes-only --program "$SEAWALL" switchover failover
+}
+
 # Clients log in, and are refused what they may not do.
 step_kafka-access() {
   install_tool mvn maven

@@ -1,0 +1,128 @@
+"""Kills the region that owns the link, and fails over.
+
+`run` does that again and again under exactly-once pipelines, which are started anew in the other region. Each input number is copied to
+two topics, so a transaction that is torn, or an offset that does not match the output, leaves a number missing or doubled in the end.
+`follow` does it once, and shows what applications do that keep running."""
+
+import argparse
+import os
+import random
+import signal
+import time
+from collections import Counter
+
+from applications import CLIENTS, ROLES, Application, all_clients, await_exact, await_progress, committed, create_topics, difference
+from regions import LINK, Failure, Figure, Regions, other, started, wait_for
+
+PIPELINES = ["librdkafka", "streams"]
+TOPICS = ["in", "streams.counts", *(f"{client}.{side}" for client in PIPELINES for side in ("left", "right"))]
+FAILOVER_GOAL = 5
+
+
+def kill(regions: Regions, region: str) -> None:
+    """All at once. `seawall dev kill` waits for each node, so the others would have time to go on."""
+    for pid in [node["pid"] for node in regions.nodes(region)]:
+        os.kill(pid, signal.SIGKILL)
+
+
+def fail_over(regions: Regions, to: str) -> float:
+    began = time.monotonic()
+    report = regions.view(to, f"link failover {LINK} --yes")
+    took = time.monotonic() - began
+    if not report["atomic"]:
+        raise Failure(f"the failover does not keep transactions whole: {report}")
+    facts = ", ".join(f"{key} {report[key]}" for key in ["rpo_seconds", "lost_records", "rewound_records", "aborted_transactions"])
+    print(f"failover to {to} took {took:.1f} s: {facts}", flush=True)
+    return took
+
+
+def resync(regions: Regions, region: str) -> None:
+    regions.dev(f"start --region {region}")
+    wait_for(lambda: f"{region} is fenced: {regions.link(region)}", 60, lambda: regions.link(region).get("state") == "fenced", 0.25)
+    regions.command(region, f"link resync {LINK} --yes")
+
+
+def check(options: argparse.Namespace, brokers: str) -> int:
+    """Returns how many numbers there are."""
+    numbers = await_exact(brokers, "in", PIPELINES, options.patience)
+    records = committed(brokers, ["in", "streams.counts"])
+    counted, expected = dict(records["streams.counts"]), dict(Counter(key for key, _ in records["in"]))
+    if counted != expected:
+        raise Failure(f"Streams has counted {counted}, and there are {expected}")
+    return len(numbers)
+
+
+def run(options: argparse.Namespace) -> list[Figure]:
+    applications: list[Application] = []
+    owner, times = "east", []
+    with started(options) as regions:
+
+        def start(client: str, role: str, first: int = 0) -> None:
+            applications.append(Application(options, regions, client, regions.bootstrap(owner), "in", [role], first))
+
+        try:
+            create_topics(regions, owner, TOPICS)
+            for client in PIPELINES:
+                start(client, "pipeline")
+            for number in range(1, options.runs + 1):
+                start("franz-go", "producer", number * 1_000_000)
+                await_progress(applications, options.patience)
+                # With the changelog of Streams.
+                regions.await_mirror(other(owner), len(TOPICS) + 1)
+                time.sleep(random.uniform(1, 3))
+                kill(regions, owner)
+                while applications:
+                    applications.pop().kill()
+                owner = other(owner)
+                times.append(fail_over(regions, owner))
+                for client in PIPELINES:
+                    start(client, "pipeline")
+                resync(regions, other(owner))
+                print(f"run {number}: each of {check(options, regions.bootstrap(owner))} numbers counts once", flush=True)
+        finally:
+            for application in applications:
+                application.kill()
+    return [Figure(f"longest of {len(times)} failovers, s", max(times), FAILOVER_GOAL)]
+
+
+def check_follower(options: argparse.Namespace, brokers: str, application: Application, since: float) -> None:
+    """Producers and groups have to go on. What is acknowledged after the failover is stored once, and no group skips a number."""
+    client = application.client
+    application.stop_producing(options.patience)
+    stored = [number for _, number in committed(brokers, [f"{client}.in"])[f"{client}.in"]]
+    acknowledged = [number for at, number in zip(application.times["producer"], application.numbers["producer"]) if at > since]
+    if wrong := difference(f"{client}.in", stored, [*stored, *acknowledged]):
+        raise Failure(wrong)
+    if set(stored) >= set(application.numbers["producer"]):
+        raise Failure(f"the failover has lost nothing of {client}, so there was no gap in its sequence numbers")
+
+    def unread() -> list[int]:
+        return sorted(set(stored) - set(application.numbers["group"]))
+
+    wait_for(lambda: f"the group of {client} reads {len(unread())} more numbers {unread()[:5]}", options.patience, lambda: not unread())
+
+
+def follow(options: argparse.Namespace) -> list[Figure]:
+    figures = []
+    with started(options) as regions, all_clients(options, regions, knows_both=True) as applications:
+        regions.await_mirror("west", 3 * len(CLIENTS))
+        # So that producers have acknowledgements, and consumers records, that the mirror lacks.
+        regions.dev("wan --cut")
+        time.sleep(1)
+        kill(regions, "east")
+        killed = time.monotonic()
+        fail_over(regions, "west")
+        opened = time.monotonic()
+        waiting = [(one, role) for one in applications for role in ROLES]
+        while waiting and time.monotonic() < opened + options.patience:
+            time.sleep(0.2)
+            waiting = [(one, role) for one, role in waiting if role not in one.ends and not one.has_progressed(role, opened)]
+        for one in applications:
+            for role in ROLES:
+                outcome = one.ends.get(role, "still waits" if (one, role) in waiting else "goes on")
+                print(f"{one.client} {role}: {outcome}; errors: {list(dict.fromkeys(one.errors[role]))[:3]}", flush=True)
+                if outcome == "goes on":
+                    figures.append(Figure(f"pause of {one.client} {role}, s", one.longest_pause(role, killed)))
+        for one in applications:
+            check_follower(options, regions.bootstrap("west"), one, opened)
+    return figures
