@@ -21,6 +21,8 @@ mod run;
 mod store;
 mod stored;
 mod survey;
+#[cfg(test)]
+mod tests;
 
 pub use coordinator::Coordinator;
 pub use effects::{Done, Effect, Job, JobId, Now, Record, RequestId};

@@ -176,7 +176,7 @@ impl Cluster {
         panic!("the changes do not end");
     }
 
-    fn mirror_topic(&mut self, request: wire::MirrorTopic) {
+    pub(crate) fn mirror_topic(&mut self, request: wire::MirrorTopic) {
         let topic = convert::topic_id(&request.topic_id).expect("it is an id");
         match self.image.topics.get(topic).map(|known| known.is_live()) {
             None => self.create(topic, &request.name),

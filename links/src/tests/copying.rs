@@ -1,0 +1,258 @@
+//! Creating, altering and deleting links, the rounds of a mirror, and what both ends report.
+
+use protocol::error::ErrorCode;
+use protocol::ids::TopicPartition;
+use protocol::metadata::links::LinkState::{Mirroring, Owning};
+use protocol::metadata::links::Terms;
+use protocol::metadata::record::{ConfigResource, Fact, TopicLinked};
+use protocol::rpc::pb::admin::v1::LinkRecord;
+use protocol::rpc::pb::link::v1::SyncRequest;
+use protocol::rpc::pb::links::v1::coordinator_request::Request;
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, PatternList, PeerSync, SwitchKind};
+
+use super::site::Entry;
+use super::world::{World, orders, terms};
+use crate::catalog::testing::id;
+use crate::inspect;
+
+fn delete(world: &mut World, site: usize, force: bool) -> Result<(), ErrorCode> {
+    world
+        .ask(site, Request::Delete(DeleteLinkRequest { name: "dr".to_owned(), force }))
+        .map(drop)
+        .map_err(|error| error.code)
+}
+
+fn pause(is_paused: bool) -> AlterLinkRequest {
+    AlterLinkRequest { is_paused: Some(is_paused), ..Default::default() }
+}
+
+fn has(world: &mut World, site: usize, kind: &str) -> bool {
+    world.problems(site).iter().any(|problem| problem == kind)
+}
+
+/// The Sync that the mirror would send, with another record.
+fn sync(world: &World, link: LinkRecord, is_new: bool) -> Request {
+    let from = Some(inspect::identity(&world.sites[1].cluster.image));
+    let request = Some(SyncRequest { from, link: Some(link), is_new, ..SyncRequest::default() });
+    Request::Sync(PeerSync { request, ..PeerSync::default() })
+}
+
+#[test]
+fn a_healthy_link_has_an_rpo_below_two_seconds_and_no_problem() {
+    for max_lag_ms in [None, Some(4_000)] {
+        let mut world = World::linked(&Terms { max_lag_ms, ..terms() });
+        for _ in 0..100 {
+            world.run(130);
+            for site in 0..2 {
+                let described = world.describe(site);
+                assert!(described.rpo_ms.unwrap() < 1_500 && described.lag_records.is_some(), "{described:?}");
+            }
+            world.assert_healthy();
+        }
+        let longest = world.committed.windows(2).map(|pair| pair[1].2 - pair[0].2).max();
+        assert!(longest.unwrap() < 100, "creating the link has refused no write");
+        assert!(world.sites[1].offset().is_some_and(|offset| offset as u64 <= world.sites[1].log(orders(0)).end()));
+    }
+}
+
+#[test]
+fn without_links_there_is_no_deadline_and_a_refusal_leaves_nothing_behind() {
+    let mut world = World::new();
+    world.sites[0].refuses_links = true;
+    assert_eq!(world.create(&terms()).unwrap_err().code, ErrorCode::LinkClash);
+    world.run(100);
+    assert_eq!(world.states(), [None, None]);
+    assert!(world.sites.iter().all(|site| site.coordinator.next_deadline().is_none()));
+    assert!(world.sites[1].cluster.image.topics.by_name("shop.orders").is_none());
+}
+
+#[test]
+fn a_creation_that_a_crash_interrupts_leaves_both_ends_or_none() {
+    for (site, effect) in (0..2).flat_map(|site| (0..12).map(move |effect| (site, effect))) {
+        let mut world = World::new();
+        world.crash = Some((site, effect));
+        let is_confirmed = world.create(&terms()).is_ok();
+        world.run(5_000);
+        let states = world.states();
+        assert!(states == [Some(Owning), Some(Mirroring)] || (states == [None, None] && !is_confirmed), "{states:?}");
+    }
+}
+
+#[test]
+fn a_link_that_is_deleted_at_the_source_is_not_created_again_and_its_copy_stays_read_only() {
+    let mut world = World::linked(&terms());
+    let record = LinkRecord::from(world.sites[1].link().unwrap());
+    assert_eq!(delete(&mut world, 0, false), Ok(()));
+    (0..2).for_each(|site| world.restart(site));
+    let late = sync(&world, record, true);
+    world.ask(0, late).unwrap();
+    world.run(3_000);
+    assert!(world.states() == [None, Some(Mirroring)] && has(&mut world, 1, "link-refused"));
+}
+
+#[test]
+fn a_mirror_is_deleted_only_by_force_and_takes_the_other_end_with_it() {
+    let mut world = World::linked(&terms());
+    assert_eq!(delete(&mut world, 1, false), Err(ErrorCode::WrongLinkState));
+    world.is_cut = true;
+    assert_eq!(delete(&mut world, 0, false), Err(ErrorCode::PeerUnreachable));
+    world.is_cut = false;
+    assert_eq!(delete(&mut world, 1, true), Ok(()));
+    assert_eq!(world.states(), [None, None]);
+    assert_eq!(world.sites[1].coordinator.snapshot(None, usize::MAX).len(), 1, "only its id is remembered");
+}
+
+#[test]
+fn a_sync_for_another_cluster_or_with_a_bad_record_changes_nothing() {
+    let mut world = World::linked(&terms());
+    let record = LinkRecord { turn: 9, state: "owning".to_owned(), ..world.sites[1].link().unwrap().into() };
+    let cases = [
+        (LinkRecord { peer_cluster: "another".to_owned(), ..record.clone() }, ErrorCode::WrongCluster),
+        (LinkRecord { turn: u64::MAX, ..record }, ErrorCode::InvalidRequest),
+    ];
+    for (record, code) in cases {
+        let request = sync(&world, record, false);
+        assert_eq!(world.ask(0, request).unwrap_err().code, code);
+    }
+    world.run(1_000);
+    assert!(world.takes_writes(0));
+}
+
+#[test]
+fn terms_follow_from_either_side_and_on_a_tie_the_owner_wins() {
+    let mut world = World::linked(&Terms { max_lag_ms: Some(30_000), ..terms() });
+    let throttle = |throttle| AlterLinkRequest { throttle: Some(throttle), ..Default::default() };
+    let throttles = |world: &World| [0, 1].map(|site| world.sites[site].link().unwrap().terms.throttle);
+    for site in 0..2 {
+        world.alter(site, throttle(1 + site as u64)).unwrap();
+        world.run(1_500);
+        assert_eq!(throttles(&world), [Some(1 + site as u64); 2]);
+    }
+    world.is_cut = true;
+    world.alter(1, throttle(10)).unwrap();
+    let lifted = world.alter(0, AlterLinkRequest { max_lag_ms: Some(0), ..throttle(20) }).unwrap();
+    assert!(lifted.warnings[0].contains("voids the fence"));
+    world.is_cut = false;
+    world.run(12_000);
+    assert_eq!(throttles(&world), [Some(20); 2]);
+    assert_eq!(
+        world.alter(1, AlterLinkRequest { max_lag_ms: Some(1), ..Default::default() }).unwrap_err().field,
+        "max_lag_ms"
+    );
+}
+
+#[test]
+fn a_link_that_does_not_copy_says_so_within_seconds() {
+    let mut world = World::linked(&Terms { max_lag_ms: Some(20_000), ..terms() });
+    world.is_cut = true;
+    world.run(6_000);
+    assert!((0..2).all(|site| has(&mut world, site, "link-unreachable")));
+    world.run(6_000);
+    assert!((0..2).all(|site| has(&mut world, site, "link-throttling") && has(&mut world, site, "link-rpo")));
+    world.run(9_000);
+    assert!(!world.takes_writes(0) && (0..2).all(|site| has(&mut world, site, "link-bound-reached")));
+    world.is_cut = false;
+    world.run(12_000);
+    world.assert_healthy();
+    world.sites[0].offline.insert(orders(1));
+    world.run(7_000);
+    assert!((0..2).all(|site| has(&mut world, site, "link-no-cut")));
+}
+
+#[test]
+fn a_diverged_partition_stops_until_a_resync() {
+    let mut world = World::linked(&terms());
+    world.is_producing = false;
+    world.run(1_500);
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().entries.truncate(10);
+    let lost = world.sites[1].log(orders(0)).end() - 10;
+    world.run(20_000);
+    assert!(has(&mut world, 1, "link-diverged") && world.sites[1].set_aside == 0);
+    assert!(world.switch(1, SwitchKind::Switchover).unwrap_err().message.contains("diverged"));
+    world.switch(1, SwitchKind::Resync).unwrap();
+    world.run(8_000);
+    assert_eq!((&world.sites[1].logs, world.sites[1].set_aside), (&world.sites[0].logs, lost));
+    world.assert_healthy();
+}
+
+#[test]
+fn an_overtaken_log_is_reported_unless_it_was_empty() {
+    let mut world = World::new();
+    world.run(1_000);
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(10);
+    world.create(&terms()).unwrap();
+    world.run(6_000);
+    world.assert_healthy();
+    world.alter(1, pause(true)).unwrap();
+    world.run(2_000);
+    assert!((0..2).all(|site| has(&mut world, site, "link-paused")));
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+    world.alter(1, pause(false)).unwrap();
+    world.run(3_000);
+    world.restart(1);
+    world.run(6_000);
+    assert_eq!(world.problems(1), ["link-overtaken"]);
+    assert_eq!(world.sites[1].log(orders(0)).start, world.sites[0].log(orders(0)).start);
+}
+
+#[test]
+fn records_that_the_source_has_deleted_go_after_the_grace_time_also_across_a_restart() {
+    let mut world = World::linked(&terms());
+    world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "10000");
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(10);
+    world.run(8_000);
+    assert_eq!((world.sites[1].log(orders(0)).start, world.describe(1).delayed.len()), (0, 1));
+    world.restart(1);
+    world.run(9_000);
+    assert_eq!((world.sites[1].log(orders(0)).start, world.describe(1).delayed.len()), (10, 0));
+}
+
+#[test]
+fn a_source_that_is_short_of_room_stops_holding_back_and_compacted_topics_are_copied_anew() {
+    let mut world = World::new();
+    world.sites[0].cluster.set(ConfigResource::Topic(id(1)), "cleanup.policy", "compact");
+    world.sites[0].cluster.set(ConfigResource::Topic(id(1)), "delete.retention.ms", "16000");
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    for is_short_of_room in [false, true] {
+        (world.is_cut, world.sites[0].is_short_of_room) = (true, is_short_of_room);
+        world.run(20_000);
+        (world.is_cut, world.sites[0].is_short_of_room) = (false, false);
+        world.run(13_000);
+        assert_eq!(has(&mut world, 0, "link-not-holding-back"), is_short_of_room);
+        assert_eq!(
+            (has(&mut world, 1, "link-overtaken"), world.sites[1].set_aside > 0),
+            (is_short_of_room, is_short_of_room)
+        );
+    }
+    world.is_producing = false;
+    world.run(55_000);
+    assert_eq!((world.problems(0), &world.sites[1].logs), (Vec::new(), &world.sites[0].logs));
+}
+
+#[test]
+fn a_new_topic_is_waited_for_and_one_that_an_operator_adds_joins_when_it_has_caught_up() {
+    let mut world = World::linked(&terms());
+    let add = |world: &mut World, number: u8, name: &str| {
+        let at = TopicPartition { topic: id(number), partition: 0 };
+        world.sites[0].cluster.create(at.topic, name);
+        let entry = Entry { epoch: 0, transaction: 0, is_commit: false };
+        world.sites[0].logs.entry(at).or_default().entries.push(entry);
+        world.stalled.insert(at);
+    };
+    add(&mut world, 2, "stock");
+    let topics = Some(PatternList { patterns: vec!["shop.*".to_owned(), "stock".to_owned()] });
+    world.alter(1, AlterLinkRequest { topics, ..Default::default() }).unwrap();
+    world.run(12_000);
+    assert_eq!(world.problems(1), ["link-incomplete"]);
+    assert!(world.switch(1, SwitchKind::Switchover).unwrap_err().message.contains("topic stock"));
+    world.stalled.clear();
+    world.run(5_000);
+    world.assert_healthy();
+
+    add(&mut world, 3, "shop.new");
+    let link = world.sites[0].link().map(|link| link.id);
+    world.sites[0].cluster.apply(Fact::TopicLinked(TopicLinked { topic: id(3), link }));
+    world.run(12_000);
+    assert_eq!(world.problems(1), ["link-rpo"]);
+}

@@ -1,0 +1,289 @@
+//! One cluster as a coordinator sees it: a controller, and one broker with logs, offsets and transactional ids.
+
+use bytes::Bytes;
+use cuts::Extent;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{Millis, TopicPartition};
+use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::metadata::record::*;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::links;
+use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse, change_link_request::Change};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, Coordinated, CutRequest, CutResponse, GroupOffsets};
+use protocol::rpc::pb::cuts::v1::{PartitionEnd, Step, TopicEnds, TransactionalId};
+use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, FoundEnd, PartitionSurvey, SurveyResponse};
+use protocol::rpc::pb::links::v1::{TopicOffsets, TopicSurvey, broker_request::Request};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::catalog::testing::{Cluster, id};
+use crate::context::partitions_of;
+use crate::{Coordinator, Gate, Record};
+
+/// A record of a transaction, or its commit marker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) epoch: u32,
+    pub(super) transaction: u64,
+    pub(super) is_commit: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Log {
+    pub(super) start: u64,
+    pub(super) entries: Vec<Entry>,
+}
+
+impl Log {
+    pub(super) fn end(&self) -> u64 {
+        self.start + self.entries.len() as u64
+    }
+
+    pub(super) fn get(&self, offset: u64) -> Option<Entry> {
+        self.entries.get(offset.checked_sub(self.start)? as usize).copied()
+    }
+
+    pub(super) fn trim(&mut self, before: u64) {
+        let start = before.clamp(self.start, self.end());
+        self.entries.drain(..(start - self.start) as usize);
+        self.start = start;
+    }
+
+    pub(super) fn committed(&self) -> Vec<u64> {
+        self.entries.iter().filter(|entry| entry.is_commit).map(|entry| entry.transaction).collect()
+    }
+}
+
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
+    pub(super) coordinator: Coordinator,
+    /// Counts its coordinators.
+    pub(super) epoch: u64,
+    pub(super) records: Vec<Record>,
+    pub(super) gate: Gate,
+    pub(super) logs: BTreeMap<TopicPartition, Log>,
+    /// What the fetcher has found.
+    pub(super) copies: BTreeMap<TopicPartition, PartitionSurvey>,
+    pub(super) groups: Vec<GroupOffsets>,
+    pub(super) transactional_ids: Vec<TransactionalId>,
+    pub(super) open_transactions: u64,
+    /// Until then a cut holds commits.
+    pub(super) held_until: Millis,
+    pub(super) set_aside: u64,
+    /// Partitions whose leader does not answer for them.
+    pub(super) offline: BTreeSet<TopicPartition>,
+    pub(super) is_short_of_room: bool,
+    pub(super) is_owner_open: bool,
+    pub(super) refuses_links: bool,
+}
+
+fn offsets_in(topics: &[TopicOffsets]) -> Vec<(TopicPartition, u64)> {
+    let mut offsets = Vec::new();
+    for of in topics {
+        let topic = topic_id(&of.topic_id).unwrap();
+        offsets.extend(of.partitions.iter().map(|at| (TopicPartition { topic, partition: at.partition }, at.offset)));
+    }
+    offsets
+}
+
+impl Site {
+    pub(super) fn new(number: u8) -> Self {
+        let mut cluster = Cluster::new(number);
+        cluster.create(id(50), OFFSETS_TOPIC);
+        cluster.create(id(51), TRANSACTIONS_TOPIC);
+        Self {
+            coordinator: Coordinator::new(cluster.image.clone(), 0),
+            cluster,
+            epoch: 0,
+            records: Vec::new(),
+            gate: Gate::default(),
+            logs: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            groups: Vec::new(),
+            transactional_ids: Vec::new(),
+            open_transactions: 0,
+            held_until: 0,
+            set_aside: 0,
+            offline: BTreeSet::new(),
+            is_short_of_room: false,
+            is_owner_open: false,
+            refuses_links: false,
+        }
+    }
+
+    pub(super) fn link(&self) -> Option<&Link> {
+        self.cluster.image.links.iter().next()
+    }
+
+    pub(super) fn state(&self) -> Option<LinkState> {
+        self.link().map(|link| link.state)
+    }
+
+    pub(super) fn log(&self, at: TopicPartition) -> Log {
+        self.logs.get(&at).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn leader_epoch(&self, at: TopicPartition) -> u32 {
+        self.cluster.image.topics.partition(at).unwrap().leader_epoch.0
+    }
+
+    pub(super) fn takes_writes(&self, at: TopicPartition, now: Millis) -> bool {
+        let image = &self.cluster.image;
+        let is_allowed = |link: &Link| link.writing(self.gate.permit(link.id), now).is_allowed();
+        let is_open = image.links.of_topic(at.topic).is_none_or(is_allowed) && !image.links.foreign_log(at).is_waiting;
+        image.topics.partition(at).is_some() && is_open
+    }
+
+    /// The offset that the one group has committed.
+    pub(super) fn offset(&self) -> Option<i64> {
+        Some(self.groups.first()?.offsets.first()?.offset)
+    }
+
+    pub(super) fn commit_offset(&mut self, at: TopicPartition, offset: u64) {
+        let (topic_id, partition, offset) = (topic_id_bytes(at.topic), at.partition, offset as i64);
+        let offsets = vec![CommittedOffset { topic_id, partition, offset, leader_epoch: -1, metadata: String::new() }];
+        self.groups = vec![GroupOffsets { group: "shop.billing".to_owned(), offsets }];
+    }
+
+    pub(super) fn begin_producer(&mut self) {
+        self.transactional_ids =
+            vec![TransactionalId { id: "shop.app".to_owned(), record_value: Bytes::from("state") }];
+    }
+
+    pub(super) fn end(&self, at: TopicPartition) -> PartitionEnd {
+        let log = self.logs.get(&at);
+        PartitionEnd {
+            partition: at.partition,
+            high_watermark: log.map_or(0, Log::end),
+            last_epoch: log.and_then(|log| log.entries.last()).map(|entry| entry.epoch),
+            log_start: log.map_or(0, |log| log.start),
+            leader_epoch: self.leader_epoch(at),
+            is_settled: true,
+        }
+    }
+
+    pub(super) fn online(&self) -> Vec<TopicPartition> {
+        let all = self.link().into_iter().flat_map(|link| partitions_of(&self.cluster.image, link.id));
+        all.map(|(at, _)| at).filter(|at| !self.offline.contains(at)).collect()
+    }
+
+    pub(super) fn command(&mut self, request: ChangeLinkRequest) -> Result<ChangeLinkResponse, ApiError> {
+        let link = links::link_id(&request.link_id)?;
+        if self.cluster.image.links.get(link).map_or(0, |link| link.step) != request.step {
+            return Err(ApiError::new(ErrorCode::WrongLinkState, "another step"));
+        }
+        match request.change {
+            Some(Change::Set(_)) if self.refuses_links => {
+                return Err(ApiError::new(ErrorCode::LinkClash, "it clashes"));
+            }
+            Some(Change::Set(record)) => {
+                self.cluster.apply(Fact::LinkSet(Link { step: request.step + 1, ..links::link(&record)? }));
+            }
+            Some(Change::Remove(_)) => self.cluster.apply(Fact::LinkRemoved(LinkRemoved { link })),
+            Some(Change::MirrorTopic(request)) => self.cluster.mirror_topic(request),
+            Some(Change::Rewind(rewinds)) => {
+                for order in rewinds.partitions {
+                    let at = TopicPartition { topic: topic_id(&order.topic_id)?, partition: order.partition };
+                    let to = if order.is_empty { RewindTo::Empty(order.offset) } else { RewindTo::End(order.offset) };
+                    self.rewind(at, Rewind { number: order.number, to });
+                }
+            }
+            Some(Change::AwaitPartitions(order)) => {
+                let (topic, partitions, is_waiting) = (topic_id(&order.topic_id)?, order.partitions, order.is_waiting);
+                self.cluster.apply(Fact::PartitionsWaiting(PartitionsWaiting { topic, partitions, is_waiting }));
+            }
+            other => panic!("these tests give no cause for {other:?}"),
+        }
+        Ok(ChangeLinkResponse { batch_no: self.cluster.image.batch_no.0 })
+    }
+
+    fn rewind(&mut self, at: TopicPartition, rewind: Rewind) {
+        let partitions = vec![RewoundPartition { partition: at.partition, rewind }];
+        self.cluster.apply(Fact::PartitionsRewound(PartitionsRewound { topic: at.topic, partitions }));
+        self.copies.remove(&at);
+        let log = self.logs.entry(at).or_default();
+        let before = log.entries.len();
+        match rewind.to {
+            RewindTo::End(end) => log.entries.truncate((end - log.start) as usize),
+            RewindTo::Empty(start) => *log = Log { start, entries: Vec::new() },
+        }
+        self.set_aside += (before - log.entries.len()) as u64;
+    }
+
+    pub(super) fn obey(&mut self, request: BrokerRequest, now: Millis) -> Result<BrokerResponse, ApiError> {
+        let link = links::link_id(&request.link_id)?;
+        let mut response = BrokerResponse { batch_no: self.cluster.image.batch_no.0, ..BrokerResponse::default() };
+        match request.request.unwrap() {
+            Request::Cut(step) => {
+                self.gate.took_part(link, step.id, now);
+                self.held_until = if step.step() == Step::Release { 0 } else { now + 10 };
+                let extent = Extent::of(&self.cluster.image, link).fingerprint();
+                response.cut = Some(CutResponse { extent, batch_no: response.batch_no, ..self.cut(&step) });
+            }
+            Request::Survey(_) => {
+                let permit_turn = self.gate.permit(link).map(|permit| permit.turn);
+                let (topics, is_short_of_room) = (self.survey(), self.is_short_of_room);
+                response.survey = Some(SurveyResponse { permit_turn, topics, is_short_of_room, ..Default::default() });
+            }
+            Request::Grant(grant) => {
+                self.gate.grant(link, &grant);
+                self.is_owner_open = grant.is_owner_open;
+            }
+            Request::FindEnds(search) => {
+                response.ends =
+                    offsets_in(&search.from).into_iter().map(|(at, from)| self.find_end(at, from)).collect();
+            }
+            Request::Trim(trim) => {
+                for (at, before) in offsets_in(&trim.before) {
+                    self.logs.entry(at).or_default().trim(before);
+                }
+            }
+            _ if self.state().is_some_and(LinkState::owns) => {
+                return Err(ApiError::new(ErrorCode::WrongLinkState, "it owns"));
+            }
+            Request::ImportOffsets(import) => self.groups = import.groups,
+            Request::ImportTransactions(import) => self.transactional_ids = import.ids,
+        }
+        Ok(response)
+    }
+
+    fn cut(&self, step: &CutRequest) -> CutResponse {
+        let coordinators = vec![Coordinated { partition: 0, leader_epoch: 0 }];
+        match step.step() {
+            Step::Hold => {
+                let is_wanted = step.scope.as_ref().is_some_and(|scope| !scope.transactional_ids.is_empty());
+                let transactional_ids = if is_wanted { self.transactional_ids.clone() } else { Vec::new() };
+                let open_transactions = self.open_transactions;
+                CutResponse { coordinators, transactional_ids, open_transactions, ..CutResponse::default() }
+            }
+            Step::Offsets => CutResponse { coordinators, groups: self.groups.clone(), ..CutResponse::default() },
+            Step::Ends => CutResponse { topics: self.ends(&self.online()), ..CutResponse::default() },
+            _ => CutResponse { coordinators, ..CutResponse::default() },
+        }
+    }
+
+    pub(super) fn ends(&self, partitions: &[TopicPartition]) -> Vec<TopicEnds> {
+        let end =
+            |at: &TopicPartition| TopicEnds { topic_id: topic_id_bytes(at.topic), partitions: vec![self.end(*at)] };
+        partitions.iter().map(end).collect()
+    }
+
+    fn survey(&self) -> Vec<TopicSurvey> {
+        let of = |at: TopicPartition| {
+            let copy = self.copies.get(&at).cloned().unwrap_or_default();
+            let rewinds = self.cluster.image.links.foreign_log(at).rewinds();
+            let partitions = vec![PartitionSurvey { end: Some(self.end(at)), rewinds, ..copy }];
+            TopicSurvey { topic_id: topic_id_bytes(at.topic), partitions }
+        };
+        self.online().into_iter().map(of).collect()
+    }
+
+    fn find_end(&self, at: TopicPartition, from: u64) -> FoundEnd {
+        let log = self.log(at);
+        let high_watermark = log.end();
+        let end = (from..high_watermark).find(|offset| log.get(*offset).unwrap().is_commit).unwrap_or(high_watermark);
+        let open = end.checked_sub(1).and_then(|last| log.get(last)).filter(|entry| !entry.is_commit);
+        let open_producers = open.map(|entry| entry.transaction as i64).into_iter().collect();
+        FoundEnd { topic_id: topic_id_bytes(at.topic), partition: at.partition, end, high_watermark, open_producers }
+    }
+}

@@ -1,0 +1,379 @@
+//! Switchovers, failovers and resyncs, with a crash at every step.
+
+use protocol::error::ErrorCode;
+use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning};
+use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::record::Fact;
+use protocol::rpc::pb::links::v1::SwitchKind::{Cancel, Failover, Reopen, Resync, Switchover};
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, SwitchKind, SwitchLinkRequest};
+
+use super::world::{World, orders, terms};
+use crate::Gate;
+
+fn bound(ms: u64) -> Terms {
+    Terms { max_lag_ms: Some(ms), ..terms() }
+}
+
+/// Gives a command, and again after a crash, as an operator would who gets no answer.
+fn command(world: &mut World, site: usize, kind: SwitchKind) {
+    if world.switch(site, kind).is_err() {
+        world.run(1_500);
+        if world.describe(site).last_switch.is_none_or(|report| report.kind() != kind) {
+            world.switch(site, kind).unwrap();
+        }
+    }
+}
+
+/// Runs a scenario once for each effect of each coordinator, which crashes instead. `switch` returns when the switch is over.
+fn with_every_crash(prepare: impl Fn() -> World, switch: impl Fn(&mut World), check: impl Fn(&mut World)) {
+    let mut crashes = 0;
+    for site in 0..2 {
+        for effect in 0.. {
+            let mut world = prepare();
+            world.crash = Some((site, effect));
+            switch(&mut world);
+            let has_crashed = world.crash.take().is_none();
+            check(&mut world);
+            if !has_crashed {
+                break;
+            }
+            crashes += 1;
+        }
+    }
+    assert!(crashes > 10, "only {crashes} steps");
+}
+
+/// Stops the producer, and checks that both sites have every transaction that was committed.
+#[track_caller]
+fn assert_nothing_lost(world: &mut World) {
+    world.is_producing = false;
+    world.run(2_500);
+    let all: Vec<u64> = world.committed.iter().map(|(transaction, ..)| *transaction).collect();
+    for site in &world.sites {
+        assert_eq!((site.log(orders(0)).committed(), site.log(orders(1)).committed()), (all.clone(), all.clone()));
+        assert_eq!((site.offset(), site.set_aside), (Some(site.log(orders(0)).end() as i64), 0));
+    }
+    assert!(!world.has_had_two_writers);
+}
+
+/// A mirror whose partition 0 has commit markers that partition 1 lacks, and whose source hangs.
+fn torn(terms: &Terms) -> World {
+    let mut world = World::linked(terms);
+    world.stalled.insert(orders(1));
+    world.run(1_500);
+    (world.is_cut, world.is_producing) = (true, false);
+    world.stalled.clear();
+    assert!(world.sites[1].log(orders(0)).end() > world.sites[1].log(orders(1)).end());
+    world
+}
+
+#[track_caller]
+fn assert_whole(world: &World) {
+    let mirror = &world.sites[1];
+    let committed = mirror.log(orders(0)).committed();
+    assert_eq!(committed, mirror.log(orders(1)).committed());
+    assert_eq!(mirror.offset(), Some(2 * committed.len() as i64), "the group goes on after the last transaction");
+}
+
+#[test]
+fn a_switchover_pauses_writes_for_a_moment_and_can_go_back() {
+    for terms in [terms(), bound(4_000)] {
+        let mut world = World::linked(&terms);
+        for site in [1, 0] {
+            let report = world.switch(site, Switchover).unwrap();
+            world.run_until(2_000, |world| world.takes_writes(site));
+            world.run_until(400, |world| world.sites[1 - site].is_owner_open);
+            world.run(3_000);
+            for at in 0..2 {
+                let ended = world.last_switch(at);
+                assert_eq!((ended.id, ended.has_ended, ended.failure.as_str()), (report.id, true, ""));
+            }
+            let ids = |site: usize| world.sites[site].transactional_ids.len();
+            assert_eq!((ids(site), ids(1 - site)), (1, 0), "the transactional ids move");
+            world.assert_healthy();
+        }
+        let longest = world.committed.windows(2).map(|pair| pair[1].2 - pair[0].2).max().unwrap();
+        assert!(longest < 1_000, "writes paused for {longest} ms");
+        assert_nothing_lost(&mut world);
+    }
+}
+
+#[test]
+fn a_switchover_survives_a_crash_at_every_step_with_one_owner_and_no_loss() {
+    let switch = |world: &mut World| {
+        command(world, 1, Switchover);
+        world.run_until(8_000, |world| world.takes_writes(1) && world.sites[1].link().unwrap().is_mirrored);
+    };
+    with_every_crash(
+        || World::linked(&bound(10_000)),
+        switch,
+        |world| {
+            assert_nothing_lost(world);
+            assert_eq!(world.states(), [Some(Mirroring), Some(Owning)]);
+            assert_eq!([0, 1].map(|site| world.sites[site].transactional_ids.len()), [0, 1]);
+            assert!(
+                (0..2).map(|site| world.last_switch(site)).all(|report| report.has_ended && report.failure.is_empty())
+            );
+        },
+    );
+}
+
+#[test]
+fn a_source_whose_mirror_vanishes_reopens_unless_the_mirror_might_open() {
+    let mut outcomes = Vec::new();
+    for after_ms in (0..800).step_by(40) {
+        let mut world = World::linked(&terms());
+        world.switch(1, Switchover).unwrap();
+        world.run(after_ms);
+        (world.is_cut, world.is_producing) = (true, false);
+        world.run(35_000);
+        outcomes.push(world.sites[0].state().unwrap());
+        assert!(world.takes_writes(0) || world.sites[0].state() == Some(Mirroring));
+        world.is_cut = false;
+        world.run(11_000);
+        assert!(world.takes_writes(0) != world.takes_writes(1), "{:?} after {after_ms} ms", world.states());
+        assert_nothing_lost(&mut world);
+    }
+    outcomes.dedup();
+    assert_eq!(outcomes, [Owning, Mirroring]);
+}
+
+#[test]
+fn a_switchover_can_be_cancelled_on_either_side_and_is_not_begun_again() {
+    for site in 0..2 {
+        let mut world = World::linked(&terms());
+        world.stalled.insert(orders(1));
+        world.switch(1, Switchover).unwrap();
+        world.run(1_000);
+        assert_eq!(world.sites[0].state(), Some(Closed));
+        assert!(world.last_switch(1).step.contains("shop.orders/1"), "{}", world.last_switch(1).step);
+        world.switch(site, Cancel).unwrap();
+        world.stalled.clear();
+        world.run(3_000);
+        assert_eq!(world.states(), [Some(Owning), Some(Mirroring)]);
+        assert!(!world.last_switch(0).failure.is_empty() && !world.last_switch(1).failure.is_empty());
+        assert_nothing_lost(&mut world);
+    }
+}
+
+#[test]
+fn a_switchover_waits_for_open_transactions_while_writes_go_on() {
+    let mut world = World::linked(&bound(4_000));
+    world.sites[0].open_transactions = 1;
+    world.switch(1, Switchover).unwrap();
+    world.run(8_000);
+    assert!(world.takes_writes(0) && world.last_switch(0).step.contains("open transactions to end (1 left)"));
+    world.sites[0].open_transactions = 0;
+    world.run_until(1_500, |world| world.takes_writes(1));
+    assert_nothing_lost(&mut world);
+}
+
+#[test]
+fn a_switchover_is_refused_by_name() {
+    let refusal = |world: &mut World, site| world.switch(site, Switchover).unwrap_err().message;
+    let mut world = World::linked(&terms());
+    assert!(refusal(&mut world, 0).contains("at the mirror"));
+    world.stalled.insert(orders(0));
+    world.run(7_000);
+    assert!(refusal(&mut world, 1).contains("far behind"));
+    world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
+    assert!(refusal(&mut world, 1).contains("paused"));
+    assert_eq!((world.states(), world.describe(1).last_switch), ([Some(Owning), Some(Mirroring)], None));
+}
+
+#[test]
+fn a_failover_leaves_no_transaction_torn_and_does_not_wait_for_a_peer_that_hangs() {
+    let mut world = torn(&terms());
+    let request = SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(1, request).unwrap();
+    assert_eq!((world.sites[1].state(), world.sites[1].set_aside), (Some(Mirroring), 0));
+    world.switch(1, Failover).unwrap();
+    world.run_until(200, |world| world.takes_writes(1));
+    assert_whole(&world);
+    let report = world.last_switch(1);
+    assert!(report.has_ended && report.is_atomic && report.lost_records > 0, "{report:?}");
+    assert_eq!((report.rewound_records, report.turn), (world.sites[1].set_aside, 2));
+    assert_eq!(report.outcomes, planned.outcomes);
+}
+
+#[test]
+fn a_failover_survives_a_crash_at_every_step() {
+    let switch = |world: &mut World| {
+        command(world, 1, Failover);
+        world.run_until(1_000, |world| world.takes_writes(1));
+        world.run(50);
+    };
+    with_every_crash(
+        || torn(&terms()),
+        switch,
+        |world| {
+            assert_whole(world);
+            let report = world.last_switch(1);
+            assert!(report.has_ended && report.is_atomic && report.failure.is_empty(), "{report:?}");
+            assert_eq!(report.rewound_records, world.sites[1].set_aside);
+        },
+    );
+}
+
+#[test]
+fn keep_all_rewinds_nothing_and_says_that_it_is_not_atomic() {
+    let mut world = torn(&terms());
+    world.switch_with(1, SwitchLinkRequest { kind: Failover.into(), keep_all: true, ..Default::default() }).unwrap();
+    world.run_until(200, |world| world.takes_writes(1));
+    assert_eq!((world.sites[1].set_aside, world.last_switch(1).is_atomic), (0, false));
+}
+
+#[test]
+fn an_offline_partition_takes_no_writes_until_it_has_followed_the_failover() {
+    let mut world = torn(&terms());
+    world.sites[1].offline.insert(orders(0));
+    world.switch(1, Failover).unwrap();
+    world.run_until(3_500, |world| world.sites[1].takes_writes(orders(1), world.now));
+    world.restart(1);
+    world.run(2_000);
+    assert!(!world.takes_writes(1) && world.problems(1).contains(&"link-partitions-waiting".to_owned()));
+    world.sites[1].offline.clear();
+    world.run_until(1_000, |world| world.takes_writes(1));
+    assert_whole(&world);
+    assert_eq!(world.last_switch(1).rewound_records, world.sites[1].set_aside);
+}
+
+#[test]
+fn with_a_bound_the_source_stops_before_the_mirror_opens() {
+    for (restarts, lowers) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut world = World::linked(&bound(6_000));
+        world.is_cut = true;
+        if lowers {
+            // The source does not hear of it.
+            world.alter(1, AlterLinkRequest { max_lag_ms: Some(2_000), ..Default::default() }).unwrap();
+        }
+        world.switch(1, Failover).unwrap();
+        if restarts {
+            world.run(500);
+            (0..2).for_each(|site| world.restart(site));
+        }
+        world.run_until(7_500, |world| world.takes_writes(1));
+        world.run(1_000);
+        assert!(!world.has_had_two_writers && world.problems(0).contains(&"link-unreachable".to_owned()));
+    }
+}
+
+/// Both sites have taken writes, and site 0 has heard that it has lost.
+fn fenced() -> World {
+    let mut world = World::linked(&terms());
+    world.is_cut = true;
+    world.switch(1, Failover).unwrap();
+    world.run(500);
+    (world.is_cut, world.is_producing) = (false, false);
+    world.run_until(12_000, |world| world.sites[0].state() == Some(Fenced));
+    world.run(2_500);
+    world
+}
+
+#[test]
+fn the_old_owner_is_fenced_and_a_resync_sets_only_the_difference_aside() {
+    let mut world = fenced();
+    assert_eq!((world.problems(0), world.sites[0].transactional_ids.len()), (vec!["link-fenced".to_owned()], 0));
+    assert!(world.sites[0].is_owner_open, "its clients can be sent on");
+    let request = SwitchLinkRequest { kind: Resync.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(0, request).unwrap().rewound_records;
+    assert!(planned > 0 && planned < world.sites[0].log(orders(0)).end() && world.sites[0].set_aside == 0);
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    assert_eq!((world.last_switch(0).rewound_records, world.sites[0].set_aside), (planned, planned));
+    world.assert_healthy();
+    world.switch(0, Switchover).unwrap();
+    world.run_until(2_000, |world| world.takes_writes(0));
+}
+
+#[test]
+fn a_resync_survives_a_crash_at_every_step() {
+    let switch = |world: &mut World| {
+        command(world, 0, Resync);
+        world.run_until(5_000, |world| world.sites[0].state() == Some(Mirroring));
+    };
+    with_every_crash(fenced, switch, |world| {
+        world.run(2_500);
+        assert_eq!((&world.sites[0].logs, world.sites[0].offset()), (&world.sites[1].logs, world.sites[1].offset()));
+        assert_eq!(world.last_switch(0).rewound_records, world.sites[0].set_aside);
+    });
+}
+
+#[test]
+fn a_source_that_has_restarted_writes_only_after_a_word_of_the_mirror_or_an_operator() {
+    let mut world = World::linked(&terms());
+    world.is_cut = true;
+    world.restart(0);
+    world.run(1_000);
+    assert!(world.takes_writes(0), "a running broker keeps its permit");
+    world.sites[0].gate = Gate::default();
+    world.run(2_500);
+    assert!(world.takes_writes(0), "and the coordinator that has seen it passes it on");
+    world.sites[0].gate = Gate::default();
+    world.restart(0);
+    world.run(6_000);
+    assert!(!world.takes_writes(0) && world.problems(0).contains(&"link-waiting-for-peer".to_owned()));
+    world.switch(0, Reopen).unwrap();
+    world.run_until(100, |world| world.takes_writes(0));
+    assert_eq!(world.switch(0, Reopen).unwrap_err().code, ErrorCode::WrongLinkState);
+}
+
+#[test]
+fn a_source_that_starts_after_a_failover_takes_no_write() {
+    let mut world = torn(&terms());
+    world.switch(1, Failover).unwrap();
+    world.sites[0].gate = Gate::default();
+    world.restart(0);
+    world.is_cut = false;
+    world.run(12_000);
+    assert_eq!((world.states(), world.has_had_two_writers), ([Some(Fenced), Some(Owning)], false));
+}
+
+#[test]
+fn of_two_owners_in_one_turn_exactly_one_stays_and_both_report_it() {
+    let mut world = torn(&terms());
+    world.switch(1, Failover).unwrap();
+    let link = world.sites[0].link().unwrap().clone();
+    world.sites[0].cluster.apply(Fact::LinkSet(Link { turn: 2, step: link.step + 1, is_mirrored: false, ..link }));
+    world.run(500);
+    world.is_cut = false;
+    world.run(15_000);
+    assert_eq!(world.states().iter().filter(|state| **state == Some(Owning)).count(), 1, "{:?}", world.states());
+    assert!((0..2).all(|site| world.problems(site).contains(&"link-two-owners".to_owned())));
+}
+
+fn from_kafka() -> World {
+    let mut world = World::new();
+    world.is_kafka = true;
+    assert_eq!(world.create(&bound(5_000)).unwrap_err().code, ErrorCode::InvalidRequest);
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    world
+}
+
+#[test]
+fn a_switchover_from_kafka_needs_it_to_stand_still_and_says_what_has_moved() {
+    let mut world = from_kafka();
+    world.switch(1, Switchover).unwrap();
+    world.run(31_000);
+    assert!(world.last_switch(1).failure.contains("written to shop.orders/0"), "{:?}", world.last_switch(1));
+    assert_eq!(world.sites[1].state(), Some(Mirroring));
+    world.is_producing = false;
+    world.switch(1, Switchover).unwrap();
+    assert!(world.run_until(5_000, |world| world.takes_writes(1)) >= 3_000);
+    assert_eq!((&world.sites[1].logs, world.sites[1].offset()), (&world.sites[0].logs, world.sites[0].offset()));
+    world.is_cut = true;
+    world.restart(1);
+    world.run(20_000);
+    assert!(world.takes_writes(1) && world.problems(1).is_empty());
+}
+
+#[test]
+fn a_failover_from_kafka_says_that_it_is_not_atomic() {
+    let mut world = from_kafka();
+    world.is_cut = true;
+    world.switch(1, Failover).unwrap();
+    world.run_until(200, |world| world.takes_writes(1));
+    let report = world.last_switch(1);
+    assert!(!report.is_atomic && report.warnings.iter().any(|warning| warning.contains("not atomic")));
+}

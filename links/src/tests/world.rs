@@ -1,0 +1,433 @@
+//! Runs two sites: moves messages between them, copies records, writes transactions, and crashes coordinators.
+
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{Millis, TopicPartition};
+use protocol::metadata::links::{LinkState, Terms};
+use protocol::rpc::links;
+use protocol::rpc::pb::cuts::v1::Cut;
+use protocol::rpc::pb::link::v1::{Identity, PeerRequest, PeerResponse, SyncRequest, SyncResponse};
+use protocol::rpc::pb::link::v1::{peer_request, peer_response};
+use protocol::rpc::pb::links::v1::{
+    AlterLinkRequest, AlterLinkResponse, CoordinatorRequest, CopyState, CreateLinkRequest,
+};
+use protocol::rpc::pb::links::v1::{DescribeLinksRequest, LinkDescription, PartitionSurvey, PeerSync};
+use protocol::rpc::pb::links::v1::{SwitchKind, SwitchLinkRequest, SwitchReport};
+use protocol::rpc::pb::links::v1::{coordinator_request::Request, coordinator_response::Response};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::site::{Entry, Log, Site};
+use crate::catalog::testing::{OVER_TLS, id, patterns};
+use crate::{Coordinator, Done, Effect, Job, JobId, Now, RequestId, catalog, inspect};
+
+const ONE_WAY_MS: Millis = 75;
+const LOCAL_MS: Millis = 2;
+/// A peer that is cut off does not refuse connections, it hangs.
+const PEER_PATIENCE_MS: Millis = 10_000;
+/// Producers and fetchers work this often.
+const BEAT_MS: Millis = 50;
+
+pub(super) fn orders(partition: u32) -> TopicPartition {
+    TopicPartition { topic: id(1), partition }
+}
+
+pub(super) fn terms() -> Terms {
+    let shop = patterns(&["shop.*"]);
+    Terms { topics: shop.clone(), groups: shop.clone(), transactional_ids: shop, ..Terms::default() }
+}
+
+/// The site and the coordinator that have given a job.
+type Giver = (usize, u64);
+
+enum Event {
+    Job(Giver, Box<Job>),
+    Done(Giver, Box<Done>),
+    Beat,
+}
+
+pub(super) struct World {
+    pub(super) now: Millis,
+    pub(super) sites: [Site; 2],
+    events: BTreeMap<(Millis, u64), Event>,
+    counter: u64,
+    /// Requests of a peer that a coordinator has not answered.
+    calls: BTreeMap<RequestId, (Giver, JobId)>,
+    replies: BTreeMap<RequestId, Result<Response, ApiError>>,
+    /// Requests of the operator that a coordinator has not answered.
+    asked: BTreeSet<RequestId>,
+    pub(super) is_cut: bool,
+    pub(super) is_kafka: bool,
+    pub(super) is_producing: bool,
+    /// Partitions that are compared, but not copied.
+    pub(super) stalled: BTreeSet<TopicPartition>,
+    /// A site's coordinator crashes instead of the effect with this number.
+    pub(super) crash: Option<(usize, usize)>,
+    /// The transactions that were committed, with their site and time.
+    pub(super) committed: Vec<(u64, usize, Millis)>,
+    /// Both sites have taken writes at one time.
+    pub(super) has_had_two_writers: bool,
+}
+
+impl World {
+    /// Site 0 has the topic `shop.orders` with two partitions, and a producer.
+    pub(super) fn new() -> Self {
+        let mut world = Self {
+            now: 1_000,
+            sites: [Site::new(1), Site::new(2)],
+            events: BTreeMap::new(),
+            counter: 0,
+            calls: BTreeMap::new(),
+            replies: BTreeMap::new(),
+            asked: BTreeSet::new(),
+            is_cut: false,
+            is_kafka: false,
+            is_producing: true,
+            stalled: BTreeSet::new(),
+            crash: None,
+            committed: Vec::new(),
+            has_had_two_writers: false,
+        };
+        world.sites[0].cluster.create(id(1), "shop.orders");
+        world.sites[0].cluster.grow(id(1), 2);
+        world.sites[0].begin_producer();
+        (0..2).for_each(|site| world.restart(site));
+        world.later(BEAT_MS, Event::Beat);
+        world
+    }
+
+    /// With a link that has caught up.
+    pub(super) fn linked(terms: &Terms) -> Self {
+        let mut world = Self::new();
+        world.create(terms).unwrap();
+        world.run(3_000);
+        world
+    }
+
+    fn time(&self) -> Now {
+        Now { mono: self.now, wall: 1_700_000_000_000 + self.now as i64 }
+    }
+
+    fn next(&mut self) -> u64 {
+        self.counter += 1;
+        self.counter
+    }
+
+    fn later(&mut self, ms: Millis, event: Event) {
+        let key = (self.now + ms, self.next());
+        self.events.insert(key, event);
+    }
+
+    fn finish(&mut self, ms: Millis, giver: Giver, done: Done) {
+        self.later(ms, Event::Done(giver, Box::new(done)));
+    }
+
+    /// Gives a site a new coordinator, which reads the log. Every other one finds it compacted.
+    pub(super) fn restart(&mut self, site: usize) {
+        let (seed, now) = (self.next(), self.time());
+        let at = &mut self.sites[site];
+        at.epoch += 1;
+        at.coordinator = Coordinator::new(at.cluster.image.clone(), seed);
+        at.records.iter().for_each(|record| at.coordinator.replay(record).unwrap());
+        if at.epoch.is_multiple_of(2) {
+            at.records = at.coordinator.snapshot(None, usize::MAX);
+        }
+        let effects = at.coordinator.begin(now);
+        let moved = || ApiError::new(ErrorCode::CoordinatorLoading, "the coordinator has moved");
+        for (request, (giver, job)) in std::mem::take(&mut self.calls) {
+            if giver.0 == site {
+                self.calls.insert(request, (giver, job));
+            } else {
+                self.finish(ONE_WAY_MS, giver, Done::Peer(job, Err(moved())));
+            }
+        }
+        self.replies.extend(std::mem::take(&mut self.asked).into_iter().map(|request| (request, Err(moved()))));
+        self.carry_out(site, effects);
+    }
+
+    fn carry_out(&mut self, site: usize, effects: Vec<Effect>) {
+        for effect in effects {
+            match &mut self.crash {
+                Some((of, 0)) if *of == site => {
+                    self.crash = None;
+                    return self.restart(site);
+                }
+                Some((of, left)) if *of == site => *left -= 1,
+                _ => {}
+            }
+            match effect {
+                Effect::Append(records) => self.sites[site].records.extend(records),
+                Effect::Reply(id, response) | Effect::ReplyNow(id, response) => {
+                    self.replied(id, response.map(|response| response.response.unwrap()));
+                }
+                Effect::Do(job) => {
+                    let ms = if matches!(job, Job::AskPeer { .. }) { ONE_WAY_MS } else { LOCAL_MS };
+                    self.later(ms, Event::Job((site, self.sites[site].epoch), Box::new(job)));
+                }
+            }
+        }
+    }
+
+    fn replied(&mut self, id: RequestId, response: Result<Response, ApiError>) {
+        let Some((giver, job)) = self.calls.remove(&id) else {
+            self.asked.remove(&id);
+            assert!(self.replies.insert(id, response).is_none(), "a request has one answer");
+            return;
+        };
+        let response = response.map(|response| match response {
+            Response::Sync(sync) => peer_response::Response::Sync(sync),
+            other => panic!("a Sync was answered with {other:?}"),
+        });
+        self.answer_peer(giver, job, response);
+    }
+
+    fn answer_peer(&mut self, giver: Giver, job: JobId, response: Result<peer_response::Response, ApiError>) {
+        if self.is_cut {
+            let error = ApiError::new(ErrorCode::PeerUnreachable, "it does not answer");
+            return self.finish(PEER_PATIENCE_MS, giver, Done::Peer(job, Err(error)));
+        }
+        self.finish(
+            ONE_WAY_MS,
+            giver,
+            Done::Peer(job, response.map(|response| PeerResponse { response: Some(response) })),
+        );
+    }
+
+    fn handle(&mut self, site: usize, id: RequestId, request: Request) {
+        let now = self.time();
+        let effects = self.sites[site].coordinator.handle(id, CoordinatorRequest { request: Some(request) }, now);
+        self.carry_out(site, effects);
+    }
+
+    fn identity(&self, site: usize) -> Identity {
+        let identity = inspect::identity(&self.sites[site].cluster.image);
+        if self.is_kafka && site == 0 { Identity { is_kafka: true, producer_prefix: 0, ..identity } } else { identity }
+    }
+
+    fn ask_peer(&mut self, giver: Giver, job: JobId, request: PeerRequest) {
+        let other = 1 - giver.0;
+        let response = match request.request.unwrap() {
+            _ if self.is_cut => Err(ApiError::new(ErrorCode::PeerUnreachable, "it is cut off")),
+            peer_request::Request::Inspect(request) => {
+                let mut response = inspect::answer(&self.sites[other].cluster.image, &request, &OVER_TLS).unwrap();
+                response.identity = Some(self.identity(other));
+                Ok(peer_response::Response::Inspect(response))
+            }
+            peer_request::Request::Sync(request) if self.is_kafka => {
+                Ok(peer_response::Response::Sync(self.as_kafka(&request)))
+            }
+            peer_request::Request::Sync(request) => {
+                let id = RequestId(self.next());
+                self.calls.insert(id, (giver, job));
+                let sync = PeerSync { request: Some(request), is_encrypted: true, login: String::new() };
+                return self.handle(other, id, Request::Sync(sync));
+            }
+        };
+        self.answer_peer(giver, job, response);
+    }
+
+    fn as_kafka(&mut self, request: &SyncRequest) -> SyncResponse {
+        let (id, source) = (self.next(), &self.sites[0]);
+        let terms = links::link(request.link.as_ref().unwrap()).unwrap().terms;
+        let catalog = catalog::of_image(&source.cluster.image, &terms, None, &OVER_TLS);
+        let cut =
+            Cut { id, topics: source.ends(&[orders(0), orders(1)]), groups: source.groups.clone(), ..Cut::default() };
+        SyncResponse {
+            identity: Some(self.identity(0)),
+            cut: request.wants_cut.then_some(cut),
+            catalog: (catalog.hash != request.catalog_hash).then_some(catalog),
+            ..SyncResponse::default()
+        }
+    }
+
+    fn work(&mut self, giver: Giver, job: Job) {
+        let (site, now) = (&mut self.sites[giver.0], self.now);
+        let done = match job {
+            Job::AskPeer { id, request, .. } => return self.ask_peer(giver, id, request),
+            // Brokers and the controller refuse a former coordinator.
+            _ if site.epoch != giver.1 => return,
+            Job::AskBroker { id, request, .. } => Done::Broker(id, site.obey(request, now)),
+            Job::Command { id, request } => Done::Command(id, site.command(request)),
+            Job::FindPeer { id, .. } => Done::PeerFound(id, Some("other".to_owned())),
+        };
+        self.finish(LOCAL_MS, giver, done);
+    }
+
+    /// Commits a transaction to both partitions, with the group's offset, wherever that is allowed.
+    fn produce(&mut self) {
+        let now = self.now;
+        let is_writer = |site: &Site| site.takes_writes(orders(0), now) && site.takes_writes(orders(1), now);
+        let writers: Vec<usize> = (0..2).filter(|site| is_writer(&self.sites[*site])).collect();
+        self.has_had_two_writers |= writers.len() > 1;
+        for site in writers {
+            if !self.is_producing {
+                return;
+            }
+            let transaction = self.next();
+            let at = &mut self.sites[site];
+            for partition in [orders(0), orders(1)] {
+                let epoch = at.leader_epoch(partition);
+                let entries = [false, true].map(|is_commit| Entry { epoch, transaction, is_commit });
+                at.logs.entry(partition).or_default().entries.extend(entries);
+            }
+            at.commit_offset(orders(0), at.end(orders(0)).high_watermark);
+            self.committed.push((transaction, site, now));
+        }
+    }
+
+    fn fetch(&mut self, site: usize) {
+        let compares = |state: LinkState| state.copies() || state == LinkState::Fenced;
+        let link = self.sites[site].link().filter(|link| compares(link.state) && !link.terms.is_paused);
+        let Some(state) = link.map(|link| link.state).filter(|_| !self.is_cut) else {
+            return self.sites[site].copies.clear();
+        };
+        for at in self.sites[site].online() {
+            let peer_leader_epoch = Some(self.sites[1 - site].leader_epoch(at));
+            let theirs: Log = self.sites[1 - site].log(at);
+            let ours = self.sites[site].logs.entry(at).or_default();
+            let diverges_at =
+                (ours.start.max(theirs.start)..ours.end()).find(|offset| ours.get(*offset) != theirs.get(*offset));
+            let found = match diverges_at {
+                Some(_) => CopyState::Diverged,
+                None if theirs.start > ours.end() => CopyState::Overtaken,
+                None => CopyState::Agrees,
+            };
+            if found == CopyState::Agrees && state.copies() && !self.stalled.contains(&at) {
+                let missing = ours.end()..theirs.end();
+                ours.entries.extend(missing.filter_map(|offset| theirs.get(offset)));
+            }
+            let copy = PartitionSurvey {
+                state: found.into(),
+                peer_high_watermark: Some(theirs.end()),
+                peer_log_start: Some(theirs.start),
+                diverges_at,
+                peer_leader_epoch,
+                ..PartitionSurvey::default()
+            };
+            self.sites[site].copies.insert(at, copy);
+        }
+    }
+
+    /// Does the next thing that is due, unless that is after `until`.
+    fn step(&mut self, until: Millis) -> bool {
+        for site in &mut self.sites {
+            site.coordinator.set_image(site.cluster.image.clone());
+        }
+        let event_at = self.events.first_key_value().map_or(Millis::MAX, |((at, _), _)| *at);
+        let deadlines = (0..2).filter_map(|site: usize| Some((self.sites[site].coordinator.next_deadline()?, site)));
+        let tick = deadlines.min().filter(|(at, _)| *at <= event_at);
+        let at = tick.map_or(event_at, |(at, _)| at).max(self.now);
+        self.now = at.min(until);
+        if at > until {
+            return false;
+        }
+        let now = self.time();
+        if let Some((_, site)) = tick {
+            let effects = self.sites[site].coordinator.tick(now);
+            assert!(self.sites[site].coordinator.next_deadline().is_none_or(|next| next > now.mono), "it would spin");
+            self.carry_out(site, effects);
+            return true;
+        }
+        match self.events.pop_first().unwrap().1 {
+            Event::Job(giver, job) => self.work(giver, *job),
+            Event::Done((site, epoch), done) if self.sites[site].epoch == epoch => {
+                let effects = self.sites[site].coordinator.done(*done, now);
+                self.carry_out(site, effects);
+            }
+            Event::Done(..) => {}
+            Event::Beat if self.sites.iter().any(|site| site.held_until > self.now) => self.later(1, Event::Beat),
+            Event::Beat => {
+                (0..2).for_each(|site| self.fetch(site));
+                self.produce();
+                self.later(BEAT_MS, Event::Beat);
+            }
+        }
+        true
+    }
+
+    pub(super) fn run(&mut self, ms: Millis) {
+        let until = self.now + ms;
+        while self.step(until) {}
+    }
+
+    /// Runs until something holds, and returns how long that took.
+    #[track_caller]
+    pub(super) fn run_until(&mut self, within_ms: Millis, holds: impl Fn(&Self) -> bool) -> Millis {
+        let began = self.now;
+        while !holds(self) {
+            if !self.step(began + within_ms) {
+                panic!("not within {within_ms} ms:\n{:?}\n{:?}", self.try_describe(0), self.try_describe(1));
+            }
+        }
+        self.now - began
+    }
+
+    /// Gives an operator's command, and runs until it is answered.
+    pub(super) fn ask(&mut self, site: usize, request: Request) -> Result<Response, ApiError> {
+        let id = RequestId(self.next());
+        self.asked.insert(id);
+        let image = self.sites[site].cluster.image.clone();
+        self.sites[site].coordinator.set_image(image);
+        self.handle(site, id, request);
+        let until = self.now + 30_000;
+        while !self.replies.contains_key(&id) {
+            assert!(self.step(until), "a request has no answer");
+        }
+        self.replies.remove(&id).unwrap()
+    }
+
+    pub(super) fn create(&mut self, terms: &Terms) -> Result<Response, ApiError> {
+        let (name, peer) = ("dr".to_owned(), "other".to_owned());
+        self.ask(1, Request::Create(CreateLinkRequest { name, peer, terms: Some(terms.into()), dry_run: false }))
+    }
+
+    pub(super) fn alter(&mut self, site: usize, request: AlterLinkRequest) -> Result<AlterLinkResponse, ApiError> {
+        match self.ask(site, Request::Alter(AlterLinkRequest { name: "dr".to_owned(), ..request }))? {
+            Response::Alter(response) => Ok(response),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub(super) fn switch_with(&mut self, site: usize, request: SwitchLinkRequest) -> Result<SwitchReport, ApiError> {
+        match self.ask(site, Request::Switch(SwitchLinkRequest { name: "dr".to_owned(), ..request }))? {
+            Response::Switch(response) => Ok(response.report.unwrap()),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub(super) fn switch(&mut self, site: usize, kind: SwitchKind) -> Result<SwitchReport, ApiError> {
+        self.switch_with(site, SwitchLinkRequest { kind: kind.into(), ..SwitchLinkRequest::default() })
+    }
+
+    fn try_describe(&mut self, site: usize) -> Option<LinkDescription> {
+        match self.ask(site, Request::Describe(DescribeLinksRequest { name: String::new(), with_partitions: true })) {
+            Ok(Response::Describe(response)) => response.links.into_iter().next(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn describe(&mut self, site: usize) -> LinkDescription {
+        self.try_describe(site).unwrap()
+    }
+
+    pub(super) fn last_switch(&mut self, site: usize) -> SwitchReport {
+        self.describe(site).last_switch.unwrap()
+    }
+
+    pub(super) fn problems(&mut self, site: usize) -> Vec<String> {
+        self.describe(site).problems.into_iter().map(|problem| problem.kind).collect()
+    }
+
+    #[track_caller]
+    pub(super) fn assert_healthy(&mut self) {
+        for site in 0..2 {
+            assert_eq!(self.describe(site).problems, [], "site {site}");
+        }
+    }
+
+    pub(super) fn states(&self) -> [Option<LinkState>; 2] {
+        [self.sites[0].state(), self.sites[1].state()]
+    }
+
+    pub(super) fn takes_writes(&self, site: usize) -> bool {
+        self.sites[site].takes_writes(orders(0), self.now)
+    }
+}
