@@ -143,6 +143,13 @@ impl Creations {
                 (id, judge(image, out, link, id, &request, result))
             }
             (Some(Stage::Setting(job, created)), Done::Command(done, result)) if job == done => {
+                // The link exists already, by an earlier command whose outcome was unknown. That is no refusal.
+                let result = result.map_err(|error| match error.code {
+                    ErrorCode::WrongLinkState => {
+                        ApiError::new(ErrorCode::Overloaded, "the link is being created; try again")
+                    }
+                    _ => error,
+                });
                 (created.request(), result.map(|response| Some(Stage::Set(response.batch_no, created))))
             }
             (stage, done) => {

@@ -166,7 +166,7 @@ impl Run {
         }
         // The role has changed.
         (self.mirror, self.offsets, self.transactional_ids) = Default::default();
-        self.confirmed = None;
+        (self.confirmed, self.fence_from) = (None, now.mono);
         self.owner.role_changed();
         if !holds_copy(link) {
             (self.memo.fence_ms, self.memo.is_fence_sure) = (0, false);
@@ -239,12 +239,13 @@ impl Run {
             }
         }
         if let Some(survey) = self.survey.take_if(|survey| survey.is_complete(image)) {
-            self.seen = Seen::of(survey.answers, image, self.state_batch);
+            let earlier = std::mem::replace(&mut self.seen, Seen::of(survey.answers, image, self.state_batch));
             self.survey_at = self.survey_at.min(cx.now.mono + IDLE_ROUND_MS);
             if self.seen.short_of_room.is_some() {
                 self.short_of_room_at = Some(cx.now.mono);
             }
             if link.state.copies() {
+                self.seen.keep_source_ends(&earlier);
                 self.copy(cx, store);
             }
             self.sum_up(cx);

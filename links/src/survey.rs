@@ -99,6 +99,17 @@ impl Seen {
         seen
     }
 
+    /// Keeps what an earlier survey knew of the source's ends. Fetchers forget them with the source, when a failover needs them.
+    pub(crate) fn keep_source_ends(&mut self, earlier: &Self) {
+        for (topic, logs) in &mut self.logs {
+            for (log, old) in logs.iter_mut().zip(earlier.logs.get(topic).into_iter().flatten()) {
+                if let (Some(log), Some(old)) = (log, old) {
+                    log.copy.peer_high_watermark = log.copy.peer_high_watermark.or(old.copy.peer_high_watermark);
+                }
+            }
+        }
+    }
+
     pub(crate) fn get(&self, at: TopicPartition) -> Option<&Log> {
         self.logs.get(&at.topic)?.get(at.partition as usize)?.as_ref()
     }

@@ -257,8 +257,12 @@ impl Run {
         self.keep_the_absent(cx, &reached, &mut cut);
         store.write_cut(cx.out, link.id, &mut cut);
         self.grants.set_keep(cut.ends());
-        self.peer.is_urgent |= cut.head.is_last && link.state == LinkState::TakingOver && !is_kafka(link);
-        self.peer.must_confirm = link.terms.max_lag_ms.is_some();
+        if !is_kafka(link) {
+            // During a switchover the owner holds each call for a while. Without a bound, a confirmation must not delay a round.
+            let is_bound = link.terms.max_lag_ms.is_some();
+            self.peer.is_urgent |= link.state == LinkState::TakingOver && (cut.head.is_last || is_bound);
+            self.peer.must_confirm = is_bound || cx.now.mono < reached.asked.mono + ROUND_MS / 2;
+        }
         (self.cut, self.fence_from, self.mirror.must_import) = (Some(cut), cx.now.mono, true);
         self.mirror.queue.drop_through(&reached);
         self.note_confirmed(cx, store, Moment::at(reached.asked.mono));

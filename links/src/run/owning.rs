@@ -133,7 +133,8 @@ impl Run {
             Err(error) => return cx.out.reply_now(incoming.id, Err(error)),
         };
         let mut held = Held { incoming, since: cx.now.mono, cut: None };
-        if !self.hear(cx, store, &held.incoming.from, Some(&held.incoming.theirs)) {
+        // A rival is answered before this end is fenced, or it would never learn that there were two owners.
+        if !self.hear(cx, store, &held.incoming.from, Some(&held.incoming.theirs)) || self.peer.is_rival(link) {
             return self.answer(cx, held);
         }
         if held.incoming.request.is_deleted {
@@ -292,7 +293,7 @@ impl Run {
             return Err(format!("{} has just changed its leader", name_of(image, at)));
         }
         let not_last = if cut.open_transactions > 0 {
-            Some(format!("{} open transactions to end", cut.open_transactions))
+            Some(format!("open transactions to end ({} left)", cut.open_transactions))
         } else if link.state != LinkState::Closed || cut.batch_no < self.state_batch {
             Some("all brokers to close the link".to_owned())
         } else {

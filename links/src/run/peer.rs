@@ -49,7 +49,7 @@ pub(super) struct Peer {
     next_at: Millis,
     /// There is news that cannot wait for the call under way.
     pub(super) is_urgent: bool,
-    /// A cut has been stored that the owner needs for its bound before the next round.
+    /// A cut has been stored that the owner should hear of before the next round.
     pub(super) must_confirm: bool,
     search: Option<JobId>,
     search_at: Millis,
@@ -114,6 +114,11 @@ impl Run {
         }
         if let Some(theirs) = theirs.filter(|theirs| link.state.copies() && theirs.state.owns()) {
             self.widen_fence(theirs.terms.max_lag_ms);
+            // An owner in a new turn has no bound yet, and may begin one at any moment with a cut of its own.
+            self.memo.is_fence_sure &= theirs.is_mirrored && theirs.turn == link.turn;
+            if !self.memo.is_fence_sure {
+                self.fence_from = now.mono;
+            }
         }
         if before != (self.memo.is_synced, self.memo.disputed_turn, self.memo.fence_ms, self.memo.is_fence_sure) {
             self.remember(cx, store);

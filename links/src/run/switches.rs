@@ -228,6 +228,9 @@ impl Run {
                     .to_owned(),
             );
         }
+        if let Some(why) = self.mirror.catalog_lane.trouble.lasting(now) {
+            return Some(format!("it is incomplete: a change of the source cannot be made here ({why})"));
+        }
         if let Some(fault) = self.faults.first() {
             return Some(fault);
         }
