@@ -189,7 +189,7 @@ impl Group {
         members.chain(offsets).chain(deleted_topic_offsets).chain(pending)
     }
 
-    fn member_changes(&self) -> Vec<Change> {
+    pub(crate) fn member_changes(&self) -> Vec<Change> {
         let classic = self.classic.as_ref().and_then(|group| group.saved.clone());
         let classic = classic.map(|saved| Change::ClassicGroup(Some(saved)));
         classic.into_iter().chain(self.consumer.iter().flat_map(ConsumerGroup::changes)).collect()

@@ -32,7 +32,7 @@ mod topics;
 pub use answer::{has_invalid_group_id, refuse_group_id};
 pub use change::ReplayError;
 pub use coordinator::Coordinator;
-pub use links::{Committed, GroupOffsets, Import, LinkRefusal, LinkRequest, LinkResponse, changes_group};
+pub use links::{Committed, GroupOffsets, GroupState, Import, LinkRefusal, LinkRequest, LinkResponse, changes_group};
 pub use pending::{Confirmation, Marker};
 pub use requests::{Client, Effect, Now, Record, Request, RequestId, Response};
 pub use settings::{Settings, Timing};

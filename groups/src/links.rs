@@ -1,18 +1,23 @@
-//! What cluster links mean for one group. Where its link takes no writes, the group is **frozen**: it has no members, clients can only
-//! read it, its offsets do not expire, and only imports change them.
+//! What cluster links mean for one group. Where its link takes no writes, the group is **frozen**: clients can only read it, its offsets
+//! do not expire, and only imports change them.
+//!
+//! A frozen group has members only during a switchover. The last cut carries their records, so to them it is a change of coordinator: they
+//! keep their partitions, and read nothing twice. If the records are not carried, the members join again at the new owner.
 //!
 //! The coordinator refuses by the same image from which it reports offsets. So no commit is acknowledged that the last cut of a switchover
 //! lacks.
 
-use crate::change::Change;
+use crate::change::{Change, OFFSETS_RANK};
+use crate::classic::ClassicGroupState;
 use crate::consumer;
 use crate::group::Group;
-use crate::requests::Request;
+use crate::limits::CARRIED_EPOCH_MAX;
+use crate::requests::{Record, Request};
 use crate::step::Step;
 use crate::topics::Topics;
 use kafka::messages::OffsetCommitValue;
 use protocol::ids::{LinkId, TopicId};
-use protocol::metadata::links::{LinksImage, Patterns};
+use protocol::metadata::links::{LinkState, LinksImage, Patterns};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -27,6 +32,14 @@ pub struct Committed {
 /// The offsets of a group, by topic id and partition.
 pub type GroupOffsets = BTreeMap<(Uuid, i32), Committed>;
 
+/// What a cut has of a group.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GroupState {
+    pub offsets: GroupOffsets,
+    /// The records about its members. Empty unless its link is closed.
+    pub members: Vec<Record>,
+}
+
 /// Offsets from the other cluster of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Import {
@@ -34,7 +47,7 @@ pub struct Import {
     /// The epoch of the link's coordinator, and the time on its clock.
     pub asked: (u32, u64),
     /// Each group gets exactly these offsets in the link's topics. What does not belong to the link here is left out.
-    pub groups: BTreeMap<String, GroupOffsets>,
+    pub groups: BTreeMap<String, GroupState>,
     /// Whether the link's other groups lose their offsets in its topics.
     pub is_complete: bool,
 }
@@ -50,7 +63,7 @@ pub enum LinkRequest {
 /// The answer to the [`LinkRequest`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LinkResponse {
-    Offsets(BTreeMap<String, GroupOffsets>),
+    Offsets(BTreeMap<String, GroupState>),
     Imported,
 }
 
@@ -80,7 +93,34 @@ pub(crate) fn is_frozen(links: &LinksImage, group: &str) -> bool {
     links.of_group(group).is_some_and(|link| !link.state.takes_writes())
 }
 
+/// Reads the records about a group's members. None unless they are those of one protocol, and can all be read here: a newer release may
+/// have written them.
+fn read_members(group: &str, records: &[Record]) -> Option<Vec<Change>> {
+    let read = |record| {
+        let (id, change) = Change::read(record).ok()??;
+        (id == group && !change.deletes() && change.position().0 < OFFSETS_RANK).then_some(change)
+    };
+    let changes: Vec<Change> = records.iter().map(read).collect::<Option<_>>()?;
+    let epoch = match changes.as_slice() {
+        [Change::ClassicGroup(Some(classic))] => classic.generation,
+        [Change::Epoch(Some(consumer)), ..] => consumer.epoch,
+        _ => return None,
+    };
+    let is_in_order = changes.is_sorted_by(|one, next| one.position() < next.position());
+    (is_in_order && (0..=CARRIED_EPOCH_MAX).contains(&epoch)).then_some(changes)
+}
+
 impl Group {
+    /// The records with which another coordinator can go on serving its members. A classic group has none during a rebalance, since its
+    /// members would give up the ids that are in the log.
+    pub(crate) fn carried_members(&self, id: &str) -> Vec<Record> {
+        let is_rebalancing = self.classic.as_ref().is_some_and(|group| group.phase != ClassicGroupState::Stable);
+        if self.is_empty() || is_rebalancing {
+            return Vec::new();
+        }
+        self.member_changes().iter().map(|change| change.record(id)).collect()
+    }
+
     /// Its offsets in the topics that exist.
     pub(crate) fn committed(&self, topics: &dyn Topics) -> GroupOffsets {
         let mut found = GroupOffsets::new();
@@ -95,17 +135,50 @@ impl Group {
         found
     }
 
-    /// Removes the members of a frozen group. Its pending offsets go as well, unless the link can still open again with its history.
+    /// Removes what a frozen group may not have in the state of its link. A closed link can still open again as it was.
     pub(crate) fn freeze(&mut self, step: &mut Step<'_>) {
+        let state = step.settings.links.of_group(&step.group).map(|link| link.state);
+        if !matches!(state, Some(LinkState::Closed | LinkState::TakingOver | LinkState::Stopping)) {
+            self.dismiss(step);
+        }
+        if state != Some(LinkState::Closed) {
+            self.drop_pending(step);
+        }
+    }
+
+    fn dismiss(&mut self, step: &mut Step<'_>) {
         if let Some(classic) = &mut self.classic {
             step.changed_members |= !classic.members.is_empty() || !classic.pending.is_empty();
             classic.dismiss(step);
         }
         let members: BTreeSet<_> = self.consumer.iter().flat_map(|group| group.members.keys().cloned()).collect();
         consumer::remove(self, step, &members);
-        if step.settings.links.of_group(&step.group).is_some_and(|link| link.state.owns()) {
-            return;
+    }
+
+    /// Gives a frozen group these members, if its link is being taken over, and otherwise none.
+    pub(crate) fn import_members(&mut self, step: &mut Step<'_>, records: &[Record]) {
+        let state = step.settings.links.of_group(&step.group).map(|link| link.state);
+        let is_taking_over = matches!(state, Some(LinkState::TakingOver | LinkState::Stopping));
+        let Some(changes) = read_members(&step.group, records).filter(|_| is_taking_over && !step.is_full) else {
+            return self.dismiss(step);
+        };
+        if self.member_changes() != changes {
+            self.dismiss(step);
+            self.delete_members(step);
+            changes.into_iter().for_each(|change| self.write(step, change));
         }
+        if let Some(classic) = &mut self.classic {
+            classic.begin(step.now);
+        }
+        if let Some(consumer) = &mut self.consumer {
+            consumer.begin(step.settings, step.now);
+        }
+        if let Some(deadline) = self.next_deadline() {
+            step.wake_at(deadline);
+        }
+    }
+
+    fn drop_pending(&mut self, step: &mut Step<'_>) {
         let pending = self.pending.iter();
         let pending =
             pending.flat_map(|(of, offsets)| offsets.keys().map(move |at| Change::Pending(of.clone(), *at, None)));
@@ -118,7 +191,7 @@ impl Group {
     /// Gives a frozen group exactly these offsets in the topics of its link, and writes only what differs. Returns false if some were left
     /// out for lack of room.
     pub(crate) fn import(&mut self, step: &mut Step<'_>, link: LinkId, wanted: &GroupOffsets) -> bool {
-        self.freeze(step);
+        self.drop_pending(step);
         // Otherwise the old offsets of a topic that was just restored would come back afterwards.
         if !self.deleted_topic_offsets.is_empty() {
             self.follow_topics(step);

@@ -9,7 +9,7 @@ use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::GROUP_ID_BYTES_MAX;
 use protocol::metadata::links::Terms;
 use protocol::rpc::convert::topic_id;
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, PartitionEnd, TopicEnds};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, MemberRecord, PartitionEnd, TopicEnds};
 use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -29,6 +29,8 @@ pub(crate) struct Pending {
     /// By partition.
     pub(crate) topics: BTreeMap<TopicId, Vec<PartitionEnd>>,
     pub(crate) groups: BTreeMap<String, Vec<CommittedOffset>>,
+    /// By group. Their coordinators check them.
+    pub(crate) members: BTreeMap<String, Vec<MemberRecord>>,
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
     pub(crate) open_transactions: u64,
 }
@@ -68,11 +70,15 @@ impl Pending {
             return Err(invalid("id", 0, "any other number"));
         }
         let mut groups: BTreeMap<String, Vec<CommittedOffset>> = BTreeMap::new();
+        let mut members = BTreeMap::new();
         for group in cut.groups.into_iter().filter(|group| ours.groups.matches(&group.group)) {
             check_length("group", group.group.len(), GROUP_ID_BYTES_MAX)?;
             for offset in &group.offsets {
                 topic_id(&offset.topic_id)?;
                 check_length("metadata", offset.metadata.len(), OFFSET_METADATA_BYTES_MAX)?;
+            }
+            if !group.members.is_empty() {
+                members.insert(group.group.clone(), group.members);
             }
             groups.entry(group.group).or_default().extend(group.offsets);
         }
@@ -92,7 +98,7 @@ impl Pending {
             ..Head::default()
         };
         let (topics, open_transactions) = (ends(cut.topics)?, cut.open_transactions);
-        Ok(Self { head, asked, topics, groups, transactional_ids, open_transactions })
+        Ok(Self { head, asked, topics, groups, members, transactional_ids, open_transactions })
     }
 
     pub(crate) fn end(&self, at: TopicPartition) -> Option<&PartitionEnd> {

@@ -205,7 +205,7 @@ impl StoredCut {
         }
         for (group, offsets) in &self.groups {
             for (piece, offsets) in (0..).zip(offsets.chunks(OFFSETS_PER_RECORD)) {
-                let offsets = GroupOffsets { group: group.clone(), offsets: offsets.to_vec() };
+                let offsets = GroupOffsets { group: group.clone(), offsets: offsets.to_vec(), members: Vec::new() };
                 parts.insert(name(b'g', group.as_bytes(), piece), Part { group: Some(offsets), ..Part::default() });
             }
         }

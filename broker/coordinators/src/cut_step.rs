@@ -5,7 +5,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use cuts::Extent;
-use groups::GroupOffsets;
+use groups::{GroupState, Record};
 use kafka::error::KafkaError;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartition};
@@ -99,7 +99,7 @@ impl CutStep {
     pub fn groups_answered(&mut self, at: TopicPartition, answer: Answer) {
         let outcome = groups_outcome(at, answer).map(|response| {
             let groups::LinkResponse::Offsets(groups) = response else { return };
-            let groups = groups.into_iter().map(|(group, offsets)| group_offsets(&self.extent, group, offsets));
+            let groups = groups.into_iter().map(|(group, state)| group_offsets(&self.extent, group, state));
             self.response.groups.extend(groups.filter(|group| !group.offsets.is_empty()));
         });
         self.coordinated(at, outcome);
@@ -163,15 +163,16 @@ fn hold(
     }
 }
 
-/// The offsets of a group in the partitions of the cut.
-fn group_offsets(extent: &Extent, group: String, offsets: GroupOffsets) -> wire::GroupOffsets {
-    let offsets = offsets.into_iter().filter_map(|((topic, partition), committed)| {
+/// The offsets of a group in the partitions of the cut, and its members.
+fn group_offsets(extent: &Extent, group: String, state: GroupState) -> wire::GroupOffsets {
+    let offsets = state.offsets.into_iter().filter_map(|((topic, partition), committed)| {
         let at = TopicPartition { topic: TopicId(topic), partition: u32::try_from(partition).ok()? };
         let groups::Committed { offset, leader_epoch, metadata } = committed;
         let (topic_id, partition) = (topic_id_bytes(at.topic), at.partition);
         extent.contains(at).then_some(wire::CommittedOffset { topic_id, partition, offset, leader_epoch, metadata })
     });
-    wire::GroupOffsets { group, offsets: offsets.collect() }
+    let member = |record: Record| wire::MemberRecord { key: record.key, value: record.value.unwrap_or_default() };
+    wire::GroupOffsets { group, offsets: offsets.collect(), members: state.members.into_iter().map(member).collect() }
 }
 
 /// What a transaction coordinator has answered to a [`LinkRequest`].

@@ -5,7 +5,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use bytes::Bytes;
-use groups::{Committed, GroupOffsets};
+use groups::{Committed, GroupOffsets, GroupState, Record};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LinkId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
@@ -49,7 +49,8 @@ pub fn offsets(
     let mut named = Vec::with_capacity(import.groups.len());
     for group in import.groups {
         expect_length("bytes of a group id", &group.group, groups::limits::ID_BYTES_MAX)?;
-        named.push((group.group, group_offsets(group.offsets)?));
+        let members = group.members.into_iter().map(|member| Record { key: member.key, value: Some(member.value) });
+        named.push((group.group, GroupState { offsets: group_offsets(group.offsets)?, members: members.collect() }));
     }
     let asked = (coordinator_epoch, import.asked_at);
     let question = |(at, (groups, is_complete))| {

@@ -94,7 +94,7 @@ fn response(image: &MetadataImage, me: BrokerId, step: Step) -> CutResponse {
         Step::Hold => (response.coordinators, response.open_transactions) = (coordinated(TRANSACTIONS_TOPIC), 3),
         Step::Offsets => {
             response.coordinators = coordinated(OFFSETS_TOPIC);
-            response.groups = vec![GroupOffsets { group: "g".into(), offsets: Vec::new() }];
+            response.groups = vec![GroupOffsets { group: "g".into(), ..Default::default() }];
         }
         Step::Ends => {
             let end = |partition: u32| PartitionEnd { partition, high_watermark: me.0.into(), ..Default::default() };

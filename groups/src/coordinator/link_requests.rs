@@ -2,11 +2,11 @@
 
 use super::Coordinator;
 use crate::group::Group;
-use crate::limits::BATCH_BYTES;
-use crate::links::{GroupOffsets, Import, LinkRefusal, LinkRequest, LinkResponse};
+use crate::limits::{BATCH_BYTES, CARRIED_MEMBER_BYTES_MAX};
+use crate::links::{GroupState, Import, LinkRefusal, LinkRequest, LinkResponse};
 use crate::requests::{Effect, Now, Record, RequestId, Response};
 use crate::topics::Topics;
-use protocol::metadata::links::Patterns;
+use protocol::metadata::links::{LinkState, Patterns};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -20,14 +20,25 @@ impl Coordinator {
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
         let outcome = match request {
-            LinkRequest::Offsets(patterns) => {
-                let groups = self.matching(patterns).into_iter();
-                Ok(LinkResponse::Offsets(groups.map(|(id, group)| (id.clone(), group.committed(topics))).collect()))
-            }
+            LinkRequest::Offsets(patterns) => Ok(LinkResponse::Offsets(self.report(patterns, topics))),
             LinkRequest::Import(import) => self.import(import, topics, now, &mut effects),
         };
         effects.push(Effect::Reply(id, Response::Link(outcome)));
         merge_appends(effects)
+    }
+
+    fn report(&self, patterns: &Patterns, topics: &dyn Topics) -> BTreeMap<String, GroupState> {
+        let (mut groups, mut room) = (BTreeMap::new(), CARRIED_MEMBER_BYTES_MAX);
+        for (id, group) in self.matching(patterns) {
+            let is_closed = self.settings.links.of_group(id).is_some_and(|link| link.state == LinkState::Closed);
+            let mut members = if is_closed { group.carried_members(id) } else { Vec::new() };
+            match room.checked_sub(members.iter().map(size).sum()) {
+                Some(left) => room = left,
+                None => members.clear(),
+            }
+            groups.insert(id.clone(), GroupState { offsets: group.committed(topics), members });
+        }
+        groups
     }
 
     /// The groups that match, without a look at the others.
@@ -61,12 +72,13 @@ impl Coordinator {
         if import.is_complete {
             ids.extend(self.matching(&patterns).into_keys().cloned());
         }
-        let (none, mut outcome) = (GroupOffsets::new(), Ok(LinkResponse::Imported));
+        let (none, mut outcome) = (GroupState::default(), Ok(LinkResponse::Imported));
         for id in ids {
             let (wanted, is_full) = (import.groups.get(&id).unwrap_or(&none), self.is_full_for(&id));
             effects.extend(self.on_group(&id, topics, now, |group, step| {
                 step.is_full = is_full;
-                if !group.import(step, import.link, wanted) {
+                group.import_members(step, &wanted.members);
+                if !group.import(step, import.link, &wanted.offsets) {
                     outcome = Err(LinkRefusal::Full(id.clone()));
                 }
             }));
@@ -86,9 +98,12 @@ impl Coordinator {
     }
 }
 
+fn size(record: &Record) -> usize {
+    record.key.len() + record.value.as_ref().map_or(0, |value| value.len())
+}
+
 /// Merges the records of many groups into few appends, because requests are rejected while too many appends are pending.
 fn merge_appends(effects: Vec<Effect>) -> Vec<Effect> {
-    let size = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, |value| value.len());
     let (mut appends, mut others, mut last_bytes) = (Vec::<Vec<Record>>::new(), Vec::new(), 0);
     for effect in effects {
         let Effect::Append(records) = effect else {

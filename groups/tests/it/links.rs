@@ -1,9 +1,9 @@
 //! Groups of a link that has the topic `events`, and the groups that begin with `g`.
 
-use crate::consumer::first_beat;
+use crate::consumer::{Member, first_beat};
 use crate::support::*;
 use crate::transactions::{marker, request};
-use groups::{Committed, GroupOffsets, Import, LinkRefusal, LinkRequest, LinkResponse, Request};
+use groups::{Committed, GroupOffsets, GroupState, Import, LinkRefusal, LinkRequest, LinkResponse, Request};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::ids::{LinkId, TopicId};
@@ -45,12 +45,20 @@ impl World {
     }
 
     fn import(&mut self, asked_at: u64, groups: &[(&str, &GroupOffsets)]) -> Linked {
-        let groups = groups.iter().map(|(group, offsets)| ((*group).to_owned(), (*offsets).clone())).collect();
+        let state = |offsets: &GroupOffsets| GroupState { offsets: offsets.clone(), members: Vec::new() };
+        self.import_cut(asked_at, groups.iter().map(|(group, offsets)| ((*group).to_owned(), state(offsets))).collect())
+    }
+
+    fn import_cut(&mut self, asked_at: u64, groups: BTreeMap<String, GroupState>) -> Linked {
         let import = Import { link: LINK, asked: (1, asked_at), groups, is_complete: true };
         self.ask(0, Request::Link(LinkRequest::Import(import)))
     }
 
     fn reported(&mut self, pattern: &str) -> BTreeMap<String, GroupOffsets> {
+        self.cut(pattern).into_iter().map(|(group, state)| (group, state.offsets)).collect()
+    }
+
+    fn cut(&mut self, pattern: &str) -> BTreeMap<String, GroupState> {
         match self.ask::<Linked>(0, Request::Link(LinkRequest::Offsets(patterns(pattern)))) {
             Ok(LinkResponse::Offsets(groups)) => groups,
             other => panic!("{other:?} has no offsets"),
@@ -87,6 +95,8 @@ fn members_of_either_protocol_are_removed_and_can_join_again_once_the_link_opens
     let (ids, generation) = world.classic_members(2);
     let joining = world.send(3, Request::Join(join("", None)));
     world.link(LinkState::Closed);
+    assert!(world.cut("g")["g"].members.is_empty(), "a rebalance is not carried");
+    world.link(LinkState::Mirroring);
     world.pass(0);
     let refused = world.answer::<JoinGroupResponse>(joining).map(|response| response.error_code);
     assert_eq!(refused, Some(KafkaError::UnknownMemberId.code()));
@@ -173,4 +183,56 @@ fn imported_offsets_do_not_expire_at_the_mirror_or_right_after_a_failover() {
     assert_eq!(world.committed(0).committed_offset, 7);
     world.pass(retention_ms);
     assert_eq!(world.committed(0).committed_offset, -1);
+}
+
+/// Closes the link, and gives its last cut to a mirror that is taking over.
+fn handed_over(owner: &mut World) -> (World, BTreeMap<String, GroupState>) {
+    assert!(owner.cut("g")["g"].members.is_empty(), "other cuts have no members");
+    owner.link(LinkState::Closed);
+    owner.pass(0);
+    let (last, mut mirror) = (owner.cut("g"), World::new());
+    mirror.link(LinkState::TakingOver);
+    assert_eq!(mirror.import_cut(1, last.clone()), IMPORTED);
+    let records = mirror.log.len();
+    mirror.link(LinkState::Stopping);
+    mirror.pass(0);
+    assert_eq!((mirror.import_cut(2, last.clone()), mirror.log.len()), (IMPORTED, records));
+    (mirror, last)
+}
+
+#[test]
+fn members_keep_their_partitions_across_a_switchover() {
+    let mut owner = World::new();
+    let (ids, generation) = owner.classic_members(2);
+    let (mut mirror, _) = handed_over(&mut owner);
+    mirror.link(LinkState::Owning);
+    assert_eq!((mirror.beat(&ids[0], generation, None), mirror.commit(8, commit(&ids[1], generation, 0, 4))), (0, 0));
+    mirror.pass(10_000);
+    assert_eq!(mirror.state(), "Empty", "their sessions run");
+
+    let mut owner = World::new();
+    let mut member = Member::join(&mut owner, "a");
+    let (mut mirror, _) = handed_over(&mut owner);
+    mirror.link(LinkState::Owning);
+    mirror.fail_over();
+    let before = (member.epoch, member.reads.clone());
+    member.beat(&mut mirror);
+    assert_eq!((member.epoch, member.reads), before);
+}
+
+#[test]
+fn members_that_came_for_a_switchover_go_if_it_does_not_happen_or_their_records_are_unsound() {
+    let spoilers: [fn(&mut World, &mut Vec<groups::Record>); 4] = [
+        |mirror, _| mirror.link(LinkState::Mirroring),
+        |_, members| members.clear(),
+        |_, members| members.reverse(),
+        |_, members| members[1].value = Some(bytes::Bytes::from_static(&[0, 0, 9])),
+    ];
+    for spoil in spoilers {
+        let mut owner = World::new();
+        Member::join(&mut owner, "a");
+        let (mut mirror, mut last) = handed_over(&mut owner);
+        spoil(&mut mirror, &mut last.get_mut("g").expect("it has a member").members);
+        assert_eq!((mirror.import_cut(3, last), mirror.state().as_str()), (IMPORTED, "Empty"));
+    }
 }

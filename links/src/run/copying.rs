@@ -9,9 +9,9 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{LinkState, Terms};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::LinkProblem;
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, GroupOffsets, PartitionEnd, TopicEnds};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, GroupOffsets, MemberRecord, PartitionEnd, TopicEnds};
 use protocol::rpc::pb::link::v1::{Catalog, SyncResponse};
-use protocol::rpc::pb::links::v1::CopyState;
+use protocol::rpc::pb::links::v1::{CopyState, SwitchKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Run, is_kafka};
@@ -45,6 +45,8 @@ pub(super) struct Mirror {
     targets: BTreeMap<TopicId, (Moment, Vec<u64>)>,
     /// The offsets of the stored cut have not been imported.
     must_import: bool,
+    /// The members of the groups in the stored cut. They are not stored with it: if they are lost, they join again.
+    members: BTreeMap<String, Vec<MemberRecord>>,
     /// In a switchover from Kafka: since when nothing has moved there, and what moved last.
     pub(super) standstill: Option<Millis>,
     pub(super) moved: Option<String>,
@@ -264,6 +266,7 @@ impl Run {
             self.peer.must_confirm = is_bound || cx.now.mono < reached.asked.mono + ROUND_MS / 2;
         }
         (self.cut, self.fence_from, self.mirror.must_import) = (Some(cut), cx.now.mono, true);
+        self.mirror.members.clone_from(&reached.members);
         self.mirror.queue.drop_through(&reached);
         self.note_confirmed(cx, store, Moment::at(reached.asked.mono));
     }
@@ -357,9 +360,13 @@ impl Run {
             Some(if offset.offset <= end { offset.clone() } else { lowered() })
         };
         let groups = cut.groups.iter().filter(|(group, _)| cx.link.terms.groups.matches(group));
+        // Before a failover, the owner may have opened again and got other members.
+        let members =
+            (cut.head.is_last && self.running(SwitchKind::Failover).is_none()).then_some(&self.mirror.members);
         let of_group = |(group, offsets): (&String, &Vec<CommittedOffset>)| GroupOffsets {
             group: group.clone(),
             offsets: offsets.iter().filter_map(within).collect(),
+            members: members.and_then(|members| members.get(group)).cloned().unwrap_or_default(),
         };
         groups.map(of_group).filter(|group| !group.offsets.is_empty()).collect()
     }

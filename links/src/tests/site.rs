@@ -142,7 +142,7 @@ impl Site {
     pub(super) fn commit_offset(&mut self, at: TopicPartition, offset: u64) {
         let (topic_id, partition, offset) = (topic_id_bytes(at.topic), at.partition, offset as i64);
         let offsets = vec![CommittedOffset { topic_id, partition, offset, leader_epoch: -1, metadata: String::new() }];
-        self.groups = vec![GroupOffsets { group: "shop.billing".to_owned(), offsets }];
+        self.groups = vec![GroupOffsets { group: "shop.billing".to_owned(), offsets, members: Vec::new() }];
     }
 
     pub(super) fn begin_producer(&mut self) {

@@ -103,7 +103,7 @@ fn a_broker_gives_no_answer_if_a_coordinator_fails_or_a_partition_has_appeared_m
 fn an_import_is_refused_as_a_whole() {
     let sound = CommittedOffset { topic_id: topic_id_bytes(at(10, 0).topic), ..Default::default() };
     let refusal = |state, me, partition, offset: &CommittedOffset| {
-        let groups = vec![GroupOffsets { group: "shop".into(), offsets: vec![offset.clone()] }];
+        let groups = vec![GroupOffsets { group: "shop".into(), offsets: vec![offset.clone()], members: Vec::new() }];
         let import = ImportOffsets { groups, partitions: vec![partition], asked_at: 1 };
         imports::offsets(&linked(state), me, (LINK, 0), import).err().map(|error| error.code)
     };

@@ -187,7 +187,11 @@ impl Answers {
         }
         Ok(groups
             .into_iter()
-            .map(|(group, offsets)| GroupOffsets { group, offsets: offsets.into_values().collect() })
+            .map(|(group, offsets)| GroupOffsets {
+                group,
+                offsets: offsets.into_values().collect(),
+                members: Vec::new(),
+            })
             .collect())
     }
 
