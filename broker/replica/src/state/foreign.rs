@@ -86,6 +86,11 @@ impl Replica {
         if !own.foreign.has_foreign_epochs() || !own.foreign.takes_writes() || !matches!(self.role, Role::Leader(_)) {
             return Vec::new();
         }
+        // Once all foreign batches are deleted, `foreign_end` may lie inside one of this cluster's transactions. No foreign one is
+        // open then, because their markers precede the first own batch.
+        if own.log.epochs.entries().first().is_some_and(|first| first.epoch >= own.foreign.log.own_from.0) {
+            return Vec::new();
+        }
         own.producers.transactions().foreign_aborts(own.foreign_end())
     }
 

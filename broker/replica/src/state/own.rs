@@ -62,7 +62,7 @@ impl Own {
         self.log.last_epoch().map(|last| last.max(self.agreed_in.unwrap_or_default()))
     }
 
-    /// The batches below this offset are foreign.
+    /// The batches below this offset are foreign, or were deleted together with all that is known of their epochs.
     pub(super) fn foreign_end(&self) -> u64 {
         let last_foreign = self.foreign.log.own_from.0.checked_sub(1);
         last_foreign.map_or(0, |epoch| self.log.epochs.end_offset_for(epoch, self.log.end).end)

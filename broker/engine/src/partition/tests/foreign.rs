@@ -367,6 +367,25 @@ fn open_foreign_transactions_are_aborted_before_the_first_write_and_also_without
 }
 
 #[test]
+fn an_own_transaction_is_not_mistaken_for_a_foreign_one_when_its_first_records_are_deleted() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[plain(0, 1, 10)]);
+    trio.link(|link| link.state = LinkState::Owning);
+    trio.write(1, 7, "own");
+    trio.settle();
+    trio.lead(1);
+    trio.settle();
+    for offset in [3, 4] {
+        assert_eq!(trio.send(plain(0, 1, 10)), Some(Ok(offset)));
+    }
+    trio.with(1, |p, now, out| p.step(Input::Retain { upto: 4 }, now, out));
+    trio.settle();
+    assert_eq!((trio.log(1).0, trio.log(1).1), (4, 5), "no marker was written");
+    assert_eq!(trio.with(1, |p, _, _| p.replica().producers().transactions().open_below(5)), BTreeSet::from([7]));
+    assert_eq!(trio.end_transaction(7), Some(Ok(5)));
+}
+
+#[test]
 fn the_next_leader_aborts_what_a_leader_without_room_could_not() {
     let mut trio = Trio::mirror();
     trio.copy(&[in_transaction(0, 7, 0)]);
