@@ -72,8 +72,8 @@ pub const TRANSACTIONAL_PRODUCERS_MAX: usize = 4_096;
 /// they fill a page.
 pub const ABORTED_PER_PAGE: usize = 4_096;
 
-/// Offsets that one gap between foreign batches may span: more than any log has ever had records. Each 2^31 of them take an empty
-/// batch, so without a limit one false offset could fill the disk.
+/// Offsets that the gaps in one append of foreign batches may span together: more than any log has ever had records. Each 2^31 of them
+/// take an empty batch, so without a limit false offsets could fill the disk in one step.
 pub const FOREIGN_GAP_MAX: u64 = 1 << 42;
 
 /// Longest delay of the answer to a producer while a link nears its bound, ms. It slows a producer down to a few batches a second,

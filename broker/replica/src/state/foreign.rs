@@ -225,9 +225,11 @@ fn continues(batches: &[BatchSpan], own: &Own) -> bool {
     let is_empty = own.log.start == own.log.end;
     let mut end = if is_empty { own.log.end.min(first.base) } else { own.log.end };
     let mut epoch = own.log.last_epoch().unwrap_or_default();
+    let mut skipped = 0_u64;
     for batch in batches {
-        let follows = batch.base.checked_sub(end).is_some_and(|gap| gap <= FOREIGN_GAP_MAX);
-        if !follows || batch.end <= batch.base || batch.epoch < epoch {
+        let Some(gap) = batch.base.checked_sub(end) else { return false };
+        skipped = skipped.saturating_add(gap);
+        if skipped > FOREIGN_GAP_MAX || batch.end <= batch.base || batch.epoch < epoch {
             return false;
         }
         (end, epoch) = (batch.end, batch.epoch);

@@ -197,6 +197,7 @@ fn foreign_batches_that_do_not_fit_are_refused_and_change_nothing() {
         (vec![plain(2, 2, 10)], ErrorCode::CorruptMessage),
         (vec![plain(3, 2, 10), plain(4, 1, 10)], ErrorCode::CorruptMessage),
         (vec![plain(4 + FOREIGN_GAP_MAX, 1, 10)], ErrorCode::CorruptMessage),
+        (vec![plain(FOREIGN_GAP_MAX, 1, 10), plain(2 * FOREIGN_GAP_MAX, 1, 10)], ErrorCode::CorruptMessage),
         (vec![in_epoch(SOURCE_EPOCH - 1)], ErrorCode::CorruptMessage),
         (vec![in_epoch(highest + 1)], ErrorCode::UnknownLeaderEpoch),
     ];
