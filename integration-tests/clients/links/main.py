@@ -8,9 +8,12 @@ import sys
 import time
 from collections.abc import Callable
 
+import benchmark
 import failover
+import from_kafka
 import scale
 import switchover
+import wan
 from regions import Failure, Figure
 
 EVENTS: dict[str, Callable[[argparse.Namespace], list[Figure]]] = {
@@ -18,6 +21,9 @@ EVENTS: dict[str, Callable[[argparse.Namespace], list[Figure]]] = {
     "failover": failover.run,
     "follow": failover.follow,
     "scale": scale.run,
+    "from-kafka": from_kafka.run,
+    "wan": wan.run,
+    "benchmark": benchmark.run,
 }
 
 
