@@ -21,4 +21,5 @@ pub mod steering;
 
 pub use parts::{Links, Parts};
 pub use redirects::{Named, endpoint_for, read_only};
+pub use remote::payload;
 pub use start::start;

@@ -17,6 +17,7 @@ mod errors;
 pub mod limits;
 mod login;
 mod oauth;
+pub mod payload;
 mod peer;
 mod pool;
 mod remotes;

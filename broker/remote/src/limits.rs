@@ -48,6 +48,9 @@ pub const GREETING_BYTES_MAX: usize = 1024 * 1024;
 /// Array elements of a response. Metadata has 700,000 for 100,000 partitions with three replicas.
 pub const RESPONSE_ELEMENTS_MAX: usize = 2_000_000;
 
+/// Tags and values in a message of `link.v1`. A cut with its directory has about 20 for each partition, and 12 for each committed offset.
+pub const PAYLOAD_STEPS_MAX: usize = 16_000_000;
+
 /// Pause after a refused login, ms. It doubles with each further refusal.
 pub const LOGIN_PAUSE_MS_MIN: u64 = 1_000;
 

@@ -3,6 +3,7 @@
 
 use crate::errors::{about, quoted, refused};
 use crate::limits::{ASK_ANOTHER, ASK_ATTEMPTS_MAX, ASK_SILENCE};
+use crate::payload;
 use crate::pool::Pool;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -47,7 +48,7 @@ async fn ask_one(pool: &Pool, request: &PeerRequest, sent: &LinkRequest) -> Resu
     let (address, answer) = pool.call(None, sent, ASK_SILENCE).await.map_err(Failure::OfBroker)?;
     let malformed =
         |what: String| Failure::Final(refused(name, format_args!("sent an answer that cannot be used: {what}")));
-    let response = PeerResponse::decode(answer.payload).map_err(|error| malformed(error.to_string()))?;
+    let response: PeerResponse = payload::decode(answer.payload).map_err(malformed)?;
     match (&request.request, &response.response) {
         (_, Some(peer_response::Response::Refused(refusal))) => {
             let ApiError { code, message, .. } = refusal.clone().into();
