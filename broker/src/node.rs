@@ -469,7 +469,8 @@ fn kafka_service(
     let open_log = requests::coordinator_log::opener(data.me, &data.context);
     let thread = coordinators::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
     let admin = Admin::new(handles);
-    let (links, for_links) = links::start(config, handles, (&data.context, &admin), (&groups, &transactions))?;
+    let (links, for_links) =
+        links::start(config, handles, (&data.context, &admin, logins.audit()), (&groups, &transactions))?;
     let reconnects = kafka_api::Reconnects::new(handles.stop.clone());
     if config.reconnects_on_fence {
         tokio::spawn(reconnects.clone().after_fencing(data.me, handles.images.clone()));

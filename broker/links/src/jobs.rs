@@ -2,9 +2,9 @@
 //!
 //! Invariant: every job has one result, within a bounded time, unless the coordinator ends first.
 
-use protocol::error::{ApiError, ErrorCode};
+use protocol::error::{ApiError, Effect, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
-use protocol::rpc::pb::admin::v1::ChangeLinkRequest;
+use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse};
 use protocol::rpc::pb::link::v1::{InspectRequest, InspectResponse, PeerRequest};
 use protocol::rpc::pb::link::v1::{peer_request, peer_response};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, broker_request};
@@ -19,6 +19,9 @@ use crate::parts::Links;
 use coordinators::Jobs;
 use links::{Done, Job};
 use requests::Caller;
+use requests::caller::Method;
+
+const CHANGE_LINK: Method = Method::of("admin.ChangeLink");
 
 /// The jobs of one leadership of `__links`.
 pub(crate) struct LinkJobs {
@@ -43,9 +46,7 @@ impl Jobs<LinkDecider> for LinkJobs {
                     Done::Broker(id, links.ask_broker(to, BrokerRequest { coordinator_epoch, ..request }).await)
                 }
                 Job::Command { id, request } => {
-                    let (own, request) = (Caller::own(), ChangeLinkRequest { coordinator_epoch, ..request });
-                    let changing = links.parts.admin.execute(&own, request);
-                    Done::Command(id, within(COMMAND_PATIENCE_MS, "the controller", changing).await)
+                    Done::Command(id, links.command(ChangeLinkRequest { coordinator_epoch, ..request }).await)
                 }
                 Job::FindPeer { id, cluster } => Done::PeerFound(id, links.parts.remotes.find(&cluster).await),
             }
@@ -75,7 +76,24 @@ pub(crate) async fn within<T>(
     timeout(Duration::from_millis(patience_ms), answer).await.unwrap_or_else(late)
 }
 
+/// Whether the outcome of a command belongs in the audit log. A refused one is repeated every second, and health reports it.
+fn is_audited(error: Option<&ApiError>) -> bool {
+    error.is_none_or(|error| error.code.effect() == Effect::Unknown)
+}
+
 impl Links {
+    /// Gives a command to the controller. It is audited, because through these the peer changes passwords, ACLs, topics and the owner.
+    async fn command(&self, request: ChangeLinkRequest) -> Result<ChangeLinkResponse, ApiError> {
+        let own = Caller::own();
+        let changing = self.parts.admin.execute(&own, request.clone());
+        let outcome = within(COMMAND_PATIENCE_MS, "the controller", changing).await;
+        if is_audited(outcome.as_ref().err()) {
+            let caller = Caller { audit: self.parts.audit.clone(), method: CHANGE_LINK, ..Caller::own() };
+            caller.begin_change(&request).end(outcome.as_ref().err());
+        }
+        outcome
+    }
+
     pub(crate) async fn inspect_peer(&self, peer: &str, request: InspectRequest) -> Result<InspectResponse, ApiError> {
         let request = PeerRequest { request: Some(peer_request::Request::Inspect(request)) };
         match self.parts.remotes.ask(peer, request).await?.response {
@@ -93,5 +111,16 @@ impl Links {
         }
         let call = |channel| async move { link_nodes_client(channel).ask_broker(request).await };
         self.parts.transactions.peers.call(to, patience_ms, call).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_of_the_coordinator_is_audited_unless_it_has_certainly_changed_nothing() {
+        let after = |code| is_audited(Some(&ApiError::new(code, "why")));
+        assert_eq!([is_audited(None), after(ErrorCode::Timeout), after(ErrorCode::LinkClash)], [true, true, false]);
     }
 }

@@ -14,6 +14,7 @@ use mirror::Mirrors;
 use remote::Remotes;
 use requests::Context;
 use requests::admin::Admin;
+use requests::audit::Audit;
 use requests::transaction_coordinators::Transactions;
 
 /// The layers below.
@@ -22,6 +23,7 @@ pub struct Parts {
     pub me: BrokerId,
     pub context: Context,
     pub admin: Admin,
+    pub audit: Audit,
     pub groups: Coordinators,
     pub transactions: Transactions,
     pub disk: Arc<DiskRoom>,

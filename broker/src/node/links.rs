@@ -12,13 +12,14 @@ use mirror::Mirrors;
 use remote::Remotes;
 use requests::Context;
 use requests::admin::Admin;
+use requests::audit::Audit;
 use requests::transaction_coordinators::Transactions;
 
 /// Both threads end with `handles.stop`, and so does the task that reads the peers again when they change.
 pub(super) fn start(
     config: &Config,
     handles: &Handles,
-    (context, admin): (&Context, &Admin),
+    (context, admin, audit): (&Context, &Admin, &Audit),
     (groups, transactions): (&Coordinators, &Transactions),
 ) -> Result<(Links, [Worker; 2]), StartError> {
     let (me, stop) = (config.node_id, &handles.stop);
@@ -30,6 +31,7 @@ pub(super) fn start(
         me,
         context: context.clone(),
         admin: admin.clone(),
+        audit: audit.clone(),
         groups: groups.clone(),
         transactions: transactions.clone(),
         disk: handles.disk.clone(),
