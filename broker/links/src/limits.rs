@@ -28,3 +28,5 @@ pub const OWNER_BELIEVED_MS: Millis = 5_000;
 pub const FOLLOWING_MS: Millis = 10_000;
 /// Clients that a broker remembers as following: as many as it can have connections.
 pub const FOLLOWING_MAX: usize = transport::limits::CLIENT_CONNECTIONS_MAX;
+/// Bytes of a client id by which such clients are told apart. Those of Kafka Streams, which are long, have about 150.
+pub const FOLLOWING_ID_BYTES_MAX: usize = 512;

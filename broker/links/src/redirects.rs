@@ -67,11 +67,11 @@ impl Links {
 
     /// What to do with a request that uses something of this link. [`Course::Hold`] means that it has been held in vain.
     pub async fn steer(&self, link: LinkId, caller: &Caller, using: Use) -> Course {
-        let visitor = Visitor {
-            address: caller.address.map(|address| address.ip()),
-            user: caller.session.principal.name().to_owned(),
-            client_id: caller.client_id.clone().unwrap_or_default(),
-        };
+        let visitor = Visitor::new(
+            caller.address.map(|address| address.ip()),
+            caller.session.principal.name(),
+            caller.client_id.as_deref().unwrap_or_default(),
+        );
         let deadline = Instant::now() + Duration::from_millis(HOLD_MS);
         let (mut applied, mut granted) = (self.parts.context.images.subscribe(), self.granted.subscribe());
         loop {

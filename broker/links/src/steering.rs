@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::limits::{FOLLOWING_MAX, FOLLOWING_MS, HOLD_MS, OWNER_BELIEVED_MS};
+use crate::limits::{FOLLOWING_ID_BYTES_MAX, FOLLOWING_MAX, FOLLOWING_MS, HOLD_MS, OWNER_BELIEVED_MS};
 
 /// What a request does with something of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,14 @@ pub struct Visitor {
     pub address: Option<IpAddr>,
     pub user: String,
     pub client_id: String,
+}
+
+impl Visitor {
+    /// Keeps only the beginning of the client id, which a client can make 32 KiB long and change with every request.
+    pub fn new(address: Option<IpAddr>, user: &str, client_id: &str) -> Self {
+        let client_id = client_id[..client_id.floor_char_boundary(FOLLOWING_ID_BYTES_MAX)].to_owned();
+        Self { address, user: user.to_owned(), client_id }
+    }
 }
 
 /// What to do with a request.
@@ -184,6 +192,12 @@ mod tests {
         assert_eq!(course("writer", Use::Lookup), Course::Here);
         assert_eq!(course("writer", Use::Write), away);
         assert_eq!([course("writer", Use::Lookup), course("reader", Use::Lookup)], [away, Course::Here]);
+    }
+
+    #[test]
+    fn a_client_cannot_make_a_broker_remember_more_than_the_beginning_of_its_id() {
+        let visitor = Visitor::new(None, "shop", &format!("a{}", "é".repeat(16_000)));
+        assert_eq!(visitor.client_id.len(), FOLLOWING_ID_BYTES_MAX - 1);
     }
 
     #[test]
