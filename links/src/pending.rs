@@ -11,7 +11,7 @@ use protocol::metadata::links::Terms;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, MemberRecord, PartitionEnd, TopicEnds};
 use protocol::rpc::pb::links::v1::CopyState;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -33,6 +33,8 @@ pub(crate) struct Pending {
     pub(crate) members: BTreeMap<String, Vec<MemberRecord>>,
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
     pub(crate) open_transactions: u64,
+    /// Topics that were deleted in either cluster at about its time.
+    pub(crate) deleted: BTreeSet<TopicId>,
 }
 
 fn invalid(field: &str, value: impl Display, limit: impl Display) -> ApiError {
@@ -98,7 +100,16 @@ impl Pending {
             ..Head::default()
         };
         let (topics, open_transactions) = (ends(cut.topics)?, cut.open_transactions);
-        Ok(Self { head, asked, topics, groups, members, transactional_ids, open_transactions })
+        Ok(Self {
+            head,
+            asked,
+            topics,
+            groups,
+            members,
+            transactional_ids,
+            open_transactions,
+            deleted: BTreeSet::new(),
+        })
     }
 
     pub(crate) fn end(&self, at: TopicPartition) -> Option<&PartitionEnd> {

@@ -8,7 +8,7 @@ use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, TransactionalId};
 use protocol::rpc::pb::links::v1::SwitchReport;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::{ENDS_PER_RECORD, OFFSETS_PER_RECORD};
 
@@ -127,7 +127,7 @@ pub(crate) struct Head {
     pub(crate) incomplete: Vec<Bytes>,
 }
 
-/// A piece of a cut: some partitions of a topic, some offsets of a group, or a transactional id.
+/// A piece of a cut: some partitions of a topic, some offsets of a group, a transactional id, or a deleted topic.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Part {
     /// The cuts from this generation on do not have this piece.
@@ -143,6 +143,8 @@ pub(crate) struct Part {
     pub(crate) group: Option<GroupOffsets>,
     #[prost(message, optional, tag = "6")]
     pub(crate) transactional_id: Option<TransactionalId>,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub(crate) deleted_topic: Bytes,
 }
 
 /// A topic in a stored cut.
@@ -161,6 +163,8 @@ pub(crate) struct StoredCut {
     pub(crate) topics: BTreeMap<TopicId, CutTopic>,
     pub(crate) groups: BTreeMap<String, Vec<CommittedOffset>>,
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
+    /// Topics that were deleted. One that is restored has records from before the cut, unlike a new one.
+    pub(crate) deleted: BTreeSet<TopicId>,
 }
 
 impl StoredCut {
@@ -170,13 +174,15 @@ impl StoredCut {
             let (topics, excluded_topics) = (self.head.topics.clone(), self.head.excluded_topics.clone());
             let terms =
                 Terms { topics: Patterns(topics), excluded_topics: Patterns(excluded_topics), ..Terms::default() };
-            terms.selects_topic(&topic.name) && !self.leaves_out(topic.id)
+            terms.selects_topic(&topic.name) && !self.knows(topic.id)
         };
         self.topics.contains_key(&topic.id) || is_younger()
     }
 
-    pub(crate) fn leaves_out(&self, topic: TopicId) -> bool {
-        self.head.incomplete.iter().any(|id| id[..] == topic.0.as_bytes()[..])
+    /// Whether a topic is known to be older than the cut.
+    pub(crate) fn knows(&self, topic: TopicId) -> bool {
+        let is_left_out = || self.head.incomplete.iter().any(|id| id[..] == topic.0.as_bytes()[..]);
+        self.topics.contains_key(&topic) || self.deleted.contains(&topic) || is_left_out()
     }
 
     pub(crate) fn end(&self, at: TopicPartition) -> Option<u64> {
@@ -213,6 +219,10 @@ impl StoredCut {
             let transactional_id = Some(TransactionalId { id: id.clone(), record_value: value.clone() });
             parts.insert(name(b'x', id.as_bytes(), 0), Part { transactional_id, ..Part::default() });
         }
+        for id in &self.deleted {
+            parts
+                .insert(name(b'd', id.0.as_bytes(), 0), Part { deleted_topic: topic_id_bytes(*id), ..Part::default() });
+        }
         parts
     }
 
@@ -227,6 +237,9 @@ impl StoredCut {
             }
             if let Some(group) = part.group {
                 cut.groups.entry(group.group).or_default().extend(group.offsets);
+            }
+            if !part.deleted_topic.is_empty() {
+                cut.deleted.extend(topic_id(&part.deleted_topic).ok());
             }
             cut.transactional_ids.extend(part.transactional_id.map(|id| (id.id, id.record_value)));
         }

@@ -1,7 +1,7 @@
 //! The rounds of a mirror: it follows the catalog, and stores each cut that its logs have reached.
 //!
 //! Invariant: a topic is in the stored cut only if all its partitions have the source's records up to the cut, and have not been
-//! rewound since. Every other topic that existed then is named as left out.
+//! rewound since. Every other topic that existed then is named, as left out or as deleted.
 
 use bytes::Bytes;
 use protocol::ids::{Millis, TopicId, TopicPartition};
@@ -82,6 +82,13 @@ pub(super) fn rewinds(image: &MetadataImage, topic: TopicId, partitions: usize) 
     (0..).take(partitions).map(of).sum()
 }
 
+/// The topics of a link that are deleted here, or at the source if there is a catalog.
+pub(super) fn deleted_topics(cx: &Cx, catalog: Option<&Catalog>) -> BTreeSet<TopicId> {
+    let here = cx.image.topics.deleted().filter(|topic| cx.link.terms.selects_topic(&topic.name));
+    let there = catalog.into_iter().flat_map(|catalog| &catalog.deleted_topics).filter_map(|id| topic_id(id).ok());
+    here.map(|topic| topic.id).chain(there).collect()
+}
+
 /// A cut with those of its topics that are named.
 pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&TopicId) -> bool) -> StoredCut {
     let topic = |(id, ends): (&TopicId, &Vec<PartitionEnd>)| {
@@ -93,6 +100,7 @@ pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&Topic
         topics: cut.topics.iter().filter(|(id, _)| has(id)).map(topic).collect(),
         groups: cut.groups.clone(),
         transactional_ids: cut.transactional_ids.clone(),
+        deleted: cut.deleted.iter().filter(|id| !cut.topics.contains_key(*id)).copied().collect(),
     }
 }
 
@@ -100,7 +108,10 @@ impl Run {
     /// Takes the owner's answer. `asked`: when a cut was asked for, if one was.
     pub(super) fn received(&mut self, cx: &mut Cx, response: SyncResponse, theirs: &Terms, asked: Option<Now>) {
         let (link, mirror) = (cx.link, &mut self.mirror);
+        // The new catalog is younger than the cut, so it may list a topic that was restored in between.
+        let mut deleted = deleted_topics(cx, mirror.catalog.as_ref());
         if response.catalog.is_some() {
+            deleted.extend(deleted_topics(cx, response.catalog.as_ref()));
             (mirror.catalog, mirror.is_catalog_applied) = (response.catalog, false);
         }
         mirror.follows_left = FOLLOWS_MAX;
@@ -114,6 +125,7 @@ impl Run {
             Err(why) => return mirror.no_cut.note(cx.now, shortened(&why)),
         };
         mirror.no_cut.clear();
+        cut.deleted = deleted;
         cut.head.is_last = response.is_last_cut && !is_kafka(link);
         if is_kafka(link) && link.state == LinkState::TakingOver {
             let moved = mirror.queue.newest().and_then(|old| movement(cx.image, &old, &cut));
@@ -327,7 +339,7 @@ impl Run {
         let listed: BTreeSet<&[u8]> =
             self.mirror.catalog.iter().flat_map(|catalog| &catalog.topics).map(|topic| &topic.topic_id[..]).collect();
         let is_old = |id: TopicId| {
-            let was_there = self.cut.as_ref().is_some_and(|old| old.topics.contains_key(&id) || old.leaves_out(id));
+            let was_there = reached.deleted.contains(&id) || self.cut.as_ref().is_some_and(|old| old.knows(id));
             was_there || !listed.contains(&id.0.as_bytes()[..])
         };
         let absent = topics_of(image, link.id).map(|topic| topic.id).filter(|id| !reached.topics.contains_key(id));

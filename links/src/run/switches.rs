@@ -7,14 +7,14 @@ use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
-use protocol::rpc::convert::topic_id;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use protocol::rpc::pb::links::v1::{
     CopyState, PartitionOutcome, SwitchKind, SwitchLinkRequest, SwitchLinkResponse, SwitchReport,
 };
 use std::collections::BTreeMap;
 
-use super::copying::to_store;
+use super::copying::{deleted_topics, to_store};
 use super::opening::{Aim, DryRun, Probe};
 use super::{Run, claims, is_kafka};
 use crate::context::{Cx, Moment, numbered, partitions_of, seconds, since_wall, topics_of};
@@ -209,7 +209,9 @@ impl Run {
             // One that is in neither place has been deleted.
             here.map(|topic| topic.name.clone()).or_else(|| Some(there()?.name.clone()))
         };
-        cut.head.incomplete.iter().filter_map(name).collect()
+        let restored = cut.deleted.iter().filter(|id| image.links.of_topic(**id).is_some());
+        let restored = restored.map(|id| topic_id_bytes(*id)).filter(|id| !cut.head.incomplete.contains(id));
+        cut.head.incomplete.iter().cloned().chain(restored).filter_map(|id| name(&id)).collect()
     }
 
     /// Why a mirror cannot take the link over without a long pause or a loss.
@@ -422,6 +424,7 @@ impl Run {
         }
         let mut cut = to_store(image, last, |_| true);
         cut.transactional_ids.clear();
+        cut.deleted = deleted_topics(cx, None);
         store.write_cut(cx.out, link.id, &mut cut);
         if let Some(mut switch) = self.switch.take() {
             add_ends(cx, &mut switch.report, &cut);

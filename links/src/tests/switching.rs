@@ -1,14 +1,17 @@
 //! Switchovers, failovers and resyncs, with a crash at every step.
 
 use protocol::error::ErrorCode;
+use protocol::ids::TopicPartition;
 use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning};
 use protocol::metadata::links::{Link, Terms};
-use protocol::metadata::record::Fact;
+use protocol::metadata::record::{Fact, TopicLinked, TopicUndeleted};
 use protocol::rpc::pb::links::v1::SwitchKind::{Cancel, Failover, Reopen, Resync, Switchover};
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, SwitchKind, SwitchLinkRequest};
 
+use super::site::Entry;
 use super::world::{World, orders, terms};
 use crate::Gate;
+use crate::catalog::testing::id;
 
 fn bound(ms: u64) -> Terms {
     Terms { max_lag_ms: Some(ms), ..terms() }
@@ -213,6 +216,47 @@ fn a_failover_survives_a_crash_at_every_step() {
             assert_eq!(report.rewound_records, world.sites[1].set_aside);
         },
     );
+}
+
+/// Gives a partition of the source a committed transaction, which the producer knows nothing of.
+fn commit_to(world: &mut World, at: TopicPartition) {
+    let entries = [false, true].map(|is_commit| Entry { epoch: 0, transaction: 0, is_commit });
+    world.sites[0].logs.entry(at).or_default().entries.extend(entries);
+}
+
+#[test]
+fn a_restored_topic_is_not_taken_for_one_that_is_younger_than_the_cut() {
+    for was_mirrored in [true, false] {
+        let (mut world, at) = (World::new(), TopicPartition { topic: id(2), partition: 0 });
+        world.sites[0].cluster.create(at.topic, "shop.old");
+        commit_to(&mut world, at);
+        if !was_mirrored {
+            world.sites[0].cluster.delete(at.topic);
+        }
+        world.create(&terms()).unwrap();
+        world.run(3_000);
+        if was_mirrored {
+            world.sites[0].cluster.delete(at.topic);
+        }
+        world.run(6_000);
+        world.assert_healthy();
+
+        // No cut with the topic is stored.
+        world.stalled.insert(orders(1));
+        world.run(1_500);
+        let (topic, link) = (at.topic, world.sites[0].link().map(|link| link.id));
+        world.sites[0].cluster.apply(Fact::TopicUndeleted(TopicUndeleted { topic, name: "shop.old".to_owned() }));
+        world.sites[0].cluster.apply(Fact::TopicLinked(TopicLinked { topic, link }));
+        world.run(2_500);
+        assert_eq!(world.sites[1].log(at).committed(), [0]);
+        (world.is_cut, world.is_producing) = (true, false);
+        world.restart(1);
+        world.switch(1, Failover).unwrap();
+        world.run_until(200, |world| world.takes_writes(1));
+        assert_eq!(world.sites[1].log(at).committed(), [0]);
+        let report = world.last_switch(1);
+        assert!(!report.is_atomic && report.warnings.iter().any(|warning| warning.contains("shop.old")), "{report:?}");
+    }
 }
 
 #[test]
