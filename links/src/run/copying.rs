@@ -32,6 +32,8 @@ pub(super) struct Mirror {
     /// What keeps the oldest cut from being stored.
     pub(super) behind: Option<String>,
     pub(super) catalog: Option<Catalog>,
+    /// How many partitions the owner's topics have, by its directory. A fenced cluster gets no catalog, and Kafka gives no directory.
+    pub(super) partition_counts: Option<BTreeMap<TopicId, usize>>,
     follower: Follower,
     follows_left: u8,
     /// The metadata here lacks nothing of the catalog that it can have.

@@ -73,6 +73,9 @@ impl Run {
             return (link.is_mirrored && self.confirmed.is_some())
                 .then(|| log.end.high_watermark.saturating_sub(confirmed));
         }
+        if self.surplus(at).is_some() {
+            return Some(0);
+        }
         let is_known = log.copy.peer_high_watermark.is_some() || self.mirror.queue.newest()?.end(at).is_some();
         is_known.then(|| self.source_end(at).saturating_sub(log.end.high_watermark))
     }

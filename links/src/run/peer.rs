@@ -7,6 +7,7 @@ use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
+use protocol::rpc::convert::topic_id;
 use protocol::rpc::links::link_id_bytes;
 use protocol::rpc::pb::admin::v1::ChangeLinkRequest;
 use protocol::rpc::pb::link::v1::{Identity, PeerResponse, SyncRequest, peer_request};
@@ -246,6 +247,9 @@ impl Run {
             return;
         }
         if let Some(directory) = response.directory.take() {
+            let topics = directory.topics.iter();
+            let counts = topics.filter_map(|topic| Some((topic_id(&topic.topic_id).ok()?, topic.partitions.len())));
+            self.mirror.partition_counts = Some(counts.collect());
             self.grants.set_directory(directory);
         }
         if link.state.copies() {

@@ -46,7 +46,7 @@ impl List<'_> {
 }
 
 /// The first of some things, and how many more there are.
-fn first_of(first: &str, count: usize) -> String {
+pub(super) fn first_of(first: &str, count: usize) -> String {
     if count > 1 { format!("{first} (and {} more)", count - 1) } else { first.to_owned() }
 }
 
@@ -69,7 +69,14 @@ impl Run {
                         let from = log.copy.diverges_at.unwrap_or(0);
                         note(0, &|| format!("{} has diverged from the source at offset {from}", name()));
                     }
-                    CopyState::Missing => note(1, &|| format!("the source does not have {}, or hides it", name())),
+                    CopyState::Missing => match self.surplus(at) {
+                        None => note(1, &|| format!("the source does not have {}, or hides it", name())),
+                        // It contradicts nothing, and the other cluster gets it with the next switchover.
+                        Some(_) if log.end.high_watermark == 0 => {}
+                        Some(_) => {
+                            note(0, &|| format!("{} has diverged from the source, which does not have it", name()))
+                        }
+                    },
                     CopyState::Failed => note(2, &|| format!("{} cannot be copied: {}", name(), log.copy.detail)),
                     _ => {}
                 }

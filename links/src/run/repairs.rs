@@ -14,6 +14,7 @@ use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind, Trim
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Run;
+use super::problems::first_of;
 use crate::context::{Cx, Moment, name_of, numbered, partitions_of, seconds, since_wall, topics_of};
 use crate::limits::{
     LOSSES_MAX, PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, ROUND_MS,
@@ -129,8 +130,32 @@ impl Run {
         log.copy.peer_log_start.or_else(in_cut).unwrap_or(0)
     }
 
+    /// The log of a partition that the owner's topic does not have: this cluster added it before it lost the link.
+    pub(super) fn surplus(&self, at: TopicPartition) -> Option<&Log> {
+        let count = *self.mirror.partition_counts.as_ref()?.get(&at.topic)?;
+        self.seen.get(at).filter(|log| log.state == CopyState::Missing && at.partition as usize >= count)
+    }
+
+    /// What a resync says about the topics that the owner does not have. Mere absence removes nothing.
+    pub(super) fn absent_topics(&self, cx: &Cx) -> Option<String> {
+        let counts = self.mirror.partition_counts.as_ref()?;
+        let mut absent = topics_of(cx.image, cx.link.id).filter(|topic| !counts.contains_key(&topic.id));
+        let first = absent.next()?;
+        let names = first_of(&first.name, absent.count() + 1);
+        Some(format!(
+            "the owner does not have topic {names}; its records stay, and may have parts of transactions that the owner lacks"
+        ))
+    }
+
     /// What a resync does to a partition, if that has diverged.
     pub(super) fn resync_of(&self, cx: &Cx, topic: &Topic, at: TopicPartition) -> Option<(RewindTo, PartitionOutcome)> {
+        let outcome = |end, rewound_records| {
+            let (topic, partition) = (topic.name.clone(), at.partition);
+            PartitionOutcome { topic, partition, end, rewound_records, ..PartitionOutcome::default() }
+        };
+        if let Some(log) = self.surplus(at).filter(|log| log.end.high_watermark > 0) {
+            return Some((RewindTo::Empty(0), outcome(0, records(log))));
+        }
         let log = self.seen.get(at).filter(|log| log.state == CopyState::Diverged)?;
         let from = log.copy.diverges_at.filter(|from| *from < log.end.high_watermark)?;
         // Compaction may have removed values for the sake of records that go now. A former owner has compacted only below what
@@ -144,11 +169,10 @@ impl Run {
         } else {
             (RewindTo::End(from), from, log.end.high_watermark - from)
         };
-        let (topic, partition) = (topic.name.clone(), at.partition);
-        Some((to, PartitionOutcome { topic, partition, end, rewound_records, ..PartitionOutcome::default() }))
+        Some((to, outcome(end, rewound_records)))
     }
 
-    /// Ends a resync once every log agrees. One that the source does not have is reported, and not waited for.
+    /// Ends a resync once every log agrees. One that the source hides, or whose topic it lacks, is reported and not waited for.
     fn check_resync(&mut self, cx: &mut Cx, store: &mut Store, is_busy: bool) {
         let is_resolved = |at: TopicPartition| {
             let agrees = |log: &Log| matches!(log.state, CopyState::Agrees | CopyState::Missing);
@@ -157,6 +181,10 @@ impl Run {
         self.repairs.unresolved = partitions_of(cx.image, cx.link.id).map(|(at, _)| at).find(|at| !is_resolved(*at));
         let has_compared = self.mirror.queue.newest().is_some();
         if self.repairs.unresolved.is_none() && has_compared && !is_busy && self.running(SwitchKind::Resync).is_some() {
+            let warning = self.absent_topics(cx);
+            if let Some(switch) = &mut self.switch {
+                switch.report.warnings.extend(warning);
+            }
             self.end_switch(cx, store, None);
         }
     }

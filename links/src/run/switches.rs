@@ -315,6 +315,7 @@ impl Run {
         let mut switch = new_switch(cx, SwitchKind::Resync, link.turn);
         if is_dry_run {
             add_outcomes(&mut switch.report, outcomes);
+            switch.report.warnings.extend(self.absent_topics(cx));
             let is_compared = |at| self.seen.get(at).is_some_and(|log| log.state != CopyState::Unspecified);
             let unknown = partitions_of(image, link.id).filter(|(at, _)| !is_compared(*at)).count();
             if unknown > 0 {

@@ -304,8 +304,14 @@ fn with_a_bound_the_source_stops_before_the_mirror_opens() {
 
 /// Both sites have taken writes, and site 0 has heard that it has lost.
 fn fenced() -> World {
+    fenced_after(|_| {})
+}
+
+/// Likewise, with a change of which site 1 hears nothing.
+fn fenced_after(change: impl FnOnce(&mut World)) -> World {
     let mut world = World::linked(&terms());
     world.is_cut = true;
+    change(&mut world);
     world.switch(1, Failover).unwrap();
     world.run(500);
     (world.is_cut, world.is_producing) = (false, false);
@@ -328,6 +334,44 @@ fn the_old_owner_is_fenced_and_a_resync_sets_only_the_difference_aside() {
     world.assert_healthy();
     world.switch(0, Switchover).unwrap();
     world.run_until(2_000, |world| world.takes_writes(0));
+}
+
+#[test]
+fn a_resync_empties_a_partition_that_only_the_former_owner_has_and_the_link_can_go_back() {
+    let mut world = fenced_after(|world| {
+        world.sites[0].cluster.grow(id(1), 3);
+        commit_to(world, orders(2));
+    });
+    let request = SwitchLinkRequest { kind: Resync.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(0, request).unwrap();
+    assert!(planned.outcomes.iter().any(|of| (of.partition, of.end, of.rewound_records) == (2, 0, 2)), "{planned:?}");
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    let report = world.last_switch(0);
+    assert_eq!((report.has_ended, &report.outcomes), (true, &planned.outcomes));
+    assert_eq!((world.sites[0].log(orders(2)).end(), world.sites[0].set_aside), (0, report.rewound_records));
+    assert_eq!(world.describe(0).lag_records, Some(0));
+    world.switch(0, Switchover).unwrap();
+    world.run_until(2_000, |world| world.takes_writes(0));
+    world.run(6_000);
+    assert!(world.sites[1].cluster.image.topics.partition(orders(2)).is_some());
+    world.assert_healthy();
+}
+
+#[test]
+fn a_resync_keeps_and_names_a_topic_that_only_the_former_owner_has() {
+    let at = TopicPartition { topic: id(2), partition: 0 };
+    let mut world = fenced_after(|world| {
+        let link = world.sites[0].link().map(|link| link.id);
+        world.sites[0].cluster.create(at.topic, "shop.new");
+        world.sites[0].cluster.apply(Fact::TopicLinked(TopicLinked { topic: at.topic, link }));
+        commit_to(world, at);
+    });
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    let report = world.last_switch(0);
+    assert!(report.has_ended && report.warnings.iter().any(|warning| warning.contains("shop.new")), "{report:?}");
+    assert_eq!(world.sites[0].log(at).end(), 2);
 }
 
 #[test]

@@ -280,6 +280,11 @@ impl World {
             return self.sites[site].copies.clear();
         };
         for at in self.sites[site].online() {
+            if self.sites[1 - site].cluster.image.topics.partition(at).is_none() {
+                let copy = PartitionSurvey { state: CopyState::Missing.into(), ..PartitionSurvey::default() };
+                self.sites[site].copies.insert(at, copy);
+                continue;
+            }
             let peer_leader_epoch = Some(self.sites[1 - site].leader_epoch(at));
             let theirs: Log = self.sites[1 - site].log(at);
             let ours = self.sites[site].logs.entry(at).or_default();
