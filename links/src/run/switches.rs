@@ -282,8 +282,11 @@ impl Run {
         }
         let turn = self.peer.end.as_ref().map_or(0, |theirs| theirs.turn).max(link.turn) + 1;
         let mut switch = Switch { keeps_all, ..new_switch(cx, SwitchKind::Failover, turn) };
-        if self.peer.is_present(cx.now) && self.peer.is_owner(link) {
-            switch.report.warnings.push("the owner still answers; a switchover would lose nothing".to_owned());
+        if let Some(at) = self.peer.heard_at.filter(|_| self.peer.is_present(cx.now) && self.peer.is_owner(link)) {
+            let ago = seconds(cx.now.mono.saturating_sub(at));
+            let warning =
+                format!("the owner last answered {ago} ago; if it is still running, a switchover would lose nothing");
+            switch.report.warnings.push(warning);
         }
         Ok(switch)
     }

@@ -200,6 +200,22 @@ fn a_failover_leaves_no_transaction_torn_and_does_not_wait_for_a_peer_that_hangs
 }
 
 #[test]
+fn a_failover_says_how_long_ago_the_owner_answered_unless_that_is_long() {
+    let mut world = torn(&terms());
+    let warning = |world: &mut World| {
+        let request = SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..Default::default() };
+        world.switch_with(1, request).unwrap().warnings.into_iter().find(|warning| warning.contains("answered"))
+    };
+    world.run(200);
+    let silent_ms = world.describe(1).silent_ms.unwrap();
+    world.run(2_500 - silent_ms);
+    let expected = "the owner last answered 2.5 s ago; if it is still running, a switchover would lose nothing";
+    assert_eq!(warning(&mut world).as_deref(), Some(expected));
+    world.run(500);
+    assert_eq!(warning(&mut world), None);
+}
+
+#[test]
 fn a_failover_survives_a_crash_at_every_step() {
     let switch = |world: &mut World| {
         command(world, 1, Failover);
