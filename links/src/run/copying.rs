@@ -187,7 +187,7 @@ impl Run {
 
     pub(super) fn note_confirmed(&mut self, cx: &mut Cx, store: &mut Store, asked: Moment) {
         self.confirmed = self.confirmed.max(Some(asked));
-        if since_wall(self.memo.confirmed_wall, cx.now) >= CONFIRMATION_STORED_MS + asked.age(cx.now) {
+        if since_wall(self.memo.confirmed_wall, cx.now) >= CONFIRMATION_STORED_MS.saturating_add(asked.age(cx.now)) {
             self.memo.confirmed_wall = cx.now.wall.saturating_sub_unsigned(asked.age(cx.now));
             self.remember(cx, store);
         }

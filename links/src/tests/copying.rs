@@ -6,6 +6,7 @@ use protocol::metadata::links::LinkState::{Mirroring, Owning};
 use protocol::metadata::links::Terms;
 use protocol::metadata::record::{ConfigResource, Fact, TopicLinked};
 use protocol::rpc::pb::admin::v1::LinkRecord;
+use protocol::rpc::pb::cuts::v1::Cut;
 use protocol::rpc::pb::link::v1::SyncRequest;
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, PatternList, PeerSync, SwitchKind};
@@ -116,6 +117,21 @@ fn a_sync_for_another_cluster_or_with_a_bad_record_changes_nothing() {
     }
     world.run(1_000);
     assert!(world.takes_writes(0));
+}
+
+#[test]
+fn a_confirmation_of_any_age_leaves_the_owner_working() {
+    let mut world = World::linked(&terms());
+    let request = Some(SyncRequest {
+        from: Some(inspect::identity(&world.sites[1].cluster.image)),
+        link: Some(world.sites[1].link().unwrap().into()),
+        confirmed: Some(Cut { id: 7, ..Cut::default() }),
+        rpo_ms: Some(u64::MAX),
+        ..SyncRequest::default()
+    });
+    world.ask(0, Request::Sync(PeerSync { request, ..PeerSync::default() })).unwrap();
+    world.run(3_000);
+    world.assert_healthy();
 }
 
 #[test]
