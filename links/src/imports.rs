@@ -56,6 +56,10 @@ pub(crate) fn partition_of(name: &str, partitions: usize) -> usize {
 struct Slot<T> {
     items: Vec<T>,
     is_stored: bool,
+    /// It has stored these items, even if it is to be told them again.
+    has_items: bool,
+    /// A request fails as a whole, so after a failure the partition is asked alone.
+    has_failed: bool,
     job: Option<(JobId, BrokerId)>,
     /// The job carries these items.
     is_sent: bool,
@@ -88,9 +92,19 @@ impl<T: Item + Default> Imports<T> {
         self.unsorted.is_none() && self.slots.iter().all(|slot| slot.is_stored)
     }
 
-    /// Whether only partitions are left that have nothing to store, but may have something to forget.
+    /// Whether every partition has what it should, though some may not have said so again.
+    pub(crate) fn is_exact(&self) -> bool {
+        self.unsorted.is_none() && self.slots.iter().all(|slot| slot.has_items)
+    }
+
+    /// The names of what may not have been stored. Other partitions have at most something to forget.
+    pub(crate) fn unstored(&self) -> impl Iterator<Item = &str> {
+        let sorted = self.slots.iter().filter(|slot| !slot.has_items).flat_map(|slot| &slot.items);
+        self.unsorted.iter().flatten().chain(sorted).map(T::name)
+    }
+
     pub(crate) fn has_stored_all(&self) -> bool {
-        self.unsorted.is_none() && self.slots.iter().all(|slot| slot.is_stored || slot.items.is_empty())
+        self.unstored().next().is_none()
     }
 
     pub(crate) fn advance(&mut self, cx: &mut Cx) {
@@ -99,7 +113,7 @@ impl<T: Item + Default> Imports<T> {
         if let Some(items) = self.unsorted.take() {
             self.sort(items, topic.partitions.len());
         }
-        let mut due: BTreeMap<BrokerId, Vec<u32>> = BTreeMap::new();
+        let mut due: BTreeMap<(BrokerId, Option<u32>), Vec<u32>> = BTreeMap::new();
         for ((number, slot), partition) in (0..).zip(&mut self.slots).zip(topic.partitions.iter()) {
             // A former leader can store nothing any more.
             slot.job.take_if(|(_, broker)| partition.leader != Some(*broker));
@@ -107,11 +121,11 @@ impl<T: Item + Default> Imports<T> {
                 continue;
             }
             match partition.leader {
-                Some(leader) => due.entry(leader).or_default().push(number),
+                Some(leader) => due.entry((leader, slot.has_failed.then_some(number))).or_default().push(number),
                 None => self.trouble.note(cx.now, format!("{}/{number} has no leader", T::TOPIC)),
             }
         }
-        for (leader, numbers) in due {
+        for ((leader, _), numbers) in due {
             self.send(cx, leader, &numbers);
         }
         if self.is_done() {
@@ -140,7 +154,7 @@ impl<T: Item + Default> Imports<T> {
         self.slots.resize_with(sorted.len(), Slot::default);
         for (slot, items) in self.slots.iter_mut().zip(sorted) {
             if slot.items != items {
-                (slot.items, slot.is_stored, slot.is_sent) = (items, false, false);
+                (slot.items, slot.is_stored, slot.has_items, slot.is_sent) = (items, false, false, false);
             }
         }
     }
@@ -168,9 +182,12 @@ impl<T: Item + Default> Imports<T> {
         for slot in &mut self.slots {
             let Some((_, broker)) = slot.job.take_if(|(id, _)| *id == job) else { continue };
             match answer {
-                Some(Ok(_)) => slot.is_stored = slot.is_sent,
+                Some(Ok(_)) => {
+                    (slot.is_stored, slot.has_failed) = (slot.is_sent, false);
+                    slot.has_items |= slot.is_sent;
+                }
                 Some(Err(error)) => {
-                    slot.retry_at = now.mono + RETRY_MS;
+                    (slot.retry_at, slot.has_failed) = (now.mono + RETRY_MS, true);
                     self.trouble.note(now, format!("broker {broker} cannot write to {}: {}", T::TOPIC, error.message));
                 }
                 None => {}

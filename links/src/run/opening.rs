@@ -63,7 +63,7 @@ pub(super) struct Opening {
     /// Until then, what does not answer is waited for.
     patience_until: Millis,
     /// The partitions are as they should be, and the imports have begun.
-    is_importing: bool,
+    pub(super) is_importing: bool,
     pub(super) waits_for: Option<String>,
     /// Partitions of an owner that wait for their rewind, and the first of them.
     pub(super) waiting: Option<(usize, TopicPartition)>,
@@ -314,10 +314,14 @@ impl Run {
         self.opening.patience_until = cx.now.mono + OFFLINE_PATIENCE_MS;
     }
 
-    /// Whether a link in `Stopping` may take writes. Coordinators that have nothing to store are not waited for long.
+    /// Whether a link in `Stopping` may take writes. Coordinators that have nothing new to store are not waited for long.
+    ///
+    /// The others are, unless the operator has given up atomicity. Nothing is imported once the link is open, so their groups would
+    /// go on from older offsets.
     pub(super) fn may_open(&self, cx: &mut Cx) -> bool {
         let is_done = self.offsets.is_done() && self.transactional_ids.is_done();
-        let has_stored = self.offsets.has_stored_all() && self.transactional_ids.has_stored_all();
+        let keeps_all = self.running(SwitchKind::Failover).is_some_and(|switch| switch.keeps_all);
+        let has_stored = keeps_all || (self.offsets.has_stored_all() && self.transactional_ids.has_stored_all());
         let is_imported =
             self.opening.is_importing && (is_done || (has_stored && cx.is_due(self.opening.patience_until)));
         let needs_fence = self.running(SwitchKind::Failover).is_some_and(|switch| switch.uses_cut);

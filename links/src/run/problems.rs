@@ -4,7 +4,7 @@ use protocol::ids::{Millis, TopicId};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::pb::admin::v1::LinkProblem;
-use protocol::rpc::pb::links::v1::CopyState;
+use protocol::rpc::pb::links::v1::{CopyState, SwitchKind};
 use std::collections::BTreeMap;
 
 use super::{Run, claims, is_kafka};
@@ -230,7 +230,12 @@ impl Run {
             LinkState::Closed | LinkState::Stopping if has_lasted => {
                 let message =
                     format!("no cluster takes writes, while a switch waits for {}", self.step(image, link, now));
-                list.add("link-closed", true, message, "remove the cause; the switch then goes on by itself");
+                let mut cure = "remove the cause; the switch then goes on by itself".to_owned();
+                let is_waiting = self.opening.is_importing && self.running(SwitchKind::Failover).is_some();
+                if let Some(loss) = self.without_offsets().filter(|_| is_waiting) {
+                    cure = format!("{cure}. `seawall link failover {{}} --keep-all` opens at once, but {loss}");
+                }
+                list.add("link-closed", true, message, &cure);
             }
             _ => {}
         }

@@ -6,6 +6,7 @@ use protocol::metadata::links::{Link, LinkState, Terms};
 use protocol::rpc::pb::admin::v1::{RemoveLink, change_link_request::Change};
 use protocol::rpc::pb::links::v1::SwitchKind;
 
+use super::problems::first_of;
 use super::{Run, claims, is_kafka};
 use crate::context::{Cx, Moment, since_wall};
 use crate::limits::{HOLD_BACK_MS, ROOM_AGAIN_MS};
@@ -44,13 +45,26 @@ impl Run {
         self.record_lane.submit(cx, vec![Change::Remove(RemoveLink {})]);
     }
 
+    /// What it costs to open without the coordinators that have not stored the cut's offsets. None if all have.
+    pub(super) fn without_offsets(&self) -> Option<String> {
+        let mut groups = self.offsets.unstored();
+        let first = groups.next()?;
+        Some(format!(
+            "group {} may go on from older offsets than the cut's, or from none",
+            first_of(first, groups.count() + 1)
+        ))
+    }
+
     fn note_unimported(&mut self, cx: &mut Cx, store: &mut Store) {
-        if self.offsets.is_done() && self.transactional_ids.is_done() {
+        if self.offsets.is_exact() && self.transactional_ids.is_exact() {
             return;
         }
         let why =
             self.offsets.trouble.latest().or(self.transactional_ids.trouble.latest()).unwrap_or("it does not answer");
-        let warning = format!("a coordinator may keep offsets or transactional ids that the cut does not have: {why}");
+        let warning = self.without_offsets().map_or_else(
+            || format!("a coordinator may keep offsets or transactional ids that the cut does not have: {why}"),
+            |loss| format!("{loss}: {why}"),
+        );
         if let Some(mut switch) = self.switch.take_if(|switch| !switch.report.warnings.contains(&warning)) {
             switch.report.warnings.push(warning);
             self.set_switch(cx, store, switch);

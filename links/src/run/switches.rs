@@ -7,6 +7,7 @@ use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use protocol::rpc::pb::links::v1::{
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 use super::copying::{deleted_topics, to_store};
 use super::opening::{Aim, DryRun, Probe};
 use super::{Run, claims, is_kafka};
-use crate::context::{Cx, Moment, numbered, partitions_of, seconds, since_wall, topics_of};
+use crate::context::{Cx, Moment, name_of, numbered, partitions_of, seconds, since_wall, topics_of};
 use crate::effects::RequestId;
 use crate::exchange::Incoming;
 use crate::limits::{CLOSED_MS_MAX, DRY_RUNS_MAX, OUTCOMES_MAX, SILENCE_MS, SWITCHOVER_MS_MAX, SWITCHOVER_RPO_MS_MAX};
@@ -84,6 +85,16 @@ fn add_ends(cx: &Cx, report: &mut SwitchReport, cut: &StoredCut) {
     });
     add_outcomes(report, outcomes.collect());
     report.groups = cut.groups.len() as u64;
+}
+
+/// Names a partition that may have to store groups or transactional ids of the link, and has no leader.
+fn leaderless_coordinator(cx: &Cx) -> Option<String> {
+    let terms = &cx.link.terms;
+    let needed = [(OFFSETS_TOPIC, &terms.groups), (TRANSACTIONS_TOPIC, &terms.transactional_ids)];
+    let names = needed.into_iter().filter(|(_, patterns)| !patterns.0.is_empty()).map(|(name, _)| name);
+    let mut partitions = names.filter_map(|name| cx.image.topics.by_name(name)).flat_map(numbered);
+    let (at, _) = partitions.find(|(_, partition)| partition.leader.is_none())?;
+    Some(format!("{} has no leader", name_of(cx.image, at)))
 }
 
 impl Run {
@@ -153,6 +164,10 @@ impl Run {
             cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(switch.report.clone()) })));
             return Ok(());
         }
+        if let Some(report) = self.stop_waiting(cx, store, request) {
+            cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(report) })));
+            return Ok(());
+        }
         let mut switch = match kind {
             SwitchKind::Switchover => self.plan_switchover(cx, request.dry_run)?,
             SwitchKind::Failover => self.plan_failover(cx, request.keep_all)?,
@@ -176,6 +191,22 @@ impl Run {
         }
         cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(report) })));
         Ok(())
+    }
+
+    /// Takes `--keep-all` for a failover that waits for the coordinators of groups. Its rewinds are over, and stay.
+    fn stop_waiting(&mut self, cx: &mut Cx, store: &mut Store, request: &SwitchLinkRequest) -> Option<SwitchReport> {
+        let is_waiting = cx.link.state == LinkState::Stopping && self.opening.is_importing;
+        let running = self.running(SwitchKind::Failover).filter(|_| request.keep_all && is_waiting)?;
+        let (mut switch, loss) = (Switch { keeps_all: true, ..running.clone() }, self.without_offsets()?);
+        switch.report.is_atomic = false;
+        let mut report = switch.report.clone();
+        if request.dry_run {
+            (report.id, report.has_ended) = (0, true);
+            report.warnings.push(loss);
+        } else {
+            self.set_switch(cx, store, switch);
+        }
+        Some(report)
     }
 
     fn commit_to(&mut self, cx: &mut Cx, store: &mut Store, switch: Switch) {
@@ -235,6 +266,10 @@ impl Run {
         }
         if let Some(fault) = self.faults.first() {
             return Some(fault);
+        }
+        // The owner would hand the link over, and this cluster could not open.
+        if let Some(why) = leaderless_coordinator(cx).or(self.offsets.trouble.lasting(now).map(str::to_owned)) {
+            return Some(format!("its groups or transactional ids cannot be stored here ({why})"));
         }
         let Some(cut) = &self.cut else { return Some("it is incomplete: no cut has been stored yet".to_owned()) };
         if let Some(topic) = self.left_out(cx.image, cut).first() {

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::testing::{Cluster, id};
 use crate::context::partitions_of;
+use crate::imports::partition_of;
 use crate::{Coordinator, Gate, Record};
 
 /// A record of a transaction, or its commit marker.
@@ -75,6 +76,8 @@ pub(super) struct Site {
     pub(super) is_short_of_room: bool,
     pub(super) is_owner_open: bool,
     pub(super) refuses_links: bool,
+    /// A partition of `__consumer_offsets` that cannot be written.
+    pub(super) unwritable: Option<u32>,
 }
 
 fn offsets_in(topics: &[TopicOffsets]) -> Vec<(TopicPartition, u64)> {
@@ -108,6 +111,7 @@ impl Site {
             is_short_of_room: false,
             is_owner_open: false,
             refuses_links: false,
+            unwritable: None,
         }
     }
 
@@ -242,7 +246,14 @@ impl Site {
             _ if self.state().is_some_and(LinkState::owns) => {
                 return Err(ApiError::new(ErrorCode::WrongLinkState, "it owns"));
             }
-            Request::ImportOffsets(import) => self.groups = import.groups,
+            Request::ImportOffsets(import) => {
+                if self.unwritable.is_some_and(|partition| import.partitions.contains(&partition)) {
+                    return Err(ApiError::new(ErrorCode::CoordinatorLoading, "it is loading"));
+                }
+                let count = self.cluster.image.topics.by_name(OFFSETS_TOPIC).unwrap().partitions.len();
+                self.groups.retain(|old| !import.partitions.contains(&(partition_of(&old.group, count) as u32)));
+                self.groups.extend(import.groups);
+            }
             Request::ImportTransactions(import) => self.transactional_ids = import.ids,
         }
         Ok(response)

@@ -2,7 +2,7 @@
 
 use protocol::error::ErrorCode;
 use protocol::ids::TopicPartition;
-use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning};
+use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping};
 use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::record::{Fact, TopicLinked, TopicUndeleted};
 use protocol::rpc::pb::links::v1::SwitchKind::{Cancel, Failover, Reopen, Resync, Switchover};
@@ -12,6 +12,7 @@ use super::site::Entry;
 use super::world::{World, orders, terms};
 use crate::Gate;
 use crate::catalog::testing::id;
+use crate::imports::partition_of;
 
 fn bound(ms: u64) -> Terms {
     Terms { max_lag_ms: Some(ms), ..terms() }
@@ -296,6 +297,63 @@ fn an_offline_partition_takes_no_writes_until_it_has_followed_the_failover() {
     world.run_until(1_000, |world| world.takes_writes(1));
     assert_whole(&world);
     assert_eq!(world.last_switch(1).rewound_records, world.sites[1].set_aside);
+}
+
+#[test]
+fn a_failover_goes_on_without_a_coordinator_that_has_the_offsets_of_the_cut() {
+    let mut world = torn(&terms());
+    world.run(1_500);
+    world.sites[1].unwritable = Some(0);
+    world.switch(1, Failover).unwrap();
+    world.run_until(2_000, |world| world.takes_writes(1));
+    assert_whole(&world);
+    let report = world.last_switch(1);
+    assert!(report.is_atomic && !report.warnings.iter().any(|warning| warning.contains("offsets")), "{report:?}");
+}
+
+#[test]
+fn a_coordinator_without_groups_of_the_link_does_not_hold_up_the_others_on_its_broker() {
+    let mut world = World::new();
+    world.sites[1].cluster.grow(id(50), 2);
+    world.sites[1].unwritable = Some(1 - partition_of("shop.billing", 2) as u32);
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    (world.is_cut, world.is_producing) = (true, false);
+    world.restart(1);
+    world.switch(1, Failover).unwrap();
+    world.run_until(2_000, |world| world.takes_writes(1));
+    assert_whole(&world);
+}
+
+#[test]
+fn a_switch_waits_for_a_coordinator_with_older_offsets_unless_the_operator_gives_up_atomicity() {
+    for gives_up in [false, true] {
+        let mut world = World::linked(&terms());
+        world.sites[1].unwritable = Some(0);
+        world.run(7_000);
+        assert!(world.switch(1, Switchover).unwrap_err().message.contains("cannot be stored here"));
+        (world.is_cut, world.is_producing) = (true, false);
+        world.switch(1, Failover).unwrap();
+        world.run(10_000);
+        let keep_all =
+            |dry_run| SwitchLinkRequest { kind: Failover.into(), keep_all: true, dry_run, ..Default::default() };
+        let names_the_group = |text: &String| text.contains("group shop.billing");
+        assert!(world.switch_with(1, keep_all(true)).unwrap().warnings.iter().any(names_the_group));
+        world.run(100);
+        assert_eq!(world.sites[1].state(), Some(Stopping));
+        assert!(world.describe(1).problems.iter().any(|problem| names_the_group(&problem.cure)));
+        if gives_up {
+            world.switch_with(1, keep_all(false)).unwrap();
+        } else {
+            world.sites[1].unwritable = None;
+        }
+        world.run_until(500, |world| world.takes_writes(1));
+        let report = world.last_switch(1);
+        assert_eq!((report.is_atomic, report.warnings.iter().any(names_the_group)), (!gives_up, gives_up));
+        if !gives_up {
+            assert_whole(&world);
+        }
+    }
 }
 
 #[test]
