@@ -1,6 +1,7 @@
 //! Two coordinators with modelled brokers, 150 ms apart. Site 0 begins as the source, and site 1 as the mirror.
 
 mod copying;
+mod golden;
 mod site;
 mod storing;
 mod switching;

@@ -16,7 +16,7 @@ use crate::stored::{CutTopic, Head, StoredCut};
 use crate::survey::Log;
 use crate::{Effect, Now, Record};
 
-fn link() -> LinkId {
+pub(super) fn link() -> LinkId {
     LinkId(id(9).0)
 }
 
@@ -25,7 +25,7 @@ fn cut(number: u64, topics: &[(u8, Vec<u64>)]) -> StoredCut {
     StoredCut { head: Head { id: number, ..Head::default() }, topics, ..StoredCut::default() }
 }
 
-fn appends(out: &mut Out) -> Vec<Vec<Record>> {
+pub(super) fn appends(out: &mut Out) -> Vec<Vec<Record>> {
     let records = |effect| match effect {
         Effect::Append(records) => records,
         other => panic!("{other:?}"),
@@ -33,14 +33,14 @@ fn appends(out: &mut Out) -> Vec<Vec<Record>> {
     out.take().into_iter().map(records).collect()
 }
 
-fn written(store: &mut Store, cut: &mut StoredCut) -> Vec<Record> {
+pub(super) fn written(store: &mut Store, cut: &mut StoredCut) -> Vec<Record> {
     let mut out = Out::new(0);
     store.write_cut(&mut out, link(), cut);
     appends(&mut out).concat()
 }
 
 /// The store and the cut of a new coordinator, and what it appends to tidy up.
-fn loaded(log: &[Record]) -> (Store, Option<StoredCut>, Vec<Record>) {
+pub(super) fn loaded(log: &[Record]) -> (Store, Option<StoredCut>, Vec<Record>) {
     let (mut store, mut out) = (Store::default(), Out::new(0));
     log.iter().for_each(|record| store.replay(record).unwrap());
     let cut = store.load_cut(&mut out, link());

@@ -1,0 +1,154 @@
+//! The bytes of every kind of record in `__links`, with every field set. Logs have them, so a change here needs a new format.
+
+use bytes::Bytes;
+use prost::Message;
+use protocol::ids::LinkId;
+use protocol::rpc::pb::cuts::v1::CommittedOffset;
+use protocol::rpc::pb::links::v1::{PartitionOutcome, SwitchKind, SwitchReport};
+use std::fmt::Debug;
+
+use super::storing::{appends, link, loaded, written};
+use crate::Record;
+use crate::catalog::testing::id;
+use crate::context::Out;
+use crate::store::{Kind, Store, key};
+use crate::stored::{CutTopic, Head, Loss, Memo, Recopy, Starts, StoredCut, Switch};
+
+/// Reads hexadecimal bytes. `L` stands for the link's id, and `T` for a topic's.
+fn bytes(text: &str) -> Bytes {
+    let digits = text.replace('L', &"09".repeat(16)).replace('T', &"01".repeat(16)).replace(' ', "");
+    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
+}
+
+fn record(key: &str, value: &str) -> Record {
+    Record { key: bytes(key), value: Some(bytes(value)) }
+}
+
+/// Checks that a message is written as this record, and read from it.
+#[track_caller]
+fn check<M: Message + Default + PartialEq + Debug>(key: Bytes, message: M, golden: Record) {
+    let (mut store, mut out) = (Store::default(), Out::new(0));
+    store.replay(&golden).unwrap();
+    assert_eq!(store.get::<M>(&key).as_ref(), Some(&message));
+    Store::default().put(&mut out, key, &message);
+    assert_eq!(appends(&mut out).concat(), [golden]);
+}
+
+#[test]
+fn a_memo() {
+    let memo = Memo {
+        is_synced: true,
+        fence_ms: 300,
+        is_fence_sure: true,
+        forgotten_turn: 2,
+        turn: 3,
+        confirmed_wall: 4,
+        losses: vec![Loss { topic_id: bytes("T"), wall: 5, message: "m".to_owned() }],
+        recopies: vec![Recopy { topic_id: bytes("T"), partition: 6, number: 7 }],
+        disputed_turn: 8,
+    };
+    let value = "01 0801 10ac02 1801 2002 2803 3004 3a17 0a10T 1005 1a016d 4216 0a10T 1006 1807 4808";
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", value));
+}
+
+#[test]
+fn a_switch() {
+    let outcome = PartitionOutcome {
+        topic: "t".to_owned(),
+        partition: 1,
+        end: 2,
+        lost_records: 3,
+        rewound_records: 4,
+        aborted_transactions: 5,
+        is_waiting: true,
+        is_incomplete: true,
+    };
+    let report = SwitchReport {
+        id: 0x0102,
+        kind: SwitchKind::Failover.into(),
+        turn: 3,
+        step: "s".to_owned(),
+        has_ended: true,
+        failure: "f".to_owned(),
+        began_ms: 4,
+        took_ms: 5,
+        rpo_ms: Some(6),
+        is_atomic: true,
+        partitions: 7,
+        groups: 8,
+        lost_records: 9,
+        rewound_records: 10,
+        aborted_transactions: 11,
+        outcomes: vec![outcome],
+        warnings: vec!["w".to_owned()],
+    };
+    let switch = Switch { report, keeps_all: true, uses_cut: true, is_planned: true, is_giving: true, handed_step: 12 };
+    let value = "01 0a3f 090201000000000000 1002 1803 220173 2801 320166 3804 4005 4806 5001 5807 6008 6809 700a 780b \
+                 820111 0a0174 1001 1802 2003 2804 3005 3801 4001 8a010177 \
+                 1001 1801 2001 2801 300c";
+    check(key(Kind::Switch, link(), &[]), switch, record("02 L", value));
+}
+
+#[test]
+fn log_starts() {
+    let starts = Starts { wall: 1, offsets: vec![0, 300] };
+    check(key(Kind::Starts, link(), &[1; 16]), starts, record("05 L T", "01 0801 120300ac02"));
+}
+
+#[test]
+fn deleted_links() {
+    let golden = record(&format!("06 {}", "00".repeat(16)), "01 0a10L");
+    let (mut store, mut out) = (Store::default(), Out::new(0));
+    store.replay(&golden).unwrap();
+    assert!(store.was_deleted(link()) && !store.was_deleted(LinkId(id(8).0)));
+    Store::default().note_deleted(&mut out, link());
+    assert_eq!(appends(&mut out).concat(), [golden]);
+}
+
+#[test]
+fn the_record_that_changes_nothing() {
+    assert_eq!(Store::nothing(), Record { key: bytes("00"), value: None });
+}
+
+#[test]
+fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
+    let offset =
+        CommittedOffset { topic_id: bytes("T"), partition: 1, offset: 2, leader_epoch: 3, metadata: "m".to_owned() };
+    let head = Head {
+        generation: 1,
+        id: 0x0102,
+        is_atomic: true,
+        is_last: true,
+        asked_wall: 4,
+        topics: vec!["*".to_owned()],
+        excluded_topics: vec!["e".to_owned()],
+        incomplete: vec![bytes("T")],
+    };
+    let mut cut = StoredCut {
+        head,
+        topics: [(id(1), CutTopic { ends: vec![5, 300], rewinds: 6 })].into(),
+        groups: [("a".to_owned(), vec![offset])].into(),
+        transactional_ids: [("b".to_owned(), bytes("07"))].into(),
+        deleted: [id(1)].into(),
+    };
+    let head = |generation: &str| {
+        record("03 L", &format!("01 08{generation} 110201000000000000 1801 2001 2804 32012a 3a0165 4210T"))
+    };
+    let golden = [
+        record("04 L 64 T 00000000 0000000000000001", "01 3a10T"),
+        record("04 L 67 61 00000000 0000000000000001", "01 2a20 0a0161 121b 0a10T 1001 1802 2003 2a016d"),
+        record("04 L 74 T 00000000 0000000000000001", "01 1210T 1a0305ac02 2006"),
+        record("04 L 78 62 00000000 0000000000000001", "01 3206 0a0162 120107"),
+        head("01"),
+    ];
+    let mut store = Store::default();
+    assert_eq!(written(&mut store, &mut cut), golden);
+    assert_eq!(loaded(&golden).1.as_ref(), Some(&cut));
+
+    cut.transactional_ids.clear();
+    let removal = record("04 L 78 62 00000000 0000000000000002", "01 0801");
+    let tombstone = |of: &Record| Record { key: of.key.clone(), value: None };
+    let changes = [removal.clone(), head("02"), tombstone(&golden[3]), tombstone(&removal)];
+    assert_eq!(written(&mut store, &mut cut), changes);
+    assert_eq!(loaded(&[&golden[..], &changes[..2]].concat()).1, Some(cut));
+}
