@@ -122,12 +122,9 @@ pub(crate) struct Head {
     pub(crate) topics: Vec<String>,
     #[prost(string, repeated, tag = "7")]
     pub(crate) excluded_topics: Vec<String>,
-    /// Ids of topics that existed, and that the cut leaves out.
-    #[prost(bytes = "bytes", repeated, tag = "8")]
-    pub(crate) incomplete: Vec<Bytes>,
 }
 
-/// A piece of a cut: some partitions of a topic, some offsets of a group, a transactional id, or a deleted topic.
+/// A piece of a cut: some partitions of a topic, some offsets of a group, a transactional id, or a topic that it lacks.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Part {
     /// The cuts from this generation on do not have this piece.
@@ -145,6 +142,8 @@ pub(crate) struct Part {
     pub(crate) transactional_id: Option<TransactionalId>,
     #[prost(bytes = "bytes", tag = "7")]
     pub(crate) deleted_topic: Bytes,
+    #[prost(bytes = "bytes", tag = "8")]
+    pub(crate) incomplete_topic: Bytes,
 }
 
 /// A topic in a stored cut.
@@ -163,6 +162,8 @@ pub(crate) struct StoredCut {
     pub(crate) topics: BTreeMap<TopicId, CutTopic>,
     pub(crate) groups: BTreeMap<String, Vec<CommittedOffset>>,
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
+    /// Topics that existed, and that the cut leaves out.
+    pub(crate) incomplete: BTreeSet<TopicId>,
     /// Topics that were deleted. One that is restored has records from before the cut, unlike a new one.
     pub(crate) deleted: BTreeSet<TopicId>,
 }
@@ -181,8 +182,7 @@ impl StoredCut {
 
     /// Whether a topic is known to be older than the cut.
     pub(crate) fn knows(&self, topic: TopicId) -> bool {
-        let is_left_out = || self.head.incomplete.iter().any(|id| id[..] == topic.0.as_bytes()[..]);
-        self.topics.contains_key(&topic) || self.deleted.contains(&topic) || is_left_out()
+        self.topics.contains_key(&topic) || self.deleted.contains(&topic) || self.incomplete.contains(&topic)
     }
 
     pub(crate) fn end(&self, at: TopicPartition) -> Option<u64> {
@@ -191,7 +191,7 @@ impl StoredCut {
 
     /// Whether it has none of the topics that there are, so that its age says nothing about a loss.
     pub(crate) fn is_hollow(&self) -> bool {
-        self.topics.is_empty() && !self.head.incomplete.is_empty()
+        self.topics.is_empty() && !self.incomplete.is_empty()
     }
 
     pub(crate) fn ends(&self) -> BTreeMap<TopicId, Vec<u64>> {
@@ -219,6 +219,12 @@ impl StoredCut {
             let transactional_id = Some(TransactionalId { id: id.clone(), record_value: value.clone() });
             parts.insert(name(b'x', id.as_bytes(), 0), Part { transactional_id, ..Part::default() });
         }
+        for id in &self.incomplete {
+            parts.insert(
+                name(b'i', id.0.as_bytes(), 0),
+                Part { incomplete_topic: topic_id_bytes(*id), ..Part::default() },
+            );
+        }
         for id in &self.deleted {
             parts
                 .insert(name(b'd', id.0.as_bytes(), 0), Part { deleted_topic: topic_id_bytes(*id), ..Part::default() });
@@ -229,8 +235,9 @@ impl StoredCut {
     /// Puts pieces together that come in the order of their names.
     pub(crate) fn of_parts(head: Head, parts: impl Iterator<Item = Part>) -> Self {
         let mut cut = Self { head, ..Self::default() };
+        let id_in = |field: &Bytes| if field.is_empty() { None } else { topic_id(field).ok() };
         for part in parts {
-            if let Ok(id) = topic_id(&part.topic_id) {
+            if let Some(id) = id_in(&part.topic_id) {
                 let topic = cut.topics.entry(id).or_default();
                 topic.ends.extend(part.ends);
                 topic.rewinds = part.rewinds;
@@ -238,9 +245,8 @@ impl StoredCut {
             if let Some(group) = part.group {
                 cut.groups.entry(group.group).or_default().extend(group.offsets);
             }
-            if !part.deleted_topic.is_empty() {
-                cut.deleted.extend(topic_id(&part.deleted_topic).ok());
-            }
+            cut.incomplete.extend(id_in(&part.incomplete_topic));
+            cut.deleted.extend(id_in(&part.deleted_topic));
             cut.transactional_ids.extend(part.transactional_id.map(|id| (id.id, id.record_value)));
         }
         cut

@@ -3,7 +3,6 @@
 //! Invariant: a topic is in the stored cut only if all its partitions have the source's records up to the cut, and have not been
 //! rewound since. Every other topic that existed then is named, as left out or as deleted.
 
-use bytes::Bytes;
 use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{LinkState, Terms};
@@ -102,6 +101,7 @@ pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&Topic
         topics: cut.topics.iter().filter(|(id, _)| has(id)).map(topic).collect(),
         groups: cut.groups.clone(),
         transactional_ids: cut.transactional_ids.clone(),
+        incomplete: cut.topics.keys().filter(|id| !has(id)).copied().collect(),
         deleted: cut.deleted.iter().filter(|id| !cut.topics.contains_key(*id)).copied().collect(),
     }
 }
@@ -164,7 +164,7 @@ impl Run {
 
     /// Whether the mirror could take over without losing anything.
     pub(super) fn has_everything(&self) -> bool {
-        let is_whole = |cut: &StoredCut| cut.head.is_last && cut.head.incomplete.is_empty();
+        let is_whole = |cut: &StoredCut| cut.head.is_last && cut.incomplete.is_empty();
         self.cut.as_ref().is_some_and(is_whole) && self.mirror.is_catalog_applied
     }
 
@@ -180,7 +180,8 @@ impl Run {
             topic_id: topic_id_bytes(*id),
             partitions: (0..).zip(&topic.ends).map(end).collect(),
         });
-        let left_out = cut.head.incomplete.iter().map(|id| TopicEnds { topic_id: id.clone(), partitions: Vec::new() });
+        let left_out =
+            cut.incomplete.iter().map(|id| TopicEnds { topic_id: topic_id_bytes(*id), partitions: Vec::new() });
         let topics = complete.chain(left_out).collect();
         Some(Cut { id: cut.head.id, is_atomic: cut.head.is_atomic, topics, ..Cut::default() })
     }
@@ -227,7 +228,7 @@ impl Run {
         let void: Vec<_> = cut.topics.iter().filter(|(id, topic)| is_void(id, topic)).map(|(id, _)| *id).collect();
         for topic in &void {
             cut.topics.remove(topic);
-            cut.head.incomplete.push(topic_id_bytes(*topic));
+            cut.incomplete.insert(*topic);
             self.mirror.current_at.remove(topic);
         }
         if !void.is_empty() {
@@ -335,7 +336,7 @@ impl Run {
         }
     }
 
-    /// Names the topics that a cut leaves out, and keeps offsets that it does not speak of. A lost permission looks like a deletion.
+    /// Names the topics here that the source has left out of a cut, and keeps offsets that it does not speak of. A lost permission looks like a deletion.
     fn keep_the_absent(&self, cx: &Cx, reached: &Pending, cut: &mut StoredCut) {
         let (image, link) = (cx.image, cx.link);
         let listed: BTreeSet<&[u8]> =
@@ -345,18 +346,18 @@ impl Run {
             was_there || !listed.contains(&id.0.as_bytes()[..])
         };
         let absent = topics_of(image, link.id).map(|topic| topic.id).filter(|id| !reached.topics.contains_key(id));
-        let absent: BTreeSet<Bytes> = absent.filter(|id| is_old(*id)).map(topic_id_bytes).collect();
-        let behind = reached.topics.keys().filter(|id| !cut.topics.contains_key(*id)).map(|id| topic_id_bytes(*id));
-        cut.head.incomplete = behind.chain(absent.iter().cloned()).collect();
+        let absent: BTreeSet<TopicId> = absent.filter(|id| is_old(*id)).collect();
+        cut.incomplete.extend(&absent);
+        let is_absent = |offset: &CommittedOffset| topic_id(&offset.topic_id).is_ok_and(|id| absent.contains(&id));
         for (group, old) in
             self.cut.iter().flat_map(|old| &old.groups).filter(|(group, _)| link.terms.groups.matches(group))
         {
             // Kafka does not tell a deleted group from a hidden one.
             let is_hidden = is_kafka(link) && !reached.groups.contains_key(group);
-            let is_kept = |offset: &&CommittedOffset| is_hidden || absent.contains(&offset.topic_id);
+            let is_kept = |offset: &&CommittedOffset| is_hidden || is_absent(offset);
             if old.iter().any(|offset| is_kept(&offset)) {
                 let offsets = cut.groups.entry(group.clone()).or_default();
-                offsets.retain(|offset| !absent.contains(&offset.topic_id));
+                offsets.retain(|offset| !is_absent(offset));
                 offsets.extend(old.iter().filter(is_kept).cloned());
                 pending::sort(offsets);
             }

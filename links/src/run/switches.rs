@@ -3,12 +3,11 @@
 //! A switch is an order in the log. It is written before the link's state changes, and `steering` moves the state to where the order
 //! wants it, or back if the order has ended with a failure.
 
-use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicId;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use protocol::rpc::pb::links::v1::{
     CopyState, PartitionOutcome, SwitchKind, SwitchLinkRequest, SwitchLinkResponse, SwitchReport,
@@ -234,15 +233,16 @@ impl Run {
 
     /// The names of the topics that a cut leaves out.
     pub(super) fn left_out(&self, image: &MetadataImage, cut: &StoredCut) -> Vec<String> {
-        let name = |id: &Bytes| {
-            let here = topic_id(id).ok().and_then(|id| image.topics.get(id)).filter(|topic| topic.is_live());
-            let there = || self.mirror.catalog.as_ref()?.topics.iter().find(|topic| topic.topic_id == *id);
+        let listed =
+            self.mirror.catalog.iter().filter(|_| !cut.incomplete.is_empty()).flat_map(|catalog| &catalog.topics);
+        let there: BTreeMap<&[u8], &String> = listed.map(|topic| (&topic.topic_id[..], &topic.name)).collect();
+        let name = |id: &TopicId| {
+            let here = image.topics.get(*id).filter(|topic| topic.is_live());
             // One that is in neither place has been deleted.
-            here.map(|topic| topic.name.clone()).or_else(|| Some(there()?.name.clone()))
+            here.map(|topic| &topic.name).or_else(|| there.get(&id.0.as_bytes()[..]).copied()).cloned()
         };
-        let restored = cut.deleted.iter().filter(|id| image.links.of_topic(**id).is_some());
-        let restored = restored.map(|id| topic_id_bytes(*id)).filter(|id| !cut.head.incomplete.contains(id));
-        cut.head.incomplete.iter().cloned().chain(restored).filter_map(|id| name(&id)).collect()
+        let restored = cut.deleted.difference(&cut.incomplete).filter(|id| image.links.of_topic(**id).is_some());
+        cut.incomplete.iter().chain(restored).filter_map(name).collect()
     }
 
     /// Why a mirror cannot take the link over without a long pause or a loss.

@@ -122,21 +122,22 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
         asked_wall: 4,
         topics: vec!["*".to_owned()],
         excluded_topics: vec!["e".to_owned()],
-        incomplete: vec![bytes("T")],
     };
     let mut cut = StoredCut {
         head,
         topics: [(id(1), CutTopic { ends: vec![5, 300], rewinds: 6 })].into(),
         groups: [("a".to_owned(), vec![offset])].into(),
         transactional_ids: [("b".to_owned(), bytes("07"))].into(),
+        incomplete: [id(1)].into(),
         deleted: [id(1)].into(),
     };
     let head = |generation: &str| {
-        record("03 L", &format!("01 08{generation} 110201000000000000 1801 2001 2804 32012a 3a0165 4210T"))
+        record("03 L", &format!("01 08{generation} 110201000000000000 1801 2001 2804 32012a 3a0165"))
     };
     let golden = [
         record("04 L 64 T 00000000 0000000000000001", "01 3a10T"),
         record("04 L 67 61 00000000 0000000000000001", "01 2a20 0a0161 121b 0a10T 1001 1802 2003 2a016d"),
+        record("04 L 69 T 00000000 0000000000000001", "01 4210T"),
         record("04 L 74 T 00000000 0000000000000001", "01 1210T 1a0305ac02 2006"),
         record("04 L 78 62 00000000 0000000000000001", "01 3206 0a0162 120107"),
         head("01"),
@@ -148,7 +149,7 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
     cut.transactional_ids.clear();
     let removal = record("04 L 78 62 00000000 0000000000000002", "01 0801");
     let tombstone = |of: &Record| Record { key: of.key.clone(), value: None };
-    let changes = [removal.clone(), head("02"), tombstone(&golden[3]), tombstone(&removal)];
+    let changes = [removal.clone(), head("02"), tombstone(&golden[4]), tombstone(&removal)];
     assert_eq!(written(&mut store, &mut cut), changes);
     assert_eq!(loaded(&[&golden[..], &changes[..2]].concat()).1, Some(cut));
 }

@@ -1,10 +1,11 @@
 //! The records of `__links`, and the cuts that wait to be stored.
 
 use bytes::Bytes;
-use protocol::ids::LinkId;
+use protocol::ids::{LinkId, TopicId};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, PartitionEnd, TopicEnds};
 use protocol::rpc::pb::links::v1::{CopyState, PartitionSurvey};
+use uuid::Uuid;
 
 use super::world::terms;
 use crate::catalog::testing::id;
@@ -97,6 +98,18 @@ fn a_large_cut_is_appended_in_parts() {
         |batch: &Vec<Record>| batch.iter().filter_map(|record| record.value.as_ref()).map(Bytes::len).sum::<usize>();
     assert!(batches.len() > 3 && batches.iter().all(|batch| bytes(batch) < 2 * APPEND_BYTES));
     assert_eq!(loaded(&batches.concat()).1, Some(large));
+}
+
+#[test]
+fn topics_that_stay_left_out_are_not_written_again() {
+    let incomplete = (1..=50_000).map(|number| TopicId(Uuid::from_u128(number))).collect();
+    let (mut store, mut first) = (Store::default(), StoredCut { incomplete, ..cut(1, &[]) });
+    let mut log = written(&mut store, &mut first);
+    let mut second = StoredCut { head: Head { id: 2, ..Head::default() }, ..first };
+    let changes = written(&mut store, &mut second);
+    assert!(changes.len() == 1 && changes[0].value.as_ref().unwrap().len() < 100);
+    log.extend(changes);
+    assert!(loaded(&log).1 == Some(second));
 }
 
 #[test]
