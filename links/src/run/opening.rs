@@ -153,7 +153,9 @@ impl Run {
                     let goes_back = is_cut && !aim.keeps_all && found.end < found.high_watermark;
                     outcome.end = if goes_back { found.end } else { found.high_watermark };
                     outcome.rewound_records = found.high_watermark - outcome.end;
-                    outcome.lost_records = self.source_end(at).saturating_sub(found.high_watermark);
+                    let source_end =
+                        log.and_then(|log| log.copy.peer_high_watermark).unwrap_or(0).max(self.source_end(at));
+                    outcome.lost_records = source_end.saturating_sub(found.high_watermark);
                     outcome.aborted_transactions = u32::try_from(found.open_producers.len()).unwrap_or(u32::MAX);
                     plan.rewinds.extend(goes_back.then_some((at, RewindTo::End(found.end))));
                     plan.ends.insert(at, outcome.end);
