@@ -26,7 +26,7 @@ use crate::login::LoginState;
 use crate::muted::Muted;
 use crate::outgoing::Answer;
 use crate::produce::{self, Producing, Received};
-use crate::redirect::Redirect;
+use crate::redirect::{Redirect, is_turned_away, meets_draining};
 use crate::service::{Asked, Service};
 use crate::table::{self, Row, versions};
 use requests::Caller;
@@ -110,6 +110,32 @@ impl Client {
         let pieces = frame::response::<SaslAuthenticateRequest>(version, correlation_id, &response);
         Ok(Answer { is_last: !goes_on, ..pieces.into() })
     }
+
+    /// Tries a request again that would begin a transaction while its link drains, until the client can be sent to the new owner.
+    /// After a refusal that names no leader, franz-go waits up to 5 s, and other clients back off.
+    async fn outlast_draining(
+        &self,
+        caller: &Caller,
+        header: &RequestHeader,
+        (request, received): (ProduceRequest, Received),
+        mut producing: Producing,
+    ) -> Result<Producing, Closed> {
+        let Service { context, transactions, .. } = &self.service;
+        let until = Instant::now() + Duration::from_millis(limits::DRAINING_HOLD_MS);
+        let response = loop {
+            let response = producing.into_response().await?;
+            if !is_turned_away(&response) || Instant::now() >= until {
+                break response;
+            }
+            sleep(Duration::from_millis(limits::DRAINING_RETRY_MS)).await;
+            if let Some(response) = self.redirect.produce(&self.service, caller, &request).await {
+                break response;
+            }
+            producing =
+                produce::begin(context, transactions, caller, &self.slots, header, request.clone(), received).await?;
+        };
+        produce::refused(context, &self.slots, header, &request, response).await
+    }
 }
 
 impl Requests for Client {
@@ -150,8 +176,12 @@ impl Requests for Client {
         let busy_ms = quotas.debt(&image, &caller, QuotaKind::RequestTime);
         let delay_ms = quotas.charge(&image, &caller, QuotaKind::BytesIn, request_bytes as f64).max(busy_ms);
         let received = Received { bytes: request_bytes, delay_ms };
+        let again = meets_draining(&image, &caller, &request).then(|| request.clone());
         let beginning = pin!(produce::begin(context, transactions, &caller, &self.slots, &header, request, received));
-        let producing = quotas.timed(&image, &caller, beginning).await.0?;
+        let mut producing = quotas.timed(&image, &caller, beginning).await.0?;
+        if let Some(request) = again {
+            producing = Box::pin(self.outlast_draining(&caller, &header, (request, received), producing)).await?;
+        }
         self.muted.delay(delay_ms);
         // Count this as an answered request: some clients send only produce requests on their connection to a leader.
         self.peer.answered();

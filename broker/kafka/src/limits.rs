@@ -52,6 +52,12 @@ pub const RECONNECT_LINGER_MS: u64 = 5_000;
 /// Time from the first redirect on a connection until it is told to close, ms; the spread above comes on top. librdkafka
 /// goes back to its bootstrap servers if it loses its connections before it has read where the owner is.
 pub const REDIRECTED_CLOSE_MS: u64 = 300;
+/// How long a produce request that would begin a transaction is tried again while its link drains, ms. With the time for
+/// which it is held afterwards, that stays below the 10 s that clients wait at least.
+pub const DRAINING_HOLD_MS: u64 = 3_000;
+/// Pause between those attempts, ms. The coordinator lets most of them wait, so this only bridges the time until this
+/// broker has the same image.
+pub const DRAINING_RETRY_MS: u64 = 20;
 /// Time after which a librdkafka producer that may be waiting for a fenced coordinator is woken, ms. It looks a
 /// coordinator up at most once a second, and ignores an earlier reason to do so.
 pub const STRANDED_WAIT_MS: u64 = 1_100;

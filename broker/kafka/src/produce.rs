@@ -69,6 +69,11 @@ pub(crate) struct Producing {
 }
 
 impl Producing {
+    /// Waits for the results of all batches, and gives its slots and its part of the budget back.
+    pub(crate) async fn into_response(self) -> Result<ProduceResponse, Closed> {
+        self.response.await.map_err(|_| Closed::Stopping)
+    }
+
     /// Waits for the results of all batches. With acks=0, a refused batch is an error that closes the connection, since
     /// the client has no other way to learn of it.
     pub(crate) async fn answer(self) -> Result<Answer, Closed> {

@@ -9,12 +9,13 @@ mod responses;
 
 use access::ResourceType;
 use bytes::Bytes;
+use kafka::error::KafkaError;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::*;
 use parking_lot::Mutex;
 use protocol::ids::{LinkId, TopicId};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::Link;
+use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -162,6 +163,20 @@ impl Redirect {
     }
 }
 
+/// Whether a produce request belongs to a transaction, and is for a link that begins none.
+pub(crate) fn meets_draining(image: &MetadataImage, caller: &Caller, request: &ProduceRequest) -> bool {
+    let is_draining = |data: &TopicProduceData| {
+        link_of_topic(image, caller, &data.name, data.topic_id).is_some_and(|link| link.state == LinkState::Draining)
+    };
+    !image.links.is_empty() && request.transactional_id.is_some() && request.topic_data.iter().any(is_draining)
+}
+
+/// Whether every batch got the error of a transaction that is not confirmed. None of them was appended then.
+pub(crate) fn is_turned_away(response: &ProduceResponse) -> bool {
+    let mut batches = response.responses.iter().flat_map(|topic| &topic.partition_responses).peekable();
+    batches.peek().is_some() && batches.all(|batch| batch.error_code == KafkaError::NotEnoughReplicas.code())
+}
+
 /// What a request names, if it is of a kind that links affect.
 fn subject(key: i16, frame: &Bytes) -> Result<Option<(RequestHeader, Use, Subject)>, Closed> {
     macro_rules! by_key {
@@ -218,4 +233,26 @@ fn link_of_topic<'i>(image: &'i MetadataImage, caller: &Caller, name: &str, id: 
         None => image.links.iter().find(|link| link.terms.selects_topic(name)),
     };
     link.filter(|_| caller.may_see(image, ResourceType::Topic, topic.map_or(name, |topic| &topic.name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_tried_again_only_if_none_of_its_batches_can_have_been_appended() {
+        let is_tried_again = |errors: &[KafkaError]| {
+            let batch =
+                |error: &KafkaError| PartitionProduceResponse { error_code: error.code(), ..Default::default() };
+            let topic =
+                TopicProduceResponse { partition_responses: errors.iter().map(batch).collect(), ..Default::default() };
+            is_turned_away(&ProduceResponse { responses: vec![topic], ..Default::default() })
+        };
+        let unconfirmed = KafkaError::NotEnoughReplicas;
+        assert!(is_tried_again(&[unconfirmed, unconfirmed]));
+        for other in [KafkaError::None, KafkaError::RequestTimedOut, KafkaError::NotEnoughReplicasAfterAppend] {
+            assert!(!is_tried_again(&[unconfirmed, other]), "{other:?}");
+        }
+        assert!(!is_tried_again(&[]));
+    }
 }
