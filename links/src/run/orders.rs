@@ -11,6 +11,7 @@ use protocol::rpc::pb::link::v1::{InspectRequest, PeerResponse, SyncRequest, pee
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, AlterLinkResponse, CreateLinkResponse, DeleteLinkResponse};
 use protocol::rpc::pb::links::v1::{PatternList, coordinator_response::Response};
 
+use super::steering::added_users;
 use super::switches::wrong_state;
 use super::{Run, is_kafka};
 use crate::context::{Cx, Out, seconds, topics_of};
@@ -125,6 +126,10 @@ impl Run {
             is_paused: request.is_paused.unwrap_or(old.is_paused),
         })?;
         check_bound(link.peer_kind, &terms)?;
+        if let Some(users) = added_users(&link.terms, &terms).filter(|_| link.state.owns() && !is_kafka(link)) {
+            let why = "the link would replace their passwords there";
+            return Err(wrong_state(format!("add the users {users:?} to link {} at its mirror: {why}", link.name)));
+        }
         // Also to undo terms of the peer that this cluster has not been able to take.
         if terms != link.terms || self.newer_terms(link).is_some() {
             terms.revision = self.peer.end.as_ref().map_or(0, |theirs| theirs.terms.revision).max(terms.revision) + 1;

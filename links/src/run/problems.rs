@@ -107,6 +107,10 @@ impl Run {
         if link.state.copies() {
             self.of_copies(&mut list, image, now);
         }
+        if let Some(why) = self.refused_terms(link) {
+            let cure = "`seawall link alter {} --users ...` here gives both clusters this one's terms";
+            list.add("link-change-refused", false, why, cure);
+        }
         let lanes = [&self.record_lane, &self.partition_lane, &self.mirror.catalog_lane, &self.peer.prefix_lane];
         let imports = [&self.offsets.trouble, &self.transactional_ids.trouble];
         for why in lanes.iter().map(|lane| &lane.trouble).chain(imports).filter_map(|trouble| trouble.lasting(now)) {

@@ -12,6 +12,14 @@ use crate::context::{Cx, Moment, since_wall};
 use crate::limits::{HOLD_BACK_MS, ROOM_AGAIN_MS};
 use crate::store::Store;
 
+/// A pattern of the new terms that matches a user whom the old ones do not.
+pub(super) fn added_users<'a>(old: &Terms, new: &'a Terms) -> Option<&'a str> {
+    new.users.0.iter().map(String::as_str).find(|pattern| match pattern.strip_suffix('*') {
+        Some(prefix) => !old.users.match_all_with(prefix),
+        None => !old.users.matches(pattern),
+    })
+}
+
 impl Run {
     pub(super) fn steer(&mut self, cx: &mut Cx, store: &mut Store) {
         if !self.record_lane.is_idle(cx.image) {
@@ -144,7 +152,14 @@ impl Run {
         if holds_back != link.holds_back {
             return Some(Link { holds_back, ..link.clone() });
         }
-        self.newer_terms(link).map(|terms| Link { terms: terms.clone(), ..link.clone() })
+        let terms = self.newer_terms(link).filter(|_| self.refused_terms(link).is_none())?;
+        Some(Link { terms: terms.clone(), ..link.clone() })
+    }
+
+    /// Why a mirror does not take the peer's newer terms. With more users, the owner could set the password of anybody here.
+    pub(super) fn refused_terms(&self, link: &Link) -> Option<String> {
+        let users = added_users(&link.terms, self.newer_terms(link).filter(|_| !claims(link.state))?)?;
+        Some(format!("the other cluster has added the users {users:?}, which only the mirror may do"))
     }
 
     /// The peer's terms, if they win: by their revision, or on a tie because it is the owner.

@@ -264,7 +264,7 @@ impl Run {
         if let Some(why) = self.mirror.catalog_lane.trouble.lasting(now) {
             return Some(format!("it is incomplete: a change of the source cannot be made here ({why})"));
         }
-        if let Some(fault) = self.faults.first() {
+        if let Some(fault) = self.faults.first().or_else(|| self.refused_terms(link)) {
             return Some(fault);
         }
         // The owner would hand the link over, and this cluster could not open.

@@ -13,7 +13,7 @@ use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, PatternL
 
 use super::site::Entry;
 use super::world::{World, orders, terms};
-use crate::catalog::testing::id;
+use crate::catalog::testing::{id, patterns};
 use crate::inspect;
 
 fn delete(world: &mut World, site: usize, force: bool) -> Result<(), ErrorCode> {
@@ -101,6 +101,26 @@ fn a_mirror_is_deleted_only_by_force_and_takes_the_other_end_with_it() {
     assert_eq!(delete(&mut world, 1, true), Ok(()));
     assert_eq!(world.states(), [None, None]);
     assert_eq!(world.sites[1].coordinator.snapshot(None, usize::MAX).len(), 1, "only its id is remembered");
+}
+
+#[test]
+fn only_the_mirror_adds_users_to_a_link() {
+    let mut world = World::linked(&terms());
+    let users = Some(PatternList { patterns: vec!["shop*".to_owned()] });
+    let add = || AlterLinkRequest { users: users.clone(), ..Default::default() };
+    assert_eq!(world.alter(0, add()).unwrap_err().code, ErrorCode::WrongLinkState);
+
+    let mut theirs = world.sites[0].link().unwrap().clone();
+    (theirs.step, theirs.terms.revision, theirs.terms.users) = (theirs.step + 1, 9, patterns(&["*"]));
+    world.sites[0].cluster.apply(Fact::LinkSet(theirs));
+    world.run(3_000);
+    assert!(world.sites[1].link().unwrap().terms.users.0.is_empty() && has(&mut world, 1, "link-change-refused"));
+    assert_eq!(world.switch(1, SwitchKind::Switchover).unwrap_err().code, ErrorCode::WrongLinkState);
+
+    world.alter(1, add()).unwrap();
+    world.run(3_000);
+    assert!(world.sites.iter().all(|site| site.link().unwrap().terms.users == patterns(&["shop*"])));
+    world.assert_healthy();
 }
 
 #[test]
