@@ -10,7 +10,7 @@ use super::topics;
 use crate::limits::TOPIC_CHANGES_MAX;
 use protocol::ids::{BatchNo, Millis};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::Link;
+use protocol::metadata::links::{Link, Terms};
 use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
 use protocol::rpc::pb::link::v1::Catalog;
@@ -45,6 +45,15 @@ pub struct Follower {
     idle: Option<Idle>,
 }
 
+/// The link's terms without this cluster's own topics. The owner can widen the patterns to these, and must gain no rights on them.
+fn without_own_topics(image: &MetadataImage, link: &Link) -> Terms {
+    let mut terms = link.terms.clone();
+    let own = image.topics.iter().filter(|topic| topic.is_live() && image.links.of_topic(topic.id).is_none());
+    let matched = own.filter(|topic| link.terms.selects_topic(&topic.name));
+    terms.excluded_topics.0.extend(matched.map(|topic| topic.name.clone()));
+    terms
+}
+
 impl Follower {
     /// Compares the image with the owner's latest catalog. `now_ms` is from a monotonic clock. A link that does not copy changes nothing.
     pub fn follow(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog, now_ms: Millis) -> Followed {
@@ -67,7 +76,8 @@ impl Follower {
             changes.rotate_left(first);
             changes.truncate(TOPIC_CHANGES_MAX);
         }
-        let mut comparison = Comparison::new(image, &link.terms, catalog, &mut findings);
+        let terms = without_own_topics(image, link);
+        let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
         comparison.note_incomplete(link.peer_kind);
         let access = comparison.changes(&mut self.seen);
         changes.extend(access.into_iter().map(Change::MirrorAccess));

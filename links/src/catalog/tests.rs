@@ -124,6 +124,20 @@ fn a_local_topic_with_the_same_name_is_reported_and_never_touched() {
 }
 
 #[test]
+fn the_acls_of_a_local_topic_stay_as_they_are_although_the_patterns_match_it() {
+    let (mut source, mut mirror) = pair();
+    mirror.create(id(3), "shop.secret");
+    mirror.add_acls(&["allow bob read topic shop.secret"]);
+    source.add_acls(&[
+        "allow eve read topic shop.secret",
+        "allow eve read topic shop.*",
+        "allow eve read topic shop.orders",
+    ]);
+    assert_eq!(kinds(&mirror.follow(&source.catalog(), 0)), ["link-acl-skipped"]);
+    assert_acls(&mirror, &["allow bob read topic shop.secret", "allow eve read topic shop.orders"]);
+}
+
+#[test]
 fn what_this_cluster_does_not_accept_is_skipped_and_reported() {
     let (source, mut mirror) = pair();
     let mut catalog = pb::Catalog { hash: 0, ..source.catalog() };
