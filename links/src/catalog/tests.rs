@@ -108,6 +108,19 @@ fn a_topic_is_deleted_only_if_the_source_says_so_and_returns_when_it_is_restored
 }
 
 #[test]
+fn a_topic_that_a_former_owner_has_created_is_not_deleted_for_a_namesake() {
+    let (_, mut former) = pair();
+    let link = Link { turn: 2, ..former.link() };
+    let mut catalog =
+        pb::Catalog { topics: vec![listed(2, "shop.orders", &[("retention.ms", "1")])], ..pb::Catalog::default() };
+    let followed = former.follower.follow(&former.image, &link, &catalog, 0);
+    assert_eq!((followed.changes.len(), kinds(&followed)), (0, vec!["link-name-clash", "link-topic-missing"]));
+    catalog.deleted_topics.push(topic_id_bytes(id(1)));
+    let followed = former.follower.follow(&former.image, &link, &catalog, 0);
+    assert!(matches!(followed.changes[..], [Change::DeleteMirror(_)]), "the source has had it, and has deleted it");
+}
+
+#[test]
 fn a_local_topic_with_the_same_name_is_reported_and_never_touched() {
     let (mut source, mut mirror) = pair();
     source.create(id(2), "shop.stock");

@@ -1,6 +1,6 @@
 //! The difference between the topics of a catalog and those of the mirror.
 //!
-//! A mirror topic is deleted only if the source names its id as deleted, or has another topic under its name. Mere absence deletes
+//! A mirror topic is deleted only if the source names its id as deleted, or before any switch has another under its name. Mere absence deletes
 //! nothing, because a lost ACL looks the same. A topic outside the link is never touched.
 
 use super::configs::{self, Round};
@@ -99,6 +99,7 @@ pub(super) fn changes(
     findings: &mut Findings,
 ) -> Vec<Change> {
     let is_linked = |topic: &Topic| image.links.of_topic(topic.id).is_some_and(|own| own.id == link.id);
+    let deleted: BTreeSet<TopicId> = catalog.deleted_topics.iter().filter_map(|id| topic_id(id).ok()).collect();
     let (mut changes, mut replaced) = (Vec::new(), BTreeSet::new());
     for (id, topic) in usable(&link.terms, catalog, findings) {
         let namesake = image.topics.by_name(&topic.name).filter(|local| local.id != id);
@@ -108,13 +109,17 @@ pub(super) fn changes(
                 findings.add(Kind::Clash, &format!("topic {}", topic.name), what);
             }
             (_, Some(local)) => note_same_id(local, topic, findings),
+            // A former owner may have created its topic while it was cut off, and then has the only copy.
+            (Some(local), None) if link.turn > 1 && !deleted.contains(&local.id) => {
+                let what = "it is not copied, because the link has another topic of that name here, which the source may never have had";
+                findings.add(Kind::Clash, &format!("topic {}", topic.name), what);
+            }
             // It was created anew. The new one is mirrored once the name is free.
             (Some(local), None) => _ = replaced.insert(local.id),
             (None, None) => changes.extend(mirror(image, (id, topic), round, findings)),
         }
     }
     let listed: BTreeSet<TopicId> = catalog.topics.iter().filter_map(|topic| topic_id(&topic.topic_id).ok()).collect();
-    let deleted: BTreeSet<TopicId> = catalog.deleted_topics.iter().filter_map(|id| topic_id(id).ok()).collect();
     for local in image.links.topics_of(link.id).filter_map(|id| image.topics.get(id)) {
         if replaced.contains(&local.id) || (deleted.contains(&local.id) && !listed.contains(&local.id)) {
             changes.push(Change::DeleteMirror(DeleteMirror { topic_id: topic_id_bytes(local.id) }));
