@@ -8,7 +8,7 @@ use protocol::rpc::pb::links::v1::SwitchKind;
 
 use super::problems::first_of;
 use super::{Run, claims, is_kafka};
-use crate::context::{Cx, Moment, since_wall};
+use crate::context::{Cx, Moment, partitions_of, since_wall};
 use crate::limits::{HOLD_BACK_MS, ROOM_AGAIN_MS};
 use crate::store::Store;
 
@@ -25,7 +25,10 @@ impl Run {
         if !self.record_lane.is_idle(cx.image) {
             return;
         }
-        if self.peer.rejection.is_some() || self.peer.has_dismissed_us {
+        // Partitions that a failover has left waiting would otherwise take writes without their rewind.
+        let has_waiting =
+            || partitions_of(cx.image, cx.link.id).any(|(at, _)| cx.image.links.foreign_log(at).is_waiting);
+        if self.peer.rejection.is_some() || (self.peer.has_dismissed_us && !has_waiting()) {
             if self.record_lane.is_ready(cx) {
                 self.remove(cx, store);
             }

@@ -6,7 +6,8 @@ use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, St
 use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::record::{Fact, TopicLinked, TopicUndeleted};
 use protocol::rpc::pb::links::v1::SwitchKind::{Cancel, Failover, Reopen, Resync, Switchover};
-use protocol::rpc::pb::links::v1::{AlterLinkRequest, SwitchKind, SwitchLinkRequest};
+use protocol::rpc::pb::links::v1::coordinator_request::Request;
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, SwitchKind, SwitchLinkRequest};
 
 use super::site::Entry;
 use super::world::{World, orders, terms};
@@ -322,6 +323,23 @@ fn a_coordinator_without_groups_of_the_link_does_not_hold_up_the_others_on_its_b
     world.restart(1);
     world.switch(1, Failover).unwrap();
     world.run_until(2_000, |world| world.takes_writes(1));
+    assert_whole(&world);
+}
+
+#[test]
+fn a_link_that_the_old_owner_deletes_stays_until_its_partitions_have_followed_the_failover() {
+    let mut world = torn(&terms());
+    world.sites[1].offline.insert(orders(0));
+    world.switch(1, Failover).unwrap();
+    world.run_until(3_500, |world| world.sites[1].takes_writes(orders(1), world.now));
+    world.is_cut = false;
+    world.run_until(12_000, |world| world.sites[0].state() == Some(Fenced));
+    world.run(500);
+    world.ask(0, Request::Delete(DeleteLinkRequest { name: "dr".to_owned(), force: true })).unwrap();
+    world.run(2_000);
+    assert!(world.states() == [None, Some(Owning)] && !world.takes_writes(1));
+    world.sites[1].offline.clear();
+    world.run_until(2_000, |world| world.states() == [None, None]);
     assert_whole(&world);
 }
 
