@@ -195,3 +195,27 @@ fn the_links_topic_belongs_to_the_cluster_only_from_the_version_that_has_links()
     refuses(&old, &Fact::LinkSet(Link { step: 1, ..Link::default() }), "needs metadata.version 7");
     assert_eq!(in_state(&new, LinkState::Owning).links.topics_of(LINK).count(), 1, "no link selects it");
 }
+
+#[test]
+fn partitions_that_both_clusters_add_never_start_at_the_same_epoch() {
+    let added_to = |image: &MetadataImage| {
+        let assignment = Assignment {
+            replicas: vec![BrokerId(1)],
+            isr: vec![BrokerId(1)],
+            leader: Some(BrokerId(1)),
+            ..Assignment::default()
+        };
+        let added =
+            Fact::PartitionsCreated(PartitionsCreated { topic: AT.topic, first: 1, assignments: vec![assignment] });
+        applied(image, &[added])
+            .0
+            .topics
+            .partition(TopicPartition { partition: 1, ..AT })
+            .map(|added| added.leader_epoch)
+    };
+    let failed_over = in_state(&in_state(&mirror(), LinkState::Stopping), LinkState::Owning);
+    assert_eq!(
+        [added_to(&owner()), added_to(&failed_over)],
+        [0, 5 + LINK_EPOCH_GAP].map(|epoch| Some(LeaderEpoch(epoch)))
+    );
+}
