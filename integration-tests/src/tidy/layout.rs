@@ -4,7 +4,7 @@ use super::RustFile;
 use super::source::word_positions;
 
 /// Pure folders and files. The `mod.rs` or `lib.rs` of a folder, or the single file, has the attribute [`DENY`].
-pub const PURE: [&str; 14] = [
+pub const PURE: [&str; 17] = [
     "protocol/src/batch",
     "protocol/src/metadata",
     "protocol/src/timers.rs",
@@ -12,6 +12,9 @@ pub const PURE: [&str; 14] = [
     "log/src/retention.rs",
     "controller/src/decide",
     "broker/engine/src/partition/compaction_choice.rs",
+    "cuts/src",
+    "links/src",
+    "broker/mirror/src/planner",
     "broker/replica/src",
     "broker/membership/src/lifecycle/state.rs",
     "broker/engine/src/metadata/reconcile.rs",

@@ -19,11 +19,13 @@ pub mod workspace;
 use std::path::{Path, PathBuf};
 
 /// The top-level folders that hold the workspace's crates, in dependency order.
-pub const CRATES: [&str; 10] = [
+pub const CRATES: [&str; 12] = [
     "access",
     "protocol",
     "groups",
     "transactions",
+    "cuts",
+    "links",
     "log",
     "controller",
     "broker",
