@@ -70,16 +70,10 @@ pub fn code(error: &ApiError) -> KafkaError {
         Ours::LagBoundReached => KafkaError::NotEnoughReplicas,
         Ours::PeerUnreachable | Ours::PeerRefused => KafkaError::UnknownServerError,
         // Only nodes of the cluster get the others.
-        Ours::Internal
-        | Ours::StaleBrokerEpoch
-        | Ours::DuplicateBroker
-        | Ours::InvalidUpdateVersion
-        | Ours::NewLeaderElected
-        | Ours::SubscriptionReplaced
-        | Ours::UnknownFollower
-        | Ours::FeedDiverged
-        | Ours::VoterNotCaughtUp
-        | Ours::StaleBrokerView => KafkaError::UnknownServerError,
+        Ours::Internal | Ours::StaleBrokerEpoch | Ours::DuplicateBroker => KafkaError::UnknownServerError,
+        Ours::InvalidUpdateVersion | Ours::NewLeaderElected | Ours::StaleBrokerView => KafkaError::UnknownServerError,
+        Ours::SubscriptionReplaced | Ours::UnknownFollower => KafkaError::UnknownServerError,
+        Ours::FeedDiverged | Ours::VoterNotCaughtUp => KafkaError::UnknownServerError,
     }
 }
 

@@ -8,12 +8,12 @@
 //! * A client is sent away only for a request that names something of the link, so links in both directions can share hosts.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use core::net::IpAddr;
 use protocol::ids::{LinkId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, Permit, Writing};
 use protocol::rpc::pb::link::v1::Directory;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::limits::{FOLLOWING_ID_BYTES_MAX, FOLLOWING_MAX, FOLLOWING_MS, HOLD_MS, OWNER_BELIEVED_MS};
@@ -65,7 +65,7 @@ struct Owner {
     /// Until when it counts as open.
     open_until: Millis,
     /// The turn in which this broker has found it not open, and since when.
-    awaited: Option<(u64, Millis)>,
+    missed: Option<(u64, Millis)>,
 }
 
 #[derive(Debug, Default)]
@@ -119,7 +119,7 @@ impl Steering {
             (_, Use::Write) if is_open && !sends_writers => Course::Refuse,
             (_, Use::Write) => Course::Hold,
             // Right after a switch, the epochs that this cluster would show are lower than those that the client has seen.
-            (None, Use::Lookup) if is_sent && owner.is_newly_awaited(link.turn, now) => Course::Hold,
+            (None, Use::Lookup) if is_sent && owner.is_newly_missed(link.turn, now) => Course::Hold,
             (_, Use::Read | Use::Lookup) => Course::Here,
         }
     }
@@ -138,9 +138,9 @@ impl Steering {
 }
 
 impl Owner {
-    fn is_newly_awaited(&mut self, turn: u64, now: Millis) -> bool {
-        let since = self.awaited.filter(|(awaited, _)| *awaited == turn).map_or(now, |(_, since)| since);
-        self.awaited = Some((turn, since));
+    fn is_newly_missed(&mut self, turn: u64, now: Millis) -> bool {
+        let since = self.missed.filter(|(missed, _)| *missed == turn).map_or(now, |(_, since)| since);
+        self.missed = Some((turn, since));
         now < since + HOLD_MS
     }
 }

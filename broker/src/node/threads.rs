@@ -85,21 +85,15 @@ pub(super) fn listeners<H: Health>(
         }
     });
     let mut listeners: Vec<_> = clients.collect();
+    let (scout, links) = (kafka.admin.scout.clone(), kafka.links.clone());
     let nodes = RpcListener {
         socket: Arc::new(internal),
         options: ServerOptions::internal(),
         limits: ConnectionLimits::nodes("internal", NODE_CONNECTIONS_MAX),
         acceptor: certificates.internal(),
-        routes: internal_routes(
-            replication,
-            kafka.transactions.clone(),
-            for_nodes,
-            kafka.admin.scout.clone(),
-            kafka.links.clone(),
-            guard,
-        )
-        .add_service(succession)
-        .add_service(guard.only(Some(NodeRole::Broker), transactions)),
+        routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, scout, links, guard)
+            .add_service(succession)
+            .add_service(guard.only(Some(NodeRole::Broker), transactions)),
         kafka: None,
         opens: None,
         stop,

@@ -47,6 +47,15 @@ pub(crate) fn denied_as(denial: KafkaError, error: &ApiError) -> KafkaError {
     if error.code == ErrorCode::NotAuthorized { denial } else { KafkaError::CoordinatorNotAvailable }
 }
 
+/// Only tools delete. After NOT_COORDINATOR they would look for another coordinator until they time out.
+fn refuse_deletion_at_mirror(image: &MetadataImage, group: &str, request: &Request) -> Result<(), KafkaError> {
+    let is_deletion = matches!(request, Request::Delete(_) | Request::DeleteOffsets(_));
+    if is_deletion && expect_group_open(image, group).is_err_and(|error| error.code == ErrorCode::ReadOnlyMirror) {
+        return Err(KafkaError::PolicyViolation);
+    }
+    Ok(())
+}
+
 /// As [`Coordinators::ask`]. `patiently`: as [`Coordinators::ask_patiently`].
 pub async fn ask(
     groups: &Coordinators,
@@ -58,12 +67,7 @@ pub async fn ask(
 ) -> Result<Response, KafkaError> {
     let image = groups.images.load();
     check_group(caller, &image, group)?;
-    // Only tools delete. They would look for another coordinator until they time out.
-    if matches!(request, Request::Delete(_) | Request::DeleteOffsets(_))
-        && expect_group_open(&image, group).is_err_and(|error| error.code == ErrorCode::ReadOnlyMirror)
-    {
-        return Err(KafkaError::PolicyViolation);
-    }
+    refuse_deletion_at_mirror(&image, group, &request)?;
     let ask = async |request| ask_coordinator(groups, client(caller, version), group, request, patiently).await;
     match request {
         Request::Commit(mut request) => {
