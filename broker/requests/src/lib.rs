@@ -27,6 +27,7 @@ pub mod link_partitions;
 pub mod logins;
 mod lookup;
 mod metrics;
+mod mirror_wait;
 pub mod offsets;
 pub mod peers;
 pub mod produce;

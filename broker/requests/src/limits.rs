@@ -23,6 +23,10 @@ pub const DELETION_PREVIEW_MS: u64 = 2_000;
 /// How long a request waits for a topic that this broker does not know yet, ms: the metadata feed is not further behind
 /// than that while all is well.
 pub const UNKNOWN_TOPIC_PATIENCE_MS: u64 = 500;
+/// Longest time that a deletion of records waits for the mirror of their link, ms: one that keeps up needs under 2 s.
+pub const MIRROR_WAIT_MS_MAX: u64 = 5_000;
+/// How often it looks whether the mirror has them, ms: short beside the second between two cuts.
+pub const MIRROR_POLL_MS: u64 = 50;
 /// Largest compressed batch that is checked on the shard's thread, in stored bytes. At this size, handing it to another
 /// thread costs as much as the check.
 pub const CHECKED_IN_PLACE_BYTES_MAX: usize = 16 * 1024;

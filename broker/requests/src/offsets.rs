@@ -11,7 +11,7 @@ use transport::clock;
 use crate::admin::each;
 use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
 use crate::lookup::exists;
-use crate::{Caller, Context, limits};
+use crate::{Caller, Context, limits, mirror_wait};
 use engine::mailbox::answer::{PartitionAnswer, ReplicaState};
 use engine::mailbox::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
 use engine::partition::OffsetQuestion;
@@ -133,12 +133,21 @@ pub async fn delete_records(
     request: DeleteRecords,
 ) -> Result<(u64, ReplicaState), ApiError> {
     caller.expect_client()?;
-    let DeleteRecords { at, before, timeout_ms } = request;
+    let DeleteRecords { at, mut before, timeout_ms } = request;
     let image = context.image_for(caller, at).await?;
     caller.expect_writable(&image, at.topic)?;
     check_policy(&image.topic_config(at.topic))?;
+    let mut patience = timeout_ms.clamp(1, engine::limits::PRODUCE_TIMEOUT_MS_MAX);
+    if let Some(link) = mirror_wait::copying(&image, &context.lease, at.topic, clock::now()) {
+        // Fix the end first, or records that arrive during the wait would be deleted before they are copied.
+        let end = OffsetQuery { at, question: OffsetQuestion::Latest, leader_epoch: None };
+        let end = find_offset(context, Ok(end), Instant::now()).await.outcome?;
+        before = before.or(end.map(|end| end.offset));
+        let began = clock::now();
+        mirror_wait::until_copied(&context.lease, link, began, patience).await;
+        patience = patience.saturating_sub(clock::now() - began).max(1);
+    }
     let (reply, answer) = oneshot::channel();
-    let patience = timeout_ms.clamp(1, engine::limits::PRODUCE_TIMEOUT_MS_MAX);
     let delete = message::DeleteRecords { at, before, deadline: clock::now() + patience, reply };
     let topic = image.topics.get(at.topic).map_or("", |topic| &topic.name);
     let limit = before.map_or("the end".to_owned(), |offset| offset.to_string());
