@@ -6,9 +6,15 @@ use access::ResourceType;
 use bytes::Bytes;
 use integration_tests::wait::PATIENCE;
 use kafka::frame::{Request, RequestHeader};
-use kafka::messages::{ApiVersionsResponse, SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, LINK_SOFTWARE, LinkRequest, LinkResponse, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
+};
 use kafka::value::{Api, Value, Valued, apis};
 use kafka::wire::Secret;
+use prost::Message;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::rpc::pb::link::v1::{PeerResponse, peer_response};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -91,7 +97,10 @@ impl Connection {
 
     async fn versions(&mut self, apis: &[Api]) -> BTreeMap<i16, RangeInclusive<i16>> {
         let api = api(apis, "ApiVersions");
-        let offered = ApiVersionsResponse::from_value(&self.call(&api, 3, &(api.example)()).await);
+        // Other software is not told of the request of links.
+        let example = ApiVersionsRequest::from_value(&(api.example)());
+        let request = ApiVersionsRequest { client_software_name: LINK_SOFTWARE.to_owned(), ..example };
+        let offered = ApiVersionsResponse::from_value(&self.call(&api, 3, &request.to_value()).await);
         offered.api_keys.iter().map(|offered| (offered.api_key, offered.min_version..=offered.max_version)).collect()
     }
 
@@ -191,6 +200,13 @@ fn refusal(resource: ResourceType) -> i64 {
     }
 }
 
+/// Whether the request of links was refused. Its response has no error code of Kafka's.
+fn is_link_refused(answer: &Value) -> bool {
+    let response = PeerResponse::decode(LinkResponse::from_value(answer).payload).expect("a message of links");
+    let Some(peer_response::Response::Refused(error)) = response.response else { return false };
+    ApiError::from(error).code == ErrorCode::NotAuthorized
+}
+
 impl Clients {
     pub(super) fn new(door: &Door) -> Self {
         Self { door: door.clone(), apis: apis(), connections: BTreeMap::new(), versions: BTreeMap::new() }
@@ -241,7 +257,11 @@ impl Clients {
             let answer = connection.call(&api, variant.version, &request).await;
             let mut codes = Vec::new();
             error_codes(&answer, &mut codes);
-            outcomes.push((codes.contains(&refusal(case.names.about)), format!("{variant:?}: {answer:?}")));
+            let is_refused = match case.method == LinkRequest::NAME {
+                true => is_link_refused(&answer),
+                false => codes.contains(&refusal(case.names.about)),
+            };
+            outcomes.push((is_refused, format!("{variant:?}: {answer:?}")));
         }
         outcomes
     }
