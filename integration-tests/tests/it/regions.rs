@@ -31,13 +31,25 @@ fn await_link(regions: &TestRegions, region: &str, holds: impl Fn(&Value) -> boo
     await_output(regions, &command, |json| serde_json::from_str::<Value>(json).is_ok_and(|link| holds(&link)));
 }
 
+fn await_complete(regions: &TestRegions, region: &str) {
+    await_link(regions, region, |link| link["topics"][0]["complete"] == true && link["lag_records"] == 0);
+}
+
+/// Gives the command for a switch as soon as a dry run allows it.
+fn switch(regions: &TestRegions, kind: &str, region: &str) {
+    await_output(regions, &format!("link {kind} dr --dry-run -b {region}"), |plan| {
+        plan.starts_with("this cluster would be")
+    });
+    regions.run(&format!("link {kind} dr --yes -b {region}"));
+}
+
 #[test]
 fn a_secured_region_is_lost_and_becomes_the_owner_again() {
     let regions = TestRegions::start(program(), &["--secure"]);
     regions.run("topic create events -b east");
     produce(&regions, "east", "a");
     await_records(&regions, "west", "a\n");
-    await_link(&regions, "west", |link| link["topics"][0]["complete"] == true && link["lag_records"] == 0);
+    await_complete(&regions, "west");
     await_output(&regions, "cluster health -b west", |health| {
         health.contains("link dr: mirroring, lag 0 records, RPO ")
     });
@@ -47,10 +59,10 @@ fn a_secured_region_is_lost_and_becomes_the_owner_again() {
     produce(&regions, "west", "b");
     regions.run("dev start --region east");
     await_output(&regions, "cluster health -b east", |health| health.contains("broken: link dr is fenced"));
-    regions.run("link resync dr --yes -b east");
+    switch(&regions, "resync", "east");
     await_records(&regions, "east", "a\nb\n");
 
-    regions.run("link switchover dr --yes -b east");
+    switch(&regions, "switchover", "east");
     // The mirror sends the writer to the owner.
     produce(&regions, "west", "c");
     await_records(&regions, "east", "a\nb\nc\n");
@@ -60,6 +72,8 @@ fn a_secured_region_is_lost_and_becomes_the_owner_again() {
 fn the_wan_can_be_cut_and_the_regions_go_on_after_a_stop() {
     let regions = TestRegions::start(program(), &["--wan-rtt", "20"]);
     regions.run("topic create events");
+    // There is no RPO while the last cut leaves the only topic out.
+    await_complete(&regions, "west");
     assert_eq!(regions.run("dev wan --cut"), "WAN: 20 ms round trip, CUT\n");
     produce(&regions, "east", "a");
     await_link(&regions, "west", |link| link["rpo_seconds"].as_f64().is_some_and(|rpo| rpo > 3.0));
