@@ -13,13 +13,13 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Instant;
 
 /// A single node that is ready. It is killed when dropped.
-struct Node {
+pub(crate) struct Node {
     process: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Node {
-    fn start(folder: &Path, variables: &[(&str, &str)]) -> Self {
+    pub(crate) fn start(folder: &Path, variables: &[(&str, &str)]) -> Self {
         let log = folder.join("log");
         let file = File::create(&log).expect("writable");
         let mut command = Command::new(program());
@@ -54,7 +54,7 @@ fn bootstrap(printed: &str) -> Option<String> {
     rest.split_once('\n').map(|(address, _)| address.to_owned())
 }
 
-fn run(address: &str, line: &str, input: &str) -> Output {
+pub(crate) fn run(address: &str, line: &str, input: &str) -> Output {
     let mut command = seawall(program());
     command.args(["-b", address]).args(line.split(' '));
     let mut child =
@@ -63,7 +63,7 @@ fn run(address: &str, line: &str, input: &str) -> Output {
     child.wait_with_output().expect("our child")
 }
 
-fn ok(address: &str, line: &str, input: &str) -> String {
+pub(crate) fn ok(address: &str, line: &str, input: &str) -> String {
     let output = run(address, line, input);
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).expect("text")

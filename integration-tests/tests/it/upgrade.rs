@@ -4,6 +4,7 @@
 //! does nothing.
 
 use crate::lines::Writer;
+use crate::standalone::{self, Node};
 use crate::{program, size};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::process::Signal;
@@ -177,6 +178,9 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
     }
     assert_eq!(cluster.status()["metadata_version"], version, "a new build does not raise it by itself");
     assert_unchanged(&cluster, &before, "after the restarts");
+    let refusal = cluster.cli(&["link", "check", "--peer", "other"]).stderr;
+    let refusal = String::from_utf8_lossy(&refusal).into_owned();
+    assert!(refusal.contains("cluster upgrade"), "the released program knows no links: {refusal}");
     let large_batches = ["config", "set", "max.message.bytes=25000000", "--topic", "job"];
     let refusal = String::from_utf8_lossy(&cluster.cli(&large_batches).stderr).into_owned();
     assert!(refusal.contains("cluster upgrade"), "the released program could still come back: {refusal}");
@@ -275,4 +279,55 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
         cluster.start_nodes(&cluster.names());
         holds_all(&cluster);
     }
+}
+
+#[test]
+fn data_of_both_releases_can_be_mirrored_after_the_upgrade() {
+    for (release, has_transactions) in [("c2f7606", false), ("54e2009", true)] {
+        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let packed = folder.path().join("packed");
+        if !unpack(&format!("data-{release}-stopped.tar.zst"), &packed) {
+            continue;
+        }
+        let source = TestCluster::stored(program(), |root| unpack_cluster(&packed, root));
+        source.start_nodes(&source.names());
+        elect_unclean(&source);
+        source.cli_ok(&["cluster", "upgrade", "--yes"]);
+
+        // A single node, because the stored cluster has taken every slot.
+        let mirror = Node::start(folder.path(), &[("SEAWALL_PEER_OLD_BOOTSTRAP", source.bootstrap().as_str())]);
+        let create = "link create dr --peer old --topics * --groups *";
+        await_output(&mirror, &format!("{create} --dry-run"), |_| true);
+        standalone::ok(&mirror.address, create, "");
+        for (topic, last) in STORED {
+            await_output(&mirror, &format!("consume {topic} --from earliest --until-end"), |read| {
+                let mut numbers: Vec<Option<u64>> = read.lines().map(|line| line.parse().ok()).collect();
+                numbers.sort_unstable();
+                numbers.into_iter().eq((1..=last).map(Some))
+            });
+        }
+        if has_transactions {
+            await_output(&mirror, "consume txn --from earliest --until-end --committed", |read| {
+                read.lines().count() == 500 && read.lines().all(|line| line.starts_with("yes"))
+            });
+            await_output(&mirror, "group describe billing -o json", |json| {
+                let group: Value = serde_json::from_str(json).unwrap_or_default();
+                let offsets = group["groups"][0]["partitions"].as_array().into_iter().flatten();
+                offsets.map(|offset| offset["current_offset"].as_u64()).eq([100, 101, 102].map(Some))
+            });
+        }
+    }
+}
+
+/// Repeats a command until it succeeds with the expected output.
+fn await_output(node: &Node, command: &str, is_expected: impl Fn(&str) -> bool) {
+    eventually(&format!("`{command}` has the expected output"), || {
+        let output = standalone::run(&node.address, command, "");
+        let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        if output.status.success() && is_expected(&stdout) {
+            Ok(())
+        } else {
+            Err(format!("{}, {} lines: {stderr}", output.status, stdout.lines().count()))
+        }
+    });
 }
