@@ -33,6 +33,8 @@ pub(super) struct Mirror {
     pub(super) catalog: Option<Catalog>,
     /// How many partitions the owner's topics have, by its directory. A fenced cluster gets no catalog, and Kafka gives no directory.
     pub(super) partition_counts: Option<BTreeMap<TopicId, usize>>,
+    /// The names of those topics.
+    pub(super) topic_names: BTreeSet<String>,
     follower: Follower,
     follows_left: u8,
     /// The metadata here lacks nothing of the catalog that it can have.

@@ -250,6 +250,7 @@ impl Run {
             let topics = directory.topics.iter();
             let counts = topics.filter_map(|topic| Some((topic_id(&topic.topic_id).ok()?, topic.partitions.len())));
             self.mirror.partition_counts = Some(counts.collect());
+            self.mirror.topic_names = directory.topics.iter().map(|topic| topic.name.clone()).collect();
             self.grants.set_directory(directory);
         }
         if link.state.copies() {

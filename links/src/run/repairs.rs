@@ -136,12 +136,30 @@ impl Run {
         self.seen.get(at).filter(|log| log.state == CopyState::Missing && at.partition as usize >= count)
     }
 
-    /// What a resync says about the topics that the owner does not have. Mere absence removes nothing.
-    pub(super) fn absent_topics(&self, cx: &Cx) -> Option<String> {
+    /// Names the topics that the owner does not have. `is_replaced`: it has others under their names.
+    fn only_here(&self, cx: &Cx, is_replaced: bool) -> Option<String> {
         let counts = self.mirror.partition_counts.as_ref()?;
-        let mut absent = topics_of(cx.image, cx.link.id).filter(|topic| !counts.contains_key(&topic.id));
-        let first = absent.next()?;
-        let names = first_of(&first.name, absent.count() + 1);
+        let mut topics = topics_of(cx.image, cx.link.id)
+            .filter(|topic| !counts.contains_key(&topic.id))
+            .filter(|topic| self.mirror.topic_names.contains(&topic.name) == is_replaced);
+        let first = topics.next()?;
+        Some(first_of(&first.name, topics.count() + 1))
+    }
+
+    /// What a resync says about the topics that have to give up their names. They may have the only copy of acknowledged records.
+    pub(super) fn replaced_topics(&self, cx: &Cx) -> Option<String> {
+        let names = self.only_here(cx, true)?;
+        let grace_ms = cx.image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
+        Some(format!(
+            "topic {names} is deleted here, because the owner has another topic of that name; its records are not set aside, \
+             and can be restored only for {} (delete.grace.ms)",
+            seconds(grace_ms)
+        ))
+    }
+
+    /// What a resync says about the other topics that the owner does not have. Mere absence removes nothing.
+    pub(super) fn absent_topics(&self, cx: &Cx) -> Option<String> {
+        let names = self.only_here(cx, false)?;
         Some(format!(
             "the owner does not have topic {names}; its records stay, and may have parts of transactions that the owner lacks"
         ))

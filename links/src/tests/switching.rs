@@ -467,6 +467,30 @@ fn a_resync_keeps_and_names_a_topic_that_only_the_former_owner_has() {
 }
 
 #[test]
+fn a_resync_says_beforehand_that_it_deletes_a_topic_whose_name_the_owner_has_given_to_another() {
+    let create = |world: &mut World, site: usize, topic| {
+        let link = world.sites[site].link().map(|link| link.id);
+        world.sites[site].cluster.create(topic, "shop.new");
+        world.sites[site].cluster.apply(Fact::TopicLinked(TopicLinked { topic, link }));
+    };
+    let mut world = fenced_after(|world| {
+        create(world, 0, id(2));
+        commit_to(world, TopicPartition { topic: id(2), partition: 0 });
+    });
+    create(&mut world, 1, id(3));
+    world.run(6_000);
+    let request = SwitchLinkRequest { kind: Resync.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(0, request).unwrap();
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    assert_eq!(world.sites[0].cluster.image.topics.by_name("shop.new").map(|topic| topic.id), Some(id(3)));
+    for report in [planned, world.last_switch(0)] {
+        let about: Vec<_> = report.warnings.iter().filter(|warning| warning.contains("shop.new")).collect();
+        assert!(report.has_ended && matches!(about[..], [only] if only.contains("is deleted here")), "{report:?}");
+    }
+}
+
+#[test]
 fn a_resync_survives_a_crash_at_every_step() {
     let switch = |world: &mut World| {
         command(world, 0, Resync);
