@@ -136,24 +136,22 @@ impl Run {
         self.seen.get(at).filter(|log| log.state == CopyState::Missing && at.partition as usize >= count)
     }
 
-    /// Names the topics that the owner does not have. `is_replaced`: it has others under their names.
-    fn only_here(&self, cx: &Cx, is_replaced: bool) -> Option<String> {
+    /// Names the topics that the owner does not have. `has_namesakes`: it has others under their names.
+    fn only_here(&self, cx: &Cx, has_namesakes: bool) -> Option<String> {
         let counts = self.mirror.partition_counts.as_ref()?;
         let mut topics = topics_of(cx.image, cx.link.id)
             .filter(|topic| !counts.contains_key(&topic.id))
-            .filter(|topic| self.mirror.topic_names.contains(&topic.name) == is_replaced);
+            .filter(|topic| self.mirror.topic_names.contains(&topic.name) == has_namesakes);
         let first = topics.next()?;
         Some(first_of(&first.name, topics.count() + 1))
     }
 
-    /// What a resync says about the topics that have to give up their names. They may have the only copy of acknowledged records.
-    pub(super) fn replaced_topics(&self, cx: &Cx) -> Option<String> {
+    /// What a resync says about topics whose names the owner uses for others. They may have the only copy of acknowledged records.
+    pub(super) fn namesakes(&self, cx: &Cx) -> Option<String> {
         let names = self.only_here(cx, true)?;
-        let grace_ms = cx.image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
         Some(format!(
-            "topic {names} is deleted here, because the owner has another topic of that name; its records are not set aside, \
-             and can be restored only for {} (delete.grace.ms)",
-            seconds(grace_ms)
+            "the owner has another topic named {names}, which is not copied while the one here exists; that one is deleted only \
+             if the owner has had it and deleted it"
         ))
     }
 
@@ -161,7 +159,8 @@ impl Run {
     pub(super) fn absent_topics(&self, cx: &Cx) -> Option<String> {
         let names = self.only_here(cx, false)?;
         Some(format!(
-            "the owner does not have topic {names}; its records stay, and may have parts of transactions that the owner lacks"
+            "the owner does not have topic {names}; unless it was deleted there, its records stay, and may have parts of \
+             transactions that the owner lacks"
         ))
     }
 

@@ -351,8 +351,7 @@ impl Run {
             return Err(wrong_state(format!("link {} cannot resync, because {obstacle}", link.name)));
         }
         let mut switch = new_switch(cx, SwitchKind::Resync, link.turn);
-        // By the end of the resync they have left the link.
-        switch.report.warnings.extend(self.replaced_topics(cx));
+        switch.report.warnings.extend(self.namesakes(cx));
         if is_dry_run {
             add_outcomes(&mut switch.report, outcomes);
             switch.report.warnings.extend(self.absent_topics(cx));

@@ -467,7 +467,7 @@ fn a_resync_keeps_and_names_a_topic_that_only_the_former_owner_has() {
 }
 
 #[test]
-fn a_resync_says_beforehand_that_it_deletes_a_topic_whose_name_the_owner_has_given_to_another() {
+fn a_resync_keeps_and_names_a_topic_whose_name_the_owner_has_given_to_another() {
     let create = |world: &mut World, site: usize, topic| {
         let link = world.sites[site].link().map(|link| link.id);
         world.sites[site].cluster.create(topic, "shop.new");
@@ -483,10 +483,11 @@ fn a_resync_says_beforehand_that_it_deletes_a_topic_whose_name_the_owner_has_giv
     let planned = world.switch_with(0, request).unwrap();
     world.switch(0, Resync).unwrap();
     world.run(6_000);
-    assert_eq!(world.sites[0].cluster.image.topics.by_name("shop.new").map(|topic| topic.id), Some(id(3)));
+    assert_eq!(world.sites[0].cluster.image.topics.by_name("shop.new").map(|topic| topic.id), Some(id(2)));
+    assert!(world.problems(0).contains(&"link-name-clash".to_owned()));
     for report in [planned, world.last_switch(0)] {
         let about: Vec<_> = report.warnings.iter().filter(|warning| warning.contains("shop.new")).collect();
-        assert!(report.has_ended && matches!(about[..], [only] if only.contains("is deleted here")), "{report:?}");
+        assert!(report.has_ended && matches!(about[..], [only] if only.contains("is not copied")), "{report:?}");
     }
 }
 
