@@ -24,6 +24,8 @@ pub struct Followed {
     pub problems: Vec<LinkProblem>,
     /// The changes at the source that wait for `delete.grace.ms`.
     pub delayed: Vec<String>,
+    /// How many of these, from the first, are changes of configs. They are dropped if this cluster becomes the owner.
+    pub delayed_configs: usize,
 }
 
 /// A round in which nothing had to be changed. Its result holds until an input changes or a wait ends.
@@ -70,6 +72,8 @@ impl Follower {
         let (mut findings, mut round) =
             (Findings::default(), Round::new(image, std::mem::take(&mut self.waits), now_ms));
         let mut changes = topics::changes(image, link, catalog, &mut round, &mut findings);
+        let delayed_configs = round.delayed.len() + usize::from(round.unlisted > 0);
+        topics::note_restorable(image, link, &mut round);
         if changes.len() > TOPIC_CHANGES_MAX {
             let first = self.full_rounds.wrapping_mul(TOPIC_CHANGES_MAX) % changes.len();
             self.full_rounds = self.full_rounds.wrapping_add(1);
@@ -83,7 +87,7 @@ impl Follower {
         changes.extend(access.into_iter().map(Change::MirrorAccess));
         let Round { waits, due_at, mut delayed, unlisted, .. } = round;
         delayed.extend((unlisted > 0).then(|| format!("and {unlisted} more")));
-        let followed = Followed { changes, problems: findings.problems(), delayed };
+        let followed = Followed { changes, problems: findings.problems(), delayed, delayed_configs };
         self.waits = waits;
         self.idle = (followed.changes.is_empty() && catalog.hash != 0).then(|| Idle {
             inputs,

@@ -127,6 +127,11 @@ pub(super) fn changes(
             findings.add(Kind::MissingTopic, &format!("topic {}", local.name), "the source does not list it");
         }
     }
+    changes
+}
+
+/// Lists the mirror topics that are deleted and can still be restored.
+pub(super) fn note_restorable(image: &MetadataImage, link: &Link, round: &mut Round) {
     let was_mirrored =
         |topic: &&Topic| image.links.foreign_log(TopicPartition { topic: topic.id, partition: 0 }).own_from.0 > 0;
     let kept = image.topics.deleted().filter(|topic| topic.is_restorable() && link.terms.selects_topic(&topic.name));
@@ -135,7 +140,6 @@ pub(super) fn changes(
             format!("topic {} ({}) is deleted, and its copy can still be restored", topic.name, topic.id)
         });
     }
-    changes
 }
 
 /// None: the mirror topic is as it should be.

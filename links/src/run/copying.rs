@@ -42,6 +42,7 @@ pub(super) struct Mirror {
     pub(super) catalog_lane: Lane,
     pub(super) problems: Vec<LinkProblem>,
     pub(super) delayed: Vec<String>,
+    pub(super) delayed_configs: usize,
     /// For each topic, a time at which the source had nothing that the mirror still lacks.
     pub(super) current_at: BTreeMap<TopicId, Moment>,
     /// For each topic that is behind, the ends that it is to reach next.
@@ -153,7 +154,8 @@ impl Run {
         }
         let Some(catalog) = &mirror.catalog else { return };
         let followed = mirror.follower.follow(cx.image, link, catalog, cx.now.mono);
-        (mirror.problems, mirror.delayed) = (followed.problems, followed.delayed);
+        (mirror.problems, mirror.delayed, mirror.delayed_configs) =
+            (followed.problems, followed.delayed, followed.delayed_configs);
         let was_applied = std::mem::replace(&mut mirror.is_catalog_applied, followed.changes.is_empty());
         mirror.follows_left = if mirror.is_catalog_applied { 0 } else { mirror.follows_left - 1 };
         mirror.catalog_lane.submit(cx, followed.changes);

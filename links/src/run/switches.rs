@@ -300,7 +300,8 @@ impl Run {
             add_ends(cx, &mut switch.report, cut);
         }
         let warnings = &mut switch.report.warnings;
-        warnings.extend(self.mirror.delayed.iter().map(|change| format!("this delayed change is dropped: {change}")));
+        let dropped = self.mirror.delayed.iter().take(self.mirror.delayed_configs);
+        warnings.extend(dropped.map(|change| format!("this delayed change is dropped: {change}")));
         if is_kafka(link) {
             warnings
                 .push("Kafka cannot be closed: its producers and consumers must be stopped, and stay so".to_owned());

@@ -4,7 +4,7 @@ use protocol::error::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping};
 use protocol::metadata::links::{Link, Terms};
-use protocol::metadata::record::{Fact, TopicLinked, TopicUndeleted};
+use protocol::metadata::record::{ConfigResource, Fact, TopicLinked, TopicUndeleted};
 use protocol::rpc::pb::links::v1::SwitchKind::{Cancel, Failover, Reopen, Resync, Switchover};
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, SwitchKind, SwitchLinkRequest};
@@ -171,6 +171,20 @@ fn a_switchover_waits_for_open_transactions_while_writes_go_on() {
     world.sites[0].open_transactions = 0;
     world.run_until(1_500, |world| world.takes_writes(1));
     assert_nothing_lost(&mut world);
+}
+
+#[test]
+fn a_switchover_warns_of_the_delayed_configs_that_it_drops_and_not_of_deleted_topics() {
+    let mut world = World::new();
+    world.sites[0].cluster.create(id(2), "shop.old");
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    world.sites[0].cluster.delete(id(2));
+    world.sites[0].cluster.set(ConfigResource::Topic(id(1)), "retention.ms", "60000");
+    world.run(4_000);
+    assert_eq!(world.describe(1).delayed.len(), 2);
+    let warnings = world.switch(1, Switchover).unwrap().warnings;
+    assert!(matches!(&warnings[..], [only] if only.contains("retention.ms")), "{warnings:?}");
 }
 
 #[test]
