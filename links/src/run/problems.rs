@@ -107,6 +107,7 @@ impl Run {
         if link.state.copies() {
             self.of_copies(&mut list, image, now);
         }
+        self.of_losses(&mut list, now);
         if let Some(why) = self.refused_terms(link) {
             let cure = "`seawall link alter {} --users ...` here gives both clusters this one's terms";
             list.add("link-change-refused", false, why, cure);
@@ -255,6 +256,15 @@ impl Run {
         }
     }
 
+    /// Records that were set aside stay so, whichever cluster owns the link.
+    fn of_losses(&self, list: &mut List, now: Now) {
+        let losses = self.memo.losses.iter().filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS);
+        if let Some(loss) = losses.clone().next_back() {
+            let cure = "the old logs are in strays/ on the brokers here; keep records for longer at the source, or the lag shorter";
+            list.add("link-overtaken", false, first_of(&loss.message, losses.count()), cure);
+        }
+    }
+
     fn of_copies(&self, list: &mut List, image: &MetadataImage, now: Now) {
         let link = list.link;
         if let Some(why) = self.faults.diverged.latest().filter(|_| link.state != LinkState::Resyncing) {
@@ -267,11 +277,6 @@ impl Run {
         }
         if let Some(why) = self.faults.failed.lasting(now).filter(|_| self.peer.is_present(now)) {
             list.add("link-copy-failed", true, why, "remove the cause; copying is tried again by itself");
-        }
-        let losses = self.memo.losses.iter().filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS);
-        if let Some(loss) = losses.clone().next_back() {
-            let cure = "the old logs are in strays/ on the brokers here; keep records for longer at the source, or the lag shorter";
-            list.add("link-overtaken", false, first_of(&loss.message, losses.count()), cure);
         }
         let left_out = self.cut.as_ref().map(|cut| self.left_out(image, cut));
         let message =

@@ -229,6 +229,9 @@ fn an_overtaken_log_is_reported_unless_it_was_empty() {
     world.run(6_000);
     assert_eq!(world.problems(1), ["link-overtaken"]);
     assert_eq!(world.sites[1].log(orders(0)).start, world.sites[0].log(orders(0)).start);
+    world.switch(1, SwitchKind::Failover).unwrap();
+    world.run_until(500, |world| world.takes_writes(1));
+    assert!(has(&mut world, 1, "link-overtaken"), "a switch does not hide the loss");
 }
 
 #[test]
