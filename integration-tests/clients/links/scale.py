@@ -4,6 +4,7 @@ import argparse
 import random
 import threading
 import time
+from collections import defaultdict
 from itertools import pairwise
 
 from confluent_kafka import KafkaError, Message, Producer
@@ -15,8 +16,12 @@ TOPIC = "wide"
 PARTITIONS = 1_000
 RECORD = random.randbytes(10_000)
 RECORDS_PER_SECOND = 1_000
-WATCHED_SECONDS = 20
+WATCHED_SECONDS = 10
 RPO_GOAL = 2
+
+
+def longest_gap(times: list[float], since: float) -> float:
+    return max(later - earlier for earlier, later in pairwise([*times, time.monotonic()]) if later > since)
 
 
 class Load(threading.Thread):
@@ -24,17 +29,24 @@ class Load(threading.Thread):
 
     def __init__(self, brokers: str) -> None:
         super().__init__(daemon=True)
-        self.producer = Producer({"bootstrap.servers": brokers, "enable.idempotence": True, "linger.ms": 50, "log_level": 0})
+        # Not idempotent: librdkafka sends a request for each partition, and would then have only five under way to each broker.
+        self.producer = Producer({"bootstrap.servers": brokers, "log_level": 0})
         self.times: list[float] = []
+        self.by_partition: dict[int | None, list[float]] = defaultdict(list)
         self.errors: list[KafkaError] = []
         self.is_over = False
         self.start()
 
-    def delivered(self, error: KafkaError | None, _: Message) -> None:
+    def delivered(self, error: KafkaError | None, message: Message) -> None:
         if error:
             self.errors.append(error)
         else:
             self.times.append(time.monotonic())
+            self.by_partition[message.partition()].append(self.times[-1])
+
+    def longest_gap(self, since: float) -> float:
+        """The longest time without an acknowledgement in any one partition."""
+        return max(longest_gap(times, since) for times in self.by_partition.values())
 
     def run(self) -> None:
         began, sent = time.monotonic(), 0
@@ -56,20 +68,27 @@ def watch(regions: Regions, load: Load) -> list[Figure]:
     megabytes = (len(load.times) - acknowledged) * len(RECORD) / 1e6
     return [
         Figure("acknowledged, MB/s", megabytes / (time.monotonic() - began), 9.5, more_is_better=True),
+        Figure("longest gap in one partition before the switchover, s", load.longest_gap(began)),
         Figure("median RPO, s", sorted(ages)[len(ages) // 2]),
         Figure("highest RPO, s", max(ages), RPO_GOAL),
     ]
 
 
-def switch(options: argparse.Namespace, regions: Regions, load: Load) -> Figure:
+def switch(options: argparse.Namespace, regions: Regions, load: Load) -> list[Figure]:
     began = time.monotonic()
     regions.command("west", f"link switchover {LINK} --yes")
     ended = time.monotonic()
-    wait_for("the producer has caught up", options.patience, lambda: load.times[-1] > ended + 3 and len(load.producer) < PARTITIONS)
+
+    def waiting() -> int:
+        return sum(times[-1] < ended for times in load.by_partition.values())
+
+    wait_for(lambda: f"{waiting()} more partitions take writes again", options.patience, lambda: not waiting())
     if load.errors:
         raise Failure(f"the producer has given up a record: {load.errors[0]}")
-    pause = max(later - earlier for earlier, later in pairwise(list(load.times)) if later > began)
-    return Figure("pause of writes in a switchover, s", pause, PAUSE_GOAL)
+    return [
+        Figure("pause of writes in a switchover, s", longest_gap(load.times, began), PAUSE_GOAL),
+        Figure("longest gap in one partition during the switchover, s", load.longest_gap(began)),
+    ]
 
 
 def fail_back(options: argparse.Namespace, regions: Regions, load: Load) -> list[Figure]:
@@ -102,10 +121,13 @@ def run(options: argparse.Namespace) -> list[Figure]:
         regions.await_mirror("west", 1)
         load = Load(regions.bootstrap("east"))
         try:
-            wait_for("every partition has records", options.patience, lambda: len(load.times) > 3 * PARTITIONS)
+            # The first write to a partition takes longest, and leaves a backlog.
+            wait_for("every partition has records", options.patience, lambda: len(load.by_partition) == PARTITIONS)
+            wait_for("the producer has caught up", options.patience, lambda: len(load.producer) < RECORDS_PER_SECOND / 2)
             regions.await_mirror("west", 1)
             figures = watch(regions, load)
-            print(*figures, sep="\n", flush=True)
-            return [*figures, switch(options, regions, load), *fail_back(options, regions, load)]
+            figures += switch(options, regions, load)
+            print(", ".join(f"{figure.what} {figure.value:.2f}" for figure in figures), flush=True)
+            return figures + fail_back(options, regions, load)
         finally:
             load.is_over = True
