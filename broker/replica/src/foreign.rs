@@ -98,6 +98,13 @@ impl ForeignView {
         self.link.is_some_and(|link| !link.state.owns())
     }
 
+    /// Whether another cluster may have taken writes since the `earlier` view, and no longer owns the partition.
+    pub(crate) fn has_taken_over_since(&self, earlier: &Self) -> bool {
+        // A broker that was cut off may never have seen the turn in which it was a mirror.
+        let is_later_turn = self.link.zip(earlier.link).is_some_and(|(is, was)| is.turn != was.turn);
+        !self.is_mirror() && (earlier.is_mirror() || is_later_turn)
+    }
+
     /// Whether this cluster's own batches may be appended, given a permit.
     pub fn takes_writes(&self) -> bool {
         !self.log.is_waiting && self.link.is_none_or(|link| link.state.takes_writes())

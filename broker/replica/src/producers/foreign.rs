@@ -4,7 +4,7 @@
 //! It does so like an unknown producer: its batch is refused once and accepted on its retry. Otherwise a later batch could overtake
 //! one that was refused, and that one could then never be stored.
 
-use super::{Producer, Producers, Sequence, Verdict, is_after};
+use super::{Next, Producer, Producers, Sequence, Verdict, is_after};
 use crate::limits::PRODUCER_REFUSED_MS;
 use protocol::error::ErrorCode;
 use protocol::ids::Millis;
@@ -60,5 +60,14 @@ impl Producers {
         {
             known.resending = Some(Resending { epoch: batch.epoch, first: batch.first, refused_ms: now });
         }
+    }
+
+    /// Forgets which batches were refused. Their producers may have sent them to the other cluster instead, and then never
+    /// send them here again. Order is kept, because a batch after a gap is still refused once.
+    pub(crate) fn forget_refusals(&mut self) {
+        self.known.retain(|_, producer| {
+            producer.resending = None;
+            matches!(producer.next, Next::Exactly(_))
+        });
     }
 }

@@ -25,6 +25,9 @@ impl Replica {
             return;
         }
         self.applied = Some(view.partition_epoch);
+        if view.foreign.has_taken_over_since(&self.own.foreign) {
+            self.own.producers.forget_refusals();
+        }
         self.own.foreign = view.foreign;
         self.own.log.provenance.topic_created_ms.get_or_insert(view.foreign.topic_created_ms);
         let wanted = self.wanted(&view);

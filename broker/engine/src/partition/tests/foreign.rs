@@ -429,8 +429,8 @@ fn a_producer_may_jump_ahead_once_after_a_foreign_batch_and_its_retries_are_reco
     assert_eq!(trio.send(numbered(7, 5)), Some(Ok(2)));
     for _ in 0..2 {
         assert_eq!(trio.send(numbered(7, 9)), gap);
-        assert_eq!(trio.send(numbered(8, 2)), gap, "the batch before it was refused while the link was closed");
     }
+    assert_eq!(trio.send(numbered(8, 2)), once, "the other cluster may have taken the batch that was refused here");
     assert_eq!(trio.send(numbered(8, 1)), Some(Ok(3)));
 }
 

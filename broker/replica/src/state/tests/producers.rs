@@ -3,6 +3,7 @@
 use super::follower::{copying, diverge, start};
 use super::harness::*;
 use crate::effect::{Effect, ProduceOutcome};
+use crate::foreign::LinkView;
 use crate::input::{Acks, BatchSpan, Input, Produce, RequestId};
 use crate::lease::Guard;
 use crate::limits::PRODUCER_IDLE_MS;
@@ -10,6 +11,7 @@ use crate::producers::Sequence;
 use crate::view::PartitionView;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
 use protocol::ids::{LeaderEpoch, PartitionEpoch};
+use protocol::metadata::links::LinkState;
 
 /// A batch of the only producer: its epoch, its first sequence number, and how many records it has.
 fn batch(epoch: i16, first: i32, records: i32) -> Sequence {
@@ -112,6 +114,34 @@ fn a_batch_that_was_refused_before_the_topic_was_known_is_stored_before_the_next
     assert_eq!(refusals(&send(&mut rig, batch(0, 3, 1))), [ErrorCode::OutOfOrderSequence]);
     for again in [batch(0, 0, 2), batch(0, 2, 1), batch(0, 3, 1)] {
         assert!(appended(&send(&mut rig, again)), "{again:?}");
+    }
+}
+
+#[test]
+fn a_batch_that_a_mirror_refused_is_not_waited_for_after_a_failover() {
+    let linked = |state, turn| {
+        let mut linked = PartitionView { leader_epoch: LeaderEpoch(6), partition_epoch: PartitionEpoch(2), ..view() };
+        linked.foreign.log.own_from = LeaderEpoch(6);
+        linked.foreign.link = Some(LinkView { state, turn, ..LinkView::default() });
+        linked
+    };
+    // The mirror has a batch of producer 7, and none of producer 8.
+    for producer in [7, 8] {
+        let (mut rig, subscription) = copying();
+        let sequence = Some(batch(0, 0, 3));
+        let span = BatchSpan { base: 0, end: 3, epoch: LeaderEpoch(5), sequence, transaction: None };
+        rig.push_spans(subscription, vec![span], 0);
+        rig.flushed(3);
+        let numbered = |first| Sequence { producer, ..batch(0, first, 1) };
+        rig.assign(linked(LinkState::Mirroring, 1));
+        assert_eq!(refusals(&send(&mut rig, numbered(5))), [ErrorCode::UnknownProducer]);
+
+        // The owner has acknowledged that batch and three more, and the failover loses them.
+        rig.assign(linked(LinkState::Owning, 2));
+        assert_eq!(refusals(&send(&mut rig, numbered(9))), [ErrorCode::UnknownProducer], "{producer}");
+        rig.assign(linked(LinkState::Owning, 2));
+        assert_eq!(refusals(&send(&mut rig, numbered(10))), [ErrorCode::OutOfOrderSequence], "it would overtake");
+        assert!(appended(&send(&mut rig, numbered(9))), "{producer}");
     }
 }
 
