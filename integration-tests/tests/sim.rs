@@ -44,12 +44,14 @@ fn a_seed_passes_and_its_plan_file_gives_the_same_run() {
     assert_eq!(run(stored), Ok(tally));
 }
 
-/// `seawall-sim links --seed N` repeats a seed and tells its story.
+/// `seawall-sim links --seed N` repeats a seed and tells its story. Drawn plans have so many faults that the mirror refuses
+/// most switchovers, so a calmer plan comes first.
 #[test]
 fn two_linked_clusters_keep_the_laws_of_links_while_the_owner_changes() {
     let mut missing = vec![Scene::Switchover, Scene::AcknowledgedRecordsLost, Scene::ResyncRewoundToDivergence];
-    let has_seen_all = (1..=12).any(|seed| {
-        let tally = linked::run(LinkPlan::of(seed)).unwrap_or_else(|why| panic!("{why}"));
+    let switchovers = LinkPlan::from_toml(include_str!("plans/last-cut-not-awaited.toml")).expect("a valid plan");
+    let has_seen_all = std::iter::once(switchovers).chain((1..=12).map(LinkPlan::of)).any(|plan| {
+        let tally = linked::run(plan).unwrap_or_else(|why| panic!("{why}"));
         missing.retain(|scene| !tally.seen.contains_key(scene));
         missing.is_empty()
     });
