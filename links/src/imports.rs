@@ -4,7 +4,7 @@
 //! request under way at a time, so an older content does not follow a newer one.
 
 use protocol::ids::{BrokerId, Millis};
-use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, coordinator_index};
 use protocol::rpc::pb::cuts::v1::{GroupOffsets, TransactionalId};
 use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions, broker_request::Request};
 use std::collections::BTreeMap;
@@ -43,12 +43,6 @@ impl Item for TransactionalId {
     fn request(ids: Vec<Self>, partitions: Vec<u32>, _: Now) -> Request {
         Request::ImportTransactions(ImportTransactions { ids, partitions })
     }
-}
-
-/// The partition of an internal topic that has a name: by the hash that Java gives it, as in Kafka.
-pub(crate) fn partition_of(name: &str, partitions: usize) -> usize {
-    let hash = name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-    hash.checked_abs().unwrap_or(0).unsigned_abs() as usize % partitions.max(1)
 }
 
 /// One partition of the internal topic.
@@ -149,7 +143,7 @@ impl<T: Item + Default> Imports<T> {
     fn sort(&mut self, items: Vec<T>, partitions: usize) {
         let mut sorted = vec![Vec::new(); partitions.max(1)];
         for item in items {
-            sorted[partition_of(item.name(), partitions)].push(item);
+            sorted[coordinator_index(item.name(), partitions) as usize].push(item);
         }
         self.slots.resize_with(sorted.len(), Slot::default);
         for (slot, items) in self.slots.iter_mut().zip(sorted) {

@@ -6,23 +6,15 @@ use groups::{Timing, Topic, Topics, Viewer};
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::names::AUDIT_TOPIC;
+use protocol::metadata::names::{AUDIT_TOPIC, coordinator_index};
 use protocol::metadata::topics;
 use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The partition of an internal topic that a group or a transactional id belongs to. Clients and tools of Kafka compute it
-/// in the same way: by the hash that Java gives the name.
+/// The partition of an internal topic that a group or a transactional id belongs to.
 pub fn partition_of(topic: &topics::Topic, name: &str) -> TopicPartition {
-    TopicPartition { topic: topic.id, partition: index_of(name, topic.partitions.len()) }
-}
-
-/// [`partition_of`] for a topic with this many partitions.
-pub fn index_of(name: &str, partitions: usize) -> u32 {
-    let hash = name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-    // `i32::MIN` has no absolute value, and maps to 0.
-    hash.checked_abs().unwrap_or(0).unsigned_abs() % u32::try_from(partitions).unwrap_or(u32::MAX).max(1)
+    TopicPartition { topic: topic.id, partition: coordinator_index(name, topic.partitions.len()) }
 }
 
 /// The topics of an image.

@@ -5,6 +5,7 @@ use cuts::Extent;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
+use protocol::metadata::names::coordinator_index;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::*;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
@@ -18,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::testing::{Cluster, id};
 use crate::context::partitions_of;
-use crate::imports::partition_of;
 use crate::{Coordinator, Gate, Record};
 
 /// A record of a transaction, or its commit marker.
@@ -251,7 +251,7 @@ impl Site {
                     return Err(ApiError::new(ErrorCode::CoordinatorLoading, "it is loading"));
                 }
                 let count = self.cluster.image.topics.by_name(OFFSETS_TOPIC).unwrap().partitions.len();
-                self.groups.retain(|old| !import.partitions.contains(&(partition_of(&old.group, count) as u32)));
+                self.groups.retain(|old| !import.partitions.contains(&coordinator_index(&old.group, count)));
                 self.groups.extend(import.groups);
             }
             Request::ImportTransactions(import) => self.transactional_ids = import.ids,

@@ -4,6 +4,7 @@ use protocol::error::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping};
 use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::names::coordinator_index;
 use protocol::metadata::record::{ConfigResource, Fact, TopicLinked, TopicUndeleted};
 use protocol::rpc::pb::links::v1::SwitchKind::{Cancel, Failover, Reopen, Resync, Switchover};
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
@@ -13,7 +14,6 @@ use super::site::Entry;
 use super::world::{World, orders, terms};
 use crate::Gate;
 use crate::catalog::testing::id;
-use crate::imports::partition_of;
 
 fn bound(ms: u64) -> Terms {
     Terms { max_lag_ms: Some(ms), ..terms() }
@@ -330,7 +330,7 @@ fn a_failover_goes_on_without_a_coordinator_that_has_the_offsets_of_the_cut() {
 fn a_coordinator_without_groups_of_the_link_does_not_hold_up_the_others_on_its_broker() {
     let mut world = World::new();
     world.sites[1].cluster.grow(id(50), 2);
-    world.sites[1].unwritable = Some(1 - partition_of("shop.billing", 2) as u32);
+    world.sites[1].unwritable = Some(1 - coordinator_index("shop.billing", 2));
     world.create(&terms()).unwrap();
     world.run(3_000);
     (world.is_cut, world.is_producing) = (true, false);

@@ -48,6 +48,14 @@ pub fn is_of_a_cluster(name: &str) -> bool {
     is_written_by_brokers(name) || name == LINKS_TOPIC || RESERVED.contains(&name)
 }
 
+/// Which of an internal topic's partitions a group or a transactional id belongs to. Clients and tools of Kafka compute it in the
+/// same way: by the hash that Java gives the name.
+pub fn coordinator_index(name: &str, partitions: usize) -> u32 {
+    let hash = name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+    // `i32::MIN` has no absolute value, and maps to 0.
+    hash.checked_abs().unwrap_or(0).unsigned_abs() % u32::try_from(partitions).unwrap_or(u32::MAX).max(1)
+}
+
 /// Checks the name of a new topic. Errors: `InvalidName`.
 pub fn check(name: &str) -> Result<(), ApiError> {
     check_form(name)?;

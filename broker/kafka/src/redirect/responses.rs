@@ -10,7 +10,6 @@ use protocol::rpc::pb::link::v1::{Directory, DirectoryPartition, DirectoryTopic}
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-use coordinators::topics::index_of;
 use linking::steering::Course;
 use linking::{endpoint_for, read_only};
 use requests::Caller;
@@ -110,7 +109,9 @@ pub(super) fn coordinators(
     let any = brokers.values().next()?;
     let partitions = owner.topics.iter().find(|known| known.name == topic).map_or(&[][..], |topic| &topic.partitions);
     let found = |key: String| {
-        let leader = partitions.get(index_of(&key, partitions.len()) as usize).and_then(|partition| partition.leader);
+        let leader = partitions
+            .get(names::coordinator_index(&key, partitions.len()) as usize)
+            .and_then(|partition| partition.leader);
         let broker = leader.and_then(|id| brokers.get(&id)).unwrap_or(any);
         let node_id = broker.node_id.saturating_add(COORDINATOR_ALIAS);
         Coordinator { key, node_id, host: broker.host.clone(), port: broker.port, ..Default::default() }
