@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 mod rpc {
     use std::path::PathBuf;
 
-    const FILES: [&str; 16] = [
+    const FILES: [&str; 19] = [
         "common",
         "raft",
         "metadata",
@@ -27,6 +27,9 @@ mod rpc {
         "cuts",
         "link",
         "links",
+        "archive",
+        "backup",
+        "archivist",
     ];
 
     pub(crate) fn compile() -> Result<(), Box<dyn std::error::Error>> {

@@ -246,6 +246,26 @@ codes! {
     PeerUnreachable = 88, None, GiveUp;
     /// The other cluster of a link has refused the certificate, the login or a request. The message has its reason.
     PeerRefused = 89, None, GiveUp;
+    /// The broker's configuration has no store with this name.
+    UnknownStore = 90, None, GiveUp;
+    /// The store of a backup does not answer.
+    StoreUnreachable = 91, None, GiveUp;
+    /// The store has refused a request, lacks the bucket, or cannot hold a backup safely. The message has the reason.
+    StoreRefused = 92, None, GiveUp;
+    /// The backup is encrypted with a key that the key file lacks, or there is no key to encrypt it with.
+    WrongBackupKey = 93, None, GiveUp;
+    /// An object of the backup is missing or damaged, or has a format that this program does not know.
+    BackupDamaged = 94, None, GiveUp;
+    /// The backup or the restore is not in a state in which this is possible. The message says what is.
+    WrongBackupState = 95, None, GiveUp;
+    /// The backup has no usable cut for this time, or nothing with this name. The message says what it has.
+    NotInBackup = 96, None, GiveUp;
+    /// The cluster cannot take the restore: it is not empty, a name is in use, or its disks are too small.
+    UnfitForRestore = 97, None, GiveUp;
+    /// The topic is being restored from a backup, and serves nobody until that has ended.
+    TopicRestoring = 98, None, RefreshMetadata;
+    /// The records cannot be deleted yet, because the backup does not have them.
+    NotBackedUp = 99, None, Retry;
 }
 
 impl fmt::Display for ErrorCode {

@@ -5,6 +5,7 @@
 pub mod batch;
 pub mod cluster_id;
 pub mod error;
+pub mod extract;
 pub mod identity;
 pub mod ids;
 pub mod limits;

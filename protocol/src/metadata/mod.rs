@@ -9,6 +9,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 #![expect(missing_docs, reason = "most names of facts and their fields say enough")]
 
+pub mod backup;
 pub mod batch;
 pub mod brokers;
 pub mod cluster;

@@ -21,7 +21,7 @@ pub mod pb {
     }
 
     packages!(common raft metadata lifecycle replication transactions audit data groups txn admin diagnosis recovery);
-    packages!(cuts link links);
+    packages!(cuts link links archive backup archivist);
 }
 
 /// Every method of every service: its path, and its name in the table of permissions, such as `admin.CreateTopic`.

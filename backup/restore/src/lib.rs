@@ -1,0 +1,1 @@
+//! Plans a restore from a backup, and carries it out.

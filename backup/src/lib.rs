@@ -1,0 +1,1 @@
+//! Writes a backup: the archivist's decisions, uploads and sealing.

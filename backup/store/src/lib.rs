@@ -1,0 +1,1 @@
+//! Object stores and directories that hold backups, and their configuration.

@@ -1,0 +1,101 @@
+//! Backup and restore in the image: where the cluster is backed up, which broker writes the cuts, and which topics are being restored.
+//!
+//! Progress stays out of the metadata. That of the backup is in its store, and that of a restore is in the logs of its partitions.
+
+use super::links::Patterns;
+use crate::ids::{BrokerEpoch, BrokerId, HistoryId, RestoreId, TopicId};
+use rpds::RedBlackTreeMapSync;
+
+/// The cluster's backup. It stays after it is stopped, so that its history can be continued.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct Backup {
+    /// The name of the store in the brokers' configuration.
+    pub store: String,
+    pub history: HistoryId,
+    pub is_encrypted: bool,
+    pub is_running: bool,
+    /// Whether retention, compaction and deletions wait for the backup. They stop waiting when it is behind and a disk fills up.
+    pub holds_back: bool,
+}
+
+/// The time in which one broker process is the archivist, which writes the cuts and sees restores through.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct Term {
+    /// Counts the terms, from 1.
+    pub number: u64,
+    /// Random, so that it differs in a clone of the cluster.
+    pub id: u64,
+    pub broker: BrokerId,
+    pub broker_epoch: BrokerEpoch,
+    /// An operator has said that this term continues the history, whoever wrote its newest cut.
+    pub takes_over: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub enum RestoreState {
+    #[default]
+    Running,
+    Done,
+    Cancelled,
+}
+
+/// A restore of topics. There is one at a time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct Restore {
+    pub id: RestoreId,
+    pub state: RestoreState,
+    pub store: String,
+    pub history: HistoryId,
+    /// The cut whose ends and offsets it restores.
+    pub cut: u64,
+    /// The last cut whose uploads it may use.
+    pub through: u64,
+    /// Since 1970.
+    pub began_ms: u64,
+    /// Whether it restores a whole cluster, whose topics keep their ids.
+    pub is_whole: bool,
+    /// How many topics it has once all of them are created.
+    pub topic_count: u32,
+    /// The groups that get their offsets in these topics.
+    pub groups: Patterns,
+    /// Whether ends and offsets are lowered to what the backup has.
+    pub is_inexact: bool,
+    pub skips_damaged: bool,
+    /// How many offsets were left empty for that reason. Known once it is done.
+    pub skipped_records: u64,
+}
+
+/// The backup of a cluster, and its restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct BackupImage {
+    pub backup: Option<Backup>,
+    /// The latest terms, oldest first.
+    pub terms: Vec<Term>,
+    /// The one under way, or the last one that ended.
+    pub restore: Option<Restore>,
+    /// The topics of the restore under way, each with the id that it has in the backup. They serve no client.
+    pub restoring: RedBlackTreeMapSync<TopicId, TopicId>,
+}
+
+impl BackupImage {
+    pub fn running(&self) -> Option<&Backup> {
+        self.backup.as_ref().filter(|backup| backup.is_running)
+    }
+
+    pub fn running_restore(&self) -> Option<&Restore> {
+        self.restore.as_ref().filter(|restore| restore.state == RestoreState::Running)
+    }
+
+    /// The present term, if there is anything for an archivist to do.
+    pub fn term(&self) -> Option<&Term> {
+        self.terms.last().filter(|_| self.running().is_some() || self.running_restore().is_some())
+    }
+
+    pub fn is_restoring(&self, topic: TopicId) -> bool {
+        self.restoring.contains_key(&topic)
+    }
+}
