@@ -25,6 +25,9 @@ pub enum ConfigError {
     /// An error in the settings of another cluster, whose keys have its name in them.
     #[error("{0}")]
     Peer(String),
+    /// An error in the settings of a store for backups, whose keys have its name in them.
+    #[error("{0}")]
+    Store(String),
 }
 
 impl ConfigError {

@@ -7,6 +7,8 @@
 //! [`post_form`] sends a form with a secret to such an address. It follows no redirect, which could lead the secret anywhere.
 //!
 //! [`get_page`] reads a page from the metrics listener of a node, which speaks plain HTTP. It uses no proxy and follows no redirect.
+//!
+//! A [`Dialer`] only opens connections, for a client that keeps them and makes its own requests.
 
 mod proxy;
 #[cfg(test)]
@@ -19,6 +21,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use proxy::Proxy;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::fmt;
 use std::net::SocketAddr;
@@ -222,6 +225,43 @@ async fn open(address: &Uri, ca: Option<&Path>, variables: Variables<'_>) -> Res
     }
     let ca = ca.map_or_else(|| system_ca(variables, Path::exists), |ca| Ok(ca.to_owned()))?;
     Ok(Box::new(secured(stream, bare(host), &ca).await?))
+}
+
+/// Opens connections to web servers, and reads its CAs only once. The caller decides which addresses are safe, and limits the time.
+#[derive(Debug, Clone, Default)]
+pub struct Dialer {
+    /// None: it reaches only `http` addresses.
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Dialer {
+    /// A dialer for `https` addresses too. `ca`: a file with the CAs to trust, instead of those of the system. It blocks.
+    pub fn with_tls(ca: Option<&Path>) -> Result<Self, GetError> {
+        let of_system = || system_ca(&|name| std::env::var(name).ok(), Path::exists);
+        let ca = ca.map_or_else(of_system, |ca| Ok(ca.to_owned()))?;
+        Ok(Self { tls: Some(Arc::new(web_client(&ca).map_err(failed)?)) })
+    }
+
+    /// Connects to the server of an address. Only TLS goes through a proxy.
+    pub async fn connect(&self, address: &Uri) -> Result<Box<dyn Wire>, GetError> {
+        let host = address.host().unwrap_or_default();
+        let port = address.port_u16().unwrap_or(if is_tls(address) { 443 } else { 80 });
+        let (config, proxy) = match is_tls(address) {
+            true => {
+                let config = self.tls.clone().ok_or(GetError::NoCa)?;
+                (Some(config), Proxy::for_server(host, port, &|name| std::env::var(name).ok())?)
+            }
+            false => (None, None),
+        };
+        let stream = match proxy {
+            Some(proxy) => proxy.connect(host, port).await?,
+            None => TcpStream::connect((bare(host), port)).await.map_err(failed)?,
+        };
+        stream.set_nodelay(true).map_err(failed)?;
+        let Some(config) = config else { return Ok(Box::new(stream)) };
+        let name = ServerName::try_from(bare(host).to_owned()).map_err(failed)?;
+        Ok(Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(failed)?))
+    }
 }
 
 /// Speaks TLS with a server, which needs a certificate of this CA for its name.
