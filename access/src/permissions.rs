@@ -146,7 +146,12 @@ const TABLE: &[Row] = &[
     row(&["links.CreateLink", "links.AlterLink", "links.DeleteLink", "links.SwitchLink"], &[to(Alter, Cluster)]),
     // The other cluster of a link reads credentials, and can close the link's topics.
     row(&["Link"], &[to(ClusterAction, Cluster)]),
+    // Backups. A restore also needs `AlterConfigs` on the cluster, and the right to make each of its changes by hand.
+    row(&["backup.DescribeBackup"], &[to(Describe, Cluster)]),
+    row(&["backup.StartBackup", "backup.StopBackup", "backup.PinBackup"], &[to(Alter, Cluster)]),
+    row(&["backup.RestoreBackup", "backup.CancelRestore"], &[to(Alter, Cluster)]),
     // Between nodes.
+    node(&["archivist.AskArchivist", "archivist.AskBroker", "admin.ChangeBackup"]),
     node(&["links.AskCoordinator", "links.AskBroker", "admin.ChangeLink"]),
     node(&["replication.Replicate", "metadata.Follow", "transactions.Ask", "audit.Append"]),
     node(&["recovery.Seal", "recovery.Unseal", "recovery.Begin", "recovery.Announce"]),

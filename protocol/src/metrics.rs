@@ -239,6 +239,54 @@ pub const BROKERS: &[Metric] = &[
         &["link"],
         "Bytes of batches that this broker has copied from the link's other cluster and committed.",
     ),
+    metric(
+        "seawall_backup_running",
+        Kind::Gauge,
+        &[],
+        "1 while the cluster's backup runs, 0 once it is stopped. Every broker reports it, unless none was ever started.",
+    ),
+    metric(
+        "seawall_backup_rpo_seconds",
+        Kind::Gauge,
+        &[],
+        "Age of the backup's newest complete cut: a restore now would lose the writes of this much time. The archivist \
+         reports it, like the backup's lag and size and the progress of a restore. It is absent while no complete cut \
+         is known.",
+    ),
+    metric(
+        "seawall_backup_lag_records",
+        Kind::Gauge,
+        &[],
+        "Records below the ends of the newest cut that the backup has not stored yet.",
+    ),
+    metric("seawall_backup_stored_bytes", Kind::Gauge, &[], "Bytes of records in the store that the newest cut needs."),
+    metric(
+        "seawall_backup_uploaded_bytes_total",
+        Kind::Counter,
+        &[],
+        "Bytes of the objects that this broker has created in the stores of backups.",
+    ),
+    metric(
+        "seawall_backup_uploaded_objects_total",
+        Kind::Counter,
+        &[],
+        "Objects that this broker has created in the stores of backups.",
+    ),
+    metric(
+        "seawall_backup_store_errors_total",
+        Kind::Counter,
+        &["call"],
+        "Calls of this broker that the store of a backup has refused or not answered. The call is create, read or list.",
+    ),
+    metric("seawall_restore_bytes", Kind::Gauge, &[], "Bytes that the restore under way has to load, at most."),
+    metric("seawall_restore_done_bytes", Kind::Gauge, &[], "Bytes that the restore under way has loaded."),
+    metric("seawall_restore_partitions", Kind::Gauge, &[], "Partitions of the restore under way."),
+    metric(
+        "seawall_restore_done_partitions",
+        Kind::Gauge,
+        &[],
+        "Partitions of the restore under way that have all their records.",
+    ),
 ];
 
 /// What controllers report.

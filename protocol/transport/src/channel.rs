@@ -227,6 +227,10 @@ clients! {
     links_client: pb::links::v1::links_client::LinksClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Cluster links, broker to broker.
     link_nodes_client: pb::links::v1::link_nodes_client::LinkNodesClient<Channel>, l::LINK_MESSAGE_BYTES_MAX, l::LINK_MESSAGE_BYTES_MAX;
+    /// Backup and restore, for operators.
+    backups_client: pb::backup::v1::backups_client::BackupsClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// Backup and restore, broker to broker.
+    backup_nodes_client: pb::archivist::v1::backup_nodes_client::BackupNodesClient<Channel>, l::BACKUP_MESSAGE_BYTES_MAX, l::BACKUP_MESSAGE_BYTES_MAX;
     /// The steps of `dc failover`.
     failover_client: pb::recovery::v1::failover_client::FailoverClient<Channel>, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Controller to the nodes of an earlier incarnation.

@@ -275,5 +275,8 @@ pub const ADMIN_RESPONSE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Largest message about a cluster link between brokers, bytes: a cut takes about 20 for each partition and each committed offset.
 pub const LINK_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// Largest message about the backup between brokers, bytes: an upload and its answer take about 150 for each partition.
+pub const BACKUP_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
 /// How long a node that has consented to one recovery of the quorum refuses others, ms: longer than a recovery takes.
 pub const RECOVERY_CONSENT_MS: u64 = 600_000;

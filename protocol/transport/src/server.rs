@@ -145,7 +145,9 @@ pub fn data_zero_copy<T: pb::data::v1::data_server::Data, P: Method, F: Method>(
 }
 
 use pb::admin::v1::admin_server::AdminServer;
+use pb::archivist::v1::backup_nodes_server::BackupNodesServer;
 use pb::audit::v1::audit_server::AuditServer;
+use pb::backup::v1::backups_server::BackupsServer;
 use pb::data::v1::data_server::DataServer;
 use pb::diagnosis::v1::diagnosis_server::DiagnosisServer;
 use pb::groups::v1::groups_server::GroupsServer;
@@ -185,6 +187,10 @@ services! {
     links: pb::links::v1::links_server::Links => LinksServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Cluster links, broker to broker.
     link_nodes: pb::links::v1::link_nodes_server::LinkNodes => LinkNodesServer, FROM_NODES, l::LINK_MESSAGE_BYTES_MAX, l::LINK_MESSAGE_BYTES_MAX;
+    /// Backup and restore, for operators.
+    backups: pb::backup::v1::backups_server::Backups => BackupsServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
+    /// Backup and restore, broker to broker.
+    backup_nodes: pb::archivist::v1::backup_nodes_server::BackupNodes => BackupNodesServer, FROM_NODES, l::BACKUP_MESSAGE_BYTES_MAX, l::BACKUP_MESSAGE_BYTES_MAX;
     /// The steps of `dc failover`.
     failover: pb::recovery::v1::failover_server::Failover => FailoverServer, FROM_APPLICATIONS, l::ADMIN_REQUEST_BYTES_MAX, l::ADMIN_RESPONSE_BYTES_MAX;
     /// Controller to the nodes of an earlier incarnation.
