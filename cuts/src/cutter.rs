@@ -140,7 +140,7 @@ impl Cutter {
             return Err(CutError::ExtentChanged { broker });
         }
         self.cut.batch_no = self.cut.batch_no.min(response.batch_no);
-        for Coordinated { partition, leader_epoch } in response.coordinators {
+        for Coordinated { partition, leader_epoch, .. } in response.coordinators {
             // Two brokers have answered for it, one after the other, so its groups or transactions are in the cut twice.
             if self.coordinated.insert(partition, leader_epoch).is_some() {
                 let topic = if self.step == Step::Offsets { OFFSETS_TOPIC } else { TRANSACTIONS_TOPIC };

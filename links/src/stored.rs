@@ -211,7 +211,8 @@ impl StoredCut {
         }
         for (group, offsets) in &self.groups {
             for (piece, offsets) in (0..).zip(offsets.chunks(OFFSETS_PER_RECORD)) {
-                let offsets = GroupOffsets { group: group.clone(), offsets: offsets.to_vec(), members: Vec::new() };
+                let offsets =
+                    GroupOffsets { group: group.clone(), offsets: offsets.to_vec(), ..GroupOffsets::default() };
                 parts.insert(name(b'g', group.as_bytes(), piece), Part { group: Some(offsets), ..Part::default() });
             }
         }

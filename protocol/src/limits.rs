@@ -64,6 +64,12 @@ pub const LINK_LAG_MS_MIN: u64 = 2_000;
 /// Highest `--max-lag`, ms. A failover waits that long for a source that may still be writing.
 pub const LINK_LAG_MS_MAX: u64 = 86_400_000;
 
+/// Terms of archivists that the image keeps. By them an archivist tells the cuts of its own cluster from those of a clone.
+pub const TERMS_KEPT: usize = 64;
+
+/// Longest name of a backup's store, bytes: it is a part of the keys in the brokers' configuration.
+pub const STORE_NAME_BYTES_MAX: usize = 64;
+
 /// The highest prefix of producer ids: 11 bits, below the sign.
 pub const PRODUCER_PREFIX_MAX: u16 = 2_047;
 

@@ -4,6 +4,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod backup;
 mod links;
 mod survival;
 
@@ -115,6 +116,9 @@ impl FactGen {
         }
         if image.cluster.allows(Feature::ClusterLinks) && self.rng.one_in(6) {
             return self.links(image);
+        }
+        if image.cluster.allows(Feature::Backup) && self.rng.one_in(12) {
+            return self.backup(image);
         }
         match self.rng.below(100) {
             0 => Some(self.formed(image.cluster.incarnation + 1, image.cluster.metadata_version)),

@@ -108,8 +108,11 @@ impl CutStep {
     fn coordinated(&mut self, at: TopicPartition, outcome: Result<(), ApiError>) {
         match outcome {
             Ok(()) => {
-                let coordinated =
-                    |epoch: &LeaderEpoch| wire::Coordinated { partition: at.partition, leader_epoch: epoch.0 };
+                let coordinated = |epoch: &LeaderEpoch| wire::Coordinated {
+                    partition: at.partition,
+                    leader_epoch: epoch.0,
+                    version: 0,
+                };
                 self.response.coordinators.extend(self.led.get(&at).map(coordinated));
             }
             Err(error) => _ = self.failure.get_or_insert(error),
@@ -172,7 +175,12 @@ fn group_offsets(extent: &Extent, group: String, state: GroupState) -> wire::Gro
         extent.contains(at).then_some(wire::CommittedOffset { topic_id, partition, offset, leader_epoch, metadata })
     });
     let member = |record: Record| wire::MemberRecord { key: record.key, value: record.value.unwrap_or_default() };
-    wire::GroupOffsets { group, offsets: offsets.collect(), members: state.members.into_iter().map(member).collect() }
+    wire::GroupOffsets {
+        group,
+        offsets: offsets.collect(),
+        members: state.members.into_iter().map(member).collect(),
+        is_unchanged: false,
+    }
 }
 
 /// What a transaction coordinator has answered to a [`LinkRequest`].

@@ -16,7 +16,7 @@ pub fn code(error: &ApiError) -> KafkaError {
         // Nothing was changed: admin clients look for the controller again until their time is up.
         Ours::NotController | Ours::NotReachable => KafkaError::NotController,
         // Clients retry silently. All of them know this code, but not all know the one for quotas.
-        Ours::OutcomeUnknown | Ours::Timeout | Ours::Overloaded => KafkaError::RequestTimedOut,
+        Ours::OutcomeUnknown | Ours::Timeout | Ours::Overloaded | Ours::NotBackedUp => KafkaError::RequestTimedOut,
         Ours::UnknownTopic | Ours::UnknownPartition => KafkaError::UnknownTopicOrPartition,
         Ours::TopicExists => KafkaError::TopicAlreadyExists,
         Ours::InvalidName => KafkaError::InvalidTopic,
@@ -27,7 +27,7 @@ pub fn code(error: &ApiError) -> KafkaError {
         Ours::FencedLeaderEpoch => KafkaError::FencedLeaderEpoch,
         Ours::UnknownLeaderEpoch => KafkaError::UnknownLeaderEpoch,
         // All clients resend a batch after this code. Kafka's UNKNOWN_PRODUCER_ID would be fatal for some.
-        Ours::LeaderNotAvailable | Ours::UnknownProducer => KafkaError::LeaderNotAvailable,
+        Ours::LeaderNotAvailable | Ours::UnknownProducer | Ours::TopicRestoring => KafkaError::LeaderNotAvailable,
         // All clients send a batch again after this one.
         Ours::NotEnoughReplicas | Ours::UnconfirmedTransaction => KafkaError::NotEnoughReplicas,
         // Both errors mean that the records may have been written.
@@ -59,16 +59,17 @@ pub fn code(error: &ApiError) -> KafkaError {
         Ours::OperationNotAttempted => KafkaError::OperationNotAttempted,
         Ours::EligibleLeadersNotAvailable => KafkaError::EligibleLeadersNotAvailable,
         Ours::ElectionNotNeeded => KafkaError::ElectionNotNeeded,
-        Ours::VoterLayoutRefused | Ours::MembershipInProgress | Ours::RefusedBySafetyRule => {
-            KafkaError::PolicyViolation
-        }
+        Ours::VoterLayoutRefused | Ours::MembershipInProgress => KafkaError::PolicyViolation,
         Ours::NoReassignment => KafkaError::NoReassignmentInProgress,
         Ours::NotAuthorized | Ours::NotLoggedIn => denied(error),
         Ours::UnknownUser | Ours::UnknownLink | Ours::UnknownPeer => KafkaError::ResourceNotFound,
         Ours::ReadOnlyMirror | Ours::LinkClash | Ours::WrongLinkState => KafkaError::PolicyViolation,
         Ours::LinkClosed => KafkaError::NotLeaderOrFollower,
         Ours::LagBoundReached => KafkaError::NotEnoughReplicas,
-        Ours::PeerUnreachable | Ours::PeerRefused => KafkaError::UnknownServerError,
+        Ours::PeerUnreachable | Ours::PeerRefused | Ours::StoreUnreachable => KafkaError::UnknownServerError,
+        Ours::UnknownStore | Ours::NotInBackup => KafkaError::ResourceNotFound,
+        Ours::RefusedBySafetyRule | Ours::WrongBackupState | Ours::UnfitForRestore => KafkaError::PolicyViolation,
+        Ours::StoreRefused | Ours::WrongBackupKey | Ours::BackupDamaged => KafkaError::UnknownServerError,
         // Only nodes of the cluster get the others.
         Ours::Internal | Ours::StaleBrokerEpoch | Ours::DuplicateBroker => KafkaError::UnknownServerError,
         Ours::InvalidUpdateVersion | Ours::NewLeaderElected | Ours::StaleBrokerView => KafkaError::UnknownServerError,

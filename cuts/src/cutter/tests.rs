@@ -77,7 +77,7 @@ fn cluster() -> MetadataImage {
 }
 
 fn scope() -> Scope {
-    Scope { holder: uuid_bytes(LINK.0), groups: vec!["*".into()], transactional_ids: Vec::new() }
+    Scope { holder: uuid_bytes(LINK.0), groups: vec!["*".into()], ..Scope::default() }
 }
 
 fn response(image: &MetadataImage, me: BrokerId, step: Step) -> CutResponse {
@@ -86,7 +86,7 @@ fn response(image: &MetadataImage, me: BrokerId, step: Step) -> CutResponse {
         partitions.filter(|(_, state)| state.leader == Some(me)).map(|(number, _)| number).collect()
     };
     let coordinated = |name: &str| -> Vec<Coordinated> {
-        led(name).into_iter().map(|partition| Coordinated { partition, leader_epoch: 4 }).collect()
+        led(name).into_iter().map(|partition| Coordinated { partition, leader_epoch: 4, version: 0 }).collect()
     };
     let extent = Extent::of(image, LINK).fingerprint();
     let mut response = CutResponse { batch_no: 100 - u64::from(me.0), extent, ..Default::default() };

@@ -386,6 +386,7 @@ impl Run {
             group: group.clone(),
             offsets: offsets.iter().filter_map(within).collect(),
             members: members.and_then(|members| members.get(group)).cloned().unwrap_or_default(),
+            is_unchanged: false,
         };
         groups.map(of_group).filter(|group| !group.offsets.is_empty()).collect()
     }

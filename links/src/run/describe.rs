@@ -90,6 +90,7 @@ impl Run {
                 peer_high_watermark: log.and_then(|log| log.copy.peer_high_watermark),
                 cut: self.grants.kept(at).filter(|_| link.state.copies() || link.is_mirrored),
                 detail: log.map_or("its leader has not answered".to_owned(), |log| log.copy.detail.clone()),
+                cut_epoch: None,
             }
         };
         // Without the source, a mirror does not know what it lacks.

@@ -247,7 +247,12 @@ impl Run {
         self.owner.last = None;
         let transactional_ids =
             if link.state == LinkState::Closed { link.terms.transactional_ids.0.clone() } else { Vec::new() };
-        let scope = Scope { holder: link_id_bytes(link.id), groups: link.terms.groups.0.clone(), transactional_ids };
+        let scope = Scope {
+            holder: link_id_bytes(link.id),
+            groups: link.terms.groups.0.clone(),
+            transactional_ids,
+            known: Vec::new(),
+        };
         match Cutter::begin(cx.out.unique(), scope, cx.image, cx.now.mono) {
             Ok((cutter, asks)) => {
                 let asked = ask(cx, asks);

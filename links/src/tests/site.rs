@@ -146,7 +146,7 @@ impl Site {
     pub(super) fn commit_offset(&mut self, at: TopicPartition, offset: u64) {
         let (topic_id, partition, offset) = (topic_id_bytes(at.topic), at.partition, offset as i64);
         let offsets = vec![CommittedOffset { topic_id, partition, offset, leader_epoch: -1, metadata: String::new() }];
-        self.groups = vec![GroupOffsets { group: "shop.billing".to_owned(), offsets, members: Vec::new() }];
+        self.groups = vec![GroupOffsets { group: "shop.billing".to_owned(), offsets, ..GroupOffsets::default() }];
     }
 
     pub(super) fn begin_producer(&mut self) {
@@ -260,7 +260,7 @@ impl Site {
     }
 
     fn cut(&self, step: &CutRequest) -> CutResponse {
-        let coordinators = vec![Coordinated { partition: 0, leader_epoch: 0 }];
+        let coordinators = vec![Coordinated { partition: 0, leader_epoch: 0, version: 0 }];
         match step.step() {
             Step::Hold => {
                 let is_wanted = step.scope.as_ref().is_some_and(|scope| !scope.transactional_ids.is_empty());

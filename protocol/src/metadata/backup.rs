@@ -2,7 +2,19 @@
 //!
 //! Progress stays out of the metadata. That of the backup is in its store, and that of a restore is in the logs of its partitions.
 
+mod fold;
+mod legality;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+pub use snapshot::RestoringRestored;
+
+use super::configs::{BACKUP_INTERVAL, BACKUP_SEAL_AGE, BACKUP_SEAL_BYTES, BACKUP_UPLOAD_RATE};
+use super::image::MetadataImage;
 use super::links::Patterns;
+use super::record::ConfigResource;
+use super::topics::Topic;
 use crate::ids::{BrokerEpoch, BrokerId, HistoryId, RestoreId, TopicId};
 use rpds::RedBlackTreeMapSync;
 
@@ -28,6 +40,7 @@ pub struct Term {
     /// Random, so that it differs in a clone of the cluster.
     pub id: u64,
     pub broker: BrokerId,
+    /// 0 once the quorum was recovered, since later terms may have been lost.
     pub broker_epoch: BrokerEpoch,
     /// An operator has said that this term continues the history, whoever wrote its newest cut.
     pub takes_over: bool,
@@ -97,5 +110,51 @@ impl BackupImage {
 
     pub fn is_restoring(&self, topic: TopicId) -> bool {
         self.restoring.contains_key(&topic)
+    }
+
+    /// Whether retention, compaction and deletions wait for the backup.
+    pub fn holds_back(&self) -> bool {
+        self.running().is_some_and(|backup| backup.holds_back)
+    }
+
+    /// What replicas have to know of the backup.
+    pub(super) fn for_replicas(&self) -> Option<(HistoryId, bool)> {
+        self.running().map(|backup| (backup.history, backup.holds_back))
+    }
+
+    /// For a new incarnation. Its image may lack terms, so no process may go on with an earlier one, or take a history over once more.
+    pub(super) fn end_terms(&mut self) {
+        for term in &mut self.terms {
+            (term.broker_epoch, term.takes_over) = (BrokerEpoch(0), false);
+        }
+    }
+}
+
+/// The cluster's settings `backup.*`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BackupSettings {
+    pub interval_ms: u64,
+    pub seal_bytes: u64,
+    pub seal_ms: u64,
+    /// For each broker. None: no limit.
+    pub upload_bytes_per_second: Option<u64>,
+}
+
+impl MetadataImage {
+    /// Whether a backup covers this topic, if one runs. The topic may be deleted.
+    pub fn is_backed_up(&self, topic: &Topic) -> bool {
+        !topic.is_internal() && !self.backup.is_restoring(topic.id)
+    }
+
+    pub fn backup_settings(&self) -> BackupSettings {
+        let number = |key: &str| -> u64 {
+            self.config_number(ConfigResource::Cluster, key).expect("values were checked before they entered the log")
+        };
+        BackupSettings {
+            interval_ms: number(BACKUP_INTERVAL),
+            seal_bytes: number(BACKUP_SEAL_BYTES),
+            seal_ms: number(BACKUP_SEAL_AGE),
+            upload_bytes_per_second: Some(number(BACKUP_UPLOAD_RATE)).filter(|rate| *rate < i64::MAX.unsigned_abs()),
+        }
     }
 }

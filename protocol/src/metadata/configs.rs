@@ -165,6 +165,14 @@ pub const BALANCE_MODE: &str = "balance.mode";
 pub const BALANCE_PAUSED: &str = "balance.paused";
 /// How long a broker has to be away before its replicas are made again elsewhere.
 pub const BROKER_GONE: &str = "broker.gone.ms";
+/// Time between the cuts of the backup.
+pub const BACKUP_INTERVAL: &str = "backup.interval.ms";
+/// Size at which the backup seals a stretch of a partition.
+pub const BACKUP_SEAL_BYTES: &str = "backup.seal.bytes";
+/// Age at which the backup seals a stretch of a partition.
+pub const BACKUP_SEAL_AGE: &str = "backup.seal.ms";
+/// Bytes a second that a broker uploads for the backup.
+pub const BACKUP_UPLOAD_RATE: &str = "backup.upload.bytes.per.second";
 
 pub const SCHEMA: &[Definition] = &[
     topic("min.insync.replicas", range(1, INT_MAX), "2")
@@ -270,6 +278,18 @@ pub const SCHEMA: &[Definition] = &[
     cluster(BROKER_GONE, range(1_000, 365 * DAY_MS), "900000")
         .doc("How long a broker must be away before the balancer makes its replicas again on other brokers")
         .needs(Feature::Balancer),
+    cluster(BACKUP_INTERVAL, range(100, 3_600_000), "5000")
+        .doc("Time between the cuts of the backup, which are the moments to which it can restore")
+        .needs(Feature::Backup),
+    cluster(BACKUP_SEAL_BYTES, range(1_024, 1 << 32), "268435456")
+        .doc("The backup gives the newest records of a partition objects of their own and an index once they have this size")
+        .needs(Feature::Backup),
+    cluster(BACKUP_SEAL_AGE, range(100, 30 * DAY_MS), "86400000")
+        .doc("The backup gives the newest records of a partition objects of their own and an index once they are this old")
+        .needs(Feature::Backup),
+    cluster(BACKUP_UPLOAD_RATE, range(65_536, i64::MAX), NEVER)
+        .doc("Limit on the bytes per second that each broker uploads for the backup")
+        .needs(Feature::Backup),
     cluster("default.replication.factor", range(1, 32), "3").doc("Number of replicas of a new topic, if its creator gives none"),
     cluster("num.partitions", range(1, 10_000), "1")
         .doc("Number of partitions of a new topic, if the Kafka client that creates it gives none")

@@ -17,11 +17,14 @@ pub struct Delta {
     pub group_configs: bool,
     /// Links, their topics, or what they have done to partitions.
     pub links: bool,
+    /// The backup, its archivist, or a restore.
+    pub backup: bool,
     /// Brokers.
     pub brokers: BTreeSet<BrokerId>,
     /// Topics, apart from their partitions and configs.
     pub topics: BTreeSet<TopicId>,
-    /// Partitions. If a topic or its link was changed, all of its partitions.
+    /// Partitions. If a topic or its link was changed, all of its partitions. If the backup starts, stops, or changes whether it holds
+    /// back, those of all topics that are not internal.
     pub partitions: BTreeSet<TopicPartition>,
     /// Whose configs were changed.
     pub configs: BTreeSet<ConfigResource>,
@@ -39,6 +42,7 @@ impl Delta {
         self.access |= other.access;
         self.group_configs |= other.group_configs;
         self.links |= other.links;
+        self.backup |= other.backup;
         self.configs.extend(other.configs);
         self.brokers.extend(other.brokers);
         self.topics.extend(other.topics);

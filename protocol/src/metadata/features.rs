@@ -59,6 +59,7 @@ features! {
     6 Observers "Observers, which copy a partition without being in its ISR";
     6 Balancer "The balancer";
     7 ClusterLinks "Cluster links, the topic `__links`, and producer ids that differ between clusters";
+    8 Backup "Backup and restore";
 }
 
 /// Lowest `metadata.version` that this build supports.

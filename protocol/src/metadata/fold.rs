@@ -34,11 +34,7 @@ impl MetadataImage {
             }),
             Fact::BrokerShutdownBegan(f) => self.update_broker(f, delta, |b| b.state = BrokerState::ShuttingDown),
             Fact::BrokerProved(f) => self.update_broker(f, delta, |b| b.proved = true),
-            Fact::BrokerRemoved(f) => {
-                self.brokers.remove(f.broker);
-                delta.brokers.insert(f.broker);
-                self.forget_configs(ConfigResource::Broker(f.broker), delta);
-            }
+            Fact::BrokerRemoved(f) => self.fold_removal(f, delta),
             Fact::TopicCreated(f) => {
                 self.topics.create(f, self.cluster.is_links_topic(&f.name));
                 delta.topics.insert(f.topic);
@@ -83,10 +79,21 @@ impl MetadataImage {
             Fact::PartitionsRewound(f) => self.fold_rewound(f, delta),
             Fact::PartitionsWaiting(f) => self.fold_waiting(f, delta),
             Fact::ProducerPrefixChosen(f) => self.update_cluster(delta, |c| c.chosen_prefix = Some(f.prefix)),
+            Fact::BackupSet(f) => self.fold_backup(f, delta),
+            Fact::TermBegan(f) => self.fold_term(*f, delta),
+            Fact::RestoreBegan(f) => self.fold_restore(f, delta),
+            Fact::TopicRestoring(f) => self.fold_restoring(f, delta),
+            Fact::RestoreEnded(f) => self.fold_restore_end(f, delta),
         }
     }
 
-    fn fold_deletion(&mut self, fact: &TopicDeleted, delta: &mut Delta) {
+    fn fold_removal(&mut self, fact: &BrokerRef, delta: &mut Delta) {
+        self.brokers.remove(fact.broker);
+        delta.brokers.insert(fact.broker);
+        self.forget_configs(ConfigResource::Broker(fact.broker), delta);
+    }
+
+    pub(super) fn fold_deletion(&mut self, fact: &TopicDeleted, delta: &mut Delta) {
         self.touch_topic(fact.topic, delta);
         self.fold_membership(fact.topic, None, delta);
         self.topics.delete(fact.topic, fact.at_ms);
@@ -189,7 +196,7 @@ impl MetadataImage {
         }
     }
 
-    fn touch_topic(&self, topic: TopicId, delta: &mut Delta) {
+    pub(super) fn touch_topic(&self, topic: TopicId, delta: &mut Delta) {
         delta.topics.insert(topic);
         delta.partitions.extend(self.topics.get(topic).into_iter().flat_map(Topic::numbered).map(|(at, _)| at));
     }

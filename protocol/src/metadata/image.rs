@@ -1,5 +1,6 @@
 //! The image: the cluster's metadata after some batch. It changes only by [`MetadataImage::apply`], or within a draft, and never goes back.
 
+use super::backup::BackupImage;
 use super::batch::MetadataBatch;
 use super::brokers::BrokersImage;
 use super::cluster::ClusterImage;
@@ -33,6 +34,8 @@ pub struct MetadataImage {
     pub access: Access,
     /// Cluster links.
     pub links: LinksImage,
+    /// Backup and restore.
+    pub backup: BackupImage,
 }
 
 /// Why a batch was not applied.
@@ -87,8 +90,8 @@ impl Delta {
         let configs = old.configs.differing(&new.configs);
         let (cluster, access) = (old.cluster != new.cluster, old.access != new.access);
         let group_configs = old.group_configs != new.group_configs;
-        let links = old.links != new.links;
-        let mut delta = Self { cluster, access, group_configs, links, configs, ..Self::default() };
+        let (links, backup) = (old.links != new.links, old.backup != new.backup);
+        let mut delta = Self { cluster, access, group_configs, links, backup, configs, ..Self::default() };
         let ids: BTreeSet<_> = old.brokers.iter().chain(new.brokers.iter()).map(|b| b.id).collect();
         delta.brokers = ids.into_iter().filter(|id| old.brokers.get(*id) != new.brokers.get(*id)).collect();
         let topics: BTreeSet<_> = old.topics.iter().chain(new.topics.iter()).map(|t| t.id).collect();
@@ -101,17 +104,20 @@ impl Delta {
     fn topic_between(&mut self, id: TopicId, old: &MetadataImage, new: &MetadataImage) {
         let (before, after) = (old.topics.get(id), new.topics.get(id));
         let head = |t: Option<&Topic>| t.map(|t| (t.state, t.replication_factor, t.follows_goal, t.name.clone()));
-        let whole = head(before) != head(after);
+        let whole = head(before) != head(after) || old.backup.restoring.get(&id) != new.backup.restoring.get(&id);
         if whole {
             self.topics.insert(id);
         }
         let is_relinked = old.links.of_topic(id) != new.links.of_topic(id);
+        let is_held_otherwise =
+            old.backup.for_replicas() != new.backup.for_replicas() && after.is_some_and(|t| !t.is_internal());
         let count = |t: Option<&Topic>| t.map_or(0, |t| number(t.partitions.len()));
         for partition in 0..count(before).max(count(after)) {
             let at = TopicPartition { topic: id, partition };
             let differs = before.and_then(|t| t.partition(partition)) != after.and_then(|t| t.partition(partition));
             let differs = differs || old.links.foreign_log(at) != new.links.foreign_log(at);
-            if whole || is_relinked || differs || old.topics.last_unclean(at) != new.topics.last_unclean(at) {
+            let differs = differs || old.topics.last_unclean(at) != new.topics.last_unclean(at);
+            if whole || is_relinked || is_held_otherwise || differs {
                 self.partitions.insert(at);
             }
         }

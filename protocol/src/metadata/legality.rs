@@ -11,7 +11,7 @@ use super::image::MetadataImage;
 use super::record::{
     Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, ConfigSet, Fact, GroupConfigChanged,
     LeaderChange, ListenersAnnounced, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionChange, PartitionsChanged,
-    PartitionsCreated, RecoveryState, TopicUndeleted, UncleanElection,
+    PartitionsCreated, RecoveryState, TopicCreated, TopicUndeleted, UncleanElection,
 };
 use super::topics::{Partition, Topic, changed};
 use crate::ids::{BrokerId, TopicId};
@@ -46,14 +46,10 @@ impl MetadataImage {
                 let replica = self.topics.replicas_on(f.broker).next();
                 ensure(replica.is_none(), || format!("broker {} still has a replica of {replica:?}", f.broker))
             }
-            Fact::TopicCreated(f) => {
-                ensure(f.replication_factor > 0 && !f.name.is_empty(), || "no name or no replicas".to_owned())?;
-                ensure(self.topics.get(f.topic).is_none(), || format!("topic id {} exists", f.topic))?;
-                ensure(self.topics.by_name(&f.name).is_none(), || format!("topic {} exists", f.name))
-            }
+            Fact::TopicCreated(f) => self.check_topic(f),
             Fact::PartitionsCreated(f) => self.check_created(f),
             Fact::PartitionsChanged(f) => self.check_changed(f),
-            Fact::TopicDeleted(f) => ensure(!self.live_topic(f.topic)?.holds_links, || "it holds the links".to_owned()),
+            Fact::TopicDeleted(f) => ensure(!self.open_topic(f.topic)?.holds_links, || "it holds the links".to_owned()),
             Fact::TopicReplicationChanged(f) => {
                 self.live_topic(f.topic)?;
                 ensure(f.replication_factor > 0, || "no replicas".to_owned())
@@ -89,7 +85,18 @@ impl MetadataImage {
             Fact::PartitionsRewound(f) => self.check_rewound(f),
             Fact::PartitionsWaiting(f) => self.check_waiting(f),
             Fact::ProducerPrefixChosen(f) => self.check_prefix(f.prefix),
+            Fact::BackupSet(f) => self.check_backup(f),
+            Fact::TermBegan(f) => self.check_term(f),
+            Fact::RestoreBegan(f) => self.check_restore(f),
+            Fact::TopicRestoring(f) => self.check_restoring(f),
+            Fact::RestoreEnded(f) => self.check_restore_end(f),
         }
+    }
+
+    fn check_topic(&self, f: &TopicCreated) -> Verdict {
+        ensure(f.replication_factor > 0 && !f.name.is_empty(), || "no name or no replicas".to_owned())?;
+        ensure(self.topics.get(f.topic).is_none(), || format!("topic id {} exists", f.topic))?;
+        ensure(self.topics.by_name(&f.name).is_none(), || format!("topic {} exists", f.name))
     }
 
     fn check_listeners(&self, fact: &ListenersAnnounced) -> Verdict {
@@ -173,7 +180,7 @@ impl MetadataImage {
         }
     }
 
-    fn registered(&self, at: &BrokerRef, holds: impl FnOnce(&Broker) -> bool) -> Verdict {
+    pub(super) fn registered(&self, at: &BrokerRef, holds: impl FnOnce(&Broker) -> bool) -> Verdict {
         let broker = self.brokers.get(at.broker).ok_or_else(|| format!("broker {} is not registered", at.broker))?;
         ensure(broker.epoch == at.epoch, || format!("broker epoch {} instead of {}", at.epoch, broker.epoch))?;
         ensure(holds(broker), || format!("broker {} is {:?}, proved {}", at.broker, broker.state, broker.proved))
@@ -188,7 +195,7 @@ impl MetadataImage {
     }
 
     fn check_created(&self, fact: &PartitionsCreated) -> Verdict {
-        let topic = self.live_topic(fact.topic)?;
+        let topic = self.open_topic(fact.topic)?;
         let count = topic.partitions.len();
         ensure(count == fact.first as usize, || format!("partitions from {} after {count}", fact.first))?;
         for assignment in &fact.assignments {

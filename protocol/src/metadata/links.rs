@@ -269,12 +269,14 @@ pub enum RewindTo {
     Empty(u64),
 }
 
-/// What links have done to a partition. It outlasts them, because their batches stay in the log.
+/// What links and restores have done to a partition. It outlasts them, because their batches stay in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct ForeignLog {
     /// Batches of lower leader epochs are *foreign*: they were written under other coordinators than this cluster has now.
     pub own_from: LeaderEpoch,
+    /// Batches of lower leader epochs came from a backup. At most `own_from`.
+    pub restored_below: LeaderEpoch,
     /// The latest rewind.
     pub rewind: Option<Rewind>,
     /// A failover has gone on without this partition. It serves nobody until it has been rewound like the others.

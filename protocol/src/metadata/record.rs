@@ -3,12 +3,13 @@
 //! The effect of a stored fact never changes. A new effect needs a new field or a new kind, which is written only once `metadata.version`
 //! allows it. Facts group partitions by topic, so that one partition takes at most 32 bytes.
 
+use super::backup::{Backup, Restore, Term};
 pub use super::envelope::{Envelope, FactError, FactTooNew, Format};
 use super::features::Feature;
 pub use super::features::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
 use super::links::{Link, Rewind};
 use super::survival::{Goal, Protection};
-use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartition};
+use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, RestoreId, TopicId, TopicPartition};
 use crate::locality::{DataCentre, Locality};
 use access::Change;
 use uuid::Uuid;
@@ -89,12 +90,27 @@ pub enum Fact {
     PartitionsWaiting(PartitionsWaiting),
     /// The cluster took a higher prefix for its producer ids, because a peer had the same.
     ProducerPrefixChosen(ProducerPrefixChosen),
+    /// The backup was started or stopped, or deletions have stopped or resumed waiting for it.
+    BackupSet(Backup),
+    /// A broker process became the archivist.
+    TermBegan(Term),
+    /// A restore began. Its topics follow in `TopicRestoring`.
+    RestoreBegan(Restore),
+    /// A topic that was just created belongs to the running restore. Its logs begin anew, in raised leader epochs.
+    TopicRestoring(TopicRestoring),
+    /// The running restore ended. Its topics open, and join the link that this cluster owns for them; or they are deleted and discarded.
+    RestoreEnded(RestoreEnded),
 }
 
 impl Fact {
     /// Whether brokers will have more free disk space because of it. Such facts are written on a full disk, too.
     pub fn frees_room(&self) -> bool {
-        matches!(self, Self::TopicDeleted(_) | Self::TopicPurged(_) | Self::TopicDiscarded(_))
+        match self {
+            Self::TopicDeleted(_) | Self::TopicPurged(_) | Self::TopicDiscarded(_) => true,
+            Self::BackupSet(backup) => !backup.holds_back,
+            Self::RestoreEnded(end) => end.is_cancelled,
+            _ => false,
+        }
     }
 }
 
@@ -468,4 +484,33 @@ pub struct PartitionsWaiting {
 pub struct ProducerPrefixChosen {
     /// The new [`ClusterImage::chosen_prefix`](super::cluster::ClusterImage::chosen_prefix).
     pub prefix: u16,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct TopicRestoring {
+    pub topic: TopicId,
+    /// Its id in the backup.
+    pub source: TopicId,
+    /// One for each of its partitions, in order.
+    pub partitions: Vec<RestoredLog>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct RestoredLog {
+    /// The offset at which the empty log begins.
+    pub start: u64,
+    /// The new leader epoch. Batches of lower ones come from the backup.
+    pub own_from: LeaderEpoch,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct RestoreEnded {
+    pub id: RestoreId,
+    pub is_cancelled: bool,
+    pub skipped_records: u64,
+    /// When, ms since 1970.
+    pub at_ms: u64,
 }

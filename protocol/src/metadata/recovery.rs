@@ -87,6 +87,7 @@ pub fn begin_again(survivor: &MetadataImage, incarnation: u64, voters: u16) -> M
     image.cluster.former_voters = survivor.cluster.former_voters.max(voters);
     image.cluster.last_broker_epoch = BrokerEpoch(skip_wide(survivor.cluster.last_broker_epoch.0));
     image.cluster.lossless_since = None;
+    image.backup.end_terms();
     for broker in survivor.brokers.iter() {
         image.brokers.update(broker.id, |b| b.state = BrokerState::Fenced);
     }

@@ -5,6 +5,7 @@
 //! fails to compile here, because every conversion names every field and variant. docs/metadata-versions.md has the steps for adding one.
 
 mod access;
+mod backup;
 mod facts;
 mod links;
 mod shared;
@@ -12,7 +13,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, LinkId, PartitionEpoch, TopicId};
+use crate::ids::{BatchNo, BrokerEpoch, BrokerId, HistoryId, LeaderEpoch, LinkId, PartitionEpoch, RestoreId, TopicId};
 use core::net::IpAddr;
 use std::num::NonZeroU32;
 use uuid::Uuid;
@@ -160,7 +161,7 @@ macro_rules! stored_ids {
 }
 
 stored_ids!(BrokerId: u32, BrokerEpoch: u64, LeaderEpoch: u32, PartitionEpoch: u32, BatchNo: u64);
-stored_ids!(TopicId: Uuid, LinkId: Uuid);
+stored_ids!(TopicId: Uuid, LinkId: Uuid, HistoryId: Uuid, RestoreId: Uuid);
 
 impl<T, S: Stores<T>> Stores<Option<T>> for Option<S> {
     fn holds(value: &Option<T>) -> bool {

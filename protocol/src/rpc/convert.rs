@@ -163,6 +163,11 @@ fn grpc_code(code: ErrorCode) -> Code {
         E::Overloaded | E::DiskFull | E::GroupFull => Code::ResourceExhausted,
         E::LinkClosed | E::LagBoundReached => Code::Unavailable,
         E::ReadOnlyMirror | E::WrongLinkState | E::PeerUnreachable | E::PeerRefused => Code::FailedPrecondition,
+        E::UnknownStore | E::NotInBackup => Code::NotFound,
+        E::StoreUnreachable | E::StoreRefused | E::WrongBackupKey => Code::FailedPrecondition,
+        E::WrongBackupState | E::UnfitForRestore => Code::FailedPrecondition,
+        E::BackupDamaged => Code::DataLoss,
+        E::TopicRestoring | E::NotBackedUp => Code::Unavailable,
         E::NotController
         | E::NotLeader
         | E::NotReachable

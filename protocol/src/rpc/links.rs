@@ -68,7 +68,7 @@ fn check_length(field: &str, text: &str, max: usize) -> Result<(), ApiError> {
     Err(invalid(field, format!("{} bytes", text.len()), format!("at most {max} bytes")))
 }
 
-fn has_name_characters(text: &str) -> bool {
+pub(super) fn has_name_characters(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
@@ -87,7 +87,7 @@ fn counter(field: &str, number: u64) -> Result<u64, ApiError> {
     i64::try_from(number).map(|_| number).map_err(|_| invalid(field, number, format!("at most {}", i64::MAX)))
 }
 
-fn patterns(field: &str, list: &[String], are_topics: bool) -> Result<Patterns, ApiError> {
+pub(super) fn patterns(field: &str, list: &[String], are_topics: bool) -> Result<Patterns, ApiError> {
     if list.len() > LINK_PATTERNS_MAX {
         return Err(invalid(field, format!("{} patterns", list.len()), format!("at most {LINK_PATTERNS_MAX}")));
     }

@@ -1,6 +1,7 @@
 //! gRPC messages and services as generated from `proto/`, and conversions between them and the crate's own types.
 
 pub mod access;
+pub mod backup;
 pub mod commands;
 pub mod convert;
 pub mod details;

@@ -54,7 +54,7 @@ fn ask(coordinator: &mut Coordinator, image: &MetadataImage, request: groups::Re
 }
 
 fn step(image: &MetadataImage, step: Step) -> CutStep {
-    let scope = Scope { holder: uuid_bytes(LINK.0), groups: vec!["shop*".into()], transactional_ids: Vec::new() };
+    let scope = Scope { holder: uuid_bytes(LINK.0), groups: vec!["shop*".into()], ..Scope::default() };
     CutStep::new(image, ME, &CutRequest { id: 7, scope: Some(scope), step: step.into(), hold_ms: 100 }).unwrap()
 }
 
@@ -103,7 +103,7 @@ fn a_broker_gives_no_answer_if_a_coordinator_fails_or_a_partition_has_appeared_m
 fn an_import_is_refused_as_a_whole() {
     let sound = CommittedOffset { topic_id: topic_id_bytes(at(10, 0).topic), ..Default::default() };
     let refusal = |state, me, partition, offset: &CommittedOffset| {
-        let groups = vec![GroupOffsets { group: "shop".into(), offsets: vec![offset.clone()], members: Vec::new() }];
+        let groups = vec![GroupOffsets { group: "shop".into(), offsets: vec![offset.clone()], ..Default::default() }];
         let import = ImportOffsets { groups, partitions: vec![partition], asked_at: 1 };
         imports::offsets(&linked(state), me, (LINK, 0), import).err().map(|error| error.code)
     };

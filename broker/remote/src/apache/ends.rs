@@ -190,7 +190,7 @@ impl Answers {
             .map(|(group, offsets)| GroupOffsets {
                 group,
                 offsets: offsets.into_values().collect(),
-                members: Vec::new(),
+                ..GroupOffsets::default()
             })
             .collect())
     }

@@ -192,8 +192,10 @@ fn assert_rises(old: &MetadataImage, epoch: impl Fn(&MetadataImage) -> LeaderEpo
     }
 }
 
+/// The lowest, since links and restores raise epochs far beyond any that released programs have.
 fn epoch_of_an_old_partition(image: &MetadataImage) -> LeaderEpoch {
-    image.topics.iter().flat_map(|topic| topic.partitions.iter()).next().expect("a partition").leader_epoch
+    let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+    partitions.map(|partition| partition.leader_epoch).min().expect("a partition")
 }
 
 fn epoch_of_an_added_partition(image: &MetadataImage) -> LeaderEpoch {

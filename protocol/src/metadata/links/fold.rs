@@ -58,7 +58,8 @@ impl MetadataImage {
             None => {
                 let is_new =
                     link.terms.selects_topic(&topic.name) && before.is_none_or(|t| !t.selects_topic(&topic.name));
-                (link.state.owns() && is_new).then_some((topic.id, Some(link.id)))
+                (link.state.owns() && is_new && !self.backup.is_restoring(topic.id))
+                    .then_some((topic.id, Some(link.id)))
             }
         };
         let moves: Vec<_> = self.topics.iter().filter(|topic| topic.is_live()).filter_map(moves).collect();
@@ -134,7 +135,7 @@ impl MetadataImage {
         }
     }
 
-    fn change_foreign(
+    pub(in crate::metadata) fn change_foreign(
         &mut self,
         at: TopicPartition,
         delta: &mut Delta,

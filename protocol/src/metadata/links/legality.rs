@@ -33,7 +33,7 @@ impl MetadataImage {
     }
 
     pub(in crate::metadata) fn check_linked(&self, fact: &TopicLinked) -> Verdict {
-        let topic = self.live_topic(fact.topic)?;
+        let topic = self.open_topic(fact.topic)?;
         let Some(link) = fact.link else { return self.link_of(fact.topic).map(drop) };
         let link = self.known_link(link)?;
         // No two links select one name, so the topic cannot be in another.

@@ -46,6 +46,7 @@ impl MetadataImage {
         let ForeignLogRestored { at, log } = fact;
         let is_first = log != ForeignLog::default() && !self.links.foreign.contains_key(&at);
         let fits = self.topics.partition(at).is_some_and(|partition| log.own_from <= partition.leader_epoch);
+        let fits = fits && log.restored_below <= log.own_from;
         let may_wait = !log.is_waiting || self.links.of_topic(at.topic).is_some();
         ensure(is_first && fits && may_wait, || format!("{log:?} of {at}"))?;
         self.links.foreign.insert_mut(at, log);

@@ -2,6 +2,7 @@
 //!
 //! A fact that no image can contain is refused, even if the checksums of the stream were right.
 
+use super::super::backup::{Backup, BackupImage, Restore, RestoringRestored, Term};
 use super::super::brokers::{Broker, BrokersImage};
 use super::super::cluster::ClusterImage;
 use super::super::configs::{self, AUTHORIZATION_KEYS};
@@ -61,6 +62,13 @@ pub enum Restored {
     ForeignLogRestored(ForeignLogRestored),
     /// Only written if the prefix of producer ids is not the one derived from the cluster's id.
     PrefixRestored(ProducerPrefixChosen),
+    BackupRestored(Backup),
+    /// One of the latest terms of archivists.
+    TermRestored(Term),
+    /// The restore from a backup that is under way, or the last one.
+    RestoreRestored(Restore),
+    /// A topic of the restore that is under way.
+    RestoringRestored(RestoringRestored),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,8 +117,18 @@ pub struct PartitionsRestored {
 pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     // These patterns name every field, so that a new part of the image does not compile until it is written here. `SnapshotBegan` has
     // the batch number and the chain hash, and `Access::changes` covers the three parts of `Access`.
-    let MetadataImage { batch_no: _, chain_hash: _, cluster, brokers, topics, configs, group_configs, access, links } =
-        image;
+    let MetadataImage {
+        batch_no: _,
+        chain_hash: _,
+        cluster,
+        brokers,
+        topics,
+        configs,
+        group_configs,
+        access,
+        links,
+        backup,
+    } = image;
     let BrokersImage { brokers } = brokers;
     let Access { authorizer: _, credentials: _, quotas: _ } = access;
     let (topics, unclean) = topics.stored_parts();
@@ -155,6 +173,17 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(linked.map(Restored::LinkedTopicRestored))
         .chain(foreign.map(Restored::ForeignLogRestored))
         .chain(prefix)
+        .chain(of_backup(backup))
+}
+
+fn of_backup(image: &BackupImage) -> impl Iterator<Item = Restored> {
+    let BackupImage { backup, terms, restore, restoring } = image;
+    let topics = restoring.iter().map(|(topic, source)| RestoringRestored { topic: *topic, source: *source });
+    let backup = backup.iter().cloned().map(Restored::BackupRestored);
+    backup
+        .chain(terms.iter().copied().map(Restored::TermRestored))
+        .chain(restore.iter().cloned().map(Restored::RestoreRestored))
+        .chain(topics.map(Restored::RestoringRestored))
 }
 
 /// Checks that every node of a cluster can read a fact of its snapshot.
@@ -207,14 +236,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             image.brokers.brokers.insert_mut(f.id, f);
             Ok(())
         }
-        Restored::TopicRestored(f) => {
-            ensure(image.topics.get(f.id).is_none(), || format!("topic id {} twice", f.id))?;
-            let taken = f.is_live() && image.topics.by_name(&f.name).is_some();
-            ensure(!taken, || format!("two live topics named {}", f.name))?;
-            let holds_links = f.is_live() && image.cluster.is_links_topic(&f.name);
-            image.topics.restore_topic(Topic { holds_links, ..f });
-            Ok(())
-        }
+        Restored::TopicRestored(f) => restore_topic(image, f),
         Restored::PartitionsRestored(f) => restore_partitions(image, f),
         Restored::FactorRestored(f) => {
             let is_first = image.topics.partition(f.at).is_some_and(|partition| partition.own_factor.is_none());
@@ -253,6 +275,10 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         Restored::LinkedTopicRestored(f) => image.restore_membership(f),
         Restored::ForeignLogRestored(f) => image.restore_foreign_log(f),
         Restored::PrefixRestored(f) => restore_prefix(image, f.prefix),
+        Restored::BackupRestored(f) => image.backup.restore_backup(f),
+        Restored::TermRestored(f) => image.backup.restore_term(f),
+        Restored::RestoreRestored(f) => image.backup.restore_restore(f),
+        Restored::RestoringRestored(f) => image.restore_restoring(f),
         Restored::SnapshotBegan(_) | Restored::SnapshotEnded(_) => {
             Err("only the first and the last fact may be of this kind".to_owned())
         }
@@ -267,6 +293,15 @@ fn restore_cluster(image: &mut MetadataImage, cluster: ClusterImage) -> Verdict 
         format!("metadata.version {version}; this build supports up to {METADATA_VERSION_MAX}")
     })?;
     image.cluster = cluster;
+    Ok(())
+}
+
+fn restore_topic(image: &mut MetadataImage, f: Topic) -> Verdict {
+    ensure(image.topics.get(f.id).is_none(), || format!("topic id {} twice", f.id))?;
+    let taken = f.is_live() && image.topics.by_name(&f.name).is_some();
+    ensure(!taken, || format!("two live topics named {}", f.name))?;
+    let holds_links = f.is_live() && image.cluster.is_links_topic(&f.name);
+    image.topics.restore_topic(Topic { holds_links, ..f });
     Ok(())
 }
 

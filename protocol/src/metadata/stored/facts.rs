@@ -2,6 +2,7 @@
 //! needs a new type and a new version.
 
 use super::access::AccessChangeV1;
+use super::backup::{BackupV1, RestoreEndedV1, RestoreV1, TermV1, TopicRestoringV1};
 use super::links::{
     EpochsRaisedV1, LinkRemovedV1, LinkV1, PartitionsRewoundV1, PartitionsWaitingV1, ProducerPrefixChosenV1,
     TopicLinkedV1,
@@ -56,6 +57,11 @@ kinds! { pub Fact, values need feature_of_value;
     31 PartitionsRewound [1: PartitionsRewoundV1, ClusterLinks];
     32 PartitionsWaiting [1: PartitionsWaitingV1, ClusterLinks];
     33 ProducerPrefixChosen [1: ProducerPrefixChosenV1, ClusterLinks];
+    34 BackupSet [1: BackupV1, Backup];
+    35 TermBegan [1: TermV1, Backup];
+    36 RestoreBegan [1: RestoreV1, Backup];
+    37 TopicRestoring [1: TopicRestoringV1, Backup];
+    38 RestoreEnded [1: RestoreEndedV1, Backup];
 }
 
 fn feature_of_value(fact: &Fact) -> Option<Feature> {

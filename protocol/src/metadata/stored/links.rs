@@ -2,6 +2,7 @@
 
 use super::shared::TopicPartitionV1;
 use super::{Stores, stored_enums, stored_structs};
+use crate::ids::LeaderEpoch;
 use crate::metadata::links::{
     ForeignLog, ForeignLogRestored, Link, LinkState, Patterns, PeerKind, Rewind, RewindTo, Terms,
 };
@@ -74,6 +75,11 @@ stored_structs! {
     struct ForeignLogRestoredV1 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV1 }
 
     struct ForeignLogV1 for ForeignLog { own_from: u32, rewind: Option<RewindV1>, is_waiting: bool }
+    without { restored_below: LeaderEpoch(0) }
+
+    struct ForeignLogRestoredV2 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV2 }
+
+    struct ForeignLogV2 for ForeignLog { own_from: u32, rewind: Option<RewindV1>, is_waiting: bool, restored_below: u32 }
 }
 
 stored_enums! {

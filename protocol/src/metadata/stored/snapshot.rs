@@ -4,7 +4,8 @@
 //! The kinds begin at 1001, so that none can be mistaken for a fact of a batch.
 
 use super::access::AccessChangeV1;
-use super::links::{ForeignLogRestoredV1, LinkV1, ProducerPrefixChosenV1, TopicLinkedV1};
+use super::backup::{BackupV1, RestoreV1, RestoringRestoredV1, TermV1};
+use super::links::{ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, ProducerPrefixChosenV1, TopicLinkedV1};
 use super::shared::{
     ConfigSetV1, DataCentreLostV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
     PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
@@ -41,8 +42,12 @@ kinds! { pub Restored, values need feature_of_value;
     1016 LosslessRestored [1: LosslessRestoredV1, DataCentreLoss];
     1017 LinkRestored [1: LinkV1, ClusterLinks];
     1018 LinkedTopicRestored [1: TopicLinkedV1, ClusterLinks];
-    1019 ForeignLogRestored [1: ForeignLogRestoredV1, ClusterLinks];
+    1019 ForeignLogRestored [1: ForeignLogRestoredV1, ClusterLinks] [2: ForeignLogRestoredV2, Backup];
     1020 PrefixRestored [1: ProducerPrefixChosenV1, ClusterLinks];
+    1021 BackupRestored [1: BackupV1, Backup];
+    1022 TermRestored [1: TermV1, Backup];
+    1023 RestoreRestored [1: RestoreV1, Backup];
+    1024 RestoringRestored [1: RestoringRestoredV1, Backup];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {

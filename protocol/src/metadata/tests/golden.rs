@@ -16,6 +16,7 @@ use rpds::VectorSync;
 use std::path::PathBuf;
 use uuid::Uuid;
 
+mod backup;
 mod links;
 mod size;
 mod variants;
@@ -132,6 +133,7 @@ fn facts() -> Vec<Fact> {
     ]
     .into_iter()
     .chain(links::facts())
+    .chain(backup::facts())
     .collect()
 }
 
@@ -272,6 +274,7 @@ fn restored() -> Vec<Restored> {
     ]
     .into_iter()
     .chain(links::restored())
+    .chain(backup::restored())
     .collect()
 }
 
@@ -352,7 +355,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_020, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_024, .. })), "{error:?}");
 }
 
 #[test]

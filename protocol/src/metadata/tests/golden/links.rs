@@ -57,13 +57,18 @@ pub(super) fn facts() -> [Fact; 7] {
     ]
 }
 
-pub(super) fn restored() -> [Restored; 4] {
+pub(super) fn restored() -> [Restored; 5] {
     let rewind = Some(Rewind { number: 2, to: RewindTo::End(1 << 40) });
-    let log = ForeignLog { own_from: LeaderEpoch(1 << 20), rewind, is_waiting: true };
+    let log = ForeignLog { own_from: LeaderEpoch(1 << 20), rewind, is_waiting: true, ..ForeignLog::default() };
+    let at = TopicPartition { topic: topic(), partition: 300 };
     [
         Restored::LinkRestored(link()),
         Restored::LinkedTopicRestored(linked()),
-        Restored::ForeignLogRestored(ForeignLogRestored { at: TopicPartition { topic: topic(), partition: 300 }, log }),
+        Restored::ForeignLogRestored(ForeignLogRestored { at, log }),
+        Restored::ForeignLogRestored(ForeignLogRestored {
+            at,
+            log: ForeignLog { restored_below: LeaderEpoch(300), ..log },
+        }),
         Restored::PrefixRestored(ProducerPrefixChosen { prefix: 2_000 }),
     ]
 }

@@ -79,6 +79,7 @@ fn version_1_of_each_kind_needs_the_metadata_version_that_released_programs_expe
             22..=23 => 5,
             24..=26 => 6,
             27..=33 => 7,
+            34..=38 => 8,
             _ => continue,
         };
         assert_eq!(fact.since(), expected, "{}", fact.name());
@@ -86,10 +87,13 @@ fn version_1_of_each_kind_needs_the_metadata_version_that_released_programs_expe
 }
 
 #[test]
-fn version_2_of_the_facts_about_partitions_needs_metadata_version_6() {
+fn version_2_needs_metadata_version_6_for_partitions_and_8_for_foreign_logs() {
     let facts = facts().into_iter().map(|fact| (fact.to_envelope().version, fact.since()));
     let restored = restored().into_iter().map(|fact| (fact.to_envelope().version, fact.since()));
-    assert_eq!(facts.chain(restored).filter(|(version, _)| *version == 2).collect::<Vec<_>>(), [(2, 6); 3]);
+    assert_eq!(
+        facts.chain(restored).filter(|(version, _)| *version == 2).collect::<Vec<_>>(),
+        [(2, 6), (2, 6), (2, 6), (2, 8)]
+    );
 }
 
 #[test]

@@ -26,6 +26,7 @@ fn differences(old: &MetadataImage, new: &MetadataImage) -> Delta {
         access,
         group_configs: old.group_configs != new.group_configs,
         links: old.links != new.links,
+        backup: old.backup != new.backup,
         ..Delta::default()
     };
     for (resource, key, value) in old.configs.iter().chain(new.configs.iter()) {
@@ -41,7 +42,7 @@ fn differences(old: &MetadataImage, new: &MetadataImage) -> Delta {
     let state =
         |i: &MetadataImage, t| i.topics.get(t).map(|t| (t.state, t.replication_factor, t.follows_goal, t.name.clone()));
     for id in old.topics.iter().chain(new.topics.iter()).map(|t| t.id) {
-        if state(old, id) != state(new, id) {
+        if state(old, id) != state(new, id) || old.backup.restoring.get(&id) != new.backup.restoring.get(&id) {
             delta.topics.insert(id);
         }
     }
@@ -49,7 +50,8 @@ fn differences(old: &MetadataImage, new: &MetadataImage) -> Delta {
         let unlike = old.topics.partition(*at) != new.topics.partition(*at)
             || old.topics.last_unclean(*at) != new.topics.last_unclean(*at)
             || old.links.foreign_log(*at) != new.links.foreign_log(*at)
-            || old.links.of_topic(at.topic) != new.links.of_topic(at.topic);
+            || old.links.of_topic(at.topic) != new.links.of_topic(at.topic)
+            || old.backup.for_replicas() != new.backup.for_replicas();
         if unlike || delta.topics.contains(&at.topic) {
             delta.partitions.insert(*at);
         }
@@ -61,6 +63,7 @@ fn covers(wide: &Delta, narrow: &Delta) -> bool {
     wide.cluster >= narrow.cluster
         && wide.access >= narrow.access
         && wide.links >= narrow.links
+        && wide.backup >= narrow.backup
         && wide.configs.is_superset(&narrow.configs)
         && wide.brokers.is_superset(&narrow.brokers)
         && wide.topics.is_superset(&narrow.topics)

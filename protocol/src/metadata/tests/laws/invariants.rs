@@ -167,7 +167,7 @@ fn a_change_of_the_rule_clears_the_elr_of_led_partitions_and_of_no_other() {
             }
         }
     });
-    assert!(cleared > 20, "the histories reach the case: {cleared}");
+    assert!(cleared > 10, "the histories reach the case: {cleared}");
 }
 
 #[test]

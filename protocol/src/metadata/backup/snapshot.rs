@@ -1,0 +1,40 @@
+//! The part of a snapshot that is about backup and restore. It follows the links, and is absent from a cluster that has had neither.
+
+use super::{Backup, BackupImage, Restore, Term};
+use crate::ids::TopicId;
+use crate::limits::TERMS_KEPT;
+use crate::metadata::image::MetadataImage;
+use crate::metadata::legality::{Verdict, ensure};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct RestoringRestored {
+    pub topic: TopicId,
+    /// Its id in the backup.
+    pub source: TopicId,
+}
+
+impl BackupImage {
+    pub(in crate::metadata) fn restore_backup(&mut self, backup: Backup) -> Verdict {
+        ensure(self.backup.replace(backup).is_none(), || "the backup twice".to_owned())
+    }
+
+    pub(in crate::metadata) fn restore_term(&mut self, term: Term) -> Verdict {
+        let follows = self.terms.last().is_none_or(|last| last.number.checked_add(1) == Some(term.number));
+        ensure(follows && self.terms.len() < TERMS_KEPT, || format!("term {} out of order", term.number))?;
+        self.terms.push(term);
+        Ok(())
+    }
+
+    pub(in crate::metadata) fn restore_restore(&mut self, restore: Restore) -> Verdict {
+        ensure(self.restore.replace(restore).is_none(), || "the restore twice".to_owned())
+    }
+}
+
+impl MetadataImage {
+    pub(in crate::metadata) fn restore_restoring(&mut self, fact: RestoringRestored) -> Verdict {
+        self.further_topic(fact.topic, fact.source)?;
+        self.backup.restoring.insert_mut(fact.topic, fact.source);
+        Ok(())
+    }
+}
