@@ -21,6 +21,9 @@ use uuid::Uuid;
 /// Ports reserved for a cluster: enough for nine controllers and a dozen brokers.
 const PORT_STEP: u16 = 300;
 
+/// With less free space, health reports that a disk is almost full.
+const FREE_PERCENT_MIN: u64 = 10;
+
 /// The cluster that a test needs.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -512,8 +515,17 @@ impl Drop for TestCluster {
     }
 }
 
+/// A folder for the data of a cluster. On a disk that is almost full no cluster is ever healthy, so tests would only time out there.
 pub(crate) fn new_folder() -> tempfile::TempDir {
-    tempfile::Builder::new().prefix("seawall-test-").tempdir().expect("a temporary folder can be made")
+    let folder = tempfile::Builder::new().prefix("seawall-test-").tempdir().expect("a temporary folder can be made");
+    let disk = rustix::fs::statvfs(folder.path()).expect("the disk tells its size");
+    let free_percent = disk.f_bavail * 100 / (disk.f_blocks - disk.f_bfree + disk.f_bavail).max(1);
+    assert!(
+        free_percent >= FREE_PERCENT_MIN,
+        "the disk of {} has {free_percent} % free, and tests of clusters need {FREE_PERCENT_MIN} %: make room, or set TMPDIR",
+        folder.path().display()
+    );
+    folder
 }
 
 /// Makes a script that runs `program` with a planted bug. `seawall dev` does not pass environment variables on to nodes.

@@ -1,5 +1,6 @@
 //! The two regions of `seawall dev --layout 2regions` for one test, in a temporary folder and on free ports. They are removed when dropped.
 
+use crate::cluster::new_folder;
 use crate::command::seawall;
 use crate::slots::Slot;
 use deploy::dev::cluster::Cluster;
@@ -25,7 +26,7 @@ impl TestRegions {
     /// # Panics
     /// When they do not start.
     pub fn start(program: &str, options: &[&str]) -> Self {
-        let (slot, folder) = (Slot::alone(), tempfile::tempdir().expect("a temporary folder"));
+        let (slot, folder) = (Slot::alone(), new_folder());
         let place = Cluster::new(&folder.path().join("regions"), Path::new(program)).expect("the path is absolute");
         let regions = Regions::new(&place).expect("the path is absolute");
         let made = Self { regions, program: program.into(), folder, slot };
