@@ -19,6 +19,7 @@ use crate::limits;
 use remote::config::{PeerSource, Peers, take_peers};
 use requests::logins::Authentication;
 use requests::logins::keys::{KeySource, TokenConfig};
+use store::config::{StoreConfigs, StoreSource, take_stores};
 
 /// Every key that may be written, in the order of the documentation.
 pub const KEYS: &[&str] = &[
@@ -122,6 +123,10 @@ pub struct Config {
     pub peers: Peers,
     /// Where to read them again while the broker runs. No key sets it: only the program knows where the values came from.
     pub peer_source: Option<PeerSource>,
+    /// The stores that backups can name, as they are configured at the start.
+    pub stores: StoreConfigs,
+    /// Where to read them again while the broker runs, as for peers.
+    pub store_source: Option<StoreSource>,
 }
 
 impl Config {
@@ -129,6 +134,7 @@ impl Config {
     pub fn from_flat(mut values: BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let named = further_listeners(&mut values)?;
         let peers = take_peers(&mut values).map_err(|error| ConfigError::Peer(error.to_string()))?;
+        let stores = take_stores(&mut values).map_err(|error| ConfigError::Store(error.to_string()))?;
         let values = Values::new(NodeRole::Broker, KEYS, values)?;
         let mut clients = vec![client_listener(None, &values)?];
         clients.extend(named);
@@ -155,6 +161,8 @@ impl Config {
             opens_to_clients: None,
             peers,
             peer_source: None,
+            stores,
+            store_source: None,
         })
     }
 }

@@ -1,5 +1,5 @@
 //! The part of `seawall config check` that goes beyond keys and values: the addresses that a node would advertise, and the certificate
-//! files of each of its listeners and peers. What would stop the node from starting is an error. The rest are warnings, because a file is often
+//! files of each of its listeners, peers and stores. What would stop the node from starting is an error. The rest are warnings, because a file is often
 //! checked on another machine than the one that it is for, or is completed by `-X` when the node starts.
 
 use broker::remote::Remotes;
@@ -23,8 +23,9 @@ pub(super) fn of_broker(config: &broker::config::Config) -> Result<Vec<String>, 
             warnings.extend(certificates(&format!("{prefix}tls.*"), load(files, Use::Listener))?);
         }
     }
-    // A broker starts whatever is wrong with the files of its peers.
+    // A broker starts whatever is wrong with the files of its peers and stores.
     warnings.extend(Remotes::new(config.peers.clone(), None).problem());
+    warnings.extend(config.stores.values().filter_map(|config| Some(store::open(config).err()?.message)));
     Ok(warnings)
 }
 

@@ -307,6 +307,51 @@ const PEER: &[Setting] = &[
     ),
 ];
 
+const STORE: &[Setting] = &[
+    setting(
+        "store.NAME.url",
+        Required,
+        Text("`file:///DIRECTORY`, `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER` or `az://CONTAINER/FOLDER`"),
+        "Where the store is. The directory or bucket must exist, and be the same for all brokers. The folder is optional",
+    ),
+    setting(
+        "store.NAME.key.file",
+        Unset,
+        Text("a file"),
+        "The keys that encrypt backups, from `seawall backup keygen`. Without it, a backup needs `--plaintext`",
+    ),
+    setting(
+        "store.NAME.endpoint",
+        Derived("the cloud's own"),
+        Text("`https://HOST[:PORT]` or `http://HOST[:PORT]`"),
+        "The address of a compatible store. The bucket is then named in the path of each request",
+    ),
+    setting("store.NAME.region", Word("us-east-1"), Text("text"), "For S3, the region of the bucket"),
+    setting("store.NAME.account", Unset, Text("text"), "For Azure, the storage account, which is required there"),
+    setting("store.NAME.tls.ca", Derived("the system's CAs"), PEM, "The CAs that sign the store's certificate"),
+    setting(
+        "store.NAME.credentials",
+        Derived("`keys` if any are set; otherwise a bucket requires it"),
+        Words(&["keys", "instance", "web-identity"]),
+        "How to log in: with the following keys, as the virtual machine through its metadata service, or as a pod in EKS or AKS",
+    ),
+    setting("store.NAME.access.key.id", Unset, Text("text"), "For S3, the id of the access key"),
+    setting(
+        "store.NAME.secret.key",
+        Unset,
+        Text("text"),
+        "For S3, the secret access key; for Azure, the account's key",
+    ),
+    setting("store.NAME.secret.key.file", Unset, Text("a file"), "A file with that key, instead"),
+    setting("store.NAME.service.account.file", Unset, Text("a file"), "For GCS, the JSON key of a service account"),
+    setting(
+        "store.NAME.first.versions",
+        Word("false"),
+        Words(&["false", "true"]),
+        "For S3, read the first version of each object, even under a delete marker. It is for a restore after an attack",
+    ),
+];
+
 /// Adds the section about nodes.
 pub(super) fn describe(page: &mut Page) {
     page.heading(2, "Nodes");
@@ -331,6 +376,13 @@ pub(super) fn describe(page: &mut Page) {
          names a peer. If an edit is wrong, it logs that and goes on with what worked before.",
     );
     page.table(["key", "default", "allowed", "meaning"], PEER.iter().map(row));
+    page.heading(3, "Keys of stores");
+    page.paragraph(
+        "A store is a bucket or a directory that holds backups. Give every broker the same stores. NAME has up to 32 small letters and \
+         digits. A broker reads these keys and the files that they name again when a command names a store, and from then on every two \
+         seconds. If an edit is wrong, it logs that and goes on with what worked before.",
+    );
+    page.table(["key", "default", "allowed", "meaning"], STORE.iter().map(row));
 }
 
 fn row(setting: &Setting) -> [String; 4] {
@@ -394,6 +446,12 @@ mod tests {
     fn exactly_the_keys_of_peers_are_documented() {
         let keys: Vec<String> = broker::remote::config::KEYS.iter().map(|key| format!("peer.NAME.{key}")).collect();
         assert_eq!(PEER.iter().map(|setting| setting.key).collect::<Vec<_>>(), keys);
+    }
+
+    #[test]
+    fn exactly_the_keys_of_stores_are_documented() {
+        let keys: Vec<String> = store::config::KEYS.iter().map(|key| format!("store.NAME.{key}")).collect();
+        assert_eq!(STORE.iter().map(|setting| setting.key).collect::<Vec<_>>(), keys);
     }
 
     #[test]
