@@ -72,7 +72,7 @@ pub(super) fn health(found: Vec<Finding>, links: Vec<wire::LinkReport>) -> wire:
         next: finding.next,
         nodes: finding.nodes,
     };
-    wire::Health { findings: found.into_iter().map(finding).collect(), links }
+    wire::Health { findings: found.into_iter().map(finding).collect(), links, backup: None }
 }
 
 /// Every key that may be set on the resource, with its effective value and where that comes from.
