@@ -185,6 +185,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         brokers: brokers.collect(),
         unwell: sessions.unwell(),
         links,
+        backup: sessions.backup.clone(),
         problems,
     }
 }

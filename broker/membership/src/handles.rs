@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use tokio_util::sync::CancellationToken;
 use transport::tls::Credentials;
 
+pub use crate::backup_reports::BackupReports;
 use crate::link::Controllers;
 pub use crate::link_reports::LinkReports;
 use engine::disk::room::DiskRoom;
@@ -34,6 +35,8 @@ pub struct Handles {
     pub token_keys_error: Arc<ArcSwapOption<String>>,
     /// How the cluster links are doing, if this broker coordinates them. Heartbeats report it.
     pub links: LinkReports,
+    /// How the backup and a restore are doing, if this broker is the archivist. Heartbeats report it.
+    pub backup: BackupReports,
     pub data_dir: Arc<Path>,
     /// Ends all tasks and listeners. Leaderships have moved by then.
     pub stop: CancellationToken,

@@ -5,6 +5,7 @@
 // What is public here is used only by the layers above, and most of it is clear from its name.
 #![allow(missing_docs)]
 
+mod backup_reports;
 pub mod controller_requests;
 pub mod handles;
 pub mod history;

@@ -37,11 +37,13 @@ impl LinkReports {
 fn shorten(report: &mut LinkReport) {
     report.problems.sort_by_key(|problem| !problem.is_critical);
     report.problems.truncate(LINK_PROBLEMS_REPORTED_MAX);
-    for text in report.problems.iter_mut().flat_map(|problem| [&mut problem.message, &mut problem.cure]) {
-        if let Some((end, _)) = text.char_indices().nth(LINK_PROBLEM_CHARS_MAX) {
-            text.truncate(end);
-            text.push_str("...");
-        }
+    report.problems.iter_mut().flat_map(|problem| [&mut problem.message, &mut problem.cure]).for_each(shorten_text);
+}
+
+pub(crate) fn shorten_text(text: &mut String) {
+    if let Some((end, _)) = text.char_indices().nth(LINK_PROBLEM_CHARS_MAX) {
+        text.truncate(end);
+        text.push_str("...");
     }
 }
 

@@ -49,7 +49,8 @@ fn restored<'a>(image: &'a MetadataImage, request: &'a RestoreTopicRequest) -> (
 pub(crate) fn check(caller: &Caller, image: &MetadataImage, command: &AdminCommand) -> Result<(), ApiError> {
     let caller = caller.calling(method(command));
     let (resource, name) = match command {
-        AdminCommand::ChangeLink(_) => return expect_coordinator(&caller),
+        AdminCommand::ChangeLink(_) => return expect_broker(&caller, "ChangeLink", "link"),
+        AdminCommand::ChangeBackup(_) => return expect_broker(&caller, "ChangeBackup", "backup"),
         AdminCommand::CreateTopic(request) => (ResourceType::Topic, request.name.as_str()),
         AdminCommand::DeleteTopic(request) => (ResourceType::Topic, request.name.as_str()),
         AdminCommand::CreatePartitions(request) => (ResourceType::Topic, request.topic.as_str()),
@@ -67,14 +68,14 @@ pub(crate) fn check(caller: &Caller, image: &MetadataImage, command: &AdminComma
     escalation::check(&caller, image, command)
 }
 
-/// Refuses `ChangeLink` to all but the broker itself, also to super users and in a cluster without authorization. It could give a link two
-/// owners, or rewind partitions.
-fn expect_coordinator(caller: &Caller) -> Result<(), ApiError> {
+/// Refuses a command to all but the broker itself, also to super users and in a cluster without authorization. `ChangeLink` could give a
+/// link two owners, or rewind partitions. `ChangeBackup` could open topics that lack records.
+fn expect_broker(caller: &Caller, command: &str, instead: &str) -> Result<(), ApiError> {
     if caller.listener == Listener::Own {
         return Ok(());
     }
-    let limit = "any command but this one, which only the coordinator of links gives: use `seawall link`";
-    Err(ApiError::bad(ErrorCode::NotAuthorized, "command", "ChangeLink", limit))
+    let limit = format!("any command but this one, which only brokers give: use `seawall {instead}`");
+    Err(ApiError::bad(ErrorCode::NotAuthorized, "command", command, limit))
 }
 
 /// Refuses commands that would block writes to the audit topic, erase the record of such a change, or replace the topic
@@ -128,6 +129,7 @@ pub(crate) fn changes_nothing(command: &AdminCommand) -> bool {
         AdminCommand::UpgradeCluster(request) => request.dry_run,
         AdminCommand::AlterAcls(request) => request.validate_only,
         AdminCommand::AlterQuotas(request) => request.validate_only,
+        AdminCommand::ChangeBackup(request) => request.validate_only,
         _ => false,
     }
 }
@@ -135,16 +137,19 @@ pub(crate) fn changes_nothing(command: &AdminCommand) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::rpc::pb::admin::v1::ChangeLinkRequest;
+    use protocol::rpc::pb::admin::v1::{ChangeBackupRequest, ChangeLinkRequest};
 
     #[test]
-    fn only_the_broker_itself_changes_a_link() {
-        let (image, command) = (MetadataImage::default(), AdminCommand::from(ChangeLinkRequest::default()));
-        assert_eq!(check(&Caller::own(), &image, &command), Ok(()));
-        for listener in [Listener::Client, Listener::Internal] {
-            let refused =
-                check(&Caller { listener, ..Caller::own() }, &image, &command).expect_err("it is not the broker");
-            assert_eq!((refused.code, refused.value.as_str()), (ErrorCode::NotAuthorized, "ChangeLink"));
+    fn only_the_broker_itself_changes_a_link_or_the_backup() {
+        let image = MetadataImage::default();
+        let link = (AdminCommand::from(ChangeLinkRequest::default()), "ChangeLink");
+        for (command, name) in [link, (ChangeBackupRequest::default().into(), "ChangeBackup")] {
+            assert_eq!(check(&Caller::own(), &image, &command), Ok(()));
+            for listener in [Listener::Client, Listener::Internal] {
+                let refused =
+                    check(&Caller { listener, ..Caller::own() }, &image, &command).expect_err("it is not the broker");
+                assert_eq!((refused.code, refused.value.as_str()), (ErrorCode::NotAuthorized, name));
+            }
         }
     }
 }

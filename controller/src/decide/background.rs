@@ -8,7 +8,7 @@ use super::command::Now;
 use super::review::review;
 use super::sessions::Sessions;
 use super::standing;
-use super::{deleted, demotion, drain, elections, fencing, grace, moves, replication, unclean};
+use super::{backup, deleted, demotion, drain, elections, fencing, grace, moves, replication, unclean};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 
@@ -17,6 +17,9 @@ pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Session
     let work = &mut Work { draft, sessions, now, budget: Budget::new(bytes) };
     fencing::fence_expired(work);
     standing::update(work);
+    backup::appoint(work);
+    backup::yielding::yield_for_room(work);
+    backup::yielding::resume(work);
     if !(demotion::demote(work) && elections::elect_leaderless(work) && moves::finish(work)) {
         return true;
     }

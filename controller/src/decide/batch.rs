@@ -8,7 +8,7 @@ use super::changes::{Budget, Work};
 use super::command::{Command, Now, Reply};
 use super::limits::{BATCH_FACT_BYTES_MAX, COMMANDS_MAX, READ_ONLY_SCANS_MAX};
 use super::sessions::Sessions;
-use super::{decide, deleted};
+use super::{backup, decide, deleted};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
 use protocol::metadata::draft::Draft;
@@ -79,6 +79,7 @@ pub fn run_on_full_disk(
     }
     let budget = Budget::new(BATCH_FACT_BYTES_MAX.saturating_sub(encoded_len(draft.facts())));
     let work = &mut Work { draft: &mut draft, sessions, now, budget };
+    backup::yielding::yield_for_room(work);
     let done = deleted::discard_for_disk_space(work) && deleted::purge(work);
     record(committed, work.draft, work.sessions, 0, now);
     let waiting = replies.len() < commands.len();
@@ -87,6 +88,12 @@ pub fn run_on_full_disk(
 
 fn encoded_len(facts: &[Fact]) -> usize {
     facts.iter().map(Fact::encoded_len).sum()
+}
+
+/// Refuses the facts of one command if no batch can hold them.
+pub(super) fn check_size(facts: &[Fact]) -> Result<(), ApiError> {
+    let bytes = encoded_len(facts);
+    if bytes > BATCH_FACT_BYTES_MAX { Err(too_large(bytes)) } else { Ok(()) }
 }
 
 fn too_large(bytes: usize) -> ApiError {
@@ -110,10 +117,9 @@ fn record(committed: &MetadataImage, draft: &Draft<MetadataImage>, sessions: &mu
                 let leaders = changes.iter().filter(deposes).filter_map(before).filter_map(|p| p.leader);
                 leaders.for_each(|leader| sessions.deposed(leader, batch));
             }
-            Fact::TopicDeleted(deleted) => {
-                let topic = committed.topics.get(deleted.topic).into_iter();
-                let leaders = topic.flat_map(|topic| topic.partitions.iter()).filter_map(|p| p.leader);
-                leaders.for_each(|leader| sessions.deposed(leader, batch));
+            Fact::TopicDeleted(deleted) => note_deletion(committed, deleted.topic, sessions),
+            Fact::RestoreEnded(end) if end.is_cancelled => {
+                committed.backup.restoring.keys().for_each(|topic| note_deletion(committed, *topic, sessions));
             }
             Fact::EpochsRaised(f) => note_new_epochs(committed, draft.state(), f.topic, sessions),
             Fact::PartitionsRewound(f) => note_new_epochs(committed, draft.state(), f.topic, sessions),
@@ -124,6 +130,12 @@ fn record(committed: &MetadataImage, draft: &Draft<MetadataImage>, sessions: &mu
             _ => {}
         }
     }
+}
+
+/// Tells the sessions that all leaders of a topic lose their partitions in this batch.
+fn note_deletion(committed: &MetadataImage, topic: TopicId, sessions: &mut Sessions) {
+    let partitions = committed.topics.get(topic).into_iter().flat_map(|topic| topic.partitions.iter());
+    partitions.filter_map(|p| p.leader).for_each(|leader| sessions.deposed(leader, committed.batch_no.next()));
 }
 
 /// Tells the sessions which leaders of a topic lose their leader epoch in this batch.

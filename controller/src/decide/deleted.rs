@@ -89,8 +89,8 @@ fn find<'i>(image: &'i MetadataImage, wanted: &str) -> Result<&'i Topic, ApiErro
             bad(ErrorCode::UnknownTopic, "the name or id of a deleted topic that was not purged yet")
         }
         [] => {
-            let limit =
-                "a topic that still has its data; this one's was removed early because a disk was short of space";
+            let limit = "a topic that still has its data; this one's was removed early because a disk was short of \
+                 space, or its restore from a backup was cancelled";
             bad(ErrorCode::UnknownTopic, limit)
         }
         _ => {

@@ -208,6 +208,16 @@ pub const CONTROLLER_SILENT_MS: Millis = 3_000;
 pub const CONTROLLER_SUSPECT_MS: Millis = 500;
 /// Silence of the coordinator of cluster links after which that is reported. A new one is elected and has loaded its log well before.
 pub const LINK_SILENT_MS: Millis = 15_000;
+/// Silence of the archivist after which that is reported. Another one is appointed and has begun to report well before.
+pub const BACKUP_SILENT_MS: Millis = 15_000;
+/// Age of the newest complete cut above which the backup counts as behind, unless three intervals are longer. A healthy one is seconds old.
+pub const BACKUP_BEHIND_MS: Millis = 60_000;
+/// Deletions stop waiting for a backup that is behind when a disk has less than this free, in percent: before the disk counts as almost full.
+pub const BACKUP_YIELD_FREE_PERCENT: u64 = 15;
+/// They wait again for a backup that is still behind when all disks have this much free. The gap keeps that from changing all the time.
+pub const BACKUP_RESUME_FREE_PERCENT: u64 = 20;
+/// For how long there must have been room before they do. A new controller has heard from all brokers by then.
+pub const BACKUP_RESUME_MS: Millis = 10_000;
 /// Raft entries by which a controller may lag before that is reported: about a second of steady changes.
 pub const CONTROLLER_LAG_MAX: u64 = 1_000;
 /// Partitions named in one finding about the cluster's health.

@@ -77,7 +77,8 @@ fn copying(link: &Link) -> Result<&Link, ApiError> {
     if link.state.copies() { Ok(link) } else { Err(wrong_state(link, "a state in which it copies from the owner")) }
 }
 
-fn avoid_prefix(draft: &mut Draft<MetadataImage>, of_peer: u32) -> Result<(), ApiError> {
+/// Takes another prefix for producer ids if the cluster whose batches this one gets has the same.
+pub(super) fn avoid_prefix(draft: &mut Draft<MetadataImage>, of_peer: u32) -> Result<(), ApiError> {
     let cluster = &draft.state().cluster;
     if of_peer != u32::from(cluster.producer_prefix()) {
         return Ok(());

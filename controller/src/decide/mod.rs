@@ -9,6 +9,7 @@ pub(crate) mod admin;
 mod assignment;
 mod avoidance;
 mod background;
+mod backup;
 pub mod balance;
 pub mod batch;
 pub mod brokers;

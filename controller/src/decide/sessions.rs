@@ -4,11 +4,13 @@
 //! Every controller records the heartbeats that it receives. Only the active one acts on them. Its answers renew the
 //! brokers' leases (docs/design.md, "Leases and fencing").
 
+mod archivist;
 mod clocks;
 mod contact;
 mod presence;
 mod reports;
 
+pub(crate) use archivist::BackupHeard;
 pub use clocks::ClockOwner;
 pub use contact::Contact;
 pub use reports::Loads;
@@ -83,6 +85,7 @@ pub struct Sessions {
     /// The log ends that replicas of leaderless partitions have reported. Brokers repeat these reports, so a new
     /// controller gets them too.
     pub(super) log_ends: BTreeMap<TopicPartition, BTreeMap<BrokerId, ReportedEnd>>,
+    pub(crate) backup: BackupHeard,
     pub(super) watch: Watch,
     pub(super) progress: ScanProgress,
 }
@@ -108,6 +111,7 @@ impl Sessions {
             self.independent_before = Some((now, image.cluster.last_broker_epoch));
         }
         self.fenced_in.clear();
+        self.backup = BackupHeard::default();
         self.active_since = Some(now);
         self.fences_from = now + self.timers.takeover_quiet_ms;
         self.last_awake = now;

@@ -174,7 +174,7 @@ impl Admin for AdminService {
             offline_partitions: counts.offline,
             under_replicated: counts.under_replicated,
             under_min_isr: counts.under_min_isr,
-            health: Some(admin_wire::health(found, self.0.health.links(&image))),
+            health: Some(admin_wire::health(found, self.0.health.links(&image), sessions.backup.figures(&image, now))),
         }))
     }
 

@@ -61,7 +61,11 @@ pub(super) fn unknown_topic(name: &str, error: ApiError) -> wire::TopicDescripti
     wire::TopicDescription { name: name.to_owned(), error: Some(error.into()), ..wire::TopicDescription::default() }
 }
 
-pub(super) fn health(found: Vec<Finding>, links: Vec<wire::LinkReport>) -> wire::Health {
+pub(super) fn health(
+    found: Vec<Finding>,
+    links: Vec<wire::LinkReport>,
+    backup: Option<wire::BackupReport>,
+) -> wire::Health {
     let finding = |finding: Finding| wire::Finding {
         kind: finding.reported_kind.unwrap_or_else(|| finding.kind.name().to_owned()),
         severity: finding.kind.severity().name().to_owned(),
@@ -72,7 +76,7 @@ pub(super) fn health(found: Vec<Finding>, links: Vec<wire::LinkReport>) -> wire:
         next: finding.next,
         nodes: finding.nodes,
     };
-    wire::Health { findings: found.into_iter().map(finding).collect(), links, backup: None }
+    wire::Health { findings: found.into_iter().map(finding).collect(), links, backup }
 }
 
 /// Every key that may be set on the resource, with its effective value and where that comes from.

@@ -186,6 +186,9 @@ impl Heartbeats {
         if !loads.is_empty() {
             sessions.on_loads(&image, from, loads);
         }
+        if let Some(report) = request.backup {
+            sessions.on_backup_report(&image, from, report, clock::now());
+        }
         sessions.on_disk_room(broker, request.short_of_room);
         sessions.on_clock(ClockOwner::Broker(broker), wall, clock::now());
         drop(sessions);

@@ -227,7 +227,7 @@ impl LifecycleTask {
             short_of_room: self.parts.handles.disk.is_short(),
             loads: self.loads.for_heartbeat(&heartbeat, clock::now()),
             links: self.parts.handles.links.for_heartbeat(clock::now()),
-            backup: None,
+            backup: self.parts.handles.backup.for_heartbeat(clock::now()),
         }
     }
 

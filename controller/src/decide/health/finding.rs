@@ -65,6 +65,7 @@ kinds! {
     TokenKeysMissing = "token-keys-missing", Broken;
     LinkFenced = "link-fenced", Broken;
     LinkBroken = "link-broken", Broken;
+    BackupBroken = "backup-broken", Broken;
     ControllerSealed = "controller-sealed", Weak;
     ControllerDown = "controller-down", Weak;
     ControllerBehind = "controller-behind", Weak;
@@ -93,6 +94,9 @@ kinds! {
     CertificateExpires = "certificate-expires", Weak;
     LinkUnreported = "link-unreported", Weak;
     LinkWeak = "link-weak", Weak;
+    BackupUnreported = "backup-unreported", Weak;
+    BackupYielded = "backup-yielded", Weak;
+    BackupWeak = "backup-weak", Weak;
     NotHeardYet = "not-heard-yet", Unknown;
     EmptyBrokerDown = "empty-broker-down", Note;
     UncleanElection = "unclean-election", Note;
@@ -107,6 +111,7 @@ kinds! {
     FailoverNeedsOperator = "failover-needs-operator", Note;
     VotersInOneCentre = "voters-in-one-data-centre", Note;
     CertificateShortLived = "certificate-short-lived", Note;
+    RestoreRunning = "restore-running", Note;
 }
 
 /// One thing that is wrong.
@@ -114,7 +119,7 @@ kinds! {
 pub(crate) struct Finding {
     /// The kind of finding, which determines its severity.
     pub(crate) kind: Kind,
-    /// For a problem that the coordinator of links has found, its own name. It is shown in place of the name of `kind`.
+    /// For a problem that the coordinator of links or the archivist has found, its own name. It is shown in place of the name of `kind`.
     pub(crate) reported_kind: Option<String>,
     /// What is wrong, in a few words.
     pub(crate) what: String,

@@ -5,6 +5,7 @@
 //! cluster is healthy.
 
 mod addresses;
+mod backup;
 mod balancer;
 mod brokers;
 mod certificates;
@@ -47,6 +48,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     found.extend(unclean::finding(image, reports.wall_ms));
     addresses::findings(image, reports, &mut found);
     links::findings(image.links.iter(), &reports.links, now, &mut found);
+    backup::findings(image, &reports.backup, now, &mut found);
     balancer::findings(reports, &mut found);
     partitions::findings(image, &reports.problems, &mut found);
     found.sort_by_key(|finding| (finding.kind.severity(), finding.kind));

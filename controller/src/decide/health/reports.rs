@@ -5,6 +5,7 @@ use super::incarnations::{Incarnations, SetAside};
 use super::links::LinksHeard;
 use super::partitions::PartitionProblems;
 use crate::decide::avoidance::Unwell;
+use crate::decide::sessions::BackupHeard;
 use protocol::ids::{BrokerId, Millis};
 use protocol::timers::Timers;
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ pub(crate) struct Reports {
     /// Brokers whose vitals are bad, or were a short while ago.
     pub(crate) unwell: Vec<Unwell>,
     pub(crate) links: LinksHeard,
+    pub(crate) backup: BackupHeard,
     /// Problems with partitions and moves in the same image.
     pub(crate) problems: Arc<PartitionProblems>,
 }

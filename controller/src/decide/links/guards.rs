@@ -1,4 +1,5 @@
-//! What links forbid to other commands. While a link takes no writes here, its topics change only as they do at the owner.
+//! What links and restores forbid to other commands. While a link takes no writes here, its topics change only as they do at the owner.
+//! A topic that is being restored is guarded alike: only its placement and durability can change, which a restore may need to go on.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
@@ -24,8 +25,14 @@ fn expect_writes(link: &Link, field: &str, value: &str, what: &str) -> Result<()
     Err(ApiError { message, ..ApiError::bad(code, field, value, format!("what does not belong to link {name}")) })
 }
 
-/// Refuses to change a topic whose link takes no writes. `verb` says how, as in "delete".
+/// Refuses to change a topic that is being restored, or whose link takes no writes. `verb` says how, as in "delete".
 pub(in crate::decide) fn check_topic(image: &MetadataImage, topic: TopicId, verb: &str) -> Result<(), ApiError> {
+    if let Some(name) = image.topics.get(topic).filter(|_| image.backup.is_restoring(topic)).map(|topic| &topic.name) {
+        let message =
+            format!("cannot {verb} topic {name}: it is being restored from a backup; wait for that, or cancel it");
+        let limit = "a topic that is not being restored";
+        return Err(ApiError { message, ..ApiError::bad(ErrorCode::WrongBackupState, "topic", name, limit) });
+    }
     let Some((link, topic)) = image.links.of_topic(topic).zip(image.topics.get(topic)) else { return Ok(()) };
     expect_writes(link, "topic", &topic.name, &format!("{verb} topic {}", topic.name))
 }
@@ -35,12 +42,17 @@ pub(in crate::decide) fn check_config(image: &MetadataImage, topic: TopicId, key
     if is_copied(key) { check_topic(image, topic, &format!("change {key} of")) } else { Ok(()) }
 }
 
-/// Puts a topic that was just created or restored into the link that selects it. Refuses if that link takes no writes, since the owner
-/// could create a topic of the same name.
+/// Refuses a name whose link takes no writes, since the owner could create a topic of the same name.
+pub(in crate::decide) fn check_name(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
+    let Some(link) = image.links.selecting(name) else { return Ok(()) };
+    expect_writes(link, "name", name, &format!("give a topic the name {name}"))
+}
+
+/// Puts a topic that was just created or undeleted into the link that selects it, unless [`check_name`] refuses.
 pub(in crate::decide) fn join(draft: &mut Draft<MetadataImage>, topic: TopicId, name: &str) -> Result<(), ApiError> {
-    let Some(link) = draft.state().links.selecting(name) else { return Ok(()) };
-    expect_writes(link, "name", name, &format!("give a topic the name {name}"))?;
-    let link = Some(link.id);
-    draft.push(Fact::TopicLinked(TopicLinked { topic, link }));
+    check_name(draft.state(), name)?;
+    if let Some(link) = draft.state().links.selecting(name).map(|link| link.id) {
+        draft.push(Fact::TopicLinked(TopicLinked { topic, link: Some(link) }));
+    }
     Ok(())
 }

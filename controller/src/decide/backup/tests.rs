@@ -1,0 +1,223 @@
+//! `ChangeBackup`, terms, yielding, and what health says about them.
+
+use super::*;
+use crate::decide::health::{self, Kind};
+use crate::decide::limits::{BACKUP_BEHIND_MS, BACKUP_RESUME_MS, BACKUP_SILENT_MS};
+use crate::decide::tests::world::*;
+use protocol::ids::{HistoryId, LeaderEpoch, RestoreId, TopicId, TopicPartition};
+use protocol::limits::LINK_EPOCH_GAP;
+use protocol::metadata::backup::Restore;
+use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
+use protocol::metadata::record::BrokerRef;
+use protocol::metadata::recovery::{begin_again, next_incarnation};
+use protocol::rpc::backup::{history_id_bytes, restore_id_bytes};
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::vitals::Vitals;
+use uuid::Uuid;
+
+const ALL: &[u32] = &[1, 2, 3];
+const SOURCE: TopicId = TopicId(Uuid::from_u128(77));
+
+fn request(change: Change) -> wire::ChangeBackupRequest {
+    wire::ChangeBackupRequest { change: Some(change), validate_only: false }
+}
+
+fn starting(store: &str, take_over: bool) -> wire::ChangeBackupRequest {
+    let history = history_id_bytes(HistoryId(Uuid::from_u128(5)));
+    request(Change::Start(wire::BeginBackup { store: store.to_owned(), history, is_encrypted: true, take_over }))
+}
+
+fn backed_up() -> World {
+    let mut world = World::of(3);
+    world.execute(starting("far", false)).expect("it starts");
+    world
+}
+
+fn term(world: &World) -> Term {
+    *world.image.backup.term().expect("there is an archivist")
+}
+
+fn restoring(id: u128, is_whole: bool, topic_count: u32, name: &str) -> wire::ChangeBackupRequest {
+    let (id, store) = (RestoreId(Uuid::from_u128(id)), "far".to_owned());
+    let restore = Restore { id, store, is_whole, topic_count, ..Restore::default() };
+    let partitions = vec![wire::RestoredPartition { start: 70, last_epoch: 5 }];
+    let topic = wire::RestoredTopic {
+        source_id: topic_id_bytes(SOURCE),
+        name: name.to_owned(),
+        partitions,
+        ..Default::default()
+    };
+    request(Change::BeginRestore(wire::BeginRestore {
+        restore: Some((&restore).into()),
+        topics: vec![topic],
+        producer_prefix: 0,
+    }))
+}
+
+fn ending(id: u128, cancel: bool) -> wire::ChangeBackupRequest {
+    let id = restore_id_bytes(RestoreId(Uuid::from_u128(id)));
+    request(Change::EndRestore(wire::EndRestore { id, cancel, skipped_records: 0 }))
+}
+
+fn id_of(world: &World, name: &str) -> TopicId {
+    world.image.topics.by_name(name).expect("it exists").id
+}
+
+fn report(world: &mut World, from: BrokerRef, rpo_ms: u64, problems: Vec<wire::BackupProblem>) {
+    let report = wire::BackupReport { term: term(world).number, rpo_ms: Some(rpo_ms), problems };
+    world.sessions.on_backup_report(&world.image, from, report, world.mono);
+}
+
+fn archivist(world: &World) -> BrokerRef {
+    BrokerRef { broker: term(world).broker, epoch: term(world).broker_epoch }
+}
+
+fn set_free(world: &mut World, percent: u64) {
+    let vitals = Vitals { disk_free_bytes: percent << 30, disk_total_bytes: 100 << 30, ..Vitals::default() };
+    let from = BrokerRef { broker: b(2), epoch: world.epoch(2) };
+    world.sessions.on_vitals(&world.image, from, vitals, world.mono);
+}
+
+fn findings(world: &World) -> Vec<Kind> {
+    let reports = health::Reports { backup: world.sessions.backup.clone(), ..Default::default() };
+    let kinds = health::verdict(&world.image, &reports, world.mono).into_iter().map(|finding| finding.kind);
+    kinds.filter(|kind| kind.name().starts_with("backup-")).collect()
+}
+
+#[test]
+fn the_right_to_take_over_lasts_for_one_term() {
+    let mut world = backed_up();
+    let first = term(&world);
+    world.execute(starting("far", false)).expect("it is asked for again");
+    assert_eq!(term(&world), first);
+    assert_eq!(world.refused(execute(starting("near", false))).code, ErrorCode::WrongBackupState);
+    world.execute(starting("far", true)).expect("it takes over");
+    assert!(term(&world).takes_over && term(&world).id != first.id);
+    world.execute(request(Change::Stop(wire::EndBackup {}))).expect("it stops");
+    assert!(world.image.backup.term().is_none() && !world.image.backup.holds_back());
+    world.execute(starting("far", false)).expect("it starts again");
+    assert_eq!((term(&world).number, term(&world).takes_over), (3, false));
+}
+
+#[test]
+fn a_fenced_archivist_is_replaced_and_so_is_one_from_before_a_recovery() {
+    let mut world = backed_up();
+    let first = term(&world);
+    world.kill(&[first.broker.0]);
+    let second = term(&world);
+    assert!(second.number == 2 && second.broker != first.broker);
+    // Even if the very same process were active again.
+    world.image.backup = begin_again(&world.image, next_incarnation(1, 7), 3).backup;
+    world.work();
+    assert_eq!(term(&world).number, 3);
+}
+
+#[test]
+fn nothing_is_written_below_its_version_or_in_a_dry_run() {
+    let mut old = World::formed(Feature::Backup.since() - 1);
+    assert_eq!(old.refused(execute(starting("far", false))).code, ErrorCode::UnsupportedVersion);
+    let mut world = World::of(3);
+    let before = world.image.clone();
+    world
+        .execute(wire::ChangeBackupRequest { validate_only: true, ..restoring(1, true, 1, "t") })
+        .expect("it would work");
+    assert_eq!(world.image, before);
+}
+
+#[test]
+fn it_yields_only_if_it_is_behind_and_a_disk_is_low_and_resumes_with_a_margin() {
+    let mut world = backed_up();
+    let from = archivist(&world);
+    set_free(&mut world, 14);
+    report(&mut world, from, 5_000, Vec::new());
+    world.pass(BACKUP_BEHIND_MS - 6_000, ALL);
+    assert!(world.image.backup.holds_back());
+    world.pass(2_000, ALL);
+    assert_eq!(findings(&world), [Kind::BackupUnreported, Kind::BackupYielded]);
+    set_free(&mut world, 17);
+    world.pass(2 * BACKUP_RESUME_MS, ALL);
+    assert!(!world.image.backup.holds_back());
+    report(&mut world, from, 5_000, Vec::new());
+    world.pass(BACKUP_RESUME_MS + 200, ALL);
+    assert!(world.image.backup.holds_back());
+    world.sessions.on_disk_room(b(3), true);
+    world.work();
+    assert!(!world.image.backup.holds_back(), "however young the backup is");
+}
+
+#[test]
+fn only_the_archivist_is_believed_and_only_for_a_while() {
+    let mut world = backed_up();
+    let problems =
+        vec![wire::BackupProblem { kind: "backup-halted".to_owned(), is_critical: true, ..Default::default() }];
+    let from = archivist(&world);
+    report(&mut world, BrokerRef { broker: b(9), ..from }, 0, problems.clone());
+    assert_eq!(findings(&world), []);
+    report(&mut world, from, 0, problems);
+    assert_eq!(findings(&world), [Kind::BackupBroken]);
+    let rpo = |world: &World| world.sessions.backup.figures(&world.image, world.mono).map(|figures| figures.rpo_ms);
+    assert_eq!(rpo(&world), Some(Some(0)));
+    world.pass(BACKUP_SILENT_MS, ALL);
+    assert_eq!(rpo(&world), Some(None));
+    assert_eq!(findings(&world), [Kind::BackupUnreported]);
+}
+
+#[test]
+fn a_restored_topic_is_guarded_until_all_topics_exist_and_open() {
+    let mut world = World::of(3);
+    for _ in 0..2 {
+        world.execute(restoring(1, false, 2, "old")).expect("it begins, and is asked for again");
+    }
+    let at = TopicPartition { topic: id_of(&world, "old"), partition: 0 };
+    assert!(at.topic != SOURCE && world.image.backup.term().is_some());
+    assert_eq!(world.partition(at).leader_epoch, LeaderEpoch(5 + LINK_EPOCH_GAP));
+    let retention = configs(wire::ResourceKind::ResourceTopic, "old", &[("retention.ms", "1")], &[]);
+    let others = [execute(restoring(2, false, 1, "other")), execute(ending(1, false))];
+    for command in [execute(delete("old")), execute(grow("old", 2)), execute(retention)].into_iter().chain(others) {
+        assert_eq!(world.refused(command).code, ErrorCode::WrongBackupState);
+    }
+    world.execute(restoring(1, false, 2, "older")).expect("it gets its second topic");
+    assert_eq!(world.refused(execute(restoring(1, false, 2, "oldest"))).field, "topics");
+    for _ in 0..2 {
+        world.execute(ending(1, false)).expect("it ends, and is asked for again");
+    }
+    for late in [ending(1, true), restoring(1, false, 2, "old")] {
+        assert_eq!(world.refused(execute(late)).code, ErrorCode::WrongBackupState);
+    }
+    assert_names(&world.refused(execute(restoring(2, false, 1, "old"))), ErrorCode::UnfitForRestore, "name", "old");
+    assert_eq!(world.refused(execute(restoring(2, false, 1, "__audit_log"))).code, ErrorCode::InvalidName);
+    world.delete("old");
+}
+
+#[test]
+fn a_whole_restore_needs_an_empty_cluster_and_keeps_the_ids_that_are_free() {
+    let mut world = World::of(3);
+    world.topic("mine", 1, 3, &[]);
+    assert_names(&world.refused(execute(restoring(1, true, 1, "t"))), ErrorCode::UnfitForRestore, "topic", "mine");
+    world.delete("mine");
+    world.execute(restoring(1, true, 1, "t")).expect("it begins");
+    assert_eq!(id_of(&world, "t"), SOURCE);
+    world.execute(ending(1, true)).expect("it is cancelled");
+    world.execute(restoring(2, true, 1, "t")).expect("it begins anew");
+    assert_eq!(world.image.backup.restoring.get(&id_of(&world, "t")), Some(&SOURCE));
+    assert_ne!(id_of(&world, "t"), SOURCE);
+}
+
+#[test]
+fn a_link_gets_a_restored_topic_only_when_it_opens_and_only_while_it_takes_writes() {
+    let mut world = World::of(3);
+    let link = |state, step| {
+        let terms = Terms { topics: Patterns(vec!["shop*".to_owned()]), ..Terms::default() };
+        vec![Fact::LinkSet(Link { terms, state, turn: 1, step, ..Link::default() })]
+    };
+    world.apply(link(LinkState::Mirroring, 1));
+    assert_eq!(world.refused(execute(restoring(1, false, 1, "shop"))).code, ErrorCode::ReadOnlyMirror);
+    world.apply(link(LinkState::Owning, 2));
+    world.execute(restoring(1, false, 1, "shop")).expect("it begins");
+    world.apply(link(LinkState::Closed, 3));
+    assert_eq!(world.refused(execute(ending(1, false))).code, ErrorCode::LinkClosed);
+    world.apply(link(LinkState::Owning, 4));
+    assert!(world.image.links.of_topic(id_of(&world, "shop")).is_none());
+    world.execute(ending(1, false)).expect("it ends");
+    assert!(world.image.links.of_topic(id_of(&world, "shop")).is_some());
+}

@@ -1,0 +1,65 @@
+//! Findings about the backup and a restore. The archivist finds most problems and reports them in its heartbeats. The controller adds
+//! that it has fallen silent, and that deletions no longer wait for the backup. A report that has grown old counts as none.
+
+use super::finding::{Finding, Kind};
+use crate::decide::limits::{BACKUP_SILENT_MS, BACKUP_YIELD_FREE_PERCENT};
+use crate::decide::sessions::BackupHeard;
+use crate::decide::text::counted;
+use protocol::ids::Millis;
+use protocol::metadata::backup::Term;
+use protocol::metadata::image::MetadataImage;
+use protocol::rpc::pb::admin::v1::BackupProblem;
+
+pub(super) fn findings(image: &MetadataImage, heard: &BackupHeard, now: Millis, found: &mut Vec<Finding>) {
+    let Some(term) = image.backup.term() else { return };
+    match heard.silent_ms(now) {
+        ..BACKUP_SILENT_MS => found.extend(heard.report().problems.iter().map(reported)),
+        silent_ms => found.push(unreported(term, silent_ms)),
+    }
+    if image.backup.running().is_some_and(|backup| !backup.holds_back) {
+        found.push(yielded());
+    }
+    if let Some(restore) = image.backup.running_restore() {
+        let what = format!(
+            "a restore of {} from store {} is under way",
+            counted(restore.topic_count as usize, "topic"),
+            restore.store
+        );
+        found.push(Finding {
+            cost: "its topics serve no client until it is done".to_owned(),
+            next: "`seawall backup status` shows how far it has come".to_owned(),
+            ..Finding::new(Kind::RestoreRunning, what)
+        });
+    }
+}
+
+fn reported(problem: &BackupProblem) -> Finding {
+    let kind = if problem.is_critical { Kind::BackupBroken } else { Kind::BackupWeak };
+    Finding {
+        reported_kind: Some(problem.kind.clone()),
+        next: problem.cure.clone(),
+        ..Finding::new(kind, problem.message.clone())
+    }
+}
+
+fn unreported(term: &Term, silent_ms: Millis) -> Finding {
+    let (broker, seconds) = (term.broker, silent_ms / 1_000);
+    Finding {
+        why: format!("broker {broker} writes the cuts and sees restores through, and has not reported for {seconds} s"),
+        cost: "the age of the backup is unknown, and a restore does not end".to_owned(),
+        next: format!("read the log of broker {broker}; another broker takes over if you restart it"),
+        ..Finding::new(Kind::BackupUnreported, "backup and restore have no working archivist")
+    }
+}
+
+fn yielded() -> Finding {
+    Finding {
+        why: format!(
+            "a broker is short of room, or has under {BACKUP_YIELD_FREE_PERCENT} % free while the backup is behind"
+        ),
+        cost: "records that are deleted or compacted before they are uploaded will be in no backup".to_owned(),
+        next: "`seawall backup status` shows what holds the backup up; this ends by itself once there is room"
+            .to_owned(),
+        ..Finding::new(Kind::BackupYielded, "retention, compaction and deletions no longer wait for the backup")
+    }
+}

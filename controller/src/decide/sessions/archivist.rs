@@ -1,0 +1,67 @@
+//! What the archivist has reported about the backup and a restore. Only the process of the present term is believed.
+
+use super::Sessions;
+use crate::decide::limits::BACKUP_SILENT_MS;
+use protocol::ids::{HistoryId, Millis};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::BrokerRef;
+use protocol::rpc::pb::admin::v1::BackupReport;
+
+/// It outlasts a term, so that archivists which keep failing do not hide that the backup is behind.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct BackupHeard {
+    /// None while no archivist is needed. Within it, the history of the running backup.
+    watched: Option<Option<HistoryId>>,
+    /// When the last report arrived, or since when the controller has been waiting for the first one.
+    heard_at: Millis,
+    report: BackupReport,
+    /// The last known age of the newest complete cut, and when it had that age. While none is known, 0 at the beginning of the wait.
+    rpo: (Millis, Millis),
+    /// When there was last no margin for holding deletions back.
+    pub(in crate::decide) pressed_at: Millis,
+}
+
+impl BackupHeard {
+    /// Begins anew if the image has another backup than before.
+    pub(in crate::decide) fn follow(&mut self, image: &MetadataImage, now: Millis) {
+        let watched = image.backup.term().map(|_| image.backup.running().map(|backup| backup.history));
+        if self.watched != watched {
+            *self = Self { watched, heard_at: now, report: BackupReport::default(), rpo: (0, now), pressed_at: now };
+        }
+    }
+
+    /// For how long there has been no report.
+    pub(in crate::decide) fn silent_ms(&self, now: Millis) -> Millis {
+        self.watched.map_or(0, |_| now.saturating_sub(self.heard_at))
+    }
+
+    /// The age of the newest complete cut, or for how long none has been known.
+    pub(in crate::decide) fn behind_ms(&self, now: Millis) -> Millis {
+        self.rpo.0.saturating_add(now.saturating_sub(self.rpo.1))
+    }
+
+    /// The term and the RPO, without problems. None unless a backup runs.
+    pub(crate) fn figures(&self, image: &MetadataImage, now: Millis) -> Option<BackupReport> {
+        let term = image.backup.running().map(|_| image.backup.term().map_or(0, |term| term.number))?;
+        let is_known = self.report.rpo_ms.is_some() && self.silent_ms(now) < BACKUP_SILENT_MS;
+        Some(BackupReport { term, rpo_ms: is_known.then(|| self.behind_ms(now)), problems: Vec::new() })
+    }
+
+    pub(in crate::decide) fn report(&self) -> &BackupReport {
+        &self.report
+    }
+}
+
+impl Sessions {
+    /// Records the report about the backup in a heartbeat.
+    pub fn on_backup_report(&mut self, image: &MetadataImage, from: BrokerRef, report: BackupReport, now: Millis) {
+        let author = image.backup.term().map(|term| (term.number, term.broker, term.broker_epoch));
+        if author != Some((report.term, from.broker, from.epoch)) {
+            return;
+        }
+        let heard = &mut self.backup;
+        heard.follow(image, now);
+        heard.rpo = report.rpo_ms.map_or(heard.rpo, |age| (age, now));
+        (heard.heard_at, heard.report) = (now, report);
+    }
+}
