@@ -80,6 +80,9 @@ pub const FIRST_PREALLOCATION_BYTES: u64 = 16 * 1024;
 /// changes.
 pub const MAX_PREALLOCATION_STEP_BYTES: u64 = 16 * 1024 * 1024;
 
+/// Bytes of small batches that are copied together for one write. Beyond this the copy costs more than the calls that it saves.
+pub const JOINED_WRITE_BYTES: u64 = 64 * 1024;
+
 /// Bytes that are read at a time when a segment is scanned, and written at a time to fill a file with zeros.
 pub const SCAN_CHUNK_BYTES: usize = 1024 * 1024;
 

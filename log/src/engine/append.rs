@@ -8,7 +8,9 @@ use protocol::batch::{BatchError, Header};
 use super::Log;
 use super::segments::{Active, OldBytes};
 use crate::error::LogError;
-use crate::limits::{FIRST_PREALLOCATION_BYTES, MAX_PREALLOCATION_STEP_BYTES, PAGE_BYTES, SEGMENT_HEADER_BYTES};
+use crate::limits::{
+    FIRST_PREALLOCATION_BYTES, JOINED_WRITE_BYTES, MAX_PREALLOCATION_STEP_BYTES, PAGE_BYTES, SEGMENT_HEADER_BYTES,
+};
 use crate::retention::{Arrival, is_older};
 use crate::segment::walk::does_not_continue;
 use crate::segment::{Dates, Identity, Salt, SegmentFile, SegmentIndex, Times, chain_seed};
@@ -39,6 +41,57 @@ impl Log {
         self.shared.guard(result)
     }
 
+    /// Appends the first of these batches like [`Log::append_arrived`], and in the same write as many small ones as follow it without
+    /// a gap and fit its segment. Returns how many it has appended. After an error that is none.
+    pub fn append_some(&mut self, batches: &[[&[u8]; 2]], now: Arrival) -> Result<usize, LogError> {
+        self.shared.check()?;
+        let Some(first) = batches.first() else { return Ok(0) };
+        let header = self.check_next(self.end, *first)?;
+        let result = self.make_room(header.total_len() as u64).and_then(|()| {
+            let headers = self.joined_with(header, &batches[1..]);
+            match headers.len() {
+                1 => self.write(&header, *first, Some(now))?,
+                _ => self.write_joined(&headers, batches, now)?,
+            }
+            Ok(headers.len())
+        });
+        self.shared.guard(result)
+    }
+
+    /// The headers of a batch and of those after it that can share its write.
+    fn joined_with(&self, first: Header, others: &[[&[u8]; 2]]) -> Vec<Header> {
+        let used = self.active.as_ref().map_or(0, |active| active.index.end);
+        let most = self.config.segment_bytes.saturating_sub(used).min(JOINED_WRITE_BYTES);
+        let (mut headers, mut last, mut bytes) = (vec![first], first, first.total_len());
+        for [head, rest] in others {
+            let len = head.len() + rest.len();
+            bytes += len;
+            let continues = |next: &Header| does_not_continue(next, last.next_offset(), last.leader_epoch).is_none();
+            let fits = bytes as u64 <= most && len <= self.config.max_batch_bytes;
+            let next = Header::parse(head).ok().filter(|next| fits && next.total_len() == len && continues(next));
+            let Some(next) = next else { break };
+            headers.push(next);
+            last = next;
+        }
+        headers
+    }
+
+    fn write_joined(&mut self, headers: &[Header], batches: &[[&[u8]; 2]], now: Arrival) -> Result<(), LogError> {
+        let salt = self.active.as_ref().map_or(Salt::NONE, |active| active.file.identity.salt);
+        let mut behind = Vec::with_capacity(headers.iter().map(Header::total_len).sum());
+        // The write salts the first header by itself.
+        let [head, rest] = batches[0];
+        behind.extend_from_slice(rest);
+        for batch in &batches[1..headers.len()] {
+            let at = behind.len();
+            batch.iter().for_each(|part| behind.extend_from_slice(part));
+            salt.combine(&mut behind[at..]);
+        }
+        self.write_bytes([head, &behind])?;
+        headers.iter().for_each(|header| self.index_written(header, Some(now)));
+        Ok(())
+    }
+
     /// Ensures that there is room to append `len` bytes. Errors: `DiskFull` and I/O errors.
     pub fn ensure_space(&mut self, len: usize) -> Result<(), LogError> {
         self.shared.check()?;
@@ -60,7 +113,13 @@ impl Log {
     }
 
     fn write(&mut self, header: &Header, batch: [&[u8]; 2], now: Option<Arrival>) -> Result<(), LogError> {
-        let wanted = header.total_len() as u64;
+        self.write_bytes(batch)?;
+        self.index_written(header, now);
+        Ok(())
+    }
+
+    fn write_bytes(&mut self, batch: [&[u8]; 2]) -> Result<(), LogError> {
+        let wanted = (batch[0].len() + batch[1].len()) as u64;
         self.make_room(wanted)?;
         let active = self.active.as_mut().expect("making room creates the first segment");
         let end = active.index.end + wanted;
@@ -74,6 +133,11 @@ impl Log {
             return Err(LogError::room("write", &active.file.path, wanted)(error));
         }
         active.old_bytes.cleared = active.old_bytes.cleared.max(end + zeros as u64);
+        Ok(())
+    }
+
+    fn index_written(&mut self, header: &Header, now: Option<Arrival>) {
+        let active = self.active.as_mut().expect("the batch was written to it");
         let index = Arc::make_mut(&mut active.index);
         if index.entries.is_empty() {
             // Leaders correct the max timestamp in producers' batch headers, so a new segment starts out trusted.
@@ -88,7 +152,6 @@ impl Log {
             self.epochs.assign(epoch, header.base_offset);
         }
         self.end = header.next_offset();
-        Ok(())
     }
 
     /// Makes room for `len` bytes at the end of the active segment, or begins a new one.

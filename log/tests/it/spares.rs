@@ -433,3 +433,19 @@ fn without_a_usable_spare_file_a_segment_begins_in_a_new_one() {
         assert_eq!(read_all(&log).len() as u64, log.end_offset() - log.start_offset());
     }
 }
+
+#[test]
+fn batches_that_share_a_write_are_each_salted_and_survive_a_power_cut() {
+    let disk = formatted();
+    let (data, mut log) = written_over(&disk);
+    let from = log.end_offset();
+    let all: Vec<_> = (from..from + 5).chain([from + 9]).map(|base| batch(base, 1, 1, PAYLOAD, NEW)).collect();
+    let parts: Vec<_> = all.iter().map(|batch| [&batch[..100], &batch[100..]]).collect();
+    let appended = log.append_some(&parts, log::retention::Arrival::at(0)).expect("a sound disk");
+    assert_eq!(appended, 5, "the last one follows a gap");
+    log.sync().expect("a sound disk");
+    drop((log, data));
+    disk.crash(&mut || false);
+    let (log, _) = node(&disk).open_partition(TOPIC, 1, config()).expect("a whole log");
+    assert!(log.read(from, 1 << 20, u64::MAX, true).expect("readable") == all[..5].concat());
+}
