@@ -46,9 +46,9 @@ pub struct Extract {
     pub log_bytes: u64,
     /// Tombstones and markers below this offset may be gone.
     pub forgotten: u64,
-    /// No record at or after this position has caused another to be removed, here or in a log that this one was copied from.
+    /// No record at or after this position has caused one to be missing among `batches`, here or in a log that this one was copied from.
     pub compacted: Position,
-    /// For each of the checks, whether the committed log has that position. One at or below the log start counts as found.
+    /// For each of the checks, whether the committed log has that position. One at or below the log start counts as found, unless its epoch is known to differ.
     pub agrees: Vec<bool>,
     /// Whole batches as consumers get them, with checked checksums. Empty if there are none, or the request's room was used up.
     pub batches: Bytes,

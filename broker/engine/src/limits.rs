@@ -192,3 +192,7 @@ pub const REWIND_STEPS_PER_TURN: usize = 4;
 pub const END_SEARCH_STEP_BATCHES: usize = 512;
 /// Steps of such searches for one message.
 pub const END_SEARCH_STEPS_PER_MESSAGE: usize = 8;
+/// Bytes that a shard reads for the backup before other requests get their turn: about a millisecond's work.
+pub const EXTRACT_STEP_BYTES: usize = 1024 * 1024;
+/// Partitions that it reads in such a step. Each may have to open a file.
+pub const EXTRACT_STEP_PARTITIONS: usize = 256;

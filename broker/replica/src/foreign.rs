@@ -1,12 +1,13 @@
 //! What the applied image says about a partition's dealings with another cluster, and what follows from that for writes and for
-//! rewinds. For a partition that no link has touched, all of it is the default.
+//! rewinds. For a partition that no link, backup or restore has touched, all of it is the default.
 
 use log::Provenance;
 use protocol::error::ErrorCode;
-use protocol::ids::{LeaderEpoch, LinkId, Millis, TopicPartition};
+use protocol::ids::{HistoryId, LeaderEpoch, LinkId, Millis, TopicPartition};
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{ForeignLog, Link, LinkState, Permit, RewindTo, Terms, Writing};
+use protocol::metadata::topics::Topic;
 
 use crate::limits::THROTTLED_ANSWER_MS_MAX;
 
@@ -69,7 +70,14 @@ pub struct RewindOrder {
     pub is_reported: bool,
 }
 
-/// The part of a [`crate::PartitionView`] that concerns other clusters.
+/// The running backup, as far as it concerns a partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BackupView {
+    pub history: HistoryId,
+    pub holds_back: bool,
+}
+
+/// The part of a [`crate::PartitionView`] that concerns other clusters and backups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ForeignView {
     pub log: ForeignLog,
@@ -79,13 +87,31 @@ pub struct ForeignView {
     pub shown_epoch: Option<LeaderEpoch>,
     /// When the topic was created in this cluster.
     pub topic_created_ms: u64,
+    /// The backup that copies the partition.
+    pub backup: Option<BackupView>,
+    /// Its records are being restored from a backup, and it serves no client.
+    pub is_restoring: bool,
 }
 
 impl ForeignView {
-    pub(crate) fn of(image: &MetadataImage, at: TopicPartition, topic_created_ms: u64) -> Self {
+    pub(crate) fn of(image: &MetadataImage, at: TopicPartition, topic: &Topic) -> Self {
         let link = image.links.of_topic(at.topic).map(LinkView::of);
         let shown_epoch = link.filter(|link| !link.state.owns()).map(|_| image.shown_leader_epoch(at));
-        Self { log: image.links.foreign_log(at), link, shown_epoch, topic_created_ms }
+        let backup = image.backup.running().filter(|_| image.is_backed_up(topic));
+        Self {
+            log: image.links.foreign_log(at),
+            link,
+            shown_epoch,
+            topic_created_ms: topic.created_ms,
+            backup: backup.map(|backup| BackupView { history: backup.history, holds_back: backup.holds_back }),
+            is_restoring: image.backup.is_restoring(at.topic),
+        }
+    }
+
+    /// Why the partition serves no client at all.
+    pub fn closure(&self) -> Option<ErrorCode> {
+        let restoring = self.is_restoring.then_some(ErrorCode::TopicRestoring);
+        restoring.or(self.log.is_waiting.then_some(ErrorCode::LinkClosed))
     }
 
     /// Whether the log may have foreign batches.
@@ -107,12 +133,12 @@ impl ForeignView {
 
     /// Whether this cluster's own batches may be appended, given a permit.
     pub fn takes_writes(&self) -> bool {
-        !self.log.is_waiting && self.link.is_none_or(|link| link.state.takes_writes())
+        self.closure().is_none() && self.link.is_none_or(|link| link.state.takes_writes())
     }
 
     /// Whether foreign batches may be appended.
-    pub(crate) fn copies(&self) -> bool {
-        !self.log.is_waiting && self.link.is_some_and(|link| link.state.copies())
+    pub fn copies(&self) -> bool {
+        self.is_restoring || (!self.log.is_waiting && self.link.is_some_and(|link| link.state.copies()))
     }
 
     /// Whether a foreign epoch is so far below this cluster's that the other cluster will not reach those.
@@ -122,6 +148,9 @@ impl ForeignView {
 
     /// Why a client may not delete records. That needs no permit, because a mirror follows deletions only after a delay.
     pub fn delete_refusal(&self) -> Option<ErrorCode> {
+        if self.is_restoring {
+            return Some(ErrorCode::TopicRestoring);
+        }
         let is_read_only = self.link.is_some_and(|link| link.writing(None, 0) == Writing::ReadOnly);
         (!self.takes_writes()).then_some(if is_read_only { ErrorCode::ReadOnlyMirror } else { ErrorCode::LinkClosed })
     }

@@ -108,7 +108,7 @@ impl PartitionView {
             adding: partition.adding.iter().copied().collect(),
             recovering: partition.recovery == RecoveryState::Recovering,
             lossless_since: image.cluster.lossless_since.map(|since| since.max(unclean)),
-            foreign: ForeignView::of(image, at, topic.created_ms),
+            foreign: ForeignView::of(image, at, topic),
             rule: image.partition_rule(topic, partition),
             config: ReplicaConfig {
                 flush_policy: config.flush_policy,

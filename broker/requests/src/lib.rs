@@ -11,6 +11,7 @@ pub mod admin;
 pub mod audit;
 pub mod audit_topic;
 pub mod audit_writer;
+pub mod backup_partitions;
 pub mod caller;
 pub mod charged;
 pub mod commands;

@@ -27,6 +27,8 @@ pub const UNKNOWN_TOPIC_PATIENCE_MS: u64 = 500;
 pub const MIRROR_WAIT_MS_MAX: u64 = 5_000;
 /// How often it looks whether the mirror has them, ms: short beside the second between two cuts.
 pub const MIRROR_POLL_MS: u64 = 50;
+/// How often a deletion of records looks whether the backup has them, ms: short beside the 5 s between two cuts.
+pub const BACKUP_POLL_MS: u64 = 100;
 /// Largest compressed batch that is checked on the shard's thread, in stored bytes. At this size, handing it to another
 /// thread costs as much as the check.
 pub const CHECKED_IN_PLACE_BYTES_MAX: usize = 16 * 1024;

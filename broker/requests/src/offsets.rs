@@ -12,6 +12,7 @@ use crate::admin::each;
 use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
 use crate::lookup::exists;
 use crate::{Caller, Context, limits, mirror_wait};
+use engine::mailbox::ShardSender;
 use engine::mailbox::answer::{PartitionAnswer, ReplicaState};
 use engine::mailbox::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
 use engine::partition::OffsetQuestion;
@@ -138,27 +139,49 @@ pub async fn delete_records(
     caller.expect_writable(&image, at.topic)?;
     check_policy(&image.topic_config(at.topic))?;
     let mut patience = timeout_ms.clamp(1, engine::limits::PRODUCE_TIMEOUT_MS_MAX);
-    if let Some(link) = mirror_wait::copying(&image, &context.lease, at.topic, clock::now()) {
-        // Fix the end first, or records that arrive during the wait would be deleted before they are copied.
+    let link = mirror_wait::copying(&image, &context.lease, at.topic, clock::now());
+    if link.is_some() || image.backup.running().is_some_and(|backup| backup.holds_back) {
+        // Fix the end first, or records that arrive during the wait would be deleted before they are copied, or prolong it for ever.
         let end = OffsetQuery { at, question: OffsetQuestion::Latest, leader_epoch: None };
         let end = find_offset(context, Ok(end), Instant::now()).await.outcome?;
         before = before.or(end.map(|end| end.offset));
+    }
+    if let Some(link) = link {
         let began = clock::now();
         mirror_wait::until_copied(&context.lease, link, began, patience).await;
         patience = patience.saturating_sub(clock::now() - began).max(1);
     }
-    let (reply, answer) = oneshot::channel();
-    let delete = message::DeleteRecords { at, before, deadline: clock::now() + patience, reply };
     let topic = image.topics.get(at.topic).map_or("", |topic| &topic.name);
     let limit = before.map_or("the end".to_owned(), |offset| offset.to_string());
     let change = caller.begin_change(&format_args!("records of {topic}/{} before {limit}", at.partition));
-    context.shards.of(at).request(Request::DeleteRecords(delete)).await;
-    let outcome = match tokio::time::timeout(Duration::from_millis(patience), answer).await {
-        Ok(answer) => answer.map_err(|_| stopping())?,
-        Err(_) => Err(ApiError::new(ErrorCode::Timeout, "the records may be deleted later")),
-    };
+    let outcome = delete_once_backed_up(context.shards.of(at), at, before, patience).await;
     change.end(outcome.as_ref().err());
     outcome
+}
+
+/// Asks the shard, and asks again while the backup lacks the records and there is time left.
+async fn delete_once_backed_up(
+    shard: &ShardSender,
+    at: TopicPartition,
+    before: Option<u64>,
+    patience_ms: Millis,
+) -> Result<(u64, ReplicaState), ApiError> {
+    let (deadline, until) = (clock::now() + patience_ms, Instant::now() + Duration::from_millis(patience_ms));
+    let pause = Duration::from_millis(limits::BACKUP_POLL_MS);
+    loop {
+        let (reply, answer) = oneshot::channel();
+        shard.request(Request::DeleteRecords(message::DeleteRecords { at, before, deadline, reply })).await;
+        let outcome = match tokio::time::timeout_at(until, answer).await {
+            Ok(answer) => answer.map_err(|_| stopping())?,
+            Err(_) => Err(ApiError::new(ErrorCode::Timeout, "the records may be deleted later")),
+        };
+        // The last attempt leaves the replicas some time to answer.
+        let has_time = Instant::now() + 2 * pause <= until;
+        if !has_time || !outcome.as_ref().is_err_and(|error| error.code == ErrorCode::NotBackedUp) {
+            return outcome;
+        }
+        tokio::time::sleep(pause).await;
+    }
 }
 
 /// Refuses to delete records from a topic whose cleanup policy is only `compact`.
@@ -189,6 +212,24 @@ mod tests {
     use protocol::ids::TopicId;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{ConfigResource, ConfigSet, Fact};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deletion_waits_for_the_backup_and_says_so_if_its_time_runs_out() {
+        for (refusals, expected) in [(3, ErrorCode::DiskFull), (1_000, ErrorCode::NotBackedUp)] {
+            let (shard, mut queues) = ShardSender::new();
+            tokio::spawn(async move {
+                let mut asked = 0;
+                while let Some(Request::DeleteRecords(delete)) = queues.requests.recv().await {
+                    asked += 1;
+                    let code = if asked <= refusals { ErrorCode::NotBackedUp } else { ErrorCode::DiskFull };
+                    delete.reply.send(Err(ApiError::new(code, "refused"))).ok();
+                }
+            });
+            let at = TopicPartition { topic: TopicId::default(), partition: 0 };
+            let outcome = delete_once_backed_up(&shard, at, Some(5), 2_000).await;
+            assert_eq!(outcome.map_err(|error| error.code), Err(expected));
+        }
+    }
 
     #[test]
     fn records_of_a_topic_that_is_only_compacted_cannot_be_deleted() {

@@ -8,8 +8,10 @@ use log::{Compaction, Flushed, LogError};
 use parking_lot::Mutex;
 use protocol::batch::{BatchInfo, Violation};
 use protocol::error::ApiError;
-use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, Millis, TopicPartition};
+use protocol::extract::{Extract, ExtractRequest, Position};
+use protocol::ids::{BrokerEpoch, BrokerId, HistoryId, LeaderEpoch, LinkId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::rpc::pb::cuts::v1::TopicEnds;
 use protocol::rpc::pb::links::v1::{FoundEnd, TopicSurvey};
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -20,6 +22,7 @@ use super::room::Room;
 use crate::metadata::feed::Change;
 use crate::partition::end_search::EndSearch;
 use crate::partition::expiring::{Expiring, Retention};
+use crate::partition::extract::ExtractRoom;
 use crate::partition::io::{PartitionInstance, RegistryEntry};
 use crate::partition::{FoundOffset, OffsetQuestion};
 use crate::replication::follower::LeaderStream;
@@ -86,6 +89,7 @@ pub enum Request {
     // Only a leader answers it.
     LogShape { at: TopicPartition, reply: oneshot::Sender<Result<LogShape, ApiError>> },
     Link(LinkOrder),
+    Backup(BackupOrder),
     FromFollower { stream: Arc<FollowerStream>, event: FollowerEvent },
     FromLeader { leader: BrokerId, event: LeaderEvent },
 }
@@ -106,7 +110,8 @@ pub struct Append {
     pub reply: ProduceReply,
 }
 
-/// Appends batches of another cluster at a mirror's leader. Several requests for a partition may be in flight, in order.
+/// Appends batches of another cluster at a mirror's leader, or those of a backup in a restore.
+/// Several requests for a partition may be in flight, in order.
 #[derive(Debug)]
 pub struct Mirror {
     pub at: TopicPartition,
@@ -140,6 +145,30 @@ pub enum LinkOrder {
 pub struct SearchProgress {
     pub found: Vec<FoundEnd>,
     pub left: Vec<EndSearch>,
+}
+
+/// What the backup or a restore asks about the partitions of one shard.
+#[derive(Debug)]
+pub enum BackupOrder {
+    Extract { requests: Vec<ExtractRequest>, room: ExtractRoom, reply: oneshot::Sender<Extracted> },
+    Keep { history: HistoryId, stored: Vec<(TopicPartition, Position)> },
+    Ends { which: Which, reply: oneshot::Sender<Vec<TopicEnds>> },
+}
+
+/// The answers to the first requests of a [`BackupOrder::Extract`]. The others come back, to be sent again.
+#[derive(Debug)]
+pub struct Extracted {
+    pub answers: Vec<Result<Extract, ApiError>>,
+    pub left: Vec<ExtractRequest>,
+    pub room: ExtractRoom,
+}
+
+/// The topics whose ends are wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Which {
+    /// Those that the running backup copies.
+    Backed,
+    Restoring,
 }
 
 /// Asks whether the next batch of a producer's transaction needs the coordinator's confirmation.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use log::{Log, LogError};
 use protocol::batch::{self, Header};
 use protocol::ids::TopicPartition;
+use std::ops::Range;
 
 use super::io::PartitionIo;
 use super::producers::{sealed, unsealed};
@@ -131,6 +132,19 @@ impl Partition {
         self.find_aborted(batches).map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
     }
 
+    /// The aborted transactions that overlap a range of offsets, in the order of their first offsets.
+    pub(super) fn aborted_in(&mut self, range: Range<u64>) -> Result<Vec<AbortedTransaction>, LogError> {
+        let index = self.replica.producers().transactions().aborted();
+        let mut found: Vec<_> = index.recent_in(range.clone()).copied().collect();
+        let pages: Vec<_> = index.pages_in(range.clone()).copied().collect();
+        for page in &pages {
+            found.extend(load(&mut self.log, self.at, page)?);
+        }
+        found.retain(|aborted| aborted.first < range.end && aborted.marker >= range.start);
+        found.sort_unstable();
+        Ok(found)
+    }
+
     fn find_aborted(&mut self, batches: &Bytes) -> Result<Vec<AbortedTransaction>, LogError> {
         // Most partitions have none, and then no header need be read.
         if self.replica.producers().transactions().aborted().is_empty() {
@@ -140,12 +154,7 @@ impl Partition {
         let offsets = || written.iter().map(|(_, base)| *base);
         let (Some(first), Some(last)) = (offsets().min(), offsets().max()) else { return Ok(Vec::new()) };
         written.sort_unstable();
-        let index = self.replica.producers().transactions().aborted();
-        let mut found: Vec<_> = index.recent_in(first..last + 1).copied().collect();
-        let pages: Vec<_> = index.pages_in(first..last + 1).copied().collect();
-        for page in &pages {
-            found.extend(load(&mut self.log, self.at, page)?);
-        }
+        let mut found = self.aborted_in(first..last + 1)?;
         // Keep only transactions that have records in these batches. Compaction may have removed the others along with
         // their markers, and a reader that was told of one would wait for its marker and skip the producer's later
         // records.
@@ -154,7 +163,6 @@ impl Partition {
             let is_before = |(producer, base): &(i64, u64)| *producer == aborted.producer && *base < aborted.marker;
             written.get(next).is_some_and(is_before)
         });
-        found.sort_unstable();
         Ok(found)
     }
 }

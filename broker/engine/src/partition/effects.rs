@@ -154,6 +154,7 @@ impl Partition {
             false if !out.has_room(self.at, Need::of_pushed(&self.payload)) => {
                 return Ok(Input::AppendFailed { end: self.log.end_offset() });
             }
+            false if self.replica.foreign().copies() => self.append_copied(base, end, self.arrival(out)),
             false => self.append_pushed(base, end, self.arrival(out)),
         };
         match result {
@@ -193,6 +194,22 @@ impl Partition {
                 self.log.append_arrived(first, parts, now)?;
                 self.load.count_appended(batch.len());
             }
+        }
+        Ok(())
+    }
+
+    /// Like `append_pushed`, with one write for many small batches. A mirror or a restore gets thousands at a time.
+    fn append_copied(&mut self, base: u64, end: u64, now: Arrival) -> Result<(), LogError> {
+        let payload = std::mem::take(&mut self.payload);
+        let all = payload.iter().map(|batch| batch.parts().map(|part| &part[..]));
+        let is_wanted = |parts: &[&[u8]; 2]| begin_of(parts[0]).is_some_and(|(first, _)| (base..end).contains(&first));
+        let wanted: Vec<_> = all.filter(is_wanted).collect();
+        let mut rest = &wanted[..];
+        while let Some((first, epoch)) = rest.first().and_then(|parts| begin_of(parts[0])) {
+            self.log.append_gap(first, epoch)?;
+            let (appended, left) = rest.split_at(self.log.append_some(rest, now)?);
+            self.load.count_appended(appended.iter().flatten().map(|part| part.len()).sum());
+            rest = left;
         }
         Ok(())
     }

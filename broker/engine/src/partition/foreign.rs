@@ -56,7 +56,7 @@ fn split(batches: &Bytes, infos: &[BatchInfo]) -> Option<(Vec<BatchSpan>, VecDeq
 }
 
 impl Partition {
-    /// Appends foreign batches if this replica leads a mirror. [`PartitionIo::reply`] gets the answer.
+    /// Appends foreign batches if this replica leads a mirror or is being restored. [`PartitionIo::reply`] gets the answer.
     pub fn append_foreign(&mut self, request: ForeignAppend, now: Now, out: &mut dyn PartitionIo) {
         let ForeignAppend { id, deadline, leader_epoch, from, batches, infos } = request;
         let Some((spans, payload)) = split(&batches, &infos) else {

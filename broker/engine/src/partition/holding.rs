@@ -1,26 +1,56 @@
 //! Holding back retention and compaction, so that a copy elsewhere can still get every record, and a rewind can still bring back the
 //! older value of a key. Tombstones and markers are removed only by a compaction that reaches them, so they are held back, too.
 //!
-//! Invariant: while its link holds back, a replica deletes and compacts only below the offset that it was told last, and nothing if it
-//! was told none. The offset is kept in memory only.
+//! Invariant: while its link or the backup holds back, a replica deletes and compacts only below what each has told it last, and
+//! nothing if it was told nothing. That is kept in memory only. A log that is being restored is left alone altogether.
 
-use protocol::ids::LinkId;
+use protocol::extract::Position;
+use protocol::ids::{HistoryId, LinkId};
 
 use super::Partition;
+
+/// How far retention and compaction may go, and who has said so.
+#[derive(Debug, Default)]
+pub(super) struct Keeps {
+    link: Option<(LinkId, u64)>,
+    backup: Option<(HistoryId, Position)>,
+}
 
 impl Partition {
     /// `holder` allows retention and compaction below this offset.
     pub fn keep_from(&mut self, holder: LinkId, offset: u64) {
         if self.replica.foreign().link.is_some_and(|link| link.id == holder) {
-            self.kept_from = Some((holder, offset));
+            self.keeps.link = Some((holder, offset));
         }
+    }
+
+    /// This history of the backup has the records before `stored`.
+    pub fn keep_stored(&mut self, history: HistoryId, stored: Position) {
+        self.keeps.backup = Some((history, stored));
     }
 
     /// The first offset that retention and compaction must leave alone.
     pub(super) fn held_from(&self) -> u64 {
-        match self.replica.foreign().link.filter(|link| link.holds_back) {
-            Some(link) => self.kept_from.filter(|(holder, _)| *holder == link.id).map_or(0, |(_, offset)| offset),
+        let foreign = self.replica.foreign();
+        let for_link = match foreign.link.filter(|link| link.holds_back) {
+            Some(link) => self.keeps.link.filter(|(holder, _)| *holder == link.id).map_or(0, |(_, offset)| offset),
+            None if foreign.is_restoring => 0,
             None => u64::MAX,
-        }
+        };
+        for_link.min(self.held_for_backup())
+    }
+
+    /// The first offset that must not be deleted, because the backup may lack it.
+    pub fn held_for_backup(&self) -> u64 {
+        let Some(backup) = self.replica.foreign().backup.filter(|backup| backup.holds_back) else { return u64::MAX };
+        let stored = self.keeps.backup.filter(|(history, _)| *history == backup.history);
+        stored.map_or(0, |(_, stored)| self.shared_with(stored)).max(self.log.start_offset())
+    }
+
+    /// Up to where this log is known to have the records that lead to a position. After an unclean election it has others.
+    fn shared_with(&self, position: Position) -> u64 {
+        let Some(epoch) = position.epoch else { return 0 };
+        let ours = self.log.epochs().end_offset_for(epoch, self.log.end_offset());
+        if ours.epoch == Some(epoch) { ours.end.min(position.offset) } else { 0 }
     }
 }

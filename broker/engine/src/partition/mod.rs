@@ -8,6 +8,7 @@ pub(crate) mod compaction_choice;
 mod effects;
 pub mod end_search;
 pub mod expiring;
+pub mod extract;
 mod flush;
 pub mod foreign;
 mod holding;
@@ -31,7 +32,7 @@ use log::retention::{self, Arrival, RetentionLimits};
 use log::{Log, LogConfig, LogError};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerEpoch, BrokerId, LinkId, Millis, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, TopicConfig};
 use protocol::vitals::Load;
 use std::collections::VecDeque;
@@ -42,6 +43,7 @@ use crate::limits;
 use crate::vitals::load::LoadMeter;
 use compaction::CompactionState;
 use flush::FlushState;
+use holding::Keeps;
 use idle::IdleState;
 use io::{PartitionInstance, PartitionIo, RegistryEntry};
 use producers::{Needs, SnapshotState};
@@ -104,8 +106,7 @@ pub struct Partition {
     compaction: CompactionState,
     open_transaction: OpenTransaction,
     writing: WritingState,
-    /// How far retention and compaction may go, and who has said so.
-    kept_from: Option<(LinkId, u64)>,
+    keeps: Keeps,
     /// A rewind that has begun.
     rewinding: Option<Box<Rewinding>>,
     dead: bool,
@@ -148,7 +149,7 @@ impl Partition {
             compaction: CompactionState::default(),
             open_transaction: OpenTransaction::default(),
             writing: WritingState::default(),
-            kept_from: None,
+            keeps: Keeps::default(),
             rewinding: None,
             dead: false,
             idle: IdleState::default(),

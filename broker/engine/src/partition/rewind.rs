@@ -13,6 +13,7 @@ use protocol::metadata::links::RewindTo;
 use std::ops::Range;
 use std::path::Path;
 
+use super::holding::Keeps;
 use super::io::PartitionIo;
 use super::strays::{TailCopy, tails_dir};
 use super::{Partition, set_aside};
@@ -107,7 +108,7 @@ impl Partition {
         }
         self.flush.forget();
         self.pumps.forget_kept();
-        self.kept_from = None;
+        self.keeps = Keeps::default();
         self.snapshot.is_void = false;
         self.snapshot.outdate();
         let (epochs, forgotten) = (self.log.epochs().clone(), self.log.forgotten());

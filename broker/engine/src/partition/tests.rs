@@ -1,5 +1,6 @@
 //! Three replicas of a partition over real logs on simulated disks, driven without a runtime.
 
+mod backup;
 mod compaction;
 mod foreign;
 mod producers;

@@ -48,11 +48,10 @@ impl WritingState {
 }
 
 impl Partition {
-    /// Why no producer may write here now, as far as the link is concerned.
+    /// Why no producer may write here now, as far as a link or a restore is concerned.
     pub fn link_refusal(&self, now: Now, out: &dyn PartitionIo) -> Option<ErrorCode> {
         let foreign = self.replica.foreign();
-        let waiting = foreign.log.is_waiting.then_some(ErrorCode::LinkClosed);
-        waiting.or_else(|| write_refusal(out.writing(&foreign.link?, now.at)))
+        foreign.closure().or_else(|| write_refusal(out.writing(&foreign.link?, now.at)))
     }
 
     /// Whether a batch may go on to the replica. If not, it has been answered.

@@ -3,6 +3,7 @@
 //! thread drives it in a broker, the core simulation in tests.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod backup;
 mod compactions;
 mod foreign;
 mod images;
@@ -315,8 +316,9 @@ impl<Io: CoreIo> ShardCore<Io> {
         deadline: Millis,
         now: Now,
     ) {
+        let not_backed_up = self.waits_for_backup(at, before).then_some(ErrorCode::NotBackedUp);
         if let Some(replica) = self.partitions.get(&at).map(|partition| partition.replica())
-            && let Some(code) = replica.foreign().delete_refusal()
+            && let Some(code) = replica.foreign().delete_refusal().or(not_backed_up)
         {
             return self.io.delete_reply(at, id, Err(code), replica.shown_state());
         }

@@ -201,6 +201,13 @@ impl ShardIo {
                 let why = "its leader has no disk space, quota or file descriptor left for new records";
                 ApiError::new(code, format!("partition {at}: {why}"))
             }
+            ErrorCode::TopicRestoring => {
+                ApiError::new(code, format!("partition {at} is being restored: see `seawall backup status`"))
+            }
+            ErrorCode::NotBackedUp => {
+                let why = "the backup does not have these records yet: see `seawall backup status`";
+                ApiError::new(code, format!("partition {at}: {why}"))
+            }
             ErrorCode::MessageTooLarge => {
                 let limit = format!("{} bytes", self.image.topic_config(at.topic).max_message_bytes);
                 let message = format!("partition {at} takes batches of at most {limit}");

@@ -14,8 +14,8 @@ use super::io::{Open, Services, ShardIo};
 use crate::limits;
 use crate::mailbox::answer::{Batches, PartitionAnswer};
 use crate::mailbox::message::{
-    Append, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, ListOffset, Mirror, PartitionRead, Read,
-    Request, SearchProgress, UNCHECKED_TIMES,
+    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, Extracted, LinkOrder, ListOffset, Mirror,
+    PartitionRead, Read, Request, SearchProgress, UNCHECKED_TIMES,
 };
 use crate::mailbox::room::Room;
 use crate::mailbox::{ShardQueues, ShardSender};
@@ -189,6 +189,7 @@ impl Shard {
                 reply.send(self.core.log_shape(at).map_err(|code| self.core.io.refusal(at, code))).ok();
             }
             Request::Link(order) => self.on_link_order(order),
+            Request::Backup(order) => self.on_backup_order(order),
             Request::FromFollower { stream, event } => self.from_follower(&stream, event),
             Request::FromLeader { leader, event } => self.from_leader(leader, event),
         }
@@ -229,6 +230,24 @@ impl Shard {
             LinkOrder::Trim { before, reply } => {
                 let trimmed = self.core.trim(&before, now);
                 reply.send(trimmed.map_err(|(at, code)| self.core.io.refusal(at, code))).ok();
+            }
+        }
+    }
+
+    fn on_backup_order(&mut self, order: BackupOrder) {
+        let now = self.now();
+        match order {
+            BackupOrder::Extract { mut requests, mut room, reply } => {
+                let answers = self.core.extract(&requests, &mut room, now);
+                let answered = requests.drain(..answers.len()).zip(answers);
+                let explained =
+                    answered.map(|(asked, answer)| answer.map_err(|code| self.core.io.refusal(asked.at, code)));
+                let answers = explained.collect();
+                reply.send(Extracted { answers, left: requests, room }).ok();
+            }
+            BackupOrder::Keep { history, stored } => self.core.keep_stored(history, &stored),
+            BackupOrder::Ends { which, reply } => {
+                reply.send(self.core.ends(which, now)).ok();
             }
         }
     }

@@ -62,6 +62,17 @@ impl Producers {
         }
     }
 
+    /// Forgets the batches below `end`, and the producers that have no others. Those of a restored topic may still be running, and
+    /// number their batches for it from 0, so a new batch could pass for a retry. Their epochs only rise, so what is known of their
+    /// transactions refuses nothing.
+    pub(crate) fn forget_below(&mut self, end: u64) {
+        self.known.retain(|_, producer| {
+            let had_batches = !producer.batches.is_empty();
+            producer.batches.retain(|batch| batch.end > end);
+            !had_batches || !producer.batches.is_empty()
+        });
+    }
+
     /// Forgets which batches were refused. Their producers may have sent them to the other cluster instead, and then never
     /// send them here again. Order is kept, because a batch after a gap is still refused once.
     pub(crate) fn forget_refusals(&mut self) {

@@ -29,6 +29,8 @@ impl Replica {
             self.own.producers.forget_refusals();
         }
         self.own.foreign = view.foreign;
+        // Only a leader judges producers, and it begins to take writes only here.
+        self.own.forget_restored_producers();
         self.own.log.provenance.topic_created_ms.get_or_insert(view.foreign.topic_created_ms);
         let wanted = self.wanted(&view);
         self.own.log.policy.want(view.config.flush_policy, self.own.log.end);

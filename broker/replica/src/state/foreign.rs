@@ -50,7 +50,7 @@ pub enum Admission {
     Ordinary,
     /// It may be appended if the link's [`crate::foreign::LinkView::writing`] allows that.
     IfWriting,
-    /// It is a marker for a log that another cluster writes. Nothing is left to end here.
+    /// It is a marker for a log that another cluster or a restore writes. Nothing is left to end here.
     Delivered,
     Refused(ErrorCode),
 }
@@ -66,14 +66,16 @@ impl Replica {
     pub fn admission(&self, request: &Produce, now: Now) -> Admission {
         let foreign = &self.own.foreign;
         let is_marker = matches!(request.transaction, Some(TransactionBatch::Marker { .. }));
+        let is_filled_from_outside = foreign.is_mirror() || foreign.is_restoring;
         match self.role {
             Role::Leader(_) if foreign.log.is_waiting => Admission::Refused(ErrorCode::LinkClosed),
+            Role::Leader(_) if foreign.is_restoring && !is_marker => Admission::Refused(ErrorCode::TopicRestoring),
             Role::Leader(_) if foreign.link.is_some() && !is_marker => Admission::IfWriting,
             // Without a lease, the cluster may have become the owner, and another leader may have the transaction.
-            Role::Leader(_) if foreign.is_mirror() && !now.permits(Guard::Lease) => {
+            Role::Leader(_) if is_filled_from_outside && !now.permits(Guard::Lease) => {
                 Admission::Refused(ErrorCode::LeaseExpired)
             }
-            Role::Leader(_) if foreign.is_mirror() => Admission::Delivered,
+            Role::Leader(_) if is_filled_from_outside => Admission::Delivered,
             Role::Leader(_) if !foreign.takes_writes() => Admission::Refused(ErrorCode::LinkClosed),
             _ => Admission::Ordinary,
         }

@@ -64,8 +64,19 @@ impl Own {
 
     /// The batches below this offset are foreign, or were deleted together with all that is known of their epochs.
     pub(super) fn foreign_end(&self) -> u64 {
-        let last_foreign = self.foreign.log.own_from.0.checked_sub(1);
-        last_foreign.map_or(0, |epoch| self.log.epochs.end_offset_for(epoch, self.log.end).end)
+        self.end_below(self.foreign.log.own_from)
+    }
+
+    fn end_below(&self, epoch: LeaderEpoch) -> u64 {
+        epoch.0.checked_sub(1).map_or(0, |last| self.log.epochs.end_offset_for(last, self.log.end).end)
+    }
+
+    /// Forgets the producers of batches that came from a backup. A start or a truncation may have derived them from the log again.
+    pub(super) fn forget_restored_producers(&mut self) {
+        match self.end_below(self.foreign.log.restored_below) {
+            0 => {}
+            end => self.producers.forget_below(end),
+        }
     }
 
     /// Batches were appended to the log.

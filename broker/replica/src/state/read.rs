@@ -115,10 +115,8 @@ impl Replica {
     }
 
     fn reader_refusal(&self, expected: Option<LeaderEpoch>, actual: LeaderEpoch) -> Option<ErrorCode> {
-        if self.own.foreign.log.is_waiting {
-            return Some(ErrorCode::LinkClosed);
-        }
-        epoch_refusal(expected.filter(|_| !self.own.foreign.is_mirror()), actual)
+        let foreign = &self.own.foreign;
+        foreign.closure().or_else(|| epoch_refusal(expected.filter(|_| !foreign.is_mirror()), actual))
     }
 
     /// Whether the client has read a record that this log does not have yet.

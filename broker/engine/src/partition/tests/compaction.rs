@@ -100,7 +100,7 @@ impl Trio {
     }
 
     /// A broker gets an empty disk, and is no member of the ISR until it has copied the log.
-    fn replace_disk(&mut self, id: u32) {
+    pub(super) fn replace_disk(&mut self, id: u32) {
         self.commit(|view| {
             view.isr.remove(&BrokerId(id));
             view.members.get_mut(&BrokerId(id)).expect("a member").broker_epoch = Some(BrokerEpoch(9));

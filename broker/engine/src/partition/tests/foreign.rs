@@ -17,7 +17,7 @@ use replica::transactions::Marker;
 pub(super) const SOURCE_EPOCH: u32 = 5;
 const MAX_LAG_MS: Millis = 10_000;
 
-fn stamped(mut batch: Vec<u8>, base: u64, epoch: u32) -> Vec<u8> {
+pub(super) fn stamped(mut batch: Vec<u8>, base: u64, epoch: u32) -> Vec<u8> {
     stamp(&mut batch, base, epoch);
     batch
 }
@@ -35,7 +35,7 @@ pub(super) fn plain(base: u64, records: usize, bytes: usize) -> Vec<u8> {
 }
 
 /// One record of an idempotent producer.
-fn numbered(producer: i64, sequence: i32) -> Vec<u8> {
+pub(super) fn numbered(producer: i64, sequence: i32) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.set_producer(producer, 0, sequence);
     built(builder, 1, 10)
@@ -118,19 +118,24 @@ impl Trio {
         })
     }
 
-    fn send(&mut self, batch: Vec<u8>) -> Option<Result<u64, ErrorCode>> {
+    pub(super) fn send(&mut self, batch: Vec<u8>) -> Option<Result<u64, ErrorCode>> {
         self.produce_batch(self.leader(), batch.into(), Acks::All);
         self.settle();
         self.last_outcome()
     }
 
-    fn end_transaction(&mut self, producer: i64) -> Option<Result<u64, ErrorCode>> {
+    pub(super) fn end_transaction(&mut self, producer: i64) -> Option<Result<u64, ErrorCode>> {
         self.mark(self.leader(), producer, true);
         self.settle();
         self.last_outcome()
     }
 
-    fn fetch_at(&mut self, offset: u64, current: Option<u32>, last: Option<u32>) -> Result<u64, ReadRefusal> {
+    pub(super) fn fetch_at(
+        &mut self,
+        offset: u64,
+        current: Option<u32>,
+        last: Option<u32>,
+    ) -> Result<u64, ReadRefusal> {
         let (leader_epoch, last_fetched_epoch) = (current.map(LeaderEpoch), last.map(LeaderEpoch));
         let query = FetchQuery { offset, leader_epoch, last_fetched_epoch, from_replica: false, stable_only: false };
         self.with(self.leader(), |p, now, _| p.replica().fetch(&query, now))

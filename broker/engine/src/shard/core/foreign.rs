@@ -21,7 +21,7 @@ use replica::{CommittedEnd, LogShape};
 type Refused = (TopicPartition, ErrorCode);
 
 impl<Io: CoreIo> ShardCore<Io> {
-    /// Appends foreign batches if this replica leads a mirror. [`crate::partition::io::PartitionIo::reply`] gets the answer.
+    /// Appends foreign batches if this replica leads a mirror or is being restored. [`crate::partition::io::PartitionIo::reply`] gets the answer.
     pub fn append_foreign(&mut self, at: TopicPartition, request: ForeignAppend, now: Now) {
         let Some(partition) = self.partitions.get_mut(&at) else {
             let refusal = ProduceOutcome::Refused(self.why_absent(at));
@@ -90,8 +90,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
     }
 
-    /// Deletes the records of mirrors below these offsets, or below their high watermarks. A partition that refuses does not stop the
-    /// others.
+    /// Deletes the records of mirrors, or of partitions that are being restored, below these offsets, as far as they are committed and
+    /// the backup has them. A partition that refuses does not stop the others.
     pub fn trim(&mut self, before: &[(TopicPartition, u64)], now: Now) -> Result<(), Refused> {
         let mut outcome = Ok(());
         for &(at, upto) in before {
@@ -103,26 +103,31 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     fn trim_one(&mut self, at: TopicPartition, upto: u64, now: Now) -> Result<(), ErrorCode> {
-        let replica = self.partition(at).ok_or_else(|| self.why_absent(at))?.replica();
-        if !replica.foreign().link.is_some_and(|link| link.state.copies()) {
+        let partition = self.partition(at).ok_or_else(|| self.why_absent(at))?;
+        let (replica, foreign) = (partition.replica(), partition.replica().foreign());
+        if !foreign.is_restoring && !foreign.link.is_some_and(|link| link.state.copies()) {
             return Err(ErrorCode::WrongLinkState);
         }
-        let upto = upto.min(replica.committed_end(now)?.high_watermark);
+        let upto = upto.min(replica.committed_end(now)?.high_watermark).min(partition.held_for_backup());
         self.step(at, Input::Retain { upto }, now);
         if self.log_of(at).is_some_and(|log| log.start_offset() >= upto) { Ok(()) } else { Err(ErrorCode::DiskFull) }
     }
 }
 
 fn surveyed(partition: &Partition, now: Now) -> Option<PartitionSurvey> {
-    let CommittedEnd { leader_epoch, log_start, high_watermark, last_epoch, is_settled, rewinds } =
-        partition.replica().committed_end(now).ok()?;
-    let end = PartitionEnd {
-        partition: partition.at().partition,
+    let committed = partition.replica().committed_end(now).ok()?;
+    let end = Some(partition_end(partition.at(), &committed));
+    Some(PartitionSurvey { end, rewinds: committed.rewinds, ..PartitionSurvey::default() })
+}
+
+pub(super) fn partition_end(at: TopicPartition, committed: &CommittedEnd) -> PartitionEnd {
+    let CommittedEnd { leader_epoch, log_start, high_watermark, last_epoch, is_settled, .. } = *committed;
+    PartitionEnd {
+        partition: at.partition,
         high_watermark,
         last_epoch: last_epoch.map(|epoch| epoch.0),
         log_start,
         leader_epoch: leader_epoch.0,
         is_settled,
-    };
-    Some(PartitionSurvey { end: Some(end), rewinds, ..PartitionSurvey::default() })
+    }
 }

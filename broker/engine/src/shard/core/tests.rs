@@ -1,5 +1,6 @@
 //! A shard's partitions over a simulated disk, without threads: images, housekeeping, removal.
 
+mod backup;
 mod links;
 mod recoveries;
 

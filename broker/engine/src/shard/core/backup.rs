@@ -1,0 +1,82 @@
+//! What a shard does for the backup and for a restore: it reads committed batches, holds back deletions, and reports where its logs end.
+
+use protocol::error::ErrorCode;
+use protocol::extract::{Extract, ExtractRequest, Position};
+use protocol::ids::{HistoryId, TopicPartition};
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::cuts::v1::TopicEnds;
+
+use super::foreign::partition_end;
+use super::{CoreIo, ShardCore};
+use crate::limits::{EXTRACT_STEP_BYTES, EXTRACT_STEP_PARTITIONS};
+use crate::mailbox::message::Which;
+use crate::partition::Partition;
+use crate::partition::extract::ExtractRoom;
+use replica::RoleName;
+use replica::lease::Now;
+
+impl<Io: CoreIo> ShardCore<Io> {
+    /// Answers the first of these requests, at least one. The others have to be sent again, so that producers get their turn.
+    pub fn extract(
+        &mut self,
+        requests: &[ExtractRequest],
+        room: &mut ExtractRoom,
+        now: Now,
+    ) -> Vec<Result<Extract, ErrorCode>> {
+        let (mut answers, mut bytes) = (Vec::new(), 0);
+        for request in requests.iter().take(EXTRACT_STEP_PARTITIONS) {
+            self.io.progressed();
+            let answer = match self.partitions.get_mut(&request.at) {
+                Some(partition) => partition.extract(request, room, now, &mut self.io),
+                None => Err(self.why_absent(request.at)),
+            };
+            // A read may have found damage, or opened the file of an idle log, which housekeeping then closes again.
+            if !answer.as_ref().is_ok_and(|extract| extract.batches.is_empty()) {
+                self.touched.insert(request.at);
+            }
+            bytes += answer.as_ref().map_or(0, |extract| extract.batches.len());
+            answers.push(answer);
+            if bytes >= EXTRACT_STEP_BYTES {
+                break;
+            }
+        }
+        answers
+    }
+
+    /// This history of the backup has the records before these positions. Partitions that are not here are skipped.
+    pub fn keep_stored(&mut self, history: HistoryId, stored: &[(TopicPartition, Position)]) {
+        for (at, position) in stored {
+            if let Some(partition) = self.partitions.get_mut(at) {
+                partition.keep_stored(history, *position);
+            }
+        }
+    }
+
+    /// The ends of the partitions that are led here, under the lease, with a known high watermark. In order.
+    pub fn ends(&self, which: Which, now: Now) -> Vec<TopicEnds> {
+        let is_wanted = |partition: &&Partition| match which {
+            Which::Backed => partition.replica().foreign().backup.is_some(),
+            Which::Restoring => partition.replica().foreign().is_restoring,
+        };
+        let mut topics = Vec::<TopicEnds>::new();
+        for partition in self.partitions().filter(is_wanted) {
+            let Ok(committed) = partition.replica().committed_end(now) else { continue };
+            let (at, end) = (partition.at(), partition_end(partition.at(), &committed));
+            match topics.last_mut().filter(|last| last.topic_id[..] == at.topic.0.as_bytes()[..]) {
+                Some(last) => last.partitions.push(end),
+                None => topics.push(TopicEnds { topic_id: topic_id_bytes(at.topic), partitions: vec![end] }),
+            }
+        }
+        topics
+    }
+
+    /// Whether deleting the records below an offset, None = the high watermark, has to wait for the backup. A request that the replica
+    /// refuses for good does not.
+    pub(super) fn waits_for_backup(&self, at: TopicPartition, before: Option<u64>) -> bool {
+        self.partition(at).is_some_and(|partition| {
+            let (replica, committed) = (partition.replica(), partition.replica().high_watermark());
+            let to = before.unwrap_or(committed);
+            matches!(replica.role(), RoleName::Leader(_)) && to <= committed && to > partition.held_for_backup()
+        })
+    }
+}
