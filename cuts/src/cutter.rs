@@ -6,6 +6,10 @@
 //! * Invariants: a step begins only after all answers to the one before. A cut has every partition of its [`Extent`], on which all brokers
 //!   agree, and each transaction coordinator has confirmed its hold in the leader epoch in which it began it. Whoever was asked to hold
 //!   is asked to release, whatever fails. The outcome comes when no ask is open.
+//!
+//! A cut for the backup goes through all steps whatever fails, and `inexact` then works out what it lacks.
+
+mod inexact;
 
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
@@ -19,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::error::CutError;
 use crate::extent::Extent;
 use crate::limits::HOLD_MS;
+use inexact::Doubts;
 
 /// Requests to send, at most one for each broker.
 pub type Asks = Vec<(BrokerId, CutRequest)>;
@@ -55,18 +60,27 @@ pub struct Cutter {
     /// Without its ends.
     cut: Cut,
     failure: Option<CutError>,
+    /// Only for the backup, which has no `failure`.
+    doubts: Option<Doubts>,
 }
 
 impl Cutter {
-    /// Begins a cut, unless a partition that it needs lacks a leader. Brokers should answer from `image` or a newer one.
+    /// Begins a cut, unless it is a link's and a partition that it needs lacks a leader. Brokers should answer from `image` or a newer one.
+    /// A scope without a holder is the backup's, and covers all groups.
     pub fn begin(id: u64, scope: Scope, image: &MetadataImage, now_ms: Millis) -> Result<(Self, Asks), CutError> {
-        let holder = LinkId(uuid("holder", &scope.holder).map_err(CutError::BadScope)?);
-        image.links.get(holder).ok_or(CutError::UnknownHolder(holder))?;
-        let extent = Extent::of(image, holder);
+        let is_for_backup = scope.holder.is_empty();
         let transactions = image.topics.by_name(TRANSACTIONS_TOPIC);
-        let offsets = image.topics.by_name(OFFSETS_TOPIC).filter(|_| !scope.groups.is_empty());
-        let topics = extent.topics().filter_map(|(id, _)| image.topics.get(id));
-        expect_leaders(image, topics.chain(transactions).chain(offsets))?;
+        let offsets = image.topics.by_name(OFFSETS_TOPIC).filter(|_| is_for_backup || !scope.groups.is_empty());
+        let extent = if is_for_backup {
+            Extent::of_backup(image)
+        } else {
+            let holder = LinkId(uuid("holder", &scope.holder).map_err(CutError::BadScope)?);
+            image.links.get(holder).ok_or(CutError::UnknownHolder(holder))?;
+            let extent = Extent::of(image, holder);
+            let topics = extent.topics().filter_map(|(id, _)| image.topics.get(id));
+            expect_leaders(image, topics.chain(transactions).chain(offsets))?;
+            extent
+        };
         let running = image.brokers.iter().filter(|broker| !broker.is_fenced());
         let all_brokers: BTreeSet<_> = running.map(|broker| broker.id).collect();
         if all_brokers.is_empty() {
@@ -77,8 +91,8 @@ impl Cutter {
             fingerprint: extent.fingerprint(),
             extent,
             began_at: now_ms,
-            transaction_brokers: leaders(transactions),
-            group_brokers: leaders(offsets),
+            transaction_brokers: &leaders(transactions) & &all_brokers,
+            group_brokers: &leaders(offsets) & &all_brokers,
             all_brokers,
             step: Step::Unspecified,
             waiting_for: BTreeSet::new(),
@@ -87,6 +101,7 @@ impl Cutter {
             ends: BTreeMap::new(),
             cut: Cut { id, is_atomic: true, batch_no: u64::MAX, ..Cut::default() },
             failure: None,
+            doubts: is_for_backup.then(Doubts::default),
         };
         let asks = cutter.ask_next();
         Ok((cutter, asks))
@@ -105,16 +120,22 @@ impl Cutter {
         }
         if self.failure.is_none() {
             let answer = answer.map_err(|error| CutError::Failed { broker: from, step: self.step, error });
-            self.failure = answer.and_then(|response| self.take(from, response)).err();
+            let failure = answer.and_then(|response| self.take(from, response)).err();
+            match &mut self.doubts {
+                Some(doubts) => doubts.note(failure.map(|failure| failure.to_string())),
+                None => self.failure = failure,
+            }
         }
         if !self.waiting_for.is_empty() {
             return Progress::default();
         }
-        if self.failure.is_none() {
+        if let Some(doubts) = &mut self.doubts {
+            doubts.end_step(self.step);
+        } else if self.failure.is_none() {
             self.failure = self.end_step(image, now_ms).err();
         }
         let asks = self.ask_next();
-        let outcome = asks.is_empty().then(|| self.outcome());
+        let outcome = asks.is_empty().then(|| self.outcome(image));
         Progress { asks, outcome }
     }
 
@@ -136,17 +157,11 @@ impl Cutter {
     }
 
     fn take(&mut self, broker: BrokerId, response: CutResponse) -> Result<(), CutError> {
-        if response.extent != self.fingerprint {
-            return Err(CutError::ExtentChanged { broker });
+        match &mut self.doubts {
+            Some(doubts) => doubts.take(self.step, broker, &response),
+            None => self.expect_agreement(broker, &response)?,
         }
         self.cut.batch_no = self.cut.batch_no.min(response.batch_no);
-        for Coordinated { partition, leader_epoch, .. } in response.coordinators {
-            // Two brokers have answered for it, one after the other, so its groups or transactions are in the cut twice.
-            if self.coordinated.insert(partition, leader_epoch).is_some() {
-                let topic = if self.step == Step::Offsets { OFFSETS_TOPIC } else { TRANSACTIONS_TOPIC };
-                return Err(not_covered(topic, partition));
-            }
-        }
         self.cut.groups.extend(response.groups);
         self.cut.transactional_ids.extend(response.transactional_ids);
         self.cut.open_transactions += response.open_transactions;
@@ -158,6 +173,20 @@ impl Cutter {
                 if end.leader_epoch > known.leader_epoch {
                     *known = end;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    fn expect_agreement(&mut self, broker: BrokerId, response: &CutResponse) -> Result<(), CutError> {
+        if response.extent != self.fingerprint {
+            return Err(CutError::ExtentChanged { broker });
+        }
+        for &Coordinated { partition, leader_epoch, .. } in &response.coordinators {
+            // Two brokers have answered for it, one after the other, so its groups or transactions are in the cut twice.
+            if self.coordinated.insert(partition, leader_epoch).is_some() {
+                let topic = if self.step == Step::Offsets { OFFSETS_TOPIC } else { TRANSACTIONS_TOPIC };
+                return Err(not_covered(topic, partition));
             }
         }
         Ok(())
@@ -191,11 +220,17 @@ impl Cutter {
         if is_late { Err(CutError::TooSlow) } else { Ok(()) }
     }
 
-    fn outcome(&mut self) -> Result<Cut, CutError> {
+    fn outcome(&mut self, image: &MetadataImage) -> Result<Cut, CutError> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
         let mut cut = std::mem::take(&mut self.cut);
+        if let Some(mut doubts) = self.doubts.take() {
+            if let Some(newer) = doubts.newer_extent(self.fingerprint, image) {
+                self.extent = newer;
+            }
+            doubts.judge(&mut cut, &self.extent, image, |at| self.ends.contains_key(&at));
+        }
         for (topic, count) in self.extent.topics() {
             let ends = (0..count).filter_map(|partition| self.ends.remove(&TopicPartition { topic, partition }));
             cut.topics.push(TopicEnds { topic_id: topic_id_bytes(topic), partitions: ends.collect() });

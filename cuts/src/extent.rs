@@ -25,7 +25,14 @@ fn count(topic: &Topic) -> u32 {
 
 impl Extent {
     pub fn of(image: &MetadataImage, holder: LinkId) -> Self {
-        let topics = image.links.topics_of(holder).filter_map(|id| image.topics.get(id));
+        Self::with(image, image.links.topics_of(holder).filter_map(|id| image.topics.get(id)))
+    }
+
+    pub fn of_backup(image: &MetadataImage) -> Self {
+        Self::with(image, image.topics.iter().filter(|topic| topic.is_live() && image.is_backed_up(topic)))
+    }
+
+    fn with<'a>(image: &MetadataImage, topics: impl Iterator<Item = &'a Topic>) -> Self {
         Self {
             topics: topics.map(|topic| (topic.id, count(topic))).collect(),
             transaction_partitions: image.topics.by_name(TRANSACTIONS_TOPIC).map_or(0, count),

@@ -9,6 +9,8 @@
 //! 3. **Ends.** Leaders report their high watermarks, under their lease.
 //! 4. **Release.** Transaction coordinators resume, and confirm that they held throughout.
 //!
+//! A link discards a cut in which anything has failed. The backup discards none, and is told where its cut is inexact.
+//!
 //! No clocks are compared. Nothing here opens a connection or reads a clock.
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

@@ -3,6 +3,7 @@
 mod link_requests;
 
 use crate::answer;
+use crate::backup::Versions;
 use crate::change::{Change, Position, ReplayError};
 use crate::consumer;
 use crate::describe;
@@ -49,6 +50,7 @@ pub struct Coordinator {
     links_changed_at: Option<u64>,
     /// When the last import of each link was asked for.
     imports: BTreeMap<LinkId, (u32, u64)>,
+    versions: Versions,
 }
 
 impl Coordinator {
@@ -68,6 +70,7 @@ impl Coordinator {
             needs_group_timeouts: false,
             links_changed_at: None,
             imports: BTreeMap::new(),
+            versions: Versions::new(seed),
         }
     }
 
@@ -283,6 +286,9 @@ impl Coordinator {
         group.tidy();
         if step.changed_members {
             group.count();
+        }
+        if step.changed_offsets {
+            group.offsets_version = self.versions.raise();
         }
         if step.changed_topics || group.has_other_topics {
             let (before, after) = group.renew_interests();

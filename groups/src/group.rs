@@ -35,6 +35,8 @@ pub(crate) struct Group {
     interests: BTreeSet<Interest>,
     /// Whether the set of topics with offsets may have changed since `interests` was computed.
     pub(crate) has_other_topics: bool,
+    /// The version of the coordinator's offsets at which this group's changed last. 0: not since the log was replayed.
+    pub(crate) offsets_version: u64,
     offset_bytes: usize,
     member_bytes: usize,
 }

@@ -10,6 +10,7 @@
 
 mod answer;
 mod assignors;
+mod backup;
 mod change;
 mod classic;
 mod consumer;
@@ -30,6 +31,7 @@ mod step;
 mod topics;
 
 pub use answer::{has_invalid_group_id, refuse_group_id};
+pub use backup::Changes;
 pub use change::ReplayError;
 pub use coordinator::Coordinator;
 pub use links::{Committed, GroupOffsets, GroupState, Import, LinkRefusal, LinkRequest, LinkResponse, changes_group};

@@ -7,6 +7,7 @@
 //! The coordinator refuses by the same image from which it reports offsets. So no commit is acknowledged that the last cut of a switchover
 //! lacks.
 
+use crate::backup::Changes;
 use crate::change::{Change, OFFSETS_RANK};
 use crate::classic::ClassicGroupState;
 use crate::consumer;
@@ -27,6 +28,18 @@ pub struct Committed {
     pub offset: i64,
     pub leader_epoch: i32,
     pub metadata: String,
+}
+
+impl Committed {
+    pub(crate) fn of(value: &OffsetCommitValue) -> Self {
+        Self { offset: value.offset, leader_epoch: value.leader_epoch, metadata: value.metadata.clone() }
+    }
+
+    /// What is stored if it is committed at this time.
+    pub(crate) fn value(&self, topic_id: Uuid, commit_timestamp: i64) -> OffsetCommitValue {
+        let Self { offset, leader_epoch, metadata } = self.clone();
+        OffsetCommitValue { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp: -1, topic_id }
+    }
 }
 
 /// The offsets of a group, by topic id and partition.
@@ -52,12 +65,16 @@ pub struct Import {
     pub is_complete: bool,
 }
 
-/// What cuts and links ask of a coordinator. It concerns no single group.
+/// What cuts, links and restores ask of a coordinator. It concerns no single group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LinkRequest {
     /// The committed offsets of the groups that match. Those of open transactions are not committed.
     Offsets(Patterns),
     Import(Import),
+    /// For the backup: all groups that have offsets. It names the [`Changes::version`] of earlier answers, of any coordinators.
+    Changes(Vec<u64>),
+    /// Adds these offsets, by group, in topics that are being restored.
+    Restore(BTreeMap<String, GroupOffsets>),
 }
 
 /// The answer to the [`LinkRequest`] of the same name.
@@ -65,9 +82,11 @@ pub enum LinkRequest {
 pub enum LinkResponse {
     Offsets(BTreeMap<String, GroupState>),
     Imported,
+    Changes(Changes),
+    Restored,
 }
 
-/// Why an import has failed.
+/// Why an import or a restore has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinkRefusal {
     #[error("the link takes writes here, or does not exist")]
@@ -76,6 +95,8 @@ pub enum LinkRefusal {
     Overtaken,
     #[error("there is no room for more offsets of group {0:?}")]
     Full(String),
+    #[error("topic {0} is not being restored")]
+    NotRestoring(Uuid),
 }
 
 /// Whether a frozen group refuses this request.
@@ -128,8 +149,7 @@ impl Group {
             let Some(topic) = topics.by_name(&known.name) else { continue };
             for partition in known.partition_indexes {
                 let Some(value) = self.offset_of(topic, partition) else { continue };
-                let (offset, leader_epoch, metadata) = (value.offset, value.leader_epoch, value.metadata.clone());
-                found.insert((topic.id, partition), Committed { offset, leader_epoch, metadata });
+                found.insert((topic.id, partition), Committed::of(value));
             }
         }
         found
@@ -209,16 +229,7 @@ impl Group {
                 Some(known) if known == committed => {}
                 None if step.is_full => has_room = false,
                 _ => {
-                    let Committed { offset, leader_epoch, metadata } = committed.clone();
-                    let (commit_timestamp, expire_timestamp, topic_id) = (step.now.wall, -1, id);
-                    let value = OffsetCommitValue {
-                        offset,
-                        leader_epoch,
-                        metadata,
-                        commit_timestamp,
-                        expire_timestamp,
-                        topic_id,
-                    };
+                    let value = committed.value(id, step.now.wall);
                     self.place(step, topic.name, partition, value);
                     step.may_split();
                 }

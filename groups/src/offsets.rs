@@ -205,12 +205,14 @@ pub(crate) fn fetch(
         if is_unknown && asks_for_all {
             continue;
         }
+        // Without an error, a consumer would reset its position, and never ask for the restored offset.
+        let is_awaited = topic.is_none() && !asks_for_all && topics.is_being_restored(name);
         let partition = |partition_index: i32| {
             let is_unstable = require_stable && topic.is_some_and(|topic| group.is_unstable(topic, partition_index));
             let known = topic.and_then(|topic| group.offset_of(topic, partition_index)).filter(|_| !is_unstable);
             let error = match () {
                 () if is_unknown => KafkaError::UnknownTopicId,
-                () if is_unstable => KafkaError::UnstableOffsetCommit,
+                () if is_unstable || is_awaited => KafkaError::UnstableOffsetCommit,
                 () => KafkaError::None,
             };
             OffsetFetchResponsePartitions {

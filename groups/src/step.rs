@@ -22,6 +22,8 @@ pub(crate) struct Step<'a> {
     pub(crate) changed_members: bool,
     /// Whether the group may read other topics, or has looked at them.
     pub(crate) changed_topics: bool,
+    /// Whether committed offsets were written or deleted.
+    pub(crate) changed_offsets: bool,
     batches: Vec<Vec<Record>>,
     batch_bytes: usize,
     replies: Vec<Effect>,
@@ -41,6 +43,7 @@ impl<'a> Step<'a> {
             wake,
             changed_members,
             changed_topics,
+            changed_offsets: false,
             batches,
             batch_bytes,
             replies,
@@ -52,6 +55,7 @@ impl<'a> Step<'a> {
         self.changed_members |=
             !matches!(change, Change::Offset(..) | Change::DeletedTopicOffset(..) | Change::Pending(..));
         self.changed_topics |= matches!(change, Change::Member(..) | Change::Expression(..) | Change::Epoch(_));
+        self.changed_offsets |= matches!(change, Change::Offset(..) | Change::DeletedTopicOffset(..));
         let record = change.record(&self.group);
         self.batch_bytes += record.key.len() + record.value.as_ref().map_or(0, |value| value.len());
         if self.batches.is_empty() {

@@ -14,6 +14,10 @@ pub trait Topics {
     fn by_id(&self, id: Uuid) -> Option<Topic<'_>>;
     /// Whether this topic is deleted and can be restored. Offsets of any other topic that is missing are deleted.
     fn is_restorable(&self, id: Uuid) -> bool;
+    /// Whether a topic with this name is being restored from a backup. To all other methods it is deleted and can be restored.
+    fn is_being_restored(&self, _name: &str) -> bool {
+        false
+    }
     /// The names of all topics.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
     /// Whether a client may know of the topic with this name. Its regular expression finds no others.

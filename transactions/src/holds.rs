@@ -4,6 +4,7 @@
 //! * Invariant: a release is confirmed only by the coordinator that began the hold, and only if that has lasted without a break. A new
 //!   coordinator knows of no hold, so the cut is discarded. It finds the commits of the former one in the log, and sends their markers
 //!   again before it answers a hold of its own.
+//! * A hold for the backup is not refused because a commit is stuck. It names that commit's topics instead, for which the cut is inexact.
 //!
 //! The decision is postponed, and not just the markers. Otherwise a client could learn that its transaction has committed, and then
 //! commit its input offsets outside of it, as Flink does. The cut would have those offsets without the output.
@@ -26,6 +27,8 @@ pub struct Hold {
     pub ms: u64,
     /// The names of the topics in the cut.
     pub topics: BTreeSet<String>,
+    /// Whether it is the backup's cut, which has all topics.
+    pub is_for_backup: bool,
     /// Whether the cut has offsets of groups.
     pub has_groups: bool,
     /// The ids whose open transactions count, whatever they have written to.
@@ -38,7 +41,7 @@ pub struct Hold {
 
 impl Hold {
     pub(crate) fn has_topic_of(&self, partitions: &Partitions) -> bool {
-        partitions.names().any(|topic| self.topics.contains(topic))
+        self.is_for_backup || partitions.names().any(|topic| self.topics.contains(topic))
     }
 
     /// Whether a marker in one of these partitions changes the cut.
@@ -54,6 +57,8 @@ pub struct Held {
     pub open_transactions: u64,
     /// The carried ids that have no open transaction, each with the value of its record.
     pub ids: Vec<(String, Bytes)>,
+    /// For the backup: all topics of the commits that still lack a marker somewhere.
+    pub torn_topics: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -129,6 +134,12 @@ impl Holds {
             ready.extend(finishing.take_if(is_last).map(|finished| (finished.request, Arc::clone(hold))));
         }
         ready
+    }
+
+    /// Returns the backup's holds that have waited long enough for markers. They stay in force.
+    pub(crate) fn stop_waiting(&mut self, now: u64) -> Vec<Ready> {
+        let due = self.all.values_mut().filter(|holding| holding.hold.is_for_backup && holding.deadline() <= now);
+        due.filter_map(|holding| Some((holding.finishing.take()?.request, Arc::clone(&holding.hold)))).collect()
     }
 
     /// Ends the hold of a cut, also if it has yet to begin. Returns whether it was in force, and the refusal of a request that waits.

@@ -61,7 +61,7 @@ pub const HOLDS_MAX: usize = 256;
 pub const HOLD_MS_MAX: u64 = 10_000;
 
 /// How long a hold waits for the markers of commits that were decided before it, ms. Markers that take longer lack a leader or replicas.
-/// No further hold begins until they are written, since it would stop all other commits for nothing.
+/// No further hold of a link begins until they are written, since it would stop all other commits for nothing.
 pub const HOLD_PATIENCE_MS: u64 = 1_000;
 
 /// Cuts that are remembered after their hold has ended, so that a late request does not begin it again: those of several seconds.

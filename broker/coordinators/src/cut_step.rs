@@ -2,10 +2,13 @@
 //!
 //! Invariants: the response has the number of an image that is no newer than any that a coordinator or a shard has answered from. And it
 //! is given only if the cut has the same extent in that image and in the one that requests are served from at the end.
+//!
+//! The backup discards no cut, so it always gets a response. That leaves out the coordinators that have failed, and has the extent and the
+//! number of the image at the end.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use cuts::Extent;
-use groups::{GroupState, Record};
+use groups::{GroupOffsets, GroupState, Record};
 use kafka::error::KafkaError;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartition};
@@ -15,7 +18,7 @@ use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::rpc::convert::{topic_id_bytes, uuid};
 use protocol::rpc::pb::cuts::v1 as wire;
 use protocol::rpc::pb::links::v1::TopicSurvey;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use transactions::{Hold, LinkRefusal, LinkRequest, LinkResponse};
 
@@ -30,18 +33,22 @@ pub enum Work {
     Groups(Vec<TopicPartition>, groups::Request),
     /// Ask the shards about the partitions of this link.
     Survey(LinkId),
+    /// Ask the shards for the ends of all partitions that are backed up.
+    Ends,
 }
 
 /// A step that is being carried out.
 #[derive(Debug)]
 pub struct CutStep {
-    holder: LinkId,
-    extent: Extent,
+    /// None: the cut is the backup's.
+    link: Option<(LinkId, Extent)>,
     work: Work,
     /// The coordinators that are asked.
     led: BTreeMap<TopicPartition, LeaderEpoch>,
     response: wire::CutResponse,
-    /// The first reason why there can be no response.
+    /// The names of the topics of commits that lack a marker.
+    torn_topics: BTreeSet<String>,
+    /// Why the first coordinator has failed.
     failure: Option<ApiError>,
 }
 
@@ -51,8 +58,8 @@ impl CutStep {
         let bad = |field, value: &str, limit| ApiError::bad(ErrorCode::InvalidRequest, field, value, limit);
         let scope = request.scope.as_ref().ok_or_else(|| bad("scope", "absent", "what the cut covers"))?;
         // A link that has been deleted has no topics, which discards the cut. Its holds are still released.
-        let holder = LinkId(uuid("holder", &scope.holder)?);
-        let extent = Extent::of(image, holder);
+        let holder = (!scope.holder.is_empty()).then(|| uuid("holder", &scope.holder)).transpose()?.map(LinkId);
+        let link = holder.map(|holder| (holder, Extent::of(image, holder)));
         let step = request.step();
         let led = match step {
             wire::Step::Hold | wire::Step::Release => led_by(image, TRANSACTIONS_TOPIC, me),
@@ -62,22 +69,31 @@ impl CutStep {
         let partitions = led.keys().copied().collect();
         let work = match step {
             wire::Step::Hold => {
-                let hold = LinkRequest::Hold(Arc::new(hold(image, (holder, &extent), scope, request)));
-                Work::Transactions(partitions, transactions::Request::Link(hold))
+                let hold = match &link {
+                    Some((holder, extent)) => hold(image, (*holder, extent), scope, request),
+                    None => {
+                        Hold { cut: request.id, ms: request.hold_ms.into(), is_for_backup: true, ..Hold::default() }
+                    }
+                };
+                Work::Transactions(partitions, transactions::Request::Link(LinkRequest::Hold(Arc::new(hold))))
+            }
+            wire::Step::Offsets if link.is_none() => {
+                let known = scope.known.iter().map(|coordinated| coordinated.version).collect();
+                Work::Groups(partitions, groups::Request::Link(groups::LinkRequest::Changes(known)))
             }
             wire::Step::Offsets => {
                 let offsets = groups::LinkRequest::Offsets(Patterns(scope.groups.clone()));
                 Work::Groups(partitions, groups::Request::Link(offsets))
             }
-            wire::Step::Ends => Work::Survey(holder),
+            wire::Step::Ends => holder.map_or(Work::Ends, Work::Survey),
             wire::Step::Release => {
                 Work::Transactions(partitions, transactions::Request::Link(LinkRequest::Release(request.id)))
             }
             wire::Step::Unspecified => return Err(bad("step", &request.step.to_string(), "1 to 4")),
         };
-        let response =
-            wire::CutResponse { batch_no: image.batch_no.0, extent: extent.fingerprint(), ..Default::default() };
-        Ok(Self { holder, extent, work, led, response, failure: None })
+        let extent = link.as_ref().map_or(0, |(_, extent)| extent.fingerprint());
+        let response = wire::CutResponse { batch_no: image.batch_no.0, extent, ..Default::default() };
+        Ok(Self { link, work, led, response, torn_topics: BTreeSet::new(), failure: None })
     }
 
     pub fn work(&self) -> Work {
@@ -91,32 +107,53 @@ impl CutStep {
             self.response.open_transactions += held.open_transactions;
             let ids = held.ids.into_iter().map(|(id, record_value)| wire::TransactionalId { id, record_value });
             self.response.transactional_ids.extend(ids);
+            self.torn_topics.extend(held.torn_topics);
         });
-        self.coordinated(at, outcome);
+        self.coordinated(at, outcome.map(|()| 0));
     }
 
     /// Takes an answer to [`Work::Groups`].
     pub fn groups_answered(&mut self, at: TopicPartition, answer: Answer) {
-        let outcome = groups_outcome(at, answer).map(|response| {
-            let groups::LinkResponse::Offsets(groups) = response else { return };
-            let groups = groups.into_iter().map(|(group, state)| group_offsets(&self.extent, group, state));
-            self.response.groups.extend(groups.filter(|group| !group.offsets.is_empty()));
-        });
+        let outcome = groups_outcome(at, answer).map(|response| self.take_groups(response));
         self.coordinated(at, outcome);
     }
 
-    fn coordinated(&mut self, at: TopicPartition, outcome: Result<(), ApiError>) {
-        match outcome {
-            Ok(()) => {
-                let coordinated = |epoch: &LeaderEpoch| wire::Coordinated {
-                    partition: at.partition,
-                    leader_epoch: epoch.0,
-                    version: 0,
-                };
+    /// Returns the version of the coordinator's offsets, if the backup has asked.
+    fn take_groups(&mut self, response: groups::LinkResponse) -> u64 {
+        match (response, &self.link) {
+            (groups::LinkResponse::Offsets(groups), Some((_, extent))) => {
+                let groups = groups.into_iter().map(|(group, state)| group_offsets(extent, group, state));
+                self.response.groups.extend(groups.filter(|group| !group.offsets.is_empty()));
+                0
+            }
+            // No offset is left out, not even one beyond this cut's partitions: it would not be sent again.
+            (groups::LinkResponse::Changes(changes), _) => {
+                self.response.groups.extend(changes.groups.into_iter().map(|(group, offsets)| wire::GroupOffsets {
+                    group,
+                    is_unchanged: offsets.is_none(),
+                    offsets: committed(offsets.unwrap_or_default(), |_| true),
+                    members: Vec::new(),
+                }));
+                changes.version
+            }
+            _ => 0,
+        }
+    }
+
+    fn coordinated(&mut self, at: TopicPartition, version: Result<u64, ApiError>) {
+        match version {
+            Ok(version) => {
+                let coordinated =
+                    |epoch: &LeaderEpoch| wire::Coordinated { partition: at.partition, leader_epoch: epoch.0, version };
                 self.response.coordinators.extend(self.led.get(&at).map(coordinated));
             }
             Err(error) => _ = self.failure.get_or_insert(error),
         }
+    }
+
+    /// Takes the answer to [`Work::Ends`].
+    pub fn ends_read(&mut self, topics: Vec<wire::TopicEnds>) {
+        self.response.topics = topics;
     }
 
     /// Takes the answer to [`Work::Survey`], with the number of an image that all shards had taken.
@@ -131,13 +168,34 @@ impl CutStep {
 
     /// `image` has to be loaded after all of the work has ended.
     pub fn finish(self, image: &MetadataImage) -> Result<wire::CutResponse, ApiError> {
+        let Some((holder, extent)) = &self.link else { return Ok(self.finish_for_backup(image)) };
         if let Some(failure) = self.failure {
             return Err(failure);
         }
-        if image.batch_no.0 != self.response.batch_no && Extent::of(image, self.holder) != self.extent {
+        if image.batch_no.0 != self.response.batch_no && Extent::of(image, *holder) != *extent {
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, "topics or partitions came or went meanwhile"));
         }
         Ok(self.response)
+    }
+
+    fn finish_for_backup(self, image: &MetadataImage) -> wire::CutResponse {
+        let torn = self.torn_topics.iter().filter_map(|name| image.topics.by_name(name));
+        let mut inexact = wire::Inexact {
+            everything: false,
+            topic_ids: torn.filter(|topic| image.is_backed_up(topic)).map(|topic| topic_id_bytes(topic.id)).collect(),
+            groups: self.torn_topics.contains(OFFSETS_TOPIC),
+            reason: self.failure.map(|failure| failure.message).unwrap_or_default(),
+        };
+        if inexact.reason.is_empty() && !self.torn_topics.is_empty() {
+            "a transaction is committed, and one of its partitions does not take the marker"
+                .clone_into(&mut inexact.reason);
+        }
+        wire::CutResponse {
+            batch_no: image.batch_no.0,
+            extent: if self.work == Work::Ends { Extent::of_backup(image).fingerprint() } else { 0 },
+            inexact: (!inexact.reason.is_empty()).then_some(inexact),
+            ..self.response
+        }
     }
 }
 
@@ -159,6 +217,7 @@ fn hold(
         cut: request.id,
         ms: request.hold_ms.into(),
         topics: topics.map(|topic| topic.name.clone()).collect(),
+        is_for_backup: false,
         has_groups: !scope.groups.is_empty(),
         counted_ids: link.map(|link| link.terms.transactional_ids.clone()).unwrap_or_default(),
         carried_ids: Patterns(scope.transactional_ids.clone()),
@@ -166,18 +225,22 @@ fn hold(
     }
 }
 
-/// The offsets of a group in the partitions of the cut, and its members.
-fn group_offsets(extent: &Extent, group: String, state: GroupState) -> wire::GroupOffsets {
-    let offsets = state.offsets.into_iter().filter_map(|((topic, partition), committed)| {
+fn committed(offsets: GroupOffsets, is_wanted: impl Fn(TopicPartition) -> bool) -> Vec<wire::CommittedOffset> {
+    let offsets = offsets.into_iter().filter_map(|((topic, partition), committed)| {
         let at = TopicPartition { topic: TopicId(topic), partition: u32::try_from(partition).ok()? };
         let groups::Committed { offset, leader_epoch, metadata } = committed;
         let (topic_id, partition) = (topic_id_bytes(at.topic), at.partition);
-        extent.contains(at).then_some(wire::CommittedOffset { topic_id, partition, offset, leader_epoch, metadata })
+        is_wanted(at).then_some(wire::CommittedOffset { topic_id, partition, offset, leader_epoch, metadata })
     });
+    offsets.collect()
+}
+
+/// The offsets of a group in the partitions of the cut, and its members.
+fn group_offsets(extent: &Extent, group: String, state: GroupState) -> wire::GroupOffsets {
     let member = |record: Record| wire::MemberRecord { key: record.key, value: record.value.unwrap_or_default() };
     wire::GroupOffsets {
         group,
-        offsets: offsets.collect(),
+        offsets: committed(state.offsets, |at| extent.contains(at)),
         members: state.members.into_iter().map(member).collect(),
         is_unchanged: false,
     }
@@ -214,6 +277,7 @@ pub(crate) fn groups_outcome(at: TopicPartition, answer: Answer) -> Result<group
         groups::LinkRefusal::NotAMirror => ErrorCode::WrongLinkState,
         groups::LinkRefusal::Overtaken => ErrorCode::StaleCoordinator,
         groups::LinkRefusal::Full(_) => ErrorCode::GroupFull,
+        groups::LinkRefusal::NotRestoring(_) => ErrorCode::WrongBackupState,
     };
     Err(ApiError::new(code, format!("partition {} of {OFFSETS_TOPIC}: {refusal}", at.partition)))
 }

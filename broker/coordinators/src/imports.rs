@@ -1,4 +1,5 @@
-//! Checks the offsets and transactional ids that a link brings from its other cluster, and shares them out among this broker's coordinators.
+//! Checks the offsets and transactional ids that a link brings from its other cluster, or a restore from a backup, and shares them out among
+//! this broker's coordinators.
 //!
 //! Nothing is asked of any coordinator unless the whole request is sound, and all of them are here. Imports are exact, so one that has
 //! failed halfway is simply sent again.
@@ -7,10 +8,12 @@
 use bytes::Bytes;
 use groups::{Committed, GroupOffsets, GroupState, Record};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerId, LinkId, TopicPartition};
+use protocol::ids::{BrokerId, LinkId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::rpc::backup::restore_id;
 use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::archivist::v1::RestoreOffsets;
 use protocol::rpc::pb::cuts::v1::CommittedOffset;
 use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions};
 use std::collections::BTreeMap;
@@ -60,6 +63,38 @@ pub fn offsets(
     Ok(share_out(image, me, OFFSETS_TOPIC, &import.partitions, named)?.into_iter().map(question).collect())
 }
 
+/// Fails unless the image shows that this restore is under way.
+pub fn expect_restore(image: &MetadataImage, request: &RestoreOffsets) -> Result<(), ApiError> {
+    let id = restore_id(&request.restore_id)?;
+    if image.backup.running_restore().is_some_and(|restore| restore.id == id) {
+        return Ok(());
+    }
+    Err(ApiError::new(ErrorCode::WrongBackupState, format!("restore {id} is not under way")))
+}
+
+/// What group coordinators are asked for offsets in the topics of the running restore. The groups keep all their other offsets.
+pub fn restored(
+    image: &MetadataImage,
+    me: BrokerId,
+    request: RestoreOffsets,
+) -> Result<Questions<groups::Request>, ApiError> {
+    expect_restore(image, &request)?;
+    let mut named = BTreeMap::<String, GroupOffsets>::new();
+    for group in request.groups {
+        expect_length("bytes of a group id", &group.group, groups::limits::ID_BYTES_MAX)?;
+        let offsets = group_offsets(group.offsets)?;
+        for (topic, partition) in offsets.keys() {
+            let at = TopicPartition { topic: TopicId(*topic), partition: partition.unsigned_abs() };
+            if !image.backup.is_restoring(at.topic) || image.topics.partition(at).is_none() {
+                return Err(ApiError::bad(ErrorCode::InvalidRequest, "partition", at, "one that is being restored"));
+            }
+        }
+        named.entry(group.group).or_default().extend(offsets);
+    }
+    let question = |(at, (groups, _))| (at, groups::Request::Link(groups::LinkRequest::Restore(groups)));
+    Ok(share_out(image, me, OFFSETS_TOPIC, &[], named.into_iter().collect())?.into_iter().map(question).collect())
+}
+
 /// What transaction coordinators are asked for an import.
 pub fn transactions(
     image: &MetadataImage,
@@ -84,7 +119,7 @@ pub fn transactions(
     Ok(share_out(image, me, TRANSACTIONS_TOPIC, &import.partitions, named)?.into_iter().map(question).collect())
 }
 
-/// What has come of a question from [`offsets`].
+/// What has come of a question from [`offsets`] or [`restored`].
 pub fn offsets_answered(at: TopicPartition, answer: Answer) -> Result<(), ApiError> {
     groups_outcome(at, answer).map(drop)
 }

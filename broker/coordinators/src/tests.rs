@@ -1,5 +1,6 @@
 //! Coordinators on a log in memory. Time is simulated.
 
+mod backup;
 pub(crate) mod fake_cluster;
 mod fake_log;
 mod links;

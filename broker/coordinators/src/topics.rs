@@ -1,4 +1,4 @@
-//! Topics as coordinators see them.
+//! Topics as coordinators see them. One that is being restored from a backup counts as deleted and restorable until it opens.
 
 use access::permissions::{Permission, of};
 use access::{Requester, ResourceType};
@@ -22,6 +22,10 @@ pub fn partition_of(topic: &topics::Topic, name: &str) -> TopicPartition {
 pub struct ImageTopics(pub Arc<MetadataImage>);
 
 impl ImageTopics {
+    fn is_open(&self, topic: &topics::Topic) -> bool {
+        topic.is_live() && !self.0.backup.is_restoring(topic.id)
+    }
+
     fn describe(topic: &topics::Topic) -> Topic<'_> {
         let partitions = u32::try_from(topic.partitions.len()).expect("partitions are numbered with 32 bits");
         Topic { id: topic.id.0, name: &topic.name, partitions }
@@ -30,15 +34,20 @@ impl ImageTopics {
 
 impl Topics for ImageTopics {
     fn by_name(&self, name: &str) -> Option<Topic<'_>> {
-        self.0.topics.by_name(name).map(Self::describe)
+        self.0.topics.by_name(name).filter(|topic| self.is_open(topic)).map(Self::describe)
     }
 
     fn by_id(&self, id: Uuid) -> Option<Topic<'_>> {
-        self.0.topics.get(TopicId(id)).filter(|topic| topic.is_live()).map(Self::describe)
+        self.0.topics.get(TopicId(id)).filter(|topic| self.is_open(topic)).map(Self::describe)
     }
 
     fn is_restorable(&self, id: Uuid) -> bool {
         self.0.topics.get(TopicId(id)).is_some_and(topics::Topic::is_restorable)
+            || self.0.backup.is_restoring(TopicId(id))
+    }
+
+    fn is_being_restored(&self, name: &str) -> bool {
+        self.0.topics.by_name(name).is_some_and(|topic| !self.is_open(topic))
     }
 
     /// The topics that a subscription pattern can match. The audit topic never matches. Kafka's internal topics match
@@ -46,7 +55,7 @@ impl Topics for ImageTopics {
     /// coordinator moves during an upgrade.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
         let finds_internal = self.0.cluster.allows(Feature::InternalTopicPatterns);
-        let topics = self.0.topics.iter().filter(|topic| topic.is_live() && topic.name != AUDIT_TOPIC);
+        let topics = self.0.topics.iter().filter(move |topic| self.is_open(topic) && topic.name != AUDIT_TOPIC);
         let topics = topics.filter(move |topic| finds_internal || !topic.is_internal());
         Box::new(topics.map(|topic| topic.name.as_str()))
     }

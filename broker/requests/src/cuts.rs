@@ -5,6 +5,7 @@ use protocol::error::ApiError;
 use protocol::ids::TopicPartition;
 use protocol::rpc::pb::cuts::v1::{CutRequest, CutResponse};
 
+use crate::backup_partitions::{self, Which};
 use crate::groups::client;
 use crate::transaction_coordinators::Transactions;
 use crate::{Caller, Context, link_partitions};
@@ -37,6 +38,7 @@ pub async fn answer(
             let (batch_no, topics) = link_partitions::survey(context, groups.me, link).await;
             step.surveyed(batch_no, topics);
         }
+        Work::Ends => step.ends_read(backup_partitions::ends(context, Which::Backed).await.1),
     }
     step.finish(&context.images.load())
 }

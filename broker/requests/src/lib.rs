@@ -45,4 +45,5 @@ pub mod transactions;
 
 pub use caller::{Caller, Listener};
 pub use context::{Context, check_count, read_parts, topic_id};
+pub use link_imports::restored_offsets;
 pub use lookup::{has_metadata, known_partition};

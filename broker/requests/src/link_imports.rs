@@ -1,11 +1,12 @@
-//! Stores the group offsets and transactional ids that a link brings from its other cluster. `coordinators::imports` decides; this only asks
-//! the coordinators.
+//! Stores the group offsets and transactional ids that a link brings from its other cluster, or a restore from a backup.
+//! `coordinators::imports` decides; this only asks the coordinators.
 //!
 //! A mirror may never have had a group or a transaction, so an import creates the internal topic first. One that names nothing does only
 //! that, on any broker.
 
 use protocol::error::ApiError;
 use protocol::ids::LinkId;
+use protocol::rpc::pb::archivist::v1::RestoreOffsets;
 use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions};
 
 use crate::Caller;
@@ -25,6 +26,14 @@ pub async fn offsets(
     imports::expect_closed(&groups.images.load(), link)?;
     let image = coordinator_routing(groups, admin, &Caller::own()).await?.image;
     let questions = imports::offsets(&image, groups.me, (link, coordinator_epoch), import)?;
+    ask_all(groups, questions).await.into_iter().try_for_each(|(at, answer)| imports::offsets_answered(at, answer))
+}
+
+/// Commits offsets in the topics of the running restore. Returns once they are committed.
+pub async fn restored_offsets(groups: &Coordinators, admin: &Admin, request: RestoreOffsets) -> Result<(), ApiError> {
+    imports::expect_restore(&groups.images.load(), &request)?;
+    let image = coordinator_routing(groups, admin, &Caller::own()).await?.image;
+    let questions = imports::restored(&image, groups.me, request)?;
     ask_all(groups, questions).await.into_iter().try_for_each(|(at, answer)| imports::offsets_answered(at, answer))
 }
 

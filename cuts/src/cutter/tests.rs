@@ -1,5 +1,7 @@
 //! Cuts among brokers that answer from an image. Broker 1 coordinates transactions and 2 groups, both lead `orders`, and 3 leads nothing.
 
+mod backup;
+
 use super::*;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, TopicId};
@@ -112,7 +114,17 @@ fn take(
     pause_ms: Millis,
     change: impl Fn(Step, u32, CutResponse) -> Result<CutResponse, ApiError>,
 ) -> (Vec<(Step, u32)>, Result<Cut, CutError>) {
-    let (mut cutter, asks) = Cutter::begin(7, scope(), image, 0).unwrap();
+    take_with(scope(), (image, image), pause_ms, change)
+}
+
+/// Likewise for any scope, with the cutter's images at the beginning and afterwards.
+fn take_with(
+    scope: Scope,
+    (first, image): (&MetadataImage, &MetadataImage),
+    pause_ms: Millis,
+    change: impl Fn(Step, u32, CutResponse) -> Result<CutResponse, ApiError>,
+) -> (Vec<(Step, u32)>, Result<Cut, CutError>) {
+    let (mut cutter, asks) = Cutter::begin(7, scope, first, 0).unwrap();
     let (mut open, mut asked, mut now) = (VecDeque::from(asks), Vec::new(), 0);
     loop {
         let (to, request) = open.pop_front().expect("there is an ask or an outcome");

@@ -1,9 +1,10 @@
-//! What cuts and links do to all groups of a coordinator: reports of offsets, imports, and changes of a link's state.
+//! What cuts, links and restores do to all groups of a coordinator: reports of offsets, imports, and changes of a link's state.
 
 use super::Coordinator;
+use crate::backup::Changes;
 use crate::group::Group;
 use crate::limits::{BATCH_BYTES, CARRIED_MEMBER_BYTES_MAX};
-use crate::links::{GroupState, Import, LinkRefusal, LinkRequest, LinkResponse};
+use crate::links::{GroupOffsets, GroupState, Import, LinkRefusal, LinkRequest, LinkResponse};
 use crate::requests::{Effect, Now, Record, RequestId, Response};
 use crate::topics::Topics;
 use protocol::metadata::links::{LinkState, Patterns};
@@ -22,6 +23,12 @@ impl Coordinator {
         let outcome = match request {
             LinkRequest::Offsets(patterns) => Ok(LinkResponse::Offsets(self.report(patterns, topics))),
             LinkRequest::Import(import) => self.import(import, topics, now, &mut effects),
+            LinkRequest::Changes(known) => {
+                // The offsets of a topic that was just deleted are found only once they are set aside.
+                effects = self.notify_topic_changes(topics, now);
+                Ok(LinkResponse::Changes(self.changes(known, topics)))
+            }
+            LinkRequest::Restore(groups) => self.restore(groups, topics, now, &mut effects),
         };
         effects.push(Effect::Reply(id, Response::Link(outcome)));
         merge_appends(effects)
@@ -39,6 +46,44 @@ impl Coordinator {
             groups.insert(id.clone(), GroupState { offsets: group.committed(topics), members });
         }
         groups
+    }
+
+    fn changes(&self, known: &[u64], topics: &dyn Topics) -> Changes {
+        let since = self.versions.own(known);
+        let offsets =
+            |group: &Group| since.is_none_or(|since| group.offsets_version > since).then(|| group.backed_up(topics));
+        let groups = self
+            .groups
+            .iter()
+            .filter(|(_, group)| !group.offsets.is_empty() || !group.deleted_topic_offsets.is_empty());
+        Changes {
+            version: self.versions.present,
+            groups: groups.map(|(id, group)| (id.clone(), offsets(group))).collect(),
+        }
+    }
+
+    fn restore(
+        &mut self,
+        groups: &BTreeMap<String, GroupOffsets>,
+        topics: &dyn Topics,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Result<LinkResponse, LinkRefusal> {
+        // A late request must not undo what clients have committed since the topic opened.
+        if let Some((id, _)) = groups.values().flat_map(BTreeMap::keys).find(|(id, _)| !topics.is_restorable(*id)) {
+            return Err(LinkRefusal::NotRestoring(*id));
+        }
+        let mut outcome = Ok(LinkResponse::Restored);
+        for (id, offsets) in groups {
+            let is_full = self.is_full_for(id);
+            effects.extend(self.on_group(id, topics, now, |group, step| {
+                step.is_full = is_full;
+                if !group.restore_offsets(step, offsets) {
+                    outcome = Err(LinkRefusal::Full(id.clone()));
+                }
+            }));
+        }
+        outcome
     }
 
     /// The groups that match, without a look at the others.

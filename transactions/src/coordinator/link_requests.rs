@@ -37,10 +37,11 @@ impl Coordinator {
         for (id, transaction) in self.open_transactions() {
             let commit = unfinished_commit(transaction).filter(|(left, _)| hold.is_touched_by(left));
             let Some((_, decided_at)) = commit else { continue };
-            if u64::try_from(now.wall.saturating_sub(decided_at)).is_ok_and(|ms| ms >= HOLD_PATIENCE_MS) {
+            if !u64::try_from(now.wall.saturating_sub(decided_at)).is_ok_and(|ms| ms >= HOLD_PATIENCE_MS) {
+                finishing.insert(id.clone());
+            } else if !hold.is_for_backup {
                 return Err(LinkRefusal::Stuck(id.clone()));
             }
-            finishing.insert(id.clone());
         }
         let is_ready = self.holds.begin(request, hold, finishing, now.mono)?;
         Ok(is_ready.then(|| self.held(request, hold)).into_iter().collect())
@@ -60,7 +61,12 @@ impl Coordinator {
             hold.counted_ids.matches(id) || transaction.metadata.as_ref().is_some_and(has_topic)
         };
         let mut held =
-            Held { open_transactions: self.open_transactions().filter(counts).count() as u64, ids: Vec::new() };
+            Held { open_transactions: self.open_transactions().filter(counts).count() as u64, ..Held::default() };
+        if hold.is_for_backup {
+            let torn = self.open_transactions().filter(|(_, transaction)| unfinished_commit(transaction).is_some());
+            let torn = torn.filter_map(|(_, transaction)| transaction.metadata.as_ref());
+            held.torn_topics = torn.flat_map(|metadata| metadata.partitions.names()).map(str::to_owned).collect();
+        }
         if !hold.carried_ids.0.is_empty() {
             let idle = self.transactions.iter().filter(|(_, transaction)| !transaction.is_open());
             for (id, transaction) in idle.filter(|(id, _)| hold.carried_ids.matches(id)) {
@@ -83,11 +89,13 @@ impl Coordinator {
     }
 
     pub(super) fn expire_holds(&mut self, now: Now) -> Vec<Effect> {
+        let ready = self.holds.stop_waiting(now.mono);
+        let mut effects: Vec<_> = ready.into_iter().map(|(request, hold)| self.held(request, &hold)).collect();
         let expired = self.holds.expired(now.mono);
         if expired.is_empty() {
-            return Vec::new();
+            return effects;
         }
-        let mut effects: Vec<_> = expired.into_iter().filter_map(|cut| self.holds.end(cut).1).collect();
+        effects.extend(expired.into_iter().filter_map(|cut| self.holds.end(cut).1));
         effects.extend(self.resume_commits(now));
         effects
     }

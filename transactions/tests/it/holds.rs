@@ -19,7 +19,7 @@ pub(crate) fn hold(hold: Hold) -> Request {
 }
 
 fn held(open_transactions: u64) -> Linked {
-    Ok(LinkResponse::Held(Held { open_transactions, ids: Vec::new() }))
+    Ok(LinkResponse::Held(Held { open_transactions, ..Held::default() }))
 }
 
 impl World {
@@ -120,4 +120,22 @@ fn a_commit_whose_marker_is_stuck_does_not_hold_up_the_others_again_and_again() 
     assert_eq!(world.ask::<Linked>(0, hold(of_events(2))), stuck);
     world.write_markers();
     assert_eq!(world.ask::<Linked>(0, hold(of_events(3))), held(0));
+}
+
+#[test]
+fn a_stuck_commit_delays_the_backup_once_and_all_its_topics_are_named() {
+    let of_backup = |cut| hold(Hold { cut, ms: HOLD_MS, is_for_backup: true, ..Hold::default() });
+    let (mut world, producer) = World::in_transaction(3);
+    let offsets = Partition { topic: OFFSETS_TOPIC.to_owned(), index: 3 };
+    assert_eq!(world.ask::<AddOffsetsToTxnResponse>(3, add_offsets(producer, &offsets)).error_code, 0);
+    assert_eq!(world.end(3, producer, true), Ok(producer));
+    let (holding, marks) = (world.send(0, of_backup(1)), world.marks[0].clone());
+    world.markers_written(&WriteMarkers { partitions: vec![offsets], ..marks });
+    assert_eq!(world.answer::<Linked>(holding), None);
+    world.pass(HOLD_PATIENCE_MS);
+    let torn_topics = [OFFSETS_TOPIC.to_owned(), "events".to_owned()].into();
+    let torn = Ok(LinkResponse::Held(Held { open_transactions: 1, torn_topics, ..Held::default() }));
+    assert_eq!(world.answer::<Linked>(holding), Some(torn.clone()));
+    assert_eq!(world.release(1), Ok(LinkResponse::Released), "it has held all the same");
+    assert_eq!(world.ask::<Linked>(0, of_backup(2)), torn);
 }

@@ -26,7 +26,7 @@ use crate::markers::Markers;
 use crate::topics::ImageTopics;
 
 const LINK: LinkId = LinkId(Uuid::from_u128(77));
-const NOW: Now = Now { mono: 5_000, wall: 1_700_000_000_000 };
+pub(super) const NOW: Now = Now { mono: 5_000, wall: 1_700_000_000_000 };
 
 /// This broker coordinates all groups, in one partition.
 fn linked(state: LinkState) -> MetadataImage {
@@ -39,13 +39,13 @@ fn linked(state: LinkState) -> MetadataImage {
     image
 }
 
-fn coordinator(image: &MetadataImage) -> Coordinator {
+pub(super) fn coordinator(image: &MetadataImage) -> Coordinator {
     let mut coordinator = Coordinator::new(Coordinator::settings_in(image), 1);
     coordinator.begin(NOW);
     coordinator
 }
 
-fn ask(coordinator: &mut Coordinator, image: &MetadataImage, request: groups::Request) -> groups::Response {
+pub(super) fn ask(coordinator: &mut Coordinator, image: &MetadataImage, request: groups::Request) -> groups::Response {
     let topics = ImageTopics(Arc::new(image.clone()));
     match coordinator.handle(RequestId(1), &client(), request, &topics, NOW).pop() {
         Some(groups::Effect::Reply(_, response)) => response,

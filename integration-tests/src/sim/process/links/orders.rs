@@ -10,6 +10,7 @@ use crate::sim::wire::{Asks, Caller, CoordinatorAnswer, TransactionsAnswer};
 use broker::coordinator::cut_step::{CutStep, Work};
 use broker::coordinator::imports::{self, Questions};
 use broker::partition::end_search::EndSearch;
+use broker::requests::backup_partitions::Which;
 use linking::limits::IMAGE_PATIENCE_MS;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis, TopicPartition};
@@ -140,6 +141,7 @@ impl Process {
                 self.ask_all::<groups::Coordinator>(order, questions, now);
             }
             Work::Survey(link) => step.surveyed(self.image().batch_no, self.core.survey(link, moment)),
+            Work::Ends => step.ends_read(self.core.ends(Which::Backed, moment)),
         }
         order.step = Some(step);
         Ok(())
