@@ -144,6 +144,8 @@ pub(crate) struct Part {
     pub(crate) deleted_topic: Bytes,
     #[prost(bytes = "bytes", tag = "8")]
     pub(crate) incomplete_topic: Bytes,
+    #[prost(sint64, repeated, tag = "9")]
+    pub(crate) epochs: Vec<i64>,
 }
 
 /// A topic in a stored cut.
@@ -151,6 +153,8 @@ pub(crate) struct Part {
 pub(crate) struct CutTopic {
     /// By partition.
     pub(crate) ends: Vec<u64>,
+    /// The leader epoch of the batch before each end, or -1. By them the mirror's backup can end at this cut.
+    pub(crate) epochs: Vec<i64>,
     /// How many rewinds these partitions had had. After another one, the ends may name other records.
     pub(crate) rewinds: u64,
 }
@@ -189,6 +193,10 @@ impl StoredCut {
         self.topics.get(&at.topic)?.ends.get(at.partition as usize).copied()
     }
 
+    pub(crate) fn last_epoch(&self, at: TopicPartition) -> Option<u32> {
+        u32::try_from(*self.topics.get(&at.topic)?.epochs.get(at.partition as usize)?).ok()
+    }
+
     /// Whether it has none of the topics that there are, so that its age says nothing about a loss.
     pub(crate) fn is_hollow(&self) -> bool {
         self.topics.is_empty() && !self.incomplete.is_empty()
@@ -203,9 +211,11 @@ impl StoredCut {
         let name = |kind: u8, of: &[u8], piece: u32| [&[kind][..], of, &piece.to_be_bytes()[..]].concat();
         let mut parts = BTreeMap::new();
         for (id, topic) in &self.topics {
+            let mut epochs = topic.epochs.chunks(ENDS_PER_RECORD);
             for (piece, ends) in (0..).zip(topic.ends.chunks(ENDS_PER_RECORD)) {
                 let (topic_id, ends) = (topic_id_bytes(*id), ends.to_vec());
-                let part = Part { topic_id, ends, rewinds: topic.rewinds, ..Part::default() };
+                let epochs = epochs.next().unwrap_or_default().to_vec();
+                let part = Part { topic_id, ends, epochs, rewinds: topic.rewinds, ..Part::default() };
                 parts.insert(name(b't', id.0.as_bytes(), piece), part);
             }
         }
@@ -241,6 +251,7 @@ impl StoredCut {
             if let Some(id) = id_in(&part.topic_id) {
                 let topic = cut.topics.entry(id).or_default();
                 topic.ends.extend(part.ends);
+                topic.epochs.extend(part.epochs);
                 topic.rewinds = part.rewinds;
             }
             if let Some(group) = part.group {

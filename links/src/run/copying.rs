@@ -97,7 +97,8 @@ pub(super) fn deleted_topics(cx: &Cx, catalog: Option<&Catalog>) -> BTreeSet<Top
 pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&TopicId) -> bool) -> StoredCut {
     let topic = |(id, ends): (&TopicId, &Vec<PartitionEnd>)| {
         let rewinds = rewinds(image, *id, ends.len());
-        (*id, CutTopic { ends: ends.iter().map(|end| end.high_watermark).collect(), rewinds })
+        let epochs = ends.iter().map(|end| end.last_epoch.map_or(-1, i64::from)).collect();
+        (*id, CutTopic { ends: ends.iter().map(|end| end.high_watermark).collect(), epochs, rewinds })
     };
     StoredCut {
         head: cut.head.clone(),

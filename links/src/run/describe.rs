@@ -90,7 +90,7 @@ impl Run {
                 peer_high_watermark: log.and_then(|log| log.copy.peer_high_watermark),
                 cut: self.grants.kept(at).filter(|_| link.state.copies() || link.is_mirrored),
                 detail: log.map_or("its leader has not answered".to_owned(), |log| log.copy.detail.clone()),
-                cut_epoch: None,
+                cut_epoch: self.cut.as_ref().filter(|_| link.state.copies()).and_then(|cut| cut.last_epoch(at)),
             }
         };
         // Without the source, a mirror does not know what it lacks.

@@ -22,7 +22,8 @@ pub(super) fn link() -> LinkId {
 }
 
 fn cut(number: u64, topics: &[(u8, Vec<u64>)]) -> StoredCut {
-    let topics = topics.iter().map(|(topic, ends)| (id(*topic), CutTopic { ends: ends.clone(), rewinds: 0 })).collect();
+    let of = |ends: &[u64]| CutTopic { ends: ends.to_vec(), epochs: (-1..).take(ends.len()).collect(), rewinds: 0 };
+    let topics = topics.iter().map(|(topic, ends)| (id(*topic), of(ends))).collect();
     StoredCut { head: Head { id: number, ..Head::default() }, topics, ..StoredCut::default() }
 }
 
@@ -116,7 +117,7 @@ fn topics_that_stay_left_out_are_not_written_again() {
 fn the_stored_format_stays_and_a_later_one_is_reported_and_kept() {
     let mut stored = cut(0x0102, &[(1, vec![5, 300])]);
     let part_key = [&[4][..], &[9; 16], b"t", &[1; 16], &[0; 4], &[0, 0, 0, 0, 0, 0, 0, 1]].concat();
-    let part = [&[1, 0x12, 16][..], &[1; 16], &[0x1a, 3, 5, 0xac, 2]].concat();
+    let part = [&[1, 0x12, 16][..], &[1; 16], &[0x1a, 3, 5, 0xac, 2], &[0x4a, 2, 1, 0]].concat();
     let head = ([&[3][..], &[9; 16]].concat(), vec![1, 0x08, 1, 0x11, 2, 1, 0, 0, 0, 0, 0, 0]);
     let record = |(key, value): (Vec<u8>, Vec<u8>)| Record { key: key.into(), value: Some(value.into()) };
     let golden = [(part_key, part), head].map(record);
