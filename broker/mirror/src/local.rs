@@ -18,16 +18,7 @@ pub(crate) struct LocalLeaders {
 impl LocalLeaders {
     /// Starts a task for each shard, which ends when this is dropped.
     pub(crate) fn start(shards: Shards) -> Self {
-        let start = |shard: &ShardSender| {
-            let (shard, (queue, mut requests)) = (shard.clone(), mpsc::unbounded_channel());
-            tokio::spawn(async move {
-                while let Some(request) = requests.recv().await {
-                    shard.request(request).await;
-                }
-            });
-            queue
-        };
-        let queues = shards.iter().map(start).collect();
+        let queues = shards.iter().map(ShardSender::queue).collect();
         Self { shards, queues }
     }
 

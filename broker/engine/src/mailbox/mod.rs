@@ -43,6 +43,18 @@ impl ShardSender {
     pub async fn request(&self, request: Request) {
         self.requests.send(request).await.ok();
     }
+
+    /// Starts a task that passes requests on in order, for a sender that must not wait and bounds them itself. The task ends when
+    /// the queue is dropped.
+    pub fn queue(&self) -> mpsc::UnboundedSender<Request> {
+        let (shard, (queue, mut requests)) = (self.clone(), mpsc::unbounded_channel());
+        tokio::spawn(async move {
+            while let Some(request) = requests.recv().await {
+                shard.request(request).await;
+            }
+        });
+        queue
+    }
 }
 
 pub(crate) fn owner(at: TopicPartition, count: usize) -> usize {
