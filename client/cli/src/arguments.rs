@@ -74,6 +74,30 @@ fn start_at(text: &str, now_ms: i64) -> Result<Start, String> {
     Ok(Start::Time(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)))
 }
 
+/// Reads a time into ms since 1970: RFC 3339, in UTC if it has no offset, `10m ago`, or a time that [`start`] reads.
+pub(super) fn time_ms(text: &str) -> Result<u64, String> {
+    time_at(text, wall_ms()).ok_or_else(|| {
+        "allowed: 2026-11-21T10:00:00Z, 2026-11-21T11:00:00+01:00, '10m ago', @MS (since 1970)".to_owned()
+    })
+}
+
+fn time_at(text: &str, now_ms: i64) -> Option<u64> {
+    let ago = text.strip_suffix(" ago").map(|ago| format!("-{ago}"));
+    let text = ago.as_deref().unwrap_or(text);
+    // An offset follows at least a date, an hour and a minute.
+    let zone = text.len().checked_sub("+01:00".len()).filter(|at| *at >= "2026-11-21T10:00".len());
+    let (local, east_ms) = match zone.and_then(|at| text.split_at_checked(at)) {
+        Some((local, zone)) if zone.starts_with(['+', '-']) => {
+            let (hours, minutes) = zone[1..].split_once(':')?;
+            let ms = (i64::from(hours.parse::<u8>().ok()?) * 60 + i64::from(minutes.parse::<u8>().ok()?)) * 60_000;
+            (local, if zone.starts_with('+') { ms } else { -ms })
+        }
+        _ => (text.strip_suffix('Z').unwrap_or(text), 0),
+    };
+    let Ok(Start::Time(ms)) = start_at(local, now_ms) else { return None };
+    u64::try_from(ms.checked_sub(east_ms)?).ok()
+}
+
 /// Reads `KEY=VALUE`.
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
@@ -117,6 +141,26 @@ pub(super) fn maybe_partition(text: &str) -> Result<(String, Option<u32>), Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_may_have_an_offset_or_count_back_from_now() {
+        let read = |text| time_at(text, 7_800_000);
+        for text in [
+            "1970-01-01T02:00:00Z",
+            "1970-01-01T02:00:00.000Z",
+            "1970-01-01 02:00",
+            "1970-01-01T03:30:00+01:30",
+            "1970-01-01T01:00-01:00",
+            "10m ago",
+            "-10m",
+            "@7200000",
+        ] {
+            assert_eq!(read(text), Some(7_200_000), "{text}");
+        }
+        for text in ["", "17", "latest", "ago", "1970-01-01T00:00:00+01:00", "1970-01-01T02:00:00+0é:0"] {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn a_start_is_a_word_an_offset_or_a_time() {

@@ -49,7 +49,7 @@ pub struct Globals {
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT",
         hide_possible_values = true, help_heading = HEADING)]
     pub output: Format,
-    /// Longest wait for an answer, such as 10s or 2m [default: 10s, for voter changes 2m, for consume and link changes 30s]
+    /// Longest wait for an answer, such as 10s or 2m [default: 10s, for voter changes 2m, for backup changes 130s, for consume and link changes 30s]
     #[arg(long, global = true, value_parser = arguments::duration_ms, value_name = "TIME", help_heading = HEADING)]
     pub timeout: Option<u64>,
 }

@@ -4,7 +4,7 @@ use crate::views::ItemError;
 use crate::views::partition::LookupError;
 use client_core::config::ConfigError;
 use client_core::{Effect, Error};
-use protocol::error::ErrorCode;
+use protocol::error::{ApiError, ErrorCode};
 use std::process::ExitCode;
 
 /// How a command ended.
@@ -19,7 +19,7 @@ pub enum Exit {
     Usage = 2,
     /// A check failed: the cluster is not healthy, nodes differ, data is damaged.
     ConditionFalse = 3,
-    /// The topic, partition, broker, group, transactional id, link or peer does not exist.
+    /// The topic, partition, broker, group, transactional id, link, peer, store or cut does not exist.
     NotFound = 4,
     /// Not authorized.
     Denied = 5,
@@ -129,6 +129,13 @@ impl From<Error> for Failure {
     }
 }
 
+/// For work that the command has done itself.
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self::new(exit_of(error.code), error.to_string())
+    }
+}
+
 impl From<LookupError> for Failure {
     fn from(error: LookupError) -> Self {
         match error {
@@ -151,7 +158,9 @@ pub(super) fn exit_of(code: ErrorCode) -> Exit {
         | E::UnknownTransactionalId
         | E::UnknownUser
         | E::UnknownLink
-        | E::UnknownPeer => Exit::NotFound,
+        | E::UnknownPeer
+        | E::UnknownStore
+        | E::NotInBackup => Exit::NotFound,
         E::InvalidRequest
         | E::InvalidName
         | E::InvalidReplication
@@ -165,9 +174,19 @@ pub(super) fn exit_of(code: ErrorCode) -> Exit {
         | E::GroupInUse
         | E::ReadOnlyMirror
         | E::LinkClash
-        | E::WrongLinkState => Exit::Refused,
-        E::NotAuthorized | E::NotLoggedIn | E::PeerRefused => Exit::Denied,
-        E::Timeout | E::OutcomeUnknown | E::NotReachable | E::NotController | E::PeerUnreachable => Exit::Unreachable,
+        | E::WrongLinkState
+        | E::WrongBackupState
+        | E::UnfitForRestore
+        | E::TopicRestoring
+        | E::NotBackedUp => Exit::Refused,
+        E::NotAuthorized | E::NotLoggedIn | E::PeerRefused | E::StoreRefused | E::WrongBackupKey => Exit::Denied,
+        E::BackupDamaged => Exit::ConditionFalse,
+        E::Timeout
+        | E::OutcomeUnknown
+        | E::NotReachable
+        | E::NotController
+        | E::PeerUnreachable
+        | E::StoreUnreachable => Exit::Unreachable,
         _ => Exit::Other,
     }
 }
@@ -211,6 +230,16 @@ fn advice_for(code: ErrorCode) -> Option<&'static str> {
             "check peer.NAME.bootstrap, and that the brokers here reach the addresses that the peer advertises"
         }
         E::PeerRefused => "check the peer.NAME.* settings of the brokers here, and the ACLs of that login at the peer",
+        E::UnknownStore => "set store.NAME.url in the configuration of every broker; no restart is needed",
+        E::StoreUnreachable | E::StoreRefused => "check the store.NAME.* settings of the brokers; no restart is needed",
+        E::WrongBackupKey => {
+            "check store.NAME.key.file on every broker; `seawall backup keygen FILE` makes a key for a new backup"
+        }
+        E::BackupDamaged => "`seawall backup verify` names all damage; an earlier cut may be sound",
+        E::NotInBackup => "`seawall backup list` shows the histories, windows, pins and topics in a store",
+        E::WrongBackupState | E::TopicRestoring | E::NotBackedUp => {
+            "`seawall backup status` shows the backup and any restore"
+        }
         _ => return None,
     })
 }

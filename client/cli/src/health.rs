@@ -12,7 +12,8 @@ pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
         let (brokers, partitions) = (counted(view.brokers, "broker"), counted(view.partitions, "partition"));
         let size = if view.brokers == 0 { String::new() } else { format!("; {brokers}, {partitions}") };
         let links: String = view.links.iter().map(link_line).collect();
-        format!("{}{size}\n{links}{}", view.summary(), text(&view.findings))
+        let backup = view.backup.as_ref().map(|backup| format!("backup: RPO {}\n", seconds(backup.rpo_seconds)));
+        format!("{}{size}\n{links}{}{}", view.summary(), backup.unwrap_or_default(), text(&view.findings))
     })?;
     Ok(if view.healthy { Exit::Ok } else { Exit::ConditionFalse })
 }

@@ -5,6 +5,7 @@
 
 mod access;
 mod arguments;
+mod backup;
 mod balance;
 mod broker;
 mod cluster;
@@ -40,9 +41,11 @@ mod upgrade;
 pub mod views;
 
 pub use arguments::rate_or_off;
+pub use backup::MomentArguments;
 pub use context::Globals;
 pub use exit::{EXIT_CODES, Exit, Failure};
-pub use output::{Format, Output, cells, columns};
+pub use output::{Format, Output, cells, columns, confirm, counted, facts, size};
+pub use status_line::StatusLine;
 
 use clap::Subcommand;
 use context::Context;
@@ -82,6 +85,9 @@ pub enum Command {
     /// Mirror topics from another cluster, and switch over or fail over to the mirror
     #[command(subcommand, alias = "links")]
     Link(link::Verb),
+    /// Back up the cluster to an object store or a directory, and restore it to a point in time
+    #[command(subcommand, alias = "backups")]
+    Backup(backup::Verb),
     /// Describe and move partitions, and elect their leaders
     #[command(subcommand, alias = "partitions")]
     Partition(partition::Verb),
@@ -140,6 +146,7 @@ pub async fn perform(command: Command, globals: Globals) -> Exit {
         Command::Broker(verb) => broker::run(verb, &context).await,
         Command::Dc(verb) => dc::run(verb, &context).await,
         Command::Link(verb) => link::run(verb, &context).await,
+        Command::Backup(verb) => backup::run(verb, &context).await,
         Command::Partition(verb) => partition::run(verb, &context).await,
         Command::Balance(verb) => balance::run(verb, &context).await,
         Command::User(verb) => access::user::run(verb, &context).await,

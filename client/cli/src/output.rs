@@ -85,7 +85,7 @@ pub fn cells(values: &[&dyn Display]) -> Vec<String> {
 }
 
 /// A number of bytes, such as `1.50 MiB`.
-pub(super) fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let mut scaled = (bytes as f64, "B");
     for unit in units {
@@ -102,13 +102,13 @@ pub(super) fn seconds(seconds: Option<f64>) -> String {
 }
 
 /// `1 partition`, `2 partitions`.
-pub(super) fn counted(count: impl Display, what: &str) -> String {
+pub fn counted(count: impl Display, what: &str) -> String {
     let count = count.to_string();
     format!("{count} {what}{}", if count == "1" { "" } else { "s" })
 }
 
 /// `key: value` lines, aligned.
-pub(super) fn facts(lines: &[(&str, String)]) -> String {
+pub fn facts(lines: &[(&str, String)]) -> String {
     let width = lines.iter().map(|(key, _)| key.len()).max().unwrap_or(0) + 1;
     lines.iter().map(|(key, value)| format!("{:width$}  {value}\n", format!("{key}:"))).collect()
 }
@@ -129,7 +129,7 @@ pub(super) fn known(number: Option<u64>) -> String {
 }
 
 /// Prints the plan and asks for a confirmation, unless `yes` was given or no person sits at a terminal. Fails if the answer is no.
-pub(super) fn confirm(plan: &str, yes: bool) -> Result<(), Failure> {
+pub fn confirm(plan: &str, yes: bool) -> Result<(), Failure> {
     eprintln!("{plan}");
     if yes || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(());

@@ -4,17 +4,19 @@ use std::io::{IsTerminal, Write};
 
 /// The line is removed when this is dropped.
 #[derive(Debug)]
-pub(super) struct StatusLine {
+pub struct StatusLine {
     visible: bool,
 }
 
+#[allow(clippy::new_without_default, reason = "it looks at the terminal")]
 impl StatusLine {
-    pub(super) fn new() -> Self {
+    /// An empty line.
+    pub fn new() -> Self {
         Self { visible: std::io::stderr().is_terminal() }
     }
 
     /// Replaces the text. What does not fit in one line is cut off.
-    pub(super) fn show(&self, text: &str) {
+    pub fn show(&self, text: &str) {
         if self.visible {
             // Return, erase the line, and do not wrap the text.
             let _ = write!(std::io::stderr(), "\r\x1b[K\x1b[?7l{text}\x1b[?7h");

@@ -260,6 +260,21 @@ pub const LINK_COMMAND_MS: u64 = 30_000;
 /// Partitions that the table of a switch lists. The JSON has all that the coordinator reports.
 pub const LINK_OUTCOMES_SHOWN_MAX: usize = 50;
 
+/// Default timeout of the commands that start, stop, pin or restore a backup, ms. They wait for the store, and the broker's own error for
+/// a store that does not answer has to arrive first.
+pub const BACKUP_COMMAND_MS: u64 = 130_000;
+
+/// Time between two questions about a restore, ms. The cluster's own figures change no more often.
+pub const RESTORE_POLL_MS: u64 = 250;
+
+/// How long a restore may be missing from the backup's description before the client stops waiting for it, ms: longer than a broker that
+/// still serves may be behind with the metadata.
+pub const RESTORE_UNSEEN_MS: u64 = 30_000;
+
+/// How long a critical problem of a restore must last before the client stops waiting, ms. One that was just cured is reported for a
+/// little longer.
+pub const RESTORE_STUCK_MS: u64 = 15_000;
+
 /// Number of nodes that `quorum recover` asks at most: every controller and broker of a large cluster.
 pub const RECOVERY_NODES_MAX: usize = 1_000;
 

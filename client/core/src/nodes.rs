@@ -15,8 +15,8 @@ use protocol::metadata::{image::MetadataImage, snapshot::SnapshotDecoder};
 use protocol::rpc::commands::AdminRequest;
 use protocol::rpc::convert::from_status;
 use protocol::rpc::pb::{
-    admin::v1 as admin, data::v1 as data, diagnosis::v1 as diagnosis, groups::v1 as groups, links::v1 as links,
-    recovery::v1 as recovery, txn::v1 as txn,
+    admin::v1 as admin, backup::v1 as backup, data::v1 as data, diagnosis::v1 as diagnosis, groups::v1 as groups,
+    links::v1 as links, recovery::v1 as recovery, txn::v1 as txn,
 };
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -127,6 +127,12 @@ calls! {
     links::alter_link via links_client(AlterLinkRequest) -> AlterLinkResponse;
     links::delete_link via links_client(DeleteLinkRequest) -> DeleteLinkResponse;
     links::switch_link via links_client(SwitchLinkRequest) -> SwitchLinkResponse;
+    backup::start_backup via backups_client(StartBackupRequest) -> StartBackupResponse;
+    backup::stop_backup via backups_client(StopBackupRequest) -> StopBackupResponse;
+    backup::describe_backup via backups_client(DescribeBackupRequest) -> DescribeBackupResponse;
+    backup::pin_backup via backups_client(PinBackupRequest) -> PinBackupResponse;
+    backup::restore_backup via backups_client(RestoreBackupRequest) -> RestoreBackupResponse;
+    backup::cancel_restore via backups_client(CancelRestoreRequest) -> CancelRestoreResponse;
     admin::describe_topics via admin_client(DescribeTopicsRequest) -> DescribeTopicsResponse;
     admin::describe_configs via admin_client(DescribeConfigsRequest) -> DescribeConfigsResponse;
     admin::describe_cluster via admin_client(DescribeClusterRequest) -> DescribeClusterResponse;

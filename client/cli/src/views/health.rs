@@ -4,6 +4,7 @@
 
 mod older_controller;
 
+use super::backup::BackupFigures;
 use super::link::LinkFigures;
 use super::{each, outage};
 use client_core::admin::{Diagnosed, wire};
@@ -20,6 +21,9 @@ pub struct Health {
     /// The cluster links, by name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<LinkFigures>,
+    /// Present while a backup runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupFigures>,
     /// The number of brokers; 0 if no node describes the cluster.
     #[serde(skip)]
     pub brokers: usize,
@@ -31,7 +35,8 @@ impl Health {
     pub fn new(cluster: &wire::DescribeClusterResponse, findings: Vec<Finding>) -> Self {
         let (brokers, partitions) = (cluster.brokers.len(), cluster.partitions);
         let links = cluster.health.as_ref().map(|health| each(&health.links)).unwrap_or_default();
-        Self { healthy: is_healthy(&findings), findings, links, brokers, partitions }
+        let backup = cluster.health.as_ref().and_then(|health| health.backup.as_ref()).map(BackupFigures::from);
+        Self { healthy: is_healthy(&findings), findings, links, backup, brokers, partitions }
     }
 
     /// Also succeeds if the controllers cannot make decisions.
@@ -71,7 +76,7 @@ impl Health {
             "no leaders are elected and nothing can be changed; present leaders accept acks=all for `lease.grace.ms`";
         let [kind, level, what, cost, next] = [kind, "broken", what, cost, next].map(str::to_owned);
         let finding = Finding { kind, level, what, why, cost, next, ..Finding::default() };
-        Self { healthy: false, findings: vec![finding], links: Vec::new(), brokers: 0, partitions: 0 }
+        Self { healthy: false, findings: vec![finding], links: Vec::new(), backup: None, brokers: 0, partitions: 0 }
     }
 }
 

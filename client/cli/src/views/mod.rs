@@ -10,6 +10,7 @@
 #![allow(missing_docs, reason = "most fields are explained by their names")]
 
 pub mod acl;
+pub mod backup;
 pub mod balance;
 pub mod broker;
 pub mod cluster;

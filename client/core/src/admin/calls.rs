@@ -34,6 +34,18 @@ impl Admin {
         self.call(what, request, attempts, Node::command).await
     }
 
+    /// Like [`Admin::command`], for a request that is not for the controller.
+    pub(super) async fn change<Q: Clone, A, F: Future<Output = Result<A, ApiError>>>(
+        &self,
+        what: &'static str,
+        request: Q,
+        call: impl Fn(Node, Q, Duration) -> F,
+    ) -> Result<A, Error> {
+        let mut attempts = Attempts::default();
+        let outcome = self.call(what, request, &mut attempts, call).await;
+        outcome.map_err(|error| attempts.final_error(error))
+    }
+
     /// Sends a read-only request. Its errors never have an unknown effect.
     pub(super) async fn query<Q: Clone, A, F: Future<Output = Result<A, ApiError>>>(
         &self,

@@ -2,7 +2,6 @@
 //! created, switched over and failed over at its mirror, and resynced at its former owner.
 
 use super::Admin;
-use super::calls::Attempts;
 use super::wire_links::*;
 use crate::error::{Effect, Error};
 use crate::limits::{LINK_POLL_MS, LINK_SWITCH_UNSEEN_MS};
@@ -35,26 +34,26 @@ impl Admin {
     pub async fn create_link(&self, request: CreateLinkRequest) -> Result<CreateLinkResponse, Error> {
         match request.dry_run {
             true => self.query("check link", request, Node::create_link).await,
-            false => self.change_link("create link", request, Node::create_link).await,
+            false => self.change("create link", request, Node::create_link).await,
         }
     }
 
     /// Changes the terms of a link, in either of its clusters. Errors: `UnknownLink`, `LinkClash`, `WrongLinkState`.
     pub async fn alter_link(&self, request: AlterLinkRequest) -> Result<AlterLinkResponse, Error> {
-        self.change_link("alter link", request, Node::alter_link).await
+        self.change("alter link", request, Node::alter_link).await
     }
 
     /// Deletes a link; its topics become ordinary ones. Errors: `UnknownLink`; without `force`, `WrongLinkState` at a mirror, and
     /// `PeerUnreachable`.
     pub async fn delete_link(&self, name: &str, force: bool) -> Result<DeleteLinkResponse, Error> {
-        self.change_link("delete link", DeleteLinkRequest { name: name.to_owned(), force }, Node::delete_link).await
+        self.change("delete link", DeleteLinkRequest { name: name.to_owned(), force }, Node::delete_link).await
     }
 
     /// Begins a switch, or plans one in a dry run. [`Admin::await_switch`] waits for its end. Errors: `UnknownLink`, `WrongLinkState`.
     pub async fn switch_link(&self, request: SwitchLinkRequest) -> Result<SwitchReport, Error> {
         let answer = match request.dry_run {
             true => self.query("plan switch", request, Node::switch_link).await?,
-            false => self.change_link("switch link", request, Node::switch_link).await?,
+            false => self.change("switch link", request, Node::switch_link).await?,
         };
         answer.report.ok_or_else(|| Error::Malformed {
             request: "switch link",
@@ -87,16 +86,5 @@ impl Admin {
             }
         }
         Ok(report)
-    }
-
-    async fn change_link<Q: Clone, A, F: Future<Output = Result<A, ApiError>>>(
-        &self,
-        what: &'static str,
-        request: Q,
-        call: impl Fn(Node, Q, Duration) -> F,
-    ) -> Result<A, Error> {
-        let mut attempts = Attempts::default();
-        let outcome = self.call(what, request, &mut attempts, call).await;
-        outcome.map_err(|error| attempts.final_error(error))
     }
 }

@@ -1,10 +1,12 @@
-//! Administration: topics, configs, brokers, voters, elections, consumer groups, transactions, cluster links. Bootstrap addresses may be those of brokers or controllers.
+//! Administration: topics, configs, brokers, voters, elections, consumer groups, transactions, cluster links, backups. Bootstrap addresses
+//! may be those of brokers or controllers.
 //!
 //! A request is repeated until the deadline, which is safe because a command names the state that it wants: doing it twice has the
 //! same result as doing it once. Only a deletion is not repeated once it may have been done, since somebody may have made another
 //! topic of that name.
 
 mod access;
+mod backup;
 mod balance;
 mod calls;
 mod diagnosis;
@@ -30,6 +32,7 @@ use std::time::Duration;
 
 pub use diagnosis::{Diagnosed, Outage};
 pub use protocol::rpc::pb::admin::v1 as wire;
+pub use protocol::rpc::pb::backup::v1 as wire_backup;
 pub use protocol::rpc::pb::common::v1 as wire_common;
 pub use protocol::rpc::pb::diagnosis::v1 as wire_diagnosis;
 pub use protocol::rpc::pb::groups::v1 as wire_groups;
