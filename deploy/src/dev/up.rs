@@ -1,6 +1,7 @@
 //! `seawall dev` without a subcommand: creates a cluster if there is none, starts it, and stays in the foreground unless `--detach` is
 //! given. If anything fails before the cluster is ready, all nodes are stopped again.
 
+mod backup;
 mod linked;
 
 use super::cluster::Cluster;
@@ -13,10 +14,10 @@ use super::{ports, secure};
 use crate::signals::Signals;
 use crate::{few_brokers, limits};
 use clap::Args;
-use client::ClientConfig;
 use client::admin::Admin;
 use client::admin::wire::ResourceKind;
 use client::cli::Exit;
+use client::{ClientConfig, ConfigError};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -51,6 +52,9 @@ pub(super) struct UpArgs {
     /// Use TLS, require passwords, and enforce ACLs
     #[arg(long)]
     secure: bool,
+    /// Back up to this directory, unencrypted; a new cluster with the same directory can be restored from it
+    #[arg(long, value_parser = backup::directory, value_name = "DIR")]
+    backup: Option<PathBuf>,
     /// With --layout 2regions: the round trip between them, in ms [default: 150]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(..=limits::DEV_WAN_RTT_MS_MAX))]
     wan_rtt: Option<u64>,
@@ -74,7 +78,7 @@ impl UpArgs {
             dcs,
             layout: self.layout,
             port_base: self.port_base.unwrap_or(limits::DEV_PORT_BASE),
-            settings: self.settings.clone(),
+            settings: self.settings.iter().cloned().chain(self.backup.as_deref().map(backup::setting)).collect(),
             tls: self.tls || self.secure,
             secure: self.secure,
         }
@@ -85,7 +89,9 @@ impl UpArgs {
         let differs = |flag, has: u64, asked: Option<u64>| {
             asked.filter(|asked| *asked != has).map(|asked| (flag, has.to_string(), asked.to_string()))
         };
-        let settings = (!self.settings.is_empty() && self.settings != spec.settings)
+        let own =
+            spec.settings.iter().filter(|setting| !backup::is_setting(setting) || self.settings.contains(setting));
+        let settings = (!self.settings.is_empty() && !self.settings.iter().eq(own))
             .then(|| ("-X", format!("{} settings", spec.settings.len()), "others".to_owned()));
         let layout = self
             .layout
@@ -97,6 +103,7 @@ impl UpArgs {
             .or_else(|| differs("--port-base", spec.port_base.into(), self.port_base.map(Into::into)))
             .or(layout)
             .or(settings)
+            .or_else(|| backup::difference(self.backup.as_deref()?, spec))
             .or((self.tls && !spec.tls).then(|| ("--tls", "plain text".to_owned(), "TLS".to_owned())))
             .or((self.secure && !spec.secure).then(|| ("--secure", "no users".to_owned(), "users".to_owned())))
     }
@@ -110,6 +117,9 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
     if args.layout != Some(Layout::TwoRegions) && !has_regions && (args.wan_rtt.is_some() || args.no_link) {
         return Err(DevError::Usage("--wan-rtt and --no-link need --layout 2regions".to_owned()));
     }
+    if args.backup.is_some() && (has_regions || args.layout == Some(Layout::TwoRegions)) {
+        return Err(DevError::Usage("--backup does not work with --layout 2regions".to_owned()));
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_wait)?;
     runtime.block_on(async {
         // Installed before the first node starts, so that a signal always stops all of them.
@@ -118,15 +128,19 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
             return linked::run(&cluster, args, &mut signals).await;
         }
         prepare(&cluster, args)?;
+        let starting = async {
+            let state = start(&cluster, "").await?;
+            Ok::<_, DevError>((backup::start(&cluster, &state, &command_name()).await?, state))
+        };
         let outcome = tokio::select! {
-            outcome = start(&cluster, "") => outcome,
+            outcome = starting => outcome,
             _ = signals.next() => {
                 stop(&cluster)?;
                 return Ok(Exit::Other);
             }
         };
-        let state = match outcome {
-            Ok(state) => state,
+        let (about_backup, state) = match outcome {
+            Ok(started) => started,
             Err(error) => {
                 let _ = cluster.stop();
                 return Err(error);
@@ -136,6 +150,9 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
         print!("{}", welcome(&cluster, &state, &command_name(), other.as_deref()));
         if args.detach {
             println!("  {} dev stop{}", command_name(), data_dir_option(&cluster, other.is_some()));
+        }
+        print!("{about_backup}");
+        if args.detach {
             return Ok(Exit::Ok);
         }
         eprintln!("Ctrl-C stops the cluster.");
@@ -180,6 +197,22 @@ async fn start_nodes(cluster: &Cluster, names: Vec<NodeName>, prefix: &str) -> R
     let (cluster, prefix) = (cluster.clone(), prefix.to_owned());
     let start = move || cluster.start_and_wait(&names, |name| eprintln!("{prefix}{name} is ready"));
     tokio::task::spawn_blocking(start).await.unwrap_or_else(|error| Err(cannot_wait(std::io::Error::other(error))))
+}
+
+fn admin(cluster: &Cluster) -> Result<Admin, DevError> {
+    let state = cluster.state()?;
+    let config = || -> Result<ClientConfig, ConfigError> {
+        let mut config = ClientConfig::new(&bootstrap(&state.nodes).join(","))?;
+        if state.spec.tls {
+            config = config.tls(super::tls::client(cluster.root()).into())?;
+        }
+        if state.spec.secure {
+            let login = secure::login(cluster.root());
+            config = config.set("user", &login.user)?.set("password.file", &login.password_file.to_string_lossy())?;
+        }
+        Ok(config)
+    };
+    config().map(Admin::new).map_err(|error| DevError::Other(error.to_string()))
 }
 
 fn admin_of_controllers(root: &Path, state: &State) -> Result<Admin, DevError> {

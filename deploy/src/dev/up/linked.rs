@@ -1,20 +1,20 @@
 //! `seawall dev --layout 2regions`: starts both clusters and the WAN, and at the first start links them. If anything fails before they are
 //! ready, all processes are stopped again.
 
-use super::{UpArgs, announce, check_existing, command_name, credentials, data_dir_option, for_kafka};
+use super::{UpArgs, admin, announce, check_existing, command_name, credentials, data_dir_option, for_kafka};
 use super::{print_changes, print_killed, start};
 use crate::dev::cluster::Cluster;
 use crate::dev::error::DevError;
 use crate::dev::layout::bootstrap;
 use crate::dev::regions::{NAMES, Regions};
 use crate::dev::wan::Conditions;
-use crate::dev::{discovery, ports, secure, tls};
+use crate::dev::{discovery, ports, secure};
 use crate::limits;
 use crate::signals::Signals;
+use client::Error;
 use client::admin::wire_links::CreateLinkRequest;
 use client::admin::{Admin, wire};
 use client::cli::Exit;
-use client::{ClientConfig, ConfigError, Error};
 use protocol::error::ErrorCode;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -88,22 +88,6 @@ async fn start_all(regions: &Regions, args: &UpArgs) -> Result<bool, DevError> {
         regions.mark_set_up()?;
     }
     Ok(mirror.describe_link(LINK, false).await.is_ok())
-}
-
-fn admin(cluster: &Cluster) -> Result<Admin, DevError> {
-    let state = cluster.state()?;
-    let config = || -> Result<ClientConfig, ConfigError> {
-        let mut config = ClientConfig::new(&bootstrap(&state.nodes).join(","))?;
-        if state.spec.tls {
-            config = config.tls(tls::client(cluster.root()).into())?;
-        }
-        if state.spec.secure {
-            let login = secure::login(cluster.root());
-            config = config.set("user", &login.user)?.set("password.file", &login.password_file.to_string_lossy())?;
-        }
-        Ok(config)
-    };
-    config().map(Admin::new).map_err(|error| DevError::Other(error.to_string()))
 }
 
 /// New users and ACLs take a moment to reach every broker, so even a refusal may pass.
