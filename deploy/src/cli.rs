@@ -4,9 +4,9 @@
 use crate::config::check::CheckArgs;
 use crate::node::Role;
 use crate::role::RoleArgs;
-use crate::{bench, cert, dev, docs, format, healthcheck, log_tool, role, standalone};
+use crate::{backup, bench, cert, dev, docs, format, healthcheck, log_tool, role, standalone};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use client::cli::{EXIT_CODES, Exit, Failure, Globals};
+use client::cli::{EXIT_CODES, Exit, Failure, Format, Globals};
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
@@ -55,13 +55,14 @@ enum Command {
     Docs(docs::DocsArgs),
 }
 
-/// All commands. Adds `config check`, and makes `broker` also run a node.
+/// All commands. Adds `config check` and the commands of `backup` that need no cluster, and makes `broker` also run a node.
 fn commands() -> clap::Command {
     let with_check = |config: clap::Command| {
         let check = CheckArgs::augment_args(clap::Command::new(CHECK));
         config.subcommand(check.about("Check a node's configuration file without starting the node"))
     };
-    Cli::command().mut_subcommand("config", with_check).mut_subcommand("broker", |broker| {
+    let all = Cli::command().mut_subcommand("backup", backup::Tool::augment_subcommands);
+    all.mut_subcommand("config", with_check).mut_subcommand("broker", |broker| {
         RoleArgs::augment_args(broker)
             .about("Run a broker (with --config), or list, drain, shut down and remove brokers")
             .subcommand_required(false)
@@ -84,6 +85,7 @@ const CHECK: &str = "check";
 enum Action {
     Check(CheckArgs),
     Broker(RoleArgs),
+    Backup(Box<backup::Tool>, Format),
     Command(Box<Globals>, Command),
 }
 
@@ -97,6 +99,12 @@ fn parse(matches: &ArgMatches) -> Result<Action, clap::Error> {
         && let Some((CHECK, check)) = config.subcommand()
     {
         return Ok(Action::Check(CheckArgs::from_arg_matches(check)?));
+    }
+    if let Some(("backup", verbs)) = matches.subcommand()
+        && verbs.subcommand_name().is_some_and(backup::Tool::has_subcommand)
+    {
+        let tool = Box::new(backup::Tool::from_arg_matches(verbs)?);
+        return Ok(Action::Backup(tool, Globals::from_arg_matches(matches)?.output));
     }
     let Cli { globals, command } = Cli::from_arg_matches(matches)?;
     Ok(Action::Command(Box::new(globals), command))
@@ -119,6 +127,7 @@ pub(crate) fn main(version: &'static str) -> ExitCode {
     let result = match action {
         Action::Broker(args) => role::run(Role::Broker, &args),
         Action::Check(args) => crate::config::check::run(&args),
+        Action::Backup(tool, format) => backup::run(&tool, format),
         Action::Command(globals, command) => match command {
             Command::Controller(args) => role::run(Role::Controller, &args),
             Command::Standalone(args) => standalone::run(&args),

@@ -1,8 +1,9 @@
-//! The `seawall` program: runs controllers and brokers, and has the commands for data directories, certificates, dev clusters and
-//! benchmarks. The client commands are in the `client` crate.
+//! The `seawall` program: runs controllers and brokers, and has the commands for data directories, certificates, the stores of
+//! backups, dev clusters and benchmarks. The client commands are in the `client` crate.
 
 #![expect(missing_docs, reason = "its items are public only for tests, and most names say enough")]
 
+mod backup;
 pub mod bench;
 pub mod cert;
 mod cli;

@@ -11,7 +11,7 @@ const EXITS: [(Exit, &str); 9] = [
     (Exit::Other, "It has failed for a reason that has no code of its own."),
     (Exit::Usage, "The command, a value or a configuration file is wrong. Nothing was done."),
     (Exit::ConditionFalse, "A check has failed: the cluster is not healthy, nodes differ, or data is damaged."),
-    (Exit::NotFound, "The topic, partition, broker, group, transactional id or user does not exist."),
+    (Exit::NotFound, "The topic, partition, broker, group, transactional id, user, link, store or cut does not exist."),
     (Exit::Denied, "The login has failed, or the user lacks a permission."),
     (Exit::Refused, "A safety rule forbids the change. The message says which."),
     (Exit::Unreachable, "No node answered in time. A change may have been made all the same."),

@@ -1,0 +1,202 @@
+//! `seawall backup list` and `verify`. They only read.
+
+use super::place::{Finding, Findings, Source, history};
+use super::{failed, show};
+use crate::output::table;
+use archive::{CutSummary, Damage, Pinned, TopicSummary};
+use clap::Args;
+use client::admin::wire_backup::CutLabel;
+use client::cli::views::backup::{Cut, time};
+use client::cli::{Exit, Failure, Output, StatusLine, cells, counted, facts, size};
+use protocol::ids::HistoryId;
+use serde_json::{Value, json};
+use store::Opened;
+
+const VERIFY_HELP: &str = "Exits with 3 if anything is damaged or missing, and with 4 if the store holds no backup.";
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    /// Also list this many of the newest cuts
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=archive::limits::LISTED_CUTS_MAX), value_name = "N")]
+    cuts: Option<u64>,
+    #[command(flatten)]
+    source: Source,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = VERIFY_HELP)]
+pub(crate) struct Verify {
+    /// Also download all records, and check their checksums
+    #[arg(long)]
+    read_data: bool,
+    #[command(flatten)]
+    source: Source,
+}
+
+pub(super) fn cut_json(label: Option<CutLabel>) -> Value {
+    json!(label.as_ref().map(Cut::from))
+}
+
+pub(super) fn cut_text(label: Option<CutLabel>) -> String {
+    label.map_or_else(|| "none".to_owned(), |label| Cut::from(&label).to_string())
+}
+
+/// A table after an empty line, or nothing if it has no rows.
+fn section(head: &[&str], rows: Vec<Vec<String>>) -> String {
+    if rows.is_empty() { String::new() } else { format!("\n{}\n", table(head, rows.into_iter())) }
+}
+
+pub(super) async fn list(arguments: &List, out: Output) -> Result<Exit, Failure> {
+    let opened = arguments.source.open()?;
+    let mut findings = Findings::default();
+    for id in arguments.source.histories(&opened).await? {
+        findings.add(id, summarize(&opened, id, arguments.cuts).await);
+    }
+    out.print(&findings.json(&opened), || findings.text())?;
+    Ok(findings.exit())
+}
+
+async fn summarize(opened: &Opened, id: HistoryId, cuts: Option<u64>) -> Result<Finding, Failure> {
+    let archive = history(opened, id).await?;
+    let summary = archive.summary().await.map_err(failed)?;
+    let cuts = match (cuts, summary.oldest, summary.newest) {
+        (Some(count), Some(oldest), Some(newest)) => {
+            let first = newest.number.saturating_sub(count - 1).max(oldest.number);
+            archive.cuts(first..=newest.number).await.map_err(failed)?
+        }
+        _ => Vec::new(),
+    };
+    let (cluster, began) = (&archive.history().cluster_id, time(archive.history().began_ms));
+    let json = json!({
+        "cluster_id": cluster,
+        "began": began,
+        "encrypted": archive.is_encrypted(),
+        "oldest_cut": cut_json(summary.oldest),
+        "newest_cut": cut_json(summary.newest),
+        "complete_cut": cut_json(summary.complete),
+        "group_count": summary.groups,
+        "topics": summary.topics.iter().map(topic_json).collect::<Value>(),
+        "pins": summary.pins.iter().map(pin_json).collect::<Value>(),
+        "cuts": cuts.iter().map(|cut| json!({ "cut": cut_json(Some(cut.label)), "inexact": cut.inexact })).collect::<Value>(),
+        "warnings": summary.warnings,
+    });
+    let mut lines = vec![
+        ("cluster", format!("{cluster}, since {began}")),
+        ("encrypted", if archive.is_encrypted() { "yes" } else { "NO" }.to_owned()),
+        ("oldest cut", cut_text(summary.oldest)),
+        ("newest cut", cut_text(summary.newest)),
+        ("complete cut", cut_text(summary.complete)),
+        ("groups", summary.groups.to_string()),
+    ];
+    lines.extend(summary.warnings.iter().map(|warning| ("warning", warning.clone())));
+    let topic = |topic: &TopicSummary| {
+        let name = format!("{}{}", topic.name, if topic.is_deleted { " (deleted)" } else { "" });
+        cells(&[&name, &topic.partitions, &topic.records, &topic.lag_records, &size(topic.bytes)])
+    };
+    let pin = |pinned: &Pinned| {
+        let until = pin_end(pinned).unwrap_or_else(|| "unpinned".to_owned());
+        cells(&[&pinned.pin.name, &pinned.pin.cut, &time(pinned.created_ms), &until])
+    };
+    let cut = |cut: &CutSummary| {
+        let exact = cut.inexact.as_ref().map_or_else(|| "yes".to_owned(), |why| format!("no: {why}"));
+        cells(&[&cut.label.number, &time(cut.label.time_ms), &exact])
+    };
+    let parts = [
+        facts(&lines),
+        section(&["TOPIC", "PARTITIONS", "RECORDS", "NOT STORED", "SIZE"], summary.topics.iter().map(topic).collect()),
+        section(&["PIN", "CUT", "CREATED", "UNTIL"], summary.pins.iter().map(pin).collect()),
+        section(&["CUT", "TIME", "EXACT"], cuts.iter().map(cut).collect()),
+    ];
+    Ok(Finding { json, text: parts.concat(), exit: Exit::Ok })
+}
+
+fn topic_json(topic: &TopicSummary) -> Value {
+    json!({
+        "name": topic.name,
+        "id": topic.id.to_string(),
+        "partition_count": topic.partitions,
+        "records": topic.records,
+        "lag_records": topic.lag_records,
+        "bytes": topic.bytes,
+        "deleted": topic.is_deleted,
+    })
+}
+
+/// None: it lasts until it is removed.
+fn pin_end(pinned: &Pinned) -> Option<String> {
+    (pinned.pin.lasts_ms > 0).then(|| time(pinned.created_ms.saturating_add(pinned.pin.lasts_ms)))
+}
+
+fn pin_json(pinned: &Pinned) -> Value {
+    json!({ "name": pinned.pin.name, "cut": pinned.pin.cut, "created": time(pinned.created_ms), "until": pin_end(pinned) })
+}
+
+pub(super) async fn verify(arguments: &Verify, out: Output) -> Result<Exit, Failure> {
+    let opened = arguments.source.open()?;
+    let mut findings = Findings::default();
+    for id in arguments.source.histories(&opened).await? {
+        findings.add(id, check(&opened, id, arguments.read_data).await);
+    }
+    out.print(&findings.json(&opened), || findings.text())?;
+    Ok(findings.exit())
+}
+
+async fn check(opened: &Opened, id: HistoryId, read_data: bool) -> Result<Finding, Failure> {
+    let (archive, line) = (history(opened, id).await?, StatusLine::new());
+    let found = archive.verify(read_data, &|progress| show(&line, "verifying", progress)).await.map_err(failed)?;
+    let count = found.damage.len() as u64 + found.omitted;
+    let json = json!({
+        "sound": count == 0,
+        "read_data": read_data,
+        "oldest_cut": cut_json(found.oldest),
+        "newest_cut": cut_json(found.newest),
+        "cuts": found.cuts,
+        "objects": found.objects,
+        "bytes": found.bytes,
+        "damage": found.damage.iter().map(damage_json).collect::<Value>(),
+        "omitted_damage": found.omitted,
+    });
+    let verdict = match (count, read_data) {
+        (0, true) => "no damage".to_owned(),
+        (0, false) => "no damage; the records themselves are checked only with --read-data".to_owned(),
+        _ => format!("DAMAGED: {}", counted(count, "finding")),
+    };
+    let (cuts, objects) = (counted(found.cuts, "cut"), counted(found.objects, "object"));
+    let mut text = facts(&[
+        ("oldest cut", cut_text(found.oldest)),
+        ("newest cut", cut_text(found.newest)),
+        ("checked", format!("{cuts}, {objects}, {}", size(found.bytes))),
+        ("result", verdict),
+    ]);
+    text.extend(found.damage.iter().map(damage_text));
+    text.extend((found.omitted > 0).then(|| format!("\nand {} more\n", found.omitted)));
+    Ok(Finding { json, text, exit: if count == 0 { Exit::Ok } else { Exit::ConditionFalse } })
+}
+
+fn damage_json(damage: &Damage) -> Value {
+    let records = damage.records.as_ref().map(|lost| {
+        json!({
+            "topic": lost.topic,
+            "partition": lost.at.partition,
+            "first_offset": lost.offsets.start,
+            "end_offset": lost.offsets.end,
+            "max_timestamp": lost.max_timestamp,
+        })
+    });
+    let [first, last] = [damage.cuts.map(|cuts| cuts.0), damage.cuts.map(|cuts| cuts.1)].map(cut_json);
+    json!({ "object": damage.object, "reason": damage.reason, "records": records, "first_cut": first, "last_cut": last })
+}
+
+fn damage_text(damage: &Damage) -> String {
+    let records = damage.records.as_ref().map(|lost| {
+        let newest = lost.max_timestamp.and_then(|ms| u64::try_from(ms).ok()).map(|ms| format!(", up to {}", time(ms)));
+        let (first, last) = (lost.offsets.start, lost.offsets.end.saturating_sub(1));
+        let newest = newest.unwrap_or_default();
+        format!("  records:  {}/{}, offsets {first} to {last}{newest}\n", lost.topic, lost.at.partition)
+    });
+    let cuts = match damage.cuts {
+        Some((first, last)) => format!("from {} to {}", Cut::from(&first), Cut::from(&last)),
+        None => "none needs it".to_owned(),
+    };
+    format!("\n{}: {}\n{}  cuts:     {cuts}\n", damage.object, damage.reason, records.unwrap_or_default())
+}
