@@ -1,0 +1,315 @@
+//! The archivist: the one broker that writes the cuts of a backup.
+//!
+//! * State: the fold of the cuts that are written, an [`Entry`] for each partition with what has come since, and the step of the round.
+//! * Inputs: images, the results of its jobs, and the time.
+//! * Effects: jobs. A round takes a cut, orders uploads and writes the cut (`rounds`). Seals (`seals`) and keeps (`orders`) follow from
+//!   the written cut.
+//! * Invariants:
+//!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
+//!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
+//!   * A round begins after the cut before is written, and a cut is encoded once, however often it has to be sent.
+//!   * It writes nothing without its broker's lease, so one that is cut off leaves the history to its successor.
+
+mod orders;
+mod rounds;
+mod seals;
+mod status;
+
+use archive::{CutHash, State};
+use cuts::Cutter;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BatchNo, BrokerId, Millis, TopicPartition};
+use protocol::metadata::backup::Term;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::recovery::follows;
+use protocol::rpc::backup::history_id_bytes;
+use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse, broker_request::Request};
+use protocol::rpc::pb::cuts::v1::Cut;
+use std::collections::BTreeMap;
+use std::mem;
+
+use crate::ends::Entries;
+use crate::entry::{Entry, Mark};
+use crate::jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob};
+use crate::leader::Tuning;
+use crate::limits::RETRY_MS;
+use crate::offsets::Known;
+use orders::Peer;
+use rounds::{Draft, Round};
+use seals::Sealing;
+pub use status::HALTED;
+use status::Status;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Now {
+    pub mono: Millis,
+    /// Since 1970. It only labels cuts.
+    pub wall: u64,
+    /// Whether the archivist's broker has its lease.
+    pub has_lease: bool,
+}
+
+#[derive(Debug, Default)]
+enum Step {
+    Loading,
+    /// Waits for the next round.
+    #[default]
+    Idle,
+    Cutting(Box<(Round, Cutter)>),
+    AskingLinks(Box<(Round, Cut)>),
+    Uploading(Box<Round>),
+    Writing(Box<Draft>),
+    /// Makes sure that the store still has the history.
+    Checking,
+    /// Writes nothing more, for this reason.
+    Halted(String),
+}
+
+/// What a job is for.
+#[derive(Debug)]
+enum Asked {
+    Cut(BrokerId),
+    Links,
+    Store,
+    Upload { to: BrokerId, round: u64, marks: BTreeMap<TopicPartition, Mark> },
+    Seal { to: BrokerId, at: TopicPartition },
+    Keep(BrokerId),
+}
+
+/// All that rests on the cut that was loaded. It is thrown away if the history turns out to have gone on otherwise.
+#[derive(Debug, Default)]
+struct Work {
+    /// The newest cut, without rows and groups. After a take-over, `state` does not have it.
+    head: pb::Cut,
+    hash: CutHash,
+    state: State,
+    entries: Entries,
+    known: Known,
+    /// The image whose catalog the state has.
+    catalogued: Option<BatchNo>,
+    /// When the history was loaded, and its `elapsed_ms` then.
+    loaded: (Millis, u64),
+    /// The `elapsed_ms` of the newest full cut.
+    full_at_ms: u64,
+    needs_full: bool,
+    /// Places that are stored, and in no cut yet.
+    waiting_places: usize,
+    seals: BTreeMap<TopicPartition, Sealing>,
+    peers: BTreeMap<BrokerId, Peer>,
+    asked: BTreeMap<JobId, Asked>,
+}
+
+#[derive(Debug)]
+pub struct Archivist {
+    term: Term,
+    tuning: Tuning,
+    seed: u64,
+    image: MetadataImage,
+    step: Step,
+    /// When the step goes on, unless it waits for a job.
+    wake_at: Option<Millis>,
+    /// Counts the rounds that it has begun.
+    rounds: u64,
+    round_began_at: Option<Millis>,
+    checked_at: Millis,
+    has_written: bool,
+    work: Work,
+    status: Status,
+    last_job: u64,
+    jobs: Vec<Job>,
+}
+
+impl Archivist {
+    /// For one term and one history. It begins with the first [`Self::tick`].
+    pub fn new(term: Term, image: MetadataImage, tuning: Tuning, seed: u64, now: Now) -> Self {
+        Self {
+            term,
+            tuning,
+            seed,
+            image,
+            step: Step::Loading,
+            wake_at: Some(now.mono),
+            rounds: 0,
+            round_began_at: None,
+            checked_at: now.mono,
+            has_written: false,
+            work: Work::default(),
+            status: Status::new(now.mono),
+            last_job: 0,
+            jobs: Vec::new(),
+        }
+    }
+
+    pub fn set_image(&mut self, image: MetadataImage) {
+        let interval_ms = self.image.backup_settings().interval_ms;
+        self.image = image;
+        if matches!(self.step, Step::Idle) && self.image.backup_settings().interval_ms != interval_ms {
+            self.wake_at = Some(self.next_round_at());
+        }
+    }
+
+    pub fn next_deadline(&self) -> Option<Millis> {
+        self.wake_at
+    }
+
+    pub fn tick(&mut self, now: Now) -> Vec<Job> {
+        if self.wake_at.is_some_and(|at| at <= now.mono) {
+            self.advance(now);
+        }
+        mem::take(&mut self.jobs)
+    }
+
+    /// Takes the result of a job. One from before the history was last loaded is ignored.
+    pub fn done(&mut self, done: Done, now: Now) -> Vec<Job> {
+        let (Done::Broker(id, _) | Done::Links(id, _) | Done::Store(id, _)) = &done;
+        let asked = self.work.asked.remove(id);
+        match (asked, done) {
+            (Some(Asked::Cut(from)), Done::Broker(_, answer)) => {
+                self.cut_answered(from, part(answer, |all| all.cut), now)
+            }
+            (Some(Asked::Upload { to, marks, .. }), Done::Broker(_, answer)) => {
+                self.uploaded(to, &marks, part(answer, |all| all.uploaded), now);
+            }
+            (Some(Asked::Seal { to, at }), Done::Broker(_, answer)) => {
+                self.seal_answered(to, at, part(answer, |all| all.sealed), now);
+            }
+            (Some(Asked::Keep(to)), Done::Broker(_, answer)) => self.kept(to, answer.is_ok()),
+            (Some(Asked::Links), Done::Links(_, answer)) => self.links_answered(answer.ok(), now),
+            (Some(Asked::Store), Done::Store(_, Ok(done))) => self.stored(done, now),
+            (Some(Asked::Store), Done::Store(_, Err(error))) => self.store_failed(error, now),
+            _ => {}
+        }
+        mem::take(&mut self.jobs)
+    }
+
+    /// Goes on with the step. No call to the store is under way.
+    fn advance(&mut self, now: Now) {
+        self.wake_at = None;
+        if !now.has_lease && !matches!(self.step, Step::Halted(_)) {
+            self.status.obstacle = Some(format!("broker {}, which writes the cuts, has no lease", self.term.broker));
+            self.wake_at = Some(now.mono + RETRY_MS);
+            return;
+        }
+        let job = match &self.step {
+            Step::Loading => {
+                StoreJob::Load { taking_over: (self.term.takes_over && !self.has_written).then_some(self.term.id) }
+            }
+            Step::Writing(draft) => draft.next_job(),
+            Step::Checking => StoreJob::Check { cut: self.work.head.number },
+            Step::Idle => return self.begin_round(now),
+            Step::Uploading(_) => return self.draft_cut(now),
+            Step::Cutting(_) | Step::AskingLinks(_) | Step::Halted(_) => return,
+        };
+        let id = self.begin_job(Asked::Store);
+        self.jobs.push(Job::Store { id, job });
+    }
+
+    fn stored(&mut self, done: StoreDone, now: Now) {
+        match (done, &mut self.step) {
+            (StoreDone::Catalog(catalog), Step::Writing(draft)) => draft.set_catalog(catalog),
+            (StoreDone::Encoded(encoded), Step::Writing(draft)) => draft.encoded = Some(encoded),
+            (StoreDone::Loaded(loaded), _) => self.take_up(*loaded, now),
+            (StoreDone::Written, _) => {
+                if let Err(error) = self.written(now) {
+                    return self.store_failed(error, now);
+                }
+            }
+            (StoreDone::Checked { is_present: true }, _) => {
+                (self.step, self.checked_at, self.status.store_trouble) = (Step::Idle, now.mono, None);
+            }
+            (StoreDone::Checked { is_present: false }, _) => {
+                self.status.forget_cuts();
+                self.load_again();
+            }
+            (StoreDone::Taken | StoreDone::Catalog(_) | StoreDone::Encoded(_), _) => self.load_again(),
+        }
+        self.advance(now);
+    }
+
+    fn store_failed(&mut self, error: ApiError, now: Now) {
+        // Sending the same cut again cannot help if it is invalid, or a damaged object has its number.
+        if matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::BackupDamaged) {
+            self.load_again();
+        }
+        if error.code == ErrorCode::NotInBackup {
+            self.status.forget_cuts();
+            self.load_again();
+        }
+        status::note(&mut self.status.store_trouble, error, now.mono);
+        self.wake_at = Some(now.mono + RETRY_MS);
+    }
+
+    fn load_again(&mut self) {
+        (self.step, self.work) = (Step::Loading, Work::default());
+    }
+
+    fn take_up(&mut self, Loaded { head, hash, state }: Loaded, now: Now) {
+        if let Some(reason) =
+            head.author.filter(|_| state.is_some()).and_then(|author| self.refusal(author, head.number))
+        {
+            return self.halt(reason);
+        }
+        self.status.loaded(&head, state.as_ref(), now);
+        let state = state.unwrap_or_default();
+        let since_full_ms =
+            head.number.saturating_sub(head.full).saturating_mul(self.image.backup_settings().interval_ms);
+        self.work = Work {
+            entries: state.rows().iter().map(|(at, row)| (*at, Entry::loaded(row))).collect(),
+            loaded: (now.mono, head.elapsed_ms),
+            full_at_ms: head.elapsed_ms.saturating_sub(since_full_ms),
+            head,
+            hash,
+            state,
+            ..Work::default()
+        };
+        (self.step, self.checked_at) = (Step::Idle, now.mono);
+    }
+
+    /// Why it may not continue a cut of this author.
+    fn refusal(&self, author: pb::Author, cut: u64) -> Option<String> {
+        let (terms, incarnation) = (&self.image.backup.terms, self.image.cluster.incarnation);
+        let index_of = |id: u64| terms.iter().position(|term| term.id == id);
+        if let Some(index) = index_of(author.term_id) {
+            let is_successor = index_of(self.term.id).is_none_or(|own| own < index);
+            return is_successor.then(|| format!("a later archivist has written cut {cut}"));
+        }
+        let is_forgotten =
+            author.incarnation == incarnation && terms.first().is_some_and(|oldest| author.term < oldest.number);
+        if is_forgotten || follows(incarnation, author.incarnation) {
+            return None;
+        }
+        Some(format!("cut {cut} was written by another cluster, such as a clone of this one or its original"))
+    }
+
+    fn halt(&mut self, reason: String) {
+        (self.step, self.wake_at) = (Step::Halted(reason), None);
+        self.work.asked.clear();
+        self.status.forget_cuts();
+    }
+
+    fn begin_job(&mut self, asked: Asked) -> JobId {
+        self.last_job += 1;
+        self.work.asked.insert(JobId(self.last_job), asked);
+        JobId(self.last_job)
+    }
+
+    fn ask(&mut self, to: BrokerId, request: Request, asked: Asked) {
+        let history =
+            history_id_bytes(self.image.backup.backup.as_ref().map(|backup| backup.history).unwrap_or_default());
+        let request = BrokerRequest { batch_no: self.image.batch_no.0, history, request: Some(request) };
+        let id = self.begin_job(asked);
+        self.jobs.push(Job::AskBroker { id, to, request });
+    }
+}
+
+/// The part of a broker's answer that the request was about.
+fn part<T>(answer: Result<BrokerResponse, ApiError>, of: fn(BrokerResponse) -> Option<T>) -> Result<T, ApiError> {
+    of(answer?).ok_or_else(|| ApiError::new(ErrorCode::Internal, "a broker has answered another request"))
+}
+
+/// A partition, for people.
+fn named(image: &MetadataImage, at: TopicPartition) -> String {
+    let topic = image.topics.get(at.topic).map_or("a deleted topic", |topic| topic.name.as_str());
+    format!("partition {} of {topic}", at.partition)
+}

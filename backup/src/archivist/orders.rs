@@ -1,0 +1,199 @@
+//! Uploads and keeps: what the archivist asks of every broker.
+//!
+//! Invariants: a broker has one upload at a time, which ends at the newest cut that was taken. While it makes progress and has more to
+//! do, it gets the next at once. A keep names only what a written cut has stored.
+
+use protocol::error::ApiError;
+use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::archivist::v1::broker_request::Request;
+use protocol::rpc::pb::archivist::v1::{Keep, PartitionKeep, PartitionUpload, PartitionUploaded, TopicKeep};
+use protocol::rpc::pb::archivist::v1::{Upload, Uploaded};
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+
+use super::status::{self, Trouble};
+use super::{Archivist, Asked, Now, named};
+use crate::entry::{Mark, Taken};
+use crate::limits::{ALL_KEEPS_MS, PLACES_MAX, UPLOAD_MS, UPLOAD_PARTITIONS_MAX};
+
+/// What the archivist has going on with a broker.
+#[derive(Debug, Default)]
+pub(super) struct Peer {
+    pub(super) is_uploading: bool,
+    /// A cut was taken since its last upload was ordered.
+    has_new_ends: bool,
+    /// Why it cannot use the store.
+    pub(super) trouble: Option<Trouble>,
+    pub(super) seals_running: usize,
+    pub(super) seals_waiting: VecDeque<TopicPartition>,
+    is_being_told: bool,
+    /// The process that has had every keep, and when it was last sent all of them.
+    told: Option<(BrokerEpoch, Millis)>,
+}
+
+impl Archivist {
+    /// After a cut was taken.
+    pub(super) fn order_uploads(&mut self) {
+        let running = self.image.brokers.iter().filter(|broker| !broker.is_fenced());
+        for to in running.map(|broker| broker.id).collect::<Vec<_>>() {
+            self.work.peers.entry(to).or_default().has_new_ends = true;
+            self.order_upload(to);
+        }
+    }
+
+    fn order_upload(&mut self, to: BrokerId) {
+        let (image, work) = (&self.image, &mut self.work);
+        let peer = work.peers.entry(to).or_default();
+        if peer.is_uploading || work.waiting_places >= PLACES_MAX {
+            return;
+        }
+        // A copy that is beyond its end, or beside it, is looked at once in a round.
+        let is_first = mem::take(&mut peer.has_new_ends);
+        let (mut partitions, mut marks) = (Vec::new(), BTreeMap::new());
+        for at in image.topics.led_by(to) {
+            let Some((entry, state)) = work.entries.get(&at).zip(image.topics.partition(at)) else { continue };
+            let has_work = if is_first { !entry.is_at_end() } else { entry.is_behind() };
+            if has_work || !entry.is_current(state, image.links.foreign_log(at).rewinds()) {
+                let (copy, upto) = (Some(entry.copy.clone()), entry.end.offset);
+                partitions.push(PartitionUpload {
+                    topic_id: topic_id_bytes(at.topic),
+                    partition: at.partition,
+                    copy,
+                    upto,
+                });
+                marks.insert(at, entry.mark());
+            }
+            if partitions.len() == UPLOAD_PARTITIONS_MAX {
+                break;
+            }
+        }
+        if partitions.is_empty() {
+            peer.trouble = None;
+            return;
+        }
+        peer.is_uploading = true;
+        let round = work.head.number + 1;
+        self.ask(
+            to,
+            Request::Upload(Upload { round, within_ms: UPLOAD_MS, partitions }),
+            Asked::Upload { to, round, marks },
+        );
+    }
+
+    pub(super) fn uploaded(
+        &mut self,
+        from: BrokerId,
+        marks: &BTreeMap<TopicPartition, Mark>,
+        answer: Result<Uploaded, ApiError>,
+        now: Now,
+    ) {
+        let (reports, failure) = match answer {
+            Ok(Uploaded { partitions, store_error }) => (partitions, store_error.map(ApiError::from)),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        let mut has_progress = false;
+        for report in reports {
+            match self.take_report(marks, report) {
+                Ok(is_progress) => has_progress |= is_progress,
+                Err(reason) => return self.halt(reason),
+            }
+        }
+        let peer = self.work.peers.entry(from).or_default();
+        peer.is_uploading = false;
+        match failure {
+            Some(error) if status::is_about_store(error.code) => status::note(&mut peer.trouble, error, now.mono),
+            Some(error) => self.status.obstacle = Some(format!("broker {from} does not upload: {}", error.message)),
+            None => peer.trouble = None,
+        }
+        if has_progress || peer.has_new_ends {
+            self.order_upload(from);
+        }
+        self.draft_once_uploaded(now);
+    }
+
+    /// Returns whether the partition has made progress, or why the backup has to halt.
+    fn take_report(
+        &mut self,
+        marks: &BTreeMap<TopicPartition, Mark>,
+        report: PartitionUploaded,
+    ) -> Result<bool, String> {
+        let Ok(topic) = topic_id(&report.topic_id) else { return Ok(false) };
+        let at = TopicPartition { topic, partition: report.partition };
+        let (Some(mark), Some(entry), Some(state)) =
+            (marks.get(&at), self.work.entries.get_mut(&at), self.image.topics.partition(at))
+        else {
+            return Ok(false);
+        };
+        if let Some(error) = report.error.as_ref().filter(|error| !error.message.is_empty()) {
+            self.status.obstacle = Some(format!("{} cannot be read: {}", named(&self.image, at), error.message));
+        }
+        let places = report.places.len();
+        match entry.take(*mark, report, state) {
+            Taken::Progress => {
+                self.work.waiting_places += places;
+                Ok(true)
+            }
+            Taken::Nothing => Ok(false),
+            Taken::Unexplained => Err(format!(
+                "{} lacks records that the backup has, without an unclean election, a rewind or a recovery: this cluster may be \
+                 a clone, or run on older copies of its disks",
+                named(&self.image, at)
+            )),
+        }
+    }
+
+    /// After a cut was written.
+    pub(super) fn send_keeps(&mut self, now: Millis) {
+        let (image, work) = (&self.image, &mut self.work);
+        // For each broker that can be told now: whether it gets all its keeps, and the message.
+        let mut keeps: BTreeMap<BrokerId, (bool, Keep)> = BTreeMap::new();
+        for broker in image.brokers.iter() {
+            let peer = work.peers.entry(broker.id).or_default();
+            if broker.is_fenced() || peer.is_being_told {
+                peer.told = None;
+                continue;
+            }
+            let gets_all = peer.told.is_none_or(|(epoch, at)| epoch != broker.epoch || now >= at + ALL_KEEPS_MS);
+            if gets_all {
+                peer.told = Some((broker.epoch, now));
+            }
+            keeps.insert(broker.id, (gets_all, Keep::default()));
+        }
+        for (at, row) in work.state.rows() {
+            let state = image
+                .topics
+                .get(at.topic)
+                .filter(|topic| topic.is_live())
+                .and_then(|topic| topic.partition(at.partition));
+            let Some((state, entry)) = state.zip(work.entries.get_mut(at)) else { continue };
+            let held = work.seals.get(at).and_then(|seal| seal.keep);
+            let stored = held.or(row.copy.as_ref().and_then(|copy| copy.stored));
+            // A new replica has no keep, and a rewind makes replicas forget theirs.
+            let told = Some((stored.unwrap_or_default(), state.partition_epoch));
+            let has_changed = mem::replace(&mut entry.told, told) != told;
+            for host in state.hosts() {
+                if let Some((_, keep)) = keeps.get_mut(&host).filter(|(gets_all, _)| *gets_all || has_changed) {
+                    add(keep, *at, PartitionKeep { partition: at.partition, stored });
+                }
+            }
+        }
+        for (to, (_, keep)) in keeps.into_iter().filter(|(_, (_, keep))| !keep.topics.is_empty()) {
+            self.work.peers.entry(to).or_default().is_being_told = true;
+            self.ask(to, Request::Keep(keep), Asked::Keep(to));
+        }
+    }
+
+    pub(super) fn kept(&mut self, by: BrokerId, has_arrived: bool) {
+        let peer = self.work.peers.entry(by).or_default();
+        peer.is_being_told = false;
+        peer.told = peer.told.filter(|_| has_arrived);
+    }
+}
+
+fn add(keep: &mut Keep, at: TopicPartition, partition: PartitionKeep) {
+    match keep.topics.last_mut().filter(|topic| topic.topic_id[..] == at.topic.0.as_bytes()[..]) {
+        Some(topic) => topic.partitions.push(partition),
+        None => keep.topics.push(TopicKeep { topic_id: topic_id_bytes(at.topic), partitions: vec![partition] }),
+    }
+}

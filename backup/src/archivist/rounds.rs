@@ -1,0 +1,252 @@
+//! A round: takes a cut, waits for its uploads, and writes it.
+//!
+//! Invariants: rows, offsets and catalog of a cut are all of one image. Its time is that of its last answer, so it has
+//! nothing that happened later. `oldest_round` never passes an upload or a seal that a later cut may still name.
+
+use archive::EncodedCut;
+use bytes::Bytes;
+use cuts::{Asks, Cutter};
+use protocol::error::ApiError;
+use protocol::ids::{BrokerId, Millis, TopicId};
+use protocol::metadata::batch::chain;
+use protocol::metadata::image::MetadataImage;
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::archivist::v1::broker_request::Request;
+use protocol::rpc::pb::cuts::v1::{Cut, CutResponse, GroupOffsets, Inexact, Scope};
+use protocol::rpc::pb::links::v1::DescribeLinksResponse;
+use std::collections::BTreeSet;
+use std::mem;
+use std::sync::Arc;
+
+use super::{Archivist, Asked, Now, Step};
+use crate::catalog::catalog;
+use crate::jobs::{Job, StoreJob};
+use crate::limits::{CUT_WAIT_MS, FULL_AFTER_SIZES, PRESENCE_CHECK_MS, RETRY_MS};
+use crate::{ends, offsets};
+
+/// A cut that is not drafted yet.
+#[derive(Debug)]
+pub(super) struct Round {
+    /// The one whose partitions the cut covers.
+    image: MetadataImage,
+    /// The topics that were mirrors when it began.
+    mirrors: BTreeSet<TopicId>,
+    began_at: Millis,
+    time_ms: u64,
+    inexact: Option<Inexact>,
+    /// Those that have changed.
+    groups: Vec<GroupOffsets>,
+}
+
+/// A cut on its way to the store.
+#[derive(Debug)]
+pub(super) struct Draft {
+    cut: Arc<pb::Cut>,
+    began_at: Millis,
+    /// If it differs from that of the cut before.
+    catalog: Option<Arc<pb::Catalog>>,
+    pub(super) encoded: Option<EncodedCut>,
+}
+
+impl Draft {
+    pub(super) fn next_job(&self) -> StoreJob {
+        match (&self.catalog, &self.encoded) {
+            (_, Some(encoded)) => StoreJob::Write(encoded.clone()),
+            (Some(catalog), None) if self.cut.catalog.is_none() => {
+                StoreJob::WriteCatalog { round: self.cut.number, catalog: Arc::clone(catalog) }
+            }
+            (_, None) => StoreJob::Encode(Arc::clone(&self.cut)),
+        }
+    }
+
+    pub(super) fn set_catalog(&mut self, catalog: pb::ObjectRef) {
+        Arc::make_mut(&mut self.cut).catalog = Some(catalog);
+    }
+}
+
+impl Archivist {
+    pub(super) fn next_round_at(&self) -> Millis {
+        self.round_began_at.map_or(0, |at| at.saturating_add(self.image.backup_settings().interval_ms))
+    }
+
+    pub(super) fn elapsed_ms(&self, now: Now) -> u64 {
+        let (loaded_at, elapsed_ms) = self.work.loaded;
+        elapsed_ms.saturating_add(now.mono.saturating_sub(loaded_at))
+    }
+
+    pub(super) fn begin_round(&mut self, now: Now) {
+        if now.mono < self.next_round_at() {
+            self.wake_at = Some(self.next_round_at());
+            return;
+        }
+        self.rounds += 1;
+        let id = chain(self.seed, &self.rounds.to_le_bytes()).max(1);
+        let known = self.work.known.values().copied().collect();
+        let scope = Scope { known, ..Scope::default() };
+        match Cutter::begin(id, scope, &self.image, now.mono) {
+            Ok((cutter, asks)) => {
+                let (image, mirrors, began_at) = (self.image.clone(), ends::mirrors(&self.image), now.mono);
+                let round = Round { image, mirrors, began_at, time_ms: now.wall, inexact: None, groups: Vec::new() };
+                self.step = Step::Cutting(Box::new((round, cutter)));
+                self.ask_step(asks);
+            }
+            Err(error) => self.cut_failed(&error.to_string(), now),
+        }
+    }
+
+    fn ask_step(&mut self, asks: Asks) {
+        for (to, step) in asks {
+            self.ask(to, Request::Cut(step), Asked::Cut(to));
+        }
+    }
+
+    fn cut_failed(&mut self, reason: &str, now: Now) {
+        self.status.obstacle = Some(format!("no cut can be taken: {reason}"));
+        (self.step, self.wake_at) = (Step::Idle, Some(now.mono + RETRY_MS));
+    }
+
+    pub(super) fn cut_answered(&mut self, from: BrokerId, answer: Result<CutResponse, ApiError>, now: Now) {
+        let Step::Cutting(cutting) = &mut self.step else { return };
+        let progress = cutting.1.answered(from, answer, &self.image, now.mono);
+        self.ask_step(progress.asks);
+        let Some(outcome) = progress.outcome else { return };
+        let Step::Cutting(cutting) = mem::take(&mut self.step) else { return };
+        let mut round = cutting.0;
+        if outcome.as_ref().is_ok_and(|cut| !ends::is_of(cut, &round.image)) {
+            round.image = self.image.clone();
+        }
+        match outcome {
+            // Asked only now, the links have a cut that is at least as new as the offsets that they gave the groups.
+            Ok(cut) if !round.mirrors.is_empty() => {
+                self.step = Step::AskingLinks(Box::new((round, cut)));
+                let id = self.begin_job(Asked::Links);
+                self.jobs.push(Job::AskLinks { id });
+            }
+            Ok(cut) => self.cut_taken(round, cut, None, now),
+            Err(error) => self.cut_failed(&error.to_string(), now),
+        }
+    }
+
+    pub(super) fn links_answered(&mut self, links: Option<DescribeLinksResponse>, now: Now) {
+        if let Step::AskingLinks(asking) = mem::take(&mut self.step) {
+            let (round, cut) = *asking;
+            self.cut_taken(round, cut, links.as_ref(), now);
+        }
+    }
+
+    fn cut_taken(&mut self, mut round: Round, mut cut: Cut, links: Option<&DescribeLinksResponse>, now: Now) {
+        let (work, mirrors) = (&mut self.work, (&round.mirrors, &ends::mirrors(&self.image)));
+        work.needs_full |= ends::forget_absent(&mut work.entries, &round.image);
+        round.inexact = ends::take_ends(&mut work.entries, &round.image, &cut, mirrors, links);
+        round.groups = offsets::changes(work.state.groups(), &mut cut, &mut work.known);
+        (round.time_ms, self.round_began_at) = (now.wall, Some(round.began_at));
+        (self.step, self.wake_at) = (Step::Uploading(Box::new(round)), Some(now.mono + CUT_WAIT_MS));
+        self.order_uploads();
+        self.draft_once_uploaded(now);
+    }
+
+    pub(super) fn draft_once_uploaded(&mut self, now: Now) {
+        if matches!(self.step, Step::Uploading(_)) && !self.work.peers.values().any(|peer| peer.is_uploading) {
+            self.advance(now);
+        }
+    }
+
+    pub(super) fn draft_cut(&mut self, now: Now) {
+        let Step::Uploading(round) = mem::take(&mut self.step) else { return };
+        let Round { image, began_at, time_ms, inexact, groups, .. } = *round;
+        let (number, elapsed_ms) = (self.work.head.number + 1, self.elapsed_ms(now));
+        let is_full = self.is_full_due(elapsed_ms);
+        let topics = self.rows((number, elapsed_ms), is_full, now);
+        let catalog = self.changed_catalog(&image);
+        let (work, complete) = (&self.work, self.status.newest_complete);
+        let under_way = work.asked.values().filter_map(|asked| match asked {
+            Asked::Upload { round, .. } => Some(*round),
+            _ => None,
+        });
+        let oldest_round = under_way.chain(work.seals.values().map(|seal| seal.order.round)).fold(number, u64::min);
+        let cut = pb::Cut {
+            number,
+            time_ms,
+            elapsed_ms,
+            author: Some(pb::Author {
+                term: self.term.number,
+                term_id: self.term.id,
+                incarnation: image.cluster.incarnation,
+            }),
+            previous: if number == 1 { Bytes::new() } else { Bytes::copy_from_slice(&work.hash) },
+            full: if is_full { number } else { work.head.full },
+            catalog: work.head.catalog.clone().filter(|_| catalog.is_none()),
+            complete: complete.number,
+            complete_time_ms: complete.time_ms,
+            oldest_round: oldest_round.max(work.head.oldest_round),
+            inexact,
+            topics,
+            groups: if is_full { offsets::all(work.state.groups(), groups) } else { groups },
+        };
+        self.step = Step::Writing(Box::new(Draft { cut: Arc::new(cut), began_at, catalog, encoded: None }));
+        self.advance(now);
+    }
+
+    fn is_full_due(&self, elapsed_ms: u64) -> bool {
+        let state = &self.work.state;
+        self.work.needs_full
+            || state.head().number == 0
+            || state.size_since_full() >= FULL_AFTER_SIZES.saturating_mul(state.full_size())
+            || elapsed_ms.saturating_sub(self.work.full_at_ms) >= self.tuning.full_after_ms
+    }
+
+    fn rows(&mut self, cut: (u64, u64), is_full: bool, now: Now) -> Vec<pb::TopicRows> {
+        for (at, entry) in &mut self.work.entries {
+            entry.keep_start(self.work.state.row(*at));
+        }
+        self.adopt_seals(now);
+        let (work, mut topics) = (&mut self.work, Vec::<pb::TopicRows>::new());
+        for (at, entry) in &mut work.entries {
+            // A seal names the index and places of the copy, so they must not expire under it.
+            if !work.seals.contains_key(at) {
+                entry.drop_deleted();
+            }
+            let Some(row) = entry.row(at.partition, work.state.row(*at), cut, is_full) else { continue };
+            match topics.last_mut().filter(|topic| topic.topic_id[..] == at.topic.0.as_bytes()[..]) {
+                Some(topic) => topic.rows.push(row),
+                None => topics.push(pb::TopicRows { topic_id: topic_id_bytes(at.topic), rows: vec![row] }),
+            }
+        }
+        work.waiting_places = 0;
+        topics
+    }
+
+    fn changed_catalog(&mut self, image: &MetadataImage) -> Option<Arc<pb::Catalog>> {
+        if self.work.catalogued.replace(image.batch_no) == Some(image.batch_no) {
+            return None;
+        }
+        let state = &self.work.state;
+        let new = catalog(image, state.catalog(), state.head().number);
+        (state.head().number == 0 || new != **state.catalog()).then(|| Arc::new(new))
+    }
+
+    /// Goes on from the cut that is now in the store.
+    pub(super) fn written(&mut self, now: Now) -> Result<(), ApiError> {
+        let Step::Writing(draft) = mem::take(&mut self.step) else { return Ok(()) };
+        let Draft { cut, began_at, catalog, encoded } = *draft;
+        let encoded = encoded.expect("a cut is encoded before it is written");
+        self.has_written = true;
+        if let Err(error) = self.work.state.apply(&cut, encoded.hash, encoded.size, catalog) {
+            self.load_again();
+            return Err(error.into());
+        }
+        let work = &mut self.work;
+        self.status.written(&cut, &work.state, began_at, cut.elapsed_ms.saturating_sub(work.head.elapsed_ms), now.mono);
+        (work.head, work.hash) = (work.state.head().clone(), encoded.hash);
+        if cut.full == cut.number {
+            (work.full_at_ms, work.needs_full) = (cut.elapsed_ms, false);
+        }
+        self.order_seals();
+        self.send_keeps(now.mono);
+        if now.mono >= self.checked_at + PRESENCE_CHECK_MS {
+            self.step = Step::Checking;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! Decides which tails are sealed, and which seals a cut adopts.
+//!
+//! Invariants: a seal is ordered for a copy as it stands in a written cut, so the rest of the tail is in later cuts. It is adopted only in
+//! the same generation, by a cut that began after its answer and still has the same leadership. So the log that it has read, with its
+//! start and its horizon, is the one that the cut shows.
+
+use archive::{stored_offset, tail_base};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::backup::BackupSettings;
+use protocol::metadata::batch::chain;
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::archivist::v1::broker_request::Request;
+use protocol::rpc::pb::archivist::v1::{Seal, Sealed};
+
+use super::{Archivist, Asked, Now, status};
+use crate::limits::{PLACES_MAX, SEAL_PATIENCE_MS, SEAL_RETRY_ROUNDS, SEALS_RUNNING_MAX, SEALS_WAITING_MAX};
+
+/// A seal that was ordered, and that no cut has adopted yet.
+#[derive(Debug)]
+pub(super) struct Sealing {
+    pub(super) order: Seal,
+    /// The number and the `elapsed_ms` of the cut that it was ordered from.
+    from: (u64, u64),
+    /// The entry's restarts, leader epoch and rewinds at that time.
+    under: (u32, u32, u32),
+    /// Keeps compaction out of the stretch meanwhile.
+    pub(super) keep: Option<pb::Position>,
+    /// With the count of rounds and the time at its arrival.
+    answer: Option<(Sealed, u64, Millis)>,
+}
+
+/// Tails that began together are sealed at different times, in the last quarter of `seal_ms`.
+fn is_due(at: TopicPartition, copy: &pb::Copy, elapsed_ms: u64, settings: &BackupSettings) -> bool {
+    let early_ms = chain(at.partition.into(), at.topic.0.as_bytes()) % (settings.seal_ms / 4 + 1);
+    copy.tail_bytes >= settings.seal_bytes
+        || elapsed_ms.saturating_sub(copy.tail_began_ms) >= settings.seal_ms - early_ms
+}
+
+impl Archivist {
+    /// After a cut was written. The oldest tails go first.
+    pub(super) fn order_seals(&mut self) {
+        let (settings, work) = (self.image.backup_settings(), &self.work);
+        let mut due = Vec::new();
+        for (at, row) in work.state.rows() {
+            let Some(copy) = row.copy.as_ref().filter(|_| has_live_tail(row)) else { continue };
+            if is_due(*at, copy, work.head.elapsed_ms, &settings) && !work.seals.contains_key(at) {
+                due.push((copy.tail_began_ms, *at));
+            }
+        }
+        due.sort_unstable();
+        let is_live = |at: &TopicPartition| self.image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
+        self.status.seal_troubles.retain(|at, _| is_live(at) && work.state.row(*at).is_some_and(has_live_tail));
+        for (_, at) in due {
+            if let Some((to, sealing)) = self.sealing(at) {
+                self.work.seals.insert(at, sealing);
+                self.work.peers.entry(to).or_default().seals_waiting.push_back(at);
+                self.begin_seal(to);
+            }
+        }
+    }
+
+    /// The order for a tail that is due, and the broker to give it to. None: not now.
+    fn sealing(&self, at: TopicPartition) -> Option<(BrokerId, Sealing)> {
+        let (image, work) = (&self.image, &self.work);
+        let state = image.topics.get(at.topic).filter(|topic| topic.is_live())?.partition(at.partition)?;
+        let (to, entry, row) = (state.leader?, work.entries.get(&at)?, work.state.row(at)?);
+        let has_room = work.peers.get(&to).is_none_or(|peer| peer.seals_waiting.len() < SEALS_WAITING_MAX);
+        let is_current = !entry.is_new && entry.is_current(state, image.links.foreign_log(at).rewinds());
+        if !has_room || !is_current || work.head.number < entry.seal_from {
+            return None;
+        }
+        let copy = row.copy.clone()?;
+        let is_compacted = image.topic_config(at.topic).compaction.is_some();
+        let is_anew = is_compacted && copy.sealed_bytes.saturating_add(copy.tail_bytes) / 2 >= entry.log_bytes;
+        let keep = is_compacted.then(|| copy.sealed.filter(|_| !is_anew).unwrap_or_default());
+        let order = Seal {
+            round: work.head.number + 1,
+            topic_id: topic_id_bytes(at.topic),
+            partition: at.partition,
+            copy: Some(copy),
+            reusable: row.reusable.iter().take(if is_anew { 0 } else { PLACES_MAX }).cloned().collect(),
+            is_anew,
+        };
+        let (from, under) =
+            ((work.head.number, work.head.elapsed_ms), (entry.restarts, entry.leader_epoch, entry.rewinds));
+        Some((to, Sealing { order, from, under, keep, answer: None }))
+    }
+
+    /// Begins the next seal that waits for this broker, if it has room for one.
+    fn begin_seal(&mut self, to: BrokerId) {
+        let peer = self.work.peers.entry(to).or_default();
+        if peer.seals_running < SEALS_RUNNING_MAX
+            && let Some(at) = peer.seals_waiting.pop_front()
+        {
+            peer.seals_running += 1;
+            self.ask_about_seal(to, at);
+        }
+    }
+
+    fn ask_about_seal(&mut self, to: BrokerId, at: TopicPartition) {
+        let order = self.work.seals.get(&at).expect("a seal is kept until it is answered").order.clone();
+        self.ask(to, Request::Seal(order), Asked::Seal { to, at });
+    }
+
+    pub(super) fn seal_answered(
+        &mut self,
+        to: BrokerId,
+        at: TopicPartition,
+        answer: Result<Sealed, ApiError>,
+        now: Now,
+    ) {
+        match answer {
+            // A broker says so only after it has waited for a while.
+            Ok(sealed) if sealed.index.is_none() => return self.ask_about_seal(to, at),
+            Ok(sealed) => {
+                self.status.seal_troubles.remove(&at);
+                if let Some(sealing) = self.work.seals.get_mut(&at) {
+                    sealing.answer = Some((sealed, self.rounds, now.mono));
+                }
+            }
+            Err(error) => {
+                self.work.seals.remove(&at);
+                if let Some(entry) = self.work.entries.get_mut(&at) {
+                    entry.seal_from = self.work.head.number + SEAL_RETRY_ROUNDS;
+                    // An upload finds out whether the copy has to begin again, even if the partition is idle.
+                    entry.is_checked &= error.code != ErrorCode::WrongBackupState;
+                }
+                let mut trouble = self.status.seal_troubles.remove(&at);
+                status::note(&mut trouble, error, now.mono);
+                self.status.seal_troubles.extend(trouble.map(|trouble| (at, trouble)));
+            }
+        }
+        self.work.peers.entry(to).or_default().seals_running -= 1;
+        self.begin_seal(to);
+    }
+
+    /// While a cut is drafted.
+    pub(super) fn adopt_seals(&mut self, now: Now) {
+        let (rounds, entries) = (self.rounds, &mut self.work.entries);
+        self.work.seals.retain(|at, sealing| {
+            let Some((sealed, _, answered_at)) = sealing.answer.as_ref().filter(|answer| answer.1 < rounds) else {
+                return true;
+            };
+            let Some((entry, ordered)) = entries.get_mut(at).zip(sealing.order.copy.as_ref()) else { return false };
+            let under = (entry.restarts, entry.leader_epoch, entry.rewinds);
+            if under != sealing.under || entry.end_epoch != Some(entry.leader_epoch) {
+                return false;
+            }
+            if entry.start < sealed.first || entry.end.offset < sealed.horizon.unwrap_or_default().offset {
+                return now.mono < answered_at + SEAL_PATIENCE_MS;
+            }
+            entry.adopt(ordered, sealed.clone(), sealing.from);
+            false
+        });
+    }
+}
+
+/// Whether the row has unsealed records that are not deleted.
+fn has_live_tail(row: &pb::Row) -> bool {
+    row.copy.as_ref().is_some_and(|copy| tail_base(copy).max(row.start) < stored_offset(copy))
+}

@@ -1,0 +1,281 @@
+//! How the backup is doing: its newest complete cut, its figures, and what needs an operator.
+//!
+//! Invariants: a cut counts as complete by the rule that readers use, and its age runs from before its first step. No cut counts while
+//! the history is gone from the store, or is another cluster's.
+
+use archive::{Completion, State, Verdict, label, stored_offset};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{Millis, TopicId, TopicPartition};
+use protocol::rpc::pb::admin::v1::{BackupProblem, BackupReport};
+use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::backup::v1::{CutLabel, DescribeBackupResponse, TopicBackup};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Archivist, Now, Step, named};
+use crate::limits::{BEHIND_MS, FAR_BEHIND_MS, FIRST_CUT_MS, SEAL_TROUBLE_MS, STORE_TROUBLE_MS, WATCHED_CUTS_MAX};
+
+/// The kind of the problem after which no cut comes until an operator has acted.
+pub const HALTED: &str = "backup-halted";
+
+const TAKE_OVER: &str = "`seawall backup start --store NAME --take-over` uploads everything anew";
+
+/// Something that keeps failing.
+#[derive(Debug)]
+pub(super) struct Trouble {
+    since: Millis,
+    latest: ApiError,
+}
+
+pub(super) fn note(trouble: &mut Option<Trouble>, latest: ApiError, now: Millis) {
+    *trouble = Some(Trouble { since: trouble.as_ref().map_or(now, |trouble| trouble.since), latest });
+}
+
+pub(super) fn is_about_store(code: ErrorCode) -> bool {
+    use ErrorCode as E;
+    matches!(
+        code,
+        E::UnknownStore | E::StoreUnreachable | E::StoreRefused | E::WrongBackupKey | E::BackupDamaged | E::NotInBackup
+    )
+}
+
+/// How old something was at a time of this broker's clock, which may have begun later.
+#[derive(Debug, Clone, Copy)]
+struct Age {
+    ms: u64,
+    at: Millis,
+}
+
+impl Age {
+    fn now(self, now: Millis) -> u64 {
+        self.ms.saturating_add(now.saturating_sub(self.at))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Status {
+    began_at: Millis,
+    /// What the next cut says. Its number is 0 if there is none.
+    pub(super) newest_complete: CutLabel,
+    /// Of that cut, if it has this cluster's records.
+    age: Option<Age>,
+    /// Since when there could have been a complete cut.
+    due: Option<Age>,
+    /// Exact cuts that later ones may still complete, oldest first.
+    watched: Vec<(Completion, Age)>,
+    /// The figures of the newest cut.
+    figures: DescribeBackupResponse,
+    /// When a cut last had new records.
+    progress_at: Option<Millis>,
+    /// The latest thing that has kept a cut from being complete.
+    pub(super) obstacle: Option<String>,
+    /// Of the archivist's own calls.
+    pub(super) store_trouble: Option<Trouble>,
+    pub(super) seal_troubles: BTreeMap<TopicPartition, Trouble>,
+}
+
+impl Status {
+    pub(super) fn new(began_at: Millis) -> Self {
+        Self { began_at, ..Self::default() }
+    }
+
+    pub(super) fn forget_cuts(&mut self) {
+        (self.age, self.watched, self.figures) = (None, Vec::new(), DescribeBackupResponse::default());
+    }
+
+    /// `state` is None after a take-over.
+    pub(super) fn loaded(&mut self, head: &pb::Cut, state: Option<&State>, now: Now) {
+        self.forget_cuts();
+        self.newest_complete = CutLabel { number: head.complete, time_ms: head.complete_time_ms };
+        // An invalid cut stays a problem until another one is written.
+        self.store_trouble.take_if(|trouble| trouble.latest.code != ErrorCode::InvalidRequest);
+        let Some(state) = state.filter(|_| head.number > 0) else { return };
+        // This broker's clock may be behind that of the last archivist.
+        let age_of = |time_ms: u64| Age { ms: now.wall.max(head.time_ms).saturating_sub(time_ms), at: now.mono };
+        self.age = (head.complete > 0).then(|| age_of(head.complete_time_ms));
+        self.due = Some(Age { ms: head.elapsed_ms, at: now.mono });
+        self.watch(state, age_of(head.time_ms));
+    }
+
+    /// `span_ms` has passed since the cut before.
+    pub(super) fn written(&mut self, cut: &pb::Cut, state: &State, began_at: Millis, span_ms: u64, now: Millis) {
+        self.store_trouble = None;
+        self.watched.iter_mut().for_each(|(completion, _)| completion.apply(cut));
+        self.watch(state, Age { ms: 0, at: began_at });
+        let places = cut.topics.iter().flat_map(|topic| &topic.rows).flat_map(|row| &row.places);
+        let bytes: u64 = places.map(|place| u64::from(place.length)).sum();
+        self.figures.bytes_per_second = bytes.saturating_mul(1_000) / span_ms.max(1);
+        if bytes > 0 {
+            self.progress_at = Some(now);
+        }
+    }
+
+    /// Takes in the state's last cut, which has this age.
+    fn watch(&mut self, state: &State, age: Age) {
+        if state.head().inexact.is_none() {
+            // The oldest ones stay, because they will be complete first.
+            self.watched.truncate(WATCHED_CUTS_MAX - 1);
+            self.watched.push((Completion::new(state), age));
+        }
+        if let Some(index) = self.watched.iter().rposition(|(cut, _)| matches!(cut.verdict(), Verdict::Complete)) {
+            (self.newest_complete, self.age) = (self.watched[index].0.cut(), Some(self.watched[index].1));
+            self.watched.drain(..=index);
+            self.obstacle = None;
+        }
+        self.watched.retain(|(cut, _)| matches!(cut.verdict(), Verdict::Pending));
+        let groups = state.groups().len() as u64;
+        let mut figures = DescribeBackupResponse { newest: Some(label(state.head())), groups, ..Default::default() };
+        for (id, topic) in state.live_topics() {
+            let (lag_records, stored_bytes) = totals(state, id);
+            figures.topics += 1;
+            figures.partitions += u64::from(topic.partitions);
+            figures.lag_records += lag_records;
+            figures.stored_bytes += stored_bytes;
+        }
+        self.figures = figures;
+    }
+}
+
+/// The records of a topic that are not stored yet, and the bytes that are.
+fn totals(state: &State, topic: TopicId) -> (u64, u64) {
+    let rows =
+        state.rows().range(TopicPartition { topic, partition: 0 }..=TopicPartition { topic, partition: u32::MAX });
+    rows.filter_map(|(_, row)| Some((row, row.copy.as_ref()?))).fold((0, 0), |(lag, bytes), (row, copy)| {
+        let lacking = row.end.unwrap_or_default().offset.saturating_sub(stored_offset(copy).max(row.start));
+        (lag + lacking, bytes + copy.sealed_bytes + copy.tail_bytes)
+    })
+}
+
+fn problem(kind: &str, is_critical: bool, message: String, cure: &str) -> BackupProblem {
+    BackupProblem { kind: kind.to_owned(), is_critical, message, cure: cure.to_owned() }
+}
+
+impl Archivist {
+    pub fn report(&self, now: Now) -> BackupReport {
+        let rpo_ms = self.status.age.map(|age| age.now(now.mono));
+        BackupReport { term: self.term.number, rpo_ms, problems: self.problems(now.mono) }
+    }
+
+    /// All but what any broker knows: the record, the stores and the archivist's number. A restore is not its concern.
+    pub fn describe(&self, with_topics: bool, now: Now) -> DescribeBackupResponse {
+        let BackupReport { rpo_ms, problems, .. } = self.report(now);
+        let complete = rpo_ms.map(|_| self.status.newest_complete);
+        let topic_status = if with_topics { self.topic_status() } else { Vec::new() };
+        DescribeBackupResponse { complete, rpo_ms, problems, topic_status, ..self.status.figures.clone() }
+    }
+
+    fn topic_status(&self) -> Vec<TopicBackup> {
+        let state = &self.work.state;
+        let inexact = state.head().inexact.clone().unwrap_or_default();
+        let doubtful: BTreeSet<_> = inexact.topic_ids.iter().collect();
+        let topics = state.live_topics().map(|(id, topic)| {
+            let (lag_records, stored_bytes) = totals(state, id);
+            let is_exact = !inexact.everything && !doubtful.contains(&topic.id);
+            TopicBackup { name: topic.name.clone(), partitions: topic.partitions, lag_records, stored_bytes, is_exact }
+        });
+        let mut topics: Vec<_> = topics.collect();
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
+        topics
+    }
+
+    fn problems(&self, now: Millis) -> Vec<BackupProblem> {
+        if let Some(halted) = self.halted() {
+            return vec![halted];
+        }
+        [self.store_problem(now), self.behind(now), self.seal_problem(now)].into_iter().flatten().collect()
+    }
+
+    fn halted(&self) -> Option<BackupProblem> {
+        let (reason, cure) = match (&self.step, self.status.store_trouble.as_ref().map(|trouble| &trouble.latest)) {
+            (Step::Halted(reason), _) => (
+                reason,
+                format!(
+                    "run `seawall backup stop` in the cluster that should not write this backup; if this one should, {TAKE_OVER}"
+                ),
+            ),
+            (_, Some(error)) if error.code == ErrorCode::NotInBackup => (
+                &error.message,
+                "bring the store's contents back, or begin a new history with `seawall backup stop` and `seawall backup start`"
+                    .to_owned(),
+            ),
+            (_, Some(error)) if error.code == ErrorCode::BackupDamaged => {
+                (&error.message, format!("`seawall backup verify` shows what is lost; {TAKE_OVER}"))
+            }
+            _ => return None,
+        };
+        Some(problem(HALTED, true, format!("the backup has halted: {reason}"), &cure))
+    }
+
+    fn store_problem(&self, now: Millis) -> Option<BackupProblem> {
+        let own = self.status.store_trouble.as_ref().map(|trouble| (self.term.broker, trouble));
+        let others = self.work.peers.iter().filter_map(|(broker, peer)| Some((*broker, peer.trouble.as_ref()?)));
+        let is_running = |broker| self.image.brokers.get(broker).is_some_and(|broker| !broker.is_fenced());
+        let lasts = |trouble: &Trouble| {
+            trouble.latest.code != ErrorCode::StoreUnreachable || now >= trouble.since + STORE_TROUBLE_MS
+        };
+        let failing: BTreeMap<_, _> =
+            others.chain(own).filter(|(broker, trouble)| is_running(*broker) && lasts(trouble)).collect();
+        let (broker, Trouble { since, latest }) =
+            failing.first_key_value().map(|(broker, trouble)| (*broker, *trouble))?;
+        let who = match failing.len() - 1 {
+            0 => format!("broker {broker} has"),
+            others => format!("broker {broker} and {others} more have"),
+        };
+        let seconds = now.saturating_sub(*since) / 1_000;
+        let message = format!("{who} been unable to use the backup's store for {seconds} s: {}", latest.message);
+        let cure = "check the store, and that every broker has the same `store.NAME.*` settings; the backup then catches up by itself";
+        Some(problem("backup-store", false, message, cure))
+    }
+
+    fn behind(&self, now: Millis) -> Option<BackupProblem> {
+        let (status, interval_ms) = (&self.status, self.image.backup_settings().interval_ms);
+        let running_ms = now.saturating_sub(status.began_at);
+        let age_ms = status.age.or(status.due).map_or(running_ms, |age| age.now(now));
+        let late_ms = age_ms.saturating_sub(interval_ms);
+        if late_ms < BEHIND_MS || running_ms < FIRST_CUT_MS.saturating_add(interval_ms.saturating_mul(2)) {
+            return None;
+        }
+        let what = match status.age {
+            Some(_) => format!("the backup's newest complete cut is {} s old", age_ms / 1_000),
+            None => "the backup has no complete cut yet".to_owned(),
+        };
+        let is_moving =
+            status.progress_at.is_some_and(|at| now.saturating_sub(at) < BEHIND_MS.saturating_add(interval_ms));
+        let lag = status.figures.lag_records;
+        let (why, cure) = match (&self.work.state.head().inexact, &status.obstacle) {
+            _ if matches!(self.step, Step::Loading | Step::Writing(_) | Step::Checking) && self.is_store_slow(now) => {
+                ("the store takes no cuts".to_owned(), "check the store")
+            }
+            (Some(inexact), _) => (format!("its cuts are inexact: {}", inexact.reason), "see the other findings"),
+            (None, Some(obstacle)) if !is_moving => (obstacle.clone(), "see the other findings"),
+            _ if lag > 0 => (
+                format!("{lag} records are still to be uploaded"),
+                "wait while that number falls; otherwise check the connection to the store and `backup.upload.bytes.per.second`",
+            ),
+            _ => {
+                ("its latest cuts cannot be completed".to_owned(), "`seawall backup status --topics` shows each topic")
+            }
+        };
+        // The first copy of a large cluster takes hours, and nothing is wrong with that.
+        let is_first_copy = status.age.is_none() && is_moving && lag > 0;
+        Some(problem("backup-behind", late_ms >= FAR_BEHIND_MS && !is_first_copy, format!("{what}: {why}"), cure))
+    }
+
+    /// Whether the call to the store that the round waits for has failed, or takes far too long.
+    fn is_store_slow(&self, now: Millis) -> bool {
+        let since = self.round_began_at.unwrap_or(self.status.began_at);
+        self.status.store_trouble.is_some() || now.saturating_sub(since) >= STORE_TROUBLE_MS
+    }
+
+    fn seal_problem(&self, now: Millis) -> Option<BackupProblem> {
+        let is_damage = |trouble: &Trouble| trouble.latest.code == ErrorCode::BackupDamaged;
+        let mut troubles = self.status.seal_troubles.iter();
+        let damaged = troubles.clone().find(|(_, trouble)| is_damage(trouble));
+        let (at, trouble) = damaged.or_else(|| troubles.find(|(_, trouble)| now >= trouble.since + SEAL_TROUBLE_MS))?;
+        let message = format!("{} cannot be sealed: {}", named(&self.image, *at), trouble.latest.message);
+        let cure = match is_damage(trouble) {
+            true => format!("`seawall backup verify` shows what is lost; {TAKE_OVER}"),
+            false => "remove the cause; until then old cuts cannot expire, and a restore takes longer".to_owned(),
+        };
+        Some(problem("backup-sealing", is_damage(trouble), message, &cure))
+    }
+}

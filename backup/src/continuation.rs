@@ -1,0 +1,73 @@
+//! Decides whether a log continues the archive's copy of it, and where the copy begins again if not.
+//!
+//! A copy is read piece by piece, from whichever replica leads, while retention and compaction go on. Invariant: the pieces fit together.
+//! They are of one history and have no gap, and no piece has a value whose tombstone a later piece lacks.
+
+use protocol::extract::{Extract, Position};
+use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::archivist::v1::{Restart, RestartCause};
+
+/// What to look for in the log before [`restart`] can decide.
+pub(crate) fn checks(copy: &pb::Copy) -> Vec<Position> {
+    [copy.stored, copy.horizon, copy.sealed].map(|position| position.unwrap_or_default().into()).to_vec()
+}
+
+/// None if the log, which was asked for the [`checks`], continues the copy.
+pub(crate) fn restart(copy: &pb::Copy, log: &Extract) -> Option<Restart> {
+    let [stored, horizon, sealed] = [copy.stored, copy.horizon, copy.sealed].map(Option::unwrap_or_default);
+    let has = |check: usize, position: pb::Position| position.epoch.is_none() || log.agrees.get(check) == Some(&true);
+    // Without an epoch the copy is empty. It then follows the log start in either direction.
+    let is_overtaken = stored.offset < log.log_start || (stored.epoch.is_none() && stored.offset != log.log_start);
+    let cause = if is_overtaken {
+        RestartCause::Overtaken
+    } else if !has(0, stored) || !has(1, horizon) {
+        RestartCause::Diverged
+    } else if !shows_deletions(copy.forgotten, log, stored.offset) {
+        RestartCause::Forgotten
+    } else {
+        return None;
+    };
+    let keeps_index = copy.index.is_some()
+        && has(2, sealed)
+        && log.log_start <= sealed.offset
+        && horizon.offset <= sealed.offset
+        && shows_deletions(copy.forgotten, log, sealed.offset);
+    Some(Restart { cause: cause.into(), keeps_index, log_start: log.log_start, forgotten: log.forgotten })
+}
+
+/// Whether batches from `offset` on may follow those of a copy that began when the log had forgotten up to `forgotten`.
+///
+/// A log that has forgotten more lacks tombstones for values in the copy. One that has forgotten less still has values whose tombstones
+/// the next leader may lack.
+pub(crate) fn shows_deletions(forgotten: u64, log: &Extract, offset: u64) -> bool {
+    log.forgotten.max(offset) == forgotten.max(offset)
+}
+
+/// Whether two answers are from one leadership, within which no committed record is lost.
+pub(crate) fn is_same_log(first: &Extract, later: &Extract) -> bool {
+    (first.leader_epoch, first.rewinds) == (later.leader_epoch, later.rewinds)
+}
+
+/// The copy after a restart, without its generation.
+pub(crate) fn restarted(copy: &pb::Copy, restart: &Restart) -> pb::Copy {
+    match restart.keeps_index {
+        true => pb::Copy { stored: copy.sealed, tail_since: 0, tail_bytes: 0, tail_began_ms: 0, ..copy.clone() },
+        false => pb::Copy { forgotten: restart.forgotten, ..empty(restart.log_start) },
+    }
+}
+
+/// A copy that has nothing yet, and begins at this offset.
+pub(crate) fn empty(first: u64) -> pb::Copy {
+    let here = Some(pb::Position { offset: first, epoch: None });
+    pb::Copy { first, stored: here, sealed: here, ..pb::Copy::default() }
+}
+
+/// The later of two horizons.
+pub(crate) fn later(one: Option<pb::Position>, other: Option<pb::Position>) -> Option<pb::Position> {
+    if other.unwrap_or_default().offset > one.unwrap_or_default().offset { other } else { one }
+}
+
+/// The horizon of the batches that were read from `offset` on.
+pub(crate) fn horizon_of(log: &Extract, offset: u64) -> Option<pb::Position> {
+    (!log.batches.is_empty() && offset < log.compacted.offset).then(|| log.compacted.into())
+}

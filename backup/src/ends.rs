@@ -1,0 +1,139 @@
+//! Gives every partition of the backup its end in a new cut.
+//!
+//! Invariant: a topic is marked inexact unless each of its partitions has an end of this cut, or, in a mirror, of its link's last cut.
+//! A mirror's own high watermarks would tear the other cluster's transactions.
+
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::LinkState;
+use protocol::metadata::topics::Topic;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::archive::v1::Position;
+use protocol::rpc::pb::cuts::v1::{Cut, Inexact, PartitionEnd, TopicEnds};
+use protocol::rpc::pb::links::v1::DescribeLinksResponse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::entry::Entry;
+
+pub(crate) type Entries = BTreeMap<TopicPartition, Entry>;
+
+/// The last cut of each link, by the names of its topics. None: the links' coordinator has not answered.
+type LinkCuts<'a> = Option<BTreeMap<(&'a str, u32), Position>>;
+
+/// The topics whose records come from another cluster. A fenced owner still has only its own.
+pub(crate) fn mirrors(image: &MetadataImage) -> BTreeSet<TopicId> {
+    let copying = image.links.iter().filter(|link| link.state.copies() || link.state == LinkState::Stopping);
+    copying.flat_map(|link| image.links.topics_of(link.id)).collect()
+}
+
+fn covered(image: &MetadataImage) -> impl Iterator<Item = &Topic> {
+    image.topics.iter().filter(|topic| topic.is_live() && image.is_backed_up(topic))
+}
+
+/// Whether the cut has the topics of this image, and no other partitions. If they change during a cut, it may be of the newest image.
+pub(crate) fn is_of(cut: &Cut, image: &MetadataImage) -> bool {
+    let fits = |ends: &TopicEnds| {
+        let topic = topic_id(&ends.topic_id).ok().and_then(|id| image.topics.get(id));
+        topic.is_some_and(|topic| {
+            let has = |end: &PartitionEnd| (end.partition as usize) < topic.partitions.len();
+            topic.is_live() && image.is_backed_up(topic) && ends.partitions.iter().all(has)
+        })
+    };
+    cut.topics.len() == covered(image).count() && cut.topics.iter().all(fits)
+}
+
+/// Removes the partitions that the image lacks. Returns whether one of them was of a topic that it has, which only a full cut can say.
+pub(crate) fn forget_absent(entries: &mut Entries, image: &MetadataImage) -> bool {
+    let mut has_shrunk = false;
+    entries.retain(|at, _| {
+        let Some(topic) = image.topics.get(at.topic).filter(|topic| image.is_backed_up(topic)) else { return false };
+        let exists = (at.partition as usize) < topic.partitions.len();
+        has_shrunk |= !exists;
+        exists
+    });
+    has_shrunk
+}
+
+/// Takes the ends of a cut, given the mirrors before and after it. Returns where it is inexact.
+pub(crate) fn take_ends(
+    entries: &mut Entries,
+    image: &MetadataImage,
+    cut: &Cut,
+    (before, after): (&BTreeSet<TopicId>, &BTreeSet<TopicId>),
+    links: Option<&DescribeLinksResponse>,
+) -> Option<Inexact> {
+    let topics = cut.topics.iter().filter_map(|ends| Some((topic_id(&ends.topic_id).ok()?, &ends.partitions)));
+    let ends: BTreeMap<TopicPartition, PartitionEnd> = topics
+        .flat_map(|(topic, ends)| {
+            ends.iter().map(move |end| (TopicPartition { topic, partition: end.partition }, *end))
+        })
+        .collect();
+    let link_cuts = links.map(link_cuts);
+    entries.values_mut().for_each(|entry| entry.end_epoch = None);
+    let mut inexact = cut.inexact.clone();
+    let named: BTreeSet<_> = inexact.iter().flat_map(|inexact| inexact.topic_ids.iter().cloned()).collect();
+    for topic in covered(image) {
+        let is_mirror = before.contains(&topic.id);
+        let mut doubt = take_topic(entries, image, (topic, is_mirror), &ends, &link_cuts);
+        if is_mirror != after.contains(&topic.id) {
+            doubt = Some(format!("the owner of topic {} has changed during the cut", topic.name));
+        }
+        let id = topic_id_bytes(topic.id);
+        if let Some(reason) = doubt.filter(|_| !named.contains(&id)) {
+            inexact.get_or_insert_with(|| Inexact { reason, ..Inexact::default() }).topic_ids.push(id);
+        }
+    }
+    inexact
+}
+
+fn link_cuts(links: &DescribeLinksResponse) -> BTreeMap<(&str, u32), Position> {
+    let mut cuts = BTreeMap::new();
+    for topic in links.links.iter().flat_map(|link| &link.topic_status) {
+        for status in &topic.partitions {
+            let end = status.cut.map(|offset| Position { offset, epoch: status.cut_epoch });
+            cuts.extend(end.map(|end| ((topic.name.as_str(), status.partition), end)));
+        }
+    }
+    cuts
+}
+
+/// Returns why the topic is inexact, if it is.
+fn take_topic(
+    entries: &mut Entries,
+    image: &MetadataImage,
+    (topic, is_mirror): (&Topic, bool),
+    ends: &BTreeMap<TopicPartition, PartitionEnd>,
+    link_cuts: &LinkCuts<'_>,
+) -> Option<String> {
+    let mut doubt = None;
+    for (partition, state) in (0..).zip(topic.partitions.iter()) {
+        let at = TopicPartition { topic: topic.id, partition };
+        let reported = ends.get(&at);
+        let entry = entries.entry(at).or_insert_with(|| {
+            let start = reported.map_or(0, |end| end.log_start);
+            Entry::new(start, state.leader_epoch.0, image.links.foreign_log(at).rewinds())
+        });
+        let mut lacks = |what: &str| {
+            doubt.get_or_insert_with(|| format!("partition {partition} of topic {} {what}", topic.name));
+        };
+        let Some(reported) = reported else {
+            lacks("has no leader that answers");
+            continue;
+        };
+        let mut end = Position { offset: reported.high_watermark, epoch: reported.last_epoch };
+        if is_mirror {
+            let Some(link_cuts) = link_cuts else {
+                // It keeps its end. A copy that had passed the link's cut could not show that cut.
+                lacks("is a mirror, and the coordinator of links has not answered");
+                continue;
+            };
+            match link_cuts.get(&(topic.name.as_str(), partition)) {
+                Some(cut) => end = *cut,
+                None => lacks("is a mirror, and its link has no cut of it yet"),
+            }
+        }
+        (entry.start, entry.end, entry.end_epoch) =
+            (reported.log_start.min(end.offset), end, Some(reported.leader_epoch));
+    }
+    doubt
+}

@@ -1,0 +1,209 @@
+//! What the archivist knows of one partition: its row in the next cut.
+//!
+//! * Inputs: the ends of cuts, leaders' reports of uploads, and seals.
+//! * Invariants: a report counts only for the copy that it was ordered for. The places of a generation have no gap, and each is in exactly
+//!   one cut. A copy that has records which the log lacks begins again only if a fact in the metadata explains the loss.
+
+use archive::{stored_offset, tail_base};
+use protocol::ids::{LeaderEpoch, PartitionEpoch};
+use protocol::metadata::recovery::is_across_recovery;
+use protocol::metadata::topics::Partition;
+use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::archivist::v1::{PartitionUploaded, RestartCause, Sealed};
+use std::mem;
+
+use crate::continuation::{empty, later, restarted};
+
+#[derive(Debug, Default)]
+pub(crate) struct Entry {
+    pub(crate) start: u64,
+    pub(crate) end: pb::Position,
+    /// Of the leader that has reported the end in the newest cut. None: nobody has.
+    pub(crate) end_epoch: Option<u32>,
+    pub(crate) copy: pb::Copy,
+    /// In which a leader last found its log to agree with the copy.
+    pub(crate) leader_epoch: u32,
+    pub(crate) rewinds: u32,
+    /// Whether a leader has told this archivist so. The cut that it loaded may be a clone's.
+    pub(crate) is_checked: bool,
+    /// Whether the next cut begins a generation.
+    pub(crate) is_new: bool,
+    /// Counts the restarts under this archivist.
+    pub(crate) restarts: u32,
+    /// Stored, and in no cut yet.
+    places: Vec<pb::Place>,
+    /// Those among them that are in packs of the partition's own.
+    reusable: Vec<pb::Place>,
+    pub(crate) log_bytes: u64,
+    /// No seal is ordered from an earlier cut.
+    pub(crate) seal_from: u64,
+    /// The keep that its replicas were last sent, and the partition's epoch at that time.
+    pub(crate) told: Option<(pb::Position, PartitionEpoch)>,
+}
+
+/// The copy for which an upload was ordered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Mark {
+    restarts: u32,
+    stored: u64,
+    sealed: u64,
+    horizon: u64,
+}
+
+/// What has become of a leader's report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Taken {
+    /// The copy has come further, or was checked for the first time in this leadership.
+    Progress,
+    Nothing,
+    /// The log lacks records that the copy has, and nothing says why.
+    Unexplained,
+}
+
+impl Entry {
+    /// For a partition that the backup does not have yet.
+    pub(crate) fn new(start: u64, leader_epoch: u32, rewinds: u32) -> Self {
+        let end = pb::Position { offset: start, epoch: None };
+        Self { start, end, copy: empty(start), leader_epoch, rewinds, is_new: true, ..Self::default() }
+    }
+
+    pub(crate) fn loaded(row: &pb::Row) -> Self {
+        let pb::Row { start, leader_epoch, rewinds, .. } = *row;
+        let (end, copy) = (row.end.unwrap_or_default(), row.copy.clone().unwrap_or_default());
+        Self { start, end, copy, leader_epoch, rewinds, ..Self::default() }
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        let [sealed, horizon] = [self.copy.sealed, self.copy.horizon].map(|at| at.unwrap_or_default().offset);
+        Mark { restarts: self.restarts, stored: stored_offset(&self.copy), sealed, horizon }
+    }
+
+    /// Whether the present leader has compared its log with the copy.
+    pub(crate) fn is_current(&self, partition: &Partition, rewinds: u32) -> bool {
+        self.is_checked && self.leader_epoch == partition.leader_epoch.0 && self.rewinds == rewinds
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        stored_offset(&self.copy) < self.end.offset
+    }
+
+    pub(crate) fn is_at_end(&self) -> bool {
+        let stored = self.copy.stored.unwrap_or_default();
+        stored.offset == self.end.offset && stored.epoch.zip(self.end.epoch).is_none_or(|(ours, theirs)| ours == theirs)
+    }
+
+    /// Takes what a leader has reported about the copy that had this mark.
+    pub(crate) fn take(&mut self, mark: Mark, report: PartitionUploaded, partition: &Partition) -> Taken {
+        let has_looked = report.error.is_none() || report.restart.is_some() || !report.places.is_empty();
+        if !has_looked || !self.still_wants(mark, &report) {
+            return Taken::Nothing;
+        }
+        if report.restart.is_some_and(|restart| restart.cause() == RestartCause::Diverged) {
+            if report.leader_epoch > partition.leader_epoch.0 {
+                // The fact may be on its way.
+                return Taken::Nothing;
+            }
+            if !self.explains_loss(&report, partition) {
+                return Taken::Unexplained;
+            }
+        }
+        if let Some(restart) = &report.restart {
+            self.copy = restarted(&self.copy, restart);
+            (self.places, self.reusable) = (Vec::new(), Vec::new());
+            (self.is_new, self.restarts) = (true, self.restarts.wrapping_add(1));
+        }
+        let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
+        (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
+        self.log_bytes = report.log_bytes;
+        let Some(last) = report.places.last() else {
+            return if was_current { Taken::Nothing } else { Taken::Progress };
+        };
+        self.copy.stored = Some(pb::Position { offset: last.end, epoch: Some(last.epoch) });
+        self.copy.horizon = later(self.copy.horizon, report.horizon);
+        self.copy.tail_bytes += report.places.iter().map(|place| u64::from(place.length)).sum::<u64>();
+        if report.has_own_packs {
+            self.reusable.extend_from_slice(&report.places);
+        }
+        self.places.extend(report.places);
+        Taken::Progress
+    }
+
+    /// Another leader's report may have come first, or a cut may have adopted a seal whose horizon this leader has not looked for.
+    fn still_wants(&self, mark: Mark, report: &PartitionUploaded) -> bool {
+        if self.is_checked && report.leader_epoch < self.leader_epoch {
+            return false;
+        }
+        let now = self.mark();
+        let goes_on =
+            report.restart.is_none() && (report.leader_epoch, report.rewinds) == (self.leader_epoch, self.rewinds);
+        mark == now || (goes_on && (mark.restarts, mark.stored) == (now.restarts, now.stored))
+    }
+
+    fn explains_loss(&self, report: &PartitionUploaded, partition: &Partition) -> bool {
+        let checked = LeaderEpoch(self.leader_epoch);
+        partition.unclean_epoch.is_some_and(|unclean| unclean > checked)
+            || report.rewinds > self.rewinds
+            || is_across_recovery(checked, LeaderEpoch(report.leader_epoch))
+    }
+
+    /// A new leader may learn of a deletion late, and report records that the copy has left out because they were deleted. They stay
+    /// deleted, or no cut would be complete until the whole log was uploaded again.
+    pub(crate) fn keep_start(&mut self, before: Option<&pb::Row>) {
+        let first = before.and_then(|row| row.copy.as_ref()).map_or(0, |copy| copy.first);
+        if !self.is_new && self.is_checked && self.end_epoch == Some(self.leader_epoch) && first <= self.end.offset {
+            self.start = self.start.max(first);
+        }
+    }
+
+    /// Replaces the beginning of the tail with a sealed stretch. `ordered` is the copy as it stood in cut `cut`, at `elapsed_ms`.
+    pub(crate) fn adopt(&mut self, ordered: &pb::Copy, sealed: Sealed, (cut, elapsed_ms): (u64, u64)) {
+        let copy = &mut self.copy;
+        (copy.index, copy.sealed, copy.sealed_bytes) = (sealed.index, ordered.stored, sealed.sealed_bytes);
+        (copy.first, copy.horizon) = (copy.first.max(sealed.first), later(copy.horizon, sealed.horizon));
+        (copy.tail_since, copy.tail_began_ms) = (cut + 1, elapsed_ms);
+        copy.tail_bytes = copy.tail_bytes.saturating_sub(ordered.tail_bytes);
+    }
+
+    /// Lets go of an index or a tail that lies wholly below the log start.
+    pub(crate) fn drop_deleted(&mut self) {
+        let copy = &mut self.copy;
+        if stored_offset(copy) <= self.start && self.places.is_empty() {
+            (copy.sealed, copy.tail_bytes) = (copy.stored, 0);
+        }
+        if tail_base(copy) <= self.start {
+            (copy.first, copy.index, copy.sealed_bytes) = (tail_base(copy), None, 0);
+        }
+    }
+
+    /// The row for cut `number`, with the places that have come since the cut before. None if that cut's row still holds, and the
+    /// new one is not full.
+    pub(crate) fn row(
+        &mut self,
+        partition: u32,
+        before: Option<&pb::Row>,
+        (number, elapsed_ms): (u64, u64),
+        is_full: bool,
+    ) -> Option<pb::Row> {
+        let is_new = mem::take(&mut self.is_new);
+        if is_new {
+            self.copy.generation = number;
+        }
+        let base = tail_base(&self.copy);
+        if self.places.first().is_some_and(|place| place.base == base) {
+            (self.copy.tail_since, self.copy.tail_began_ms) = (number, elapsed_ms);
+        }
+        let Self { start, end, leader_epoch, rewinds, .. } = *self;
+        let is_same = |row: &pb::Row| {
+            (row.start, row.end, row.leader_epoch, row.rewinds) == (start, Some(end), leader_epoch, rewinds)
+                && row.copy.as_ref() == Some(&self.copy)
+        };
+        if !is_full && before.is_some_and(is_same) {
+            return None;
+        }
+        let earlier = before.filter(|_| is_full && !is_new).into_iter().flat_map(|row| &row.reusable);
+        let reusable =
+            earlier.filter(|place| place.base >= base).cloned().chain(mem::take(&mut self.reusable)).collect();
+        let (copy, places) = (Some(self.copy.clone()), mem::take(&mut self.places));
+        Some(pb::Row { partition, start, end: Some(end), copy, leader_epoch, rewinds, places, reusable })
+    }
+}

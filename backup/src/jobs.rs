@@ -1,0 +1,118 @@
+//! What the archivist has others do, and how its calls to the store are made.
+//!
+//! Invariant: whoever runs it gives it exactly one [`Done`] for each [`Job`], within a bounded time.
+
+use archive::{Archive, CutHash, CutOutcome, EncodedCut, State};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::BrokerId;
+use protocol::rpc::pb::archive::v1::{Catalog, Cut, ObjectRef};
+use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse};
+use protocol::rpc::pb::links::v1::DescribeLinksResponse;
+use std::sync::Arc;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobId(pub u64);
+
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "most jobs are of the large kind")]
+pub enum Job {
+    AskBroker {
+        id: JobId,
+        to: BrokerId,
+        request: BrokerRequest,
+    },
+    /// Describes all cluster links, with their partitions.
+    AskLinks {
+        id: JobId,
+    },
+    Store {
+        id: JobId,
+        job: StoreJob,
+    },
+}
+
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "most results are of the large kind")]
+pub enum Done {
+    Broker(JobId, Result<BrokerResponse, ApiError>),
+    Links(JobId, Result<DescribeLinksResponse, ApiError>),
+    Store(JobId, Result<StoreDone, ApiError>),
+}
+
+/// For [`run_store_job`].
+#[derive(Debug, Clone)]
+pub enum StoreJob {
+    /// `taking_over`: the id of a term that needs only the head of the newest cut, unless it has written that itself.
+    Load {
+        taking_over: Option<u64>,
+    },
+    WriteCatalog {
+        round: u64,
+        catalog: Arc<Catalog>,
+    },
+    Encode(Arc<Cut>),
+    Write(EncodedCut),
+    /// Whether the history and this cut are still there.
+    Check {
+        cut: u64,
+    },
+}
+
+#[derive(Debug)]
+pub enum StoreDone {
+    Loaded(Box<Loaded>),
+    Catalog(ObjectRef),
+    Encoded(EncodedCut),
+    Written,
+    /// Another cut has the number.
+    Taken,
+    Checked {
+        is_present: bool,
+    },
+}
+
+/// Where the history stands.
+#[derive(Debug, Default)]
+pub struct Loaded {
+    /// The newest cut without its rows and groups. Its number is 0 if there is none.
+    pub(crate) head: Cut,
+    pub(crate) hash: CutHash,
+    /// None after a take-over.
+    pub(crate) state: Option<State>,
+}
+
+pub async fn run_store_job(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError> {
+    Ok(match job {
+        StoreJob::Load { taking_over } => StoreDone::Loaded(Box::new(load(archive, taking_over).await?)),
+        StoreJob::WriteCatalog { round, catalog } => StoreDone::Catalog(archive.write_catalog(round, &catalog).await?),
+        StoreJob::Encode(cut) => StoreDone::Encoded(archive.encode_cut(&cut)?),
+        StoreJob::Write(cut) => match archive.write_cut(&cut).await? {
+            CutOutcome::Written => StoreDone::Written,
+            CutOutcome::Taken(_) => StoreDone::Taken,
+        },
+        StoreJob::Check { cut } => StoreDone::Checked { is_present: archive.is_present(cut).await? },
+    })
+}
+
+async fn load(archive: &Archive, taking_over: Option<u64>) -> Result<Loaded, ApiError> {
+    if !archive.is_present(0).await? {
+        return Err(ApiError::new(ErrorCode::NotInBackup, format!("the store no longer has history {}", archive.id())));
+    }
+    let Some(number) = archive.newest_cut().await? else {
+        return Ok(Loaded { state: Some(State::default()), ..Loaded::default() });
+    };
+    if let Some(term_id) = taking_over {
+        // A take-over also gets a backup going again whose newest cuts are damaged.
+        let (cut, hash) = match archive.readable_cut(number).await? {
+            Some(stored) if stored.cut.number == number => (stored.cut, stored.hash),
+            Some(earlier) => (Cut { author: None, ..earlier.cut }, CutHash::default()),
+            None => (Cut::default(), CutHash::default()),
+        };
+        if cut.author.is_none_or(|author| author.term_id != term_id) {
+            let head = Cut { number, topics: Vec::new(), groups: Vec::new(), ..cut };
+            return Ok(Loaded { head, hash, state: None });
+        }
+    }
+    let state = archive.load(number).await?;
+    Ok(Loaded { head: state.head().clone(), hash: state.hash(), state: Some(state) })
+}

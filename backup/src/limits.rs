@@ -1,0 +1,64 @@
+//! Limits and timers of a backup's writers, with their reasons.
+
+use protocol::ids::Millis;
+
+/// A pack is closed at this size, bytes: a request then costs little beside its transfer, and is still repeated quickly.
+pub const PACK_BYTES: usize = 32 * 1024 * 1024;
+/// A partition with this much in one upload gets packs of its own, bytes. Sealing need not upload those again.
+pub const OWN_PACK_BYTES: usize = 2 * 1024 * 1024;
+/// Packs that one upload has in memory, being filled or written. A store needs several requests at once to reach its speed.
+pub const PACKS_IN_MEMORY: usize = 4;
+/// Most that one read takes from the logs, bytes, unless a single batch is larger. The first packs of an upload have twice this size,
+/// so that it ends in time on a slow connection.
+pub const READ_BYTES: usize = 4 * 1024 * 1024;
+/// Most partitions in one read, so that producers never wait long for their shard.
+pub const READ_PARTITIONS_MAX: usize = 256;
+/// Reads that a throttled broker makes in a second, so that an upload gets its turn among the seals.
+pub const THROTTLED_READS_PER_SECOND: u64 = 8;
+
+/// An upload begins no read after this time, ms, so that its answer usually comes before [`CUT_WAIT_MS`] is over.
+pub const UPLOAD_MS: u32 = 3_000;
+/// Most partitions in one upload. Order and answer then have about 15 MB each, and the others follow at once.
+pub const UPLOAD_PARTITIONS_MAX: usize = 100_000;
+/// Most places in an answer, in a seal's order, or waiting for a cut. Each takes about 70 bytes of a message.
+pub const PLACES_MAX: usize = 200_000;
+/// Errors of one upload that keep their text. A broker without a lease has the same one for every partition.
+pub const ERRORS_EXPLAINED_MAX: usize = 16;
+
+/// How long a cut waits for its uploads, ms. With the default interval, the newest complete cut is then under 10 s old.
+pub const CUT_WAIT_MS: Millis = 4_000;
+/// A cut has all rows and groups at least this often, ms, which limits how many cuts a reader has to load.
+pub const FULL_AFTER_MS: Millis = 60 * 60 * 1_000;
+/// A cut is also full once the cuts since the last full one have this many times its size.
+pub const FULL_AFTER_SIZES: u64 = 2;
+/// Cuts that are watched until they are complete. Each takes memory for the partitions that it lacks.
+pub const WATCHED_CUTS_MAX: usize = 8;
+/// Pause before the archivist tries a step again, ms: short beside a round.
+pub const RETRY_MS: Millis = 500;
+/// Time between two checks that the store still has the history, ms. Each costs two requests.
+pub const PRESENCE_CHECK_MS: Millis = 10_000;
+/// Every broker is told all its keeps this often, ms, in case one has not reached a replica.
+pub const ALL_KEEPS_MS: Millis = 60_000;
+
+/// Seals that run on a broker at once. Each has one pack in memory.
+pub const SEALS_RUNNING_MAX: usize = 4;
+/// Seals that wait for one of those places. With a round a minute, a broker still seals 90,000 partitions a day.
+pub const SEALS_WAITING_MAX: usize = 64;
+/// How long a seal waits for the transactions in its stretch to end, and then for a cut that can adopt it, ms. It holds up expiry
+/// meanwhile, and is ordered again later.
+pub const SEAL_PATIENCE_MS: Millis = 30_000;
+/// Pause between two looks at the last stable offset, ms: most transactions are shorter.
+pub const STABLE_POLL_MS: Millis = 200;
+/// Rounds after which a seal that has failed is ordered again: half a minute by default.
+pub const SEAL_RETRY_ROUNDS: u64 = 6;
+
+/// A store that fails for this long is reported, ms. Shorter outages are common, and cost nothing.
+pub const STORE_TROUBLE_MS: Millis = 15_000;
+/// The backup is behind if its newest complete cut is this much older than the interval, ms: a change of the archivist takes less.
+pub const BEHIND_MS: Millis = 60_000;
+/// From this age on, that is critical, ms.
+pub const FAR_BEHIND_MS: Millis = 15 * 60 * 1_000;
+/// A new archivist has this long, beside two intervals, to complete a cut before an old one is reported, ms.
+pub const FIRST_CUT_MS: Millis = 20_000;
+/// Seals of a partition that fail for this long are reported, ms: longer than a transaction may stay open by default.
+pub const SEAL_TROUBLE_MS: Millis = 60 * 60 * 1_000;

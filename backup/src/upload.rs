@@ -1,0 +1,331 @@
+//! Continues the copies of the partitions that a broker leads.
+//!
+//! * State: for each partition how far it was read and stored, the shared pack, and the packs that are being written. Nothing outlasts
+//!   the order.
+//! * Effects: packs in the store. Partitions that have little share one, and go first. Busy ones then take turns with packs of their own.
+//! * Invariants: the answer names only places that are stored, in order and without a gap, all read within one leadership. At most
+//!   [`PACKS_IN_MEMORY`] packs exist at a time, whatever the backlog.
+
+use archive::{ArchiveError, PackWriter};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesOrdered;
+use protocol::batch;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::extract::{Extract, ExtractRequest};
+use protocol::ids::{Millis, TopicPartition};
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, Upload, Uploaded};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::mem;
+use std::task::{Context, Poll};
+
+use crate::continuation::{checks, horizon_of, is_same_log, later, restart, restarted, shows_deletions};
+use crate::leader::Leader;
+use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX};
+
+/// Carries out an order. Partitions that it has not come to in time are left out of the answer.
+pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
+    let mut parts: Vec<_> = request.partitions.into_iter().filter_map(Part::new).collect();
+    parts.sort_by_key(|part| part.upto.saturating_sub(part.read_to));
+    let deadline = leader.now().saturating_add(request.within_ms.into());
+    let mut run =
+        Run { leader, round: request.round, deadline, parts, shared: None, places: 0, writes: Writes::default() };
+    let packed = run.pack_all().await;
+    run.writes.until_fewer_than(1).await;
+    let Run { mut parts, writes, .. } = run;
+    for (index, place) in writes.stored {
+        parts[index].report.places.push(place);
+    }
+    let mut partitions: Vec<_> = parts.into_iter().filter(Part::has_news).map(|part| part.report).collect();
+    for error in partitions.iter_mut().filter_map(|report| report.error.as_mut()).skip(ERRORS_EXPLAINED_MAX) {
+        *error = ApiError::new(ErrorCode::from_wire(error.code), "").into();
+    }
+    let failure = writes.failure.or(packed.err());
+    Uploaded { partitions, store_error: failure.map(|failure| ApiError::from(failure).into()) }
+}
+
+/// One partition of the order.
+struct Part {
+    at: TopicPartition,
+    upto: u64,
+    /// As it was ordered, or as it begins again.
+    copy: pb::Copy,
+    /// The answer that the copy was compared with, without its batches.
+    checked: Option<Extract>,
+    read_to: u64,
+    /// What was read and is in no pack yet, each with the offset that it follows.
+    held: Vec<(u64, Bytes)>,
+    /// Nothing more is read.
+    has_ended: bool,
+    report: PartitionUploaded,
+}
+
+impl Part {
+    fn new(order: PartitionUpload) -> Option<Self> {
+        let PartitionUpload { topic_id: id, partition, copy, upto } = order;
+        let at = TopicPartition { topic: topic_id(&id).ok()?, partition };
+        let copy = copy?;
+        let read_to = copy.stored?.offset;
+        let report = PartitionUploaded { topic_id: id, partition, ..Default::default() };
+        Some(Self { at, upto, copy, checked: None, read_to, held: Vec::new(), has_ended: false, report })
+    }
+
+    fn has_news(&self) -> bool {
+        self.checked.is_some() || self.report.error.is_some()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held.iter().map(|(_, batches)| batches.len()).sum()
+    }
+
+    fn request(&self, max_bytes: usize) -> ExtractRequest {
+        let checks = if self.checked.is_none() { checks(&self.copy) } else { Vec::new() };
+        ExtractRequest { at: self.at, from: self.read_to, upto: self.upto, max_bytes, checks, with_aborted: false }
+    }
+
+    /// Takes the answer to [`Self::request`]. Returns whether the partition has come any further.
+    fn take(&mut self, answer: Result<Extract, ApiError>) -> bool {
+        answer.and_then(|log| self.go_on(log)).unwrap_or_else(|error| {
+            (self.has_ended, self.report.error) = (true, Some(error.into()));
+            true
+        })
+    }
+
+    fn go_on(&mut self, mut log: Extract) -> Result<bool, ApiError> {
+        let horizon = horizon_of(&log, self.read_to);
+        let (batches, upto) = (mem::take(&mut log.batches), self.upto.min(log.high_watermark));
+        if let Some(first) = &self.checked {
+            let fits = log.log_start <= self.read_to && shows_deletions(self.copy.forgotten, &log, self.read_to);
+            if !fits || !is_same_log(first, &log) {
+                // What was read so far is right. The next order finds out how to go on.
+                self.has_ended = true;
+                return Ok(true);
+            }
+        } else {
+            let report = &mut self.report;
+            (report.leader_epoch, report.rewinds, report.log_bytes) = (log.leader_epoch.0, log.rewinds, log.log_bytes);
+            report.restart = restart(&self.copy, &log);
+            self.checked = Some(log);
+            if let Some(restart) = self.report.restart {
+                self.copy = restarted(&self.copy, &restart);
+                self.read_to = archive::stored_offset(&self.copy);
+                self.has_ended = self.read_to >= upto;
+                return Ok(true);
+            }
+        }
+        let has_batches = !batches.is_empty();
+        if has_batches {
+            let end = end_of(&batches)?;
+            self.held.push((self.read_to, batches));
+            (self.read_to, self.report.horizon) = (end, later(self.report.horizon, horizon));
+        }
+        self.has_ended = self.read_to >= upto;
+        Ok(has_batches || self.has_ended)
+    }
+}
+
+/// The offset after the last of these batches.
+fn end_of(batches: &Bytes) -> Result<u64, ApiError> {
+    let last = batch::batches(batches).last().and_then(|last| batch::Header::parse(&last.ok()?).ok());
+    let broken = || ApiError::new(ErrorCode::Internal, "the log has returned a part of a batch");
+    last.map(|header| header.next_offset()).ok_or_else(broken)
+}
+
+/// Places, each with the index of its partition.
+type Places = Vec<(usize, pb::Place)>;
+
+/// A pack that is being filled.
+struct Pack {
+    writer: PackWriter,
+    places: Places,
+}
+
+/// The packs on their way to the store. They count in order, and none counts after one that has failed.
+#[derive(Default)]
+struct Writes<'a> {
+    under_way: FuturesOrdered<BoxFuture<'a, Result<Places, ArchiveError>>>,
+    stored: Places,
+    stored_bytes: usize,
+    failure: Option<ArchiveError>,
+}
+
+impl Writes<'_> {
+    fn collect(&mut self, context: &mut Context<'_>) {
+        while let Poll::Ready(Some(outcome)) = self.under_way.poll_next_unpin(context) {
+            match outcome {
+                Ok(places) if self.failure.is_none() => {
+                    self.stored_bytes += places.iter().map(|(_, place)| place.length as usize).sum::<usize>();
+                    self.stored.extend(places);
+                }
+                Ok(_) => {}
+                Err(failure) => {
+                    self.failure.get_or_insert(failure);
+                    self.under_way = FuturesOrdered::new();
+                }
+            }
+        }
+    }
+
+    /// Keeps the writes going until `work` is done.
+    async fn during<T>(&mut self, mut work: BoxFuture<'_, T>) -> T {
+        poll_fn(|context| {
+            self.collect(context);
+            work.as_mut().poll(context)
+        })
+        .await
+    }
+
+    async fn until_fewer_than(&mut self, count: usize) {
+        poll_fn(|context| {
+            self.collect(context);
+            if self.under_way.len() < count { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
+
+struct Run<'a> {
+    leader: Leader<'a>,
+    round: u64,
+    deadline: Millis,
+    /// Those with the fewest records first.
+    parts: Vec<Part>,
+    shared: Option<Pack>,
+    /// How many were made so far.
+    places: usize,
+    writes: Writes<'a>,
+}
+
+impl Run<'_> {
+    async fn pack_all(&mut self) -> Result<(), ArchiveError> {
+        let mut busy = self.pack_small().await?;
+        while let Some(index) = busy.pop_front() {
+            self.writes.until_fewer_than(PACKS_IN_MEMORY).await;
+            if !self.may_read().await {
+                break;
+            }
+            self.take_turn(index).await?;
+            busy.extend((!self.parts[index].has_ended).then_some(index));
+        }
+        Ok(())
+    }
+
+    /// Reads every partition until it ends or turns out to be busy. Returns the busy ones, which have had one turn.
+    async fn pack_small(&mut self) -> Result<VecDeque<usize>, ArchiveError> {
+        let own_bytes = self.leader.tuning.own_bytes;
+        let (mut waiting, mut busy) = ((0..self.parts.len()).collect::<VecDeque<_>>(), VecDeque::new());
+        let mut count = READ_PARTITIONS_MAX;
+        while !waiting.is_empty() && self.may_read().await {
+            let group: Vec<_> = waiting.drain(..count.min(waiting.len())).collect();
+            // Asking about many more than the room is enough for would only keep the shards busy.
+            count = (2 * self.read(&group, own_bytes).await).clamp(1, READ_PARTITIONS_MAX);
+            let mut again = Vec::new();
+            for index in group {
+                if self.parts[index].held_bytes() >= own_bytes {
+                    self.take_turn(index).await?;
+                    busy.extend((!self.parts[index].has_ended).then_some(index));
+                } else if self.parts[index].has_ended {
+                    self.share(index).await?;
+                } else {
+                    again.push(index);
+                }
+            }
+            // They are read first again, so few partitions hold anything.
+            again.into_iter().rev().for_each(|index| waiting.push_front(index));
+        }
+        for index in waiting {
+            self.share(index).await?;
+        }
+        if let Some(pack) = self.shared.take() {
+            self.write(pack);
+        }
+        Ok(busy)
+    }
+
+    /// Waits for the throttle. False: the upload has to end.
+    async fn may_read(&mut self) -> bool {
+        let now = self.leader.now();
+        let wait_ms = self.leader.throttle.wait_ms(now);
+        if self.writes.failure.is_some() || self.places >= PLACES_MAX || now.saturating_add(wait_ms) >= self.deadline {
+            return false;
+        }
+        if wait_ms > 0 {
+            self.writes.during(self.leader.archive.host().pause(wait_ms)).await;
+        }
+        true
+    }
+
+    /// Reads once from each of these partitions. Returns how many have come further.
+    async fn read(&mut self, group: &[usize], max_bytes: usize) -> usize {
+        let requests = group.iter().map(|index| self.parts[*index].request(max_bytes)).collect();
+        let answers = self.writes.during(Box::pin(self.leader.read(requests))).await;
+        let mut served = 0;
+        for (index, answer) in group.iter().zip(answers) {
+            served += usize::from(self.parts[*index].take(answer));
+        }
+        if served == 0 {
+            // There was room, so these logs have nothing to give.
+            group.iter().for_each(|index| self.parts[*index].has_ended = true);
+        }
+        served
+    }
+
+    /// Puts what a partition holds into the shared pack.
+    async fn share(&mut self, index: usize) -> Result<(), ArchiveError> {
+        if self.parts[index].held.is_empty() {
+            return Ok(());
+        }
+        let mut pack = match self.shared.take() {
+            Some(pack) => pack,
+            None => self.begin_pack().await,
+        };
+        self.add(&mut pack, index)?;
+        if pack.writer.len() >= self.leader.tuning.pack_bytes {
+            self.write(pack);
+        } else {
+            self.shared = Some(pack);
+        }
+        Ok(())
+    }
+
+    /// Fills one pack of a partition's own. Packs grow with what the store has taken, so few bytes are under way to a slow one.
+    async fn take_turn(&mut self, index: usize) -> Result<(), ArchiveError> {
+        let tuning = self.leader.tuning;
+        let mut pack = self.begin_pack().await;
+        let size = self.writes.stored_bytes.max(2 * tuning.read_bytes).min(tuning.pack_bytes);
+        self.parts[index].report.has_own_packs = true;
+        self.add(&mut pack, index)?;
+        while pack.writer.len() < size && !self.parts[index].has_ended && self.may_read().await {
+            self.read(&[index], tuning.read_bytes.min(size - pack.writer.len())).await;
+            self.add(&mut pack, index)?;
+        }
+        self.write(pack);
+        Ok(())
+    }
+
+    async fn begin_pack(&mut self) -> Pack {
+        self.writes.until_fewer_than(PACKS_IN_MEMORY - usize::from(self.shared.is_some())).await;
+        Pack { writer: self.leader.archive.new_pack(self.round), places: Vec::new() }
+    }
+
+    fn add(&mut self, pack: &mut Pack, index: usize) -> Result<(), ArchiveError> {
+        let part = &mut self.parts[index];
+        for (base, batches) in mem::take(&mut part.held) {
+            let places = pack.writer.add(part.at, &batches, base)?;
+            self.places += places.len();
+            pack.places.extend(places.into_iter().map(|place| (index, place)));
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, Pack { writer, places }: Pack) {
+        let archive = self.leader.archive;
+        if self.writes.failure.is_none() && !places.is_empty() {
+            self.writes.under_way.push_back(Box::pin(async move { archive.write_pack(writer).await.map(|()| places) }));
+        }
+    }
+}
