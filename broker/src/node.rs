@@ -5,6 +5,7 @@
 
 mod audit;
 mod background;
+mod backups;
 mod certificates;
 mod group_lag;
 mod http;
@@ -38,6 +39,7 @@ use transport::tls::{Credentials, TlsError};
 use uuid::Uuid;
 
 use crate::config::Config;
+use archiving::Backups;
 use audit::AuditThreads;
 use background::Tasks;
 use certificates::Certificates;
@@ -261,7 +263,7 @@ impl Broker {
     ) -> Result<RunningBroker, StartError> {
         let OpenedStorage { data, registry, recovered, restart_state, disk, checkpoints, announced } =
             OpenedStorage::open(&config, storage.clone())?;
-        let cluster_id = data.identity().cluster_id;
+        let (cluster_id, registered) = (data.identity().cluster_id, watch::Sender::new(None));
         let certificates = Certificates::load(&config, cluster_id)?;
         let Bound { sockets, metrics, clients_at, addresses } = Bound::open(&config)?;
         let (senders, queues): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| ShardSender::new()).unzip();
@@ -293,16 +295,16 @@ impl Broker {
             halt: halt.clone(),
         };
         let (reporter, health) = tonic_health::server::health_reporter();
-        let registered = watch::Sender::new(None);
         let data_service = data_service(&config, &handles, cluster_id, ProducerIds::new(registered.subscribe()));
         let recovery = recovery(&config, &handles, &data, announced);
         let (audit, audit_threads) = audit::start(&config, &handles, &data_service, certificates.dialer())?;
         let logins = logins(&config, &handles, &data, audit);
         let (kafka, coordinators) = kafka_service(&config, &handles, &data_service, certificates.dialer(), logins)?;
-        workers.extend(coordinators);
-        let render = with_lags(render, &kafka, certificates.dialer(), &handles);
-        let listeners = listeners((&config, &certificates), sockets, &handles, data_service, recovery, health, &kafka);
-        let shards = shard_parts(services, &handles.shards, queues, &data, recovered);
+        let (backups, for_backups) = backups::start(&config, &handles, &kafka, registered.subscribe())?;
+        workers.extend(coordinators.into_iter().chain(for_backups));
+        let render = with_lags(render, &kafka, backups.clone(), certificates.dialer(), &handles);
+        let (shards, layers) = (shard_parts(services, &handles.shards, queues, &data, recovered), (&kafka, backups));
+        let listeners = listeners((&config, &certificates), sockets, &handles, data_service, recovery, health, layers);
         workers.extend(start_shards(shards, listeners, (config.node_id, certificates.dialer()), &handles)?);
         let parts = LifecycleParts {
             registrant: registrant(&config, &data, &addresses, &clients_at),
@@ -436,11 +438,17 @@ fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_i
     DataService { me: config.node_id, cluster_id, listener: Listener::Client, context }
 }
 
-/// The page of metrics, with the lag of the groups and links that this broker coordinates.
-fn with_lags(render: Render, kafka: &kafka_api::Service, dialer: Dialer, handles: &Handles) -> Render {
+/// The page of metrics, with the lag of the groups and links that this broker coordinates, and of the backup.
+fn with_lags(
+    render: Render,
+    kafka: &kafka_api::Service,
+    backups: Backups,
+    dialer: Dialer,
+    handles: &Handles,
+) -> Render {
     let (me, coordinators, context) = (kafka.me, kafka.groups.clone(), kafka.context.clone());
     let links = kafka.links.clone();
-    let render: Render = Arc::new(move || render() + &links.metrics());
+    let render: Render = Arc::new(move || render() + &links.metrics() + &backups.metrics());
     with_lag(render, LagMeter { me, coordinators, context, dialer }, handles.stop.clone())
 }
 

@@ -4,6 +4,7 @@
 
 pub mod admin;
 mod audit;
+mod backups;
 pub mod data;
 pub mod diagnosis;
 pub mod gate;

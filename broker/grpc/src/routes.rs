@@ -7,6 +7,7 @@ use transport::server;
 
 use crate::admin::AdminForward;
 use crate::audit::AuditService;
+use crate::backups::BackupsService;
 use crate::data::{DataService, FetchMethod, ProduceMethod};
 use crate::diagnosis::DiagnosisService;
 use crate::gate::Gate;
@@ -15,6 +16,7 @@ use crate::links::LinksService;
 use crate::recovery::RecoveryService;
 use crate::replication::ReplicationService;
 use crate::txn::TxnService;
+use archiving::Backups;
 use linking::Links;
 use requests::scout::Scout;
 use requests::transaction_coordinators::Transactions;
@@ -27,11 +29,12 @@ pub struct ClientServices {
     pub txn: TxnService,
     pub admin: AdminForward,
     pub recovery: RecoveryService,
+    pub backups: Backups,
 }
 
 /// These services behind the gate of a listener.
 pub fn client_routes(services: ClientServices, gate: &Gate) -> Routes {
-    let ClientServices { data, groups, txn, admin, recovery } = services;
+    let ClientServices { data, groups, txn, admin, recovery, backups } = services;
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(protocol::rpc::DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -48,6 +51,7 @@ pub fn client_routes(services: ClientServices, gate: &Gate) -> Routes {
         .add_service(gate.before(server::admin(admin)))
         .add_service(gate.before(server::diagnosis(diagnosis)))
         .add_service(gate.before(server::links(LinksService(links))))
+        .add_service(gate.before(server::backups(BackupsService(backups))))
         .add_service(gate.before(server::recovery(recovery)))
 }
 
@@ -58,6 +62,7 @@ pub fn internal_routes(
     data: DataService,
     scout: Scout,
     links: Links,
+    backups: Backups,
     guard: Guard,
 ) -> Routes {
     let produce = ProduceMethod { data: data.clone(), transactions, links: links.clone() };
@@ -69,6 +74,7 @@ pub fn internal_routes(
     let links = guard.only(Some(NodeRole::Broker), server::link_nodes(LinksService(links)));
     Routes::new(replication)
         .add_service(links)
+        .add_service(guard.only(Some(NodeRole::Broker), server::backup_nodes(BackupsService(backups))))
         .add_service(audit)
         .add_service(diagnosis)
         .add_service(guard.only(None, data))

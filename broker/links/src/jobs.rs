@@ -67,7 +67,7 @@ impl Jobs<LinkDecider> for LinkJobs {
 }
 
 /// Gives up waiting for `who` after a while.
-pub(crate) async fn within<T>(
+pub async fn within<T>(
     patience_ms: Millis,
     who: &str,
     answer: impl Future<Output = Result<T, ApiError>>,

@@ -19,6 +19,7 @@ mod reports;
 mod start;
 pub mod steering;
 
+pub use jobs::within;
 pub use parts::{Links, Parts};
 pub use redirects::{Named, endpoint_for, read_only};
 pub use remote::payload;

@@ -49,8 +49,8 @@ impl Links {
         Ok(response)
     }
 
-    /// The current image, once it is at least as new as the coordinator's.
-    async fn image_from(&self, batch_no: BatchNo) -> Result<Arc<MetadataImage>, ApiError> {
+    /// The current image, once it is at least as new as that of the broker that asks.
+    pub async fn image_from(&self, batch_no: BatchNo) -> Result<Arc<MetadataImage>, ApiError> {
         let images = &self.parts.context.images;
         let mut applied = images.subscribe();
         timeout(Duration::from_millis(IMAGE_PATIENCE_MS), applied.wait_for(|applied| *applied >= batch_no)).await.ok();

@@ -17,6 +17,7 @@ use super::certificates::Certificates;
 use crate::config::Config;
 use crate::node::listener::RpcListener;
 use crate::node::peer_transactions::TransactionsService;
+use archiving::Backups;
 use engine::shard::{Shard, ShardParts};
 use engine::watchdog::Watchdog;
 use grpc_api::admin::AdminForward;
@@ -40,7 +41,7 @@ pub(super) fn listeners<H: Health>(
     data: DataService,
     recovery: RecoveryService,
     health: HealthServer<H>,
-    kafka: &kafka_api::Service,
+    (kafka, backups): (&kafka_api::Service, Backups),
 ) -> Vec<RpcListener> {
     let (guard, stop) = (certificates.guard(), handles.stop.clone());
     let quota_usage = data.context.quota_usage.clone();
@@ -57,7 +58,7 @@ pub(super) fn listeners<H: Health>(
     let transactions = server::transactions(TransactionsService::new(kafka.clone()));
     let succession = guard.only(Some(NodeRole::Controller), server::succession(recovery.clone()));
     let for_nodes = DataService { listener: Listener::Internal, ..data.clone() };
-    let for_clients = ClientServices { data, groups, txn, admin, recovery };
+    let for_clients = ClientServices { data, groups, txn, admin, recovery, backups: backups.clone() };
     let configured = config.clients.iter().zip(clients).enumerate();
     let clients = configured.map(|(number, (listener, socket))| {
         let name = listener.name.as_deref();
@@ -91,7 +92,7 @@ pub(super) fn listeners<H: Health>(
         options: ServerOptions::internal(),
         limits: ConnectionLimits::nodes("internal", NODE_CONNECTIONS_MAX),
         acceptor: certificates.internal(),
-        routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, scout, links, guard)
+        routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, scout, links, backups, guard)
             .add_service(succession)
             .add_service(guard.only(Some(NodeRole::Broker), transactions)),
         kafka: None,

@@ -4,7 +4,7 @@ use super::RustFile;
 use super::source::word_positions;
 
 /// Pure folders and files. The `mod.rs` or `lib.rs` of a folder, or the single file, has the attribute [`DENY`].
-pub const PURE: [&str; 17] = [
+pub const PURE: [&str; 20] = [
     "protocol/src/batch",
     "protocol/src/metadata",
     "protocol/src/timers.rs",
@@ -14,6 +14,9 @@ pub const PURE: [&str; 17] = [
     "broker/engine/src/partition/compaction_choice.rs",
     "cuts/src",
     "links/src",
+    "backup/src",
+    "backup/archive/src",
+    "backup/restore/src",
     "broker/mirror/src/planner",
     "broker/replica/src",
     "broker/membership/src/lifecycle/state.rs",
@@ -44,6 +47,9 @@ const IMPURE: [&str; 14] = [
     "new_v4",
     "now_v7",
 ];
+
+/// Pure code in this folder may have the first two of them. It waits only for traits, which the simulator implements too.
+const AWAITING: &str = "backup/";
 
 /// A crate that may be named only in some folders.
 struct Boundary {
@@ -88,9 +94,9 @@ pub fn impure(file: &RustFile) -> Vec<String> {
     if file.is_test_file() || !(is_pure(&file.path) || file.source.code.contains(DENY)) {
         return vec![];
     }
-    let mut found = Vec::new();
+    let (mut found, forbidden) = (Vec::new(), if file.path.starts_with(AWAITING) { &IMPURE[2..] } else { &IMPURE[..] });
     for (number, line) in file.source.code_lines(false) {
-        for word in IMPURE.iter().filter(|word| line.contains(**word)) {
+        for word in forbidden.iter().filter(|word| line.contains(**word)) {
             found.push(format!("{}:{}: pure code names {}", file.path, number + 1, word.trim()));
         }
     }
@@ -129,6 +135,13 @@ mod tests {
         assert_eq!(impure(&RustFile::new("controller/src/decide/a.rs", text)).len(), 1);
         assert_eq!(impure(&RustFile::new("controller/src/node.rs", text)).len(), 0);
         assert_eq!(impure(&RustFile::new("controller/src/x.rs", &format!("{DENY}\n{text}"))).len(), 1);
+    }
+
+    #[test]
+    fn only_the_backup_may_wait_in_pure_code() {
+        let text = "async fn f() {\n    tokio::g().await\n}\n";
+        assert_eq!(impure(&RustFile::new("cuts/src/a.rs", text)).len(), 3);
+        assert_eq!(impure(&RustFile::new("backup/src/a.rs", text)).len(), 1);
     }
 
     #[test]

@@ -19,13 +19,14 @@ pub mod workspace;
 use std::path::{Path, PathBuf};
 
 /// The top-level folders that hold the workspace's crates, in dependency order.
-pub const CRATES: [&str; 12] = [
+pub const CRATES: [&str; 13] = [
     "access",
     "protocol",
     "groups",
     "transactions",
     "cuts",
     "links",
+    "backup",
     "log",
     "controller",
     "broker",

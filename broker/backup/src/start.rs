@@ -1,0 +1,42 @@
+//! Starts two threads. One moves records to and from the store. The other runs the archivist, because commits wait for the steps of a cut,
+//! and must not wait for a pack to be encrypted. Without a backup or a restore, both only wait for images.
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use transport::machine::{SpawnError, Worker};
+
+use crate::limits::QUEUE_MAX;
+use crate::parts::{Backups, Parts, Work};
+use membership::handles::BackupReports;
+
+/// The threads end with `stop`.
+pub fn start(
+    parts: Parts,
+    reports: BackupReports,
+    stop: CancellationToken,
+) -> Result<(Backups, [Worker; 2]), SpawnError> {
+    let ((work, queued), (questions, asked)) = (mpsc::channel(QUEUE_MAX), mpsc::channel(QUEUE_MAX));
+    let backups = Backups::new(parts, work, questions);
+    let (mover, stop_moving) = (backups.clone(), stop.clone());
+    let moving = async move {
+        stop_moving.run_until_cancelled(async { tokio::join!(run(queued), mover.run_restores()) }).await;
+        // A seal has a clone of everything, this list included.
+        mover.writing.seals.lock().clear();
+    };
+    let archivist = backups.clone();
+    let archiving = async move {
+        stop.run_until_cancelled(archivist.hold_office(asked, reports)).await;
+    };
+    let moving = Worker::start_with_sockets("backup", move || Ok::<_, SpawnError>(moving))?;
+    let archiving = Worker::start_with_sockets("archivist", move || Ok::<_, SpawnError>(archiving))?;
+    Ok((backups, [moving, archiving]))
+}
+
+async fn run(mut queued: mpsc::Receiver<Work>) {
+    let mut running = JoinSet::new();
+    while let Some(work) = queued.recv().await {
+        while running.try_join_next().is_some() {}
+        running.spawn(work);
+    }
+}
