@@ -1,0 +1,382 @@
+//! Chooses the cut that a restore uses, and says exactly which offsets it has.
+//!
+//! Unless an inexact one is asked for, the cut is exact and complete for what is wanted. Whatever makes it older or poorer than the caller
+//! may expect is an error or a warning.
+
+use crate::chain::{Link, StoredCut};
+use crate::completion::{Completion, Lack, Verdict};
+use crate::error::{ArchiveError, Result, tolerate};
+use crate::history::Archive;
+use crate::limits::{CANDIDATE_PARTITIONS_MAX, CATALOG_PROBES_MAX, SEARCH_CUTS, WARNINGS_MAX};
+use crate::pb;
+use crate::pins::{check_pin_name, no_pin};
+use crate::rows::{span_of, time_text, topic_id};
+use crate::state::State;
+use protocol::ids::{TopicId, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Range, RangeInclusive};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Moment {
+    /// The last usable cut that has all the topics, which may have been deleted since.
+    Latest,
+    /// Likewise, up to this time since 1970.
+    Time(u64),
+    Cut(u64),
+    Pin(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Topics {
+    All,
+    /// Empty if no records are wanted.
+    Named(Vec<String>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Wanted {
+    pub moment: Moment,
+    pub topics: Topics,
+    /// Whether the offsets of groups have to be exact.
+    pub groups: bool,
+    /// Whether the cut may tear transactions, or lack records.
+    pub inexact: bool,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Chosen {
+    /// As of the cut. Its rows and the offsets of its groups are not lowered.
+    pub state: State,
+    /// The last cut whose uploads it needs.
+    pub through: u64,
+    pub topics: BTreeSet<TopicId>,
+    /// The offsets that the archive has for each partition of these topics.
+    pub spans: BTreeMap<TopicPartition, Range<u64>>,
+    pub lacks: Vec<Lack>,
+    /// Whether it is exact and complete for what was wanted.
+    pub is_exact: bool,
+    pub warnings: Vec<String>,
+}
+
+impl Archive {
+    pub async fn choose(&self, wanted: &Wanted) -> Result<Chosen> {
+        let (newest, floor) = (self.newest_cut().await?.unwrap_or(0), self.floor().await?);
+        if newest < floor {
+            return Err(ArchiveError::NotInBackup(format!("history {} has no cut yet", self.id())));
+        }
+        let mut search = Search { archive: self, wanted, floor, newest, latest: None, passed: BTreeMap::new() };
+        let mut warnings = Vec::new();
+        let number = match &wanted.moment {
+            Moment::Latest => search.last_usable(newest).await?,
+            Moment::Time(time_ms) => {
+                let last = search.last_until(*time_ms).await?;
+                search.last_usable(last).await?
+            }
+            Moment::Cut(number) => search.check_number(*number, &mut warnings).await?,
+            Moment::Pin(name) => {
+                check_pin_name(name)?;
+                self.read_pin(name).await?.ok_or_else(|| no_pin(name))?.cut
+            }
+        };
+        warnings.extend(search.passed_after(number));
+        drop(search);
+        let state = self.load(number).await?;
+        let topics = live_ids(state.catalog(), &wanted.topics).map_err(|name| no_topic(&state, name))?;
+        let doubt = doubt(state.head(), &topics, wanted.groups).map(str::to_owned);
+        if let Some(reason) = doubt.as_ref().filter(|_| !wanted.inexact) {
+            return Err(unusable(&state, &format!("is inexact: {reason}")));
+        }
+        let mut completion = Completion::of(&state, &topics);
+        if let Some(damage) = self.complete(&mut completion, newest).await? {
+            if !wanted.inexact && completion.verdict() == Verdict::Pending {
+                return Err(damage);
+            }
+            warnings.push(format!("later uploads cannot be used, because {damage}"));
+        }
+        warnings.extend(doubt.iter().map(|reason| format!("cut {number} is inexact: {reason}")));
+        let chosen = assemble(state, topics, &completion, wanted.inexact)?;
+        Ok(Chosen { is_exact: chosen.is_exact && doubt.is_none(), warnings, ..chosen })
+    }
+
+    /// The spans that `choose` has found, whatever has been written since.
+    pub async fn chosen(&self, cut: u64, through: u64, topics: &BTreeSet<TopicId>, inexact: bool) -> Result<Chosen> {
+        let state = self.load(cut).await?;
+        if let Some(id) = topics.iter().find(|id| state.topic(**id).is_none()) {
+            return Err(ArchiveError::NotInBackup(format!("cut {cut} has no topic with the id {id}")));
+        }
+        let mut completion = Completion::of(&state, topics);
+        if let Some(damage) = self.complete(&mut completion, through.min(i64::MAX as u64)).await? {
+            return Err(damage);
+        }
+        let is_exact = doubt(state.head(), topics, false).is_none();
+        let chosen = assemble(state, topics.clone(), &completion, inexact)?;
+        Ok(Chosen { is_exact: chosen.is_exact && is_exact, ..chosen })
+    }
+
+    /// Applies later cuts while they can add anything. Returns the damage that has ended this early.
+    pub(crate) async fn complete(&self, completion: &mut Completion, last: u64) -> Result<Option<ArchiveError>> {
+        let mut cuts = self.chain(completion.cut().number + 1..=last);
+        while completion.waiting() > 0 {
+            let Some(link) = cuts.next_link().await? else { break };
+            match link.fork.map_or(link.cut, Err) {
+                Ok(stored) => completion.apply(&stored.cut),
+                Err(damage) => return Ok(Some(damage)),
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn assemble(state: State, topics: BTreeSet<TopicId>, completion: &Completion, inexact: bool) -> Result<Chosen> {
+    let lacks = completion.lacks();
+    if let Some(lack) = lacks.first().filter(|_| !inexact) {
+        let topic = state.topic(lack.at.topic).map_or("", |topic| topic.name.as_str());
+        let (count, partition, cause) = (lacks.len(), lack.at.partition, lack.cause);
+        let what =
+            format!("is incomplete in {count} partitions, such as topic {topic}, partition {partition}: {cause}");
+        return Err(unusable(&state, &what));
+    }
+    let mut spans = BTreeMap::new();
+    for &topic in &topics {
+        for partition in 0..state.topic(topic).map_or(0, |topic| topic.partitions) {
+            let at = TopicPartition { topic, partition };
+            spans.insert(at, state.row(at).map_or(0..0, span_of));
+        }
+    }
+    for lack in &lacks {
+        if let Some(span) = spans.get_mut(&lack.at) {
+            *span = lack.usable.clone();
+        }
+    }
+    let (through, is_exact) = (completion.through(), lacks.is_empty());
+    Ok(Chosen { state, through, topics, spans, lacks, is_exact, warnings: Vec::new() })
+}
+
+fn unusable(state: &State, what: &str) -> ArchiveError {
+    ArchiveError::NotInBackup(format!(
+        "cut {} {what}. Choose another one, or allow an inexact one",
+        state.head().number
+    ))
+}
+
+fn no_topic(state: &State, name: &str) -> ArchiveError {
+    let deleted = state.catalog().topics.iter().filter(|topic| topic.name == name);
+    let hint = match deleted.filter_map(|topic| topic.last_live_cut).max() {
+        Some(last) if last > 0 => format!("; it was deleted after cut {last}"),
+        _ => String::new(),
+    };
+    ArchiveError::NotInBackup(format!("cut {} has no topic {name}{hint}", state.head().number))
+}
+
+/// The ids of the topics, or the first name that no live topic has.
+fn live_ids<'a>(catalog: &pb::Catalog, topics: &'a Topics) -> Result<BTreeSet<TopicId>, &'a str> {
+    let live = catalog.topics.iter().filter(|topic| topic.last_live_cut.is_none());
+    let named = live.filter_map(|topic| Some((topic.name.as_str(), topic_id(&topic.id)?)));
+    let Topics::Named(names) = topics else { return Ok(named.map(|(_, id)| id).collect()) };
+    let ids: BTreeMap<&str, TopicId> = named.collect();
+    names.iter().map(|name| ids.get(name.as_str()).copied().ok_or(name.as_str())).collect()
+}
+
+/// Why the cut is inexact for these topics, and for the groups if they count.
+fn doubt<'a>(cut: &'a pb::Cut, topics: &BTreeSet<TopicId>, groups: bool) -> Option<&'a str> {
+    let inexact = cut.inexact.as_ref()?;
+    let names_one = inexact.topic_ids.iter().filter_map(|id| topic_id(id)).any(|id| topics.contains(&id));
+    let in_topics = names_one || (inexact.everything && !topics.is_empty());
+    let in_groups = groups && (inexact.groups || inexact.everything);
+    (in_topics || in_groups).then_some(inexact.reason.as_str())
+}
+
+/// Looks for the last usable cut. States can be had only forwards, so it reads ever longer stretches of ever older cuts.
+struct Search<'a> {
+    archive: &'a Archive,
+    wanted: &'a Wanted,
+    floor: u64,
+    newest: u64,
+    /// As of the newest cut, if records have to be complete and it can be loaded.
+    latest: Option<State>,
+    /// The last cuts that damage has made unusable.
+    passed: BTreeMap<u64, String>,
+}
+
+/// The cuts of one stretch that may be usable.
+#[derive(Default)]
+struct Candidates {
+    best: Option<u64>,
+    /// Later ones that are not complete yet, oldest first.
+    pending: VecDeque<Completion>,
+    /// The last one that there was no room for.
+    dropped: Option<u64>,
+}
+
+impl Candidates {
+    fn apply(&mut self, later: &pb::Cut) {
+        self.pending.iter_mut().for_each(|completion| completion.apply(later));
+        self.settle();
+    }
+
+    fn add(&mut self, completion: Completion) {
+        self.pending.push_back(completion);
+        self.settle();
+        while self.pending.len() > 1
+            && self.pending.iter().map(Completion::waiting).sum::<usize>() > CANDIDATE_PARTITIONS_MAX
+        {
+            self.dropped = self.pending.pop_front().map(|completion| completion.cut().number);
+        }
+    }
+
+    fn settle(&mut self) {
+        let complete = self.pending.iter().filter(|completion| completion.verdict() == Verdict::Complete);
+        let best = self.best.max(complete.map(|completion| completion.cut().number).max());
+        self.pending
+            .retain(|completion| completion.verdict() == Verdict::Pending && Some(completion.cut().number) > best);
+        self.best = best;
+    }
+}
+
+impl Search<'_> {
+    async fn check_number(&self, number: u64, warnings: &mut Vec<String>) -> Result<u64> {
+        let (floor, newest) = (self.floor, self.newest);
+        if (floor..=newest).contains(&number) {
+            return Ok(number);
+        }
+        let found = tolerate(self.archive.describe(&self.archive.names().cut(number)).await)?;
+        if found.is_err() || number > newest {
+            let window = format!("its window has the cuts {floor} to {newest}");
+            return Err(ArchiveError::NotInBackup(format!("the backup has no cut {number}; {window}")));
+        }
+        if !self.archive.pins().await?.iter().any(|pinned| pinned.pin.cut == number) {
+            warnings.push(format!("cut {number} has expired and is not pinned, so its records may have been deleted"));
+        }
+        Ok(number)
+    }
+
+    /// The last cut up to this time, if the times of the cuts rise.
+    async fn last_until(&self, time_ms: u64) -> Result<u64> {
+        let (mut low, mut high) = (self.floor, self.newest);
+        let oldest = self.archive.first_readable_cut(low..=high).await?;
+        if let Some(StoredCut { cut, .. }) = oldest.filter(|oldest| oldest.cut.time_ms > time_ms) {
+            let (asked, begins) = (time_text(time_ms), time_text(cut.time_ms));
+            let window = format!("begins with cut {} at {begins}; older cuts are kept only by pins", cut.number);
+            return Err(ArchiveError::NotInBackup(format!(
+                "{asked} is before the window of the backup, which {window}"
+            )));
+        }
+        while low < high {
+            let middle = low + (high - low).div_ceil(2);
+            match self.archive.readable_cut(middle).await? {
+                Some(probe) if probe.cut.number > low && probe.cut.time_ms > time_ms => high = probe.cut.number - 1,
+                _ => low = middle,
+            }
+        }
+        Ok(low)
+    }
+
+    async fn last_usable(&mut self, last: u64) -> Result<u64> {
+        if !self.wanted.inexact && self.wanted.topics != Topics::Named(Vec::new()) {
+            self.latest = tolerate(self.archive.load(self.newest).await)?.ok();
+        }
+        let (mut upper, mut reach, mut has_topics) = (last, 0, false);
+        while let Some(end) = self.last_with_topics(upper).await? {
+            let probe = self.archive.readable_cut(end.saturating_sub(reach).max(self.floor)).await?;
+            let start = probe.map_or(0, |stored| stored.cut.full).max(self.floor);
+            let Candidates { best, dropped, .. } = self.scan(start..=end).await?;
+            has_topics = true;
+            match (best, dropped) {
+                (_, Some(number)) if dropped > best => upper = number,
+                (Some(number), _) => return Ok(number),
+                _ => (upper, reach) = (start - 1, reach.saturating_mul(4).max(SEARCH_CUTS)),
+            }
+        }
+        let what = match &self.wanted.topics {
+            Topics::Named(names) if !has_topics && names.len() == 1 => format!("has the topic {}", names[0]),
+            Topics::Named(names) if !has_topics => format!("has all of the topics {} at once", names.join(", ")),
+            _ if self.wanted.inexact => "can be read".to_owned(),
+            _ => "is exact and complete for this restore; an inexact one may have most of it".to_owned(),
+        };
+        let damage: String = self.passed_after(0).into_iter().flat_map(|text| [". ".to_owned(), text]).collect();
+        Err(ArchiveError::NotInBackup(format!("none of the cuts {} to {last} {what}{damage}", self.floor)))
+    }
+
+    /// Goes back from catalog to catalog, until one has the topics or cannot be read.
+    async fn last_with_topics(&self, mut upper: u64) -> Result<Option<u64>> {
+        while upper >= self.floor {
+            let readable = self.archive.readable_cut(upper).await?.filter(|stored| stored.cut.number >= self.floor);
+            let Some(StoredCut { cut: pb::Cut { number, catalog: Some(reference), .. }, .. }) = readable else {
+                return Ok(Some(upper));
+            };
+            let catalog = tolerate(self.archive.read_catalog(&reference).await)?;
+            if !catalog.is_ok_and(|catalog| live_ids(&catalog, &self.wanted.topics).is_err()) {
+                return Ok(Some(upper));
+            }
+            upper = number - 1;
+            let first = reference.round.max(self.floor);
+            for probe in first..number.min(first.saturating_add(CATALOG_PROBES_MAX)) {
+                let stored = tolerate(self.archive.read_cut(probe).await)?;
+                if stored.is_ok_and(|stored| stored.cut.catalog.as_ref() == Some(&reference)) {
+                    upper = probe - 1;
+                    break;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Judges the cuts of a stretch that begins with a full one, and reads on as long as later cuts can complete one of them.
+    async fn scan(&mut self, numbers: RangeInclusive<u64>) -> Result<Candidates> {
+        let (mut candidates, mut state, mut topics) = (Candidates::default(), State::default(), None);
+        let mut cuts = self.archive.chain(*numbers.start()..=self.newest);
+        while let Some(Link { numbers: read, cut, fork, .. }) = cuts.next_link().await? {
+            if read.start() > numbers.end() && candidates.pending.is_empty() {
+                break;
+            }
+            if let Some(damage) = fork.as_ref().or(cut.as_ref().err()) {
+                self.pass(*read.start(), damage);
+                (state, candidates.pending) = (State::default(), VecDeque::new());
+            }
+            let Ok(stored) = cut else { continue };
+            candidates.apply(&stored.cut);
+            let can_be_loaded = state.head().number > 0 || stored.cut.full == stored.cut.number;
+            if read.start() > numbers.end() || !can_be_loaded {
+                continue;
+            }
+            let has_new_catalog = stored.cut.catalog != state.head().catalog;
+            if let Err(damage) = tolerate(self.archive.advance(&mut state, &stored).await)? {
+                self.pass(stored.cut.number, &damage);
+                state = State::default();
+                continue;
+            }
+            if has_new_catalog {
+                topics = live_ids(state.catalog(), &self.wanted.topics).ok();
+            }
+            if let Some(topics) = &topics {
+                self.consider(&state, topics, &mut candidates);
+            }
+        }
+        Ok(candidates)
+    }
+
+    fn consider(&self, state: &State, topics: &BTreeSet<TopicId>, candidates: &mut Candidates) {
+        if matches!(self.wanted.moment, Moment::Time(time_ms) if state.head().time_ms > time_ms) {
+            return;
+        }
+        if self.wanted.inexact {
+            candidates.best = Some(state.head().number);
+        } else if doubt(state.head(), topics, self.wanted.groups).is_none() {
+            let completion = Completion::of(state, topics);
+            if !self.latest.as_ref().is_some_and(|latest| completion.is_pending_in(latest)) {
+                candidates.add(completion);
+            }
+        }
+    }
+
+    fn pass(&mut self, cut: u64, damage: &ArchiveError) {
+        self.passed.insert(cut, format!("cut {cut} cannot be used, because {damage}"));
+        if self.passed.len() > WARNINGS_MAX {
+            self.passed.pop_first();
+        }
+    }
+
+    fn passed_after(&self, cut: u64) -> Vec<String> {
+        self.passed.range(cut.saturating_add(1)..).map(|(_, text)| text.clone()).collect()
+    }
+}

@@ -1,0 +1,283 @@
+//! Copies a history to another store, once or continuously. Objects stay as they are, so the same keys open them.
+//!
+//! Each cut is written after everything that it needs, and a pin after its cut. So the copy is a usable archive at every moment, and its
+//! newest cut tells where to continue. Nothing is deleted, and only the first floor is copied: the copy has a window of its own, which no
+//! expiry of the source can shorten.
+
+use crate::calls::concurrently;
+use crate::error::{ArchiveError, Result, tolerate};
+use crate::history::Archive;
+use crate::limits::{FINDINGS_MAX, OBJECT_BYTES_MAX, PACKS_IN_FLIGHT};
+use crate::names::{Kind, last_part};
+use crate::pb;
+use crate::store::Store;
+use crate::walk::{Amount, OnProgress, Step, Subject, Walk};
+use bytes::Bytes;
+use futures_util::future::FutureExt;
+use futures_util::stream::{BoxStream, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+/// What one pass has done.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Copied {
+    /// The newest cut that the copy has.
+    pub newest: Option<u64>,
+    pub cuts: u64,
+    pub copied: Amount,
+    /// Of the source. What is left of a damaged object is copied.
+    pub damage: Vec<String>,
+}
+
+impl Copied {
+    fn note(&mut self, damage: &ArchiveError) {
+        if self.damage.len() < FINDINGS_MAX {
+            self.damage.push(damage.to_string());
+        }
+    }
+
+    fn add(&mut self, outcome: Outcome) {
+        outcome.written.into_iter().for_each(|bytes| self.copied.count(bytes));
+        outcome.damage.iter().for_each(|damage| self.note(damage));
+    }
+}
+
+pub struct Copier {
+    stores: Stores,
+    /// Where the last pass has ended, unless it has failed.
+    position: Option<Position>,
+    /// The names of the pins that need no more attention.
+    pins: BTreeSet<String>,
+}
+
+impl fmt::Debug for Copier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "copier of history {}", self.stores.from.id())
+    }
+}
+
+struct Position {
+    walk: Walk,
+    /// The first cut of the window that is still to be copied.
+    next: u64,
+}
+
+impl Archive {
+    pub fn copier(&self, to: Arc<dyn Store>) -> Copier {
+        Copier { stores: Stores { from: self.clone(), to: self.in_store(to) }, position: None, pins: BTreeSet::new() }
+    }
+}
+
+impl Copier {
+    /// Copies everything up to the newest cut. To follow a backup, call it again, also after an error: it reads only what is new.
+    pub async fn catch_up(&mut self, progress: OnProgress<'_>) -> Result<Copied> {
+        let (mut copied, position) = (Copied::default(), self.position.take());
+        let pins = self.new_pins(&mut copied).await?;
+        let stores = &self.stores;
+        let newest = stores.from.newest_cut().await?.unwrap_or(0);
+        let mut position = match position.and_then(|mut position| position.walk.extend(newest).then_some(position)) {
+            Some(position) => position,
+            None => match stores.begin(newest, &mut copied).await? {
+                Some(position) => position,
+                None => return Ok(copied),
+            },
+        };
+        for pin in &pins {
+            let floor = stores.to.floor().await?;
+            if pin.cut < floor {
+                let (needed, _) = stores.from.cuts_of_pin(pin.cut, floor - 1).await?;
+                let mut walk = Walk::begin(&stores.from, needed, 0).await?;
+                while stores.copy_steps(&mut walk, None, &mut copied).await?.is_some() {}
+            }
+        }
+        let first = position.next;
+        while let Some(last) = stores.copy_steps(&mut position.walk, Some(position.next), &mut copied).await? {
+            position.next = position.next.max(last + 1);
+            progress(copied.copied.progress(position.next - first, (newest + 1).saturating_sub(first)));
+        }
+        for pin in pins {
+            copied.add(stores.copy_object(&stores.from.names().pin(&pin.name), None).await?);
+            self.pins.insert(pin.name);
+        }
+        copied.newest = Some(position.next - 1);
+        self.position = Some(position);
+        Ok(copied)
+    }
+
+    /// The lasting pins that the copy lacks. The others belong to restores from the source.
+    async fn new_pins(&mut self, copied: &mut Copied) -> Result<Vec<pb::Pin>> {
+        let mut pins = Vec::new();
+        let entries = self.stores.from.pin_entries().await?;
+        for entry in &entries {
+            let name = last_part(&entry.name);
+            if self.pins.contains(name) {
+                continue;
+            }
+            let pin = tolerate(self.stores.from.read_pin(name).await)?;
+            match pin {
+                Ok(Some(pin)) if pin.lasts_ms == 0 && !self.stores.is_copied(&entry.name).await? => {
+                    pins.push(pin);
+                    continue;
+                }
+                Ok(_) => {}
+                Err(damage) => copied.note(&damage),
+            }
+            self.pins.insert(name.to_owned());
+        }
+        Ok(pins)
+    }
+}
+
+struct Stores {
+    from: Archive,
+    to: Archive,
+}
+
+#[derive(Default)]
+struct Outcome {
+    /// The size of the object, unless the copy had it.
+    written: Option<u64>,
+    damage: Option<ArchiveError>,
+}
+
+/// An object that steps name.
+struct Named<'a> {
+    /// None unless it is a pack.
+    pack: Option<&'a pb::ObjectRef>,
+    is_needed: bool,
+}
+
+impl Stores {
+    /// Finds out where the copy ends. None if there is no cut to copy.
+    async fn begin(&self, newest: u64, copied: &mut Copied) -> Result<Option<Position>> {
+        let names = self.from.names();
+        let history = self.from.fetch(&names.history(), OBJECT_BYTES_MAX).await?.object;
+        if !self.is_copied(&names.history()).await? {
+            copied.copied.count(history.len() as u64);
+        }
+        self.to.write_object(&names.history(), &history).await?;
+        let (floor, own_floor) = (self.from.floor().await?, self.to.floor().await?);
+        let Some(done) = self.to.newest_cut().await?.filter(|done| *done >= own_floor) else {
+            let first = floor.max(own_floor);
+            if newest < first {
+                return Ok(None);
+            }
+            // The cuts before the floor are written first, and must not pass for a window.
+            if floor > own_floor {
+                copied.add(self.copy_object(&names.floor(floor), None).await?);
+                self.to.write_floor(floor).await?;
+            }
+            return Ok(Some(Position { walk: Walk::begin(&self.from, first..=newest, 0).await?, next: first }));
+        };
+        let conflict = |why: String| Err(ArchiveError::Conflict(format!("the copy ends at cut {done}, {why}")));
+        if done > newest {
+            return conflict(format!("but the source at cut {newest}"));
+        }
+        if done + 1 < floor {
+            return conflict(format!("and the source has expired the cuts before {floor}; copy to an empty place"));
+        }
+        let (ours, theirs) = (tolerate(self.to.read_cut(done).await)?, tolerate(self.from.read_cut(done).await)?);
+        if ours.is_ok_and(|ours| theirs.is_ok_and(|theirs| ours.hash != theirs.hash)) {
+            return conflict("and the source has another cut with this number".to_owned());
+        }
+        Ok(Some(Position { walk: Walk::begin(&self.from, done.max(floor)..=newest, done).await?, next: done + 1 }))
+    }
+
+    /// Copies the next few steps, and returns the last cut among them, or 0. `window` is the cut that they are copied for, unless a pin
+    /// keeps them.
+    async fn copy_steps(&self, walk: &mut Walk, window: Option<u64>, copied: &mut Copied) -> Result<Option<u64>> {
+        let steps = walk.next_steps().await?;
+        if steps.is_empty() {
+            return Ok(None);
+        }
+        let (mut is_damaged, mut outcomes) = (false, self.copy_named(&steps));
+        while let Some(outcome) = outcomes.next().await {
+            let outcome = outcome?;
+            is_damaged |= outcome.damage.is_some();
+            copied.add(outcome);
+        }
+        let mut cuts = Vec::new();
+        for step in &steps {
+            if let Subject::Cut(cut) = &step.subject {
+                is_damaged |= cut.link.cut.is_err();
+                cuts.push(&cut.link);
+            }
+        }
+        if let Some(cut) = window.filter(|_| is_damaged)
+            && self.from.floor().await? > cut
+        {
+            return Err(ArchiveError::Conflict(format!("cut {cut} has expired while it was copied; copy again")));
+        }
+        let mut last = 0;
+        for link in cuts {
+            let name = self.from.names().cut(*link.numbers.start());
+            let written = match &link.object {
+                Some(object) => self.write(&name, object).await?,
+                None => self.copy_object(&name, None).await?.written,
+            };
+            copied.cuts += u64::from(written.is_some());
+            copied.add(Outcome { written, damage: link.fork.as_ref().or(link.cut.as_ref().err()).cloned() });
+            last = *link.numbers.end();
+        }
+        Ok(Some(last))
+    }
+
+    /// Copies the packs, indexes and catalogs that the steps name.
+    fn copy_named<'a>(&'a self, steps: &'a [Step]) -> BoxStream<'a, Result<Outcome>> {
+        let mut objects: BTreeMap<String, Named<'a>> = BTreeMap::new();
+        for step in steps {
+            let own = match &step.subject {
+                Subject::Index(index) => Some((Kind::Index, &index.sealed.index)),
+                Subject::Cut(cut) => cut.catalog.as_ref().map(|catalog| (Kind::Catalog, catalog)),
+            };
+            let packs = step.needs.iter().filter_map(|need| need.pack()).map(|pack| (Kind::Pack, pack));
+            for (kind, reference) in packs.chain(own) {
+                let named = Named { pack: (kind == Kind::Pack).then_some(reference), is_needed: false };
+                objects.entry(self.from.name_of(kind, reference)).or_insert(named).is_needed |= step.is_needed();
+            }
+        }
+        let mut copies = Vec::new();
+        for (name, named) in objects {
+            let copy = async move {
+                let outcome = self.copy_object(&name, named.pack).await?;
+                Ok::<_, ArchiveError>(Outcome { damage: outcome.damage.filter(|_| named.is_needed), ..outcome })
+            };
+            copies.push(copy.boxed());
+        }
+        concurrently(copies, PACKS_IN_FLIGHT)
+    }
+
+    /// The object is checked on the way, so that no damage is added that the source does not have.
+    async fn copy_object(&self, name: &str, pack: Option<&pb::ObjectRef>) -> Result<Outcome> {
+        if self.is_copied(name).await? {
+            return Ok(Outcome::default());
+        }
+        let read = match pack {
+            Some(pack) => self.from.inspect(pack).await.map(|inspected| (inspected.object, inspected.flaw)),
+            None => self.from.fetch(name, OBJECT_BYTES_MAX).await.map(|fetched| (fetched.object, None)),
+        };
+        let (object, damage) = match tolerate(read)? {
+            Ok((object, flaw)) => (Some(object), flaw),
+            Err(damage) => (tolerate(self.from.read_object(name, OBJECT_BYTES_MAX).await)?.ok(), Some(damage)),
+        };
+        let written = match &object {
+            Some(object) => self.write(name, object).await?,
+            None => None,
+        };
+        Ok(Outcome { written, damage })
+    }
+
+    /// Returns the size, unless the copy had the object.
+    async fn write(&self, name: &str, object: &Bytes) -> Result<Option<u64>> {
+        if self.to.create_if_absent(name, object).await? {
+            return Ok(Some(object.len() as u64));
+        }
+        self.to.write_object(name, object).await?;
+        Ok(None)
+    }
+
+    async fn is_copied(&self, name: &str) -> Result<bool> {
+        Ok(tolerate(self.to.describe(name).await)?.is_ok())
+    }
+}

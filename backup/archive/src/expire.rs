@@ -1,0 +1,260 @@
+//! Deletes what no cut of the window and no pinned cut needs, and extends the locks of the rest.
+//!
+//! * A cut leaves the window only if it is too old both by the store's clock and by the time that archivists have run, counted back from the
+//!   newest complete cut. So neither a wrong clock nor a stopped backup shortens the window, and nothing that a broker writes does.
+//! * The floor is written before anything is deleted, and the pins are read after that. An interrupted expiry leaves only garbage.
+//! * Objects of rounds that a future cut may still name stay, so it cannot race with an upload.
+//! * If it cannot tell what a damaged object needs, everything up to that object's round stays.
+
+use crate::calls::concurrently;
+use crate::error::{ArchiveError, Result, tolerate};
+use crate::history::Archive;
+use crate::limits::{CALLS_IN_FLIGHT, WARNINGS_MAX};
+use crate::listing::{Listed, Lister, Order};
+use crate::names::Kind;
+use crate::pb;
+use crate::rows::label;
+use crate::store::Entry;
+use crate::walk::{Amount, OnProgress, Step, Subject, Walk};
+use futures_util::future::FutureExt;
+use futures_util::stream::{BoxStream, StreamExt};
+use protocol::rpc::pb::backup::v1::CutLabel;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expiry {
+    pub keep_ms: u64,
+    pub is_dry_run: bool,
+    /// Since 1970. Everything that stays is locked until then.
+    pub lock_until_ms: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Expired {
+    /// The first cut of the window.
+    pub floor: u64,
+    pub oldest: Option<CutLabel>,
+    /// In a dry run, what would be.
+    pub deleted: Amount,
+    pub kept: Amount,
+    pub locked: u64,
+    /// What the store would not delete, because of a lock or for want of the right. A later expiry tries again.
+    pub refused: Amount,
+    /// The store's first reason.
+    pub refusal: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+/// What has to stay.
+#[derive(Debug, Default)]
+struct Needed {
+    /// Everything of this round or a later one.
+    from_round: u64,
+    /// Everything of an earlier round than this one.
+    below_round: u64,
+    cuts: BTreeSet<u64>,
+    /// Rounds and ids of other objects.
+    objects: BTreeSet<(u64, u128)>,
+    warnings: Vec<String>,
+}
+
+fn key(round: u64, id: &[u8]) -> (u64, u128) {
+    (round, id.iter().fold(0, |key, byte| (key << 8) | u128::from(*byte)))
+}
+
+impl Needed {
+    fn contains(&self, kind: Kind, object: &Listed) -> bool {
+        let is_named = match kind {
+            Kind::Cut => self.cuts.contains(&object.round),
+            _ => self.objects.contains(&key(object.round, &object.id)),
+        };
+        is_named || object.round >= self.from_round || object.round < self.below_round
+    }
+
+    fn add(&mut self, step: &Step) {
+        step.needs.iter().filter_map(|need| need.pack()).for_each(|pack| self.add_object(pack));
+        match &step.subject {
+            Subject::Index(index) => {
+                self.add_object(&index.sealed.index);
+                if let Some(damage) = index.damage.as_ref().filter(|damage| step.is_needed() || !damage.is_missing()) {
+                    self.keep_up_to(index.sealed.index.round, damage);
+                }
+            }
+            Subject::Cut(cut) => {
+                self.cuts.insert(*cut.link.numbers.start());
+                cut.catalog.iter().for_each(|catalog| self.add_object(catalog));
+                if let Some(damage) = cut.link.fork.as_ref().or(cut.link.cut.as_ref().err()) {
+                    self.keep_up_to(*cut.link.numbers.end(), damage);
+                }
+            }
+        }
+    }
+
+    fn add_object(&mut self, object: &pb::ObjectRef) {
+        if object.round < self.from_round {
+            self.objects.insert(key(object.round, &object.id));
+        }
+    }
+
+    fn keep_up_to(&mut self, round: u64, damage: &ArchiveError) {
+        self.below_round = self.below_round.max(round.saturating_add(1));
+        if self.warnings.len() < WARNINGS_MAX {
+            self.warnings.push(format!("everything up to cut {round} stays, because {damage}"));
+        }
+    }
+}
+
+impl Archive {
+    pub async fn expire(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
+        let old_floor = self.floor().await?;
+        let newest = self.readable_cut(self.newest_cut().await?.unwrap_or(0)).await?.map(|stored| stored.cut);
+        let newest = newest.unwrap_or_default();
+        let new_floor = self.find_floor(old_floor, newest.complete, expiry.keep_ms).await?;
+        let floor = new_floor.unwrap_or(old_floor);
+        if floor > old_floor && !expiry.is_dry_run {
+            self.write_floor(floor).await?;
+        }
+        let (mut small, pinned) = self.judge_small_objects(floor, newest.number).await?;
+        let mut needed = Needed::default();
+        if new_floor.is_some() {
+            needed.from_round = floor.min(newest.oldest_round);
+            self.find_needed(floor..=newest.number, Some(floor), &mut needed).await?;
+            for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
+                let (cuts, damage) = self.cuts_of_pin(cut, newest.number).await?;
+                // A pin that has lost the race with an expiry misses objects, and must not hold up the later ones.
+                if let Some(damage) = damage.filter(|damage| !damage.is_missing()) {
+                    needed.keep_up_to(floor, &damage);
+                }
+                self.find_needed(cuts, None, &mut needed).await?;
+            }
+        }
+        let oldest = self.first_readable_cut(floor..=newest.number).await?.map(|stored| label(&stored.cut));
+        let mut expired =
+            Expired { floor, oldest, warnings: std::mem::take(&mut needed.warnings), ..Expired::default() };
+        for (passes_done, kind) in (0..).zip(Kind::ALL) {
+            let mut lister = Lister::new(self, kind, 0..=u64::MAX, Order::OldestFirst);
+            while let Some(objects) = lister.next_folder().await? {
+                let round = objects.last().map_or(0, |object| object.round.min(newest.number));
+                let judged: Vec<_> =
+                    objects.into_iter().map(|object| (needed.contains(kind, &object), object.entry)).collect();
+                self.sweep(&judged, expiry, &mut expired).await?;
+                let done = (newest.number / 4).saturating_mul(passes_done) + round / 4;
+                progress(expired.deleted.progress(done, newest.number));
+            }
+        }
+        small.push((true, self.describe(&self.names().history()).await?));
+        self.sweep(&small, expiry, &mut expired).await?;
+        progress(expired.deleted.progress(newest.number, newest.number));
+        Ok(expired)
+    }
+
+    /// The full cut at which the window begins. None unless the present floor is old enough, since a broker could have written that.
+    async fn find_floor(&self, old_floor: u64, complete: u64, keep_ms: u64) -> Result<Option<u64>> {
+        let Some(reference) = self.readable_cut(complete).await?.map(|stored| stored.cut) else { return Ok(None) };
+        let stored_ms = self.describe(&self.names().cut(reference.number)).await?.created_ms;
+        let (mut low, mut high, mut last_too_old) = (old_floor, reference.number, None);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let Some(probe) = self.readable_cut(middle).await?.filter(|stored| stored.cut.number >= low) else {
+                low = middle + 1;
+                continue;
+            };
+            let created_ms = self.describe(&self.names().cut(probe.cut.number)).await?.created_ms;
+            let ages =
+                [stored_ms.saturating_sub(created_ms), reference.elapsed_ms.saturating_sub(probe.cut.elapsed_ms)];
+            if ages.iter().all(|age| *age > keep_ms) {
+                (low, last_too_old) = (middle + 1, Some(probe.cut));
+            } else {
+                high = probe.cut.number;
+            }
+        }
+        let Some(cut) = last_too_old else { return Ok(None) };
+        // A restore to the first moment of the window takes the last complete cut before it.
+        let first = if cut.complete == 0 { cut.number } else { cut.complete };
+        Ok(Some(self.readable_cut(first).await?.map_or(0, |stored| stored.cut.full).max(old_floor)))
+    }
+
+    /// Pins and floors, each with whether it stays, and the cuts that are pinned.
+    async fn judge_small_objects(&self, floor: u64, newest: u64) -> Result<(Vec<(bool, Entry)>, BTreeSet<u64>)> {
+        // The store tells no time but that of its objects.
+        let now_ms = if newest > 0 { self.describe(&self.names().cut(newest)).await?.created_ms } else { 0 };
+        let (mut judged, mut cuts) = (Vec::new(), BTreeSet::new());
+        for pinned in self.pins().await? {
+            let pin = pinned.pin;
+            let is_in_force = pin.lasts_ms == 0 || now_ms.saturating_sub(pinned.created_ms) <= pin.lasts_ms;
+            if is_in_force {
+                cuts.insert(pin.cut);
+            }
+            // A pin that lapses by itself is not locked, so that it can be deleted then.
+            if pin.lasts_ms == 0 || !is_in_force {
+                let entry = tolerate(self.describe(&self.names().pin(&pin.name)).await)?;
+                judged.extend(
+                    entry.ok().filter(|entry| entry.created_ms == pinned.created_ms).map(|entry| (is_in_force, entry)),
+                );
+            }
+        }
+        judged.extend(self.floors().await?.into_iter().map(|(cut, entry)| (cut >= floor, entry)));
+        Ok((judged, cuts))
+    }
+
+    /// Ends early at a cut after which nothing is named that was ordered up to the floor.
+    async fn find_needed(&self, cuts: RangeInclusive<u64>, floor: Option<u64>, needed: &mut Needed) -> Result<()> {
+        let mut walk = Walk::begin(self, cuts, 0).await?;
+        loop {
+            let steps = walk.next_steps().await?;
+            for step in &steps {
+                needed.add(step);
+                if let Subject::Cut(cut) = &step.subject
+                    && let Ok(stored) = &cut.link.cut
+                    && !cut.is_past
+                    && floor.is_some_and(|floor| stored.cut.oldest_round > floor)
+                {
+                    return Ok(());
+                }
+            }
+            if steps.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Locks the objects that stay, and deletes the others.
+    async fn sweep(&self, judged: &[(bool, Entry)], expiry: &Expiry, expired: &mut Expired) -> Result<()> {
+        let mut outcomes = self.calls_for(judged, expiry);
+        for (stays, entry) in judged {
+            let Some(outcome) = outcomes.next().await else { break };
+            match (*stays, outcome) {
+                (true, Ok(())) => {
+                    expired.kept.count(entry.size);
+                    expired.locked += u64::from(expiry.lock_until_ms.is_some());
+                }
+                (false, Ok(())) => expired.deleted.count(entry.size),
+                (false, Err(ArchiveError::Refused(reason))) => {
+                    expired.refused.count(entry.size);
+                    expired.refusal.get_or_insert(reason);
+                }
+                // Another expiry has deleted it since it was listed.
+                (_, Err(ArchiveError::Missing { .. })) => {}
+                (_, Err(error)) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn calls_for<'a>(&'a self, judged: &'a [(bool, Entry)], expiry: &'a Expiry) -> BoxStream<'a, Result<()>> {
+        let mut calls = Vec::new();
+        for (stays, entry) in judged {
+            let call = async move {
+                match (*stays, expiry.lock_until_ms) {
+                    _ if expiry.is_dry_run => Ok(()),
+                    (true, None) => Ok(()),
+                    (true, Some(until_ms)) => self.lock(&entry.name, until_ms).await,
+                    (false, _) => self.delete(&entry.name).await,
+                }
+            };
+            calls.push(call.boxed());
+        }
+        concurrently(calls, CALLS_IN_FLIGHT)
+    }
+}

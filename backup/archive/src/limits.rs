@@ -1,0 +1,80 @@
+//! Limits and timers of the archive, with their reasons.
+
+/// Bytes under one checksum, and the batches of one place unless a single batch is larger. Part of the format. A reader fetches no more
+/// than this for one record, and a cut needs a thousand places for a gigabyte.
+pub const BLOCK_BYTES: usize = 1024 * 1024;
+
+/// Largest object, bytes. Writers close a pack far earlier, but the largest batch must fit into one that is nearly full.
+pub const OBJECT_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Places in a pack, bytes. The rest of [`OBJECT_BYTES_MAX`] is for its table of contents.
+pub const PACK_PLACES_BYTES_MAX: usize = 224 * 1024 * 1024;
+
+/// Largest cut, catalog or index before compression, bytes. A full cut takes about 100 bytes for a partition and 30 for an offset.
+pub const MESSAGE_BYTES_MAX: usize = 192 * 1024 * 1024;
+
+/// Memory for the items of one decoded message, bytes. An empty row is two bytes in a message, and hundreds in memory.
+pub const DECODED_BYTES_MAX: usize = 1024 * 1024 * 1024;
+
+/// Largest first object of a history, pin or floor, bytes. They have a few short fields.
+pub const SMALL_OBJECT_BYTES_MAX: usize = 4096;
+
+/// Partitions in a catalog, with those of deleted topics: five times what a cluster may have. Readers keep an entry for each.
+pub const CATALOG_PARTITIONS_MAX: u64 = 1_000_000;
+
+/// zstd level of messages: the default of the library.
+pub const ZSTD_LEVEL: i32 = 3;
+
+/// Largest zstd window of a message, as a power of two. [`ZSTD_LEVEL`] needs a quarter of it.
+pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;
+
+/// Rounds in a folder, and folders in the one above. Part of the format. One page of an S3 listing has this many names.
+pub const FOLDER_ROUNDS: u64 = 1000;
+
+/// Longest name of a pin, bytes. It is part of a file name.
+pub const PIN_NAME_BYTES_MAX: usize = 100;
+
+/// Pauses before a store that has not answered is asked again, ms. They outlast a dropped connection or a short throttling.
+pub const RETRY_PAUSES_MS: [u64; 3] = [100, 400, 1600];
+
+/// Calls of one reader that are in flight. At 50 ms each and [`READ_BYTES`], they fill a 10 Gbit/s link.
+pub const CALLS_IN_FLIGHT: usize = 16;
+
+/// Whole packs that `verify` and `copy` hold in memory.
+pub const PACKS_IN_FLIGHT: usize = 4;
+
+/// Neighbouring places are fetched together up to this size, bytes. A larger place counts as several calls in flight.
+pub const READ_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Unwanted bytes between two places that are still fetched together: they take less time than another request.
+pub const READ_HOLE_BYTES_MAX: u64 = 512 * 1024;
+
+/// How many rounds before a damaged cut its packs are looked for. No upload takes that long, even at the shortest interval.
+pub const BRIDGE_ROUNDS_MAX: u64 = 1000;
+
+/// Places that are kept in memory to bridge damaged cuts: ten rounds of the largest cluster.
+pub const BRIDGE_PLACES_MAX: usize = 2_000_000;
+
+/// Incomplete partitions of all cuts that are considered at a time when one is chosen. Further cuts are considered in another pass.
+pub const CANDIDATE_PARTITIONS_MAX: usize = 1_000_000;
+
+/// How far the search for a usable cut goes back in its second pass; each further one goes four times as far.
+pub const SEARCH_CUTS: u64 = 64;
+
+/// Cuts that are read to find the first one with some catalog. It nearly always is the cut of the catalog's own round.
+pub const CATALOG_PROBES_MAX: u64 = 16;
+
+/// Rows and places after which `verify`, `expire` and `copy` deal with the cuts that they have read, before they read more.
+pub const WALK_ITEMS_MAX: usize = 100_000;
+
+/// Unstored ends that `verify` remembers for a partition. With a longer backlog, it names some cuts too many as affected.
+pub const UNSTORED_ENDS_MAX: usize = 16;
+
+/// Findings that `verify` and `copy` list. The loss of one shared pack can hurt this many partitions.
+pub const FINDINGS_MAX: usize = 10_000;
+
+/// Warnings about damaged objects in one answer. `verify` lists the others.
+pub const WARNINGS_MAX: usize = 10;
+
+/// Cuts in one listing: fourteen hours at the default interval. Each takes a request.
+pub const LISTED_CUTS_MAX: u64 = 10_000;

@@ -1,0 +1,92 @@
+//! The names of objects. Each begins with its history, and those that belong to a round lie in folders of a thousand rounds.
+
+use crate::limits::FOLDER_ROUNDS;
+use protocol::ids::HistoryId;
+
+/// The kinds of objects that belong to a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    Cut,
+    Catalog,
+    Index,
+    Pack,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Kind; 4] = [Kind::Cut, Kind::Catalog, Kind::Index, Kind::Pack];
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Names(pub(crate) HistoryId);
+
+impl Names {
+    pub(crate) fn history(self) -> String {
+        format!("{}/history", self.0)
+    }
+
+    pub(crate) fn pins(self) -> String {
+        format!("{}/pins", self.0)
+    }
+
+    pub(crate) fn pin(self, name: &str) -> String {
+        format!("{}/{name}", self.pins())
+    }
+
+    pub(crate) fn floors(self) -> String {
+        format!("{}/floors", self.0)
+    }
+
+    pub(crate) fn floor(self, cut: u64) -> String {
+        format!("{}/{cut:012}", self.floors())
+    }
+
+    pub(crate) fn folder(self, kind: Kind) -> String {
+        let folder = match kind {
+            Kind::Cut => "cuts",
+            Kind::Catalog => "catalogs",
+            Kind::Index => "indexes",
+            Kind::Pack => "packs",
+        };
+        format!("{}/{folder}", self.0)
+    }
+
+    pub(crate) fn cut(self, number: u64) -> String {
+        self.object(Kind::Cut, number, &[])
+    }
+
+    /// A cut has no id, so that only one writer can create it.
+    pub(crate) fn object(self, kind: Kind, round: u64, id: &[u8]) -> String {
+        let (upper, lower) = (round / FOLDER_ROUNDS / FOLDER_ROUNDS, round / FOLDER_ROUNDS % FOLDER_ROUNDS);
+        let dash = if id.is_empty() { "" } else { "-" };
+        format!("{}/{upper:06}/{lower:03}/{round:012}{dash}{}", self.folder(kind), hex(id))
+    }
+
+    /// Round and id of an object. None for a name that no writer would have chosen.
+    pub(crate) fn parse(self, kind: Kind, name: &str) -> Option<(u64, Vec<u8>)> {
+        let last = last_part(name);
+        let (round, id) = match kind {
+            Kind::Cut => (last, Vec::new()),
+            _ => last.split_once('-').and_then(|(round, id)| Some((round, from_hex::<16>(id)?.to_vec())))?,
+        };
+        let round = round.parse().ok()?;
+        (self.object(kind, round, &id) == name).then_some((round, id))
+    }
+}
+
+pub(crate) fn last_part(name: &str) -> &str {
+    name.rsplit_once('/').map_or(name, |(_, last)| last)
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+}
+
+pub(crate) fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let mut digits = text.chars().map(|digit| digit.to_digit(16));
+    let mut bytes = [0; N];
+    for byte in &mut bytes {
+        *byte = (digits.next()?? * 16 + digits.next()??) as u8;
+    }
+    digits.next().is_none().then_some(bytes)
+}

@@ -1,0 +1,443 @@
+//! Checks that the cuts of the window and the pinned ones can be restored, without a cluster. It changes nothing.
+//!
+//! It reads all cuts, catalogs and indexes, and checks that offsets continue and that packs exist; if asked, it also reads every batch. Each
+//! finding names the records that are lost, and the cuts that need them.
+
+use crate::calls::concurrently;
+use crate::error::{ArchiveError, Result, tolerate};
+use crate::history::Archive;
+use crate::limits::{CALLS_IN_FLIGHT, FINDINGS_MAX, PACKS_IN_FLIGHT, SMALL_OBJECT_BYTES_MAX, UNSTORED_ENDS_MAX};
+use crate::names::{Kind, last_part};
+use crate::pack::bytes_of;
+use crate::pb;
+use crate::rows::{copy_of, end_of, label, rows_of, stored_offset, tail_base, topic_id};
+use crate::tails::Need;
+use crate::walk::{Amount, CutStep, IndexStep, OnProgress, Step, Subject, Walk};
+use bytes::Bytes;
+use futures_util::future::FutureExt;
+use futures_util::stream::{BoxStream, StreamExt};
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::rpc::pb::backup::v1::CutLabel;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Range, RangeInclusive};
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Verified {
+    pub oldest: Option<CutLabel>,
+    pub newest: Option<CutLabel>,
+    /// Of the window.
+    pub cuts: u64,
+    pub objects: u64,
+    pub bytes: u64,
+    pub damage: Vec<Damage>,
+    /// Findings that are not listed, because there are too many.
+    pub omitted: u64,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Damage {
+    pub object: String,
+    pub reason: String,
+    /// An object has a finding for each partition that it hurts.
+    pub records: Option<LostRecords>,
+    /// The first and the last cut that cannot be restored in full. None if no restore needs what is damaged. A cut that cannot be read
+    /// has the time of a neighbour.
+    pub cuts: Option<(CutLabel, CutLabel)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostRecords {
+    pub topic: String,
+    pub at: TopicPartition,
+    pub offsets: Range<u64>,
+    pub max_timestamp: Option<i64>,
+}
+
+impl Archive {
+    /// Damage is part of the result. An error means that the archive could not be judged.
+    pub async fn verify(&self, read_data: bool, progress: OnProgress<'_>) -> Result<Verified> {
+        let mut findings = Findings::default();
+        let (floor, mut pinned) = (self.floor().await?, BTreeSet::new());
+        for entry in self.pin_entries().await? {
+            match tolerate(self.read_pin(last_part(&entry.name)).await)? {
+                Ok(pin) => pinned.extend(pin.map(|pin| pin.cut)),
+                Err(damage) => findings.add_alone(damage),
+            }
+        }
+        for (_, entry) in self.floors().await? {
+            if let Err(damage) = tolerate(self.fetch(&entry.name, SMALL_OBJECT_BYTES_MAX).await)? {
+                findings.add_alone(damage);
+            }
+        }
+        let newest = self.newest_cut().await?.unwrap_or(0).max(pinned.last().copied().unwrap_or(0));
+        let cuts = (newest + 1).saturating_sub(floor);
+        let mut verifier =
+            Verifier { archive: self, read_data, progress, floor, cuts, checked: Amount::default(), findings };
+        for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
+            let (needed, _) = self.cuts_of_pin(cut, newest).await?;
+            verifier.check(needed).await?;
+        }
+        let (oldest, newest) = if cuts > 0 { verifier.check(floor..=newest).await? } else { (None, None) };
+        let Verifier { checked, findings, .. } = verifier;
+        if !findings.listed.is_empty() && self.floor().await? != floor {
+            return Err(ArchiveError::Conflict("cuts have expired while they were verified; verify again".to_owned()));
+        }
+        let Findings { listed: damage, omitted, .. } = findings;
+        Ok(Verified { oldest, newest, cuts, objects: checked.objects, bytes: checked.bytes, damage, omitted })
+    }
+}
+
+struct Verifier<'a> {
+    archive: &'a Archive,
+    read_data: bool,
+    progress: OnProgress<'a>,
+    floor: u64,
+    cuts: u64,
+    checked: Amount,
+    findings: Findings,
+}
+
+/// What is wrong with the packs of some steps.
+#[derive(Default)]
+struct Flaws {
+    /// By the number of the step and of its need.
+    of_needs: BTreeMap<(usize, usize), ArchiveError>,
+    /// Those that hurt no need.
+    others: Vec<ArchiveError>,
+}
+
+impl Verifier<'_> {
+    /// Returns the first and the last cut that could be read.
+    async fn check(&mut self, cuts: RangeInclusive<u64>) -> Result<(Option<CutLabel>, Option<CutLabel>)> {
+        let mut harm = Harm { first: *cuts.start(), ..Harm::default() };
+        let mut walk = Walk::begin(self.archive, cuts, 0).await?;
+        loop {
+            let steps = walk.next_steps().await?;
+            if steps.is_empty() {
+                break;
+            }
+            let mut flaws = self.check_packs(&steps).await?;
+            flaws.others.drain(..).for_each(|flaw| self.findings.add_alone(flaw));
+            for (number, step) in steps.iter().enumerate().filter(|(_, step)| step.is_needed()) {
+                let stretch = match &step.subject {
+                    Subject::Index(index) => Some(&index.sealed.index.id),
+                    Subject::Cut(_) => None,
+                };
+                for (position, need) in step.needs.iter().enumerate() {
+                    if let Some(damage) = flaws.of_needs.remove(&(number, position)).or(need.place.clone().err()) {
+                        harm.lose(need, stretch, damage, &mut self.findings);
+                    }
+                }
+                match &step.subject {
+                    Subject::Index(index) => {
+                        self.checked.count(0);
+                        harm.pass_index(index, &mut self.findings);
+                    }
+                    Subject::Cut(cut) => self.check_cut(cut, &mut harm).await?,
+                }
+            }
+            let done = harm.last.map_or(0, |last| (last.number + 1).saturating_sub(self.floor));
+            (self.progress)(self.checked.progress(done, self.cuts));
+        }
+        harm.finish(&mut self.findings);
+        Ok((harm.oldest, harm.last))
+    }
+
+    async fn check_cut(&mut self, step: &CutStep, harm: &mut Harm) -> Result<()> {
+        self.checked.count(step.link.cut.as_ref().map_or(0, |stored| stored.size));
+        let catalog = match &step.catalog {
+            Some(reference) => Some(tolerate(self.archive.read_catalog(reference).await)?),
+            None => None,
+        };
+        self.checked.objects += u64::from(catalog.is_some());
+        harm.pass_cut(step, catalog, &mut self.findings);
+        Ok(())
+    }
+
+    async fn check_packs(&mut self, steps: &[Step]) -> Result<Flaws> {
+        let (mut flaws, mut outcomes) = (Flaws::default(), check_packs(self.archive, steps, self.read_data));
+        while let Some(outcome) = outcomes.next().await {
+            let (size, mut more) = outcome?;
+            self.checked.count(size);
+            flaws.of_needs.append(&mut more.of_needs);
+            flaws.others.append(&mut more.others);
+        }
+        Ok(flaws)
+    }
+}
+
+/// The needs that lie in one pack, each with the number of its step and its own.
+type NeedsOfPack<'a> = Vec<((usize, usize), &'a Need)>;
+
+fn check_packs<'a>(archive: &'a Archive, steps: &'a [Step], read_data: bool) -> BoxStream<'a, Result<(u64, Flaws)>> {
+    let mut packs: BTreeMap<(u64, &[u8], u64), (&pb::ObjectRef, NeedsOfPack<'a>)> = BTreeMap::new();
+    for (number, step) in steps.iter().enumerate().filter(|(_, step)| step.is_needed()) {
+        for (position, need) in step.needs.iter().enumerate() {
+            if let Some(pack) = need.pack() {
+                let key = (pack.round, &pack.id[..], pack.key_id);
+                packs.entry(key).or_insert((pack, Vec::new())).1.push(((number, position), need));
+            }
+        }
+    }
+    let checks = packs.into_values().map(|(pack, needs)| check_pack(archive, pack, needs, read_data).boxed());
+    concurrently(checks.collect(), if read_data { PACKS_IN_FLIGHT } else { CALLS_IN_FLIGHT })
+}
+
+/// Returns the size of the pack, and its flaws.
+async fn check_pack<'a>(
+    archive: &'a Archive,
+    pack: &'a pb::ObjectRef,
+    needs: NeedsOfPack<'a>,
+    read_data: bool,
+) -> Result<(u64, Flaws)> {
+    let name = archive.name_of(Kind::Pack, pack);
+    let examined = async {
+        if read_data {
+            let inspected = archive.inspect(pack).await?;
+            return Ok((inspected.object.len() as u64, Some(inspected)));
+        }
+        // Without its key, a pack that exists is of no use.
+        archive.pack_envelope(pack)?;
+        Ok::<_, ArchiveError>((archive.describe(&name).await?.size, None))
+    };
+    let (examined, mut flaws) = (tolerate(examined.await)?, Flaws::default());
+    for (key, need) in needs {
+        let Ok(place) = &need.place else { continue };
+        let flaw = match &examined {
+            Err(damage) => Some(damage.clone()),
+            Ok((_, Some(inspected))) => inspected.check(need.at, place).err(),
+            Ok((size, None)) => (*size < bytes_of(place).end)
+                .then(|| ArchiveError::damaged(&name, format!("it ends before byte {}", bytes_of(place).end))),
+        };
+        flaws.of_needs.extend(flaw.map(|flaw| (key, flaw)));
+    }
+    let (size, inspected) = examined.unwrap_or((0, None));
+    if flaws.of_needs.is_empty() {
+        flaws.others.extend(inspected.and_then(|inspected| inspected.flaw));
+    }
+    Ok((size, flaws))
+}
+
+#[derive(Default)]
+struct Findings {
+    listed: Vec<Damage>,
+    omitted: u64,
+}
+
+impl Findings {
+    /// Returns its number, if it is listed.
+    fn add(&mut self, damage: ArchiveError, records: Option<LostRecords>) -> Option<usize> {
+        if self.listed.len() >= FINDINGS_MAX {
+            self.omitted += 1;
+            return None;
+        }
+        let (object, reason) = damage.into_object_and_reason();
+        self.listed.push(Damage { object, reason, records, cuts: None });
+        Some(self.listed.len() - 1)
+    }
+
+    fn add_alone(&mut self, damage: ArchiveError) {
+        self.add(damage, None);
+    }
+
+    /// Notes that a cut is affected, and all between it and those that were noted before.
+    fn affect(&mut self, finding: usize, cut: CutLabel) {
+        let cuts = &mut self.listed[finding].cuts;
+        let (first, last) = cuts.unwrap_or((cut, cut));
+        let first = if cut.number < first.number { cut } else { first };
+        *cuts = Some((first, if cut.number > last.number { cut } else { last }));
+    }
+}
+
+/// Lost records that cuts may still need.
+struct Loss {
+    finding: usize,
+    offsets: Range<u64>,
+    /// The index of their stretch. None in a tail.
+    stretch: Option<Bytes>,
+    /// That of the first row which has them. None until that is read.
+    generation: Option<u64>,
+}
+
+/// Follows the cuts of one walk, to tell which of them each finding affects.
+#[derive(Default)]
+struct Harm {
+    /// Earlier cuts are not asked about.
+    first: u64,
+    oldest: Option<CutLabel>,
+    last: Option<CutLabel>,
+    topics: BTreeMap<TopicId, String>,
+    losses: BTreeMap<TopicPartition, Vec<Loss>>,
+    /// Findings that affect every cut until the next full one.
+    broken_cuts: Vec<usize>,
+    broken_catalog: Option<usize>,
+    /// Ends that are not stored yet, each with the first cut that has it. Those cuts need what later ones upload.
+    unstored: BTreeMap<TopicPartition, VecDeque<(u64, CutLabel)>>,
+}
+
+impl Harm {
+    fn lose(&mut self, need: &Need, stretch: Option<&Bytes>, damage: ArchiveError, findings: &mut Findings) {
+        let (at, offsets) = (need.at, need.offsets.clone());
+        let max_timestamp = need.place.as_ref().ok().map(|place| place.max_timestamp);
+        let losses = self.losses.entry(at).or_default();
+        // Neighbouring places that are lost for the same reason are one finding.
+        if let Some(loss) =
+            losses.last_mut().filter(|loss| loss.generation.is_none() && loss.offsets.end == offsets.start)
+            && let Damage { object, reason, records: Some(records), .. } = &mut findings.listed[loss.finding]
+            && loss.stretch.as_ref() == stretch
+            && damage.clone().into_object_and_reason() == (object.clone(), reason.clone())
+        {
+            (loss.offsets.end, records.offsets.end) = (offsets.end, offsets.end);
+            records.max_timestamp = records.max_timestamp.max(max_timestamp);
+            return;
+        }
+        let records = LostRecords { topic: at.topic.to_string(), at, offsets: offsets.clone(), max_timestamp };
+        if let Some(finding) = findings.add(damage, Some(records)) {
+            losses.push(Loss { finding, offsets, stretch: stretch.cloned(), generation: None });
+        }
+    }
+
+    fn pass_index(&mut self, step: &IndexStep, findings: &mut Findings) {
+        let (at, id) = (step.sealed.at, &step.sealed.index.id);
+        if let Some(damage) = &step.damage {
+            let need = Need { at, offsets: step.sealed.offsets.clone(), place: Err(damage.clone()) };
+            self.lose(&need, Some(id), damage.clone(), findings);
+        }
+        let (Some(earlier), Some(losses)) = (&step.earlier, self.losses.get_mut(&at)) else { return };
+        losses.retain(|loss| {
+            let is_replaced = loss.stretch.as_ref().is_some_and(|stretch| stretch != id && !earlier.contains(stretch));
+            if let Some(last) = self.last.filter(|_| is_replaced && loss.generation.is_some()) {
+                findings.affect(loss.finding, last);
+            }
+            !is_replaced
+        });
+    }
+
+    fn pass_cut(&mut self, step: &CutStep, catalog: Option<Result<pb::Catalog>>, findings: &mut Findings) {
+        let (first, last) = (*step.link.numbers.start(), *step.link.numbers.end());
+        let time_ms =
+            step.link.cut.as_ref().map_or(self.last.map_or(0, |last| last.time_ms), |stored| stored.cut.time_ms);
+        if step.link.cut.as_ref().is_ok_and(|stored| stored.cut.full == first) {
+            self.broken_cuts.clear();
+        }
+        if let Some(damage) = step.link.fork.as_ref().or(step.link.cut.as_ref().err()) {
+            self.break_cuts(&step.link.numbers, damage, findings);
+        }
+        match catalog {
+            Some(Ok(catalog)) => {
+                self.topics
+                    .extend(catalog.topics.into_iter().filter_map(|topic| Some((topic_id(&topic.id)?, topic.name))));
+                self.broken_catalog = None;
+            }
+            Some(Err(damage)) => {
+                // The cuts after it cannot be loaded either, until one is full.
+                self.broken_catalog = findings.add(damage, None);
+            }
+            None => {}
+        }
+        self.broken_cuts.extend(self.broken_catalog.filter(|finding| !self.broken_cuts.contains(finding)));
+        if last >= self.first {
+            for &finding in &self.broken_cuts {
+                findings.affect(finding, CutLabel { number: first.max(self.first), time_ms });
+                findings.affect(finding, CutLabel { number: last, time_ms });
+            }
+        }
+        let Ok(stored) = &step.link.cut else { return };
+        if !step.is_past {
+            self.pass_rows(&stored.cut, findings);
+        }
+        if first >= self.first {
+            self.last = Some(label(&stored.cut));
+            self.oldest = self.oldest.or(self.last);
+        }
+    }
+
+    fn break_cuts(&mut self, numbers: &RangeInclusive<u64>, damage: &ArchiveError, findings: &mut Findings) {
+        let Some(finding) = findings.add(damage.clone(), None) else { return };
+        if numbers.end() > numbers.start() {
+            findings.listed[finding].reason = format!("it is missing, and so are the cuts up to {}", numbers.end());
+        }
+        // Earlier cuts that waited for uploads cannot be shown to be complete any more.
+        for (_, cut) in std::mem::take(&mut self.unstored).into_values().flatten() {
+            findings.affect(finding, cut);
+        }
+        self.broken_cuts.push(finding);
+    }
+
+    fn pass_rows(&mut self, cut: &pb::Cut, findings: &mut Findings) {
+        let now = Some(label(cut)).filter(|cut| cut.number >= self.first);
+        for (at, row) in rows_of(cut) {
+            self.judge_losses(at, Some(row), now, findings);
+            let (end, stored) = (end_of(row), stored_offset(copy_of(row)));
+            let mut ends = self.unstored.remove(&at).unwrap_or_default();
+            ends.retain(|(end, _)| *end > stored);
+            if let Some(now) = now.filter(|_| end > stored.max(row.start)) {
+                let is_crowded = ends.len() >= UNSTORED_ENDS_MAX;
+                match ends.back_mut() {
+                    Some((last, _)) if is_crowded || *last >= end => *last = end,
+                    _ => ends.push_back((end, now)),
+                }
+            }
+            if !ends.is_empty() {
+                self.unstored.insert(at, ends);
+            }
+        }
+        if cut.full == cut.number && !(self.losses.is_empty() && self.unstored.is_empty()) {
+            let present: BTreeSet<TopicPartition> = rows_of(cut).map(|(at, _)| at).collect();
+            self.unstored.retain(|at, _| present.contains(at));
+            let gone: Vec<TopicPartition> = self.losses.keys().filter(|at| !present.contains(at)).copied().collect();
+            gone.into_iter().for_each(|at| self.judge_losses(at, None, now, findings));
+        }
+    }
+
+    /// Notes which lost records the row needs, and forgets the others.
+    fn judge_losses(
+        &mut self,
+        at: TopicPartition,
+        row: Option<&pb::Row>,
+        now: Option<CutLabel>,
+        findings: &mut Findings,
+    ) {
+        let Some(mut losses) = self.losses.remove(&at) else { return };
+        losses.retain_mut(|loss| {
+            let is_needed = row.is_some_and(|row| loss.is_needed_by(row));
+            let earlier = if loss.generation.is_some() {
+                self.last
+            } else {
+                let ends = self.unstored.get(&at).filter(|_| loss.stretch.is_none());
+                ends.and_then(|ends| ends.iter().find(|(end, _)| *end > loss.offsets.start)).map(|(_, cut)| *cut)
+            };
+            let latest = if is_needed { now } else { earlier.and(self.last) };
+            earlier.into_iter().chain(latest).for_each(|cut| findings.affect(loss.finding, cut));
+            loss.generation = loss.generation.or(row.map(|row| copy_of(row).generation));
+            is_needed
+        });
+        if !losses.is_empty() {
+            self.losses.insert(at, losses);
+        }
+    }
+
+    fn finish(&self, findings: &mut Findings) {
+        for loss in self.losses.values().flatten() {
+            if let Some(last) = self.last {
+                findings.affect(loss.finding, last);
+            }
+        }
+        for records in findings.listed.iter_mut().filter_map(|damage| damage.records.as_mut()) {
+            if let Some(name) = self.topics.get(&records.at.topic) {
+                records.topic.clone_from(name);
+            }
+        }
+    }
+}
+
+impl Loss {
+    fn is_needed_by(&self, row: &pb::Row) -> bool {
+        let copy = copy_of(row);
+        let is_in_copy = match self.stretch {
+            Some(_) => copy.index.is_some(),
+            None => self.offsets.end > tail_base(copy) && self.generation.is_none_or(|own| own == copy.generation),
+        };
+        is_in_copy && self.offsets.end > row.start.max(copy.first)
+    }
+}
