@@ -1,0 +1,315 @@
+//! Copies records from the backup into the partitions that a broker leads.
+//!
+//! A *pass* asks each log where it ends, reads the backup from there, and appends without waiting for commits. A partition that fails,
+//! or commits nothing for a while, is left to the next pass, so it holds up no other. Progress is in the logs alone, so a pass can be
+//! dropped at any moment.
+//!
+//! Invariants: uncommitted batches stay within [`IN_FLIGHT_BYTES`] and one piece. A partition is noted as filled only after all its
+//! appends were committed and its log was trimmed to the cut's start.
+
+use archive::{Archive, Chosen, Host, Part};
+use futures_util::future::{BoxFuture, Either, join_all, select};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{RestoreId, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::goal::Goal;
+use crate::lane::Lane;
+use crate::limits::{
+    APPENDS_IN_FLIGHT, BACKOFF_MS_MAX, BACKOFF_MS_MIN, IN_FLIGHT_BYTES, PARTITION_IN_FLIGHT_BYTES, PARTITIONS_AT_ONCE,
+    SHAPE_ATTEMPTS, STALL_MS, WASTED_BYTES_MAX,
+};
+use crate::notes::Notes;
+use crate::share::{Led, Share};
+use crate::source::{Source, extents, reload};
+use crate::target::{Append, Shape, Target};
+
+/// Ends when every partition of the share is filled, and tries again after every error. Drop it, and begin another, when the share
+/// changes.
+pub async fn fill(source: &Source, target: &dyn Target, share: &Share, notes: &Notes) {
+    let (restore, mut pause_ms) = (share.restore.id, BACKOFF_MS_MIN);
+    while !unfilled(share, notes).is_empty() {
+        let mut pass = Pass {
+            host: &*source.host,
+            target,
+            notes,
+            restore,
+            lanes: BTreeMap::new(),
+            flying: FuturesUnordered::new(),
+            bytes: 0,
+            has_committed: false,
+        };
+        let error = pass.run(source, share).await.err();
+        notes.with(restore, |book| book.error = error);
+        pause_ms = if pass.has_committed { BACKOFF_MS_MIN } else { (2 * pause_ms).min(BACKOFF_MS_MAX) };
+        if !unfilled(share, notes).is_empty() {
+            source.host.pause(pause_ms).await;
+        }
+    }
+}
+
+fn unfilled(share: &Share, notes: &Notes) -> Vec<(TopicPartition, Led)> {
+    notes.with(share.restore.id, |book| {
+        let all = share.partitions.iter().map(|(at, led)| (*at, *led));
+        all.filter(|(at, led)| book.of(*at).filled_in != Some(led.leader_epoch)).collect()
+    })
+}
+
+/// The end of an append.
+struct Landed {
+    source: TopicPartition,
+    bytes: usize,
+    outcome: Result<u64, ApiError>,
+}
+
+/// A partition that takes part in a pass.
+struct Busy {
+    lane: Lane,
+    /// Appended and not committed.
+    bytes: usize,
+    needs_trim: bool,
+}
+
+struct Pass<'a> {
+    host: &'a dyn Host,
+    target: &'a dyn Target,
+    notes: &'a Notes,
+    restore: RestoreId,
+    /// By the partition in the backup. One that fails is removed.
+    lanes: BTreeMap<TopicPartition, Busy>,
+    flying: FuturesUnordered<BoxFuture<'static, Landed>>,
+    bytes: usize,
+    has_committed: bool,
+}
+
+impl Pass<'_> {
+    async fn run(&mut self, source: &Source, share: &Share) -> Result<(), ApiError> {
+        let archive = source.open(share.restore.history).await?;
+        let chosen = match self.notes.with(self.restore, |book| book.chosen.clone()) {
+            Some(chosen) => chosen,
+            None => Arc::new(reload(&archive, &share.restore, &share.topics).await?),
+        };
+        self.notes.with(self.restore, |book| book.chosen = Some(chosen.clone()));
+        let goal = Goal { extents: extents(&chosen, &chosen.state), groups: Vec::new() };
+        self.enter_all(&goal, share).await?;
+        let copied = self.copy(&archive, &chosen, share.restore.skips_damaged).await;
+        for source in self.lanes.keys().copied().collect::<Vec<_>>() {
+            self.close(source, copied.is_ok());
+        }
+        while let Some(landed) = self.flying.next().await {
+            self.land(landed);
+        }
+        self.trim().await;
+        copied
+    }
+
+    async fn enter_all(&mut self, goal: &Goal, share: &Share) -> Result<(), ApiError> {
+        let mut waiting = unfilled(share, self.notes);
+        for attempt in 0..SHAPE_ATTEMPTS {
+            if attempt > 0 && !waiting.is_empty() {
+                self.host.pause(BACKOFF_MS_MIN).await;
+            }
+            let asked = std::mem::take(&mut waiting);
+            for some in asked.chunks(PARTITIONS_AT_ONCE) {
+                let shapes: Vec<_> = some.iter().map(|(at, _)| self.target.shape(*at)).collect();
+                let shapes = join_all(shapes).await;
+                for (&(at, led), shape) in some.iter().zip(shapes) {
+                    match shape {
+                        Ok(shape) => self.enter(at, led, shape, goal, share.restore.skips_damaged)?,
+                        Err(error) => {
+                            self.notes.with(self.restore, |book| book.of(at).error = Some(error));
+                            waiting.push((at, led));
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn enter(&mut self, at: TopicPartition, led: Led, shape: Shape, goal: &Goal, skips: bool) -> Result<(), ApiError> {
+        let extent = goal.extent(led.source)?;
+        // A former leader may have skipped records, and died before it could say so.
+        let is_outgrown = extent.is_outgrown(shape.start, shape.end);
+        let read = self.notes.with(self.restore, |book| book.of(at).read);
+        let lane = Lane::new(at, extent, shape, if skips && !is_outgrown { read } else { u64::MAX });
+        // The first batch may begin before the start, and a follower may have missed the trim.
+        let needs_trim = !is_outgrown && (shape.start < extent.start || extent.start > 0 && shape.end < extent.end);
+        self.lanes.insert(led.source, Busy { lane, bytes: 0, needs_trim });
+        Ok(())
+    }
+
+    async fn copy(&mut self, archive: &Archive, chosen: &Chosen, skips_damaged: bool) -> Result<(), ApiError> {
+        let mut parts = archive.records(chosen, &self.unread(), skips_damaged);
+        let mut wasted = 0;
+        while !self.lanes.is_empty() {
+            let Some(part) = parts.next().await else { break };
+            let part = part?;
+            wasted += match &part {
+                Part::Piece(piece) if !self.lanes.contains_key(&piece.at) => piece.batches.len(),
+                _ => 0,
+            };
+            let source = self.take(part);
+            if wasted >= WASTED_BYTES_MAX {
+                (parts, wasted) = (archive.records(chosen, &self.unread(), skips_damaged), 0);
+            }
+            while let Some(landed) = self.flying.next().now_or_never().flatten() {
+                self.land(landed);
+            }
+            self.await_partition(source).await;
+            while self.bytes >= IN_FLIGHT_BYTES || self.flying.len() >= APPENDS_IN_FLIGHT {
+                let Some(landed) = self.flying.next().await else { break };
+                self.land(landed);
+            }
+        }
+        Ok(())
+    }
+
+    fn unread(&self) -> BTreeMap<TopicPartition, u64> {
+        let unread = self.lanes.iter().filter(|(_, busy)| busy.lane.read < busy.lane.extent.end);
+        unread.map(|(source, busy)| (*source, busy.lane.read)).collect()
+    }
+
+    /// Appends a part, unless its partition has failed. Returns that partition.
+    fn take(&mut self, part: Part) -> TopicPartition {
+        let source = match &part {
+            Part::Piece(piece) => piece.at,
+            Part::Skipped { at, .. } => *at,
+        };
+        let Some(Busy { lane, .. }) = self.lanes.get_mut(&source) else { return source };
+        let (outcome, skipped) = match part {
+            Part::Piece(piece) => (lane.take(piece.from, &piece.batches, &piece.infos), None),
+            Part::Skipped { base, end, .. } => (lane.skip(base, end).map(|()| None), Some((base, end))),
+        };
+        self.notes.with(self.restore, |book| {
+            let note = book.of(lane.at);
+            note.read = note.read.max(lane.read);
+            if let Some((base, end)) = skipped.filter(|(base, end)| base < end) {
+                note.skip(base, end);
+            }
+        });
+        self.send(source, outcome);
+        source
+    }
+
+    /// Ends a partition's appends. If reading has failed, one that is not complete only leaves the pass.
+    fn close(&mut self, source: TopicPartition, has_read_all: bool) {
+        let Some(busy) = self.lanes.get_mut(&source) else { return };
+        match busy.lane.close() {
+            Err(_) if !has_read_all => _ = self.lanes.remove(&source),
+            outcome => self.send(source, outcome),
+        }
+    }
+
+    fn send(&mut self, source: TopicPartition, outcome: Result<Option<Append>, ApiError>) {
+        match (outcome, self.lanes.get_mut(&source)) {
+            (Ok(Some(append)), Some(busy)) => {
+                let bytes = append.batches.len();
+                busy.bytes += bytes;
+                self.bytes += bytes;
+                let committed = self.target.append(append);
+                self.flying.push(committed.map(move |outcome| Landed { source, bytes, outcome }).boxed());
+            }
+            (Err(error), _) => self.fail(source, error),
+            _ => {}
+        }
+    }
+
+    fn land(&mut self, Landed { source, bytes, outcome }: Landed) {
+        self.bytes -= bytes;
+        self.has_committed |= outcome.is_ok();
+        match (outcome, self.lanes.get_mut(&source)) {
+            (Ok(_), Some(busy)) => {
+                busy.bytes -= bytes;
+                self.notes.with(self.restore, |book| {
+                    book.error = None;
+                    book.of(busy.lane.at).error = None;
+                });
+            }
+            (Err(error), _) => self.fail(source, error),
+            (Ok(_), None) => {}
+        }
+    }
+
+    /// Only a partition's first error is noted. The appends after it fail because the log does not end where they begin.
+    fn fail(&mut self, source: TopicPartition, error: ApiError) {
+        if let Some(busy) = self.lanes.remove(&source) {
+            self.notes.with(self.restore, |book| book.of(busy.lane.at).error = Some(error));
+        }
+    }
+
+    fn is_full(&self, source: TopicPartition) -> bool {
+        self.lanes.get(&source).is_some_and(|busy| busy.bytes >= PARTITION_IN_FLIGHT_BYTES)
+    }
+
+    /// Waits until a partition has room for another append, or gives it up for this pass.
+    async fn await_partition(&mut self, source: TopicPartition) {
+        if !self.is_full(source) {
+            return;
+        }
+        let mut patience = self.host.pause(STALL_MS);
+        while self.is_full(source) {
+            let landed = match select(self.flying.next(), &mut patience).await {
+                Either::Left((landed, _)) => landed,
+                Either::Right(_) => None,
+            };
+            let stalled = || ApiError::new(ErrorCode::Timeout, format!("nothing was committed for {STALL_MS} ms"));
+            match landed {
+                Some(landed) => self.land(landed),
+                None => self.fail(source, stalled()),
+            }
+        }
+    }
+
+    /// Trims the partitions that are left, and notes them as filled.
+    async fn trim(&mut self) {
+        let lanes: Vec<Busy> = std::mem::take(&mut self.lanes).into_values().collect();
+        for some in lanes.chunks(PARTITIONS_AT_ONCE) {
+            let before = starts(some);
+            let outcome = if before.is_empty() { Ok(()) } else { self.target.trim(before).await };
+            self.notes.with(self.restore, |book| {
+                for Busy { lane, needs_trim, .. } in some {
+                    let note = book.of(lane.at);
+                    note.error = outcome.clone().err().filter(|_| *needs_trim);
+                    note.filled_in = note.error.is_none().then_some(lane.leader_epoch);
+                }
+            });
+        }
+    }
+}
+
+fn starts(lanes: &[Busy]) -> Vec<(TopicPartition, u64)> {
+    lanes.iter().filter(|busy| busy.needs_trim).map(|busy| (busy.lane.at, busy.lane.extent.start)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::goal::Extent;
+    use crate::tests::world::Logs;
+    use archive::testing::{TestHost, block_on, partition};
+    use protocol::ids::LeaderEpoch;
+
+    #[test]
+    fn a_partition_with_a_full_window_is_waited_for_only_a_while() {
+        let (host, logs, notes, at) = (TestHost::new(1), Logs::default(), Notes::default(), partition(1, 0));
+        logs.0.lock().is_frozen = true;
+        let (leader_epoch, restore) = (LeaderEpoch(1), RestoreId::default());
+        let lane = Lane::new(at, Extent::default(), Shape { leader_epoch, start: 0, end: 0 }, u64::MAX);
+        let (lanes, flying) = (BTreeMap::from([(at, Busy { lane, bytes: 0, needs_trim: false })]), Default::default());
+        let mut pass =
+            Pass { host: &*host, target: &logs, notes: &notes, restore, lanes, flying, bytes: 0, has_committed: false };
+        let batches = vec![0_u8; PARTITION_IN_FLIGHT_BYTES / 2].into();
+        let half = Append { at, leader_epoch, from: 0, batches, infos: Vec::new() };
+        for is_kept in [true, false] {
+            pass.send(at, Ok(Some(half.clone())));
+            block_on(pass.await_partition(at));
+            assert_eq!(pass.lanes.contains_key(&at), is_kept);
+        }
+        assert_eq!(pass.bytes, PARTITION_IN_FLIGHT_BYTES);
+        assert_eq!(notes.with(restore, |book| book.of(at).error.take()).unwrap().code, ErrorCode::Timeout);
+    }
+}

@@ -1,0 +1,93 @@
+//! Decides what is appended to one partition.
+//!
+//! State: where the log ends once the appends in flight are in it, and how far the backup has been read. Inputs: the pieces and the
+//! skipped ranges of the backup, in order. Effects: appends.
+//!
+//! Invariants: no offset is appended twice, and none at or beyond the cut's end. The log is brought to that end only if the backup
+//! has accounted for every offset below it, so a backup that ends early is an error and never a gap.
+
+use bytes::Bytes;
+use protocol::batch::{self, BatchInfo, Limits, Origin};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{LeaderEpoch, TopicPartition};
+
+use crate::goal::Extent;
+use crate::target::{Append, Shape};
+
+#[derive(Debug)]
+pub(crate) struct Lane {
+    pub(crate) at: TopicPartition,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) extent: Extent,
+    /// Every offset below this one was read or skipped, or is in the log already.
+    pub(crate) read: u64,
+    tip: u64,
+    is_empty: bool,
+}
+
+fn damaged(text: String) -> ApiError {
+    ApiError::new(ErrorCode::BackupDamaged, text)
+}
+
+impl Lane {
+    /// The backup is read from the end of the log, or from `read_again` if that is earlier.
+    pub(crate) fn new(at: TopicPartition, extent: Extent, shape: Shape, read_again: u64) -> Self {
+        let (read, is_empty) = (shape.end.min(read_again).max(extent.start), shape.start == shape.end);
+        Self { at, leader_epoch: shape.leader_epoch, extent, read, tip: shape.end, is_empty }
+    }
+
+    /// Takes the batches for the offsets from `from` on, and returns those that the log lacks.
+    pub(crate) fn take(&mut self, from: u64, batches: &Bytes, infos: &[BatchInfo]) -> Result<Option<Append>, ApiError> {
+        let Some(last) = infos.last() else { return Ok(None) };
+        let end = last.header.next_offset();
+        if end > self.extent.end {
+            return Err(damaged(format!("a batch ends at offset {end}, after the cut's end {}", self.extent.end)));
+        }
+        self.skip(from, end)?;
+        // An empty batch only stands for a gap, and the leader fills what is left of that.
+        let is_old = |info: &BatchInfo| {
+            info.header.next_offset() <= self.tip || info.header.record_count == 0 && info.header.base_offset < self.tip
+        };
+        let (old, new) = infos.split_at(infos.iter().take_while(|info| is_old(info)).count());
+        let Some(base) = new.first().map(|first| first.header.base_offset) else { return Ok(None) };
+        if base < self.tip && !self.is_empty {
+            return Err(damaged(format!("a batch begins at offset {base}, before the log's end {}", self.tip)));
+        }
+        let old_bytes: usize = old.iter().map(|info| info.len).sum();
+        Ok(Some(self.append(batches.slice(old_bytes..), new.to_vec(), end)))
+    }
+
+    /// Takes note of offsets for which there are no batches.
+    pub(crate) fn skip(&mut self, base: u64, end: u64) -> Result<(), ApiError> {
+        if base > self.read {
+            return Err(self.lacks(base));
+        }
+        self.read = self.read.max(end);
+        Ok(())
+    }
+
+    /// Call it when the backup has no more. Returns an empty batch if the log would otherwise end before the cut does.
+    pub(crate) fn close(&mut self) -> Result<Option<Append>, ApiError> {
+        let end = self.extent.end;
+        if self.read < end {
+            return Err(self.lacks(end));
+        }
+        if self.tip >= end {
+            return Ok(None);
+        }
+        let filler = Bytes::from(batch::gap(end - 1, end, self.extent.epoch));
+        let info = batch::check(&filler, &Limits::default(), Origin::Cluster)
+            .map_err(|error| damaged(format!("no log can end at offset {end}: {error}")))?;
+        Ok(Some(self.append(filler, vec![info], end)))
+    }
+
+    fn lacks(&self, upto: u64) -> ApiError {
+        damaged(format!("the backup lacks the offsets {} to {upto}", self.read))
+    }
+
+    fn append(&mut self, batches: Bytes, infos: Vec<BatchInfo>, end: u64) -> Append {
+        let from = std::mem::replace(&mut self.tip, end);
+        self.is_empty = false;
+        Append { at: self.at, leader_epoch: self.leader_epoch, from, batches, infos }
+    }
+}

@@ -1,0 +1,174 @@
+//! Restores the offsets of groups in topics that exist, as an operator would reset them. Offsets that are new since the cut are kept.
+
+use archive::Host;
+use futures_util::future::try_join_all;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Patterns;
+use protocol::metadata::names::OFFSETS_TOPIC;
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::archivist::v1::broker_request::Request;
+use protocol::rpc::pb::archivist::v1::{BrokerResponse, GroupNow, ReadGroups, ResetOffsets};
+use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets};
+use std::collections::BTreeMap;
+
+use super::choice::Found;
+use super::draft::Draft;
+use super::report::Names;
+use crate::cluster::{Cluster, broker_request, tries_again};
+use crate::limits::REQUESTS_AT_ONCE;
+use crate::offsets::{coordinator, is_mirrored, parcels, translated};
+use crate::tally::named;
+
+/// The offsets that have to change.
+#[derive(Debug, Default)]
+pub(super) struct Resets {
+    /// Each fits a request.
+    groups: Vec<GroupOffsets>,
+    with_members: Names,
+}
+
+impl Resets {
+    pub(super) fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
+    pub(super) fn expect_no_members(&self) -> Result<(), ApiError> {
+        let Some(groups) = self.with_members.text() else { return Ok(()) };
+        let message = format!("stop the members of these groups first, or they would overwrite the offsets: {groups}");
+        Err(ApiError { message, ..ApiError::bad(ErrorCode::GroupInUse, "groups", groups, "groups without members") })
+    }
+
+    pub(super) async fn commit(&self, cluster: &dyn Cluster, host: &dyn Host) -> Result<(), ApiError> {
+        for some in self.groups.chunks(REQUESTS_AT_ONCE) {
+            let asked: Vec<_> = some.iter().map(|group| reset(cluster, host, group)).collect();
+            try_join_all(asked).await?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn plan(
+    draft: &mut Draft<'_>,
+    found: &Found,
+    request: &RestoreBackupRequest,
+) -> Result<Resets, ApiError> {
+    let mut resets = Resets::default();
+    if !request.topics.is_empty() || request.groups.is_empty() {
+        return Ok(resets);
+    }
+    let (cluster, host) = (draft.cluster, draft.host);
+    let groups = chosen(draft, found, &Patterns(request.groups.clone()))?;
+    for some in groups.chunks(REQUESTS_AT_ONCE) {
+        let asked: Vec<_> = some.iter().map(|group| read(cluster, host, &group.group)).collect();
+        let answers = try_join_all(asked).await?;
+        for (then, now) in some.iter().zip(answers) {
+            compare(draft, then, &now, &mut resets);
+        }
+    }
+    if let Err(error) = resets.expect_no_members() {
+        draft.report.warn(&error.message);
+    }
+    Ok(resets)
+}
+
+/// The topic that now has the records of one in the cut: itself, or one that was restored under its name.
+fn successor(image: &MetadataImage, id: TopicId, name: &str) -> Option<TopicId> {
+    let is_restored = |topic| image.links.foreign_log(TopicPartition { topic, partition: 0 }).restored_below.0 > 0;
+    let same = image.topics.get(id).filter(|topic| topic.is_live());
+    let topic = same.or_else(|| image.topics.by_name(name).filter(|topic| is_restored(topic.id)))?;
+    (!image.backup.is_restoring(topic.id)).then_some(topic.id)
+}
+
+/// The groups' offsets at the cut, in the partitions that exist now.
+fn chosen(draft: &mut Draft<'_>, found: &Found, patterns: &Patterns) -> Result<Vec<GroupOffsets>, ApiError> {
+    let (image, state, mut groups) = (draft.image, &found.chosen.state, Vec::new());
+    let ids: BTreeMap<TopicId, TopicId> =
+        state.live_topics().filter_map(|(id, topic)| Some((id, successor(image, id, &topic.name)?))).collect();
+    for group in state.groups().values().filter(|group| patterns.matches(&group.group)) {
+        if is_mirrored(image, &group.group) {
+            let limit = "a group that does not belong to a link which the other cluster owns";
+            return Err(ApiError::bad(ErrorCode::ReadOnlyMirror, "group", &group.group, limit));
+        }
+        for id in group.offsets.iter().filter_map(|offset| topic_id(&offset.topic_id).ok()) {
+            let Some(name) = state.topic(id).map(|topic| &topic.name) else { continue };
+            match ids.get(&id) {
+                None => draft
+                    .report
+                    .warn(&format!("topic {name} is gone, so offsets in it are left out; --topic restores both")),
+                Some(here) if *here != id => draft.report.warn(&format!(
+                    "topic {name} was restored from a backup; the offsets are right only if it has the same records"
+                )),
+                Some(_) => {}
+            }
+        }
+        let mut here = translated(group, &ids).unwrap_or_default();
+        here.offsets.retain(|offset| partition(offset).is_some_and(|at| image.topics.partition(at).is_some()));
+        groups.extend((!here.offsets.is_empty()).then_some(here));
+    }
+    Ok(groups)
+}
+
+fn partition(offset: &CommittedOffset) -> Option<TopicPartition> {
+    Some(TopicPartition { topic: topic_id(&offset.topic_id).ok()?, partition: offset.partition })
+}
+
+fn compare(draft: &mut Draft<'_>, then: &GroupOffsets, now: &GroupNow, resets: &mut Resets) {
+    let image = draft.image;
+    let subject = |at| format!("group {}: {}", then.group, named(image, at));
+    let mut present: BTreeMap<_, _> = now.offsets.iter().filter_map(|one| Some((partition(one)?, one))).collect();
+    let mut offsets = Vec::new();
+    for (at, wanted) in then.offsets.iter().filter_map(|one| Some((partition(one)?, one))) {
+        let has = present.remove(&at);
+        if has.is_none_or(|has| has.offset != wanted.offset || has.metadata != wanted.metadata) {
+            let values = [has.map(|has| has.offset.to_string()), Some(wanted.offset.to_string())];
+            draft.report.differ("offset", subject(at), values, false);
+            offsets.push(wanted.clone());
+        }
+    }
+    for (at, has) in present {
+        draft.report.differ("offset", subject(at), [Some(has.offset.to_string()), None], true);
+    }
+    if now.has_members && !offsets.is_empty() {
+        resets.with_members.push(&then.group);
+    }
+    let changed = GroupOffsets { group: then.group.clone(), offsets, ..Default::default() };
+    resets.groups.extend(parcels(vec![changed]).into_iter().flatten());
+}
+
+async fn read(cluster: &dyn Cluster, host: &dyn Host, group: &str) -> Result<GroupNow, ApiError> {
+    if cluster.image().topics.by_name(OFFSETS_TOPIC).is_none() {
+        return Ok(GroupNow::default());
+    }
+    let request = Request::ReadGroups(ReadGroups { groups: vec![group.to_owned()] });
+    let answer = ask(cluster, host, group, request).await?.groups_now.pop();
+    answer.ok_or_else(|| ApiError::new(ErrorCode::Internal, "a coordinator has answered another request"))
+}
+
+async fn reset(cluster: &dyn Cluster, host: &dyn Host, group: &GroupOffsets) -> Result<(), ApiError> {
+    let request = Request::ResetOffsets(ResetOffsets { groups: vec![group.clone()] });
+    ask(cluster, host, &group.group, request).await.map(drop)
+}
+
+/// Asks a group's coordinator, and follows it when it moves.
+async fn ask(
+    cluster: &dyn Cluster,
+    host: &dyn Host,
+    group: &str,
+    request: Request,
+) -> Result<BrokerResponse, ApiError> {
+    let began = host.now_ms();
+    loop {
+        let image = cluster.image();
+        let answer = match coordinator(&image, group) {
+            Ok(to) => cluster.ask_broker(to, broker_request(&image, request.clone())).await,
+            Err(error) => Err(error),
+        };
+        let Err(error) = &answer else { return answer };
+        if !tries_again(host, error, began).await {
+            return answer;
+        }
+    }
+}

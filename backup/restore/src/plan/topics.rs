@@ -1,0 +1,264 @@
+//! Plans the topics that a restore creates: their replicas and configs on this cluster, and the commands that create them.
+//!
+//! Invariant: a restored topic keeps and deletes records by the configs that were in force for it at the cut, also where it inherited
+//! them from a cluster setting that is different here.
+
+use prost::Message;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{RestoreId, TopicId};
+use protocol::metadata::backup::{Restore, RestoreState};
+use protocol::metadata::configs::{CLEANUP_POLICY, copied};
+use protocol::rpc::convert::{topic_id, topic_id_bytes, uuid};
+use protocol::rpc::pb::admin::v1::change_backup_request::Change;
+use protocol::rpc::pb::admin::v1::{BeginRestore, ChangeBackupRequest, RestoredPartition, RestoredTopic};
+use protocol::rpc::pb::archive::v1::CatalogTopic;
+use protocol::rpc::pb::backup::v1::{PlannedTopic, RestoreBackupRequest};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::choice::Found;
+use super::draft::Draft;
+use super::fitting::{Values, entries, in_force, refused_key, values};
+use super::request::{group_patterns, under_way};
+use super::room;
+use crate::cluster::about;
+use crate::goal::{Extent, Goal};
+use crate::limits::{COMMAND_BYTES_PER_PARTITION, PARTITIONS_PER_COMMAND, RETENTION_WARNING_DIVISOR};
+use crate::offsets::is_mirrored;
+use crate::source;
+
+const RETENTION: &str = "retention.ms";
+
+/// How the topics of a restore come into being.
+#[derive(Debug)]
+pub(super) struct Creation {
+    pub(super) restore: Restore,
+    pub(super) shown: Vec<PlannedTopic>,
+    /// For the topics that do not exist yet.
+    pub(super) commands: Vec<ChangeBackupRequest>,
+}
+
+/// None if no topic is to be restored.
+pub(super) async fn plan(
+    draft: &mut Draft<'_>,
+    found: &Found,
+    request: &RestoreBackupRequest,
+    running: Option<&Restore>,
+) -> Result<Option<Creation>, ApiError> {
+    let created = running.map(|restore| created(draft, found, restore)).transpose()?.unwrap_or_default();
+    if found.names.is_empty() {
+        return Ok(None);
+    }
+    let goal = source::goal(&found.archive, &found.chosen).await?;
+    let restore = running.map_or_else(|| record(draft, found, request), |restore| Ok(restore.clone()))?;
+    let (mut shown, topics) = describe(draft, found, &goal, &restore, request.keep_records)?;
+    if running.is_none() {
+        let free = room::survey(draft, &request.store, restore.history).await?;
+        let largest = found.names.keys().map(|id| goal.extents_of(*id).map(|one| one.bytes).max().unwrap_or(0));
+        room::check(draft, &free, &shown.iter().zip(largest).collect::<Vec<_>>())?;
+    }
+    let producer_prefix = if found.is_foreign { found.chosen.state.catalog().producer_prefix } else { 0 };
+    let begin = BeginRestore { restore: Some((&restore).into()), topics: Vec::new(), producer_prefix };
+    let (lists, mut commands) = (divided(topics, &created), Vec::new());
+    for mut topics in lists {
+        try_out(draft, &begin, &mut topics).await?;
+        commands.push(command(&begin, topics, false));
+    }
+    shown.sort_by(|a, b| a.new_name.cmp(&b.new_name));
+    Ok(Some(Creation { restore, shown, commands }))
+}
+
+/// The names of the topics that the restore under way has created. Fails unless the request is for the same topics.
+fn created(draft: &Draft<'_>, found: &Found, restore: &Restore) -> Result<BTreeSet<String>, ApiError> {
+    let mut names = BTreeSet::new();
+    for (here, source) in &draft.image.backup.restoring {
+        let name = draft.image.topics.get(*here).map(|topic| &topic.name);
+        let name = name.filter(|name| found.names.get(source) == Some(*name)).ok_or_else(|| under_way(restore))?;
+        names.insert(name.clone());
+    }
+    if found.names.len() == restore.topic_count as usize { Ok(names) } else { Err(under_way(restore)) }
+}
+
+fn record(draft: &Draft<'_>, found: &Found, request: &RestoreBackupRequest) -> Result<Restore, ApiError> {
+    Ok(Restore {
+        id: RestoreId(uuid("restore_id", &draft.host.random())?),
+        state: RestoreState::Running,
+        store: request.store.clone(),
+        history: found.archive.id(),
+        cut: found.chosen.state.head().number,
+        through: found.chosen.through,
+        began_ms: draft.asker.wall_ms,
+        is_whole: draft.is_whole,
+        topic_count: u32::try_from(found.names.len()).unwrap_or(u32::MAX),
+        groups: group_patterns(request),
+        is_inexact: request.inexact,
+        skips_damaged: request.skip_damaged,
+        skipped_records: 0,
+    })
+}
+
+/// Each topic as it is shown and as it is created, in the order of `found.names`.
+fn describe(
+    draft: &mut Draft<'_>,
+    found: &Found,
+    goal: &Goal,
+    restore: &Restore,
+    keeps_records: bool,
+) -> Result<(Vec<PlannedTopic>, Vec<RestoredTopic>), ApiError> {
+    let (state, groups) = (&found.chosen.state, count_groups(draft, found, goal, restore));
+    let age_ms = draft.asker.wall_ms.saturating_sub(state.head().time_ms);
+    let (mut shown, mut topics) = (Vec::new(), Vec::new());
+    for (id, name) in &found.names {
+        let extents: Vec<&Extent> = goal.extents_of(*id).collect();
+        let incomplete = || ApiError::new(ErrorCode::BackupDamaged, format!("the cut lacks partitions of {name}"));
+        let topic =
+            state.topic(*id).filter(|topic| topic.partitions as usize == extents.len()).ok_or_else(incomplete)?;
+        let records = extents.iter().fold(0_u64, |sum, extent| sum.saturating_add(extent.records()));
+        let mut configs = configs(draft, topic, name);
+        if keeps_records {
+            configs.insert(RETENTION.to_owned(), "-1".to_owned());
+        } else if records > 0 {
+            warn_of_retention(draft, name, &configs, age_ms);
+        }
+        let factor = draft.brokers.factor(topic, &configs, &draft.settings);
+        if factor.replicas != topic.replicas {
+            let text = format!("on these brokers, topics that had {} replicas get {}", topic.replicas, factor.replicas);
+            draft.report.warn_of(name, &text);
+        }
+        if draft.image.topics.get(*id).is_some_and(|here| here.is_restorable()) {
+            let text = "the cluster still has the deleted topics, and `seawall topic restore` brings them back at once";
+            draft.report.warn_of(&topic.name, text);
+        }
+        shown.push(PlannedTopic {
+            name: topic.name.clone(),
+            new_name: name.clone(),
+            partitions: topic.partitions,
+            replicas: factor.replicas,
+            records,
+            bytes: extents.iter().fold(0_u64, |sum, extent| sum.saturating_add(extent.bytes)),
+            groups: groups.get(id).copied().unwrap_or(0),
+        });
+        topics.push(RestoredTopic {
+            source_id: topic_id_bytes(*id),
+            name: name.clone(),
+            replicas: if factor.is_open { 0 } else { factor.replicas },
+            configs: entries(&configs),
+            partitions: extents
+                .iter()
+                .map(|one| RestoredPartition { start: one.start, last_epoch: one.epoch })
+                .collect(),
+        });
+    }
+    warn_of_losses(draft, found);
+    Ok((shown, topics))
+}
+
+fn warn_of_losses(draft: &mut Draft<'_>, found: &Found) {
+    for lack in &found.chosen.lacks {
+        let Some(name) = found.names.get(&lack.at.topic) else { continue };
+        let text = |offsets: &std::ops::Range<u64>| Some(format!("start {}, end {}", offsets.start, offsets.end));
+        let subject = format!("{name}/{}, of which the backup has only a part", lack.at.partition);
+        draft.report.differ("offset", subject, [text(&lack.usable), text(&lack.wanted)], true);
+        let warning =
+            format!("these partitions lack records ({}), and their groups' offsets are lowered to fit", lack.cause);
+        draft.report.warn_of(&format!("{name}/{}", lack.at.partition), &warning);
+    }
+    if draft.is_whole {
+        draft.report.warn(
+            "members of groups, transactional ids and cluster links are not restored, and open transactions are aborted: restart \
+             all applications",
+        );
+    }
+}
+
+/// How many groups get offsets in each topic.
+fn count_groups(draft: &mut Draft<'_>, found: &Found, goal: &Goal, restore: &Restore) -> BTreeMap<TopicId, u64> {
+    let mut counts = BTreeMap::new();
+    for group in goal.groups.iter().filter(|group| restore.groups.matches(&group.group)) {
+        let topics = group.offsets.iter().filter_map(|offset| topic_id(&offset.topic_id).ok());
+        let topics: BTreeSet<TopicId> = topics.filter(|id| found.names.contains_key(id)).collect();
+        if !topics.is_empty() && is_mirrored(draft.image, &group.group) {
+            draft.report.warn_of(&group.group, "groups of a link that the other cluster owns get no offsets");
+        } else {
+            topics.into_iter().for_each(|id| *counts.entry(id).or_default() += 1);
+        }
+    }
+    counts
+}
+
+fn configs(draft: &mut Draft<'_>, topic: &CatalogTopic, name: &str) -> Values {
+    let (mut own, inherited) = (values(&topic.configs), values(&topic.inherited));
+    own.retain(|key, value| {
+        let Some(why) = draft.brokers.misfit(key, value) else { return true };
+        draft.report.warn_of(&format!("topic {name}"), &format!("{key}={value} is left out, because {why}"));
+        false
+    });
+    for key in copied::definitions().map(|definition| definition.key) {
+        if own.contains_key(key) || inherited.get(key) == draft.settings.get(key) {
+            continue;
+        }
+        let (then, here) = (in_force(key, &[&inherited]), in_force(key, &[&draft.settings]));
+        if then != here {
+            draft
+                .report
+                .warn_of(name, &format!("the cluster has {key}={here}, so the former {then} is set on the topics"));
+            own.insert(key.to_owned(), then.to_owned());
+        }
+    }
+    own
+}
+
+fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms: u64) {
+    let layers = [configs, &draft.settings];
+    let deletes = in_force(CLEANUP_POLICY, &layers).split(',').any(|policy| policy == "delete");
+    let Some(retention_ms) = in_force(RETENTION, &layers).parse::<u64>().ok().filter(|_| deletes) else { return };
+    let what = if retention_ms <= age_ms {
+        "the cut is older than retention.ms, so retention will delete all restored records within minutes"
+    } else if retention_ms / RETENTION_WARNING_DIVISOR <= age_ms {
+        "retention will soon delete the restored records that have become older than retention.ms since the cut"
+    } else {
+        return;
+    };
+    draft.report.warn_of(name, &format!("{what}; --keep-records prevents that"));
+}
+
+/// Divides the topics that do not exist yet among commands.
+fn divided(topics: Vec<RestoredTopic>, created: &BTreeSet<String>) -> Vec<Vec<RestoredTopic>> {
+    let (mut lists, mut weight) = (Vec::<Vec<RestoredTopic>>::new(), 0);
+    for topic in topics.into_iter().filter(|topic| !created.contains(&topic.name)) {
+        // Each fact about a topic repeats its id.
+        let facts = topic.configs.len() + 4;
+        let own = topic.partitions.len() + facts + topic.encoded_len() / COMMAND_BYTES_PER_PARTITION;
+        weight += own;
+        match lists.last_mut().filter(|_| weight <= PARTITIONS_PER_COMMAND) {
+            Some(last) => last.push(topic),
+            None => {
+                lists.push(vec![topic]);
+                weight = own;
+            }
+        }
+    }
+    lists
+}
+
+fn command(begin: &BeginRestore, topics: Vec<RestoredTopic>, validate_only: bool) -> ChangeBackupRequest {
+    ChangeBackupRequest { change: Some(Change::BeginRestore(BeginRestore { topics, ..begin.clone() })), validate_only }
+}
+
+/// Has the controller judge topics. If it refuses a config, each topic is tried alone, and loses the configs that are refused.
+async fn try_out(draft: &mut Draft<'_>, begin: &BeginRestore, topics: &mut [RestoredTopic]) -> Result<(), ApiError> {
+    match draft.try_out(command(begin, topics.to_vec(), true).into()).await {
+        Err(error) if refused_key(&error).is_some() => {}
+        outcome => return outcome,
+    }
+    for topic in topics {
+        loop {
+            let Err(error) = draft.try_out(command(begin, vec![topic.clone()], true).into()).await else { break };
+            let label = format!("topic {}", topic.name);
+            let index = topic.configs.iter().position(|entry| Some(entry.key.as_str()) == refused_key(&error));
+            let Some(index) = index else { return Err(about(&label, error)) };
+            let key = topic.configs.remove(index).key;
+            draft.report.warn_of(&label, &format!("{key} is left out ({})", error.message));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! The store from which a restore reads, and what a chosen cut asks of it.
+
+use archive::store::Store;
+use archive::{Archive, Chosen, Host, Keys, State};
+use protocol::error::ApiError;
+use protocol::ids::{HistoryId, TopicId, TopicPartition};
+use protocol::metadata::backup::Restore;
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::cuts::v1::GroupOffsets;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::goal::{Extent, Goal};
+
+/// A store, and all that is needed to open its histories. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Source {
+    pub store: Arc<dyn Store>,
+    pub keys: Arc<Keys>,
+    pub host: Arc<dyn Host>,
+}
+
+impl Source {
+    pub(crate) async fn open(&self, history: HistoryId) -> Result<Archive, ApiError> {
+        Ok(Archive::open(self.store.clone(), self.keys.clone(), self.host.clone(), history).await?)
+    }
+}
+
+/// Reads the cut that the plan of a restore has chosen.
+pub(crate) async fn reload(
+    archive: &Archive,
+    restore: &Restore,
+    topics: &BTreeSet<TopicId>,
+) -> Result<Chosen, ApiError> {
+    Ok(archive.chosen(restore.cut, restore.through, topics, restore.is_inexact).await?)
+}
+
+/// Carries out [`crate::Job::Load`].
+pub async fn load_goal(source: &Source, restore: &Restore, topics: &BTreeSet<TopicId>) -> Result<Goal, ApiError> {
+    let archive = source.open(restore.history).await?;
+    let chosen = reload(&archive, restore, topics).await?;
+    goal(&archive, &chosen).await
+}
+
+pub(crate) async fn goal(archive: &Archive, chosen: &Chosen) -> Result<Goal, ApiError> {
+    // What was uploaded after the cut counts only in the sizes of later rows.
+    let extents = if chosen.through > chosen.state.head().number {
+        let later = archive.load(chosen.through).await?;
+        extents(chosen, &later)
+    } else {
+        extents(chosen, &chosen.state)
+    };
+    let groups = chosen.state.groups().values().map(|group| lowered(group, chosen)).collect();
+    Ok(Goal { extents, groups })
+}
+
+/// The records that a cut wants, with sizes by the rows of `later`.
+pub(crate) fn extents(chosen: &Chosen, later: &State) -> BTreeMap<TopicPartition, Extent> {
+    let extent = |(at, span): (&TopicPartition, &Range<u64>)| {
+        let (start, end) = (span.start, span.end.max(span.start));
+        let epoch = chosen.state.row(*at).map_or(0, |row| {
+            let stored = row.copy.as_ref().and_then(|copy| copy.stored.as_ref()).and_then(|stored| stored.epoch);
+            row.end.as_ref().and_then(|end| end.epoch).max(stored).unwrap_or(0).max(row.leader_epoch)
+        });
+        let copy = later.row(*at).or_else(|| chosen.state.row(*at)).and_then(|row| row.copy.as_ref());
+        let bytes = copy.filter(|_| start < end).map_or(0, |copy| {
+            let bytes = copy.sealed_bytes.saturating_add(copy.tail_bytes);
+            let whole = Extent { start: copy.first, end: archive::stored_offset(copy).max(copy.first), epoch, bytes };
+            whole.bytes_below(end) - whole.bytes_below(start)
+        });
+        (*at, Extent { start, end, epoch, bytes })
+    };
+    chosen.spans.iter().map(extent).collect()
+}
+
+/// A group's offsets. In an inexact cut, none is left beyond the end of its partition, where it would skip new records.
+fn lowered(group: &GroupOffsets, chosen: &Chosen) -> GroupOffsets {
+    let mut group = group.clone();
+    for offset in group.offsets.iter_mut().filter(|_| !chosen.is_exact) {
+        let at = topic_id(&offset.topic_id).ok().map(|topic| TopicPartition { topic, partition: offset.partition });
+        let end = at.and_then(|at| chosen.spans.get(&at)).and_then(|span| i64::try_from(span.end).ok());
+        if let Some(end) = end.filter(|end| *end < offset.offset) {
+            (offset.offset, offset.leader_epoch) = (end, -1);
+        }
+    }
+    group
+}

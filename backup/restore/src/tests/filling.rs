@@ -1,0 +1,172 @@
+//! What leaders append.
+
+use archive::testing::{batch, partition};
+use bytes::Bytes;
+use protocol::batch::{self as batches, BatchInfo, Limits, Origin};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::LeaderEpoch;
+use protocol::rpc::pb::archivist::v1::RestoreSurvey;
+use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
+use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
+
+use super::world::{Log, World, topic, whole};
+use crate::goal::Extent;
+use crate::lane::Lane;
+use crate::{Notes, Shape};
+
+fn rounds(count: usize) -> World {
+    let mut world = World::new(1);
+    (0..count).for_each(|_| _ = world.round());
+    world
+}
+
+fn survey(world: &World) -> RestoreSurvey {
+    world.notes.survey(world.share().restore.id, world.logs.ends())
+}
+
+fn filled(world: &World) -> Vec<bool> {
+    survey(world).partitions.iter().map(|one| one.is_filled).collect()
+}
+
+/// Takes a cut whose pack is then lost.
+fn lose_a_round(world: &mut World) {
+    let before = world.scribe.store.names();
+    world.round();
+    let mut names = world.scribe.store.names().into_iter();
+    world.scribe.store.remove(&names.find(|name| name.contains("packs/") && !before.contains(name)).unwrap());
+}
+
+#[test]
+fn a_log_gets_each_batch_once_whichever_append_fails() {
+    for failing in 1..=8 {
+        let world = rounds(4);
+        world.restore(&whole()).unwrap();
+        world.logs.0.lock().failing = Some(failing);
+        assert!(world.fill());
+        for at in [partition(1, 0), partition(1, 1)] {
+            assert_eq!(world.logs.log(at).bytes, world.scribe.log(at), "append {failing} failed");
+        }
+        assert_eq!(filled(&world), [true, true]);
+    }
+}
+
+#[test]
+fn an_earlier_cut_goes_under_another_name_and_ends_where_it_ended() {
+    let world = rounds(3);
+    world.restore(&RestoreBackupRequest { moment: Some(Moment::Cut(2)), ..topic("orders", "orders-old") }).unwrap();
+    assert!(world.fill());
+    let log = world.logs.log(partition(100, 1));
+    assert_eq!(log.end, 20);
+    assert!(world.scribe.log(partition(1, 1)).starts_with(&log.bytes));
+    assert_eq!(world.image().topics.by_name("orders-old").unwrap().id, partition(100, 1).topic);
+}
+
+#[test]
+fn a_partition_that_cannot_commit_holds_up_no_other_and_follows_later() {
+    let world = rounds(3);
+    world.restore(&whole()).unwrap();
+    world.logs.0.lock().refusing.insert(partition(1, 0));
+    assert!(!world.fill());
+    assert_eq!(filled(&world), [false, true]);
+    let error = ApiError::from(survey(&world).partitions[0].error.clone().unwrap());
+    assert_eq!(error.code, ErrorCode::NotEnoughReplicas);
+    world.logs.0.lock().refusing.clear();
+    assert!(world.fill());
+    assert_eq!(world.logs.log(partition(1, 0)).bytes, world.scribe.log(partition(1, 0)));
+    assert_eq!(survey(&world).partitions[0].error, None);
+}
+
+#[test]
+fn appends_do_not_wait_for_commits_and_nothing_is_filled_without_them() {
+    let world = rounds(4);
+    world.restore(&whole()).unwrap();
+    world.logs.0.lock().is_frozen = true;
+    assert!(!world.fill());
+    assert!(world.logs.0.lock().appends >= 4);
+    assert_eq!(filled(&world), [false, false]);
+}
+
+#[test]
+fn damage_stops_a_restore_and_is_reported() {
+    let mut world = rounds(1);
+    lose_a_round(&mut world);
+    world.round();
+    world.restore(&whole()).unwrap();
+    assert!(!world.fill());
+    assert_eq!(filled(&world), [false, false]);
+    assert!(world.logs.log(partition(1, 0)).end <= 10);
+    assert_eq!(ApiError::from(survey(&world).error.unwrap()).code, ErrorCode::BackupDamaged);
+}
+
+#[test]
+fn skipped_records_are_counted_also_by_a_leader_that_finds_the_log_complete() {
+    let mut world = rounds(1);
+    lose_a_round(&mut world);
+    world.round();
+    lose_a_round(&mut world);
+    world.restore(&RestoreBackupRequest { skip_damaged: true, ..whole() }).unwrap();
+    for _process in 0..2 {
+        world.notes = Notes::default();
+        assert!(world.fill());
+        let report = survey(&world).partitions.remove(0);
+        let ranges: Vec<_> = report.skipped.iter().map(|range| (range.base, range.end)).collect();
+        assert_eq!((ranges, report.skipped_records), (vec![(10, 20), (30, 40)], 20));
+        assert_eq!(world.logs.log(partition(1, 0)).end, 40);
+    }
+}
+
+#[test]
+fn a_log_that_has_been_open_is_not_touched() {
+    let world = rounds(2);
+    world.restore(&whole()).unwrap();
+    for at in [partition(1, 0), partition(1, 1)] {
+        world.logs.0.lock().logs.insert(at, Log { start: 5, end: 25, bytes: Vec::new() });
+    }
+    assert!(world.fill());
+    assert_eq!(world.logs.0.lock().appends, 0);
+    assert_eq!(filled(&world), [true, true]);
+}
+
+fn lane(start: u64, end: u64, log_end: u64) -> Lane {
+    let shape = Shape { leader_epoch: LeaderEpoch(9), start, end: log_end };
+    Lane::new(partition(1, 0), Extent { start, end, epoch: 0, bytes: 0 }, shape, u64::MAX)
+}
+
+fn piece(base: u64, records: u32) -> (Bytes, Vec<BatchInfo>) {
+    let bytes = Bytes::from(batch(base, records, 0));
+    let info = batches::check(&bytes, &Limits::default(), Origin::Cluster).unwrap();
+    (bytes, vec![info])
+}
+
+#[test]
+fn a_backup_with_a_hole_or_an_early_end_is_an_error_and_never_a_gap() {
+    let (bytes, infos) = piece(10, 10);
+    assert_eq!(lane(0, 20, 0).take(10, &bytes, &infos).unwrap_err().code, ErrorCode::BackupDamaged);
+    assert_eq!(lane(0, 15, 10).take(10, &bytes, &infos).unwrap_err().code, ErrorCode::BackupDamaged);
+    let mut short = lane(0, 30, 10);
+    assert_eq!(short.take(10, &bytes, &infos).unwrap().unwrap().from, 10);
+    assert_eq!(short.close().unwrap_err().code, ErrorCode::BackupDamaged);
+}
+
+#[test]
+fn only_an_empty_log_takes_a_batch_that_begins_before_its_end() {
+    let (bytes, infos) = piece(10, 10);
+    assert_eq!(lane(15, 20, 15).take(15, &bytes, &infos).unwrap().unwrap().from, 15);
+    assert_eq!(lane(0, 20, 15).take(15, &bytes, &infos).unwrap_err().code, ErrorCode::BackupDamaged);
+}
+
+#[test]
+fn a_log_is_trimmed_to_a_start_within_a_batch_of_a_sealed_stretch() {
+    let mut world = rounds(2);
+    let at = partition(1, 0);
+    world.scribe.seal(at);
+    world.scribe.row(at).start = 15;
+    world.round();
+    world.restore(&whole()).unwrap();
+    // The leader has taken the first batch whole, and has died before it could trim.
+    let bytes = world.scribe.batches(at, 10..20);
+    world.logs.0.lock().logs.insert(at, Log { start: 10, end: 20, bytes });
+    assert!(world.fill());
+    let log = world.logs.log(at);
+    assert_eq!((log.start, log.bytes), (15, world.scribe.batches(at, 10..30)));
+}

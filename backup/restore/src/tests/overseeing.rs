@@ -1,0 +1,174 @@
+//! When the overseer commits offsets and opens the topics.
+
+use archive::testing::{block_on, partition};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::Millis;
+use protocol::metadata::names::OFFSETS_TOPIC;
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::admin::v1::change_backup_request::Change;
+use protocol::rpc::pb::archivist::v1::BrokerResponse;
+use protocol::rpc::pb::archivist::v1::broker_request::Request;
+use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets};
+
+use super::world::{Log, World, id, topic, warns, whole};
+use crate::limits::{OFFSETS_BYTES, SURVEY_MS, TROUBLE_MS};
+use crate::offsets::parcels;
+use crate::{Done, Job, Overseer, load_goal};
+
+struct Overseen {
+    world: World,
+    overseer: Overseer,
+    now: Millis,
+    coordinator_fails: bool,
+    committed: Vec<GroupOffsets>,
+    is_ended: bool,
+}
+
+impl Overseen {
+    /// A restore of 20 records in each partition and one group's offset, as topic 100.
+    fn new() -> Self {
+        let mut world = World::new(1);
+        world.round();
+        world.scribe.commit("billing", partition(1, 1), 7);
+        world.round();
+        world.restore(&topic("orders", "orders-old")).unwrap();
+        world.share();
+        let overseer = Overseer::new(&world.image()).unwrap();
+        Self { world, overseer, now: 0, coordinator_fails: false, committed: Vec::new(), is_ended: false }
+    }
+
+    fn answer(&mut self, request: Request) -> Result<BrokerResponse, ApiError> {
+        let mut response = BrokerResponse::default();
+        match request {
+            Request::SurveyRestore(_) => {
+                let survey = self.world.notes.survey(self.overseer.restore().id, self.world.logs.ends());
+                response.restore_survey = Some(survey);
+            }
+            Request::RestoreOffsets(_) if self.coordinator_fails => {
+                return Err(ApiError::new(ErrorCode::NotCoordinator, "it has moved"));
+            }
+            Request::RestoreOffsets(offsets) if offsets.groups.is_empty() => {
+                self.world.site.0.lock().create(id(50), OFFSETS_TOPIC, 3);
+            }
+            Request::RestoreOffsets(offsets) => self.committed.extend(offsets.groups),
+            other => panic!("the overseer asked {other:?}"),
+        }
+        Ok(response)
+    }
+
+    fn run(&mut self, ms: Millis) {
+        for _ in 0..ms / SURVEY_MS {
+            self.now += SURVEY_MS;
+            let mut jobs = self.overseer.set_image(&self.world.image(), self.now);
+            while let Some(job) = jobs.pop() {
+                let done = match job {
+                    Job::AskBroker { id, request, .. } => Done::Broker(id, self.answer(request.request.unwrap())),
+                    Job::Command { id, request } => {
+                        assert!(matches!(request.change, Some(Change::EndRestore(end)) if !end.cancel));
+                        self.is_ended = true;
+                        Done::Command(id, Ok(Default::default()))
+                    }
+                    Job::Load { id, restore, topics } => {
+                        Done::Loaded(id, block_on(load_goal(&self.world.source, &restore, &topics)))
+                    }
+                };
+                jobs.extend(self.overseer.done(done, self.now));
+            }
+        }
+    }
+}
+
+#[test]
+fn topics_open_only_when_all_records_and_then_all_offsets_are_there() {
+    let mut run = Overseen::new();
+    run.world.logs.0.lock().refusing.insert(partition(100, 0));
+    assert!(!run.world.fill());
+    run.run(2 * TROUBLE_MS);
+    let progress = run.overseer.progress(run.now);
+    assert_eq!((progress.partitions_done, progress.partitions, run.is_ended), (1, 2, false));
+    assert!(progress.problems[0].message.contains("orders-old/0"), "{progress:?}");
+
+    run.world.logs.0.lock().refusing.clear();
+    assert!(run.world.fill());
+    run.coordinator_fails = true;
+    run.run(2_000);
+    assert!(!run.is_ended);
+
+    run.coordinator_fails = false;
+    run.run(2_000);
+    assert!(run.is_ended);
+    let [GroupOffsets { group, offsets, .. }] = &run.committed[..] else { panic!("{:?}", run.committed) };
+    assert_eq!((group.as_str(), offsets[0].partition, offsets[0].offset), ("billing", 1, 7));
+    assert_eq!(offsets[0].topic_id, topic_id_bytes(id(100)));
+    assert!(run.overseer.progress(run.now).problems.is_empty());
+}
+
+#[test]
+fn a_new_leader_has_to_confirm_its_partition_again() {
+    let mut run = Overseen::new();
+    assert!(run.world.fill());
+    run.coordinator_fails = true;
+    run.run(2_000);
+    run.world.site.0.lock().elect_again(partition(100, 0));
+    run.world.logs.0.lock().logs.insert(partition(100, 0), Log::default());
+    run.world.share();
+    run.coordinator_fails = false;
+    run.run(2_000);
+    assert!(!run.is_ended);
+    assert!(run.world.fill());
+    run.run(2_000);
+    assert!(run.is_ended);
+    assert_eq!(run.world.logs.log(partition(100, 0)).end, 20);
+}
+
+#[test]
+fn groups_are_not_set_back_in_topics_that_have_been_open() {
+    let mut run = Overseen::new();
+    assert!(run.world.fill());
+    run.world.logs.0.lock().logs.insert(partition(100, 0), Log { start: 0, end: 25, bytes: Vec::new() });
+    run.run(2_000);
+    assert!(run.is_ended && run.committed.is_empty());
+}
+
+#[test]
+fn progress_has_the_bytes_that_are_committed_and_their_speed() {
+    let mut run = Overseen::new();
+    run.run(1_000);
+    let before = run.overseer.progress(run.now);
+    assert!(before.bytes > 0 && before.bytes_done == 0 && before.bytes_per_second == 0, "{before:?}");
+    for number in 0..2 {
+        run.world.logs.0.lock().logs.insert(partition(100, number), Log { start: 0, end: 10, bytes: Vec::new() });
+    }
+    run.run(1_000);
+    let after = run.overseer.progress(run.now);
+    assert!(after.bytes_done.abs_diff(after.bytes / 2) <= 2, "{after:?}");
+    assert!((after.bytes_done / 2..=after.bytes_done).contains(&after.bytes_per_second), "{after:?}");
+}
+
+#[test]
+fn a_large_group_is_spread_over_requests_and_loses_no_offset() {
+    let offset =
+        |partition| CommittedOffset { partition, metadata: "m".repeat(OFFSETS_BYTES / 4), ..Default::default() };
+    let group = GroupOffsets { group: "wide".to_owned(), offsets: (0..10).map(offset).collect(), ..Default::default() };
+    let parcels = parcels(vec![group.clone()]);
+    assert_eq!(parcels.len(), 3);
+    assert!(parcels.into_iter().flatten().flat_map(|part| part.offsets).eq(group.offsets));
+}
+
+#[test]
+fn an_inexact_restore_lowers_ends_and_offsets_and_says_so() {
+    let (mut world, at) = (World::new(1), partition(1, 0));
+    world.round();
+    world.scribe.produce(at, 10);
+    world.scribe.commit("billing", at, 18);
+    world.scribe.cut(false);
+    assert_eq!(world.plan(&whole()).unwrap().response().cut.unwrap().number, 1);
+    let response = world.restore(&RestoreBackupRequest { inexact: true, ..whole() }).unwrap();
+    assert!(!response.is_exact && warns(&response, "lack records"), "{response:?}");
+    // What is uploaded later changes nothing for a restore that has begun.
+    world.round();
+    let share = world.share();
+    let goal = block_on(load_goal(&world.source, &share.restore, &share.topics)).unwrap();
+    assert_eq!((goal.extent(at).unwrap().end, goal.groups[0].offsets[0].offset), (10, 10));
+}

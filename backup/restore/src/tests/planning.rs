@@ -1,0 +1,152 @@
+//! What a plan refuses, how it fits topics to a cluster, and how it continues.
+
+use archive::store::StoreError;
+use archive::testing::{Fault, MemoryStore, Op, block_on, keys, partition};
+use protocol::error::ErrorCode;
+use protocol::metadata::record::ConfigResource;
+use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
+use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
+
+use super::world::{World, entries, id, topic, warns, whole};
+
+fn backed_up(brokers: u32) -> World {
+    let mut world = World::new(brokers);
+    world.round();
+    world.round();
+    world
+}
+
+#[test]
+fn a_store_that_cannot_be_used_is_named_before_anything_changes() {
+    let mut world = backed_up(3);
+    let early = RestoreBackupRequest { moment: Some(Moment::AtMs(1)), ..whole() };
+    assert_eq!(world.refusal(&early).code, ErrorCode::NotInBackup);
+    assert_eq!(world.refusal(&topic("absent", "")).code, ErrorCode::NotInBackup);
+    assert_eq!(world.refusal(&RestoreBackupRequest { history: "xyz".to_owned(), ..whole() }).field, "history");
+    world.source.keys = keys(2);
+    assert_eq!(world.refusal(&whole()).code, ErrorCode::WrongBackupKey);
+    world.scribe.store.set_faults(|_, _| Some(Fault::Before(StoreError::Refused("no such bucket".to_owned()))));
+    let error = world.refusal(&whole());
+    assert!(error.code == ErrorCode::StoreRefused && error.message.contains("no such bucket"), "{error}");
+    world.source.store = MemoryStore::new();
+    assert!(world.refusal(&whole()).message.contains("has no backup"));
+}
+
+#[test]
+fn a_cluster_that_cannot_take_the_restore_is_refused_before_anything_changes() {
+    let world = backed_up(3);
+    world.site.0.lock().free_bytes = 10;
+    let error = world.refusal(&whole());
+    assert!(error.code == ErrorCode::UnfitForRestore && error.message.contains("disk space"), "{error}");
+    world.site.0.lock().free_bytes = 1 << 30;
+    world.site.0.lock().create(id(9), "orders", 1);
+    for (request, text) in [(whole(), "not empty"), (topic("orders", ""), "--as")] {
+        let error = world.refusal(&request);
+        assert!(error.code == ErrorCode::UnfitForRestore && error.message.contains(text), "{error}");
+    }
+    assert_eq!(world.refusal(&topic("orders", "__consumer_offsets")).code, ErrorCode::InvalidName);
+    assert_eq!(world.plan(&topic("orders", "old")).unwrap().response().topics[0].records, 40);
+}
+
+#[test]
+fn only_a_super_user_reads_the_backup_of_another_cluster() {
+    let world = backed_up(3);
+    world.site.0.lock().is_restricted = true;
+    for request in [whole(), topic("orders", "old")] {
+        assert_eq!(world.refusal(&request).code, ErrorCode::NotAuthorized);
+    }
+}
+
+#[test]
+fn topics_fit_fewer_brokers_in_other_places_and_the_plan_says_what_they_lose() {
+    let mut world = World::new(2);
+    let own = [("survive", "dc"), ("min.insync.dcs", "2"), ("observers", "us:1"), ("from.the.future", "1")];
+    world.scribe.catalog.topics[0].configs = [entries(&own), entries(&[("segment.ms", "5000")])].concat();
+    world.back_up_settings(&[("default.replication.factor", "5"), ("leader.locality", "us"), ("num.partitions", "6")]);
+    world.round();
+    let response = world.restore(&whole()).unwrap();
+    assert_eq!(response.topics[0].replicas, 2);
+    for key in own.map(|(key, _)| key).into_iter().chain(["default.replication.factor", "leader.locality"]) {
+        assert!(warns(&response, key), "{key}: {:?}", response.warnings);
+    }
+    let image = world.image();
+    assert!(image.configs.of(ConfigResource::Topic(id(1))).eq([("segment.ms", "5000")]));
+    assert!(image.configs.of(ConfigResource::Cluster).eq([("num.partitions", "6")]));
+}
+
+#[test]
+fn a_restored_topic_does_not_inherit_the_mistake_that_emptied_it() {
+    let world = backed_up(3);
+    world.site.0.lock().set(ConfigResource::Cluster, "retention.ms", "1");
+    let response = world.restore(&topic("orders", "old")).unwrap();
+    assert_eq!(world.image().topic_config(id(100)).retention_ms, Some(604_800_000));
+    assert!(warns(&response, "retention.ms=1") && !warns(&response, "--keep-records"));
+}
+
+#[test]
+fn records_that_retention_would_delete_are_announced_and_can_be_kept() {
+    let mut world = backed_up(3);
+    world.asker.wall_ms = 8 * 86_400_000;
+    assert!(warns(&world.plan(&whole()).unwrap().response(), "will delete all restored records"));
+    let response = world.restore(&RestoreBackupRequest { keep_records: true, ..whole() }).unwrap();
+    assert!(!warns(&response, "retention"));
+    assert_eq!(world.image().topic_config(id(1)).retention_ms, None);
+}
+
+#[test]
+fn a_deleted_topic_comes_from_its_last_cut_with_its_groups() {
+    let mut world = World::new(3);
+    world.round();
+    world.scribe.commit("billing", partition(1, 0), 4);
+    let last = world.round();
+    world.scribe.catalog.topics[0].last_live_cut = Some(last);
+    world.scribe.cut(false);
+    let plan = world.plan(&topic("orders", "")).unwrap().response();
+    let late = RestoreBackupRequest { moment: Some(Moment::AtMs(102_000)), ..topic("orders", "") };
+    assert!(warns(&world.plan(&late).unwrap().response(), "100 s older"));
+    assert_eq!((plan.cut.unwrap().number, plan.topics[0].records, plan.topics[0].groups), (last, 40, 1));
+}
+
+#[test]
+fn the_same_request_continues_wherever_it_was_interrupted_and_another_is_refused() {
+    for changes in 0..3 {
+        let mut world = World::new(3);
+        world.back_up_settings(&[("num.partitions", "6")]);
+        // Its configs make it too large to share a command.
+        world.scribe.create_topic(2, "wide", 1);
+        let padding = format!("{}1", " ".repeat(200_000));
+        world.scribe.catalog.topics[1].configs = entries(&[("segment.jitter.ms", &padding)]);
+        let cut = world.round();
+        world.site.0.lock().changes_max = Some(changes);
+        assert!(world.restore(&whole()).unwrap_err().message.contains("the same command"));
+        world.site.0.lock().changes_max = None;
+        let newer = world.round();
+        let response = world.restore(&whole()).unwrap();
+        assert_eq!(response.is_continued, changes == 2);
+        assert_eq!(response.cut.unwrap().number, if changes == 2 { cut } else { newer });
+        assert_eq!(world.restore(&whole()).unwrap().restore_id, response.restore_id);
+        let (image, changed) = (world.image(), world.site.0.lock().changes);
+        assert_eq!((image.backup.restoring.size(), changed), (2, 3));
+        assert_eq!(world.refusal(&topic("orders", "old")).code, ErrorCode::WrongBackupState);
+    }
+}
+
+#[test]
+fn a_restore_under_way_is_not_continued_under_another_name() {
+    let world = backed_up(3);
+    world.restore(&topic("orders", "old")).unwrap();
+    assert!(world.plan(&topic("orders", "old")).unwrap().response().is_continued);
+    assert_eq!(world.refusal(&topic("orders", "older")).code, ErrorCode::WrongBackupState);
+}
+
+#[test]
+fn the_cut_is_pinned_or_the_operator_is_told() {
+    let world = backed_up(3);
+    world.restore(&whole()).unwrap();
+    assert_eq!(block_on(world.scribe.archive.pins()).unwrap()[0].pin.cut, 2);
+
+    let world = backed_up(3);
+    let denied = || Fault::Before(StoreError::Refused("read only".to_owned()));
+    world.scribe.store.set_faults(move |op, _| matches!(op, Op::Create).then(denied));
+    assert!(warns(&world.restore(&whole()).unwrap(), "not pinned"));
+}

@@ -1,0 +1,159 @@
+//! Restores of users, ACLs, quotas, configs and groups.
+
+use access::Principal;
+use archive::testing::partition;
+use protocol::error::ErrorCode;
+use protocol::metadata::names::OFFSETS_TOPIC;
+use protocol::metadata::record::{ConfigResource, Fact};
+use protocol::rpc::access as rights;
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::admin::v1 as wire;
+use protocol::rpc::pb::archivist::v1::GroupNow;
+use protocol::rpc::pb::backup::v1::{ConfigChoice, RestoreBackupRequest, RestoreBackupResponse};
+use protocol::rpc::pb::cuts::v1::CommittedOffset;
+
+use super::world::{World, entries, id, password, warns, whole};
+
+const CLUSTER: ConfigResource = ConfigResource::Cluster;
+
+fn acl(user: &str) -> wire::Acl {
+    let [resource, pattern, name, host, operation, effect] =
+        ["topic", "literal", "orders", "*", "read", "allow"].map(str::to_owned);
+    wire::Acl { resource, pattern, name, principal: format!("User:{user}"), host, operation, effect }
+}
+
+fn configs(kind: wire::ResourceKind, name: &str) -> RestoreBackupRequest {
+    RestoreBackupRequest { configs: vec![ConfigChoice { kind: kind.into(), name: name.to_owned() }], ..whole() }
+}
+
+/// Each difference as `now -> then`, or `now == then` if it is kept.
+fn differences(response: &RestoreBackupResponse) -> Vec<String> {
+    let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
+    let sign = |is_kept| if is_kept { "==" } else { "->" };
+    response
+        .differences
+        .iter()
+        .map(|one| format!("{} {} {}", text(&one.now), sign(one.is_kept), text(&one.then)))
+        .collect()
+}
+
+fn secured_backup() -> World {
+    let mut world = World::new(3);
+    world.back_up_settings(&[("authorization.enable", "true"), ("super.users", "User:root")]);
+    world.scribe.catalog.credentials = ["ann", "root"].map(|user| rights::credential_wire(user, &password(1))).into();
+    world.round();
+    world
+}
+
+#[test]
+fn the_caller_stays_a_super_user_and_keeps_its_password() {
+    for is_secured in [true, false] {
+        let world = secured_backup();
+        world.site.0.lock().set_password("ann", password(9));
+        if is_secured {
+            world.site.0.lock().set(CLUSTER, "super.users", "User:ann");
+            world.site.0.lock().set(CLUSTER, "authorization.enable", "true");
+        }
+        world.restore(&whole()).unwrap();
+        let access = world.image().access;
+        assert!(!access.authorizer.is_open);
+        assert!(access.authorizer.super_users.iter().map(Principal::name).eq(["ann", "root"]));
+        assert_eq!(access.credentials.of("ann"), [password(9)]);
+        assert_eq!(access.credentials.of("root"), [password(1)]);
+    }
+}
+
+#[test]
+fn a_caller_without_a_login_is_neither_locked_out_nor_made_a_super_user() {
+    let mut world = secured_backup();
+    world.asker.principal = Principal::anonymous();
+    assert!(warns(&world.restore(&whole()).unwrap(), "authorization stays off"));
+    let authorizer = world.image().access.authorizer;
+    assert!(authorizer.is_open && authorizer.super_users.iter().map(Principal::name).eq(["root"]));
+}
+
+#[test]
+fn authorization_is_never_switched_off() {
+    let mut world = World::new(3);
+    world.round();
+    for (key, value) in [("super.users", "User:ann"), ("authorization.enable", "true"), ("retention.ms", "1")] {
+        world.site.0.lock().set(CLUSTER, key, value);
+    }
+    let response = world.restore(&configs(wire::ResourceKind::ResourceCluster, "")).unwrap();
+    assert_eq!(differences(&response), ["1 -> -", "true == -", "User:ann == -"]);
+    assert!(world.image().configs.of(CLUSTER).eq([("authorization.enable", "true"), ("super.users", "User:ann")]));
+}
+
+#[test]
+fn deleted_rules_come_back_and_new_ones_are_shown_and_kept() {
+    let mut world = World::new(3);
+    world.scribe.catalog.acls = vec![acl("bob")];
+    world.scribe.catalog.credentials = ["bob", "eve"].map(|user| rights::credential_wire(user, &password(1))).into();
+    let entity = Some(wire::QuotaEntity { user: Some("bob".to_owned()), ..Default::default() });
+    world.scribe.catalog.quotas = vec![wire::Quota { entity, kind: "producer_byte_rate".to_owned(), value: 1_000.0 }];
+    world.round();
+    world.site.0.lock().apply(Fact::AccessChanged(access::Change::AclAdded(rights::acl(&acl("new")).unwrap())));
+    let request = RestoreBackupRequest { acls: true, quotas: true, users: vec!["bob".to_owned()], ..whole() };
+    let response = world.restore(&request).unwrap();
+    assert_eq!(differences(&response), ["- -> a password", "- -> 1000", "- -> present", "present == -"]);
+    let image = world.image();
+    assert_eq!(
+        (image.access.authorizer.acls.len(), image.access.credentials.len(), image.access.quotas.len()),
+        (2, 1, 1)
+    );
+    assert!(image.backup.restore.is_none() && response.restore_id.is_empty());
+    assert!(warns(&world.plan(&request).unwrap().response(), "nothing to restore"));
+    assert_eq!(world.refusal(&RestoreBackupRequest { users: vec!["nobody".to_owned()], ..whole() }).field, "user");
+}
+
+#[test]
+fn a_topic_gets_exactly_the_configs_that_it_had() {
+    let mut world = World::new(3);
+    world.scribe.catalog.topics[0].configs = entries(&[("segment.ms", "5000"), ("flush.ms", "100")]);
+    world.round();
+    let resource = ConfigResource::Topic(id(1));
+    world.site.0.lock().create(id(1), "orders", 2);
+    world.site.0.lock().set(resource, "retention.ms", "1");
+    world.site.0.lock().set(resource, "flush.policy", "os");
+    let request = configs(wire::ResourceKind::ResourceTopic, "ord*");
+    world.restore(&request).unwrap();
+    assert!(world.image().configs_as_set(resource).eq([("flush.ms", "100"), ("segment.ms", "5000")]));
+    assert!(world.plan(&request).unwrap().response().differences.is_empty());
+    assert_eq!(world.refusal(&configs(wire::ResourceKind::ResourceTopic, "other")).code, ErrorCode::NotInBackup);
+}
+
+#[test]
+fn a_group_gets_its_offsets_back_once_it_has_no_members() {
+    let mut world = World::new(3);
+    world.round();
+    world.scribe.commit("billing", partition(1, 0), 4);
+    world.scribe.commit("billing", partition(1, 1), 8);
+    world.scribe.commit("other", partition(1, 0), 1);
+    world.round();
+    world.site.0.lock().create(id(1), "orders", 2);
+    world.site.0.lock().create(id(50), OFFSETS_TOPIC, 3);
+    let reset = CommittedOffset { topic_id: topic_id_bytes(id(1)), offset: 20, ..Default::default() };
+    let now = GroupNow { group: "billing".to_owned(), offsets: vec![reset], has_members: true };
+    world.site.0.lock().groups.insert("billing".to_owned(), now);
+    let request = RestoreBackupRequest { groups: vec!["billing".to_owned()], ..whole() };
+    assert_eq!(differences(&world.plan(&request).unwrap().response()), ["20 -> 4", "- -> 8"]);
+    assert_eq!(world.restore(&request).unwrap_err().code, ErrorCode::GroupInUse);
+    assert_eq!(world.site.0.lock().changes, 0);
+
+    world.site.0.lock().groups.clear();
+    world.restore(&request).unwrap();
+    let resets = world.site.0.lock().resets.clone();
+    let offsets = resets.iter().flat_map(|group| group.offsets.iter().map(|one| (group.group.as_str(), one.offset)));
+    assert!(offsets.eq([("billing", 4), ("billing", 8)]));
+}
+
+#[test]
+fn offsets_do_not_go_to_a_new_topic_with_the_old_name() {
+    let mut world = World::new(3);
+    world.scribe.commit("billing", partition(1, 0), 4);
+    world.round();
+    world.site.0.lock().create(id(9), "orders", 2);
+    let response = world.restore(&RestoreBackupRequest { groups: vec!["bill*".to_owned()], ..whole() }).unwrap();
+    assert!(warns(&response, "topic orders is gone"));
+    assert_eq!(world.site.0.lock().changes, 0);
+}
