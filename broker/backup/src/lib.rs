@@ -12,6 +12,8 @@ mod office;
 mod orders;
 mod parts;
 mod reports;
+mod restore;
+mod restores;
 mod start;
 
 pub use parts::{Backups, Parts};

@@ -30,3 +30,8 @@ pub const ARCHIVIST_POLL_MS: Millis = 100;
 pub const COMMAND_MS: Millis = 100_000;
 /// How long a command waits for all brokers to know of its change, ms: the metadata feed is hardly ever further behind.
 pub const APPLIED_MS: Millis = 2_000;
+
+/// Pause before a restore tries again to open its store, ms. An operator has to correct the broker's configuration first.
+pub const RESTORE_STORE_RETRY_MS: Millis = 5_000;
+/// Least time between two looks at which partitions of a restore a broker leads, ms. Each goes through all of them.
+pub const RESTORE_IMAGE_PAUSE_MS: Millis = 100;

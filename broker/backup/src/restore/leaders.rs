@@ -1,0 +1,50 @@
+//! Carries a restore's batches to the shards, in order. Each shard has its own queue here, so a busy one delays no other.
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicPartition;
+use tokio::sync::{mpsc, oneshot};
+
+use engine::mailbox::ShardSender;
+use engine::mailbox::message::{Mirror, Request};
+use requests::{Context, backup_partitions};
+use restore::{Append, Shape, Target};
+
+#[derive(Debug)]
+pub(super) struct Leaders {
+    context: Context,
+    /// `restore::fill` bounds these.
+    queues: Vec<mpsc::UnboundedSender<Request>>,
+}
+
+impl Leaders {
+    /// Starts a task for each shard, which ends when this is dropped.
+    pub(super) fn start(context: Context) -> Self {
+        let queues = context.shards.iter().map(ShardSender::queue).collect();
+        Self { context, queues }
+    }
+}
+
+impl Target for Leaders {
+    fn shape(&self, at: TopicPartition) -> BoxFuture<'static, Result<Shape, ApiError>> {
+        let context = self.context.clone();
+        Box::pin(async move {
+            let log = backup_partitions::shape(&context, at).await?;
+            Ok(Shape { leader_epoch: log.leader_epoch, start: log.start, end: log.end })
+        })
+    }
+
+    fn append(&self, append: Append) -> BoxFuture<'static, Result<u64, ApiError>> {
+        let (Append { at, leader_epoch, from, batches, infos }, (reply, answer)) = (append, oneshot::channel());
+        let request = Request::Mirror(Mirror { at, leader_epoch, from, batches, infos, reply });
+        self.queues[self.context.shards.index_of(at)].send(request).ok();
+        let closed = |_| Err(ApiError::new(ErrorCode::NotLeader, "the partition was closed before it answered"));
+        answer.map(move |answer| answer.unwrap_or_else(closed)).boxed()
+    }
+
+    fn trim(&self, before: Vec<(TopicPartition, u64)>) -> BoxFuture<'static, Result<(), ApiError>> {
+        let context = self.context.clone();
+        Box::pin(async move { backup_partitions::trim(&context, before).await })
+    }
+}
