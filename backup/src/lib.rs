@@ -19,6 +19,8 @@ mod leader;
 pub mod limits;
 mod offsets;
 mod seal;
+#[cfg(test)]
+mod tests;
 mod upload;
 
 pub use archivist::{Archivist, HALTED, Now};

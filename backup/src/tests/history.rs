@@ -1,0 +1,181 @@
+//! One chain of cuts, whatever happens to archivists and to the store.
+
+use archive::Moment;
+use archive::store::StoreError;
+use archive::testing::{Fault, Op};
+
+use super::world::{INTERVAL_MS, Running, SMALL, World};
+use crate::{Job, StoreJob, Tuning};
+
+const NONE: [&str; 0] = [];
+
+fn is_write(job: &Job) -> bool {
+    matches!(job, Job::Store { job: StoreJob::Write(_), .. })
+}
+
+fn away() -> StoreError {
+    StoreError::Unreachable("no answer".to_owned())
+}
+
+/// Two partitions with some records, all of them backed up.
+fn begun() -> (World, Running) {
+    let mut world = World::new(2, SMALL);
+    world.produce(0, 40);
+    world.produce(1, 3);
+    let running = world.appoint();
+    world.assert_backed_up();
+    (world, running)
+}
+
+#[test]
+fn quiet_partitions_take_one_object_for_each_broker_and_round_and_nothing_is_listed() {
+    let mut world = World::new(600, Tuning::default());
+    let mut running = world.appoint();
+    let calls = |world: &World| [Op::Create, Op::List].map(|op| world.store.calls(op));
+    let [creates, lists] = calls(&world);
+    for _ in 0..3 {
+        (0..600).for_each(|partition| world.produce(partition, 1));
+        world.round(&mut running);
+        assert_eq!(running.archivist.report(world.now).rpo_ms, Some(0));
+    }
+    assert_eq!(calls(&world), [creates + 3 * 3, lists]);
+    world.round(&mut running);
+    assert_eq!(calls(&world), [creates + 3 * 3 + 1, lists], "an idle round writes only its cut");
+    world.assert_backed_up();
+}
+
+#[test]
+fn after_an_hour_without_the_store_the_backup_catches_up_and_nothing_was_given_up_meanwhile() {
+    let (mut world, mut running) = begun();
+    world.store.set_faults(|_, _| Some(Fault::Before(away())));
+    world.produce(0, 100);
+    world.run(&mut running, 2 * INTERVAL_MS);
+    assert_eq!(world.problems(&running), NONE, "a short outage is no news");
+    world.produce(0, 400);
+    world.run(&mut running, 3_600_000);
+    assert_eq!(world.problems(&running), ["backup-store", "backup-behind"]);
+    let report = running.archivist.report(world.now);
+    assert!(report.rpo_ms > Some(3_600_000) && report.problems[1].is_critical, "{report:?}");
+    assert!(world.keeps.iter().all(|(_, stored)| *stored <= 40), "{:?}", world.keeps);
+
+    world.store.set_faults(|_, _| None);
+    world.round(&mut running);
+    assert_eq!(world.problems(&running), NONE);
+    assert!(world.keeps.iter().any(|(_, stored)| *stored == 540));
+    world.assert_backed_up();
+}
+
+#[test]
+fn a_cut_whose_answer_was_lost_is_not_written_twice() {
+    let (mut world, mut running) = begun();
+    world.produce(1, 2);
+    world.run_until(&mut running, INTERVAL_MS, is_write);
+    world
+        .store
+        .set_faults(|op, _| Some(if matches!(op, Op::Create) { Fault::After(away()) } else { Fault::Before(away()) }));
+    world.run(&mut running, 1_000);
+    world.store.set_faults(|_, _| None);
+    let lists = world.store.calls(Op::List);
+    world.run(&mut running, 1_000);
+    assert_eq!(world.store.calls(Op::List), lists, "it has recognized its own cut, and loaded nothing");
+    assert_eq!(running.archivist.describe(false, world.now).complete.map(|cut| cut.number), Some(2));
+    world.assert_backed_up();
+}
+
+#[test]
+fn a_frozen_archivist_that_wakes_causes_no_gap_and_no_second_chain() {
+    for wakes_first in [false, true] {
+        let (mut world, mut frozen) = begun();
+        world.produce(0, 20);
+        world.run_until(&mut frozen, INTERVAL_MS, is_write);
+        world.produce(0, 20);
+        let mut successor = world.begin_term(false);
+        world.run_until(&mut successor, 0, is_write);
+        if wakes_first {
+            world.run_until(&mut frozen, 0, |_| false);
+        }
+        world.round(&mut successor);
+        world.run_until(&mut frozen, INTERVAL_MS, |_| false);
+        assert!(world.halted(&frozen).contains("another cluster"), "it has not heard of its successor");
+        world.produce(1, 5);
+        world.round(&mut successor);
+        assert_eq!(world.problems(&successor), NONE);
+        world.assert_backed_up();
+    }
+}
+
+#[test]
+fn an_archivist_without_a_lease_writes_nothing() {
+    let (mut world, mut running) = begun();
+    world.now.has_lease = false;
+    world.run(&mut running, 3 * INTERVAL_MS);
+    assert_eq!(world.newest_cut(), 1);
+    world.now.has_lease = true;
+    world.run(&mut running, 1_000);
+    assert_eq!(world.newest_cut(), 2);
+}
+
+#[test]
+fn a_clone_stops_and_says_why_and_a_take_over_uploads_its_own_records() {
+    let (mut original, _) = begun();
+    let mut clone = World { next_term_id: 200, ..original.clone() };
+    original.produce(0, 5);
+    let mut running = original.appoint();
+    clone.produce(0, 9);
+    let stopped = clone.appoint();
+    assert!(clone.halted(&stopped).contains("cut 2 was written by another cluster"));
+    original.assert_backed_up();
+
+    let mut taking_over = clone.begin_term(true);
+    clone.run(&mut taking_over, 0);
+    assert_eq!((clone.problems(&taking_over).len(), clone.copy(1).generation), (0, 3));
+    clone.assert_backed_up();
+    original.round(&mut running);
+    assert!(original.halted(&running).contains("cut 3 was written by another cluster"));
+    assert!(original.restored(Moment::Cut(2)) == original.records());
+}
+
+#[test]
+fn a_log_that_has_gone_back_for_no_reason_halts_the_backup_before_it_writes() {
+    let (mut world, _) = begun();
+    world.log(0).epochs.truncate(30);
+    let running = world.appoint();
+    assert!(world.halted(&running).contains("partition 0 of orders lacks records"));
+    assert_eq!(world.newest_cut(), 1);
+}
+
+#[test]
+fn after_an_unclean_election_earlier_cuts_keep_the_lost_records_and_later_ones_have_the_new() {
+    let (mut world, mut running) = begun();
+    let before = world.records();
+    world.elect(0, true);
+    world.log(0).epochs.truncate(30);
+    // The log ends where it did, with other records.
+    world.produce(0, 10);
+    world.round(&mut running);
+    assert_eq!(world.problems(&running), NONE);
+    world.assert_backed_up();
+    assert!(world.restored(Moment::Cut(1)) == before && before != world.records());
+}
+
+#[test]
+fn a_store_that_was_emptied_is_noticed_and_gets_no_further_cuts() {
+    let (mut world, mut running) = begun();
+    world.store.names().iter().for_each(|name| world.store.remove(name));
+    world.run(&mut running, 3 * INTERVAL_MS);
+    assert!(world.halted(&running).contains("no longer has history"));
+    let objects = world.store.names();
+    world.run(&mut running, 3 * INTERVAL_MS);
+    assert_eq!(world.store.names(), objects);
+}
+
+#[test]
+fn a_backup_that_is_started_again_has_time_for_a_cut_before_its_old_one_is_reported() {
+    let (mut world, _) = begun();
+    (world.now.mono, world.now.wall) = (86_401_000, 86_401_000);
+    let mut running = world.begin_term(false);
+    world.run_until(&mut running, 0, |job| matches!(job, Job::AskBroker { .. }));
+    assert_eq!((running.archivist.report(world.now).rpo_ms, world.problems(&running).len()), (Some(86_400_000), 0));
+    world.now.mono += 60_000;
+    assert_eq!(world.problems(&running), ["backup-behind"]);
+}
