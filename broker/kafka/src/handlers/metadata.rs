@@ -125,12 +125,14 @@ fn described(caller: &Caller, image: &MetadataImage, topic: &Topic, operations: 
             offline_replicas: offline,
         }
     };
+    // A consumer that is assigned a partition before the restore has committed its group's offset would start without one.
+    let is_open = !image.backup.is_restoring(topic.id);
     MetadataResponseTopic {
-        error_code: KafkaError::None.code(),
+        error_code: if is_open { KafkaError::None } else { KafkaError::LeaderNotAvailable }.code(),
         name: Some(topic.name.clone()),
         topic_id: topic.id.0,
         is_internal: topic.is_written_by_brokers(),
-        partitions: (0..).zip(topic.partitions.iter()).map(partition).collect(),
+        partitions: (0..).zip(topic.partitions.iter().filter(|_| is_open)).map(partition).collect(),
         topic_authorized_operations: if operations { topic_operations(caller, image, topic) } else { i32::MIN },
     }
 }
@@ -462,6 +464,14 @@ mod tests {
         assert_eq!((after.error_code, after.leader_id), (KafkaError::LeaderNotAvailable.code(), -1));
         assert_eq!((after.replica_nodes, after.offline_replicas), (vec![1, 2], vec![1]));
         assert_eq!(controller(&image, BrokerId(1)), 2, "clients are sent to a broker that serves");
+    }
+
+    #[test]
+    fn a_topic_that_is_being_restored_shows_no_partition() {
+        let (mut image, topic) = (image(), at(10, 0).topic);
+        image.backup.restoring.insert_mut(topic, topic);
+        let shown = described(&Caller::own(), &image, image.topics.get(topic).expect("it exists"), false);
+        assert_eq!((shown.error_code, shown.partitions.len()), (KafkaError::LeaderNotAvailable.code(), 0));
     }
 
     #[test]
