@@ -2,6 +2,7 @@
 //! those of `.ci/run core-sim`. `seawall-sim --seed N` repeats a seed and prints what happens.
 
 use integration_tests::service_sim::old_disk;
+use integration_tests::sim::backed;
 use integration_tests::sim::linked::{self, LinkPlan, Scene};
 use integration_tests::sim::regressions::{Regression, built_in_folder};
 use integration_tests::sim::runner::combine_features;
@@ -70,4 +71,22 @@ fn the_plan_file_of_a_link_gives_the_same_run() {
 #[test]
 fn a_quorum_that_lost_confirmed_changes_decides_nothing() {
     assert_eq!(old_disk::run(1), Ok(None));
+}
+
+/// `seawall-sim backup --seed N` repeats a seed and tells its story.
+#[test]
+fn a_cluster_with_a_backup_keeps_the_laws_of_backups() {
+    let mut missing = vec![backed::Scene::SealedCutRead, backed::Scene::CompactedCutRead, backed::Scene::TopicRestored];
+    let has_seen_all = (1..=12).map(backed::BackupPlan::of).any(|plan| {
+        let tally = backed::run(plan).unwrap_or_else(|why| panic!("{why}"));
+        missing.retain(|scene| !tally.seen.contains_key(scene));
+        missing.is_empty()
+    });
+    assert!(has_seen_all, "no run had {missing:?}");
+}
+
+#[test]
+fn a_seed_with_a_backup_always_gives_the_same_run() {
+    let run = || backed::run(backed::BackupPlan::of(2)).unwrap_or_else(|why| panic!("{why}"));
+    assert_eq!(run(), run());
 }

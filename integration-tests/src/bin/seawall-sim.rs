@@ -1,4 +1,5 @@
-//! `seawall-sim`: the core simulation. `seawall-sim links` runs it with two linked clusters, `seawall-sim services` runs the
+//! `seawall-sim`: the core simulation. `seawall-sim links` runs it with two linked clusters, `seawall-sim backup` with a backup,
+//! `seawall-sim services` runs the
 //! service simulation, `seawall-sim mutants` tests the tests with planted bugs.
 
 use integration_tests::{mutants, service_sim, sim};
@@ -13,6 +14,7 @@ fn main() -> ExitCode {
     match words.split_first() {
         Some((verb, rest)) if verb == "mutants" => mutants::main(rest),
         Some((verb, rest)) if verb == "links" => sim::linked::cli::main(rest),
+        Some((verb, rest)) if verb == "backup" => sim::backed::cli::main(rest),
         // `ring2` is its former name.
         Some((verb, rest)) if verb == "services" || verb == "ring2" => service_sim::main(rest),
         _ => sim::cli::main(words.into_iter()),

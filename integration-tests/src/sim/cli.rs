@@ -21,6 +21,7 @@ const USAGE: &str = "usage:
   seawall-sim regressions [--dir DIR]              check that each regression plan still reproduces its bug
   seawall-sim regressions --renew [--seeds A..B]   the same, and find a new seed for each plan that does not
   seawall-sim links ...                            two clusters with a link; without arguments it says more
+  seawall-sim backup ...                           a cluster with a backup; without arguments it says more
 PLANS says how a seed becomes a plan. By default the seed draws all of it.
   --with FEATURE, --without FEATURE                force a feature on or off; may be repeated
   --hopeless, --recovering                         short for --with hopeless and --with recoveries

@@ -4,6 +4,7 @@
 //! A [`Plan`] decides a run completely. The simulation owns time, the event queue and the faults. The outcome is judged by
 //! `laws`, which knows nothing of how the cores work.
 
+pub mod backed;
 mod balancing;
 mod buggify;
 pub mod cli;

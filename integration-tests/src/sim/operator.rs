@@ -15,7 +15,7 @@ use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::configs::LEADERSHIP;
 use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::{Partition, Topic};
-use protocol::rpc::commands::AdminRequest;
+use protocol::rpc::commands::{AdminCommand, AdminRequest};
 use protocol::rpc::convert::broker_wire;
 use protocol::rpc::pb::admin::v1 as wire;
 use uuid::Uuid;
@@ -36,7 +36,7 @@ impl World {
     }
 
     /// An admin command, as a controller's shell hands it to the decisions.
-    pub(super) fn admin_command(&self, request: impl AdminRequest, id: Uuid, seed: u64) -> Command {
+    pub(super) fn admin_command(&self, request: impl Into<AdminCommand>, id: Uuid, seed: u64) -> Command {
         let at_ms = u64::try_from(super::clock::wall(self.now)).unwrap_or(0);
         let request =
             Execute { command: request.into(), id, seed, at_ms, controllers: Vec::new(), secret: Secret(vec![7; 32]) };

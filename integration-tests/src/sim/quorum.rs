@@ -252,6 +252,10 @@ impl Quorum {
             (&self.images[member.applied], BrokerRef { broker: heartbeat.broker, epoch: heartbeat.epoch });
         member.sessions.on_vitals(image, from, report.vitals, member.clock.shows(now));
         member.sessions.on_loads(image, from, report.loads);
+        member.sessions.on_disk_room(from.broker, report.is_short_of_room);
+        if let Some(backup) = report.backup {
+            member.sessions.on_backup_report(image, from, backup, member.clock.shows(now));
+        }
     }
 
     /// Queues a command; refused when the asked controller is not the active one, or the queue is full.

@@ -20,9 +20,10 @@ use controller::decide::command::{
     AlterResult, Command, Heartbeat, ProveRestart, Register, Reply, ReportLogEnds, ReportedEnd,
 };
 use protocol::batch::Parts;
-use protocol::error::ErrorCode;
+use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, ControllerId, Millis, PartitionEpoch, TopicPartition};
 use protocol::metadata::record::{Endpoint, METADATA_VERSION_MAX};
+use protocol::rpc::commands::AdminOutcome;
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long a caller waits for the answer to a command, ms.
@@ -414,7 +415,8 @@ impl World {
         for (origin, reply) in answers {
             let to = match &origin {
                 Origin::Nobody => continue,
-                Origin::Register(id, _) | Origin::Proof(id, _) | Origin::Alter(id, ..) | Origin::Link(id, ..) => *id,
+                Origin::Register(id, _) | Origin::Proof(id, _) | Origin::Alter(id, ..) => *id,
+                Origin::Link(id, ..) | Origin::Outside(id, _) => *id,
             };
             let from = self.net.controller(self.quorum.active.unwrap_or(0));
             let site = self.net.broker(to);
@@ -455,6 +457,15 @@ impl World {
             (Origin::Alter(id, life, attempts), reply) => self.refuse_all(id, life, attempts, reply.err(), delay),
             (Origin::Link(id, life, number), reply) => {
                 self.to_broker(id, life, delay, LinkMessage::changed(number, reply))
+            }
+            (Origin::Outside(_, number), reply) => {
+                let outcome = match reply {
+                    Ok(Reply::Executed(AdminOutcome::Refused(error))) => Err(error.into()),
+                    Ok(Reply::Executed(outcome)) => Ok(outcome),
+                    Ok(other) => Err(other.unexpected()),
+                    Err(code) => Err(ApiError::new(code, "the controllers have not carried the command out")),
+                };
+                self.commanded.push((delay, number, outcome));
             }
             (Origin::Nobody, _) => {}
         }

@@ -7,6 +7,7 @@ use super::sometimes::Sometimes;
 use super::wire::Report;
 use super::world::World;
 use protocol::ids::{BrokerId, Millis};
+use protocol::rpc::pb::admin::v1::BackupReport;
 use protocol::vitals::{Load, Vitals};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,17 @@ const SILENCE_MS: Millis = 1_500;
 const SIZE_SCALE: u64 = 1_024;
 const DISK_BYTES: u64 = 1 << 40;
 
+/// What a broker says about the free space on its disk, unless that is full.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Room {
+    #[default]
+    Plenty,
+    /// A tenth is free.
+    Low,
+    /// So little is free that the broker asks the controllers to make room.
+    Short,
+}
+
 /// The measurements of one process.
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
@@ -34,6 +46,9 @@ pub(super) struct Monitor {
     sampled_at: Millis,
     loads_at: Millis,
     vitals: Vitals,
+    pub(super) room: Room,
+    /// The last report of an archivist in this process.
+    pub(super) backup: Option<BackupReport>,
 }
 
 impl Monitor {
@@ -100,7 +115,8 @@ impl World {
         monitor.measure_peers(now, &peers);
         (monitor.sampled_at, monitor.vitals.is_disk_full) = (now, is_disk_full);
         monitor.vitals.disk_total_bytes = DISK_BYTES;
-        monitor.vitals.disk_free_bytes = if is_disk_full { 0 } else { DISK_BYTES / 2 };
+        let free_bytes = if monitor.room == Room::Plenty { DISK_BYTES / 2 } else { DISK_BYTES / 10 };
+        monitor.vitals.disk_free_bytes = if is_disk_full { 0 } else { free_bytes };
     }
 
     /// What a broker puts into its next heartbeat.
@@ -117,7 +133,8 @@ impl World {
                 loads.push((at, Load { size_bytes, in_bytes_per_second: size_bytes / 60, out_bytes_per_second: 0 }));
             }
         }
-        Some(Report { vitals: node.monitor.vitals.clone(), loads })
+        let Monitor { vitals, room, backup, .. } = &node.monitor;
+        Some(Report { vitals: vitals.clone(), loads, is_short_of_room: *room == Room::Short, backup: backup.clone() })
     }
 
     /// Counts it if a broker is avoided that has reported a fault of its own.

@@ -1,6 +1,7 @@
 //! What travels between the simulated processes, and what is due in one. Data only.
 
 use super::linked::outside::LinkMessage;
+use super::process::BackupOrder;
 use super::told::Who;
 use broker::lifecycle::state::HeartbeatAnswer;
 use broker::partition::io::PartitionInstance;
@@ -15,6 +16,7 @@ use kafka::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::rpc::pb::admin::v1::BackupReport;
 use protocol::rpc::pb::metadata::v1::FeedItem;
 use protocol::vitals::{Load, Vitals};
 use std::collections::VecDeque;
@@ -193,6 +195,8 @@ pub(super) enum ToBroker {
     WriteMarkers(Box<MarkersCall>),
     MarkersWritten(Box<MarkersAnswer>),
     Link(Box<LinkMessage>),
+    /// From the broker's own work for a backup, with the number of its call.
+    Backup(u64, Box<BackupOrder>),
     /// An answer that was made leaves.
     Leave(u64),
     /// A signal: stop cleanly.
@@ -208,6 +212,8 @@ pub(super) enum Origin {
     Alter(BrokerId, u64, Vec<Attempt>),
     /// The coordinator of links, with the number of its call.
     Link(BrokerId, u64, u64),
+    /// A task of this broker that runs outside of its process, with the number of its call.
+    Outside(BrokerId, u64),
 }
 
 /// What a broker says about itself in a heartbeat.
@@ -215,6 +221,8 @@ pub(super) enum Origin {
 pub(super) struct Report {
     pub(super) vitals: Vitals,
     pub(super) loads: Vec<(TopicPartition, Load)>,
+    pub(super) is_short_of_room: bool,
+    pub(super) backup: Option<BackupReport>,
 }
 
 /// To the controllers.
@@ -363,6 +371,7 @@ impl ToBroker {
             Self::WriteMarkers(_) => 17,
             Self::MarkersWritten(_) => 18,
             Self::Link(_) => 19,
+            Self::Backup(..) => 60,
         }
     }
 

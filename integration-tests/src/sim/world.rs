@@ -23,8 +23,10 @@ use super::wire::{Asks, CoordinatorsAnswers, Event, Heard, ToBroker};
 use super::workers::Workers;
 use crate::random::Random;
 use broker::replica::input::Input;
+use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerId, Millis, TopicPartition};
 use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX};
+use protocol::rpc::commands::AdminOutcome;
 use protocol::timers::Timers;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -107,6 +109,8 @@ pub(super) struct World {
     pub(super) healed_at: Millis,
     /// What it exchanges with the other cluster, applications and the operator, in a run with a link.
     pub(super) outside: Option<Outside>,
+    /// The controllers' answers to tasks outside of the processes, each with its delay and the number of its call.
+    pub(super) commanded: Vec<(Millis, u64, Result<AdminOutcome, ApiError>)>,
 }
 
 /// Runs a plan to its end.
@@ -185,10 +189,11 @@ impl World {
             outage: None,
             healed_at: 0,
             outside: None,
+            commanded: Vec::new(),
         }
     }
 
-    /// One of two linked clusters, about to start. Its applications are outside of it.
+    /// One of two linked clusters, or one with a backup, about to start. Its applications are outside of it.
     pub(super) fn linked(plan: Plan, trace: Trace) -> Self {
         let mut world =
             Self { trace, clients: Vec::new(), outside: Some(Outside::default()), ..Self::new(plan, false) };

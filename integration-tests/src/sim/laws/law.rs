@@ -127,6 +127,20 @@ planted::listed! {
         OldSourceTakesNoWrite,
         /// After the faults, applications get on, both clusters have the same logs, and the link reports no problem.
         LinkComesToRest,
+        /// A cut that is complete for a partition restores what was committed at its end: of a compacted topic, the latest values.
+        CutsRestoreTheirEnds,
+        /// An exact cut has whole transactions, and no group in it is ahead of its input or its output.
+        ExactCutsAreConsistent,
+        /// While the backup holds back, no record is deleted or compacted that no cut has stored.
+        NothingUnstoredIsDeleted,
+        /// Every cut in the window, every pinned one and that of a restore can be read after any expiry.
+        NothingNeededExpires,
+        /// While the store is away, applications get on, and no disk fills up.
+        OutageStopsNoProducer,
+        /// No fault halts the archivist, and after the faults a complete cut has everything.
+        CutsResume,
+        /// A restore ends. Its topics then have the records and group offsets of the cut, and lose no write.
+        RestoredTopicEqualsItsCut,
         /// The metadata log never stops the nodes.
         LogIsLegal,
         /// A broker whose disk is sound starts.

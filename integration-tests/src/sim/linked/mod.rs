@@ -16,8 +16,10 @@ mod producers;
 mod scenes;
 mod wan;
 
+pub(super) use laws::logs::read;
 pub(super) use laws::partitions_in;
 pub use pair::{Detail, run, run_aloud};
+pub(super) use plan::{FAULTS, POINTS};
 pub use plan::{Incident, LinkPlan};
 pub use scenes::{LinkTally, Scene};
 

@@ -29,7 +29,7 @@ pub(super) const TOMBSTONES_MS: Millis = links::limits::RECOPY_LAG_MS_MIN;
 const FAULTS_FROM_MS: Millis = 5_000;
 
 /// Faults within a cluster. None of them destroys a synced record, so every loss is the link's.
-const FAULTS: [Fault; 14] = [
+pub(in crate::sim) const FAULTS: [Fault; 14] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::Blackout,
@@ -47,7 +47,7 @@ const FAULTS: [Fault; 14] = [
 ];
 
 /// The buggify points that a cluster may have.
-const POINTS: [Point; 16] = [
+pub(in crate::sim) const POINTS: [Point; 16] = [
     Point::SlowFlush,
     Point::FlushAtOnce,
     Point::SlowRegistry,

@@ -2,6 +2,7 @@
 //!
 //! Never: knows the world's time or draws a random number. What takes time is asked for and comes back as a message.
 
+mod backup;
 mod coordinators;
 mod life;
 mod links;
@@ -9,6 +10,7 @@ mod look;
 mod markers;
 mod serve;
 
+pub(super) use self::backup::BackupOrder;
 use self::coordinators::Coordinators;
 pub(super) use self::coordinators::partition_of_name;
 use self::links::LinkShell;
@@ -69,7 +71,7 @@ pub(super) struct Setup {
     pub(super) incarnation: Uuid,
     pub(super) clock: Clock,
     pub(super) buggify: u64,
-    /// The cluster is one of two with a link.
+    /// The cluster is one of two with a link, or has a backup. Its applications are outside of it.
     pub(super) is_linked: bool,
 }
 
@@ -284,6 +286,7 @@ impl Process {
             ToBroker::WriteMarkers(call) => self.write_markers(*call, now, laws)?,
             ToBroker::MarkersWritten(answer) => self.markers_written(*answer, now),
             ToBroker::Link(message) => self.take_for_link(*message, now),
+            ToBroker::Backup(call, order) => self.take_for_backup(call, *order, now),
             ToBroker::Leave(number) => self.leave(number, now, laws)?,
             ToBroker::Stop => self.live(LifeInput::Stop, now),
         }

@@ -54,7 +54,7 @@ pub(super) struct Tree {
 }
 
 /// The batches of a log from an offset up to another.
-pub(super) fn read(log: &Log, mut next: u64, upto: u64) -> Result<Vec<(Header, Bytes)>, String> {
+pub(in crate::sim) fn read(log: &Log, mut next: u64, upto: u64) -> Result<Vec<(Header, Bytes)>, String> {
     let mut found = Vec::new();
     while next < upto {
         let (bytes, before) = (log.read(next, 1 << 20, upto, true).map_err(|error| error.to_string())?, next);

@@ -8,7 +8,7 @@
 //!
 //! The laws of a single cluster go on checking its metadata, its leaders and its internal topics.
 
-mod logs;
+pub(super) mod logs;
 mod outcome;
 mod owners;
 mod rewinds;

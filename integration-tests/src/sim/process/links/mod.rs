@@ -155,7 +155,7 @@ impl Coordinator for LinkDecider {
 }
 
 /// The client in whose name a broker asks its own coordinators.
-fn own_client() -> groups::Client {
+pub(super) fn own_client() -> groups::Client {
     groups::Client { id: String::new(), host: String::new(), viewer: groups::Viewer::default(), version: 0 }
 }
 

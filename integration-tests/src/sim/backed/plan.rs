@@ -1,0 +1,157 @@
+//! A plan holds everything that decides a run with a backup: the cluster and its faults, the store, the sizes of the backup, the load,
+//! and what the operator does.
+//!
+//! Each part is drawn from a random stream of its own, and most plans lack most faults, so that the ones they have occur often.
+
+use super::incidents::Incident;
+use crate::random::Random;
+use crate::sim::buggify::Point;
+use crate::sim::draw::{basic_plan, durable_topic, stream, topic};
+use crate::sim::faults::Fault;
+use crate::sim::linked::{FAULTS, POINTS};
+use crate::sim::plan::{LEDGER, NetPlan, Plan, TABLE, TopicPlan};
+use archive::Keys;
+use backup::Tuning;
+use protocol::ids::Millis;
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The topic that pipelines and the copier read. It has one partition.
+pub(super) const INPUT: &str = "input";
+/// The topic whose old records are removed, by retention and on request.
+pub(super) const EVENTS: &str = "events";
+/// The topic that does not sync and has unclean elections. It is compacted in most plans.
+pub(super) const LOOSE: &str = "loose";
+/// The topic with one replica, which is offline whenever that is. The operator's mistakes hit it.
+pub(super) const SINGLE: &str = "single";
+
+/// With a log of [`EVENTS`] of this size, a broker says that its disk is nearly full, and then that it is short of room.
+pub(super) const DISK_LOW_BYTES: u64 = 90_000;
+pub(super) const DISK_SHORT_BYTES: u64 = 160_000;
+/// With this size, its disk would be full.
+pub(super) const DISK_BYTES: u64 = 400_000;
+
+pub(super) const HOUR_MS: Millis = 3_600_000;
+
+/// Everything that decides a run with a backup.
+#[derive(Debug, Clone)]
+pub struct BackupPlan {
+    pub(super) seed: u64,
+    pub(super) cluster: Plan,
+    /// When the operator starts the backup.
+    pub(super) start_at_ms: Millis,
+    pub(super) is_encrypted: bool,
+    pub(super) tuning: Tuning,
+    /// The longest usual time that a call takes to the store, and back.
+    pub(super) store_delay_ms: Millis,
+    /// How many of a thousand calls to the store go wrong.
+    pub(super) store_faults: u64,
+    /// For how long the store is away once all other faults have ended.
+    pub(super) outage_ms: Millis,
+    /// The window of the operator's expiry. None: nothing expires.
+    pub(super) keep_ms: Option<Millis>,
+    pub(super) restores: u64,
+    pub(super) incidents: Vec<Incident>,
+    pub(super) producers: usize,
+    /// The first has transactions whose epoch rises, the second the older kind, and so on.
+    pub(super) pipelines: usize,
+    /// The longest time between two batches or transactions of an application.
+    pub(super) pause_ms: Millis,
+}
+
+impl BackupPlan {
+    /// The plan of a seed.
+    #[must_use]
+    pub fn of(seed: u64) -> Self {
+        let mut rng = stream(seed, "backup");
+        let has = |incident: &Incident| stream(seed, &format!("incident {incident:?}")).chance(45);
+        let tuning = Tuning {
+            pack_bytes: *rng.one_of(&[8_192, 65_536]),
+            own_bytes: *rng.one_of(&[2_048, 16_384]),
+            read_bytes: *rng.one_of(&[1_024, 16_384]),
+            full_after_ms: *rng.one_of(&[5_000, 20_000]),
+        };
+        Self {
+            seed,
+            cluster: cluster(seed),
+            start_at_ms: *rng.one_of(&[1_500, 1_500, 6_000, 14_000]),
+            is_encrypted: rng.chance(30),
+            tuning,
+            store_delay_ms: *rng.one_of(&[5, 30, 120]),
+            store_faults: *rng.one_of(&[0, 10, 30, 80]),
+            // An hour takes as long as ten other runs.
+            outage_ms: if seed.is_multiple_of(200) { HOUR_MS } else { *rng.one_of(&[0, 0, 0, 0, 0, 10_000, 70_000]) },
+            keep_ms: *rng.one_of(&[None, Some(3_000), Some(12_000)]),
+            restores: rng.between(0, 3),
+            incidents: Incident::ALL.into_iter().filter(has).collect(),
+            producers: *rng.one_of(&[2, 3]),
+            pipelines: *rng.one_of(&[1, 2, 2]),
+            pause_ms: *rng.one_of(&[150, 300]),
+        }
+    }
+
+    pub(super) fn keys(&self) -> Arc<Keys> {
+        if self.is_encrypted { archive::testing::keys(1) } else { Arc::new(Keys::none()) }
+    }
+}
+
+/// The cluster's own applications never start, so its load plays no part.
+fn cluster(seed: u64) -> Plan {
+    let mut rng = stream(seed, "backed cluster");
+    let brokers = vec![0; *rng.one_of(&[3, 3, 4])];
+    let (slowest, fastest) = *rng.one_of(&[(1_000, 1_000), (960, 1_040)]);
+    let mut faults = BTreeMap::from([(Fault::Kill, 2)]);
+    for fault in FAULTS.into_iter().chain([Fault::FullDisk]) {
+        if rng.chance(35) {
+            *faults.entry(fault).or_default() += rng.between(1, 6);
+        }
+    }
+    let configs = [
+        ("retention.check.interval.ms", 1_000),
+        ("backup.interval.ms", *rng.one_of(&[400, 1_000, 2_000])),
+        ("backup.seal.bytes", *rng.one_of(&[8_192, 30_000, 1 << 28])),
+        ("backup.seal.ms", *rng.one_of(&[4_000, 15_000])),
+    ];
+    Plan {
+        controllers: vec![0; 3],
+        vitals: true,
+        clocks: (0..brokers.len() + 3).map(|_| rng.between(slowest, fastest)).collect(),
+        brokers,
+        faults_from_ms: 5_000,
+        faults_until_ms: 45_000,
+        fault_pause_ms: *rng.one_of(&[(2_000, 9_000), (5_000, 20_000), (15_000, 40_000)]),
+        buggify: Point::bits(POINTS.into_iter().filter(|_| rng.chance(12))),
+        faults,
+        configs: configs.into_iter().map(|(key, value): (&str, u64)| (key.to_owned(), value.to_string())).collect(),
+        net: NetPlan {
+            near_ms: *rng.one_of(&[2, 6, 25]),
+            far_ms: 0,
+            loss: *rng.one_of(&[0, 0, 2, 5]),
+            twice: *rng.one_of(&[0, 0, 30]),
+            late: *rng.one_of(&[0, 0, 3]),
+        },
+        topics: topics(&mut rng),
+        ..basic_plan(seed)
+    }
+}
+
+fn topics(rng: &mut Random) -> Vec<TopicPlan> {
+    let with = |mut topic: TopicPlan, configs: &[(&str, &str)]| {
+        topic.configs.extend(configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        topic
+    };
+    let policy = *rng.one_of(&["compact", "compact,delete"]);
+    let compacted = [("cleanup.policy", policy), ("min.cleanable.dirty.ratio", "0.01"), ("delete.retention.ms", "500")];
+    let loose = topic(LOOSE, 1, 2, "os", 1);
+    vec![
+        durable_topic(OFFSETS_TOPIC, 2),
+        durable_topic(TRANSACTIONS_TOPIC, 2),
+        durable_topic(INPUT, 1),
+        durable_topic(LEDGER, 2),
+        with(durable_topic(EVENTS, 1), &[("retention.bytes", "40000")]),
+        with(durable_topic(TABLE, 1), &compacted),
+        if rng.chance(70) { with(loose, &compacted) } else { loose },
+        topic(SINGLE, 1, 1, "sync", 1),
+    ]
+}
