@@ -226,6 +226,36 @@ listed! {
         RewindDropsTail,
         /// An owner that has restarted takes writes before it has heard its peer's turn.
         PermitWithoutPeer,
+        /// A leader does not tell the backup that compaction has removed some of the records that it reads.
+        HorizonNotReported,
+        /// A copy in the backup goes on although its log has removed tombstones that it lacks.
+        ForgottenTombstonesIgnored,
+        /// A leader compares only the offset of a copy in the backup, and not its epoch.
+        DivergedCopyContinues,
+        /// Transactions commit during the hold of a cut.
+        CutWithoutHold,
+        /// A cut takes the ends of the logs before the groups' offsets.
+        EndsBeforeOffsets,
+        /// Retention and compaction do not wait for the backup.
+        RetentionIgnoresBackup,
+        /// A replica deletes up to the offset that the backup has stored, although it has other records there.
+        KeepOfLostHistory,
+        /// Expiry deletes what only a pinned cut needs.
+        ExpiryIgnoresPins,
+        /// Expiry measures the window by the store's clock alone.
+        ExpiryTrustsStoreClock,
+        /// Expiry deletes uploads that no cut names yet.
+        ExpiryRacesUploads,
+        /// Retention waits for the backup however full the disks are.
+        BackupNeverYields,
+        /// The controller appoints no new archivist when the last one is gone.
+        ArchivistNeverReplaced,
+        /// A restored partition judges a producer's batches by those that came from the backup.
+        RestoredProducersRemembered,
+        /// A restore opens its topics before they have all records.
+        RestoreOpensEarly,
+        /// A restore opens its topics without the groups' offsets.
+        RestoreSkipsOffsets,
     }
 }
 

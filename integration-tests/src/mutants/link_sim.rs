@@ -23,14 +23,17 @@ const LAWS: [(Bug, Law); 9] = [
     (Bug::PermitWithoutPeer, Law::OldSourceTakesNoWrite),
 ];
 
-const BUGS: [Bug; LAWS.len()] = {
-    let (mut bugs, mut place) = ([LAWS[0].0; LAWS.len()], 0);
-    while place < LAWS.len() {
-        bugs[place] = LAWS[place].0;
+const BUGS: [Bug; LAWS.len()] = bugs_of(&LAWS);
+
+/// The bugs of a table that gives each its law.
+pub(super) const fn bugs_of<const N: usize>(laws: &[(Bug, Law); N]) -> [Bug; N] {
+    let (mut bugs, mut place) = ([laws[0].0; N], 0);
+    while place < N {
+        bugs[place] = laws[place].0;
         place += 1;
     }
     bugs
-};
+}
 
 /// The plan of a hunt's run. A bug that drawn plans rarely reach has a plan that repeats the incident in which it shows.
 fn plan(bug: Bug, seed: u64) -> LinkPlan {
@@ -44,11 +47,16 @@ fn plan(bug: Bug, seed: u64) -> LinkPlan {
 }
 
 fn attempt(bug: Bug, seed: u64) -> Seen {
-    let Err(text) = planted(bug, || run(plan(bug, seed))) else { return Seen::Nothing };
-    let Some(law) = Law::named_in(&text).filter(|law| LAWS.contains(&(bug, *law))) else { return Seen::Unnamed(text) };
+    judged(&LAWS, bug, &|| run(plan(bug, seed)).map(drop))
+}
+
+/// Makes a run with the bug, which has to break the law that the table gives it.
+pub(super) fn judged(laws: &[(Bug, Law)], bug: Bug, run: &dyn Fn() -> Result<(), String>) -> Seen {
+    let Err(text) = planted(bug, run) else { return Seen::Nothing };
+    let Some(law) = Law::named_in(&text).filter(|law| laws.contains(&(bug, *law))) else { return Seen::Unnamed(text) };
     // It does not count if the seed fails without the bug as well.
-    match run(plan(bug, seed)) {
-        Ok(_) => Seen::By(law.name()),
+    match run() {
+        Ok(()) => Seen::By(law.name()),
         Err(text) => Seen::Unnamed(format!("without the bug: {text}")),
     }
 }

@@ -3,6 +3,7 @@
 //! Only a law or check with a name counts. A panic does not: it may come from an assertion in the very code that has
 //! the bug.
 
+mod backup_sim;
 mod core_sim;
 mod hunt;
 mod link_sim;
@@ -46,6 +47,7 @@ pub struct Detector {
 pub const DETECTORS: &[Detector] = &[
     core_sim::DETECTOR,
     link_sim::DETECTOR,
+    backup_sim::DETECTOR,
     service_sim::DETECTOR,
     service_sim::OLD_DISK,
     crate::torture::DETECTOR,
