@@ -36,6 +36,10 @@ step_core-sim() {
   "$SIMS/seawall-sim" links --seeds 1..101 --jobs "$(nproc)"
 }
 
+step_backup-sim() {
+  "$SIMS/seawall-sim" backup --seeds 1..251 --jobs "$(nproc)"
+}
+
 # Unoptimised, a single seed takes over a minute.
 step_service-sim() {
   "$SIMS/seawall-sim" services --seeds 1..16
