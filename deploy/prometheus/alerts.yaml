@@ -159,3 +159,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the other cluster has taken link {{ $labels.link }} over, and nothing is copied: see `seawall link resync`"
+      # The RPO is absent while no complete cut is known, which counts as too old.
+      - alert: SeawallBackupOld
+        expr: >-
+          max(seawall_backup_running{job="seawall"}) == 1
+          unless min(seawall_backup_rpo_seconds{job="seawall"}) < 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the backup has no complete cut from the last minute: see `seawall backup status`"

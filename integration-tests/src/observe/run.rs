@@ -1,5 +1,6 @@
 //! A run: every query of the dashboard must return data, and every alert must fire for its cause, and only then.
 
+use super::backup;
 use super::causes::{self, CAUSES, Damage, Repair};
 use super::links;
 use super::prometheus::{self, Prometheus, RANGE};
@@ -34,7 +35,9 @@ pub fn refusal() -> Option<String> {
 /// When the cluster does not start.
 pub fn all(program: &str) -> Result<(), String> {
     one_cluster(program)?;
-    links::all(program, &read("deploy/prometheus/alerts.yaml")?, |prometheus| dashboard(prometheus, true))
+    let rules = read("deploy/prometheus/alerts.yaml")?;
+    links::all(program, &rules, |prometheus| dashboard(prometheus, Some(OF_LINKS)))?;
+    backup::all(program, &rules, |prometheus| dashboard(prometheus, Some(OF_BACKUP)))
 }
 
 fn one_cluster(program: &str) -> Result<(), String> {
@@ -58,7 +61,7 @@ fn one_cluster(program: &str) -> Result<(), String> {
         config.map_err(|error| error.to_string())
     };
     let load = [runtime.spawn(produce(config()?, stop.clone())), runtime.spawn(consume(config()?, stop.clone()))];
-    let outcome = dashboard(&prometheus, false)
+    let outcome = dashboard(&prometheus, None)
         .and_then(|()| no_alert_fires(&prometheus))
         .and_then(|()| alerts(&prometheus, &cluster));
     stop.store(true, Ordering::Relaxed);
@@ -74,7 +77,7 @@ fn read(path: &str) -> Result<String, String> {
 /// Checks that every rule has a cause, and every cause a rule.
 fn every_rule_has_a_cause(prometheus: &Prometheus) -> Result<(), String> {
     let loaded: BTreeSet<String> = prometheus.rules()?.into_iter().collect();
-    let caused = CAUSES.iter().flat_map(|(_, alerts, _)| *alerts).chain(&links::ALERTS);
+    let caused = CAUSES.iter().flat_map(|(_, alerts, _)| *alerts).chain(&links::ALERTS).chain(&[backup::ALERT]);
     let caused: BTreeSet<String> = caused.map(|a| (*a).to_owned()).collect();
     if loaded != caused {
         return Err(format!("the rules are {loaded:?}, but there are causes for {caused:?}"));
@@ -83,15 +86,19 @@ fn every_rule_has_a_cause(prometheus: &Prometheus) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that every query of the dashboard returns data: those about links, or the others.
-fn dashboard(prometheus: &Prometheus, of_links: bool) -> Result<(), String> {
+/// How the names of metrics begin that an ordinary cluster does not have.
+const OF_LINKS: &str = "seawall_link_";
+const OF_BACKUP: &str = "seawall_backup_";
+
+/// Checks that every query of the dashboard returns data: those about links, those about the backup, or the others.
+fn dashboard(prometheus: &Prometheus, about: Option<&str>) -> Result<(), String> {
     let text = read("deploy/grafana/dashboards/seawall.json")?;
     let dashboard: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     let mut queries = 0;
     for panel in dashboard["panels"].as_array().into_iter().flatten() {
         for target in panel["targets"].as_array().into_iter().flatten() {
             let expression = target["expr"].as_str().ok_or_else(|| format!("no expression: {target}"))?;
-            if expression.contains("seawall_link_") != of_links {
+            if [OF_LINKS, OF_BACKUP].into_iter().find(|prefix| expression.contains(prefix)) != about {
                 continue;
             }
             let expression = expression.replace("$__rate_interval", RANGE);

@@ -1,0 +1,49 @@
+//! The alert and the panels of the backup. They get a small cluster of their own, whose store is a directory that can be taken away.
+
+use super::prometheus::Prometheus;
+use crate::cluster::{Options, TestCluster};
+use crate::wait::within_patience;
+
+/// The alert that has its cause here.
+pub const ALERT: &str = "SeawallBackupOld";
+
+/// The end of its condition, and the same with a threshold that an outage reaches within seconds.
+const THRESHOLD: [&str; 2] =
+    ["seawall_backup_rpo_seconds{job=\"seawall\"}) < 60", "seawall_backup_rpo_seconds{job=\"seawall\"}) < 6"];
+
+/// Checks the panels with `dashboard`, and that the alert fires while the store is away, and only then.
+///
+/// # Errors
+/// A query without data, or an alert that is silent or fires without its cause.
+///
+/// # Panics
+/// When the cluster does not start, or a command fails.
+pub fn all(program: &str, rules: &str, dashboard: impl Fn(&Prometheus) -> Result<(), String>) -> Result<(), String> {
+    let text = |error: std::io::Error| error.to_string();
+    let folder = tempfile::tempdir().map_err(text)?;
+    let (store, away) = (folder.path().join("store"), folder.path().join("away"));
+    std::fs::create_dir(&store).map_err(text)?;
+    let setting = format!("broker:store.near.url=file://{}", store.display());
+    let cluster = TestCluster::start(program, &Options { controllers: 1, ..Options::default() }.with(&[&setting]));
+    let prometheus = Prometheus::start(folder.path(), &rules.replace(THRESHOLD[0], THRESHOLD[1]), cluster.nodes())?;
+    cluster.cli_ok(&["config", "set", "backup.interval.ms=500"]);
+    cluster.cli_ok(&["topic", "create", "events"]);
+    cluster.produce("events", 0..100);
+    cluster.cli_ok(&["backup", "start", "--store", "near", "--plaintext"]);
+    dashboard(&prometheus)?;
+    expect(&prometheus, false, "while the backup runs")?;
+    std::fs::rename(&store, &away).map_err(text)?;
+    expect(&prometheus, true, "while the store is away")?;
+    std::fs::rename(&away, &store).map_err(text)?;
+    expect(&prometheus, false, "after the store has come back")
+}
+
+fn expect(prometheus: &Prometheus, fires: bool, when: &str) -> Result<(), String> {
+    let what = format!("{ALERT} {} {when}", if fires { "fires" } else { "is silent" });
+    within_patience(&what, || match prometheus.firing()? {
+        firing if firing.iter().any(|name| name == ALERT) == fires => Ok(()),
+        firing => Err(format!("{firing:?} fire")),
+    })?;
+    println!("{what}");
+    Ok(())
+}
