@@ -54,6 +54,15 @@ install_tool() {
     echo "$1 could not be installed" >&2
 }
 
+# `install_minio`: tries to put MinIO from conda-forge on the PATH, if it is missing. Like `install_tool`, it never fails.
+install_minio() {
+  command -v minio >/dev/null && return 0
+  local prefix="$TARGET/minio"
+  [ -x "$prefix/bin/minio" ] || micromamba create -q -y -p "$prefix" -c conda-forge minio-server=2025.01.20 >&2 ||
+    echo "minio could not be installed" >&2
+  export PATH="$PATH:$prefix/bin"
+}
+
 # `docker_engine`: succeeds if Docker answers. If it does not run and this is root, it is started and stops with the run.
 docker_engine() {
   local ask=(docker version --format '{{.Server.Version}}')

@@ -220,11 +220,12 @@ step_compose() {
   install_tool dockerd docker.io
   install_tool docker-compose docker-compose
   install_tool debootstrap debootstrap
+  install_minio
   if ! docker_engine; then
     skipped compose "losses of a data centre: Docker does not answer"
     return
   fi
-  export IMAGE=seawall:ci WAN_IMAGE=seawall-wan:ci
+  export IMAGE=seawall:ci WAN_IMAGE=seawall-wan:ci S3_IMAGE=seawall-s3:ci
   local code=0
   deploy/docker/build-local.sh "$SEAWALL" || code=$?
   if [ "$code" -eq 4 ]; then
@@ -235,6 +236,7 @@ step_compose() {
   "$TOOLS/seawall-dc-loss" --losses 4 --outcomes-only || code=$?
   integration-tests/src/compose/smoke || code=$?
   docker rmi "$IMAGE" "$WAN_IMAGE" >/dev/null
+  docker rmi "$S3_IMAGE" >/dev/null 2>&1 || true
   return "$code"
 }
 

@@ -2,6 +2,7 @@
 # Builds the images of deploy/compose without any registry: a base from Debian's packages, the binary from this machine.
 #   deploy/docker/build-local.sh [BINARY]    default: target/release/seawall
 # Needs docker, and for the first base image root and debootstrap. Everything else is in the base already.
+# If `minio` is on the PATH, it also builds an image of that: S3_IMAGE=seawall-s3:local lets backup.yaml use it.
 set -euo pipefail
 here="$(cd "$(dirname "$0")" && pwd)"
 root="$(cd "$here/../.." && pwd)"
@@ -51,4 +52,9 @@ image() {
 }
 image "${IMAGE:-seawall:local}" -f "$root/deploy/Dockerfile" --build-arg BUILDER="$base" "$context"
 image "${WAN_IMAGE:-seawall-wan:local}" -f "$here/wan.Dockerfile" "$here"
+if minio="$(command -v minio)"; then
+  mkdir "$context/s3"
+  cp -L "$minio" "$context/s3/minio"
+  image "${S3_IMAGE:-seawall-s3:local}" -f "$here/s3.Dockerfile" "$context/s3"
+fi
 docker image prune -f --filter label=seawall.stage=build >/dev/null
