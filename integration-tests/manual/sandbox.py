@@ -16,10 +16,11 @@ import sys
 from pathlib import Path
 
 ADDRESSES = {f"{role}{n}": f"127.0.{net}.{n}" for role, net in [("c", 1), ("b", 2)] for n in range(1, 7)}
+STORE_ADDRESS = "127.0.3.1"
 OWN_FOLDERS = ["/etc/seawall", "/var/lib/seawall"]
 TOOLS = [
     *["sudo", "systemctl", "journalctl"],
-    "start-two-sites",
+    *["start-two-sites", "start-store"],
     *["start-cluster", "secure-cluster", "add-node", "roll", "crash", "lose-disk", "small-disk", "open-transaction", "wait-for"],
 ]
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1
@@ -86,7 +87,7 @@ def enter(scratch: Path, program: Path) -> dict[str, str]:
         fcntl.ioctl(any_socket, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
     hosts = "".join(f"{address} {machine}.example\n" for machine, address in ADDRESSES.items())
     etc = {
-        "hosts": f"127.0.0.1 localhost {socket.gethostname()}\n{hosts}",
+        "hosts": f"127.0.0.1 localhost {socket.gethostname()}\n{hosts}{STORE_ADDRESS} s3.example\n",
         "nsswitch.conf": "passwd: files\ngroup: files\nhosts: files\n",
         # An unprivileged namespace has only one user id.
         "passwd": "root:x:0:0::/:/bin/sh\nseawall:x:0:0::/:/bin/sh\n",

@@ -11,11 +11,12 @@ import subprocess
 import sys
 import time
 import tomllib
+import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
 import transaction
-from sandbox import ADDRESSES, folder, on_machine
+from sandbox import ADDRESSES, STORE_ADDRESS, folder, on_machine
 
 SCRATCH = Path(os.environ["MANUAL_SCRATCH"])
 MACHINE = os.environ["MANUAL_MACHINE"]
@@ -174,6 +175,32 @@ def start_two_sites(_: list[str]) -> None:
     start_cluster(["c4", "b4"], dcs=2)
 
 
+def start_store(_: list[str]) -> None:
+    """Starts MinIO with an empty bucket, which on a single drive is a folder."""
+    if not shutil.which("minio"):
+        sys.exit("this page needs `minio` on the PATH; conda-forge has it as minio-server")
+    (SCRATCH / "s3/backups").mkdir(parents=True)
+    settings = {"ROOT_USER": "seawall", "ROOT_PASSWORD": "a-secret-for-tests", "BROWSER": "off", "CALLHOME_ENABLE": "off", "UPDATE": "off"}
+    with (SCRATCH / "s3.log").open("w") as log:
+        server = subprocess.Popen(
+            ["minio", "server", "--quiet", "--address", f"{STORE_ADDRESS}:9000", str(SCRATCH / "s3")],
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            env=os.environ | {f"MINIO_{name}": value for name, value in settings.items()},
+            start_new_session=True,
+        )
+    deadline = time.monotonic() + WAIT_SECONDS
+    while server.poll() is None and time.monotonic() < deadline:
+        try:
+            urllib.request.urlopen(f"http://{STORE_ADDRESS}:9000/minio/health/cluster", timeout=WAIT_SECONDS).close()
+        except OSError:
+            time.sleep(POLL_SECONDS)
+        else:
+            return
+    sys.exit(f"MinIO is not ready:\n{(SCRATCH / 's3.log').read_text()}")
+
+
 def secure_cluster(_: list[str]) -> None:
     """Gives a running cluster the state in which docs/operations/security.md leaves it, without rolling restarts."""
     script = f"""set -e
@@ -257,6 +284,7 @@ COMMANDS: dict[str, Callable[[list[str]], None]] = {
     "journalctl": journalctl,
     "start-cluster": start_cluster,
     "start-two-sites": start_two_sites,
+    "start-store": start_store,
     "secure-cluster": secure_cluster,
     "add-node": add_node,
     "roll": roll,
