@@ -31,6 +31,8 @@ mod summary;
 mod tails;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+#[cfg(test)]
+mod tests;
 mod verify;
 mod walk;
 

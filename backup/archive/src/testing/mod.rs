@@ -1,8 +1,10 @@
 //! For tests: a store in memory, a host without a clock, and a writer of valid histories.
 
+mod hostile;
 mod memory;
 mod scribe;
 
+pub use hostile::Specimen;
 pub use memory::{Fault, MemoryStore, Op};
 pub use scribe::Scribe;
 

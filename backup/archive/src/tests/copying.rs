@@ -1,0 +1,108 @@
+//! Copies to another store: complete, interrupted, and following.
+
+use super::*;
+use crate::Copied;
+use bytes::Bytes;
+
+fn copy(archive: &Archive, to: &Arc<MemoryStore>) -> Result<Copied> {
+    block_on(archive.copier(to.clone()).catch_up(&|_| {}))
+}
+
+fn objects(store: &MemoryStore) -> Vec<(String, Bytes)> {
+    store.names().into_iter().map(|name| (name.clone(), store.get(&name).unwrap())).collect()
+}
+
+/// The window has the cuts 21 to 24, and cut 7 is pinned.
+fn expired_story() -> Story {
+    let story = Story::long(24);
+    story.pin("early", 7, 0);
+    assert_eq!(expire(&story.scribe.archive, 1000).unwrap().floor, 21);
+    story
+}
+
+#[test]
+fn a_copy_has_the_same_objects_although_bits_flip_on_the_way() {
+    let (story, to) = (expired_story(), MemoryStore::new());
+    let (store, archive) = story.fork();
+    let mut seen = std::collections::BTreeSet::new();
+    store.set_faults(move |op, name| (op == Op::Read && seen.insert(name.to_owned())).then_some(Fault::Flip));
+    let copied = copy(&archive, &to).unwrap();
+    assert_eq!((copied.newest, copied.copied.objects, copied.damage), (Some(24), to.names().len() as u64, Vec::new()));
+    assert_eq!(objects(&to), objects(&store));
+    assert_eq!(copy(&archive, &to), Ok(Copied { newest: Some(24), ..Copied::default() }));
+}
+
+#[test]
+fn an_interrupted_copy_leaves_a_usable_archive_and_continues() {
+    let story = expired_story();
+    for changes in 0..story.names("/").len() as u64 {
+        let to = MemoryStore::new();
+        fail_after_changes(&to, changes);
+        assert!(matches!(copy(&story.scribe.archive, &to), Err(ArchiveError::Unreachable(_))), "after {changes}");
+        to.set_faults(|_, _| None);
+        let archive = story.open(&to).unwrap();
+        assert_eq!(verify(&archive, false), [], "after {changes}");
+        match choose(&archive, &wanted(Moment::Latest)) {
+            Ok(chosen) => story.assert_restores(&archive, [chosen.state.head().number]),
+            refused => assert_not_in_backup(refused, "cut"),
+        }
+        copy(&story.scribe.archive, &to).unwrap();
+        assert_eq!(objects(&to), objects(&story.scribe.store), "after {changes}");
+    }
+}
+
+#[test]
+fn a_copy_follows_through_an_outage_and_keeps_what_the_source_expires() {
+    let (mut story, to) = (Story::new(true), MemoryStore::new());
+    let archive = story.scribe.archive.clone();
+    let mut copier = archive.copier(to.clone());
+    let mut pass = || block_on(copier.catch_up(&|_| {})).ok().map(|copied| copied.cuts);
+    let mut passes = vec![pass()];
+    for number in 1..=8 {
+        story.go_on(5);
+        story.pin(&format!("pass-{number}"), number * 5, number % 2);
+        expire(&archive, 12_000).unwrap();
+        to.set_faults(move |_, _| (number == 3).then(|| Fault::Before(unreachable())));
+        passes.push(pass());
+    }
+    assert_eq!(passes, [Some(0), Some(5), Some(5), None, Some(10), Some(5), Some(5), Some(5), Some(5)]);
+    let reads = story.scribe.store.calls(Op::Read);
+    assert_eq!((pass(), story.scribe.store.calls(Op::Read)), (Some(0), reads), "an idle pass only lists");
+    assert!(block_on(archive.floor()).unwrap() > 20);
+    let copied = story.open(&to).unwrap();
+    assert_eq!(verify(&copied, true), []);
+    story.assert_restores(&copied, 1..=40);
+    assert_eq!(block_on(copied.pins()).unwrap().len(), 4, "those that do not lapse");
+}
+
+#[test]
+fn damage_of_the_source_is_reported_and_the_copy_is_as_good_as_the_source() {
+    let (story, to) = (Story::long(12), MemoryStore::new());
+    let (store, archive) = story.fork();
+    flip(&store, &archive.names().cut(3), |len| len - 1);
+    flip(&store, &story.names("/packs/000000/000/000000000012-")[0], |_| 40);
+    assert_eq!(copy(&archive, &to).unwrap().damage.len(), 2);
+    assert_eq!(objects(&to), objects(&store));
+    story.assert_restores(&story.open(&to).unwrap(), [5, 11]);
+}
+
+#[test]
+fn a_copy_that_does_not_fit_its_source_is_refused() {
+    let (mut story, to) = (Story::long(4), MemoryStore::new());
+    let (_, earlier) = story.fork();
+    story.go_on(1);
+    copy(&story.scribe.archive, &to).unwrap();
+    let names = to.names();
+    let refusal = |archive: &Archive| match copy(archive, &to) {
+        Err(ArchiveError::Conflict(text)) => text,
+        other => panic!("{other:?}"),
+    };
+    assert!(refusal(&earlier).contains("but the source at cut 4"));
+    let foreign = earlier.encode_cut(&block_on(story.scribe.archive.read_cut(5)).unwrap().cut).unwrap();
+    block_on(earlier.write_cut(&foreign)).unwrap();
+    assert!(refusal(&earlier).contains("another cut"));
+    story.go_on(20);
+    expire(&story.scribe.archive, 1000).unwrap();
+    assert!(refusal(&story.scribe.archive).contains("has expired the cuts before"));
+    assert_eq!(to.names(), names);
+}

@@ -1,0 +1,162 @@
+//! Damage to each object in turn: what `verify` says about it, and what restores do.
+
+use super::*;
+use crate::LostRecords;
+use crate::testing::batch;
+
+/// Cuts 1, 5 and 9 are full. Cut 3 is completed by cut 4.
+fn story() -> Story {
+    let (mut story, [first, second, users]) = (Story::new(true), [partition(1, 0), partition(1, 1), partition(2, 0)]);
+    story.round(&[first, second, users], true);
+    story.round(&[first, users], false);
+    story.scribe.produce(first, 2);
+    story.scribe.produce(second, 2);
+    story.cut(false);
+    story.round(&[first], false);
+    story.scribe.seal(first);
+    story.round(&[first, second], true);
+    story.scribe.row(first).leader_epoch = 1;
+    story.scribe.create_topic(3, "late", 1);
+    story.round(&[first, partition(3, 0)], false);
+    story.scribe.seal(first);
+    story.scribe.seal(users);
+    story.round(&[second], false);
+    story.scribe.row(first).start = 3;
+    story.round(&[first], false);
+    story.round(&[users], true);
+    story.round(&[first, second], false);
+    story.pin("kept", 2, 0);
+    story
+}
+
+fn affects(damage: &Damage, cut: u64) -> bool {
+    damage.cuts.is_some_and(|(first, last)| (first.number..=last.number).contains(&cut))
+}
+
+/// A cut is restored as it was, unless a finding names it. Then the restore fails, or skips only what is named.
+fn compare(story: &Story, archive: &Archive, findings: &[Damage], what: &str) {
+    for (&cut, expected) in &story.expected {
+        let is_affected = findings.iter().any(|damage| affects(damage, cut));
+        match restore(archive, cut, false) {
+            Ok((logs, _)) => assert!(logs == *expected && !is_affected, "{what}, cut {cut}: {findings:#?}"),
+            Err(error) => assert!(error.is_damage() && is_affected, "{what}, cut {cut}: {error}, {findings:#?}"),
+        }
+        let Some(Ok((_, skipped))) = is_affected.then(|| restore(archive, cut, true)) else { continue };
+        assert!(!skipped.is_empty(), "{what}, cut {cut}");
+        for (at, offsets) in skipped {
+            let named =
+                findings.iter().filter(|damage| affects(damage, cut)).filter_map(|damage| damage.records.as_ref());
+            let named: Vec<_> = named.filter(|records| records.at == at).collect();
+            let is_named = offsets.clone().all(|offset| named.iter().any(|records| records.offsets.contains(&offset)));
+            assert!(is_named, "{what}, cut {cut}: {offsets:?} of {at}, {findings:#?}");
+        }
+    }
+}
+
+#[test]
+fn whichever_object_is_damaged_or_removed_verify_names_exactly_the_cuts_that_cannot_be_restored() {
+    let story = story();
+    compare(&story, &story.scribe.archive, &verify(&story.scribe.archive, true), "no damage");
+    for name in story.names("/") {
+        for way in ["removed", "halved", "header", "first block", "last byte"] {
+            let (store, what) = (story.scribe.store.duplicate(), format!("{name}, {way}"));
+            let object = store.get(&name).unwrap();
+            match way {
+                // Nothing names a pin or the newest cut.
+                "removed" if name.ends_with("/kept") || name.ends_with("/000000000010") => continue,
+                "removed" => store.remove(&name),
+                "halved" => store.put(&name, object.slice(..object.len() / 2)),
+                "header" => flip(&store, &name, |_| 20),
+                "first block" => flip(&store, &name, |_| 40),
+                _ => flip(&store, &name, |len| len - 1),
+            }
+            let archive = match story.open(&store) {
+                Ok(archive) => archive,
+                Err(error) => {
+                    assert!(name.ends_with("/history") && error.to_string().contains(&name), "{what}: {error}");
+                    continue;
+                }
+            };
+            let findings = verify(&archive, true);
+            assert!(
+                !findings.is_empty() && findings.iter().all(|damage| damage.object == name),
+                "{what}: {findings:#?}"
+            );
+            if way == "removed" {
+                assert_eq!(verify(&archive, false), findings, "{what}");
+            }
+            compare(&story, &archive, &findings, &what);
+        }
+    }
+}
+
+#[test]
+fn a_lost_pack_is_named_with_topic_partition_offsets_and_times() {
+    let story = story();
+    let (store, archive) = story.fork();
+    let name = &story.names("/packs/000000/000/000000000004-")[0];
+    store.remove(name);
+    let found =
+        |damage: Damage| (damage.records.unwrap(), damage.cuts.map(|(first, last)| (first.time_ms, last.time_ms)));
+    let lost = |number: u32, offsets: Range<u64>| {
+        let max_timestamp = Some(offsets.end as i64 - 1);
+        LostRecords { topic: "orders".to_owned(), at: partition(1, number), offsets, max_timestamp }
+    };
+    assert_eq!(
+        verify(&archive, false).into_iter().map(found).collect::<Vec<_>>(),
+        [(lost(0, 6..11), Some((3000, 4000))), (lost(1, 3..5), Some((3000, 10_000)))]
+    );
+    let text = restore(&archive, 10, false).unwrap_err().to_string();
+    assert!(text.contains(name.as_str()) && text.contains("offsets 3 to 4 of topic orders, partition 1"), "{text}");
+}
+
+#[test]
+fn tables_of_contents_bridge_damaged_cuts_for_the_cuts_from_the_next_full_one_on() {
+    let story = story();
+    let (store, archive) = story.fork();
+    store.remove(&archive.names().cut(2));
+    store.remove(&archive.names().cut(3));
+    flip(&store, &archive.names().cut(4), |len| len / 2);
+    flip(&store, &archive.names().cut(7), |len| len / 2);
+    story.assert_restores(&archive, [1, 5, 6, 9, 10]);
+    let findings = verify(&archive, true);
+    assert!(findings.iter().all(|damage| damage.records.is_none()), "{findings:#?}");
+    compare(&story, &archive, &findings, "four cuts");
+
+    store.remove(&story.names("/packs/000000/000/000000000004-")[0]);
+    assert_eq!(restore(&archive, 10, true).unwrap().1, [(partition(1, 1), 3..5)]);
+    compare(&story, &archive, &verify(&archive, true), "four cuts and a pack");
+}
+
+#[test]
+fn an_upload_that_no_cut_has_named_is_never_taken_for_the_one_in_a_damaged_cut() {
+    let (story, at) = (story(), partition(1, 1));
+    let compacted = [batch(3, 1, 0), protocol::batch::gap(4, 5, 0)].concat();
+    for (orphan, is_bridged) in
+        [(batch(3, 2, 0), true), (batch(3, 1, 0), true), (batch(3, 2, 7), true), (compacted, false)]
+    {
+        let (store, archive) = story.fork();
+        let mut pack = archive.new_pack(4);
+        pack.add(at, &orphan, 3).unwrap();
+        block_on(archive.write_pack(pack)).unwrap();
+        store.remove(&archive.names().cut(4));
+        if is_bridged {
+            story.assert_restores(&archive, [10]);
+        } else {
+            assert_eq!(restore(&archive, 10, true).unwrap().1, [(at, 3..5)]);
+        }
+    }
+}
+
+#[test]
+fn a_cut_of_another_writer_in_the_chain_is_found_and_never_skipped() {
+    let story = story();
+    let (store, archive) = story.fork();
+    let foreign = archive.encode_cut(&block_on(archive.read_cut(2)).unwrap().cut).unwrap();
+    store.remove(&archive.names().cut(2));
+    block_on(archive.write_cut(&foreign)).unwrap();
+    assert!(matches!(&verify(&archive, false)[..], [only] if only.reason.contains("does not follow the cut 2")));
+    for cut in [3, 10] {
+        assert!(restore(&archive, cut, true).unwrap_err().to_string().contains("does not follow"), "cut {cut}");
+    }
+}

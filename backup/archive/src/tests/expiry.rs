@@ -1,0 +1,193 @@
+//! Expiry beside uploads, pins, locks, wrong clocks and damage.
+
+use super::*;
+use crate::Host;
+use crate::testing::batch;
+use futures_util::future::join;
+
+/// With 40 cuts, the window then begins at cut 29.
+const KEEP_MS: u64 = 10_000;
+
+#[test]
+fn the_window_and_pinned_cuts_are_restored_after_every_expiry() {
+    let mut story = Story::long(10);
+    // It needs the upload of cut 8.
+    story.pin("early", 7, 0);
+    let archive = story.scribe.archive.clone();
+    for _ in 0..10 {
+        story.go_on(3);
+        let expired = expire(&archive, KEEP_MS).unwrap();
+        assert!(expired.warnings.is_empty(), "{expired:?}");
+        assert_eq!(verify(&archive, false), []);
+        story.assert_restores(&archive, [7, expired.floor]);
+    }
+    assert_eq!(block_on(archive.floor()), Ok(29));
+    story.assert_restores(&archive, 29..=40);
+    assert_not_in_backup(restore(&archive, 15, false), "29 to 40");
+    assert_not_in_backup(choose(&archive, &wanted(Moment::Time(28_000))), "before the window");
+    assert_eq!(expire(&archive, KEEP_MS).unwrap().deleted.objects, 0);
+
+    block_on(archive.unpin("early")).unwrap();
+    let (names, dry_run) = (story.names("/"), Expiry { keep_ms: KEEP_MS, is_dry_run: true, lock_until_ms: None });
+    let planned = block_on(archive.expire(&dry_run, &|_| {})).unwrap();
+    assert_eq!(story.names("/"), names);
+    assert_eq!(expire(&archive, KEEP_MS).unwrap(), planned);
+    assert_eq!(story.names("/cuts/").len(), 21, "the oldest tail begins at cut 20");
+    assert_eq!(story.names("/floors/").len(), 1);
+    story.assert_restores(&archive, 29..=40);
+}
+
+#[test]
+fn an_upload_that_a_cut_may_still_name_stays_and_other_orphans_go() {
+    let (mut story, at) = (Story::long(18), partition(2, 0));
+    let archive = story.scribe.archive.clone();
+    let [_, places] = [18, 19].map(|round| {
+        let mut pack = archive.new_pack(round);
+        let places = pack.add(at, &batch(0, 3, 0), 0).unwrap();
+        block_on(archive.write_pack(pack)).unwrap();
+        places
+    });
+    story.scribe.open_rounds = 100;
+    story.go_on(22);
+    assert_eq!(expire(&archive, KEEP_MS).unwrap().floor, 29);
+    assert!(story.names("/packs/000000/000/000000000018-").is_empty());
+
+    story.scribe.produce(at, 3);
+    let row = story.scribe.row(at);
+    row.copy = Some(pb::Copy { stored: row.end, tail_since: 41, ..Default::default() });
+    row.places = places;
+    story.cut(false);
+    story.scribe.open_rounds = 0;
+    story.round(&[], false);
+    assert_eq!(expire(&archive, KEEP_MS).unwrap().floor, 29);
+    story.assert_restores(&archive, [41, 42]);
+}
+
+#[test]
+fn a_pin_that_races_with_an_expiry_is_refused_or_keeps_its_cut() {
+    let (story, mut outcomes) = (Story::long(40), Vec::new());
+    let expiry = Expiry { keep_ms: KEEP_MS, is_dry_run: false, lock_until_ms: None };
+    for delay in 0..40 {
+        let ((_, archive), host) = (story.fork(), TestHost::new(1));
+        let pin = pb::Pin { name: "restore".to_owned(), cut: 14, lasts_ms: 60_000 };
+        let pinning = async {
+            for _ in 0..delay {
+                host.pause(1).await;
+            }
+            archive.pin(&pin).await
+        };
+        let (expired, pinned) = block_on(join(archive.expire(&expiry, &|_| {}), pinning));
+        assert_eq!(expired.unwrap().floor, 29);
+        outcomes.push(pinned.is_ok());
+        if pinned.is_ok() || block_on(archive.pin(&pin)).is_ok() {
+            story.assert_restores(&archive, [14]);
+        } else {
+            assert_not_in_backup(pinned, "has expired");
+        }
+    }
+    assert!(outcomes.contains(&true) && outcomes.contains(&false), "{outcomes:?}");
+}
+
+#[test]
+fn a_pin_has_one_cut_and_may_lapse() {
+    let mut story = Story::long(10);
+    let archive = story.scribe.archive.clone();
+    let pin = |name: &str, cut: u64| block_on(archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms: 0 }));
+    story.pin("restore", 3, 35_000);
+    assert_eq!(pin("restore", 3), Ok(()));
+    assert!(matches!(pin("restore", 4), Err(ArchiveError::Conflict(_))));
+    assert!(["", ".hidden", "a/b", "a b"].iter().all(|name| matches!(pin(name, 3), Err(ArchiveError::Invalid(_)))));
+    assert_not_in_backup(pin("future", 11), "no cut 11");
+    story.go_on(30);
+    expire(&archive, KEEP_MS).unwrap();
+    assert_not_in_backup(pin("late", 12), "has expired");
+    story.pin("again", 3, 1000);
+    story.assert_restores(&archive, [3]);
+    story.go_on(10);
+    expire(&archive, KEEP_MS).unwrap();
+    assert!(story.names("/pins/").is_empty());
+    assert_not_in_backup(restore(&archive, 3, false), "no cut 3");
+}
+
+#[test]
+fn an_interrupted_expiry_leaves_a_usable_archive_and_continues() {
+    let story = Story::long(24);
+    story.pin("early", 2, 0);
+    let (finished, archive) = story.fork();
+    let expired = expire(&archive, 1000).unwrap();
+    assert!(expired.floor == 21 && expired.deleted.objects > 10, "{expired:?}");
+    for changes in 0..=expired.deleted.objects {
+        let (store, archive) = story.fork();
+        fail_after_changes(&store, changes);
+        assert!(matches!(expire(&archive, 1000), Err(ArchiveError::Unreachable(_))), "after {changes}");
+        store.set_faults(|_, _| None);
+        assert_eq!(verify(&archive, false), [], "after {changes}");
+        story.assert_restores(&archive, [2, 21]);
+        expire(&archive, 1000).unwrap();
+        assert_eq!(store.names(), finished.names(), "after {changes}");
+    }
+}
+
+#[test]
+fn what_stays_is_locked_and_what_is_locked_is_deleted_later() {
+    let mut story = Story::long(30);
+    story.pin("early", 7, 0);
+    let (store, archive) = (story.scribe.store.clone(), story.scribe.archive.clone());
+    let expiry = Expiry { keep_ms: KEEP_MS, is_dry_run: false, lock_until_ms: Some(45_000) };
+    assert_eq!(block_on(archive.expire(&expiry, &|_| {})).unwrap().locked, store.names().len() as u64);
+    assert!(store.names().iter().all(|name| matches!(block_on(archive.delete(name)), Err(ArchiveError::Refused(_)))));
+
+    story.go_on(10);
+    let early = expire(&archive, KEEP_MS).unwrap();
+    assert!(early.deleted.objects == 0 && early.refusal.as_ref().unwrap().contains("is locked"), "{early:?}");
+    store.set_time(45_000);
+    assert_eq!(expire(&archive, KEEP_MS).unwrap().deleted, early.refused);
+    story.assert_restores(&archive, [7, 29, 40]);
+}
+
+#[test]
+fn no_single_clock_no_stalled_backup_and_no_forged_floor_shortens_the_window() {
+    let mut story = Story::long(40);
+    for (speed, keep_ms) in [(0, KEEP_MS), (1_000_000, 100_000)] {
+        let store = MemoryStore::new();
+        for (number, name) in (0..).zip(story.names("/")) {
+            store.set_time(number * speed);
+            store.put(&name, story.scribe.store.get(&name).unwrap());
+        }
+        assert_eq!(expire(&story.open(&store).unwrap(), keep_ms).unwrap().deleted.objects, 0, "speed {speed}");
+    }
+
+    let (_, archive) = story.fork();
+    block_on(archive.write_floor(37)).unwrap();
+    assert_eq!(expire(&archive, KEEP_MS).unwrap().deleted.objects, 0);
+    story.assert_restores(&archive, [30]);
+
+    for _ in 0..50 {
+        story.scribe.produce(partition(2, 0), 1);
+        story.cut(true);
+    }
+    assert_eq!(expire(&story.scribe.archive, KEEP_MS).unwrap().floor, 29, "cut 40 is the newest complete one");
+}
+
+#[test]
+fn nothing_is_deleted_that_a_damaged_object_may_need() {
+    let story = Story::long(40);
+    story.pin("early", 7, 0);
+    for name in story.names("/").iter().filter(|name| !name.contains("/packs/") && !name.ends_with("/history")) {
+        let (store, archive) = story.fork();
+        flip(&store, name, |len| len - 1);
+        let floor = match expire(&archive, KEEP_MS) {
+            Ok(expired) => expired.floor,
+            Err(error) => {
+                assert!(name.contains("/pins/"), "{name}: {error}");
+                29
+            }
+        };
+        assert!(floor <= 29, "{name}");
+        if store.get(name).is_some() {
+            store.put(name, story.scribe.store.get(name).unwrap());
+        }
+        assert_eq!(verify(&archive, false), [], "{name}");
+        story.assert_restores(&archive, [7]);
+    }
+}
