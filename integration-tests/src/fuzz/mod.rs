@@ -4,6 +4,7 @@
 //! A target accepts any bytes without a panic, and asserts that whatever was accepted is consistent: it can be written
 //! and read again.
 
+mod backup;
 mod coordinator;
 mod data;
 mod disk;
@@ -69,7 +70,7 @@ const fn target(
 
 /// All targets.
 #[rustfmt::skip]
-pub const TARGETS: [Target; 24] = [
+pub const TARGETS: [Target; 26] = [
     target("service-admin", control::admin, services::admin,
         services::vary_tagged, seal::nothing, (27, 18, "a protobuf message; decided on a cluster")),
     target("service-lifecycle", control::lifecycle, services::lifecycle,
@@ -114,6 +115,10 @@ pub const TARGETS: [Target; 24] = [
         values::batch, seal::nothing, (30, 12, "postcard of every fact; folded")),
     target("metadata-snapshot", records::snapshot_body, records::snapshots,
         records::vary_snapshot, records::seal_snapshot, (40, 23, "the chunks' checksums; an image made of it")),
+    target("backup-object", backup::object_body, backup::objects,
+        backup::vary_object, seal::nothing, (15, 0, "the header's checksum; verified, which no changed object is")),
+    target("backup-message", backup::message_body, backup::messages,
+        backup::vary_message, seal::nothing, (90, 5, "none: its checksums are made right; verified without a finding")),
     target("configuration", text::configuration_body, text::configurations,
         text::vary_configuration, seal::nothing, (27, 14, "toml; a role's whole file, or a config in its range")),
     target("arguments", text::arguments_body, text::arguments,
