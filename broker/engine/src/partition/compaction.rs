@@ -84,7 +84,7 @@ impl Partition {
         Task { generation: self.log.generation(), from: plan.from, upto: plan.upto }
     }
 
-    /// Begins a compaction of the log. None: there is nothing to compact.
+    /// Begins a compaction of the log. None: there is nothing to compact, or it has to wait.
     pub(crate) fn begin_compaction(
         &mut self,
         config: &TopicConfig,
@@ -92,7 +92,7 @@ impl Partition {
         now: Now,
         out: &mut dyn PartitionIo,
     ) -> Option<Compaction> {
-        let config = config.compaction?;
+        let config = config.compaction.filter(|_| self.may_begin_compaction(now, out))?;
         let plan = self.plan_compaction(&config, wall_ms)?;
         // The first compaction that reaches a tombstone only records how long it must stay.
         let replicated = self.replica.replicated_to().min(plan.from);

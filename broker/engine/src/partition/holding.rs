@@ -3,11 +3,14 @@
 //!
 //! Invariant: while its link or the backup holds back, a replica deletes and compacts only below what each has told it last, and
 //! nothing if it was told nothing. That is kept in memory only. A log that is being restored is left alone altogether.
+//! Without a lease, no compaction begins unless the disk is short of room.
 
 use protocol::extract::Position;
 use protocol::ids::{HistoryId, LinkId};
 
 use super::Partition;
+use super::io::PartitionIo;
+use replica::lease::{Guard, Now};
 
 /// How far retention and compaction may go, and who has said so.
 #[derive(Debug, Default)]
@@ -27,6 +30,12 @@ impl Partition {
     /// This history of the backup has the records before `stored`.
     pub fn keep_stored(&mut self, history: HistoryId, stored: Position) {
         self.keeps.backup = Some((history, stored));
+    }
+
+    /// Cuts do not wait for a fenced broker, so one without a lease may not know that a link holds this partition back. What is stable
+    /// under the lease is below every cut of such a link. Retention need not wait, because a mirror notices what that has removed.
+    pub(super) fn may_begin_compaction(&self, now: Now, out: &dyn PartitionIo) -> bool {
+        now.permits(Guard::Lease) || out.is_short_of_room(self.at)
     }
 
     /// The first offset that retention and compaction must leave alone.

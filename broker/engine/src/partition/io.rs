@@ -125,6 +125,10 @@ pub trait PartitionIo {
     fn push(&mut self, to: Subscription, push: PushedBatches);
     /// Whether the disk has room for records that a leader pushes. Room for produced records is reserved earlier.
     fn has_room(&self, at: TopicPartition, need: Need) -> bool;
+    /// Whether the disk is about to refuse records, or does.
+    fn is_short_of_room(&self, at: TopicPartition) -> bool {
+        !self.has_room(at, Need::Produced)
+    }
     /// The timestamp for LogAppendTime records, in ms since 1970.
     fn wall_ms(&self) -> i64;
     /// The time at which records arrive, for their retention: two times if this broker's clock and the controllers'

@@ -335,6 +335,10 @@ impl PartitionIo for ShardIo {
         disk.has_room_for(need) || (self.is_coordinated(at) && disk.has_room_for(Need::Coordination))
     }
 
+    fn is_short_of_room(&self, _: TopicPartition) -> bool {
+        self.services.disk.is_short()
+    }
+
     fn wall_ms(&self) -> i64 {
         self.services.wall.time().ms
     }

@@ -504,3 +504,16 @@ fn retention_and_compaction_stay_below_what_the_link_has_confirmed() {
     trio.link(|link| link.holds_back = false);
     assert_eq!(upto(&mut trio).0, 5);
 }
+
+#[test]
+fn a_broker_that_may_not_have_heard_of_a_link_compacts_only_if_its_disk_is_short_of_room() {
+    let mut trio = Trio::compacted();
+    for _ in 0..3 {
+        trio.put("key", Some("value"));
+        trio.seal();
+    }
+    trio.now.lease.valid_until = trio.now.at;
+    assert!(trio.begin(2, 1_000).is_none());
+    trio.with(2, |_, _, out| out.disk_full = true);
+    assert!(trio.begin(2, 1_000).is_some());
+}

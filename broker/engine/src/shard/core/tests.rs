@@ -338,7 +338,7 @@ fn one_log_is_compacted_after_the_other() {
         let instance = core.partition(at(11, partition)).expect("it is placed here").instance();
         core.saved(instance, RegistryEntry::Directory, NOW);
     }
-    core.run_housekeeping(Now { at: NOW.at + 60_000, ..NOW });
+    core.run_housekeeping(Now { at: NOW.at + 60_000, ..LEASED });
     for partition in 0..2 {
         let (instance, mut compaction) = core.io.compactions.pop().expect("one is begun");
         assert_eq!((instance.at, core.io.compactions.len()), (at(11, partition), 0));
@@ -350,7 +350,7 @@ fn one_log_is_compacted_after_the_other() {
             }
         }
         drop(compaction);
-        core.compacted(instance, Ok(()), NOW);
+        core.compacted(instance, Ok(()), LEASED);
         let segments = core.log_of(instance.at).expect("it is still here").segments();
         assert_eq!((segments[0].compacted, segments.len()), (2, 2), "{segments:?}");
     }
