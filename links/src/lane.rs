@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::context::{Cx, Trouble, command};
 use crate::effects::{JobId, Now};
-use crate::limits::{COMMANDS_MAX, RETRY_MS, ROUND_MS};
+use crate::limits::{COMMANDS_MAX, RETRY_MS, ROUND_MS, UNNEEDED_AFTER_MS};
 
 #[derive(Debug, Default)]
 pub(crate) struct Lane {
@@ -58,6 +58,10 @@ impl Lane {
                 self.running.insert(cx.out.command(cx.link.id, request));
             }
         }
+        // A command may have taken effect although its answer was lost, or belong to a state that the link has left.
+        if self.trouble.latest().is_some() && self.running.is_empty() && cx.is_due(self.retry_at + UNNEEDED_AFTER_MS) {
+            self.trouble.clear();
+        }
     }
 
     /// Takes the result of a command, if it is one of this lane.
@@ -76,5 +80,30 @@ impl Lane {
         if self.error.is_none() && self.running.is_empty() && self.backlog.is_empty() {
             self.trouble.clear();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::error::ErrorCode;
+    use protocol::metadata::links::Link;
+    use protocol::rpc::pb::admin::v1::RewindPartitions;
+
+    use super::*;
+    use crate::context::Out;
+
+    #[test]
+    fn a_failure_is_forgotten_when_its_command_is_not_given_again() {
+        let (image, link, mut out) = (MetadataImage::default(), Link::default(), Out::new(0));
+        let mut cx = Cx { image: &image, link: &link, now: Now { mono: 0, wall: 0 }, out: &mut out, wake: None };
+        let mut lane = Lane::default();
+        lane.submit(&mut cx, vec![Change::Rewind(RewindPartitions::default())]);
+        let job = *lane.running.first().expect("it was given");
+        lane.done(job, &Err(ApiError::new(ErrorCode::Timeout, "no answer")), cx.now);
+        lane.pump(&mut cx);
+        assert_eq!(lane.trouble.latest(), Some("no answer"));
+        cx.now.mono = cx.wake.expect("it wants another step");
+        lane.pump(&mut cx);
+        assert_eq!(lane.trouble.latest(), None);
     }
 }

@@ -51,6 +51,8 @@ pub const ORDER_PATIENCE_MS: u64 = 25_000;
 pub const SILENCE_MS: u64 = 3 * ROUND_MS;
 /// Time for which a failure has to last before it is reported, ms: elections and restarts of coordinators take less.
 pub const PROBLEM_AFTER_MS: u64 = 5_000;
+/// Time after which a failed command that nobody has given again is forgotten, ms: several rounds and surveys.
+pub const UNNEEDED_AFTER_MS: u64 = 2 * SILENCE_MS;
 /// RPO above which a link has a problem, ms: ten times that of a healthy one.
 pub const RPO_PROBLEM_MS: u64 = 10_000;
 /// Pause between searches for the other cluster among the configured peers, ms. Each one connects to all of them.
