@@ -35,6 +35,8 @@ pub(crate) struct Pending {
     pub(crate) open_transactions: u64,
     /// Topics that were deleted in either cluster at about its time.
     pub(crate) deleted: BTreeSet<TopicId>,
+    /// The turn and the revision of the terms that the owner enforced, if they were the mirror's.
+    pub(crate) enforced: Option<(u64, u64)>,
 }
 
 fn invalid(field: &str, value: impl Display, limit: impl Display) -> ApiError {
@@ -109,6 +111,7 @@ impl Pending {
             transactional_ids,
             open_transactions,
             deleted: BTreeSet::new(),
+            enforced: None,
         })
     }
 

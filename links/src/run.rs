@@ -16,6 +16,7 @@ mod problems;
 mod repairs;
 mod steering;
 mod switches;
+mod tombstones;
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis};
@@ -171,6 +172,7 @@ impl Run {
         if !holds_copy(link) {
             (self.memo.fence_ms, self.memo.is_fence_sure) = (0, false);
             self.memo.recopies.clear();
+            self.memo.catch_ups.clear();
         } else if let Some(cut) = &self.cut {
             let asked = Moment::of_wall(cut.head.asked_wall, now);
             self.confirmed = Some(asked);

@@ -21,7 +21,7 @@ pub(crate) struct Memo {
     /// The largest bound that the owner may believe in. 0: none.
     #[prost(uint64, tag = "2")]
     pub(crate) fence_ms: u64,
-    /// The owner is known to enforce a bound.
+    /// The owner is known to enforce a bound, and did so at the stored cut.
     #[prost(bool, tag = "3")]
     pub(crate) is_fence_sure: bool,
     /// The latest turn in which this cluster has forgotten the link's transactional ids.
@@ -41,6 +41,21 @@ pub(crate) struct Memo {
     /// A turn in which both clusters were owners, until one mirrors the other again. 0: none.
     #[prost(uint64, tag = "9")]
     pub(crate) disputed_turn: u64,
+    #[prost(message, repeated, tag = "10")]
+    pub(crate) catch_ups: Vec<CatchUp>,
+}
+
+/// A compacted topic has left the stored cut, or is about to.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CatchUp {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) topic_id: Bytes,
+    /// When its logs last lacked no tombstone for a key that they had.
+    #[prost(int64, tag = "2")]
+    pub(crate) wall: i64,
+    /// It is being copied anew because it may have missed tombstones.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_recopy: bool,
 }
 
 /// Logs of a topic were set aside, to be copied anew.

@@ -58,12 +58,14 @@ pub(crate) fn listed(number: u8, name: &str, configs: &[(&str, &str)]) -> Catalo
 pub(crate) struct Cluster {
     pub(crate) image: MetadataImage,
     pub(crate) follower: Follower,
+    /// The time at which topics are created.
+    pub(crate) wall_ms: u64,
 }
 
 impl Cluster {
     /// A cluster with one broker, which is enough for its topics.
     pub(crate) fn new(number: u8) -> Self {
-        let mut cluster = Self { image: MetadataImage::default(), follower: Follower::default() };
+        let mut cluster = Self { image: MetadataImage::default(), follower: Follower::default(), wall_ms: 0 };
         let (uuid, endpoint) = (id(number).0, Endpoint { host: "b1".to_owned(), port: 9_092 });
         let at = BrokerRef { broker: BrokerId(1), epoch: BrokerEpoch(1) };
         cluster.apply(Fact::ClusterFormed(ClusterFormed {
@@ -122,7 +124,7 @@ impl Cluster {
             topic,
             name: name.to_owned(),
             replication_factor: 1,
-            created_ms: 0,
+            created_ms: self.wall_ms,
         }));
         self.grow(topic, 1);
     }

@@ -5,7 +5,7 @@
 
 use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{LinkState, Terms};
+use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, GroupOffsets, MemberRecord, PartitionEnd, TopicEnds};
@@ -13,6 +13,7 @@ use protocol::rpc::pb::link::v1::{Catalog, SyncResponse};
 use protocol::rpc::pb::links::v1::{CopyState, SwitchKind};
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::peer::enforces;
 use super::{Run, is_kafka};
 use crate::catalog::Follower;
 use crate::context::{Cx, Moment, Trouble, name_of, shortened, since_wall, topics_of};
@@ -112,7 +113,7 @@ pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&Topic
 
 impl Run {
     /// Takes the owner's answer. `asked`: when a cut was asked for, if one was.
-    pub(super) fn received(&mut self, cx: &mut Cx, response: SyncResponse, theirs: &Terms, asked: Option<Now>) {
+    pub(super) fn received(&mut self, cx: &mut Cx, response: SyncResponse, theirs: Option<&Link>, asked: Option<Now>) {
         let (link, mirror) = (cx.link, &mut self.mirror);
         // The new catalog is younger than the cut, so it may list a topic that was restored in between.
         let mut deleted = deleted_topics(cx, mirror.catalog.as_ref());
@@ -123,7 +124,7 @@ impl Run {
         mirror.follows_left = FOLLOWS_MAX;
         let Some(asked) = asked else { return };
         let read = |cut| {
-            Pending::new(cut, asked, &link.terms, theirs)
+            Pending::new(cut, asked, &link.terms, theirs.map_or(&link.terms, |theirs| &theirs.terms))
                 .map_err(|error| format!("its cut is unsound: {}", error.message))
         };
         let mut cut = match response.cut.ok_or(response.no_cut).and_then(read) {
@@ -132,6 +133,7 @@ impl Run {
         };
         mirror.no_cut.clear();
         cut.deleted = deleted;
+        cut.enforced = theirs.filter(|theirs| enforces(theirs, link)).map(|_| (link.turn, link.terms.revision));
         cut.head.is_last = response.is_last_cut && !is_kafka(link);
         if is_kafka(link) && link.state == LinkState::TakingOver {
             let moved = mirror.queue.newest().and_then(|old| movement(cx.image, &old, &cut));
@@ -226,20 +228,24 @@ impl Run {
     /// Takes topics out of the stored cut that have been rewound since.
     pub(super) fn drop_rewound(&mut self, cx: &mut Cx, store: &mut Store) {
         let (image, link) = (cx.image, cx.link);
-        let Some(cut) = &mut self.cut else { return };
+        let Some(cut) = &self.cut else { return };
         let is_linked = |id: TopicId| image.links.of_topic(id).is_some_and(|of| of.id == link.id);
         let is_void =
             |id: &TopicId, topic: &CutTopic| is_linked(*id) && rewinds(image, *id, topic.ends.len()) != topic.rewinds;
         let void: Vec<_> = cut.topics.iter().filter(|(id, topic)| is_void(id, topic)).map(|(id, _)| *id).collect();
+        if void.is_empty() {
+            return;
+        }
+        let mut cut = cut.clone();
         for topic in &void {
             cut.topics.remove(topic);
             cut.incomplete.insert(*topic);
             self.mirror.current_at.remove(topic);
         }
-        if !void.is_empty() {
-            store.write_cut(cx.out, link.id, cut);
-            self.grants.set_keep(cut.ends());
-        }
+        self.note_catch_ups(cx, store, &cut);
+        store.write_cut(cx.out, link.id, &mut cut);
+        self.grants.set_keep(cut.ends());
+        self.cut = Some(cut);
     }
 
     /// Finds out how far each topic is behind, whatever the others do.
@@ -277,6 +283,7 @@ impl Run {
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
         self.keep_the_absent(cx, &reached, &mut cut);
+        self.note_catch_ups(cx, store, &cut);
         store.write_cut(cx.out, link.id, &mut cut);
         self.grants.set_keep(cut.ends());
         if !is_kafka(link) {
@@ -286,6 +293,7 @@ impl Run {
             self.peer.must_confirm = is_bound || cx.now.mono < reached.asked.mono + ROUND_MS / 2;
         }
         (self.cut, self.fence_from, self.mirror.must_import) = (Some(cut), cx.now.mono, true);
+        self.trust_bound(cx, store, &reached);
         self.mirror.members.clone_from(&reached.members);
         self.mirror.queue.drop_through(&reached);
         self.note_confirmed(cx, store, Moment::at(reached.asked.mono));

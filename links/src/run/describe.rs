@@ -4,7 +4,9 @@ use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::topics::Topic;
-use protocol::rpc::pb::links::v1::{DescribeLinksRequest, LinkDescription, PartitionStatus, SwitchReport, TopicStatus};
+use protocol::rpc::pb::links::v1::{
+    DescribeLinksRequest, LinkDescription, PartitionStatus, SwitchKind, SwitchReport, TopicStatus,
+};
 
 use super::{Run, is_kafka};
 use crate::context::{Moment, name_of, numbered, seconds, since_wall, topics_of};
@@ -140,7 +142,7 @@ impl Run {
                 let import = self.offsets.trouble.latest().or(self.transactional_ids.trouble.latest());
                 match &self.opening.waits_for {
                     Some(what) => because(what, self.partition_lane.trouble.latest()),
-                    None if import.is_none() && left_ms > 0 => {
+                    None if import.is_none() && left_ms > 0 && self.running(SwitchKind::Failover).is_some() => {
                         format!("the old owner's bound to run out, in {}", seconds(left_ms))
                     }
                     None => because("the coordinators of groups and transactions", import),

@@ -216,6 +216,11 @@ impl Run {
         } else if !aim.uses_cut || !self.memo.is_fence_sure {
             let until = "if the other cluster is still running, it takes writes until it hears of this failover";
             report.warnings.push(format!("{until}; a resync there sets them aside"));
+            if link.terms.max_lag_ms.is_some() {
+                report
+                    .warnings
+                    .push("no cut has been stored under the bound, so more than that may be lost".to_owned());
+            }
         }
         let wait_ms = self.fence_ends().saturating_sub(cx.now.mono);
         if aim.uses_cut && self.memo.fence_ms > 0 && wait_ms > 0 {
@@ -291,6 +296,7 @@ impl Run {
         let mut changes = rewind(cx.image, &plan.rewinds);
         changes.extend(wait(&plan.offline, true));
         if changes.is_empty() {
+            self.partition_lane.trouble.clear();
             return self.begin_imports(cx, uses_cut.then_some(&plan.ends), false);
         }
         if !plan.rewinds.is_empty() {

@@ -20,6 +20,7 @@ use crate::exchange::{Synced, synced};
 use crate::inspect;
 use crate::lane::Lane;
 use crate::limits::{FIND_PEER_MS, POLL_MS, RETRY_MS, ROUND_MS, SILENCE_MS};
+use crate::pending::Pending;
 use crate::store::Store;
 
 #[derive(Debug)]
@@ -93,6 +94,11 @@ impl Peer {
     }
 }
 
+/// Whether the owner's brokers write only with permits, under the terms and in the turn of this mirror.
+pub(super) fn enforces(theirs: &Link, link: &Link) -> bool {
+    theirs.terms == link.terms && theirs.turn == link.turn && theirs.is_mirrored
+}
+
 impl Run {
     /// Takes what the peer says about its end. Returns false if a later word has overtaken it.
     pub(super) fn hear(&mut self, cx: &mut Cx, store: &mut Store, from: &Identity, theirs: Option<&Link>) -> bool {
@@ -144,15 +150,23 @@ impl Run {
 
     /// Every broker of the owner has taken part in a cut under its present terms, so none believes in an older bound.
     fn settle_fence(&mut self, cx: &mut Cx, store: &mut Store, theirs: &Link) {
-        let link = cx.link;
-        if theirs.terms != link.terms || theirs.turn != link.turn || !theirs.is_mirrored {
-            return;
-        }
-        let fence = (link.terms.max_lag_ms.unwrap_or(0), link.terms.max_lag_ms.is_some());
-        if fence != (self.memo.fence_ms, self.memo.is_fence_sure) {
-            (self.memo.fence_ms, self.memo.is_fence_sure) = fence;
+        let bound_ms = cx.link.terms.max_lag_ms.unwrap_or(0);
+        if enforces(theirs, cx.link) && bound_ms != self.memo.fence_ms {
+            self.memo.fence_ms = bound_ms;
             // The owner began its bound with a cut of its own.
             self.fence_from = cx.now.mono;
+            self.remember(cx, store);
+        }
+    }
+
+    /// The bound limits a failover's loss only from the first stored cut that was taken under it. What a new owner has written
+    /// before it began to enforce the bound would be lost on top of it.
+    pub(super) fn trust_bound(&mut self, cx: &mut Cx, store: &mut Store, stored: &Pending) {
+        let link = cx.link;
+        let is_under_bound = link.terms.max_lag_ms.is_some()
+            && stored.enforced == Some((link.turn, link.terms.revision))
+            && self.peer.end.as_ref().is_some_and(|theirs| enforces(theirs, link));
+        if is_under_bound && !std::mem::replace(&mut self.memo.is_fence_sure, true) {
             self.remember(cx, store);
         }
     }
@@ -260,8 +274,7 @@ impl Run {
             if call.wants_cut && response.cut.is_none() {
                 self.peer.next_at = self.peer.next_at.min(now.mono + ROUND_MS / 2);
             }
-            let terms = theirs.as_ref().map_or(&link.terms, |theirs| &theirs.terms);
-            self.received(cx, response, terms, call.wants_cut.then_some(call.at));
+            self.received(cx, response, theirs.as_ref(), call.wants_cut.then_some(call.at));
         }
     }
 }

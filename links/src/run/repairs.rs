@@ -15,13 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Run;
 use super::problems::first_of;
-use crate::context::{Cx, Moment, name_of, numbered, partitions_of, seconds, since_wall, topics_of};
-use crate::limits::{
-    LOSSES_MAX, PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, ROUND_MS,
-};
+use super::tombstones::tombstone_ms;
+use crate::context::{Cx, name_of, numbered, partitions_of, since_wall, topics_of};
+use crate::limits::{LOSSES_MAX, PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS, ROUND_MS};
 use crate::pending::Pending;
 use crate::store::{Kind, Store, key};
-use crate::stored::{Loss, Recopy, Starts};
+use crate::stored::{Loss, Starts};
 use crate::survey::{Log, by_leader};
 
 #[derive(Debug, Default)]
@@ -62,11 +61,6 @@ fn may_be_rewound(image: &MetadataImage, at: TopicPartition, log: &Log) -> bool 
 
 fn records(log: &Log) -> u64 {
     log.end.high_watermark.saturating_sub(log.end.log_start)
-}
-
-/// How long the source keeps the tombstones of a topic. None if it is not compacted.
-fn tombstone_ms(image: &MetadataImage, topic: TopicId) -> Option<Millis> {
-    image.topic_config(topic).compaction.map(|compaction| compaction.delete_retention_ms)
 }
 
 impl Run {
@@ -206,51 +200,12 @@ impl Run {
         }
     }
 
-    fn note_loss(&mut self, cx: &mut Cx, store: &mut Store, topic: TopicId, message: String) {
+    pub(super) fn note_loss(&mut self, cx: &mut Cx, store: &mut Store, topic: TopicId, message: String) {
         let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
         losses.retain(|loss| loss.topic_id != topic_id);
         losses.push(Loss { topic_id, wall: cx.now.wall, message });
         losses.drain(..losses.len().saturating_sub(LOSSES_MAX));
         self.remember(cx, store);
-    }
-
-    /// Decides to copy compacted topics anew if the source may have removed tombstones that the mirror has not seen. It must run
-    /// before the survey counts as progress: by then the fetchers may have passed the gap.
-    fn find_missed_tombstones(&mut self, cx: &mut Cx, store: &mut Store, newest: &Pending) {
-        let (image, link) = (cx.image, cx.link);
-        if self.peer.end.as_ref().is_some_and(|theirs| theirs.holds_back) {
-            return;
-        }
-        let is_former_owner =
-            self.running(SwitchKind::Resync).is_some_and(|switch| !switch.uses_cut) && self.cut.is_none();
-        for topic in topics_of(image, link.id).filter(|topic| newest.topics.contains_key(&topic.id)) {
-            let lag = self.mirror.current_at.get(&topic.id).map(|at| at.until(Moment::at(newest.asked.mono)));
-            if lag.map_or(!is_former_owner, |lag| lag <= RECOPY_LAG_MS_MIN) {
-                continue;
-            }
-            let Some(kept_ms) = tombstone_ms(image, topic.id).filter(|kept| lag.is_none_or(|lag| lag > *kept)) else {
-                continue;
-            };
-            let topic_id = topic_id_bytes(topic.id);
-            let is_recent = |loss: &Loss| loss.topic_id == topic_id && since_wall(loss.wall, cx.now) < RECOPY_PAUSE_MS;
-            let has_moved = |at: &TopicPartition| {
-                let stored = self.cut.as_ref().and_then(|cut| cut.end(*at)).unwrap_or(0);
-                newest.end(*at).is_some_and(|end| end.high_watermark > stored)
-            };
-            let recopy = |at: TopicPartition| {
-                let number = image.links.foreign_log(at).rewinds() + 1;
-                Recopy { topic_id: topic_id.clone(), partition: at.partition, number }
-            };
-            let recopies: Vec<_> = numbered(topic).map(|(at, _)| at).filter(has_moved).map(recopy).collect();
-            let is_ordered = self.memo.recopies.iter().any(|recopy| recopy.topic_id == topic_id);
-            if recopies.is_empty() || is_ordered || self.memo.losses.iter().any(is_recent) {
-                continue;
-            }
-            let why =
-                format!("its source keeps tombstones only for {}, and some may have been missed", seconds(kept_ms));
-            self.memo.recopies.extend(recopies);
-            self.note_loss(cx, store, topic.id, format!("the compacted topic {} is copied anew: {why}", topic.name));
-        }
     }
 
     /// The partitions that still have to be copied anew.

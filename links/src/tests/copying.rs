@@ -15,6 +15,7 @@ use super::site::Entry;
 use super::world::{World, orders, terms};
 use crate::catalog::testing::{id, patterns};
 use crate::inspect;
+use crate::limits::RECOPY_PAUSE_MS;
 
 fn delete(world: &mut World, site: usize, force: bool) -> Result<(), ErrorCode> {
     world
@@ -267,6 +268,51 @@ fn a_source_that_is_short_of_room_stops_holding_back_and_compacted_topics_are_co
     world.is_producing = false;
     world.run(55_000);
     assert_eq!((world.problems(0), &world.sites[1].logs), (Vec::new(), &world.sites[0].logs));
+}
+
+/// A link from Kafka, which keeps tombstones for 16 s. One partition is not copied.
+fn stalled_first_copy() -> World {
+    let mut world = World::new();
+    world.is_kafka = true;
+    world.sites[0].cluster.set(ConfigResource::Topic(id(1)), "cleanup.policy", "compact");
+    world.sites[0].cluster.set(ConfigResource::Topic(id(1)), "delete.retention.ms", "16000");
+    world.stalled.insert(orders(1));
+    world.create(&terms()).unwrap();
+    world
+}
+
+fn rewinds(world: &World) -> u32 {
+    world.sites[1].cluster.image.links.foreign_log(orders(0)).rewinds()
+}
+
+#[test]
+fn a_first_copy_that_takes_longer_than_tombstones_are_kept_is_made_anew_whoever_coordinates() {
+    for (stalls_ms, is_too_long) in [(5_000, false), (10_000, true)] {
+        let mut world = stalled_first_copy();
+        world.run(stalls_ms);
+        world.restart(1);
+        world.run(stalls_ms);
+        world.stalled.clear();
+        world.run(30_000);
+        assert_eq!((has(&mut world, 1, "link-overtaken"), rewinds(&world)), (is_too_long, is_too_long.into()));
+    }
+}
+
+#[test]
+fn a_second_copy_that_takes_too_long_is_reported_and_never_begun_again() {
+    let mut world = stalled_first_copy();
+    let warns = |world: &mut World| {
+        world.describe(1).problems.iter().any(|problem| problem.message.contains("may have keys that were deleted"))
+    };
+    world.run(25_000);
+    world.restart(1);
+    world.is_producing = false;
+    world.run(2_000);
+    assert_eq!((warns(&mut world), rewinds(&world)), (false, 1));
+    world.run(15_000);
+    assert_eq!((warns(&mut world), rewinds(&world)), (true, 1));
+    world.run(RECOPY_PAUSE_MS + 5_000);
+    assert_eq!((warns(&mut world), rewinds(&world)), (true, 1));
 }
 
 #[test]

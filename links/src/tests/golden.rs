@@ -12,7 +12,7 @@ use crate::Record;
 use crate::catalog::testing::id;
 use crate::context::Out;
 use crate::store::{Kind, Store, key};
-use crate::stored::{CutTopic, Head, Loss, Memo, Recopy, Starts, StoredCut, Switch};
+use crate::stored::{CatchUp, CutTopic, Head, Loss, Memo, Recopy, Starts, StoredCut, Switch};
 
 /// Reads hexadecimal bytes. `L` stands for the link's id, and `T` for a topic's.
 fn bytes(text: &str) -> Bytes {
@@ -46,8 +46,10 @@ fn a_memo() {
         losses: vec![Loss { topic_id: bytes("T"), wall: 5, message: "m".to_owned() }],
         recopies: vec![Recopy { topic_id: bytes("T"), partition: 6, number: 7 }],
         disputed_turn: 8,
+        catch_ups: vec![CatchUp { topic_id: bytes("T"), wall: 9, is_recopy: true }],
     };
-    let value = "01 0801 10ac02 1801 2002 2803 3004 3a17 0a10T 1005 1a016d 4216 0a10T 1006 1807 4808";
+    let value = "01 0801 10ac02 1801 2002 2803 3004 3a17 0a10T 1005 1a016d 4216 0a10T 1006 1807 4808 \
+                 5216 0a10T 1009 1801";
     check(key(Kind::Memo, link(), &[]), memo, record("01 L", value));
 }
 

@@ -408,6 +408,26 @@ fn with_a_bound_the_source_stops_before_the_mirror_opens() {
     }
 }
 
+#[test]
+fn after_a_switchover_the_bound_is_promised_only_once_a_cut_under_it_is_stored() {
+    let mut world = World::linked(&bound(6_000));
+    let dry_run = || SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..SwitchLinkRequest::default() };
+    let warns = |world: &mut World| {
+        world.switch_with(0, dry_run()).unwrap().warnings.iter().any(|warning| warning.contains("more than that"))
+    };
+    world.switch(1, Switchover).unwrap();
+    world.run_until(3_000, |world| world.takes_writes(1));
+    // The first cut is taken within milliseconds, and would be stored if it had nothing new.
+    world.produce();
+    world.stalled.insert(orders(0));
+    world.run(4_000);
+    assert!(world.sites[1].link().unwrap().is_mirrored);
+    assert!(warns(&mut world), "{:?}", world.switch_with(0, dry_run()));
+    world.stalled.clear();
+    world.run(3_000);
+    assert!(!warns(&mut world));
+}
+
 /// Both sites have taken writes, and site 0 has heard that it has lost.
 fn fenced() -> World {
     fenced_after(|_| {})

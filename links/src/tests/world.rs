@@ -252,7 +252,7 @@ impl World {
     }
 
     /// Commits a transaction to both partitions, with the group's offset, wherever that is allowed.
-    fn produce(&mut self) {
+    pub(super) fn produce(&mut self) {
         let now = self.now;
         let is_writer = |site: &Site| site.takes_writes(orders(0), now) && site.takes_writes(orders(1), now);
         let writers: Vec<usize> = (0..2).filter(|site| is_writer(&self.sites[*site])).collect();
@@ -313,7 +313,9 @@ impl World {
 
     /// Does the next thing that is due, unless that is after `until`.
     fn step(&mut self, until: Millis) -> bool {
+        let wall_ms = self.time().wall.unsigned_abs();
         for site in &mut self.sites {
+            site.cluster.wall_ms = wall_ms;
             site.coordinator.set_image(site.cluster.image.clone());
         }
         let event_at = self.events.first_key_value().map_or(Millis::MAX, |((at, _), _)| *at);
