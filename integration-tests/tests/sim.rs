@@ -45,13 +45,11 @@ fn a_seed_passes_and_its_plan_file_gives_the_same_run() {
     assert_eq!(run(stored), Ok(tally));
 }
 
-/// `seawall-sim links --seed N` repeats a seed and tells its story. Drawn plans have so many faults that the mirror refuses
-/// most switchovers, so a calmer plan comes first.
+/// `seawall-sim links --seed N` repeats a seed and tells its story.
 #[test]
 fn two_linked_clusters_keep_the_laws_of_links_while_the_owner_changes() {
     let mut missing = vec![Scene::Switchover, Scene::AcknowledgedRecordsLost, Scene::ResyncRewoundToDivergence];
-    let switchovers = LinkPlan::from_toml(include_str!("plans/last-cut-not-awaited.toml")).expect("a valid plan");
-    let has_seen_all = std::iter::once(switchovers).chain((1..=12).map(LinkPlan::of)).any(|plan| {
+    let has_seen_all = (1..=12).map(LinkPlan::of).any(|plan| {
         let tally = linked::run(plan).unwrap_or_else(|why| panic!("{why}"));
         missing.retain(|scene| !tally.seen.contains_key(scene));
         missing.is_empty()
@@ -61,7 +59,7 @@ fn two_linked_clusters_keep_the_laws_of_links_while_the_owner_changes() {
 
 #[test]
 fn the_plan_file_of_a_link_gives_the_same_run() {
-    let text = LinkPlan::of(3).to_toml().replace("faults_until_ms = 60000", "faults_until_ms = 20000");
+    let text = LinkPlan::of(3).to_toml().replace("faults_until_ms = 45000", "faults_until_ms = 20000");
     let run = || linked::run(LinkPlan::from_toml(&text).expect("a valid plan")).unwrap_or_else(|why| panic!("{why}"));
     let tally = run();
     assert!(tally.acked > 0 && tally.commits > 0, "a run without writes proves nothing: {tally:?}");

@@ -29,6 +29,9 @@ pub(super) const OVERTAKEN: &str = "link-overtaken";
 /// From the warning that the old owner is not under its bound, as it is for a moment after a switchover.
 const STILL_WRITES: &str = "takes writes until it hears";
 
+/// How long the operator goes on asking for a switchover that the mirror refuses.
+const INSISTS_MS: Millis = 8_000;
+
 /// Something that is due for the operator.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Deed {
@@ -47,6 +50,7 @@ pub(super) enum Deed {
 #[derive(Debug, Clone, Copy)]
 enum Asked {
     Command,
+    Switchover,
     DryRun,
     Describe,
 }
@@ -58,6 +62,10 @@ pub(super) struct Operator {
     next_incident_at: Millis,
     /// The cluster that should fail over.
     fails_over: Option<Side>,
+    /// An incident whose switchover has not been accepted yet, and until when the operator asks for it.
+    switches_over: Option<(Incident, Millis)>,
+    /// When a paused link should go on.
+    resumes_at: Millis,
     /// What each cluster has last said about the link, and when.
     pub(super) described: [Option<(Millis, LinkDescription)>; 2],
 }
@@ -93,7 +101,10 @@ impl Pair {
             return Ok(());
         }
         for side in Side::BOTH {
-            if self.state(side) == Some(LinkState::Fenced) && self.rng.chance(60) {
+            let is_paused = link_in(&self.worlds[side].quorum.image).is_some_and(|link| link.terms.is_paused);
+            if is_paused && self.now >= self.operator.resumes_at && self.rng.chance(60) {
+                self.set_paused(side, false);
+            } else if self.state(side) == Some(LinkState::Fenced) && self.rng.chance(60) {
                 self.switch(side, SwitchKind::Resync, false);
             } else if !self.has_faults || self.rng.chance(30) {
                 let request = DescribeLinksRequest { name: NAME.to_owned(), with_partitions: true };
@@ -103,6 +114,11 @@ impl Pair {
         let is_mirrored = self.state(self.laws.owner().other()).is_some_and(LinkState::copies);
         if !is_mirrored || self.operator.next_incident_at == 0 {
             self.pause_incidents(0);
+        }
+        self.operator.switches_over.take_if(|(_, until)| !self.has_faults || self.now > *until);
+        if self.operator.switches_over.is_some() {
+            self.switch(self.laws.owner().other(), SwitchKind::Switchover, false);
+            return Ok(());
         }
         if self.has_faults && self.now >= self.operator.next_incident_at { self.incident() } else { Ok(()) }
     }
@@ -125,7 +141,33 @@ impl Pair {
     fn switch(&mut self, side: Side, kind: SwitchKind, dry_run: bool) {
         self.note(format_args!("the operator asks {side} for {kind:?}, dry run: {dry_run}"));
         let request = SwitchLinkRequest { name: NAME.to_owned(), kind: kind.into(), dry_run, keep_all: false };
-        self.command(side, Request::Switch(request), if dry_run { Asked::DryRun } else { Asked::Command });
+        let asked = match kind {
+            _ if dry_run => Asked::DryRun,
+            SwitchKind::Switchover => Asked::Switchover,
+            _ => Asked::Command,
+        };
+        self.command(side, Request::Switch(request), asked);
+    }
+
+    fn set_paused(&mut self, side: Side, is_paused: bool) {
+        self.note(format_args!("the operator asks {side} to {} the link", if is_paused { "pause" } else { "resume" }));
+        let request = AlterLinkRequest { name: NAME.to_owned(), is_paused: Some(is_paused), ..Default::default() };
+        self.command(side, Request::Alter(request), Asked::Command);
+    }
+
+    /// The mirror has begun a switchover, so the rest of its incident follows.
+    fn switchover_began(&mut self, mirror: Side) {
+        self.note(format_args!("{mirror} begins a switchover"));
+        let Some((incident, _)) = self.operator.switches_over.take() else { return };
+        let (soon, any) = (self.rng.between(1, 1_000), *self.rng.one_of(&Side::BOTH));
+        self.pause_incidents(2 * soon);
+        match incident {
+            Incident::CancelledSwitchover => {
+                self.after(soon, PairEvent::Operator(Deed::Switch(any, SwitchKind::Cancel)))
+            }
+            Incident::InterruptedSwitchover => self.after(soon, PairEvent::Operator(Deed::LoseOwner(mirror.other()))),
+            _ => {}
+        }
     }
 
     fn command(&mut self, side: Side, request: Request, asked: Asked) {
@@ -154,6 +196,7 @@ impl Pair {
                     self.switch(side, SwitchKind::Failover, false);
                 }
             }
+            (Asked::Switchover, _) => self.switchover_began(side),
             (_, Response::Describe(DescribeLinksResponse { mut links })) => {
                 links.pop().into_iter().for_each(|description| self.described(side, description));
             }
@@ -222,14 +265,13 @@ impl Pair {
         self.note(format_args!("incident: {incident:?}"));
         self.pause_incidents(0);
         match incident {
-            Incident::Switchover => self.switch(owner.other(), SwitchKind::Switchover, false),
-            Incident::CancelledSwitchover => {
+            Incident::Switchover | Incident::CancelledSwitchover | Incident::InterruptedSwitchover => {
+                self.operator.switches_over = Some((incident, self.now + INSISTS_MS));
                 self.switch(owner.other(), SwitchKind::Switchover, false);
-                self.after(soon / 2, PairEvent::Operator(Deed::Switch(any, SwitchKind::Cancel)));
             }
-            Incident::InterruptedSwitchover => {
-                self.switch(owner.other(), SwitchKind::Switchover, false);
-                self.after(soon / 2, PairEvent::Operator(Deed::LoseOwner(owner)));
+            Incident::Pause => {
+                self.operator.resumes_at = self.now + lasts / 2;
+                self.set_paused(any, true);
             }
             Incident::OwnerLost => return self.lose_owner(owner),
             Incident::FailoverBehindSplit => {

@@ -93,6 +93,8 @@ planted::listed! {
         Overtake,
         /// The WAN is split for longer than tombstones are kept, while the owner is short of room and stops holding back.
         ShortOfRoom,
+        /// The operator pauses the link in either cluster, and resumes it later in either.
+        Pause,
     }
 }
 
@@ -156,34 +158,47 @@ impl LinkPlan {
     #[must_use]
     pub fn of(seed: u64) -> Self {
         let mut rng = stream(seed, "link");
+        // A mirror refuses a switchover unless it is well, so some plans have few faults between their incidents.
+        let is_calm = rng.chance(40);
         let weight = |incident: Incident| {
             let mut rng = stream(seed, &format!("incident {incident:?}"));
-            let always = 3 * u64::from(matches!(incident, Incident::Switchover | Incident::OwnerLost));
-            let percent = if incident == Incident::ShortOfRoom { 12 } else { 50 };
+            let always = match incident {
+                Incident::Switchover if is_calm => 10,
+                Incident::Switchover | Incident::OwnerLost => 3,
+                _ => 0,
+            };
+            let percent = match incident {
+                Incident::ShortOfRoom => 12,
+                Incident::Pause => 25,
+                _ => 50,
+            };
             (incident, always + if rng.chance(percent) { rng.between(1, 5) } else { 0 })
         };
         let incidents: BTreeMap<_, _> =
             Incident::ALL.into_iter().map(weight).filter(|(_, weight)| *weight > 0).collect();
         let tombstones_ms = if incidents.contains_key(&Incident::ShortOfRoom) { TOMBSTONES_MS } else { 500 };
         let near_ms = *rng.one_of(&[5, 40, 75]);
+        let mut pick = |calm: &[u64], rough: &[u64]| *rng.one_of(if is_calm { calm } else { rough });
+        let wan = WanPlan {
+            delay_ms: (near_ms, near_ms + pick(&[2, 30], &[2, 30, 200])),
+            loss: pick(&[0], &[0, 0, 3, 10]),
+            late: pick(&[0, 0, 10], &[0, 10, 40]),
+        };
+        let (crash_percent, link_at_ms) = (pick(&[0, 10], &[0, 10, 40]), pick(&[1_500], &[1_500, 4_000, 9_000]));
         Self {
             seed,
-            link_at_ms: *rng.one_of(&[1_500, 1_500, 4_000, 9_000]),
-            faults_until_ms: 60_000,
+            link_at_ms,
+            faults_until_ms: 45_000,
             max_lag_ms: *rng.one_of(&[None, None, Some(5_000), Some(8_000)]),
             incident_pause_ms: *rng.one_of(&[(500, 2_500), (1_500, 5_000)]),
-            crash_percent: *rng.one_of(&[0, 10, 40]),
+            crash_percent,
             producers: *rng.one_of(&[1, 2, 3]),
             pipelines: *rng.one_of(&[1, 2, 3]),
             pause_ms: *rng.one_of(&[200, 400]),
             incidents,
-            wan: WanPlan {
-                delay_ms: (near_ms, near_ms + *rng.one_of(&[2, 30, 200])),
-                loss: *rng.one_of(&[0, 0, 3, 10]),
-                late: *rng.one_of(&[0, 10, 40]),
-            },
-            east: ClusterPlan::of(&mut stream(seed, "east")),
-            west: ClusterPlan::of(&mut stream(seed, "west")),
+            wan,
+            east: ClusterPlan::of(&mut stream(seed, "east"), is_calm),
+            west: ClusterPlan::of(&mut stream(seed, "west"), is_calm),
             topics: topics(&mut stream(seed, "linked topics"), tombstones_ms),
         }
     }
@@ -267,7 +282,7 @@ impl LinkPlan {
 }
 
 impl ClusterPlan {
-    fn of(rng: &mut Random) -> Self {
+    fn of(rng: &mut Random, is_calm: bool) -> Self {
         let dcs = *rng.one_of(&[1, 1, 3]);
         let brokers: Vec<u32> = (0..*rng.one_of(&[3_u32, 3, 4])).map(|number| number % dcs).collect();
         // Often all clocks of a cluster err in the same direction, which is the worst case for the bound.
@@ -278,16 +293,17 @@ impl ClusterPlan {
                 *faults.entry(fault).or_default() += rng.between(1, 6);
             }
         }
+        let pauses_ms = [(2_000, 9_000), (5_000, 20_000), (15_000, 40_000)];
         Self {
             clocks: (0..brokers.len() + 3).map(|_| rng.between(slowest, fastest)).collect(),
             brokers,
-            fault_pause_ms: *rng.one_of(&[(2_000, 9_000), (5_000, 20_000), (15_000, 40_000)]),
-            buggify: Point::bits(POINTS.into_iter().filter(|_| rng.chance(20))),
+            fault_pause_ms: if is_calm { (20_000, 50_000) } else { *rng.one_of(&pauses_ms) },
+            buggify: Point::bits(POINTS.into_iter().filter(|_| rng.chance(if is_calm { 8 } else { 20 }))),
             faults,
             net: NetPlan {
                 near_ms: rng.between(2, 6),
                 far_ms: if dcs == 1 { 0 } else { rng.between(0, 8) },
-                loss: *rng.one_of(&[0, 0, 2, 5]),
+                loss: if is_calm { 0 } else { *rng.one_of(&[0, 0, 2, 5]) },
                 twice: *rng.one_of(&[0, 0, 30]),
                 late: *rng.one_of(&[0, 0, 3]),
             },
@@ -336,7 +352,7 @@ mod tests {
     fn a_wrong_plan_is_refused_with_the_name_of_the_field() {
         let text = LinkPlan::of(1).to_toml();
         for (right, wrong, named) in [
-            ("faults_until_ms = 60000", "faults_until_ms = 10", "link_at_ms is"),
+            ("faults_until_ms = 45000", "faults_until_ms = 10", "link_at_ms is"),
             ("clocks = [", "clocks = [1000, ", "east: the number of clocks"),
             ("name = \"input\"", "name = \"other\"", "topics lacks input"),
         ] {

@@ -71,6 +71,8 @@ planted::listed! {
         LinkOvertaken,
         /// The mirror's log of the compacted topic was copied anew.
         CompactedLogCopiedAnew,
+        /// The terms of the link were changed in a cluster.
+        TermsChanged,
         /// The mirror reported that it had been overtaken.
         OvertakingReported,
     }

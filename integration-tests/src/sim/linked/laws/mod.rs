@@ -42,8 +42,6 @@ pub(super) struct LinkLaws {
     is_failover_asked: [bool; 2],
     /// It has stopped copying on that command, and not because the other cluster had handed the link over.
     is_failing_over: [bool; 2],
-    /// Replicas that have run without a lease and without knowing the link, so that nothing held their compaction back.
-    unheld: BTreeSet<(Side, BrokerId, TopicPartition)>,
     /// The link has stopped holding compaction back at some time.
     has_let_go: bool,
     /// Partitions that a failover has rewound since then.
@@ -81,7 +79,6 @@ impl LinkLaws {
             acknowledged: BTreeMap::new(),
             is_failover_asked: [false; 2],
             is_failing_over: [false; 2],
-            unheld: BTreeSet::new(),
             has_let_go: false,
             rewound_unheld: BTreeSet::new(),
             tally: LinkTally::default(),
@@ -116,12 +113,6 @@ impl LinkLaws {
             let Some((tree, partition)) = self.trees.get_mut(at).zip(process.partition(*at)) else { continue };
             let looked = tree.look((side, process.who()), partition, &mut self.tally);
             looked.map_err(|text| format!("{text}: {at} on broker {id}"))?;
-            if link_in(process.image()).is_none()
-                && link_in(&world.quorum.image).is_some()
-                && !process.lease_runs(world.now)
-            {
-                self.unheld.insert((side, id, *at));
-            }
             if let Some(rewind) = world.quorum.image.links.foreign_log(*at).rewind {
                 self.rewinds.look(side, process, *at, rewind)?;
             }
@@ -145,6 +136,8 @@ impl LinkLaws {
             self.tally.saw(if is_failover { Scene::Failover } else { Scene::Switchover });
         }
         self.has_let_go |= link_in(after).is_some_and(|link| !link.holds_back);
+        let revision = |image| link_in(image).map(|link| link.terms.revision);
+        self.tally.saw_if(was.is_some() && revision(before) != revision(after), Scene::TermsChanged);
         self.count_steps(world, before, (was, is));
         for (at, topic) in partitions_in(after) {
             self.trees.entry(at).or_default().is_compacted |= after.topic_config(at.topic).compaction.is_some();
@@ -321,8 +314,7 @@ impl LinkLaws {
             let what = || format!("{at}: the log of broker {id} of {side} begins at {}", log.start_offset());
             holds(Law::MirrorIsAPrefix, is_trimmed || log.start_offset() == 0, what)?;
             // A rewind cannot bring back a value that compaction has removed for the sake of a rewound record.
-            let may_lack_values = self.rewound_unheld.contains(&at) || self.unheld.contains(&(side, id, at));
-            if tree.is_compacted && !may_lack_values {
+            if tree.is_compacted && !self.rewound_unheld.contains(&at) {
                 let committed = history.iter().map(|number| &tree.batches[*number].bytes);
                 judge_table(at, id, committed, log, log.end_offset()).map_err(|text| format!("{text}, in {side}"))?;
             }
