@@ -129,7 +129,7 @@ fn is_about_session(code: i16) -> bool {
 }
 
 impl Route {
-    async fn connect(&self, address: Option<&Endpoint>) -> Result<Line, ApiError> {
+    pub(crate) async fn connect(&self, address: Option<&Endpoint>) -> Result<Line, ApiError> {
         let connection = self.remotes.connect(&self.peer, address).await?;
         self.check_cluster(connection.cluster_id())?;
         Ok(Line { connection, session: Session::default() })

@@ -31,7 +31,7 @@ pub const POLLED_APPENDS_MAX: u32 = 4;
 pub const RANGE_BATCH_BYTES_MAX: usize = 16 << 20;
 /// A range asks for this fraction more than its estimated size. More wastes bandwidth, and less costs second requests.
 pub const RANGE_SLACK_DIVISOR: usize = 64;
-/// The assumed size of a record until a partition's first batches have arrived, bytes.
+/// The assumed size of a record until a source broker's first batches have arrived, bytes.
 pub const RECORD_BYTES_ASSUMED: usize = 1 << 10;
 
 /// Size of the first fetches from a source broker, bytes: three round trips with Kafka's send buffer of 100 KiB.
@@ -52,6 +52,9 @@ pub const CONNECTIONS_MIN: u8 = 4;
 pub const CONNECTIONS_MAX: u8 = 32;
 /// One more connection is used for each such part of the round trip, ms.
 pub const ROUND_TRIP_MS_PER_CONNECTION: Millis = 2;
+/// Connections that are opened beside the first one to a source broker. Opening one takes three round trips or more, which
+/// the first polls and fetches would otherwise add to the RPO.
+pub const CONNECTIONS_SPARE: usize = 3;
 /// A connection that has not been used for this long is closed, ms. Kafka closes idle ones after ten minutes.
 pub const CONNECTION_IDLE_MS: Millis = 30_000;
 

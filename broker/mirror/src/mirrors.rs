@@ -21,11 +21,11 @@ use tokio_util::sync::CancellationToken;
 use transport::clock;
 use transport::machine::{SpawnError, Worker};
 
-use crate::exchange::{Learned, Line, Route};
-use crate::limits::{CONNECTION_IDLE_MS, OVERSIZE_BUDGET_BYTES};
+use crate::exchange::{Exchange, Learned, Line, Route};
+use crate::limits::{CONNECTION_IDLE_MS, CONNECTIONS_SPARE, OVERSIZE_BUDGET_BYTES};
 use crate::local::LocalLeaders;
 use crate::peer::{LineId, Peer};
-use crate::planner::{Ask, Done, Effect, JobId, Planner};
+use crate::planner::{Ask, Done, Effect, JobId, Lane, Planner};
 
 /// Bytes of batches that were copied and committed. Label `link`: its name.
 const COPIED_BYTES: &str = "seawall_link_copied_bytes_total";
@@ -87,6 +87,7 @@ struct Shell {
 enum Finished {
     Local(JobId, Done),
     Remote { id: JobId, link: LinkId, line: LineId, result: Box<Result<(Done, Learned, Line), ApiError>> },
+    Spare { link: LinkId, broker: u32, line: Box<Line> },
     Abandoned,
 }
 
@@ -162,19 +163,33 @@ impl Shell {
         });
         let line = (broker, lane);
         let exchange = peer.exchange(line, question);
-        let asking = async move {
+        let dropped = peer.dropped.clone();
+        // Copying begins with a comparison, so more connections will be needed when that has been answered.
+        if let (Ok(Exchange { line: None, lane: Lane::Check, route, address, .. }), Some(broker)) = (&exchange, broker)
+        {
+            for (route, address) in std::iter::repeat_n((route.clone(), address.clone()), CONNECTIONS_SPARE) {
+                self.run_until(dropped.clone(), async move {
+                    // The comparison meets the same error, and reports it.
+                    let line = route.connect(address.as_ref()).await;
+                    line.map_or(Finished::Abandoned, |line| Finished::Spare { link, broker, line: Box::new(line) })
+                });
+            }
+        }
+        self.run_until(dropped, async move {
             let result = match exchange {
                 Ok(exchange) => exchange.run().await,
                 Err(error) => Err(error),
             };
             Finished::Remote { id, link, line, result: Box::new(result) }
-        };
-        let dropped = peer.dropped.clone();
+        });
+    }
+
+    fn run_until(&self, dropped: CancellationToken, job: impl Future<Output = Finished> + 'static) {
         self.running.push(Box::pin(async move {
             tokio::select! {
                 biased;
                 () = dropped.cancelled() => Finished::Abandoned,
-                finished = asking => finished,
+                finished = job => finished,
             }
         }));
     }
@@ -183,6 +198,12 @@ impl Shell {
         let now = clock::now();
         let (id, done) = match finished {
             Finished::Abandoned => return,
+            Finished::Spare { link, broker, line } => {
+                if let Some(peer) = self.peers.get_mut(&link) {
+                    peer.add_spare(broker, *line, now);
+                }
+                return;
+            }
             Finished::Local(id, done) => (id, done),
             Finished::Remote { id, link, line, result } => {
                 let Some(peer) = self.peers.get_mut(&link) else { return };

@@ -34,6 +34,7 @@ use uuid::Uuid;
 
 use crate::Mirrors;
 use crate::exchange::{Exchange, Route};
+use crate::limits::CONNECTIONS_SPARE;
 use crate::planner::{Fetch, Lane, Question, Wanted, assignments};
 
 const LINK: LinkId = LinkId(Uuid::from_u128(4));
@@ -289,6 +290,18 @@ async fn records_are_fetched_and_then_polled_in_a_session_until_the_link_pauses(
     broker.images.publish(Arc::new(linked(|link| link.terms.is_paused = true)));
     eventually(|| Arc::strong_count(&source.connections) == 1).await;
     assert_eq!(broker.partition().state(), CopyState::Unspecified);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn connections_for_copying_are_opened_before_the_comparison_is_answered() {
+    let mut source = Source::start().await;
+    let broker = Broker::start(linked(|_| {}), &source);
+    let _unanswered = source.next(|request| request.max_bytes == 1).await;
+    // The source's own count, the connection for leaders, and that for comparisons.
+    eventually(|| Arc::strong_count(&source.connections) >= 3 + CONNECTIONS_SPARE).await;
+    broker.images.publish(Arc::new(linked(|link| link.terms.is_paused = true)));
+    eventually(|| Arc::strong_count(&source.connections) == 1).await;
     broker.stop().await;
 }
 

@@ -211,12 +211,17 @@ impl LinkCopy {
         stream.extend_to(high_watermark.unwrap_or(0));
         let run = Run::check(records, part.offset);
         let is_empty = run.infos.is_empty() && run.stop.is_none();
+        let offsets = run.base().zip(run.end()).and_then(|(base, end)| usize::try_from(end - base).ok());
+        let record_bytes = offsets.and_then(|offsets| run.bytes.len().checked_div(offsets));
         if !is_empty {
             jobs.budget.share(response.id);
             stream.arrived(part.offset, response.id, run);
         } else if response.lane != Lane::Poll && !response.is_rationed {
             // The source has nothing to send below its high watermark. Polls will ask again, at their pace.
             stream.give_up().into_iter().for_each(|held| jobs.budget.release(held));
+        }
+        if let Some(bytes) = record_bytes {
+            self.sources.entry(response.broker).or_default().record_bytes = bytes.max(1);
         }
         self.append_in_turn(part, jobs, now);
         let Some(Phase::Copying(stream)) = self.current(part).map(|partition| &mut partition.phase) else { return };

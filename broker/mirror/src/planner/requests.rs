@@ -174,7 +174,7 @@ impl LinkCopy {
         while let Some(at) = source.first_lagging().filter(|_| draft.parts.len() < FETCH_PARTITIONS_MAX) {
             let partition = self.partitions.get_mut(&at).filter(|_| source.copying.contains(&at));
             let Some((want, tip, partition)) = partition.and_then(|partition| match &partition.phase {
-                Phase::Copying(stream) => Some((stream.want(size)?, stream.tip, partition)),
+                Phase::Copying(stream) => Some((stream.want(size, source.record_bytes)?, stream.tip, partition)),
                 _ => None,
             }) else {
                 source.pop_lagging();

@@ -6,7 +6,8 @@ use std::collections::{BTreeSet, VecDeque};
 use super::messages::Lane;
 use crate::limits::{
     CONNECTIONS_MAX, CONNECTIONS_MIN, FETCH_BYTES_FIRST, FETCH_BYTES_MAX, FETCH_BYTES_MIN, FETCH_QUICK_MS,
-    FETCH_SLOW_MS, POLL_PACE_MS_MAX, POLL_PACE_MS_MIN, POLL_PARTITIONS_PER_MS, ROUND_TRIP_MS_PER_CONNECTION,
+    FETCH_SLOW_MS, POLL_PACE_MS_MAX, POLL_PACE_MS_MIN, POLL_PARTITIONS_PER_MS, RECORD_BYTES_ASSUMED,
+    ROUND_TRIP_MS_PER_CONNECTION,
 };
 
 #[derive(Debug)]
@@ -29,6 +30,8 @@ pub(super) struct Source {
     pub(super) served: u64,
     pub(super) fetch_bytes: usize,
     pub(super) poll_bytes: usize,
+    /// The size of the records that it has last sent. It is assumed for partitions that have had none yet.
+    pub(super) record_bytes: usize,
     /// The time of the quickest request.
     round_trip_ms: Option<Millis>,
 }
@@ -48,6 +51,7 @@ impl Default for Source {
             served: 0,
             fetch_bytes: FETCH_BYTES_FIRST,
             poll_bytes: FETCH_BYTES_FIRST,
+            record_bytes: RECORD_BYTES_ASSUMED,
             round_trip_ms: None,
         }
     }

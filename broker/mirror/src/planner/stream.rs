@@ -10,8 +10,8 @@ use protocol::ids::LeaderEpoch;
 use super::batches::{Run, Tip};
 use super::messages::JobId;
 use crate::limits::{
-    IN_FLIGHT_BYTES_MAX, POLLED_APPENDS_MAX, RANGE_BATCH_BYTES_MAX, RANGE_SLACK_DIVISOR, RECORD_BYTES_ASSUMED,
-    WINDOW_BYTES_MAX, WINDOW_BYTES_MIN,
+    IN_FLIGHT_BYTES_MAX, POLLED_APPENDS_MAX, RANGE_BATCH_BYTES_MAX, RANGE_SLACK_DIVISOR, WINDOW_BYTES_MAX,
+    WINDOW_BYTES_MIN,
 };
 
 #[derive(Debug)]
@@ -118,8 +118,8 @@ impl Stream {
         self.limit = self.limit.max(high_watermark);
     }
 
-    /// What to fetch next with requests of about `fetch_bytes`.
-    pub(super) fn want(&self, fetch_bytes: usize) -> Option<Want> {
+    /// What to fetch next with requests of about `fetch_bytes`. `record_bytes` counts until batches have arrived.
+    pub(super) fn want(&self, fetch_bytes: usize, record_bytes: usize) -> Option<Want> {
         let (offset, hole_end) = self.first_missing();
         let (end, is_head) = (hole_end.unwrap_or(self.limit), offset == self.tip.end);
         if offset >= end || self.uncommitted_bytes >= self.window {
@@ -138,7 +138,7 @@ impl Stream {
             return fits.then_some(Want { offset, until, bytes, range_reservation });
         }
         // The rest is fetched last, because it also brings what is written meanwhile, which later ranges would repeat.
-        let assumed = usize::try_from(end - offset).unwrap_or(usize::MAX).saturating_mul(RECORD_BYTES_ASSUMED);
+        let assumed = usize::try_from(end - offset).unwrap_or(usize::MAX).saturating_mul(record_bytes);
         let bytes = self.sizes.map_or(assumed, |sizes| sizes.bytes_of(end - offset)).min(fetch_bytes);
         let want = Want { offset, until: hole_end.unwrap_or(u64::MAX), bytes, range_reservation: None };
         (is_head && (self.ranges.is_empty() || hole_end.is_some())).then_some(want)

@@ -85,6 +85,15 @@ fn a_thousand_partitions_at_ten_megabytes_a_second_are_copied_within_a_second() 
 }
 
 #[test]
+fn partitions_that_have_sent_nothing_yet_are_taken_to_be_like_the_others() {
+    let (mut world, template) = (World::new(PeerKind::Seawall, 1), template(1, 100_000));
+    (0..200).for_each(|partition| world.add(partition, 1).write(&template, 1));
+    world.assign();
+    // Three round trips until the first records, and a fourth for the rest. On one connection they would take ten more.
+    world.run_until(1_200, |world| (0..200).all(|partition| world.is_in_sync(partition)));
+}
+
+#[test]
 fn a_busy_source_is_asked_at_a_pace_and_an_idle_one_twice_a_second() {
     let mut world = World::new(PeerKind::Seawall, 1);
     world.network.round_trip_ms = 2;
