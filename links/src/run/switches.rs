@@ -167,6 +167,11 @@ impl Run {
             cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(report) })));
             return Ok(());
         }
+        if matches!(kind, SwitchKind::Switchover | SwitchKind::Resync) && self.lacks_first_answer(cx) {
+            // Brokers ask again after this error, as they do while the coordinator moves.
+            let text = format!("the coordinator of link {} has just begun, and is calling the peer", cx.link.name);
+            return Err(ApiError::new(ErrorCode::NotCoordinator, text));
+        }
         let mut switch = match kind {
             SwitchKind::Switchover => self.plan_switchover(cx, request.dry_run)?,
             SwitchKind::Failover => self.plan_failover(cx, request.keep_all)?,
@@ -190,6 +195,12 @@ impl Run {
         }
         cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(report) })));
         Ok(())
+    }
+
+    /// Whether this coordinator is too new to know if the owner answers.
+    fn lacks_first_answer(&self, cx: &Cx) -> bool {
+        let is_calling = matches!(cx.link.state, LinkState::Mirroring | LinkState::Fenced) && !cx.link.peer.is_empty();
+        is_calling && self.peer.heard_at.is_none() && self.peer.error.is_none() && cx.now.mono < self.began + SILENCE_MS
     }
 
     /// Takes `--keep-all` for a failover that waits for the coordinators of groups. Its rewinds are over, and stay.

@@ -569,6 +569,18 @@ fn a_source_that_starts_after_a_failover_takes_no_write() {
 }
 
 #[test]
+fn a_new_coordinator_refuses_no_resync_before_it_has_called_the_owner() {
+    let mut world = torn(&terms());
+    world.switch(1, Failover).unwrap();
+    world.is_cut = false;
+    world.run(12_000);
+    world.restart(0);
+    assert_eq!(world.switch(0, Resync).unwrap_err().code, ErrorCode::NotCoordinator);
+    world.run(1_000);
+    world.switch(0, Resync).unwrap();
+}
+
+#[test]
 fn of_two_owners_in_one_turn_exactly_one_stays_and_both_report_it() {
     let mut world = torn(&terms());
     world.switch(1, Failover).unwrap();
