@@ -18,8 +18,7 @@ import systems
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
-# The first page has the preparations. Where both have a heading, the second counts.
-GUIDES = [pathlib.Path(__file__).parents[3] / "docs" / name for name in ("migrate-from-kafka.md", "migrate-with-mirrormaker.md")]
+WITH_LINK, WITH_MIRRORMAKER = (pathlib.Path(__file__).parents[3] / f"docs/migrate-{name}.md" for name in ("from-kafka", "with-mirrormaker"))
 TOPICS = {"orders": 4, "payments": 2}  # with their numbers of partitions
 INTERVAL = 0.01  # between the records that are written during the migration
 # Kafka's scripts that the guide uses: the jars and the class of each.
@@ -32,14 +31,22 @@ JMX = "-Dcom.sun.management.jmxremote."
 JMX_OPTIONS = f"${{JMX_PORT:+{JMX}port=$JMX_PORT {JMX}rmi.port=$JMX_PORT {JMX}authenticate=false {JMX}ssl=false}} $KAFKA_OPTS"
 
 
-class Guide:
-    """The commands of the guide, by heading. They run as they are, apart from addresses and the group's name."""
+def commands_in(section):
+    """The blocks that name no language. The others show output or files."""
+    return [text for language, text in re.findall(r"^```(\w*)\n(.*?)^```", section, re.DOTALL | re.MULTILINE) if not language]
 
-    def __init__(self, place, kafka, seawall):
+
+class Guide:
+    """The commands of a guide, by heading. They run as they are, apart from addresses and the group's name.
+
+    The two pages refer to each other. Where both have a heading, that of `page` counts."""
+
+    def __init__(self, page, place, kafka, seawall):
         self.place = place
         self.addresses = {"kafka-1:9092": kafka, "seawall-1:9092": seawall, "9999": str(systems.free_ports(10))}
-        sections = [section for guide in GUIDES for section in re.split(r"^## ", guide.read_text(), flags=re.MULTILINE)[1:]]
-        self.blocks = {section.partition("\n")[0]: re.findall(r"^```\n(.*?)^```", section, re.DOTALL | re.MULTILINE) for section in sections}
+        pages = [each.read_text() for each in (WITH_LINK, WITH_MIRRORMAKER, page)]
+        sections = [section for text in pages for section in re.split(r"^##+ ", text, flags=re.MULTILINE)[1:]]
+        self.blocks = {section.partition("\n")[0]: commands_in(section) for section in sections}
         (place.folder / "bin").mkdir()
         for name, (jars, main) in SCRIPTS.items():
             command = place.java(jars, main)
@@ -65,8 +72,8 @@ class Guide:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(int(pid.read_text()), signal.SIGKILL)
 
-    def lag(self):
-        """How many records are still to be copied, or None as long as that is not known for all partitions of both directions."""
+    def lag(self, directions=2):
+        """How many records MirrorMaker still has to copy, or None as long as that is not known for all partitions."""
         with socket.socket() as probe:
             if probe.connect_ex(("127.0.0.1", int(self.addresses["9999"]))):
                 return None  # MirrorMaker is not listening yet.
@@ -74,7 +81,7 @@ class Guide:
             lags = re.findall(r"topic=(?:orders|payments),partition=\d+:records-lag=(.*)", self.run("Check the lag"))
         except subprocess.CalledProcessError:
             return None
-        return sum(map(float, lags)) if len(lags) == 2 * sum(TOPICS.values()) else None
+        return sum(map(float, lags)) if len(lags) == directions * sum(TOPICS.values()) else None
 
     def offsets(self, group):
         """The committed offsets and the lags of a group on Kafka and on Seawall, by partition."""
@@ -184,15 +191,20 @@ def check_retention(admin: AdminClient) -> None:
             raise SystemExit(f"migration: {topic.name} has retention.ms={retention} on Seawall")
 
 
-def test(place, options):
+def filled_kafka(place, records):
     kafka = place.kafka()
     processes.create_topics(place.admin(kafka), *(NewTopic(name, partitions) for name, partitions in TOPICS.items()))
     names = list(TOPICS)
     for number, name in enumerate(names):
-        processes.write(kafka, name, ({"value": str(each)} for each in range(number, options.records, len(names))))
+        processes.write(kafka, name, ({"value": str(each)} for each in range(number, records, len(names))))
+    return kafka
+
+
+def test(place, options):
+    kafka = filled_kafka(place, options.records)
     writer = Writer(kafka, options.records)
     with place.seawall() as cluster:
-        guide = Guide(place, kafka, cluster.bootstrap)
+        guide = Guide(WITH_MIRRORMAKER, place, kafka, cluster.bootstrap)
         groups = [Group("billing", kafka), Group("audit", kafka, needs_pause=True), Group("reports", kafka, limit=options.records // 3)]
         try:
             guide.run("Import the settings")
@@ -218,4 +230,5 @@ def test(place, options):
         raise SystemExit("migration: records were missed, or repeated although the producer had paused")
 
 
-processes.run(test, __doc__, records=(20_000, "how many records Kafka has at first"))
+if __name__ == "__main__":
+    processes.run(test, __doc__, records=(20_000, "how many records Kafka has at first"))

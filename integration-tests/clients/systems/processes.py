@@ -97,9 +97,9 @@ class Place:
             # Some conditions are checked by a Java program, which should not take all of a processor.
             time.sleep(0.1 + time.monotonic() - begin)
 
-    def seawall(self):
-        """A cluster with three brokers, for a `with` block."""
-        return Seawall(self.folder / "seawall", None, {}, self.program)
+    def seawall(self, *options):
+        """A cluster with three brokers, for a `with` block. `options` are further ones for `seawall dev`."""
+        return Seawall(self.folder / "seawall", None, {}, self.program, options)
 
     def kafka(self):
         """Starts Apache Kafka with one node and returns its address."""
