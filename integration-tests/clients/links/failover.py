@@ -5,6 +5,7 @@ two topics, so a transaction that is torn, or an offset that does not match the 
 `follow` does it once, and shows what applications do that keep running."""
 
 import argparse
+import json
 import os
 import random
 import signal
@@ -12,11 +13,13 @@ import time
 from collections import Counter
 
 from applications import CLIENTS, ROLES, Application, all_clients, await_exact, await_progress, committed, create_topics, difference
-from regions import LINK, Failure, Figure, Regions, other, started, wait_for
+from regions import LINK, Failure, Figure, Regions, other, output, started, wait_for
 
 PIPELINES = ["librdkafka", "streams"]
 TOPICS = ["in", "streams.counts", *(f"{client}.{side}" for client in PIPELINES for side in ("left", "right"))]
 FAILOVER_GOAL = 5
+# The exit code of a failover that has opened before all partitions were rewound.
+PARTIAL = 8
 
 
 def kill(regions: Regions, region: str) -> None:
@@ -25,9 +28,10 @@ def kill(regions: Regions, region: str) -> None:
         os.kill(pid, signal.SIGKILL)
 
 
-def fail_over(regions: Regions, to: str) -> float:
+def fail_over(regions: Regions, to: str, may_be_partial: bool = False) -> float:
     began = time.monotonic()
-    report = regions.view(to, f"link failover {LINK} --yes")
+    done = regions.attempt(to, f"link failover {LINK} --yes --output json")
+    report = json.loads(done.stdout if may_be_partial and done.returncode == PARTIAL else output(done))
     took = time.monotonic() - began
     if not report["atomic"]:
         raise Failure(f"the failover does not keep transactions whole: {report}")

@@ -21,6 +21,7 @@ EVENTS: dict[str, Callable[[argparse.Namespace], list[Figure]]] = {
     "failover": failover.run,
     "follow": failover.follow,
     "scale": scale.run,
+    "rewinds": scale.rewinds,
     "from-kafka": from_kafka.run,
     "wan": wan.run,
     "benchmark": benchmark.run,

@@ -1,7 +1,11 @@
-"""A link with 1,000 partitions, 150 ms and 10 MB/s: its RPO, the pause of a switchover, and the time that a failover takes."""
+"""A link with 1,000 partitions, 150 ms and 10 MB/s: its RPO, the pause of a switchover, and the time that a failover takes.
+
+`rewinds` is the worst case of a failover: a transaction has been committed in all those partitions since the last cut."""
 
 import argparse
+import os
 import random
+import signal
 import threading
 import time
 from collections import defaultdict
@@ -59,10 +63,27 @@ class Load(threading.Thread):
         self.producer.purge()
 
 
+def rpo(regions: Regions, mirror: str) -> float:
+    return float(regions.view(mirror, "link list")["links"][0]["rpo_seconds"])
+
+
+def catch_up(options: argparse.Namespace, regions: Regions, mirror: str) -> float:
+    """Waits until the mirror has all that has been written so far. Returns the highest RPO meanwhile."""
+    began, ages = time.monotonic(), []
+
+    def has_later_cut() -> bool:
+        waited = time.monotonic() - began
+        ages.append(rpo(regions, mirror))
+        return ages[-1] < waited
+
+    wait_for(f"{mirror} has caught up", options.patience, has_later_cut)
+    return max(ages)
+
+
 def watch(regions: Regions, load: Load) -> list[Figure]:
     began, acknowledged, ages = time.monotonic(), len(load.times), []
     while time.monotonic() < began + WATCHED_SECONDS:
-        ages.append(regions.view("west", "link list")["links"][0]["rpo_seconds"])
+        ages.append(rpo(regions, "west"))
         # At random moments, since the RPO rises and falls with the cuts.
         time.sleep(random.uniform(0, 0.4))
     megabytes = (len(load.times) - acknowledged) * len(RECORD) / 1e6
@@ -87,23 +108,21 @@ def switch(options: argparse.Namespace, regions: Regions, load: Load) -> list[Fi
         raise Failure(f"the producer has given up a record: {load.errors[0]}")
     return [
         Figure("pause of writes in a switchover, s", longest_gap(load.times, began), PAUSE_GOAL),
-        Figure("longest gap in one partition during the switchover, s", load.longest_gap(began)),
+        Figure("longest gap in one partition during the switchover, s", load.longest_gap(began), PAUSE_GOAL),
+        Figure("highest RPO while the old owner begins to copy, s", catch_up(options, regions, "east")),
     ]
 
 
-def fail_back(options: argparse.Namespace, regions: Regions, load: Load) -> list[Figure]:
-    regions.await_mirror("east", 1)
-    kill(regions, "west")
-    load.is_over = True
+def time_failover(options: argparse.Namespace, regions: Regions, to: str, may_be_partial: bool = False) -> list[Figure]:
     began = time.monotonic()
-    fail_over(regions, "east")
+    fail_over(regions, to, may_be_partial)
     written: list[float] = []
 
     def delivered(error: KafkaError | None, _: Message) -> None:
         if not error:
             written.append(time.monotonic())
 
-    producer = Producer({"bootstrap.servers": regions.bootstrap("east"), "log_level": 0})
+    producer = Producer({"bootstrap.servers": regions.bootstrap(to), "log_level": 0})
     for partition in range(PARTITIONS):
         producer.produce(TOPIC, "x", partition=partition, on_delivery=delivered)
     producer.flush(options.patience)
@@ -124,10 +143,45 @@ def run(options: argparse.Namespace) -> list[Figure]:
             # The first write to a partition takes longest, and leaves a backlog.
             wait_for("every partition has records", options.patience, lambda: len(load.by_partition) == PARTITIONS)
             wait_for("the producer has caught up", options.patience, lambda: len(load.producer) < RECORDS_PER_SECOND / 2)
-            regions.await_mirror("west", 1)
-            figures = watch(regions, load)
+            figures = [Figure("highest RPO while the mirror begins to copy, s", catch_up(options, regions, "west"))]
+            figures += watch(regions, load)
             figures += switch(options, regions, load)
             print(", ".join(f"{figure.what} {figure.value:.2f}" for figure in figures), flush=True)
-            return figures + fail_back(options, regions, load)
+            kill(regions, "west")
         finally:
             load.is_over = True
+        return figures + time_failover(options, regions, "east")
+
+
+def commit_to_all(options: argparse.Namespace, producer: Producer) -> None:
+    producer.begin_transaction()
+    for partition in range(PARTITIONS):
+        producer.produce(TOPIC, "x", partition=partition)
+    producer.commit_transaction(options.patience)
+
+
+def rewinds(options: argparse.Namespace) -> list[Figure]:
+    with started(options) as regions:
+        regions.command("east", f"topic create {TOPIC} --partitions {PARTITIONS}")
+        regions.command("east", "topic create single --partitions 9 --replicas 1")
+        regions.await_mirror("west", 2)
+        producer = Producer({"bootstrap.servers": regions.bootstrap("east"), "log_level": 0, "transactional.id": TOPIC})
+        producer.init_transactions(options.patience)
+        commit_to_all(options, producer)
+        catch_up(options, regions, "west")
+        # There are no cuts while a partition lacks a leader, but the others are still copied.
+        pids = [node["pid"] for node in regions.nodes("east")]
+        lost = regions.nodes("east", "broker")[0]["pid"]
+        os.kill(lost, signal.SIGKILL)
+        commit_to_all(options, producer)
+
+        def is_beyond_cut() -> bool:
+            plan = regions.view("west", f"link failover {LINK} --dry-run")
+            return sum(partition["rewound_records"] > 0 for partition in plan["partitions"]) == PARTITIONS
+
+        wait_for("every partition has a commit beyond the cut", options.patience, is_beyond_cut, 0.5)
+        for pid in set(pids) - {lost}:
+            os.kill(pid, signal.SIGKILL)
+        figures = time_failover(options, regions, "west", may_be_partial=True)
+        rewound = sum(partition["rewound_records"] > 0 for partition in regions.link("west")["last_switch"]["partitions"])
+        return [*figures, Figure("rewound partitions", rewound, PARTITIONS, more_is_better=True)]
