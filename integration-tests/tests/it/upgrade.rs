@@ -3,6 +3,7 @@
 //! `SEAWALL_TEST_RELEASED` names the folder with the released files; the default is `../shared/released`. A test whose file is missing
 //! does nothing.
 
+use crate::backup::Store;
 use crate::lines::Writer;
 use crate::standalone::{self, Node};
 use crate::{program, size};
@@ -283,6 +284,28 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
 
 #[test]
 fn data_of_both_releases_can_be_mirrored_after_the_upgrade() {
+    copy_stored(|source, folder| {
+        let mirror = Node::start(folder, &[("SEAWALL_PEER_OLD_BOOTSTRAP", source.bootstrap().as_str())]);
+        let create = "link create dr --peer old --topics * --groups *";
+        await_output(&mirror, &format!("{create} --dry-run"), |_| true);
+        standalone::ok(&mirror.address, create, "");
+        mirror
+    });
+}
+
+#[test]
+fn data_of_both_releases_can_be_backed_up_and_restored_after_the_upgrade() {
+    copy_stored(|source, folder| {
+        let store = Store::start_backup(source, folder);
+        source.cli_ok(&["backup", "pin", "all"]);
+        source.kill_all();
+        store.restore_all("all")
+    });
+}
+
+/// Upgrades the stored cluster of each release, and checks the copy that `copy` makes of it in a folder. That is a single node, because
+/// the stored cluster has taken every slot.
+fn copy_stored(copy: impl Fn(&TestCluster, &Path) -> Node) {
     for (release, has_transactions) in [("c2f7606", false), ("54e2009", true)] {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let packed = folder.path().join("packed");
@@ -294,23 +317,19 @@ fn data_of_both_releases_can_be_mirrored_after_the_upgrade() {
         elect_unclean(&source);
         source.cli_ok(&["cluster", "upgrade", "--yes"]);
 
-        // A single node, because the stored cluster has taken every slot.
-        let mirror = Node::start(folder.path(), &[("SEAWALL_PEER_OLD_BOOTSTRAP", source.bootstrap().as_str())]);
-        let create = "link create dr --peer old --topics * --groups *";
-        await_output(&mirror, &format!("{create} --dry-run"), |_| true);
-        standalone::ok(&mirror.address, create, "");
+        let node = copy(&source, folder.path());
         for (topic, last) in STORED {
-            await_output(&mirror, &format!("consume {topic} --from earliest --until-end"), |read| {
+            await_output(&node, &format!("consume {topic} --from earliest --until-end"), |read| {
                 let mut numbers: Vec<Option<u64>> = read.lines().map(|line| line.parse().ok()).collect();
                 numbers.sort_unstable();
                 numbers.into_iter().eq((1..=last).map(Some))
             });
         }
         if has_transactions {
-            await_output(&mirror, "consume txn --from earliest --until-end --committed", |read| {
+            await_output(&node, "consume txn --from earliest --until-end --committed", |read| {
                 read.lines().count() == 500 && read.lines().all(|line| line.starts_with("yes"))
             });
-            await_output(&mirror, "group describe billing -o json", |json| {
+            await_output(&node, "group describe billing -o json", |json| {
                 let group: Value = serde_json::from_str(json).unwrap_or_default();
                 let offsets = group["groups"][0]["partitions"].as_array().into_iter().flatten();
                 offsets.map(|offset| offset["current_offset"].as_u64()).eq([100, 101, 102].map(Some))
