@@ -25,8 +25,8 @@ pub(super) struct Found {
     pub(super) chosen: Chosen,
     /// The topics to restore, with the names that they get.
     pub(super) names: BTreeMap<TopicId, String>,
-    /// Whether another cluster has written the history.
-    pub(super) is_foreign: bool,
+    /// Whether it is the history of this cluster's backup. The cluster id does not tell, since a rebuilt cluster may have the old one.
+    pub(super) is_own: bool,
 }
 
 pub(super) async fn find(
@@ -65,7 +65,7 @@ pub(super) async fn find(
         warning.iter().for_each(|warning| draft.report.warn(warning));
     }
     chosen.warnings.iter().for_each(|warning| draft.report.warn(warning));
-    Ok(Found { archive, chosen, names, is_foreign })
+    Ok(Found { archive, chosen, names, is_own })
 }
 
 /// Says so if the cut is much older than the operator would expect.

@@ -56,7 +56,7 @@ pub(super) async fn plan(
         let largest = found.names.keys().map(|id| goal.extents_of(*id).map(|one| one.bytes).max().unwrap_or(0));
         room::check(draft, &free, &shown.iter().zip(largest).collect::<Vec<_>>())?;
     }
-    let producer_prefix = if found.is_foreign { found.chosen.state.catalog().producer_prefix } else { 0 };
+    let producer_prefix = if found.is_own { 0 } else { found.chosen.state.catalog().producer_prefix };
     let begin = BeginRestore { restore: Some((&restore).into()), topics: Vec::new(), producer_prefix };
     let (lists, mut commands) = (divided(topics, &created), Vec::new());
     for mut topics in lists {

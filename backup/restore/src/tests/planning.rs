@@ -1,9 +1,12 @@
 //! What a plan refuses, how it fits topics to a cluster, and how it continues.
 
+use archive::Archive;
 use archive::store::StoreError;
-use archive::testing::{Fault, MemoryStore, Op, block_on, keys, partition};
+use archive::testing::{Fault, MemoryStore, Op, TestHost, block_on, keys, partition};
+use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
 use protocol::metadata::record::ConfigResource;
+use protocol::rpc::pb::archive::v1::History;
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
 
@@ -149,4 +152,17 @@ fn the_cut_is_pinned_or_the_operator_is_told() {
     let denied = || Fault::Before(StoreError::Refused("read only".to_owned()));
     world.scribe.store.set_faults(move |op, _| matches!(op, Op::Create).then(denied));
     assert!(warns(&world.restore(&whole()).unwrap(), "not pinned"));
+}
+
+#[test]
+fn a_cluster_that_was_rebuilt_with_its_old_id_avoids_the_producer_ids_of_the_backup() {
+    let mut world = World::new(3);
+    world.scribe.catalog.producer_prefix = 77;
+    world.round();
+    let cluster_id = kafka_form(world.image().cluster.cluster_id);
+    let history = History { cluster_id, ..world.scribe.archive.history().clone() };
+    world.scribe.store.remove(&format!("{}/history", world.scribe.archive.id()));
+    block_on(Archive::create(world.scribe.store.clone(), keys(1), TestHost::new(3), history, true)).unwrap();
+    world.restore(&whole()).unwrap();
+    assert_eq!(world.site.0.lock().avoided_prefix, 77);
 }

@@ -64,6 +64,8 @@ pub(crate) struct State {
     pub(crate) changes_max: Option<usize>,
     pub(crate) free_bytes: u64,
     pub(crate) is_restricted: bool,
+    /// The prefix of producer ids that the controller was told to avoid.
+    pub(crate) avoided_prefix: u32,
     pub(crate) groups: BTreeMap<String, GroupNow>,
     pub(crate) resets: Vec<GroupOffsets>,
 }
@@ -118,6 +120,7 @@ impl State {
     }
 
     fn begin(&mut self, begin: wire::BeginRestore) -> Result<(), ApiError> {
+        self.avoided_prefix = begin.producer_prefix;
         let restore = backup::restore(&begin.restore.unwrap())?;
         match self.image.backup.running_restore() {
             Some(running) => assert_eq!(*running, restore),
@@ -188,7 +191,7 @@ impl Cluster for Site {
                 Err(ApiError::new(ErrorCode::Timeout, "no answer"))
             }
             Ok(false) => {
-                state.image = draft.image;
+                (state.image, state.avoided_prefix) = (draft.image, draft.avoided_prefix);
                 state.changes += 1;
                 Ok(())
             }
