@@ -74,10 +74,11 @@ pub(crate) fn extents(chosen: &Chosen, later: &State) -> BTreeMap<TopicPartition
     chosen.spans.iter().map(extent).collect()
 }
 
-/// A group's offsets. In an inexact cut, none is left beyond the end of its partition, where it would skip new records.
+/// A group's offsets. None is left beyond the end of its partition, where it would skip new records. An exact cut has such offsets too:
+/// groups read a mirror beyond its link's cut, and keep their offsets through an unclean election.
 fn lowered(group: &GroupOffsets, chosen: &Chosen) -> GroupOffsets {
     let mut group = group.clone();
-    for offset in group.offsets.iter_mut().filter(|_| !chosen.is_exact) {
+    for offset in &mut group.offsets {
         let at = topic_id(&offset.topic_id).ok().map(|topic| TopicPartition { topic, partition: offset.partition });
         let end = at.and_then(|at| chosen.spans.get(&at)).and_then(|span| i64::try_from(span.end).ok());
         if let Some(end) = end.filter(|end| *end < offset.offset) {

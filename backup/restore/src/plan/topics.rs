@@ -179,6 +179,12 @@ fn count_groups(draft: &mut Draft<'_>, found: &Found, goal: &Goal, restore: &Res
         if !topics.is_empty() && is_mirrored(draft.image, &group.group) {
             draft.report.warn_of(&group.group, "groups of a link that the other cluster owns get no offsets");
         } else {
+            if found.chosen.state.groups().get(&group.group) != Some(group) {
+                draft.report.warn_of(
+                    &group.group,
+                    "these groups had offsets beyond the restored records, and get the end instead",
+                );
+            }
             topics.into_iter().for_each(|id| *counts.entry(id).or_default() += 1);
         }
     }

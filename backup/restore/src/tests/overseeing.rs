@@ -172,3 +172,15 @@ fn an_inexact_restore_lowers_ends_and_offsets_and_says_so() {
     let goal = block_on(load_goal(&world.source, &share.restore, &share.topics)).unwrap();
     assert_eq!((goal.extent(at).unwrap().end, goal.groups[0].offsets[0].offset), (10, 10));
 }
+
+#[test]
+fn an_offset_beyond_the_end_of_an_exact_cut_is_lowered_too() {
+    let mut world = World::new(1);
+    world.scribe.commit("billing", partition(1, 0), 18);
+    world.round();
+    let response = world.restore(&whole()).unwrap();
+    assert!(response.is_exact && warns(&response, "offsets beyond the restored records"), "{response:?}");
+    let share = world.share();
+    let goal = block_on(load_goal(&world.source, &share.restore, &share.topics)).unwrap();
+    assert_eq!(goal.groups[0].offsets[0].offset, 10);
+}

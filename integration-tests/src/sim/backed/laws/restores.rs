@@ -69,7 +69,9 @@ impl BackupLaws {
     pub(super) fn judge_restored_groups(&mut self) -> Result<(), String> {
         for (at, origin) in &self.restored {
             let Some((newest, (cut, _))) = self.cuts.newest().zip(self.cuts.get(origin.cut)) else { continue };
-            let (then, now) = (offsets_in(cut, origin.at), offsets_in(newest, *at));
+            let (mut then, now) = (offsets_in(cut, origin.at), offsets_in(newest, *at));
+            let end = span(cut, origin.at).map_or(0, |(_, end)| end.offset);
+            then.values_mut().for_each(|offset| *offset = end.min(*offset));
             holds(LAW, then == now, || format!("{at} has the offsets {now:?}, and {origin:?} has {then:?}"))?;
             self.tally.saw_if(now.keys().any(|group| group.starts_with(PIPELINE)), Scene::PipelineRestored);
         }
