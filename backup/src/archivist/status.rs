@@ -111,6 +111,11 @@ impl Status {
 
     /// Takes in the state's last cut, which has this age.
     fn watch(&mut self, state: &State, age: Age) {
+        if self.watched.len() >= WATCHED_CUTS_MAX {
+            // A deleted topic gets no more uploads, so cuts that wait for one would take the room for ever.
+            let is_live = |id: TopicId| state.topic(id).is_some_and(|topic| topic.last_live_cut.is_none());
+            self.watched.retain(|(cut, _)| cut.lacks().iter().all(|lack| is_live(lack.at.topic)));
+        }
         if state.head().inexact.is_none() {
             // The oldest ones stay, because they will be complete first.
             self.watched.truncate(WATCHED_CUTS_MAX - 1);
@@ -277,5 +282,30 @@ impl Archivist {
             false => "remove the cause; until then old cuts cannot expire, and a restore takes longer".to_owned(),
         };
         Some(problem("backup-sealing", is_damage(trouble), message, &cure))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use archive::testing::{Scribe, block_on, partition};
+
+    #[test]
+    fn cuts_that_wait_for_a_deleted_topic_do_not_hide_later_complete_ones() {
+        let (mut scribe, mut status) = (Scribe::new(false), Status::new(0));
+        scribe.create_topic(1, "orders", 1);
+        scribe.create_topic(2, "huge", 1);
+        scribe.row(partition(2, 0)).end = Some(pb::Position { offset: 100, epoch: Some(0) });
+        let last_live = WATCHED_CUTS_MAX as u64 + 1;
+        for number in 1..=last_live + 3 {
+            scribe.catalog.topics[1].last_live_cut = (number > last_live).then_some(last_live);
+            // Uploads trail by one round, so no cut is complete by itself.
+            scribe.upload();
+            scribe.produce(partition(1, 0), 1);
+            scribe.cut(false);
+            let cut = block_on(scribe.archive.read_cut(number)).unwrap().cut;
+            status.written(&cut, &scribe.state, 0, 1_000, 0);
+        }
+        assert_eq!(status.newest_complete.number, last_live + 2);
     }
 }
