@@ -61,8 +61,16 @@ pub struct Chosen {
 impl Archive {
     pub async fn choose(&self, wanted: &Wanted) -> Result<Chosen> {
         let (newest, floor) = (self.newest_cut().await?.unwrap_or(0), self.floor().await?);
-        if newest < floor {
+        if newest == 0 {
             return Err(ArchiveError::NotInBackup(format!("history {} has no cut yet", self.id())));
+        }
+        // Whoever may write to the store can write a floor, so it hides no cut that is asked for by name.
+        if newest < floor && matches!(wanted.moment, Moment::Latest | Moment::Time(_)) {
+            return Err(ArchiveError::NotInBackup(format!(
+                "object {} says that the window begins at cut {floor}, but the newest cut is {newest}: this is an unfinished copy, \
+                 or somebody has tampered with the store. A pin or the number of a cut can still be chosen",
+                self.names().floor(floor)
+            )));
         }
         let mut search = Search { archive: self, wanted, floor, newest, latest: None, passed: BTreeMap::new() };
         let mut warnings = Vec::new();
@@ -241,7 +249,7 @@ impl Search<'_> {
         }
         let found = tolerate(self.archive.describe(&self.archive.names().cut(number)).await)?;
         if found.is_err() || number > newest {
-            let window = format!("its window has the cuts {floor} to {newest}");
+            let window = format!("its window has the cuts {} to {newest}", floor.min(newest));
             return Err(ArchiveError::NotInBackup(format!("the backup has no cut {number}; {window}")));
         }
         if !self.archive.pins().await?.iter().any(|pinned| pinned.pin.cut == number) {

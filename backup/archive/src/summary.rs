@@ -64,7 +64,7 @@ impl Archive {
                 describe(&chosen.state, &mut summary);
                 summary.warnings.extend(chosen.warnings);
             }
-            Err(ArchiveError::NotInBackup(reason)) => summary.warnings.extend((newest >= floor).then_some(reason)),
+            Err(ArchiveError::NotInBackup(reason)) => summary.warnings.extend((newest > 0).then_some(reason)),
             Err(error) => return Err(error),
         }
         Ok(summary)

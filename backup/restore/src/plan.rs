@@ -19,7 +19,7 @@ mod topics;
 
 use archive::{Archive, ArchiveError};
 use futures_util::future::try_join_all;
-use protocol::error::ApiError;
+use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::backup::Restore;
 use protocol::rpc::commands::AdminCommand;
 use protocol::rpc::convert::uuid_bytes;
@@ -120,7 +120,7 @@ impl Plan {
     }
 }
 
-/// Keeps the cut from expiring. Returns a warning if the store may only be read.
+/// Keeps the cut from expiring. Returns a warning if the restore can go on without that.
 async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<String>, ApiError> {
     let pin = Pin { name: format!("restore-{}", restore.id), cut: restore.cut, lasts_ms: PIN_MS };
     match archive.pin(&pin).await {
@@ -128,6 +128,13 @@ async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<String>, Api
         Err(ArchiveError::Refused(why)) => Ok(Some(format!(
             "the cut is not pinned, so do not run `seawall backup expire` before the restore has ended: {why}"
         ))),
+        // Its objects may all be there, and this restore reports those that are not.
+        Err(ArchiveError::NotInBackup(why)) if restore.skips_damaged => {
+            Ok(Some(format!("the cut is not pinned: {why}")))
+        }
+        Err(ArchiveError::NotInBackup(why)) => {
+            Err(ApiError::new(ErrorCode::NotInBackup, format!("{why}. --skip-damaged restores what is left of it")))
+        }
         Err(error) => Err(error.into()),
     }
 }

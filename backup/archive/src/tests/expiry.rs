@@ -191,3 +191,15 @@ fn nothing_is_deleted_that_a_damaged_object_may_need() {
         story.assert_restores(&archive, [7]);
     }
 }
+
+#[test]
+fn a_floor_that_no_expiry_has_written_is_named_and_hides_no_cut() {
+    let story = Story::long(12);
+    let archive = story.scribe.archive.clone();
+    story.pin("early", 5, 0);
+    block_on(archive.write_floor(1_000)).unwrap();
+    assert_not_in_backup(choose(&archive, &wanted(Moment::Latest)), "floors/000000001000");
+    assert!(block_on(archive.summary()).unwrap().warnings[0].contains("floors/000000001000"));
+    assert_eq!(choose(&archive, &wanted(Moment::Pin("early".to_owned()))).unwrap().state.head().number, 5);
+    story.assert_restores(&archive, [5, 12]);
+}

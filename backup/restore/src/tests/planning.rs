@@ -166,3 +166,13 @@ fn a_cluster_that_was_rebuilt_with_its_old_id_avoids_the_producer_ids_of_the_bac
     world.restore(&whole()).unwrap();
     assert_eq!(world.site.0.lock().avoided_prefix, 77);
 }
+
+#[test]
+fn a_cut_below_the_floor_is_restored_only_if_records_may_be_missing() {
+    let world = backed_up(3);
+    world.scribe.store.put(&format!("{}/floors/000000001000", world.scribe.archive.id()), Default::default());
+    let request = RestoreBackupRequest { moment: Some(Moment::Cut(2)), ..whole() };
+    assert!(world.restore(&request).unwrap_err().message.contains("--skip-damaged"));
+    assert_eq!(world.site.0.lock().changes, 0);
+    assert!(warns(&world.restore(&RestoreBackupRequest { skip_damaged: true, ..request }).unwrap(), "not pinned"));
+}
