@@ -12,7 +12,8 @@ use protocol::ids::HistoryId;
 use serde_json::{Value, json};
 use store::Opened;
 
-const VERIFY_HELP: &str = "Exits with 3 if anything is damaged or missing, and with 4 if the store holds no backup.";
+const VERIFY_HELP: &str =
+    "Exits with 3 if anything is damaged or missing, and with 4 if the store holds no backup, or a history has no cut.";
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -145,8 +146,14 @@ async fn check(opened: &Opened, id: HistoryId, read_data: bool) -> Result<Findin
     let (archive, line) = (history(opened, id).await?, StatusLine::new());
     let found = archive.verify(read_data, &|progress| show(&line, "verifying", progress)).await.map_err(failed)?;
     let count = found.damage.len() as u64 + found.omitted;
+    let (exit, verdict) = match (count, found.cuts, read_data) {
+        (0, 0, _) => (Exit::NotFound, "NOTHING TO RESTORE: the window has no cut".to_owned()),
+        (0, _, true) => (Exit::Ok, "no damage".to_owned()),
+        (0, _, false) => (Exit::Ok, "no damage; the records themselves are checked only with --read-data".to_owned()),
+        _ => (Exit::ConditionFalse, format!("DAMAGED: {}", counted(count, "finding"))),
+    };
     let json = json!({
-        "sound": count == 0,
+        "sound": exit == Exit::Ok,
         "read_data": read_data,
         "oldest_cut": cut_json(found.oldest),
         "newest_cut": cut_json(found.newest),
@@ -156,11 +163,6 @@ async fn check(opened: &Opened, id: HistoryId, read_data: bool) -> Result<Findin
         "damage": found.damage.iter().map(damage_json).collect::<Value>(),
         "omitted_damage": found.omitted,
     });
-    let verdict = match (count, read_data) {
-        (0, true) => "no damage".to_owned(),
-        (0, false) => "no damage; the records themselves are checked only with --read-data".to_owned(),
-        _ => format!("DAMAGED: {}", counted(count, "finding")),
-    };
     let (cuts, objects) = (counted(found.cuts, "cut"), counted(found.objects, "object"));
     let mut text = facts(&[
         ("oldest cut", cut_text(found.oldest)),
@@ -170,7 +172,7 @@ async fn check(opened: &Opened, id: HistoryId, read_data: bool) -> Result<Findin
     ]);
     text.extend(found.damage.iter().map(damage_text));
     text.extend((found.omitted > 0).then(|| format!("\nand {} more\n", found.omitted)));
-    Ok(Finding { json, text, exit: if count == 0 { Exit::Ok } else { Exit::ConditionFalse } })
+    Ok(Finding { json, text, exit })
 }
 
 fn damage_json(damage: &Damage) -> Value {

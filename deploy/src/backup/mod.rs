@@ -59,3 +59,44 @@ fn show(line: &StatusLine, doing: &str, progress: Progress) {
     let Progress { cuts_done, cuts, objects, bytes } = progress;
     line.show(&format!("{doing}: {cuts_done} of {cuts} cuts, {objects} objects, {}", size(bytes)));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use archive::Archive;
+    use clap::Parser;
+    use protocol::rpc::pb::archive::v1::History;
+    use std::path::{Path, PathBuf};
+    use std::sync::Arc;
+    use store::RealHost;
+    use store::config::{Naming, StoreConfig};
+
+    #[derive(Debug, Parser)]
+    struct Cli {
+        #[command(subcommand)]
+        tool: Tool,
+    }
+
+    /// Creates a history without cuts, and returns its folder.
+    fn empty_history(directory: &Path) -> PathBuf {
+        let url = [("url".to_owned(), format!("file://{}", directory.display()))];
+        let opened = store::open(&StoreConfig::new(Naming::Flags { is_target: false }, url.into()).unwrap()).unwrap();
+        let history = History { id: vec![7; 16].into(), ..History::default() };
+        let creating = Archive::create(opened.store, opened.keys, Arc::new(RealHost), history, false);
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+        directory.join(runtime.block_on(creating).unwrap().id().to_string())
+    }
+
+    fn exit(command: &str, directory: &Path) -> Exit {
+        let from = format!("--from=file://{}", directory.display());
+        let words = std::iter::once("backup").chain(command.split(' ')).chain([from.as_str()]);
+        run(&Cli::try_parse_from(words).unwrap().tool, Format::Table).unwrap_or_else(|failure| failure.exit)
+    }
+
+    #[test]
+    fn a_history_without_cuts_does_not_pass_for_a_sound_backup() {
+        let dir = tempfile::tempdir().unwrap();
+        empty_history(dir.path());
+        assert_eq!((exit("list", dir.path()), exit("verify", dir.path())), (Exit::Ok, Exit::NotFound));
+    }
+}
