@@ -81,6 +81,11 @@ impl Archive {
         Ok(pins)
     }
 
+    /// Also true for a pin that is damaged.
+    pub async fn has_pin(&self, name: &str) -> Result<bool> {
+        Ok(self.pin_entries().await?.iter().any(|entry| last_part(&entry.name) == name))
+    }
+
     /// Also removes a pin that is damaged.
     pub async fn unpin(&self, name: &str) -> Result<()> {
         check_pin_name(name)?;

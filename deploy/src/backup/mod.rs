@@ -99,4 +99,15 @@ mod tests {
         empty_history(dir.path());
         assert_eq!((exit("list", dir.path()), exit("verify", dir.path())), (Exit::Ok, Exit::NotFound));
     }
+
+    #[test]
+    fn a_damaged_pin_can_be_removed_so_that_expiry_goes_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let pins = empty_history(dir.path()).join("pins");
+        std::fs::create_dir(&pins).unwrap();
+        std::fs::write(pins.join("old"), "damaged").unwrap();
+        let exits = ["expire --keep 1d", "unpin other", "unpin old", "expire --keep 1d"]
+            .map(|command| exit(command, dir.path()));
+        assert_eq!(exits, [Exit::ConditionFalse, Exit::NotFound, Exit::Ok, Exit::Ok]);
+    }
 }

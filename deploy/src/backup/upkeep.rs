@@ -133,7 +133,7 @@ pub(super) async fn unpin(Unpin { name, source }: &Unpin, out: Output) -> Result
     let mut found = Vec::new();
     for id in source.histories(&opened).await? {
         let archive = history(&opened, id).await?;
-        if archive.pins().await.map_err(failed)?.iter().any(|pinned| pinned.pin.name == *name) {
+        if archive.has_pin(name).await.map_err(failed)? {
             found.push(archive);
         }
     }
