@@ -51,6 +51,7 @@ pub(super) async fn find(
         }
     }
     let is_own = draft.image.backup.backup.as_ref().is_some_and(|backup| backup.history == archive.id());
+    check_encryption(source, draft, &archive)?;
     let writer = archive.history().cluster_id.clone();
     let is_foreign = writer != kafka_form(draft.image.cluster.cluster_id);
     if is_foreign && !is_own {
@@ -66,6 +67,25 @@ pub(super) async fn find(
     }
     chosen.warnings.iter().for_each(|warning| draft.report.warn(warning));
     Ok(Found { archive, chosen, names, is_own })
+}
+
+/// Whoever may write to the store can make a history without a key, with users and ACLs of their choice.
+fn check_encryption(source: &Source, draft: &mut Draft<'_>, archive: &Archive) -> Result<(), ApiError> {
+    let (id, image) = (archive.id(), draft.image);
+    if archive.is_encrypted() {
+        return Ok(());
+    }
+    match image.backup.backup.as_ref().filter(|backup| backup.history == id) {
+        Some(own) if own.is_encrypted => {
+            let text = format!("history {id} was replaced in the store: this cluster has encrypted it, and it is not encrypted");
+            return Err(ApiError::new(ErrorCode::BackupDamaged, text));
+        }
+        None if !source.keys.is_empty() => draft.report.warn(&format!(
+            "history {id} is not encrypted, although the store has a key: anybody who may write to the store could have made it"
+        )),
+        _ => {}
+    }
+    Ok(())
 }
 
 /// Says so if the cut is much older than the operator would expect.

@@ -2,10 +2,11 @@
 
 use archive::Archive;
 use archive::store::StoreError;
-use archive::testing::{Fault, MemoryStore, Op, TestHost, block_on, keys, partition};
+use archive::testing::{Fault, MemoryStore, Op, Scribe, TestHost, block_on, keys, partition};
 use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
-use protocol::metadata::record::ConfigResource;
+use protocol::metadata::backup::Backup;
+use protocol::metadata::record::{ConfigResource, Fact};
 use protocol::rpc::pb::archive::v1::History;
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
@@ -175,4 +176,18 @@ fn a_cut_below_the_floor_is_restored_only_if_records_may_be_missing() {
     assert!(world.restore(&request).unwrap_err().message.contains("--skip-damaged"));
     assert_eq!(world.site.0.lock().changes, 0);
     assert!(warns(&world.restore(&RestoreBackupRequest { skip_damaged: true, ..request }).unwrap(), "not pinned"));
+}
+
+#[test]
+fn a_history_that_anybody_could_have_written_does_not_pass_for_an_encrypted_one() {
+    let mut world = World::new(3);
+    world.scribe = Scribe::new(false);
+    world.scribe.create_topic(1, "orders", 2);
+    world.source.store = world.scribe.store.clone();
+    world.round();
+    assert!(warns(&world.plan(&whole()).unwrap().response(), "is not encrypted"));
+    let own =
+        Backup { store: "far".to_owned(), history: world.scribe.archive.id(), is_encrypted: true, ..Backup::default() };
+    world.site.0.lock().apply(Fact::BackupSet(own));
+    assert_eq!(world.refusal(&topic("orders", "old")).code, ErrorCode::BackupDamaged);
 }
