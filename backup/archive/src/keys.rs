@@ -20,7 +20,8 @@ impl Keys {
     /// Reads a key file: one key on each line, apart from empty lines and those that begin with `#`.
     pub fn parse(text: &str) -> Result<Keys> {
         let mut keys = Vec::new();
-        for (index, line) in text.lines().map(str::trim).enumerate() {
+        // Files that were joined may each have a byte order mark.
+        for (index, line) in text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()).enumerate() {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }

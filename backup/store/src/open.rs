@@ -57,13 +57,20 @@ fn unusable(naming: &Naming, key: &str, what: impl std::fmt::Display) -> ApiErro
 }
 
 fn read_file(naming: &Naming, key: &str, path: &Path) -> Result<Secret, ApiError> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    // What counts in these files is ASCII. An editor may have added a byte order mark, and a comment may be in any code page.
+    let text = String::from_utf8_lossy(&bytes);
+    let text = text.trim_start_matches('\u{feff}');
     let what = match read {
         Err(error) => format!("cannot be read: {error}"),
         Ok(size) if size as u64 > FILE_BYTES_MAX => format!("has more than {FILE_BYTES_MAX} bytes"),
+        Ok(_) if text.contains('\0') => "is in UTF-16, or is not text; save it as UTF-8".to_owned(),
         Ok(_) if text.trim().is_empty() => "is empty".to_owned(),
-        Ok(_) => return Ok(Secret(text)),
+        Ok(_) if key == "secret.key.file" && text.trim().contains(['\n', '\r']) => {
+            "has several lines, and must have only the secret key".to_owned()
+        }
+        Ok(_) => return Ok(Secret(text.to_owned())),
     };
     Err(unusable(naming, key, format_args!("{} {what}", path.display())))
 }

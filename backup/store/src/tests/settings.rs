@@ -4,6 +4,7 @@ use super::mock::{Mock, answer};
 use super::{config, values};
 use crate::Stores;
 use crate::config::{Naming, StoreConfig, StoreConfigs, StoreSource};
+use crate::open::Material;
 use archive::Keys;
 use parking_lot::Mutex;
 use protocol::error::ErrorCode;
@@ -86,4 +87,23 @@ async fn a_bad_edit_fails_commands_but_not_a_running_backup() {
     settings.lock().clear();
     assert_eq!(stores.get_fresh("far").await.unwrap_err().code, ErrorCode::UnknownStore);
     assert!(stores.get("far").await.is_err() && stores.names().is_empty());
+}
+
+#[test]
+fn files_are_read_as_editors_save_them_or_the_error_says_how_to_save_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    let read = |settings: &str, bytes: &[u8]| {
+        std::fs::write(&path, bytes).unwrap();
+        Material::read(&config(&format!("{settings}={}", path.display())).unwrap()).map_err(|error| error.message)
+    };
+    let secret = |bytes: &[u8]| read("url=s3://b endpoint=http://127.0.0.1:1 access.key.id=ann secret.key.file", bytes);
+    assert_eq!(secret(b"\xEF\xBB\xBFhunter2\r\n"), Ok(secret(b"hunter2").unwrap()));
+    assert!(secret(b"\xFF\xFEh\0").unwrap_err().ends_with("save it as UTF-8"));
+    let error = secret(b"Access key ID,Secret access key\nann,hunter2\n").unwrap_err();
+    assert!(error.contains("several lines") && !error.contains("hunter2"), "{error}");
+
+    let [first, second] = [1, 2].map(|byte| format!("\u{feff}{} \r\n", Keys::new_line([byte; 32])));
+    let joined = [first.as_bytes(), &b"# Z\xFCrich\r\n"[..], second.as_bytes()].concat();
+    assert_eq!(read("url=file:///b key.file", &joined).unwrap().open().unwrap().keys.ids().len(), 2);
 }
