@@ -61,11 +61,24 @@ pub(super) fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> S
     columns(head.iter().map(|name| name.to_uppercase()).collect(), rows.collect())
 }
 
+/// Text with its control characters escaped. Any client can choose the name of a group, and must not command the operator's terminal.
+pub(super) fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() {
+            true => shown.extend(character.escape_default()),
+            false => shown.push(character),
+        }
+    }
+    shown
+}
+
 /// Rows in aligned columns, those of numbers to the right. Each row has a cell for each name in the head.
 pub fn columns(head: Vec<String>, rows: Vec<Vec<String>>) -> String {
     let is_number = |row: &Vec<String>, at: usize| row[at] == "unknown" || row[at].bytes().all(|b| b.is_ascii_digit());
     let right: Vec<bool> = (0..head.len()).map(|at| rows.iter().all(|row| is_number(row, at))).collect();
-    let lines = [vec![head], rows].concat();
+    let mut lines = [vec![head], rows].concat();
+    lines.iter_mut().flatten().for_each(|cell| *cell = printable(cell));
     let width = |at: usize| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..right.len()).map(width).collect();
     let aligned = |line: &Vec<String>| {
@@ -153,6 +166,12 @@ mod tests {
         assert_eq!(text, "NAME   N\na      5\nbcd   10");
         assert_eq!(columns(vec!["P50 ms".into(), String::new()], vec![cells(&[&"0.5", &"ok"])]), "P50 ms\n0.5     ok");
         assert_eq!(facts(&[("a", "1".into()), ("long", "2".into())]), "a:     1\nlong:  2\n");
+    }
+
+    #[test]
+    fn a_cell_can_neither_begin_a_line_nor_command_the_terminal() {
+        let text = table(&["name", "n"], [cells(&[&"é\n\u{1b}[2J", &5])].into_iter());
+        assert_eq!(text, "NAME          N\né\\n\\u{1b}[2J  5");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The tables and texts of `seawall backup`.
 
-use crate::output::{cells, counted, facts, id, seconds, size, table};
+use crate::output::{cells, counted, facts, id, printable, seconds, size, table};
 use crate::views::backup::{
     BackupStart, BackupStatus, Cut, Difference, PlannedTopic, Restore, RestoreProgress, TopicBackup,
 };
@@ -105,7 +105,7 @@ pub(super) fn plan(view: &Restore) -> String {
     if view.omitted_differences > 0 {
         differences += &format!("and {} more\n", view.omitted_differences);
     }
-    let warnings: String = view.warnings.iter().map(|warning| format!("\nwarning: {warning}\n")).collect();
+    let warnings: String = view.warnings.iter().map(|warning| format!("\nwarning: {}\n", printable(warning))).collect();
     format!("{}{topics}{differences}{warnings}", facts(&lines))
 }
 
