@@ -285,11 +285,12 @@ impl Producers {
         self.transactions.cut(to);
     }
 
-    /// Frees the memory of producers that have been idle for long. To be called from time to time.
+    /// Frees the memory of producers that have been idle for long. To be called from time to time. One with an open transaction stays,
+    /// because its last batch tells whether that has any records left.
     pub(crate) fn forget_idle(&mut self, now: Millis) {
-        self.known.retain(|_, producer| {
+        self.known.retain(|id, producer| {
             producer.heard_ms = producer.heard_ms.min(now);
-            !producer.is_forgotten(now)
+            !producer.is_forgotten(now) || self.transactions.is_open(*id)
         });
     }
 }

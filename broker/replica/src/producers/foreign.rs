@@ -73,6 +73,13 @@ impl Producers {
         });
     }
 
+    /// Forgets the open transactions whose records all lie below the log start. A replica that has copied or read the log from there
+    /// does not know of them. If it leads, it aborts no foreign one among them, and the other replicas would wait for ever.
+    pub(crate) fn forget_deleted_transactions(&mut self, start: u64) {
+        let last_batch = |producer: i64| self.known.get(&producer).and_then(|known| known.batches.back());
+        self.transactions.forget_deleted(start, |producer| last_batch(producer).is_some_and(|last| last.end <= start));
+    }
+
     /// Forgets which batches were refused. Their producers may have sent them to the other cluster instead, and then never
     /// send them here again. Order is kept, because a batch after a gap is still refused once.
     pub(crate) fn forget_refusals(&mut self) {

@@ -312,6 +312,23 @@ impl Transactions {
             .collect()
     }
 
+    /// Forgets the open transactions that begin below the log start and have no record left. `is_deleted` says that of a producer.
+    pub(crate) fn forget_deleted(&mut self, start: u64, is_deleted: impl Fn(i64) -> bool) {
+        if self.unstable.first().is_none_or(|first| *first >= start) {
+            return;
+        }
+        for (producer, known) in &mut self.known {
+            if let Some(first) = known.open.take_if(|first| *first < start && is_deleted(*producer)) {
+                self.unstable.remove(&first);
+            }
+        }
+    }
+
+    /// Whether this producer has a transaction open.
+    pub(crate) fn is_open(&self, producer: i64) -> bool {
+        self.known.get(&producer).is_some_and(|known| known.open.is_some())
+    }
+
     /// Whether the log may have a marker at or after this offset.
     pub fn may_have_markers_from(&self, offset: u64) -> bool {
         self.forgotten > offset || self.known.values().any(|known| known.last.is_some_and(|last| last.end > offset))

@@ -29,10 +29,15 @@ impl Replica {
             self.own.producers.forget_refusals();
         }
         self.own.foreign = view.foreign;
-        // Only a leader judges producers, and it begins to take writes only here.
-        self.own.forget_restored_producers();
+        // A snapshot is stored before the records are deleted, so a start may have found such transactions again.
+        self.own.forget_deleted_transactions();
         self.own.log.provenance.topic_created_ms.get_or_insert(view.foreign.topic_created_ms);
         let wanted = self.wanted(&view);
+        // Only a leader judges producers, and it begins to take writes only here. Until then, their last batches tell which
+        // transactions are deleted.
+        if matches!(wanted, Wanted::Lead) && !view.foreign.is_restoring {
+            self.own.forget_restored_producers();
+        }
         self.own.log.policy.want(view.config.flush_policy, self.own.log.end);
         match wanted {
             Wanted::Idle => self.become_idle(effects),

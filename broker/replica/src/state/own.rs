@@ -79,6 +79,14 @@ impl Own {
         }
     }
 
+    /// In a log with foreign batches, all replicas have to agree on the open transactions, because only the leader aborts them. This
+    /// cluster's own are included, since they look the same once the foreign batches are deleted. Their coordinators still end them.
+    pub(super) fn forget_deleted_transactions(&mut self) {
+        if self.foreign.has_foreign_epochs() {
+            self.producers.forget_deleted_transactions(self.log.start);
+        }
+    }
+
     /// Batches were appended to the log.
     pub(super) fn appended(&mut self, batches: &[BatchSpan], now: Millis) {
         self.log.appended(batches);
@@ -145,6 +153,7 @@ impl Own {
     pub(super) fn moved(&mut self) -> Effect {
         let high_watermark = self.high_watermark.get();
         self.producers.transactions_mut().committed(high_watermark);
+        self.forget_deleted_transactions();
         let before = high_watermark.checked_sub(1).and_then(|offset| self.log.epochs.epoch_at(offset));
         Effect::Moved(before.map(|epoch| Checkpoint { high_watermark, epoch: LeaderEpoch(epoch) }))
     }

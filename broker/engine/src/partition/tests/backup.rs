@@ -184,6 +184,32 @@ fn a_partition_that_is_being_restored_serves_no_client_and_loses_no_record() {
 }
 
 #[test]
+fn no_replica_waits_for_a_restored_transaction_whose_records_were_trimmed() {
+    let mut trio = Trio::restoring();
+    trio.put_to_sleep(3);
+    // Otherwise the leader would remember that broker 3 is caught up.
+    trio.lead(1);
+    trio.wait(1_000);
+    assert_eq!(trio.copy(&[in_transaction(0, 7, 0), plain(1, 1, 10), plain(2, 1, 10)]), Some(Ok(3)));
+    // Broker 3 copies the log from its new start. Broker 2 hears of that start only when the restore has ended.
+    trio.cut_off.insert(BrokerId(2));
+    trio.with(1, |p, now, out| p.step(Input::Retain { upto: 2 }, now, out));
+    trio.settle();
+    trio.cut_off.remove(&BrokerId(3));
+    trio.commit(|view| _ = view.isr.remove(&BrokerId(2)));
+    trio.lead(1);
+    trio.wait(1_000);
+    assert_eq!((trio.log(3).0, trio.log(2).0, trio.view.isr.len()), (2, 0, 2));
+    trio.lead(3);
+    trio.commit(|view| view.foreign.is_restoring = false);
+    trio.reconnect();
+    trio.assert_equal(3);
+    for (id, node) in &trio.nodes {
+        assert_eq!(node.partition.replica.last_stable_offset(), 3, "broker {id}");
+    }
+}
+
+#[test]
 fn a_live_producers_batch_never_passes_for_a_retry_of_a_restored_one() {
     for restarts in [false, true] {
         let mut trio = Trio::restoring();

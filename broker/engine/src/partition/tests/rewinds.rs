@@ -28,7 +28,7 @@ impl Trio {
         trio
     }
 
-    fn put_to_sleep(&mut self, id: u32) {
+    pub(super) fn put_to_sleep(&mut self, id: u32) {
         self.cut_off = [BrokerId(id)].into();
         self.commit(|view| _ = view.isr.remove(&BrokerId(id)));
     }
@@ -117,6 +117,33 @@ fn a_restart_does_not_repeat_a_rewind() {
     trio.wait(1_000);
     trio.assert_equal(9);
     assert_eq!(trio.kept(2), (0, 1), "records of the other cluster are kept, but not reported");
+}
+
+#[test]
+fn no_replica_waits_for_a_transaction_whose_records_are_deleted_and_whose_marker_is_rewound() {
+    for restarts in [false, true] {
+        let mut trio = Trio::mirror();
+        trio.copy(&[in_transaction(0, 7, 0), in_transaction(1, 8, 0), in_transaction(2, 8, 1)]);
+        trio.put_to_sleep(3);
+        trio.copy(&[marker(3, 7, true)]);
+        trio.with(1, |p, now, out| p.step(Input::Retain { upto: 2 }, now, out));
+        trio.settle();
+        // The leader reads what is left of its log, and finds nothing of producer 7.
+        trio.rewind_to(RewindTo::End(3));
+        trio.reconnect();
+        if restarts {
+            trio.power_cycle(3);
+            trio.reconnect();
+        }
+        trio.link(|link| link.state = LinkState::Owning);
+        trio.wait(1_000);
+        trio.assert_equal(4);
+        for (id, node) in &trio.nodes {
+            let replica = &node.partition.replica;
+            let aborted = replica.producers().transactions().aborted().recent_in(2..4).map(|one| one.producer);
+            assert_eq!((replica.last_stable_offset(), aborted.collect::<Vec<_>>()), (4, vec![8]), "broker {id}");
+        }
+    }
 }
 
 #[test]
