@@ -6,9 +6,11 @@ All of them take `BROKERS INPUT NAME FIRST ROLE...`, and leave the client's sett
 * `group` reads INPUT as a member of the group NAME.group, and commits after each poll.
 * `pipeline` copies each number from INPUT to the topics NAME.left and NAME.right, in transactions that have the offsets too.
 
+Those on librdkafka log in with the settings in the variable LOGIN, as JSON.
 They print `ROLE done NUMBER` for progress, `ROLE error TEXT` if they go on, and `ROLE ended TEXT` if they do not."""
 
 import argparse
+import json
 import os
 import subprocess
 import sys
@@ -21,7 +23,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
-from regions import LINK, Failure, Regions, wait_for
+from regions import LINK, Dev, Failure, Regions, wait_for
 
 CLIENTS = ["java", "librdkafka", "franz-go"]
 ROLES = ["producer", "group", "pipeline"]
@@ -42,7 +44,7 @@ def program(options: argparse.Namespace, client: str) -> list[str]:
 class Application:
     """One process. Its name is that of its client."""
 
-    def __init__(self, options: argparse.Namespace, regions: Regions, client: str, brokers: str, source: str, roles: list[str], first: int = 0):
+    def __init__(self, options: argparse.Namespace, regions: Dev, client: str, brokers: str, source: str, roles: list[str], first: int = 0):
         self.client, self.roles = client, roles
         self.times: dict[str, list[float]] = defaultdict(list)
         self.numbers: dict[str, list[int]] = defaultdict(list)
@@ -50,7 +52,8 @@ class Application:
         self.ends: dict[str, str] = {}
         self.log = (regions.folder / f"{client}.log").open("a", buffering=1)
         command = [*program(options, client), brokers, source, client, str(first), *roles]
-        environment = os.environ | {"TMPDIR": str(regions.folder)} | ({"DEBUG": "1"} if options.debug else {})
+        environment = os.environ | {"TMPDIR": str(regions.folder), "LOGIN": json.dumps(regions.login)}
+        environment |= {"DEBUG": "1"} if options.debug else {}
         self.process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True)
         self.listener = threading.Thread(target=self.listen, daemon=True)
         self.listener.start()
@@ -130,10 +133,10 @@ def all_clients(options: argparse.Namespace, regions: Regions, knows_both: bool)
             application.kill()
 
 
-def committed(brokers: str, topics: list[str]) -> dict[str, list[tuple[bytes | None, int]]]:
+def committed(brokers: str, topics: list[str], login: dict[str, str] | None = None) -> dict[str, list[tuple[bytes | None, int]]]:
     """The key and the number of each record in these topics, without those of open and aborted transactions."""
     settings = {"bootstrap.servers": brokers, "group.id": "checker", "enable.auto.commit": False, "enable.partition.eof": True}
-    consumer = Consumer(settings | {"fetch.wait.max.ms": 10, "log_level": 0})
+    consumer = Consumer(settings | {"fetch.wait.max.ms": 10, "log_level": 0} | (login or {}))
     left = {(topic, partition) for topic in topics for partition in range(PARTITIONS)}
     consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for topic, partition in left])
     records: dict[str, list[tuple[bytes | None, int]]] = {topic: [] for topic in topics}
@@ -163,16 +166,16 @@ def difference(what: str, found: Iterable[int], expected: Iterable[int]) -> str 
     return None
 
 
-def await_exact(brokers: str, source: str, clients: list[str], seconds: float) -> list[int]:
+def await_exact(brokers: str, source: str, clients: list[str], seconds: float, login: dict[str, str] | None = None) -> list[int]:
     """Waits until the pipelines have copied each number of the source once, and returns those. Nobody may be producing."""
     outputs = [f"{client}.{side}" for client in clients for side in ("left", "right")]
-    numbers = [number for _, number in committed(brokers, [source])[source]]
+    numbers = [number for _, number in committed(brokers, [source], login)[source]]
     if twice := difference(source, numbers, numbers):
         raise Failure(twice)
     wrong: list[str] = []
 
     def is_exact() -> bool:
-        copies = committed(brokers, outputs)
+        copies = committed(brokers, outputs, login)
         wrong[:] = filter(None, (difference(topic, (number for _, number in copies[topic]), numbers) for topic in outputs))
         return not wrong
 

@@ -3,10 +3,7 @@
 The exit code is 1 if an outcome is wrong, and 3 if only a goal for a figure is missed."""
 
 import argparse
-import signal
 import sys
-import time
-from collections.abc import Callable
 
 import benchmark
 import failover
@@ -14,9 +11,9 @@ import from_kafka
 import scale
 import switchover
 import wan
-from regions import Failure, Figure
+from report import Event, run_all
 
-EVENTS: dict[str, Callable[[argparse.Namespace], list[Figure]]] = {
+EVENTS: dict[str, Event] = {
     "switchover": switchover.run,
     "failover": failover.run,
     "follow": failover.follow,
@@ -46,24 +43,7 @@ def arguments() -> argparse.Namespace:
 
 def main() -> int:
     options = arguments()
-    # The nodes are processes of their own, and have to be stopped on the way out.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    rows, has_failed, has_missed = [], False, False
-    for name in options.events or EVENTS:
-        began = time.monotonic()
-        try:
-            figures = EVENTS[name](options)
-        except Failure as failure:
-            print(f"{name}: FAILED: {failure}", flush=True)
-            has_failed = True
-            continue
-        print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
-        for figure in figures:
-            has_missed |= figure.is_missed
-            goal = "" if figure.goal is None else f"{figure.goal:g}"
-            rows.append(f"{name:12} {figure.what:64} {figure.value:9.2f} {goal:>6}{'  missed' if figure.is_missed else ''}")
-    print(f"\n{'EVENT':12} {'FIGURE':64} {'VALUE':>9} {'GOAL':>6}", *rows, sep="\n")
-    return 1 if has_failed else 3 if has_missed and not options.outcomes_only else 0
+    return run_all(EVENTS, options.events or EVENTS, options)
 
 
 if __name__ == "__main__":

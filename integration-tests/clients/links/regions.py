@@ -46,15 +46,16 @@ def other(region: str) -> str:
     return "west" if region == "east" else "east"
 
 
-class Regions:
-    """The regions `east` and `west`. Unless they are started with `--no-link`, east owns a link for everything."""
+class Dev:
+    """What `seawall dev` runs in a folder."""
 
     def __init__(self, program: str, folder: Path) -> None:
         self.program, self.folder = program, folder
         # Nodes would read these variables as settings. And the machine's own dev cluster has to stay the one that commands find.
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("SEAWALL_")}
         self.environment["XDG_STATE_HOME"] = str(folder / "state")
-        self.brokers: dict[str, str] = {}
+        # The settings with which librdkafka logs in.
+        self.login: dict[str, str] = {}
 
     def execute(self, *words: str) -> subprocess.CompletedProcess[str]:
         command = [self.program, *words]
@@ -62,6 +63,22 @@ class Regions:
 
     def dev(self, line: str) -> str:
         return output(self.execute("dev", *line.split(), "--data-dir", str(self.folder / "dev")))
+
+    def purge(self, logs: str | None) -> None:
+        """Kills the nodes and deletes their data. All logs in the folder are copied to `logs` first."""
+        for log in self.folder.rglob("*.log") if logs else []:
+            if logs and "data" not in log.relative_to(self.folder).parts:
+                Path(logs).mkdir(parents=True, exist_ok=True)
+                shutil.copy(log, Path(logs) / "-".join(log.relative_to(self.folder).parts))
+        self.execute("dev", "purge", "--data-dir", str(self.folder / "dev"))
+
+
+class Regions(Dev):
+    """The regions `east` and `west`. Unless they are started with `--no-link`, east owns a link for everything."""
+
+    def __init__(self, program: str, folder: Path) -> None:
+        super().__init__(program, folder)
+        self.brokers: dict[str, str] = {}
 
     def nodes(self, region: str, role: str | None = None) -> list[Any]:
         """What `seawall dev status` says about them, such as `pid`, `address` and `metrics`."""
@@ -113,8 +130,4 @@ def started(options: argparse.Namespace, arguments: str = "") -> Iterator[Region
             regions.dev(f"--layout 2regions --port-base {PORT_BASE} --no-kafka-port --detach {arguments}")
             yield regions
         finally:
-            for log in regions.folder.rglob("*.log") if options.logs else []:
-                if "data" not in log.relative_to(folder).parts:
-                    Path(options.logs).mkdir(parents=True, exist_ok=True)
-                    shutil.copy(log, Path(options.logs) / "-".join(log.relative_to(folder).parts))
-            regions.execute("dev", "purge", "--data-dir", str(regions.folder / "dev"))
+            regions.purge(options.logs)

@@ -1,6 +1,7 @@
 """The applications on librdkafka; see applications.py."""
 
 import itertools
+import json
 import os
 import select
 import sys
@@ -14,6 +15,7 @@ BROKERS, INPUT, NAME, FIRST, *ROLES = sys.argv[1:]
 INTERVAL = 0.05
 CALL_TIMEOUT = 60
 COMMON: dict[str, Any] = {"bootstrap.servers": BROKERS} | ({"debug": "broker,metadata,cgrp,eos,topic"} if "DEBUG" in os.environ else {})
+COMMON |= json.loads(os.environ.get("LOGIN", "{}"))
 READING = COMMON | {"enable.auto.commit": False, "auto.offset.reset": "earliest"}
 
 
