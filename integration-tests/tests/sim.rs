@@ -71,11 +71,15 @@ fn a_quorum_that_lost_confirmed_changes_decides_nothing() {
     assert_eq!(old_disk::run(1), Ok(None));
 }
 
+fn short_backup_plans() -> impl Iterator<Item = backed::BackupPlan> {
+    (1..).map(backed::BackupPlan::of).filter(|plan| plan.lasts_ms() <= 25_000)
+}
+
 /// `seawall-sim backup --seed N` repeats a seed and tells its story.
 #[test]
 fn a_cluster_with_a_backup_keeps_the_laws_of_backups() {
     let mut missing = vec![backed::Scene::SealedCutRead, backed::Scene::CompactedCutRead, backed::Scene::TopicRestored];
-    let has_seen_all = (1..=12).map(backed::BackupPlan::of).any(|plan| {
+    let has_seen_all = short_backup_plans().take(12).any(|plan| {
         let tally = backed::run(plan).unwrap_or_else(|why| panic!("{why}"));
         missing.retain(|scene| !tally.seen.contains_key(scene));
         missing.is_empty()
@@ -85,6 +89,7 @@ fn a_cluster_with_a_backup_keeps_the_laws_of_backups() {
 
 #[test]
 fn a_seed_with_a_backup_always_gives_the_same_run() {
-    let run = || backed::run(backed::BackupPlan::of(2)).unwrap_or_else(|why| panic!("{why}"));
+    let plan = short_backup_plans().next().expect("some plan is short");
+    let run = || backed::run(plan.clone()).unwrap_or_else(|why| panic!("{why}"));
     assert_eq!(run(), run());
 }

@@ -26,11 +26,12 @@ const PATIENCE_MS: Millis = 1_600;
 const LEADER_PATIENCE_MS: Millis = 1_200;
 /// The most inputs that one transaction or one commit takes.
 const INPUTS_MAX: usize = 6;
+const PRODUCERS: usize = 2;
 
 impl Run {
     pub(super) fn start_applications(&mut self) {
         let port = self.tasks.port(None);
-        for number in 0..self.plan.producers {
+        for number in 0..PRODUCERS {
             self.tasks.spawn(&port, produce(Application::new(&port, format!("producer-{number}"))));
         }
         for number in 0..self.plan.pipelines {
@@ -129,7 +130,10 @@ impl Application {
 
     /// Pauses between two pieces of work. False: the application has stopped.
     async fn goes_on(&self) -> bool {
-        self.port.rest(20, self.port.with(|run| run.plan.pause_ms).await).await;
+        let is_pipeline = self.name.starts_with(PIPELINE);
+        let pause_ms =
+            self.port.with(move |run| if is_pipeline { run.plan.pipeline_pause_ms } else { run.plan.pause_ms });
+        self.port.rest(20, pause_ms.await).await;
         let name = self.name.clone();
         let goes_on = self.port.with(move |run| {
             run.progress.retain(|other, _| !run.is_quiet || *other != name);

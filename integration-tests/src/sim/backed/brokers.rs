@@ -37,6 +37,8 @@ const PATIENCE_MS: Millis = 30_000;
 const OWN_PATIENCE_MS: Millis = 12_000;
 /// After this long, a connection that has lost a message is found broken.
 const BROKEN_AFTER_MS: Millis = 2_000;
+/// The longest time that a slow request waits for its turn.
+const SLOW_MS: Millis = 400;
 
 /// What the tasks of one broker process share.
 #[derive(Clone)]
@@ -271,7 +273,11 @@ impl Run {
             let Some(broker) = run.duties.get(&to).map(|duties| duties.broker.clone()) else { return };
             let is_upload = matches!(request.request, Some(Request::Upload(_)));
             run.saw_if(is_upload && run.frozen_ms(to) > 0, Scene::UploadMetFrozenLeader);
+            let is_slow = run.world.faults && run.rng.chance(run.plan.slow_requests);
             run.tasks.spawn(&broker.port.clone(), async move {
+                if is_slow {
+                    broker.port.rest(1, SLOW_MS).await;
+                }
                 let outcome = broker.obey(request).await;
                 broker.port.with(move |run| run.send(to, from, move |_| drop(reply.send(outcome)))).await;
             });

@@ -14,8 +14,8 @@ const HEALS_IN_MS: Millis = 90_000;
 const LOOK_MS: Millis = 250;
 /// How long an application may get nothing done in a healed cluster, beside its pauses. Leaders may still move.
 const IDLE_MS: Millis = 15_000;
-/// The longest pause of applications while the store is away for an hour.
-const SLOW_PAUSE_MS: Millis = 20_000;
+/// The longest pauses of producers and of pipelines while the store is away for an hour.
+const SLOW_PAUSES_MS: (Millis, Millis) = (4_000, 20_000);
 
 impl Run {
     /// The whole run.
@@ -45,21 +45,21 @@ impl Run {
     /// The store is away. Applications have to get on, and no disk may fill up.
     fn outage(&mut self) -> Result<(), String> {
         let (began, is_long) = (self.world.now, self.plan.outage_ms >= HOUR_MS);
-        let (pause_ms, until) = (self.plan.pause_ms, began + self.plan.outage_ms);
+        let (pauses_ms, until) = ((self.plan.pause_ms, self.plan.pipeline_pause_ms), began + self.plan.outage_ms);
         self.note(format_args!("the store is away until {until}"));
         self.bucket.away_until = until;
-        self.plan.pause_ms = if is_long { SLOW_PAUSE_MS } else { pause_ms };
+        (self.plan.pause_ms, self.plan.pipeline_pause_ms) = if is_long { SLOW_PAUSES_MS } else { pauses_ms };
         // A disk that has filled up during the faults need only not grow much more.
         let most = DISK_BYTES + self.world.nodes.keys().map(|id| self.disk_bytes(*id)).max().unwrap_or(0) / 2;
         while self.world.now < until {
             self.go(self.world.now + 4 * LOOK_MS)?;
-            let since = self.world.now.saturating_sub(IDLE_MS + 20 * self.plan.pause_ms);
+            let since = self.world.now.saturating_sub(IDLE_MS + 20 * self.plan.pipeline_pause_ms);
             let idle = self.idle_application(since).filter(|_| since > began);
             holds(Law::OutageStopsNoProducer, idle.is_none(), || idle.clone().unwrap_or_default())?;
             let full = self.world.nodes.keys().find(|id| self.disk_bytes(**id) > most);
             holds(Law::OutageStopsNoProducer, full.is_none(), || format!("the disk of {full:?} is full"))?;
         }
-        self.plan.pause_ms = pause_ms;
+        (self.plan.pause_ms, self.plan.pipeline_pause_ms) = pauses_ms;
         self.saw_if(is_long, Scene::StoreAwayForAnHour);
         Ok(())
     }

@@ -47,17 +47,20 @@ pub struct BackupPlan {
     pub(super) store_delay_ms: Millis,
     /// How many of a thousand calls to the store go wrong.
     pub(super) store_faults: u64,
+    /// How many of a hundred requests between brokers are slow, so that applications get on between the steps of a cut.
+    pub(super) slow_requests: u64,
     /// For how long the store is away once all other faults have ended.
     pub(super) outage_ms: Millis,
     /// The window of the operator's expiry. None: nothing expires.
     pub(super) keep_ms: Option<Millis>,
     pub(super) restores: u64,
     pub(super) incidents: Vec<Incident>,
-    pub(super) producers: usize,
     /// The first has transactions whose epoch rises, the second the older kind, and so on.
     pub(super) pipelines: usize,
-    /// The longest time between two batches or transactions of an application.
+    /// The longest time between two batches of a producer or of the copier.
     pub(super) pause_ms: Millis,
+    /// The same for the transactions of a pipeline, each of which costs as much as seven batches.
+    pub(super) pipeline_pause_ms: Millis,
 }
 
 impl BackupPlan {
@@ -80,15 +83,27 @@ impl BackupPlan {
             tuning,
             store_delay_ms: *rng.one_of(&[5, 30, 120]),
             store_faults: *rng.one_of(&[0, 10, 30, 80]),
-            // An hour takes as long as ten other runs.
-            outage_ms: if seed.is_multiple_of(200) { HOUR_MS } else { *rng.one_of(&[0, 0, 0, 0, 0, 10_000, 70_000]) },
+            slow_requests: *rng.one_of(&[0, 10, 25]),
+            // An hour takes as long as twenty other runs.
+            outage_ms: match (seed % 200, rng.below(10)) {
+                (100, _) => HOUR_MS,
+                (_, 0) => 10_000,
+                (_, 1) => 70_000,
+                _ => 0,
+            },
             keep_ms: *rng.one_of(&[None, Some(3_000), Some(12_000)]),
             restores: rng.between(0, 3),
             incidents: Incident::ALL.into_iter().filter(has).collect(),
-            producers: *rng.one_of(&[2, 3]),
             pipelines: *rng.one_of(&[1, 2, 2]),
-            pause_ms: *rng.one_of(&[150, 300]),
+            pause_ms: *rng.one_of(&[200, 350]),
+            pipeline_pause_ms: *rng.one_of(&[800, 1_600]),
         }
+    }
+
+    /// The simulated time that a run takes at least.
+    #[must_use]
+    pub fn lasts_ms(&self) -> Millis {
+        self.cluster.faults_until_ms + self.outage_ms
     }
 
     pub(super) fn keys(&self) -> Arc<Keys> {
@@ -119,7 +134,7 @@ fn cluster(seed: u64) -> Plan {
         clocks: (0..brokers.len() + 3).map(|_| rng.between(slowest, fastest)).collect(),
         brokers,
         faults_from_ms: 5_000,
-        faults_until_ms: 45_000,
+        faults_until_ms: *rng.one_of(&[25_000, 35_000, 45_000]),
         fault_pause_ms: *rng.one_of(&[(2_000, 9_000), (5_000, 20_000), (15_000, 40_000)]),
         buggify: Point::bits(POINTS.into_iter().filter(|_| rng.chance(12))),
         faults,

@@ -80,6 +80,7 @@ pub fn run_aloud(plan: BackupPlan, detail: Detail) -> Result<BackupTally, String
         broken: None,
         plan,
     };
+    run.world.laws.sample_power_cuts();
     run.follow_images();
     run.start_applications();
     run.start_operator();

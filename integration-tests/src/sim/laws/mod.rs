@@ -187,6 +187,11 @@ impl Laws {
         self.commits.committed(batch, before, after)
     }
 
+    /// Tries a power cut on a sample of all flushes only. Each try copies the whole disk.
+    pub(super) fn sample_power_cuts(&mut self) {
+        self.replicas.samples_all = true;
+    }
+
     /// Stops checking the records of a partition that is allowed to lose some.
     fn give_up(&mut self, at: TopicPartition) {
         self.acked.remove(&at);

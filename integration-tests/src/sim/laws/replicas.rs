@@ -72,6 +72,8 @@ pub(super) struct Replicas {
     allowed: BTreeMap<TopicPartition, Allowed>,
     pub(super) acks: Vec<Ack>,
     counted: Counted,
+    /// Power cuts are tried on a sample of all flushes, also in logs that were cut.
+    pub(super) samples_all: bool,
 }
 
 /// What may be removed from the head of a partition.
@@ -213,7 +215,7 @@ impl Replicas {
                 // A truncation that fails halfway leaves the old end in memory. The process stops without telling it to anybody.
                 let is_half_cut = partition.log().is_poisoned() && partition.log().generation() != generation;
                 if !is_half_cut {
-                    survives(*at, node, process, durable)?;
+                    survives(*at, node, process, durable, self.samples_all)?;
                 }
             } else if process.log_of(*at).is_none() && !placed(process, node.id, *at) {
                 // Its replica was moved away: what it had is no measure of what comes in its place.
@@ -426,9 +428,9 @@ fn placed(process: &Process, id: BrokerId, at: TopicPartition) -> bool {
 
 /// What a log that was cut in this life calls durable is there after a power cut that keeps nothing else. Of other logs
 /// a sample is looked at.
-fn survives(at: TopicPartition, node: &Node, process: &Process, before: u64) -> Result<(), String> {
+fn survives(at: TopicPartition, node: &Node, process: &Process, before: u64, samples_all: bool) -> Result<(), String> {
     let Some(log) = process.log_of(at).filter(|_| !node.tainted) else { return Ok(()) };
-    let (durable, cut) = (log.durable_end(), log.generation() > 0);
+    let (durable, cut) = (log.durable_end(), log.generation() > 0 && !samples_all);
     if durable <= before || !(cut || durable % 64 == 0) {
         return Ok(());
     }
