@@ -31,8 +31,9 @@ use restore::{Append, Notes, Shape, Source};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// How long a broker waits for another one's response.
+/// How long a broker waits for another one's response, and how often it looks whether that one is fenced.
 const PATIENCE_MS: Millis = 30_000;
+const LOOK_MS: Millis = 250;
 /// How long it waits for an image, for its own coordinators and partitions, and for the controllers.
 const OWN_PATIENCE_MS: Millis = 12_000;
 /// After this long, a connection that has lost a message is found broken.
@@ -105,14 +106,20 @@ impl Broker {
         Ok(archive)
     }
 
+    /// Gives up on a broker that is fenced, which may still carry the request out.
     pub(super) async fn ask(&self, to: BrokerId, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
-        let from = self.id;
-        let response = self.port.ask(move |run, reply| run.carry_request((from, to), request, reply));
-        match select(response, self.port.sleep(PATIENCE_MS)).await {
-            Either::Left((Some(outcome), _)) => outcome,
-            Either::Left((None, _)) => Err(ApiError::new(ErrorCode::NotReachable, format!("broker {to} is gone"))),
-            Either::Right(_) => Err(unanswered("a broker")),
+        let (from, until) = (self.id, self.port.now_ms() + PATIENCE_MS);
+        let gone = || ApiError::new(ErrorCode::NotReachable, format!("broker {to} is gone"));
+        let mut response = self.port.ask(move |run, reply| run.carry_request((from, to), request, reply));
+        while self.port.now_ms() < until {
+            if let Either::Left((outcome, _)) = select(&mut response, self.port.sleep(LOOK_MS)).await {
+                return outcome.unwrap_or_else(|| Err(gone()));
+            }
+            if to != from && self.image().await.brokers.get(to).is_none_or(|broker| broker.is_fenced()) {
+                return Err(gone());
+            }
         }
+        Err(unanswered("a broker"))
     }
 
     pub(super) async fn command(&self, command: AdminCommand) -> Result<AdminOutcome, ApiError> {
@@ -130,6 +137,7 @@ impl Broker {
     async fn obey(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         let (image, mut response) = (self.image_with(request.batch_no).await?, BrokerResponse::default());
         let (throttle, tuning) = (&*self.throttle, self.tuning);
+        throttle.set_rate(image.backup_settings().upload_bytes_per_second);
         match request.request.expect("a request always asks something") {
             Request::Cut(cut) => response.cut = Some(self.cut_step(&image, &cut).await?),
             Request::Upload(upload) => {
@@ -272,14 +280,22 @@ impl Run {
         self.send(from, to, move |run| {
             let Some(broker) = run.duties.get(&to).map(|duties| duties.broker.clone()) else { return };
             let is_upload = matches!(request.request, Some(Request::Upload(_)));
-            run.saw_if(is_upload && run.frozen_ms(to) > 0, Scene::UploadMetFrozenLeader);
+            if is_upload {
+                run.upload_has_begun(to);
+            }
+            let began = run.world.now;
             let is_slow = run.world.faults && run.rng.chance(run.plan.slow_requests);
             run.tasks.spawn(&broker.port.clone(), async move {
                 if is_slow {
                     broker.port.rest(1, SLOW_MS).await;
                 }
                 let outcome = broker.obey(request).await;
-                broker.port.with(move |run| run.send(to, from, move |_| drop(reply.send(outcome)))).await;
+                let sent = broker.port.with(move |run| {
+                    let was_frozen = run.world.nodes.get(&to).is_some_and(|node| node.frozen_until > began);
+                    run.saw_if(is_upload && was_frozen, Scene::UploadMetFrozenLeader);
+                    run.send(to, from, move |_| drop(reply.send(outcome)));
+                });
+                sent.await;
             });
         });
     }

@@ -102,6 +102,7 @@ impl Run {
 }
 
 async fn fill(broker: Broker, share: Share) {
+    broker.port.rest(0, broker.port.with(|run| run.plan.fill_delay_ms).await).await;
     restore::fill(&broker.source, &broker, &share, &broker.notes).await;
 }
 

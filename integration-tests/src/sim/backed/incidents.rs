@@ -31,9 +31,11 @@ planted::listed! {
         TakeOver,
         /// The archivist's broker is frozen, perhaps beyond its term.
         FreezeArchivist,
+        /// Another broker is frozen during its next upload.
+        FreezeUploader,
         /// A coordinator of transactions dies during the hold of the next cut.
         KillInHold,
-        /// A follower that has missed records is elected.
+        /// A follower that has missed records is elected, perhaps while the store is away.
         UncleanElection,
         /// The operator deletes all or most records of a partition.
         DeleteRecords,
@@ -48,8 +50,9 @@ planted::listed! {
 
 /// Lets incidents happen until the faults end.
 pub(super) async fn incidents(port: Port) {
+    let pause_ms = port.with(|run| run.plan.incident_pause_ms).await;
     loop {
-        port.rest(500, 4_000).await;
+        port.rest(500, pause_ms).await;
         let drawn = port.with(|run| {
             let incident =
                 (run.world.faults && !run.plan.incidents.is_empty()).then(|| *run.rng.one_of(&run.plan.incidents))?;
@@ -58,7 +61,7 @@ pub(super) async fn incidents(port: Port) {
         });
         match drawn.await {
             Some(Incident::UncleanElection) => _ = elect_uncleanly(&port).await,
-            Some(Incident::DeleteRecords) => _ = delete_records(&port).await,
+            Some(Incident::DeleteRecords) => _ = delete_records(&port, &[EVENTS, LOOSE, TABLE, SINGLE]).await,
             Some(incident) => port.sleep(port.with(move |run| run.begin_incident(incident)).await).await,
             None => return,
         }
@@ -79,11 +82,11 @@ impl Run {
             }
             Incident::TakeOver => self.start_backup(true),
             Incident::FreezeArchivist => {
-                let archivist =
-                    self.image().backup.term().map(|term| term.broker).filter(|id| self.frozen_ms(*id) == 0);
-                let node = archivist.and_then(|id| self.world.nodes.get_mut(&id));
-                node.into_iter().filter(|node| node.process.is_some()).for_each(|node| node.frozen_until = until);
+                if let Some(archivist) = self.image().backup.term().map(|term| term.broker) {
+                    self.freeze(archivist, lasts);
+                }
             }
+            Incident::FreezeUploader => self.operator.freezes_uploader_ms = Some(lasts),
             Incident::KillInHold => self.operator.kills_in_hold = true,
             Incident::ShortRetention => {
                 self.world.set(wire::ResourceKind::ResourceTopic, SINGLE, "retention.ms", "1".to_owned());
@@ -118,6 +121,22 @@ impl Run {
         }
     }
 
+    /// A broker has received an order to upload.
+    pub(super) fn upload_has_begun(&mut self, id: BrokerId) {
+        let is_archivist = self.image().backup.term().is_some_and(|term| term.broker == id);
+        if let Some(ms) = self.operator.freezes_uploader_ms.take_if(|_| !is_archivist) {
+            let delay = self.rng.between(0, self.plan.store_delay_ms);
+            self.after(delay, move |run| run.freeze(id, ms));
+        }
+    }
+
+    fn freeze(&mut self, id: BrokerId, ms: Millis) {
+        let (until, is_possible) = (self.world.now + ms, self.world.faults && self.frozen_ms(id) == 0);
+        if let Some(node) = self.world.nodes.get_mut(&id).filter(|node| is_possible && node.process.is_some()) {
+            node.frozen_until = until;
+        }
+    }
+
     /// Kills a broker unless the faults have ended, and lets it start no sooner than after this time.
     pub(super) fn keep_down(&mut self, id: BrokerId, ms: Millis) {
         let until = self.world.now + ms;
@@ -133,16 +152,30 @@ impl Run {
     }
 }
 
-/// The follower misses some records, and is elected while the leader is down.
+/// The follower misses some records, and is elected while the leader is down. If the store is away then, the new log grows past what
+/// the backup has of the old one, and the operator asks to delete its records.
 async fn elect_uncleanly(port: &Port) -> Option<()> {
     let loose = port.with(|run| run.loose()).await?;
     let leader = loose.leader?;
     let follower = loose.replicas.iter().copied().find(|id| *id != leader)?;
-    let missed_ms = port.between(3_000, 8_000);
+    let missed_ms = port.between(2_000, 5_000);
     port.with(move |run| run.keep_down(follower, missed_ms)).await;
     port.sleep(missed_ms - 10).await;
     port.with(move |run| run.keep_down(leader, 9_000)).await;
-    for _ in 0..16 {
+    // Meanwhile the follower is told what the backup has of the leader's log.
+    port.rest(500, 2_500).await;
+    let is_away = port.chance(60);
+    if is_away {
+        let away_ms = port.between(6_000, 10_000);
+        let away = port.with(move |run| {
+            if run.world.faults {
+                run.bucket.away_until = run.world.now + away_ms;
+            }
+        });
+        away.await;
+        port.sleep(1_000).await;
+    }
+    for _ in 0..12 {
         port.sleep(500).await;
         let is_over = port.with(move |run| {
             let leads = run.loose().and_then(|loose| loose.leader);
@@ -156,13 +189,17 @@ async fn elect_uncleanly(port: &Port) -> Option<()> {
             break;
         }
     }
+    if is_away {
+        port.rest(500, 2_000).await;
+        delete_records(port, &[LOOSE]).await?;
+    }
     Some(())
 }
 
 /// Deletes all or most records of a partition, and asks again while the backup lacks them, as a broker does.
-async fn delete_records(port: &Port) -> Option<()> {
-    let drawn = port.with(|run| {
-        let name = *run.rng.one_of(&[EVENTS, LOOSE, TABLE, SINGLE]);
+async fn delete_records(port: &Port, topics: &'static [&'static str]) -> Option<()> {
+    let drawn = port.with(move |run| {
+        let name = *run.rng.one_of(topics);
         let at: TopicPartition = run.first_partition(name)?;
         let (_, committed) = run.world.process(run.image().topics.partition(at)?.leader?)?.ends(at)?;
         Some((at, committed.saturating_sub(run.rng.below(3) * 4)))

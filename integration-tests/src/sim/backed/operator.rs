@@ -38,6 +38,8 @@ pub(super) struct Operator {
     /// How far the archivist's wall clock is off.
     pub(super) wall_error_ms: i64,
     pub(super) kills_in_hold: bool,
+    /// For how long the next broker that uploads is frozen.
+    pub(super) freezes_uploader_ms: Option<Millis>,
     /// A coordinator was killed during the hold of the next cut.
     pub(super) is_hold_broken: bool,
     /// Requests for restores that have no outcome yet.
@@ -91,7 +93,7 @@ impl Run {
         let choices: [&[&str]; 6] =
             [&[INPUT, LEDGER], &[INPUT, LEDGER, TABLE], &[TABLE], &[EVENTS], &[LOOSE], &[SINGLE]];
         let choice = |name: &&str| TopicChoice { name: (*name).to_owned(), new_name: format!("{name}-{number}") };
-        let earlier = Moment::Cut(newest.saturating_sub(self.rng.below(12)).max(1));
+        let earlier = Moment::Cut(newest.saturating_sub(self.rng.below(8)).max(1));
         let request = RestoreBackupRequest {
             store: STORE.to_owned(),
             moment: self.rng.chance(60).then_some(earlier),
@@ -148,14 +150,17 @@ async fn operate(port: Port) {
 /// Lets old cuts expire every few seconds, until the run ends.
 async fn expire(port: &Port, archive: &Archive, keep_ms: Millis) {
     loop {
-        port.rest(2_000, 9_000).await;
+        port.rest(1_000, 5_000).await;
+        let outage_ms =
+            port.with(|run| if run.world.faults { 0 } else { run.bucket.away_until.saturating_sub(run.world.now) });
+        port.sleep(outage_ms.await).await;
         let begun = port.with(|run| {
             let verdict = run.laws.judge_new_cuts(&run.world);
             run.check(verdict);
             (run.bucket.time(run.world.now), run.is_quiet)
         });
         let (store_time, false) = begun.await else { return };
-        let lock_until_ms = port.chance(15).then_some(store_time + 15_000);
+        let lock_until_ms = port.chance(10).then_some(store_time + 10_000);
         let outcome = archive.expire(&Expiry { keep_ms, is_dry_run: false, lock_until_ms }, &|_| {}).await;
         let judged = port.with(move |run| {
             run.note(format_args!("expiry has led to {outcome:?}"));
@@ -169,7 +174,7 @@ async fn expire(port: &Port, archive: &Archive, keep_ms: Millis) {
 /// Pins two cuts near the old end of the window, where a pin races with expiry.
 async fn pin(port: &Port, archive: &Archive) {
     for number in 0..2 {
-        port.rest(5_000, 20_000).await;
+        port.rest(4_000, 14_000).await;
         let Ok(floor) = archive.floor().await else { continue };
         let pin = Pin { name: format!("pin-{number}"), cut: floor + port.between(0, 3), lasts_ms: 0 };
         if archive.pin(&pin).await.is_ok() {
@@ -180,7 +185,7 @@ async fn pin(port: &Port, archive: &Archive) {
 
 async fn restore_some(port: Port, count: u64) {
     for number in 0..count {
-        port.rest(4_000, 16_000).await;
+        port.rest(if number == 0 { 6_000 } else { 1_000 }, 14_000).await;
         let Some(ended) = port.with(move |run| run.request_restore(number)).await else { continue };
         ended.await;
         port.with(|run| run.operator.restores_planned -= 1).await;

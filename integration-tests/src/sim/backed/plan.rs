@@ -54,7 +54,11 @@ pub struct BackupPlan {
     /// The window of the operator's expiry. None: nothing expires.
     pub(super) keep_ms: Option<Millis>,
     pub(super) restores: u64,
+    /// The longest time until a leader begins to fill the partitions of a restore.
+    pub(super) fill_delay_ms: Millis,
     pub(super) incidents: Vec<Incident>,
+    /// The longest time between two of them.
+    pub(super) incident_pause_ms: Millis,
     /// The first has transactions whose epoch rises, the second the older kind, and so on.
     pub(super) pipelines: usize,
     /// The longest time between two batches of a producer or of the copier.
@@ -78,7 +82,7 @@ impl BackupPlan {
         Self {
             seed,
             cluster: cluster(seed),
-            start_at_ms: *rng.one_of(&[1_500, 1_500, 6_000, 14_000]),
+            start_at_ms: *rng.one_of(&[1_500, 1_500, 1_500, 6_000, 12_000]),
             is_encrypted: rng.chance(30),
             tuning,
             store_delay_ms: *rng.one_of(&[5, 30, 120]),
@@ -91,9 +95,11 @@ impl BackupPlan {
                 (_, 1) => 70_000,
                 _ => 0,
             },
-            keep_ms: *rng.one_of(&[None, Some(3_000), Some(12_000)]),
+            keep_ms: *rng.one_of(&[None, Some(1_000), Some(4_000), Some(10_000)]),
             restores: rng.between(0, 3),
+            fill_delay_ms: *rng.one_of(&[0, 0, 6_000]),
             incidents: Incident::ALL.into_iter().filter(has).collect(),
+            incident_pause_ms: *rng.one_of(&[4_000, 8_000, 16_000]),
             pipelines: *rng.one_of(&[1, 2, 2]),
             pause_ms: *rng.one_of(&[200, 350]),
             pipeline_pause_ms: *rng.one_of(&[800, 1_600]),
@@ -126,14 +132,15 @@ fn cluster(seed: u64) -> Plan {
         ("retention.check.interval.ms", 1_000),
         ("backup.interval.ms", *rng.one_of(&[400, 1_000, 2_000])),
         ("backup.seal.bytes", *rng.one_of(&[8_192, 30_000, 1 << 28])),
-        ("backup.seal.ms", *rng.one_of(&[4_000, 15_000])),
+        ("backup.seal.ms", *rng.one_of(&[4_000, 12_000])),
+        ("backup.upload.bytes.per.second", *rng.one_of(&[65_536, 1 << 30, 1 << 30])),
     ];
     Plan {
         controllers: vec![0; 3],
         vitals: true,
         clocks: (0..brokers.len() + 3).map(|_| rng.between(slowest, fastest)).collect(),
         brokers,
-        faults_from_ms: 5_000,
+        faults_from_ms: rng.between(4_000, 12_000),
         faults_until_ms: *rng.one_of(&[25_000, 35_000, 45_000]),
         fault_pause_ms: *rng.one_of(&[(2_000, 9_000), (5_000, 20_000), (15_000, 40_000)]),
         buggify: Point::bits(POINTS.into_iter().filter(|_| rng.chance(12))),
@@ -157,7 +164,10 @@ fn topics(rng: &mut Random) -> Vec<TopicPlan> {
         topic
     };
     let policy = *rng.one_of(&["compact", "compact,delete"]);
-    let compacted = [("cleanup.policy", policy), ("min.cleanable.dirty.ratio", "0.01"), ("delete.retention.ms", "500")];
+    // A copy that misses tombstones begins again, which hides what else compaction has done to it.
+    let tombstones_ms = *rng.one_of(&["500", "500", "600000"]);
+    let compacted =
+        [("cleanup.policy", policy), ("min.cleanable.dirty.ratio", "0.01"), ("delete.retention.ms", tombstones_ms)];
     let loose = topic(LOOSE, 1, 2, "os", 1);
     vec![
         durable_topic(OFFSETS_TOPIC, 2),

@@ -52,7 +52,7 @@ planted::listed! {
         CompletedByLaterCut,
         /// The cut of an archivist reached the store after its term.
         FormerArchivistOfferedCut,
-        /// An upload was ordered from a frozen broker.
+        /// A broker that had been frozen went on with an upload.
         UploadMetFrozenLeader,
         /// The controllers let retention go on without the backup.
         Yielded,
