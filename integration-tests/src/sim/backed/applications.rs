@@ -175,6 +175,7 @@ async fn produce(application: Application) {
             Some(Heard::Leader(Answer::Written { base })) => {
                 (*sequence, *unanswered) = (*sequence + i32::try_from(values.len()).unwrap_or(0), None);
                 port.with(move |run| run.acknowledged(at, producer, base, &values)).await;
+                port.with(move |run| _ = run.failures.remove(&at)).await;
                 application.got_on().await;
             }
             Some(Heard::Leader(Answer::Refused(ErrorCode::OutOfOrderSequence))) => {
@@ -182,7 +183,7 @@ async fn produce(application: Application) {
                 port.with(move |run| run.refused_as_out_of_order(at, sequence)).await;
                 (id, partitions) = (None, BTreeMap::new());
             }
-            _ => {}
+            _ => port.with(move |run| run.failures.entry(at).or_default().push(run.world.now)).await,
         }
     }
 }

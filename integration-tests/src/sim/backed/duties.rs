@@ -97,6 +97,9 @@ impl Run {
             DISK_LOW_BYTES.. => Room::Low,
             _ => Room::Plenty,
         };
+        if room != Room::Plenty || self.world.process(id).is_some_and(|process| process.full) {
+            self.laws.pressed_at = Some(self.world.now);
+        }
         self.world.nodes.get_mut(&id).into_iter().for_each(|node| node.monitor.room = room);
     }
 }

@@ -35,6 +35,10 @@ impl Run {
         self.wait_for(Law::EverythingHeals, |run| run.progress.keys().next().map(|name| format!("{name} goes on")))?;
         self.wait_for(Law::RestoredTopicEqualsItsCut, |run| run.laws.hanging_transaction(&run.world))?;
         self.wait_for(Law::CutsResume, |run| run.laws.missing_in_newest_cut(&run.world))?;
+        let yields = |run: &Self| {
+            (!run.image().backup.holds_back()).then(|| "retention does not wait for the backup".to_owned())
+        };
+        self.wait_for(Law::CutsResume, yields)?;
         self.laws.judge(&self.world)?;
         let mut tally = std::mem::take(&mut self.laws.tally);
         tally.faults.clone_from(&self.world.laws.tally.faults);
@@ -42,24 +46,28 @@ impl Run {
         Ok(tally)
     }
 
-    /// The store is away. Applications have to get on, and no disk may fill up.
+    /// The store is away. Applications have to get on, and no disk may fill up. Then the backup has to catch up with them.
     fn outage(&mut self) -> Result<(), String> {
         let (began, is_long) = (self.world.now, self.plan.outage_ms >= HOUR_MS);
         let (pauses_ms, until) = ((self.plan.pause_ms, self.plan.pipeline_pause_ms), began + self.plan.outage_ms);
         self.note(format_args!("the store is away until {until}"));
         self.bucket.away_until = until;
+        self.failures.clear();
         (self.plan.pause_ms, self.plan.pipeline_pause_ms) = if is_long { SLOW_PAUSES_MS } else { pauses_ms };
         // A disk that has filled up during the faults need only not grow much more.
         let most = DISK_BYTES + self.world.nodes.keys().map(|id| self.disk_bytes(*id)).max().unwrap_or(0) / 2;
         while self.world.now < until {
             self.go(self.world.now + 4 * LOOK_MS)?;
             let since = self.world.now.saturating_sub(IDLE_MS + 20 * self.plan.pipeline_pause_ms);
-            let idle = self.idle_application(since).filter(|_| since > began);
+            let idle = self.idle_application(since).filter(|_| since > began).or_else(|| self.stalled_partition());
             holds(Law::OutageStopsNoProducer, idle.is_none(), || idle.clone().unwrap_or_default())?;
             let full = self.world.nodes.keys().find(|id| self.disk_bytes(**id) > most);
             holds(Law::OutageStopsNoProducer, full.is_none(), || format!("the disk of {full:?} is full"))?;
         }
         (self.plan.pause_ms, self.plan.pipeline_pause_ms) = pauses_ms;
+        let behind =
+            |run: &Self| (!run.laws.has_cut_since(until)).then(|| "no cut since the outage is complete".to_owned());
+        self.wait_for(Law::CutsResume, behind)?;
         self.saw_if(is_long, Scene::StoreAwayForAnHour);
         Ok(())
     }
@@ -90,6 +98,13 @@ impl Run {
     fn idle_application(&self, since: Millis) -> Option<String> {
         let idle = self.progress.iter().find(|(_, at)| **at <= since);
         idle.map(|(name, at)| format!("{name} has got nothing done since {at} ms"))
+    }
+
+    /// A write may fail when a leader moves, but not again and again.
+    fn stalled_partition(&self) -> Option<String> {
+        let is_long = |times: &[Millis]| matches!(times, [first, _, .., last] if last - first > IDLE_MS);
+        let stalled = self.failures.iter().find(|(_, times)| is_long(times));
+        stalled.map(|(at, times)| format!("{at} has failed every write since {} ms", times[0]))
     }
 
     fn unfinished_restore(&self) -> Option<String> {

@@ -18,7 +18,7 @@ use crate::sim::wire::{Heard, ToBroker};
 use crate::sim::world::World;
 use futures_util::future::BoxFuture;
 use protocol::error::ApiError;
-use protocol::ids::{BrokerId, Millis};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::commands::AdminOutcome;
 use std::collections::BTreeMap;
@@ -37,6 +37,8 @@ pub(super) struct Run {
     pub(super) is_quiet: bool,
     /// When each application last got something done, until it has stopped.
     pub(super) progress: BTreeMap<String, Millis>,
+    /// For each partition, when it has failed producers since it last took a batch.
+    pub(super) failures: BTreeMap<TopicPartition, Vec<Millis>>,
     /// Who waits for the controllers' answer to a command.
     pub(super) commands: BTreeMap<u64, oneshot::Sender<Result<AdminOutcome, ApiError>>>,
     calls: BTreeMap<u64, oneshot::Sender<Heard>>,
@@ -72,6 +74,7 @@ pub fn run_aloud(plan: BackupPlan, detail: Detail) -> Result<BackupTally, String
         laws: BackupLaws::default(),
         is_quiet: false,
         progress: BTreeMap::new(),
+        failures: BTreeMap::new(),
         commands: BTreeMap::new(),
         calls: BTreeMap::new(),
         queue: BTreeMap::new(),

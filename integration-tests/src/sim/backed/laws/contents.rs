@@ -23,8 +23,8 @@ pub(super) fn compare(
     mut found: Vec<(Header, Bytes)>,
     tally: &mut BackupTally,
 ) -> Result<(), String> {
-    if end.offset > start && !history.has(end) {
-        return Err(format!("no log has ever ended at {end:?}"));
+    if end.offset > start && !history.has_committed(end) {
+        return Err(format!("no log was ever committed up to {end:?}"));
     }
     let counts = |header: &Header| header.next_offset() > start && header.record_count > 0;
     let mut written = history.before(end);

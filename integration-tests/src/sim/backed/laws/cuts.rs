@@ -13,7 +13,9 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use protocol::batch::Header;
 use protocol::extract::Position;
-use protocol::ids::{HistoryId, Millis, TopicPartition};
+use protocol::ids::{HistoryId, Millis, TopicId, TopicPartition};
+use protocol::metadata::configs::FlushPolicy;
+use protocol::rpc::convert::topic_id_bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -28,6 +30,8 @@ pub(in crate::sim::backed) struct Cuts {
     pub(super) stored: BTreeMap<TopicPartition, BTreeMap<u32, u64>>,
     /// The cuts that a later one has called exact and complete, or that were read as such.
     complete: BTreeSet<u64>,
+    /// How far each partition was committed when the newest cut was written.
+    committed: BTreeMap<TopicPartition, u64>,
     /// All cuts up to this one were read.
     read_to: u64,
     pub(in crate::sim::backed) pins: BTreeMap<String, u64>,
@@ -38,6 +42,13 @@ pub(in crate::sim::backed) struct Cuts {
 /// Where a cut's row begins and ends.
 pub(super) fn span(state: &State, at: TopicPartition) -> Option<(u64, Position)> {
     state.row(at).map(|row| (row.start, row.end.unwrap_or_default().into()))
+}
+
+/// Whether a cut has a topic, and calls its ends exact.
+pub(super) fn is_exact_for(state: &State, topic: TopicId) -> bool {
+    let inexact = state.head().inexact.as_ref();
+    state.topic(topic).is_some_and(|topic| topic.last_live_cut.is_none())
+        && inexact.is_none_or(|inexact| !inexact.everything && !inexact.topic_ids.contains(&topic_id_bytes(topic)))
 }
 
 impl Cuts {
@@ -106,6 +117,7 @@ impl BackupLaws {
         let Some(archive) = &self.cuts.archive else { return Ok(()) };
         let next = self.cuts.next(archive).map_err(|error| self.cuts.broken("the newest cut", &error))?;
         let Some(state) = next else { return Ok(()) };
+        self.judge_freshness(&state)?;
         let head = state.head();
         for (at, row) in state.rows() {
             let deleted_to = self.histories.get(at).map_or(0, |history| history.deleted_to);
@@ -130,6 +142,19 @@ impl BackupLaws {
         self.tally.saw_if(head.time_ms.abs_diff(wall(world.now).unsigned_abs()) > YEAR_MS, Scene::CutWithWrongTime);
         self.cuts.complete.extend((complete > 0).then_some(complete));
         self.cuts.written.push((state, world.now));
+        Ok(())
+    }
+
+    /// A cut is taken after the one before it was written, so it has what was committed by then. A topic that does not sync may lose that.
+    fn judge_freshness(&mut self, state: &State) -> Result<(), String> {
+        let now = self.histories.iter().map(|(at, history)| (*at, history.committed_to)).collect();
+        for (at, committed) in std::mem::replace(&mut self.cuts.committed, now) {
+            if is_exact_for(state, at.topic) && self.image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
+                let (number, end) = (state.head().number, span(state, at).map_or(0, |(_, end)| end.offset));
+                let what = || format!("cut {number} ends {at} at {end}, and {committed} was committed before it began");
+                holds(Law::ExactCutsAreConsistent, end >= committed, what)?;
+            }
+        }
         Ok(())
     }
 
@@ -214,7 +239,8 @@ impl BackupLaws {
         read.map(drop).map_err(|error| self.cuts.broken("the cut of the restore", &error))
     }
 
-    /// Reads every cut in the window, unless it was read before and nothing has been deleted. Then the whole history has to verify.
+    /// Reads every cut in the window, unless it was read before and nothing has been deleted. Then the whole history has to verify, and a
+    /// restore that names no moment has to find the newest complete cut.
     pub(super) fn judge_all_cuts(&mut self, world: &World) -> Result<(), String> {
         let Some(archive) = self.cuts.archive.clone() else { return Ok(()) };
         let first = if self.cuts.deleted.is_empty() { self.cuts.read_to + 1 } else { self.cuts.floor(&archive)? };
@@ -223,6 +249,12 @@ impl BackupLaws {
         let verified =
             block_on(archive.verify(true, &|_| {})).map_err(|error| self.cuts.broken("the history", &error))?;
         let law = if self.cuts.deleted.is_empty() { Law::CutsRestoreTheirEnds } else { Law::NothingNeededExpires };
-        holds(law, verified.damage.is_empty(), || format!("verify finds {:?}", verified.damage))
+        holds(law, verified.damage.is_empty(), || format!("verify finds {:?}", verified.damage))?;
+        let wanted = Wanted { moment: Moment::Latest, topics: Topics::All, groups: true, inexact: false };
+        let latest = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken("the latest cut", &error))?;
+        let (chosen, complete) = (latest.state.head().number, self.cuts.complete.last().copied().unwrap_or(0));
+        holds(Law::CutsResume, chosen >= complete, || {
+            format!("a restore takes cut {chosen}, and {complete} is complete")
+        })
     }
 }

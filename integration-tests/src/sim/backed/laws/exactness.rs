@@ -3,7 +3,7 @@
 //! It is judged from the ends alone, since another law compares the records. The topics of transactions never lose any, so each has
 //! one history.
 
-use super::cuts::span;
+use super::cuts::{is_exact_for, span};
 use super::history::committed;
 use super::{BackupLaws, COPIER, Transaction};
 use crate::sim::backed::plan::INPUT;
@@ -11,7 +11,7 @@ use crate::sim::backed::scenes::Scene;
 use crate::sim::laws::{Law, holds};
 use crate::sim::plan::{LEDGER, TABLE};
 use archive::State;
-use protocol::ids::{TopicId, TopicPartition};
+use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::topic_id_bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,9 +58,7 @@ impl BackupLaws {
         placed.retain(|(_, parts)| parts.iter().any(|(_, place)| place.is_some()));
         for (state, _) in &self.cuts.written {
             let inexact = state.head().inexact.clone().unwrap_or_default();
-            let is_exact =
-                |id: &TopicId| state.topic(*id).is_some() && !inexact.topic_ids.contains(&topic_id_bytes(*id));
-            if inexact.everything || ![input, ledger, table].iter().all(is_exact) {
+            if ![input, ledger, table].iter().all(|topic| is_exact_for(state, *topic)) {
                 continue;
             }
             let has: Vec<bool> = placed.iter().map(|placed| has_whole(state, placed)).collect::<Result<_, _>>()?;

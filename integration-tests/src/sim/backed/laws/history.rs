@@ -52,6 +52,8 @@ struct Epoch {
     /// Where its first batch was appended.
     began: Position,
     end: u64,
+    /// How much of it has been below a high watermark.
+    committed_to: u64,
     batches: Vec<Batch>,
 }
 
@@ -61,6 +63,8 @@ pub(super) struct History {
     /// The highest log start of any replica, and of any under `retention.ms=1`.
     pub(super) deleted_to: u64,
     pub(super) deleted_by_mistake_to: u64,
+    /// The highest high watermark of any replica.
+    pub(super) committed_to: u64,
     epochs: BTreeMap<u32, Epoch>,
 }
 
@@ -70,14 +74,20 @@ impl History {
     }
 
     /// Reads what no other replica has shown yet.
-    pub(super) fn look(&mut self, log: &Log) -> Result<(), String> {
+    pub(super) fn look(&mut self, log: &Log, high_watermark: u64) -> Result<(), String> {
+        self.committed_to = self.committed_to.max(high_watermark);
         self.deleted_to = self.deleted_to.max(log.start_offset());
         let (entries, mut before) = (log.epochs().entries(), None);
         let ends = entries.iter().skip(1).map(|next| next.start).chain([log.end_offset()]);
         for (entry, end) in entries.iter().zip(ends) {
             let began = Position { offset: entry.start, epoch: before.replace(entry.epoch) };
-            let epoch =
-                self.epochs.entry(entry.epoch).or_insert(Epoch { began, end: entry.start, batches: Vec::new() });
+            let epoch = self.epochs.entry(entry.epoch).or_insert(Epoch {
+                began,
+                end: entry.start,
+                committed_to: 0,
+                batches: Vec::new(),
+            });
+            epoch.committed_to = epoch.committed_to.max(end.min(high_watermark));
             if epoch.end < end {
                 let found = read(log, epoch.end.max(log.start_offset()), end)?.into_iter();
                 epoch.batches.extend(found.map(|(header, bytes)| Batch::new(header, Bytes::copy_from_slice(&bytes))));
@@ -93,9 +103,11 @@ impl History {
         std::iter::successors(of(end), move |(_, epoch, _)| of(epoch.began))
     }
 
-    /// Whether some log has been at this position.
-    pub(super) fn has(&self, position: Position) -> bool {
-        self.back_from(position).next().is_some_and(|(_, epoch, end)| epoch.began.offset < end && end <= epoch.end)
+    /// Whether some log has been committed up to this position.
+    pub(super) fn has_committed(&self, position: Position) -> bool {
+        self.back_from(position)
+            .next()
+            .is_some_and(|(_, epoch, end)| epoch.began.offset < end && end <= epoch.committed_to)
     }
 
     pub(super) fn leads(&self, earlier: Position, to: Position) -> bool {

@@ -20,7 +20,7 @@ use broker::replica::RoleName;
 use cuts::{Cuts, span};
 use history::History;
 use protocol::extract::Position;
-use protocol::ids::{BrokerId, TopicPartition};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::backup::RestoreState;
 use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeMap;
@@ -29,6 +29,8 @@ use std::collections::BTreeMap;
 pub(super) const PIPELINE: &str = "pipeline-";
 /// The group that commits without transactions.
 pub(super) const COPIER: &str = "copier";
+/// How late the controllers may act on a disk that was filling up. They can be frozen, and messages can be late.
+const YIELDS_WITHIN_MS: Millis = 20_000;
 
 /// A transaction that a pipeline has begun.
 #[derive(Debug)]
@@ -55,6 +57,8 @@ pub(super) struct BackupLaws {
     /// For each offset that the copier commits, up to where it had written its output.
     pub(super) copied: BTreeMap<u64, u64>,
     pub(super) tally: BackupTally,
+    /// When some disk last had little room.
+    pub(super) pressed_at: Option<Millis>,
     histories: BTreeMap<TopicPartition, History>,
     removed: BTreeMap<(BrokerId, TopicPartition), Removed>,
     restored: BTreeMap<TopicPartition, restores::Origin>,
@@ -74,7 +78,10 @@ impl BackupLaws {
             let (at, image) = (partition.at(), process.image());
             if image.topics.get(at.topic).is_some_and(|topic| !topic.is_internal()) {
                 let new = || History::new(image.topic_config(at.topic).compaction.is_some());
-                self.histories.entry(at).or_insert_with(new).look(partition.log())?;
+                self.histories
+                    .entry(at)
+                    .or_insert_with(new)
+                    .look(partition.log(), partition.replica().high_watermark())?;
                 self.judge_removals(process, partition)?;
             }
         }
@@ -86,6 +93,9 @@ impl BackupLaws {
         let holds_back = before.backup.running().zip(after.running()).map(|(was, is)| (was.holds_back, is.holds_back));
         self.tally.saw_if(holds_back == Some((true, false)), Scene::Yielded);
         self.tally.saw_if(holds_back == Some((false, true)), Scene::HeldBackAgain);
+        let has_reason = self.pressed_at.is_some_and(|at| world.now <= at + YIELDS_WITHIN_MS);
+        let what = || format!("the backup yields, and a disk last had little room at {:?}", self.pressed_at);
+        holds(Law::NothingUnstoredIsDeleted, has_reason || holds_back != Some((true, false)), what)?;
         match before.backup.running_restore().zip(after.restore.as_ref()) {
             Some((was, is)) if is.id == was.id && is.state == RestoreState::Done => {
                 self.restore_has_ended(world, before, was.cut)
@@ -123,6 +133,12 @@ impl BackupLaws {
         let what =
             || format!("{at} has gone from {before:?} to {now:?} at {removed:?}, and the cuts have stored {stored:?}");
         holds(Law::NothingUnstoredIsDeleted, is_stored || !backup.holds_back, what)
+    }
+
+    /// Whether some cut is complete that was taken after this time.
+    pub(super) fn has_cut_since(&self, since: Millis) -> bool {
+        let before = self.cuts.newest_complete().and_then(|(state, _)| self.cuts.get(state.head().number - 1));
+        before.is_some_and(|(_, written_at)| *written_at >= since)
     }
 
     /// What keeps the newest complete cut from having everything that is committed.

@@ -2,7 +2,7 @@
 //! offsets, and producers lose no write to it afterwards.
 
 use super::contents::compare;
-use super::cuts::span;
+use super::cuts::{is_exact_for, span};
 use super::exactness::offsets_in;
 use super::{BackupLaws, PIPELINE};
 use crate::sim::backed::run::Run;
@@ -28,6 +28,8 @@ impl BackupLaws {
     pub(super) fn restore_has_ended(&mut self, world: &World, before: &MetadataImage, cut: u64) -> Result<(), String> {
         for (topic, source) in &before.backup.restoring {
             self.tally.saw_if(true, Scene::TopicRestored);
+            let is_exact = self.cuts.get(cut).is_some_and(|(state, _)| is_exact_for(state, *source));
+            holds(LAW, is_exact, || format!("topic {source} was restored from cut {cut}, which is inexact for it"))?;
             let partitions = before.topics.get(*topic).into_iter().flat_map(|topic| topic.partitions.iter());
             for (number, partition) in (0..).zip(partitions) {
                 let at = TopicPartition { topic: *topic, partition: number };
