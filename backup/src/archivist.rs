@@ -7,6 +7,7 @@
 //! * Invariants:
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
+//!   * It does the same if the store has lost the cut before, so a store that goes back to an older state leaves no gap.
 //!   * A round begins after the cut before is written, and a cut is encoded once, however often it has to be sent.
 //!   * It writes nothing without its broker's lease, so one that is cut off leaves the history to its successor.
 
@@ -60,8 +61,6 @@ enum Step {
     AskingLinks(Box<(Round, Cut)>),
     Uploading(Box<Round>),
     Writing(Box<Draft>),
-    /// Makes sure that the store still has the history.
-    Checking,
     /// Writes nothing more, for this reason.
     Halted(String),
 }
@@ -112,7 +111,6 @@ pub struct Archivist {
     /// Counts the rounds that it has begun.
     rounds: u64,
     round_began_at: Option<Millis>,
-    checked_at: Millis,
     has_written: bool,
     work: Work,
     status: Status,
@@ -132,7 +130,6 @@ impl Archivist {
             wake_at: Some(now.mono),
             rounds: 0,
             round_began_at: None,
-            checked_at: now.mono,
             has_written: false,
             work: Work::default(),
             status: Status::new(now.mono),
@@ -196,7 +193,6 @@ impl Archivist {
                 StoreJob::Load { taking_over: (self.term.takes_over && !self.has_written).then_some(self.term.id) }
             }
             Step::Writing(draft) => draft.next_job(),
-            Step::Checking => StoreJob::Check { cut: self.work.head.number },
             Step::Idle => return self.begin_round(now),
             Step::Uploading(_) => return self.draft_cut(now),
             Step::Cutting(_) | Step::AskingLinks(_) | Step::Halted(_) => return,
@@ -215,10 +211,7 @@ impl Archivist {
                     return self.store_failed(error, now);
                 }
             }
-            (StoreDone::Checked { is_present: true }, _) => {
-                (self.step, self.checked_at, self.status.store_trouble) = (Step::Idle, now.mono, None);
-            }
-            (StoreDone::Checked { is_present: false }, _) => {
+            (StoreDone::GoneBack, _) => {
                 self.status.forget_cuts();
                 self.load_again();
             }
@@ -263,7 +256,7 @@ impl Archivist {
             state,
             ..Work::default()
         };
-        (self.step, self.checked_at) = (Step::Idle, now.mono);
+        self.step = Step::Idle;
     }
 
     /// Why it may not continue a cut of this author.

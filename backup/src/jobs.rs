@@ -52,10 +52,6 @@ pub enum StoreJob {
     },
     Encode(Arc<Cut>),
     Write(EncodedCut),
-    /// Whether the history and this cut are still there.
-    Check {
-        cut: u64,
-    },
 }
 
 #[derive(Debug)]
@@ -66,9 +62,8 @@ pub enum StoreDone {
     Written,
     /// Another cut has the number.
     Taken,
-    Checked {
-        is_present: bool,
-    },
+    /// The cut was not written, because the store no longer has the one before.
+    GoneBack,
 }
 
 /// Where the history stands.
@@ -86,11 +81,18 @@ pub async fn run_store_job(archive: &Archive, job: StoreJob) -> Result<StoreDone
         StoreJob::Load { taking_over } => StoreDone::Loaded(Box::new(load(archive, taking_over).await?)),
         StoreJob::WriteCatalog { round, catalog } => StoreDone::Catalog(archive.write_catalog(round, &catalog).await?),
         StoreJob::Encode(cut) => StoreDone::Encoded(archive.encode_cut(&cut)?),
-        StoreJob::Write(cut) => match archive.write_cut(&cut).await? {
-            CutOutcome::Written => StoreDone::Written,
-            CutOutcome::Taken(_) => StoreDone::Taken,
-        },
-        StoreJob::Check { cut } => StoreDone::Checked { is_present: archive.is_present(cut).await? },
+        StoreJob::Write(cut) => write(archive, &cut).await?,
+    })
+}
+
+/// Every attempt looks for the cut before, because an outage is when a store comes back as an older replica or snapshot.
+async fn write(archive: &Archive, cut: &EncodedCut) -> Result<StoreDone, ApiError> {
+    if !archive.is_present(cut.number - 1).await? {
+        return Ok(StoreDone::GoneBack);
+    }
+    Ok(match archive.write_cut(cut).await? {
+        CutOutcome::Written => StoreDone::Written,
+        CutOutcome::Taken(_) => StoreDone::Taken,
     })
 }
 

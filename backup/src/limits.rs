@@ -35,8 +35,6 @@ pub const FULL_AFTER_SIZES: u64 = 2;
 pub const WATCHED_CUTS_MAX: usize = 8;
 /// Pause before the archivist tries a step again, ms: short beside a round.
 pub const RETRY_MS: Millis = 500;
-/// Time between two checks that the store still has the history, ms. Each costs two requests.
-pub const PRESENCE_CHECK_MS: Millis = 10_000;
 /// Every broker is told all its keeps this often, ms, in case one has not reached a replica.
 pub const ALL_KEEPS_MS: Millis = 60_000;
 

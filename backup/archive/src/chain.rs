@@ -83,10 +83,10 @@ impl Archive {
         self.listed_cut(1..=i64::MAX as u64, Order::NewestFirst).await
     }
 
-    /// Whether the store still has the history's first object, and this cut unless it is 0.
+    /// Whether the store still has this cut. 0 stands for the history's first object.
     pub async fn is_present(&self, cut: u64) -> Result<bool> {
-        let has_history = tolerate(self.describe(&self.names().history()).await)?.is_ok();
-        Ok(has_history && (cut == 0 || tolerate(self.describe(&self.names().cut(cut)).await)?.is_ok()))
+        let name = if cut == 0 { self.names().history() } else { self.names().cut(cut) };
+        Ok(tolerate(self.describe(&name).await)?.is_ok())
     }
 
     /// The newest cut up to this number that is neither damaged nor missing.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use super::{Archivist, Asked, Now, Step};
 use crate::catalog::catalog;
 use crate::jobs::{Job, StoreJob};
-use crate::limits::{CUT_WAIT_MS, FULL_AFTER_SIZES, PRESENCE_CHECK_MS, RETRY_MS};
+use crate::limits::{CUT_WAIT_MS, FULL_AFTER_SIZES, RETRY_MS};
 use crate::{ends, offsets};
 
 /// A cut that is not drafted yet.
@@ -244,9 +244,6 @@ impl Archivist {
         }
         self.order_seals();
         self.send_keeps(now.mono);
-        if now.mono >= self.checked_at + PRESENCE_CHECK_MS {
-            self.step = Step::Checking;
-        }
         Ok(())
     }
 }

@@ -247,7 +247,7 @@ impl Archivist {
             status.progress_at.is_some_and(|at| now.saturating_sub(at) < BEHIND_MS.saturating_add(interval_ms));
         let lag = status.figures.lag_records;
         let (why, cure) = match (&self.work.state.head().inexact, &status.obstacle) {
-            _ if matches!(self.step, Step::Loading | Step::Writing(_) | Step::Checking) && self.is_store_slow(now) => {
+            _ if matches!(self.step, Step::Loading | Step::Writing(_)) && self.is_store_slow(now) => {
                 ("the store takes no cuts".to_owned(), "check the store")
             }
             (Some(inexact), _) => (format!("its cuts are inexact: {}", inexact.reason), "see the other findings"),

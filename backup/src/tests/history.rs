@@ -70,9 +70,11 @@ fn a_cut_whose_answer_was_lost_is_not_written_twice() {
     let (mut world, mut running) = begun();
     world.produce(1, 2);
     world.run_until(&mut running, INTERVAL_MS, is_write);
-    world
-        .store
-        .set_faults(|op, _| Some(if matches!(op, Op::Create) { Fault::After(away()) } else { Fault::Before(away()) }));
+    world.store.set_faults(|op, _| match op {
+        Op::Describe => None,
+        Op::Create => Some(Fault::After(away())),
+        _ => Some(Fault::Before(away())),
+    });
     world.run(&mut running, 1_000);
     world.store.set_faults(|_, _| None);
     let lists = world.store.calls(Op::List);
@@ -167,6 +169,21 @@ fn a_store_that_was_emptied_is_noticed_and_gets_no_further_cuts() {
     let objects = world.store.names();
     world.run(&mut running, 3 * INTERVAL_MS);
     assert_eq!(world.store.names(), objects);
+}
+
+#[test]
+fn a_store_that_comes_back_in_an_older_state_gets_the_lost_records_again() {
+    let (mut world, mut running) = begun();
+    let snapshot = world.store.names();
+    world.produce(0, 20);
+    world.run(&mut running, 2 * INTERVAL_MS);
+    world.store.set_faults(|op, _| (op == Op::Create).then(|| Fault::Before(away())));
+    world.round(&mut running);
+    world.store.names().iter().filter(|name| !snapshot.contains(name)).for_each(|name| world.store.remove(name));
+    world.store.set_faults(|_, _| None);
+    world.round(&mut running);
+    assert_eq!((world.newest_cut(), world.problems(&running).len()), (2, 0));
+    world.assert_backed_up();
 }
 
 #[test]
