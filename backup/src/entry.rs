@@ -37,6 +37,10 @@ pub(crate) struct Entry {
     pub(crate) log_bytes: u64,
     /// No seal is ordered from an earlier cut.
     pub(crate) seal_from: u64,
+    /// The `elapsed_ms` at which a seal last failed.
+    pub(crate) seal_failed_ms: u64,
+    /// The copy of a seal that has run out of time, with the number and the `elapsed_ms` of its cut.
+    pub(crate) unsealed: Option<Box<(pb::Copy, (u64, u64))>>,
     /// The keep that its replicas were last sent, and the partition's epoch at that time.
     pub(crate) told: Option<(pb::Position, PartitionEpoch)>,
 }
@@ -162,6 +166,7 @@ impl Entry {
         (copy.first, copy.horizon) = (copy.first.max(sealed.first), later(copy.horizon, sealed.horizon));
         (copy.tail_since, copy.tail_began_ms) = (cut + 1, elapsed_ms);
         copy.tail_bytes = copy.tail_bytes.saturating_sub(ordered.tail_bytes);
+        self.unsealed = None;
     }
 
     /// Lets go of an index or a tail that lies wholly below the log start.

@@ -42,9 +42,10 @@ pub const ALL_KEEPS_MS: Millis = 60_000;
 pub const SEALS_RUNNING_MAX: usize = 4;
 /// Seals that wait for one of those places. With a round a minute, a broker still seals 90,000 partitions a day.
 pub const SEALS_WAITING_MAX: usize = 64;
-/// How long a seal waits for the transactions in its stretch to end, and then for a cut that can adopt it, ms. It holds up expiry
-/// meanwhile, and is ordered again later.
+/// How long a seal waits for a cut that can adopt it, ms. It holds up expiry meanwhile, and is ordered again later.
 pub const SEAL_PATIENCE_MS: Millis = 30_000;
+/// How long a seal waits for the transactions in its stretch to end, ms. It keeps others waiting meanwhile, and is ordered again later.
+pub const STABLE_PATIENCE_MS: Millis = 1_000;
 /// Pause between two looks at the last stable offset, ms: most transactions are shorter.
 pub const STABLE_POLL_MS: Millis = 200;
 /// Rounds after which a seal that has failed is ordered again: half a minute by default.

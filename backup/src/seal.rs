@@ -15,7 +15,7 @@ use std::mem;
 
 use crate::continuation::{checks, horizon_of, is_same_log, later, restart, shows_deletions};
 use crate::leader::Leader;
-use crate::limits::{SEAL_PATIENCE_MS, STABLE_POLL_MS};
+use crate::limits::{STABLE_PATIENCE_MS, STABLE_POLL_MS};
 
 /// Carries out an order to its end.
 pub async fn seal(leader: Leader<'_>, request: Seal) -> Result<Sealed, ApiError> {
@@ -65,7 +65,7 @@ fn changed() -> ApiError {
 
 /// The log, once every transaction that began in the copy has ended.
 async fn stable_log(leader: Leader<'_>, at: TopicPartition, copy: &pb::Copy) -> Result<Extract, ApiError> {
-    let (end, deadline) = (stored_offset(copy), leader.now().saturating_add(SEAL_PATIENCE_MS));
+    let (end, deadline) = (stored_offset(copy), leader.now().saturating_add(STABLE_PATIENCE_MS));
     loop {
         let request =
             ExtractRequest { at, from: end, upto: end, max_bytes: 0, checks: checks(copy), with_aborted: false };

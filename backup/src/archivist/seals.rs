@@ -3,6 +3,9 @@
 //! Invariants: a seal is ordered for a copy as it stands in a written cut, so the rest of the tail is in later cuts. It is adopted only in
 //! the same generation, by a cut that began after its answer and still has the same leadership. So the log that it has read, with its
 //! start and its horizon, is the one that the cut shows.
+//!
+//! A seal that has run out of time is ordered again with the same end. Long transactions that overlap would keep any newer end from ever
+//! being stable.
 
 use archive::{stored_offset, tail_base};
 use protocol::error::{ApiError, ErrorCode};
@@ -39,14 +42,15 @@ fn is_due(at: TopicPartition, copy: &pb::Copy, elapsed_ms: u64, settings: &Backu
 }
 
 impl Archivist {
-    /// After a cut was written. The oldest tails go first.
+    /// After a cut was written. The oldest tails go first, but those whose seals keep failing take turns with the others.
     pub(super) fn order_seals(&mut self) {
         let (settings, work) = (self.image.backup_settings(), &self.work);
         let mut due = Vec::new();
         for (at, row) in work.state.rows() {
             let Some(copy) = row.copy.as_ref().filter(|_| has_live_tail(row)) else { continue };
             if is_due(*at, copy, work.head.elapsed_ms, &settings) && !work.seals.contains_key(at) {
-                due.push((copy.tail_began_ms, *at));
+                let failed_ms = work.entries.get(at).map_or(0, |entry| entry.seal_failed_ms);
+                due.push((copy.tail_began_ms.max(failed_ms), *at));
             }
         }
         due.sort_unstable();
@@ -71,20 +75,28 @@ impl Archivist {
         if !has_room || !is_current || work.head.number < entry.seal_from {
             return None;
         }
-        let copy = row.copy.clone()?;
+        let mut copy = row.copy.clone()?;
         let is_compacted = image.topic_config(at.topic).compaction.is_some();
         let is_anew = is_compacted && copy.sealed_bytes.saturating_add(copy.tail_bytes) / 2 >= entry.log_bytes;
         let keep = is_compacted.then(|| copy.sealed.filter(|_| !is_anew).unwrap_or_default());
+        let mut from = (work.head.number, work.head.elapsed_ms);
+        if let Some((earlier, cut)) = entry.unsealed.as_deref()
+            && earlier.generation == copy.generation
+            && stored_offset(earlier) > tail_base(&copy).max(row.start)
+        {
+            (copy.stored, copy.tail_bytes, from) = (earlier.stored, earlier.tail_bytes, *cut);
+        }
+        let end = stored_offset(&copy);
+        let reusable = row.reusable.iter().take_while(|place| !is_anew && place.end <= end).take(PLACES_MAX);
         let order = Seal {
             round: work.head.number + 1,
             topic_id: topic_id_bytes(at.topic),
             partition: at.partition,
             copy: Some(copy),
-            reusable: row.reusable.iter().take(if is_anew { 0 } else { PLACES_MAX }).cloned().collect(),
+            reusable: reusable.cloned().collect(),
             is_anew,
         };
-        let (from, under) =
-            ((work.head.number, work.head.elapsed_ms), (entry.restarts, entry.leader_epoch, entry.rewinds));
+        let under = (entry.restarts, entry.leader_epoch, entry.rewinds);
         Some((to, Sealing { order, from, under, keep, answer: None }))
     }
 
@@ -121,9 +133,11 @@ impl Archivist {
                 }
             }
             Err(error) => {
-                self.work.seals.remove(&at);
+                let timed_out = self.work.seals.remove(&at).filter(|_| error.code == ErrorCode::Timeout);
                 if let Some(entry) = self.work.entries.get_mut(&at) {
                     entry.seal_from = self.work.head.number + SEAL_RETRY_ROUNDS;
+                    entry.seal_failed_ms = self.work.head.elapsed_ms;
+                    entry.unsealed = timed_out.and_then(|sealing| Some(Box::new((sealing.order.copy?, sealing.from))));
                     // An upload finds out whether the copy has to begin again, even if the partition is idle.
                     entry.is_checked &= error.code != ErrorCode::WrongBackupState;
                 }

@@ -61,6 +61,22 @@ fn a_seal_of_one_leadership_is_not_adopted_in_the_next() {
 }
 
 #[test]
+fn a_tail_is_sealed_although_some_transaction_is_always_open() {
+    let mut world = World::new(1, SMALL);
+    world.produce(0, 40);
+    world.log(0).open_from = Some(10);
+    let mut running = sealing(&mut world);
+    for _ in 0..10 {
+        world.produce(0, 20);
+        world.log(0).open_from = Some(world.log(0).end() - 30);
+        world.round(&mut running);
+    }
+    let copy = world.copy(0);
+    assert_eq!((copy.sealed.unwrap().offset, copy.tail_since), (40, 2));
+    world.assert_backed_up();
+}
+
+#[test]
 fn an_upload_that_is_late_holds_up_expiry_and_completes_its_cut_afterwards() {
     let mut world = World::new(1, SMALL);
     let mut running = world.appoint();
