@@ -286,6 +286,10 @@ impl Run<'_> {
         self.add(&mut pack, index)?;
         if pack.writer.len() >= self.leader.tuning.pack_bytes {
             self.write(pack);
+            // Several such packs at once might not pass a slow connection before the order times out, and then none would count.
+            if self.writes.stored_bytes == 0 {
+                self.writes.until_fewer_than(1).await;
+            }
         } else {
             self.shared = Some(pack);
         }

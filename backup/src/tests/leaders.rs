@@ -71,6 +71,21 @@ fn nothing_after_a_pack_that_has_failed_is_reported_and_few_more_are_begun() {
 }
 
 #[test]
+fn small_partitions_fill_no_second_pack_while_a_slow_store_takes_the_first() {
+    let mut world = World::new(200, SMALL);
+    (0..200).for_each(|partition| world.produce(partition, 1));
+    let host = world.archive.host().clone();
+    world.store.set_faults(move |_, _| {
+        block_on(host.pause(60_000));
+        None
+    });
+    let reports = upload_all(&world, &Throttle::default()).partitions;
+    // One pack, and the rest of the read that has filled it.
+    let stored = reports.iter().filter(|report| reached(report) == 1).count();
+    assert!((18..=30).contains(&stored), "{stored}");
+}
+
+#[test]
 fn a_throttled_upload_ends_in_time_with_what_its_rate_permits() {
     let (mut world, throttle) = (World::new(1, SMALL), Throttle::default());
     world.produce(0, 1_000);
