@@ -248,7 +248,7 @@ impl Archivist {
         let since_full_ms =
             head.number.saturating_sub(head.full).saturating_mul(self.image.backup_settings().interval_ms);
         self.work = Work {
-            entries: state.rows().iter().map(|(at, row)| (*at, Entry::loaded(row))).collect(),
+            entries: state.rows().iter().map(|(at, row)| (*at, Entry::loaded(row, head.time_ms))).collect(),
             loaded: (now.mono, head.elapsed_ms),
             full_at_ms: head.elapsed_ms.saturating_sub(since_full_ms),
             head,

@@ -26,6 +26,10 @@ pub(crate) struct Entry {
     pub(crate) rewinds: u32,
     /// Whether a leader has told this archivist so. The cut that it loaded may be a clone's.
     pub(crate) is_checked: bool,
+    /// The copy is of a topic that was created no later than this, since 1970.
+    created_by_ms: u64,
+    /// The topic was purged and created again with its id, and no leader has compared its log with the copy since.
+    is_created_again: bool,
     /// Whether the next cut begins a generation.
     pub(crate) is_new: bool,
     /// Counts the restarts under this archivist.
@@ -71,10 +75,18 @@ impl Entry {
         Self { start, end, copy: empty(start), leader_epoch, rewinds, is_new: true, ..Self::default() }
     }
 
-    pub(crate) fn loaded(row: &pb::Row) -> Self {
+    /// From a cut of this time.
+    pub(crate) fn loaded(row: &pb::Row, time_ms: u64) -> Self {
         let pb::Row { start, leader_epoch, rewinds, .. } = *row;
         let (end, copy) = (row.end.unwrap_or_default(), row.copy.clone().unwrap_or_default());
-        Self { start, end, copy, leader_epoch, rewinds, ..Self::default() }
+        Self { start, end, copy, leader_epoch, rewinds, created_by_ms: time_ms, ..Self::default() }
+    }
+
+    /// A link or a whole restore can give a new topic the id of a purged one. Its logs and leader epochs begin again.
+    pub(crate) fn follow_topic(&mut self, created_ms: u64) {
+        if created_ms > mem::replace(&mut self.created_by_ms, created_ms) {
+            (self.is_checked, self.is_created_again) = (false, true);
+        }
     }
 
     pub(crate) fn mark(&self) -> Mark {
@@ -118,7 +130,7 @@ impl Entry {
         }
         let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
-        self.log_bytes = report.log_bytes;
+        (self.log_bytes, self.is_created_again) = (report.log_bytes, false);
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };
         };
@@ -147,6 +159,7 @@ impl Entry {
         let checked = LeaderEpoch(self.leader_epoch);
         partition.unclean_epoch.is_some_and(|unclean| unclean > checked)
             || report.rewinds > self.rewinds
+            || self.is_created_again
             || is_across_recovery(checked, LeaderEpoch(report.leader_epoch))
     }
 

@@ -128,6 +128,7 @@ impl Archivist {
         if let Some(error) = report.error.as_ref().filter(|error| !error.message.is_empty()) {
             self.status.obstacle = Some(format!("{} cannot be read: {}", named(&self.image, at), error.message));
         }
+        entry.follow_topic(self.image.topics.get(topic).map_or(0, |topic| topic.created_ms));
         let places = report.places.len();
         match entry.take(*mark, report, state) {
             Taken::Progress => {

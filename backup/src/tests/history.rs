@@ -3,8 +3,9 @@
 use archive::Moment;
 use archive::store::StoreError;
 use archive::testing::{Fault, Op};
+use protocol::metadata::record::{Fact, TopicDeleted, TopicPurged};
 
-use super::world::{INTERVAL_MS, Running, SMALL, World};
+use super::world::{INTERVAL_MS, Running, SMALL, World, at};
 use crate::{Job, StoreJob, Tuning};
 
 const NONE: [&str; 0] = [];
@@ -144,6 +145,25 @@ fn a_log_that_has_gone_back_for_no_reason_halts_the_backup_before_it_writes() {
     let running = world.appoint();
     assert!(world.halted(&running).contains("partition 0 of orders lacks records"));
     assert_eq!(world.newest_cut(), 1);
+}
+
+#[test]
+fn a_topic_that_is_purged_and_created_again_with_its_id_between_two_cuts_is_uploaded_anew() {
+    for has_new_archivist in [false, true] {
+        let (mut world, mut running) = begun();
+        world.elect(0, false);
+        world.round(&mut running);
+        world.fold(Fact::TopicDeleted(TopicDeleted { topic: at(0).topic, at_ms: 1 }));
+        world.fold(Fact::TopicPurged(TopicPurged { topic: at(0).topic }));
+        world.create_topic(2, world.now.wall + 1);
+        world.produce(0, 7);
+        if has_new_archivist {
+            running = world.begin_term(false);
+        }
+        world.round(&mut running);
+        assert_eq!(world.problems(&running), NONE);
+        world.assert_backed_up();
+    }
 }
 
 #[test]

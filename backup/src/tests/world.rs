@@ -117,24 +117,29 @@ impl World {
         let (store, history) = (MemoryStore::new(), HistoryId(Uuid::from_u128(7)));
         let first = pb::History { id: history_id_bytes(history), cluster_id: "test".to_owned(), began_ms: 0 };
         let archive = block_on(Archive::create(store.clone(), keys(1), TestHost::new(1), first, true)).unwrap();
-        let logs = AllLogs((0..partitions).map(|number| (at(number), Log::default())).collect());
+        let logs = AllLogs::default();
         let (image, now) = (MetadataImage::default(), Now { mono: 1_000, wall: 1_000, has_lease: true });
         let mut world = Self { image, logs, store, archive, tuning, now, keeps: Vec::new(), next_term_id: 100 };
         let (cluster_id, metadata_version) = (Uuid::from_u128(9), METADATA_VERSION_MAX);
         world.fold(Fact::ClusterFormed(ClusterFormed { cluster_id, incarnation: 1, metadata_version }));
         world.register(1);
         world.register(2);
+        world.create_topic(partitions, 0);
+        let store = "far".to_owned();
+        world.fold(Fact::BackupSet(Backup { store, history, is_encrypted: true, is_running: true, holds_back: true }));
+        world
+    }
+
+    pub(super) fn create_topic(&mut self, partitions: u32, created_ms: u64) {
+        self.logs = AllLogs((0..partitions).map(|number| (at(number), Log::default())).collect());
         let (topic, name) = (at(0).topic, "orders".to_owned());
-        world.fold(Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 2, created_ms: 0 }));
+        self.fold(Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 2, created_ms }));
         let assignment = |number: u32| {
             let replicas = vec![BrokerId(1 + number % 2), BrokerId(2 - number % 2)];
             Assignment { leader: Some(replicas[0]), isr: replicas.clone(), replicas, ..Assignment::default() }
         };
         let assignments = (0..partitions).map(assignment).collect();
-        world.fold(Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
-        let store = "far".to_owned();
-        world.fold(Fact::BackupSet(Backup { store, history, is_encrypted: true, is_running: true, holds_back: true }));
-        world
+        self.fold(Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
     }
 
     pub(super) fn fold(&mut self, fact: Fact) {
