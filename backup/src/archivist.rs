@@ -34,7 +34,7 @@ use crate::ends::Entries;
 use crate::entry::{Entry, Mark};
 use crate::jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob};
 use crate::leader::Tuning;
-use crate::limits::RETRY_MS;
+use crate::limits::{RELOAD_MS_MAX, RETRY_MS};
 use crate::offsets::Known;
 use orders::Peer;
 use rounds::{Draft, Round};
@@ -222,15 +222,19 @@ impl Archivist {
 
     fn store_failed(&mut self, error: ApiError, now: Now) {
         // Sending the same cut again cannot help if it is invalid, or a damaged object has its number.
-        if matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::BackupDamaged) {
+        let is_lasting =
+            matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::BackupDamaged | ErrorCode::NotInBackup);
+        if is_lasting {
             self.load_again();
         }
         if error.code == ErrorCode::NotInBackup {
             self.status.forget_cuts();
-            self.load_again();
         }
         status::note(&mut self.status.store_trouble, error, now.mono);
-        self.wake_at = Some(now.mono + RETRY_MS);
+        // Loading lists and reads many objects, so it is tried ever less often.
+        let trouble = self.status.store_trouble.as_ref().filter(|_| is_lasting);
+        let pause_ms = trouble.map_or(0, |trouble| trouble.age_ms(now.mono) / 4);
+        self.wake_at = Some(now.mono + pause_ms.clamp(RETRY_MS, RELOAD_MS_MAX));
     }
 
     fn load_again(&mut self) {

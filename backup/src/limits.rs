@@ -35,6 +35,8 @@ pub const FULL_AFTER_SIZES: u64 = 2;
 pub const WATCHED_CUTS_MAX: usize = 8;
 /// Pause before the archivist tries a step again, ms: short beside a round.
 pub const RETRY_MS: Millis = 500;
+/// Longest pause before a history that is damaged or gone is loaded again, ms: short beside its repair.
+pub const RELOAD_MS_MAX: Millis = 30_000;
 /// Every broker is told all its keeps this often, ms, in case one has not reached a replica.
 pub const ALL_KEEPS_MS: Millis = 60_000;
 

@@ -26,6 +26,12 @@ pub(super) struct Trouble {
     latest: ApiError,
 }
 
+impl Trouble {
+    pub(super) fn age_ms(&self, now: Millis) -> Millis {
+        now.saturating_sub(self.since)
+    }
+}
+
 pub(super) fn note(trouble: &mut Option<Trouble>, latest: ApiError, now: Millis) {
     *trouble = Some(Trouble { since: trouble.as_ref().map_or(now, |trouble| trouble.since), latest });
 }

@@ -192,6 +192,21 @@ fn a_store_that_was_emptied_is_noticed_and_gets_no_further_cuts() {
 }
 
 #[test]
+fn a_damaged_history_is_loaded_ever_less_often_and_goes_on_after_its_repair() {
+    let (mut world, _) = begun();
+    let name = world.store.names().into_iter().find(|name| name.contains("/catalogs/")).unwrap();
+    let (catalog, lists) = (world.store.get(&name).unwrap(), world.store.calls(Op::List));
+    world.store.remove(&name);
+    let mut running = world.appoint();
+    world.run(&mut running, 600_000);
+    assert!(world.halted(&running).contains(&name));
+    assert!(world.store.calls(Op::List) - lists < 200);
+    world.store.put(&name, catalog);
+    world.run(&mut running, 30_000);
+    assert_eq!(world.problems(&running), NONE);
+}
+
+#[test]
 fn a_store_that_comes_back_in_an_older_state_gets_the_lost_records_again() {
     let (mut world, mut running) = begun();
     let snapshot = world.store.names();
