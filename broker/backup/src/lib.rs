@@ -14,6 +14,7 @@ mod parts;
 mod reports;
 mod restore;
 mod restores;
+mod seals;
 mod start;
 
 pub use parts::{Backups, Parts};

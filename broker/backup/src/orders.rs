@@ -15,12 +15,10 @@ use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::archivist::v1::{
     BrokerRequest, BrokerResponse, CheckStore, Seal, Sealed, StoreChecked, Upload, Uploaded,
 };
-use std::time::Duration;
-use tokio::time::timeout;
 use transport::channel::backup_nodes_client;
 
-use crate::limits::{BROKER_PATIENCE_MS, CUT_PATIENCE_MS, SEAL_ANSWER_MS, SEAL_ORPHANED_MS, UPLOAD_PATIENCE_MS};
-use crate::parts::{Backups, Parts, RunningSeal};
+use crate::limits::{BROKER_PATIENCE_MS, CUT_PATIENCE_MS, UPLOAD_PATIENCE_MS};
+use crate::parts::{Backups, Parts};
 use archive::{Archive, check_conditional_writes};
 use backup::{Leader, Logs, Tuning};
 use engine::limits::DISK_FLOOR_BYTES;
@@ -120,27 +118,10 @@ impl Backups {
         backup::seal(self.leader(&archive), order).await
     }
 
-    /// Begins the seal unless it runs already, and waits a while for it.
     async fn await_seal(&self, backup: Backup, order: Seal) -> Result<Sealed, ApiError> {
         let at = TopicPartition { topic: topic_id(&order.topic_id)?, partition: order.partition };
-        let outcome = {
-            let (mut seals, now) = (self.writing.seals.lock(), self.host.now_ms());
-            seals.retain(
-                |of, seal| if *of == at { seal.order == order } else { now < seal.asked_at + SEAL_ORPHANED_MS },
-            );
-            let seal = seals.entry(at).or_insert_with(|| {
-                let (this, sealing) = (self.clone(), self.clone().seal(backup, order.clone()));
-                let outcome = async move { this.off_shard(sealing).await }.boxed().shared();
-                RunningSeal { order: order.clone(), outcome, asked_at: now }
-            });
-            seal.asked_at = now;
-            seal.outcome.clone()
-        };
-        let Ok(outcome) = timeout(Duration::from_millis(SEAL_ANSWER_MS), outcome).await else {
-            return Ok(Sealed::default());
-        };
-        self.writing.seals.lock().retain(|of, seal| *of != at || seal.order != order);
-        outcome
+        let (this, sealing) = (self.clone(), self.clone().seal(backup, order.clone()));
+        self.writing.seals.ask(at, &order, async move { this.off_shard(sealing).await }.boxed()).await
     }
 
     /// Without a history, it checks only the store itself.

@@ -1,21 +1,20 @@
 //! What every part of this crate needs: the layers below, the stores, and the thread that moves records.
 
-use futures_util::future::{BoxFuture, Shared};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, Millis};
 use protocol::metadata::backup::{Backup, Term};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::rpc::pb::archivist::v1::{Seal, Sealed};
 use protocol::rpc::pb::backup::v1::{DescribeBackupRequest, DescribeBackupResponse};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::counted::counted;
 use crate::limits::REOPEN_MS;
 use crate::restores::Restores;
+use crate::seals::Seals;
 use archive::{Archive, Host};
 use backup::Throttle;
 use backup::limits::SEALS_RUNNING_MAX;
@@ -47,14 +46,6 @@ pub(crate) type Work = BoxFuture<'static, ()>;
 /// A question to the archivist's thread. It drops the sender if this broker is not the archivist.
 pub(crate) type Question = (DescribeBackupRequest, oneshot::Sender<DescribeBackupResponse>);
 
-/// A seal that outlasts the request that has begun it. It ends when it is dropped.
-#[derive(Debug)]
-pub(crate) struct RunningSeal {
-    pub(crate) order: Seal,
-    pub(crate) outcome: Shared<BoxFuture<'static, Result<Sealed, ApiError>>>,
-    pub(crate) asked_at: Millis,
-}
-
 #[derive(Debug)]
 struct OpenArchive {
     store: Opened,
@@ -70,7 +61,7 @@ pub(crate) struct Writing {
     /// These two bound the packs in memory, also while a former archivist still gives orders.
     pub(crate) upload_turn: Semaphore,
     pub(crate) seal_turns: Semaphore,
-    pub(crate) seals: Mutex<BTreeMap<TopicPartition, RunningSeal>>,
+    pub(crate) seals: Seals,
     /// The archivist's lines on the page of metrics. Empty on other brokers.
     pub(crate) metrics: Mutex<String>,
 }
@@ -93,7 +84,7 @@ impl Backups {
             throttle: Throttle::default(),
             upload_turn: Semaphore::new(1),
             seal_turns: Semaphore::new(SEALS_RUNNING_MAX),
-            seals: Mutex::default(),
+            seals: Seals::default(),
             metrics: Mutex::default(),
         };
         let (parts, writing) = (Arc::new(parts), Arc::new(writing));

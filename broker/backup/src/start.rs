@@ -21,8 +21,6 @@ pub fn start(
     let (mover, stop_moving) = (backups.clone(), stop.clone());
     let moving = async move {
         stop_moving.run_until_cancelled(async { tokio::join!(run(queued), mover.run_restores()) }).await;
-        // A seal has a clone of everything, this list included.
-        mover.writing.seals.lock().clear();
     };
     let archivist = backups.clone();
     let archiving = async move {
