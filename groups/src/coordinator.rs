@@ -136,10 +136,16 @@ impl Coordinator {
         now: Now,
     ) -> Vec<Effect> {
         if let Request::List(request) = &request {
+            let gone = self.groups.iter().filter(|(_, group)| group.is_gone()).map(|(name, _)| name.clone());
+            let mut effects = Vec::new();
+            for name in gone.collect::<Vec<_>>() {
+                effects.extend(self.on_group(&name, topics, now, Group::follow_topics));
+            }
             let groups = self.groups.iter().filter(|(_, group)| !group.is_gone());
             let listed = groups.map(|(id, group)| describe::listed(id, group));
             let listed = listed.filter(|group| describe::is_wanted(group, request)).collect();
-            return vec![Effect::Reply(id, Response::List(listed))];
+            effects.push(Effect::Reply(id, Response::List(listed)));
+            return effects;
         }
         if let Request::EndTransaction(marker) = &request {
             return self.end_transaction(id, marker, topics, now);
@@ -166,6 +172,12 @@ impl Coordinator {
         let is_full = self.is_full_for(&name);
         self.on_group(&name, topics, now, |group, step| {
             step.is_full = is_full;
+            // Its topic may have been restored since the last tick, and the group is then back too.
+            if group.is_gone()
+                && matches!(request, Request::Describe(_) | Request::Delete(_) | Request::DeleteOffsets(_))
+            {
+                group.follow_topics(step);
+            }
             answer::answer(group, step, id, client, request);
         })
     }

@@ -175,6 +175,26 @@ fn offsets_that_are_deleted_just_after_their_topic_was_restored_do_not_come_back
 }
 
 #[test]
+fn a_group_is_back_as_soon_as_its_only_topic_is() {
+    let restored = || {
+        let mut world = World::new();
+        assert_eq!(world.commit(8, commit("", -1, 0, 10)), 0);
+        let events = world.topics.hide("events");
+        world.tick();
+        assert_eq!(world.state(), "none");
+        world.topics.restore(events, "events");
+        world
+    };
+    assert_eq!(restored().state(), "Empty");
+    let described: DescribeGroupsResponseDescribedGroup = restored().ask(6, Request::Describe("g".to_owned()));
+    assert_eq!((described.error_code, described.group_state.as_str()), (0, "Empty"));
+    let mut world = restored();
+    assert_eq!(world.ask::<KafkaError>(2, Request::Delete("g".to_owned())), KafkaError::None);
+    world.fail_over();
+    assert_eq!(world.committed(0).committed_offset, -1);
+}
+
+#[test]
 fn offsets_of_a_deleted_topic_are_hidden_until_it_is_gone_for_good() {
     let mut world = World::new();
     assert_eq!(world.commit(8, commit("", -1, 0, 10)), 0);
