@@ -95,7 +95,7 @@ async fn summarize(opened: &Opened, id: HistoryId, cuts: Option<u64>) -> Result<
         cells(&[&name, &topic.partitions, &topic.records, &topic.lag_records, &size(topic.bytes)])
     };
     let pin = |pinned: &Pinned| {
-        let until = pin_end(pinned).unwrap_or_else(|| "unpinned".to_owned());
+        let until = pin_end(pinned).unwrap_or_else(|| "never".to_owned());
         cells(&[&pinned.pin.name, &pinned.pin.cut, &time(pinned.created_ms), &until])
     };
     let cut = |cut: &CutSummary| {
@@ -105,7 +105,7 @@ async fn summarize(opened: &Opened, id: HistoryId, cuts: Option<u64>) -> Result<
     let parts = [
         facts(&lines),
         section(&["TOPIC", "PARTITIONS", "RECORDS", "NOT STORED", "SIZE"], summary.topics.iter().map(topic).collect()),
-        section(&["PIN", "CUT", "CREATED", "UNTIL"], summary.pins.iter().map(pin).collect()),
+        section(&["PIN", "CUT", "CREATED", "EXPIRES"], summary.pins.iter().map(pin).collect()),
         section(&["CUT", "TIME", "EXACT"], cuts.iter().map(cut).collect()),
     ];
     Ok(Finding { json, text: parts.concat(), exit: Exit::Ok })

@@ -5,6 +5,7 @@ use crate::views::backup::{
     BackupStart, BackupStatus, Cut, Difference, PlannedTopic, Restore, RestoreProgress, TopicBackup,
 };
 use crate::views::link::Problem;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Characters of the progress bar.
@@ -110,11 +111,25 @@ pub(super) fn plan(view: &Restore) -> String {
 }
 
 pub(super) fn restored(view: &Restore) -> String {
-    let changes = view.differences.iter().filter(|it| !it.kept).count();
+    let changes = |kind: &'static str| view.differences.iter().filter(move |it| !it.kept && it.kind == kind);
+    // A user has a difference for each mechanism, whose name follows in brackets.
+    let users: BTreeSet<&str> =
+        changes("user").map(|it| it.subject.rsplit_once(" (").map_or(it.subject.as_str(), |(user, _)| user)).collect();
+    let count = |kind| changes(kind).count();
+    let counts = [
+        (view.topics.len(), "topic"),
+        (count("offset"), "offset"),
+        (users.len(), "user"),
+        (count("acl"), "ACL"),
+        (count("quota"), "quota"),
+        (count("config"), "config"),
+    ];
+    let parts: Vec<_> =
+        counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| counted(count, what)).collect();
+    let what = if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") };
     let more = if view.omitted_differences > 0 { "at least " } else { "" };
-    let (topics, changes) = (counted(view.topics.len(), "topic"), counted(changes, "difference"));
     let lost = view.progress.as_ref().map(left_out).unwrap_or_default();
-    format!("restored {topics} and {more}{changes} from cut {}\n{}", view.cut, facts(&lost))
+    format!("restored {more}{what} from cut {}\n{}", view.cut, facts(&lost))
 }
 
 /// One line, with a bar.
@@ -176,5 +191,6 @@ mod tests {
             text.ends_with("user  bob      exists  -           stays\nuser  ann      -       exists      restored\n"),
             "{text}"
         );
+        assert_eq!(restored(&view), "restored 1 user from cut 7 at 1970-01-01T00:00:01.500Z\n");
     }
 }
