@@ -169,6 +169,13 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_that_is_stuck_promises_no_time() {
+        let problems = vec![client_core::admin::wire::BackupProblem { is_critical: true, ..Default::default() }];
+        let stuck = wire_backup::RestoreProgress { bytes: 1_000, bytes_per_second: 10, problems, ..Default::default() };
+        assert!(!progress(&RestoreProgress::from(&stuck)).contains("left"));
+    }
+
+    #[test]
     fn a_plan_shows_what_changes_and_what_stays() {
         let difference = |subject: &str, is_kept: bool| wire_backup::Difference {
             kind: "user".to_owned(),

@@ -306,6 +306,7 @@ impl From<&wire_backup::RestoreProgress> for RestoreProgress {
     fn from(progress: &wire_backup::RestoreProgress) -> Self {
         let record = progress.restore.clone().unwrap_or_default();
         let left = progress.bytes.saturating_sub(progress.bytes_done);
+        let is_moving = progress.bytes_per_second > 0 && !progress.problems.iter().any(|problem| problem.is_critical);
         Self {
             id: uuid(&record.id),
             state: match record.state() {
@@ -324,7 +325,7 @@ impl From<&wire_backup::RestoreProgress> for RestoreProgress {
             bytes: progress.bytes,
             bytes_done: progress.bytes_done,
             bytes_per_second: progress.bytes_per_second,
-            seconds_left: (progress.bytes_per_second > 0).then(|| left.div_ceil(progress.bytes_per_second)),
+            seconds_left: is_moving.then(|| left.div_ceil(progress.bytes_per_second)),
             skipped_records: record.skipped_records,
             skipped: progress.skipped.clone(),
             problems: each(&progress.problems),
