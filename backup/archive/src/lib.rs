@@ -48,7 +48,7 @@ pub use keys::Keys;
 pub use pack::PackWriter;
 pub use pins::{Pinned, check_pin_name};
 pub use records::{Part, Piece};
-pub use rows::{LackCause, label, stored_offset, tail_base};
+pub use rows::{LackCause, label, stored_offset, tail_base, time_text};
 pub use state::State;
 pub use summary::{CutSummary, Summary, TopicSummary};
 pub use verify::{Damage, LostRecords, Verified};

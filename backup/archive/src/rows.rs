@@ -23,7 +23,7 @@ pub fn label(cut: &pb::Cut) -> CutLabel {
 }
 
 /// A time since 1970, for messages.
-pub(crate) fn time_text(ms: u64) -> String {
+pub fn time_text(ms: u64) -> String {
     /// The end of the year 9999.
     const LATEST_MS: u64 = 253_402_300_799_999;
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(LATEST_MS))).to_string()

@@ -232,8 +232,9 @@ async fn search(
     for id in others {
         match choose(source, id, request, None).await {
             Ok((archive, chosen)) => {
-                let (cluster, cut) = (&archive.history().cluster_id, chosen.state.head().number);
-                fitting.push(format!("{id} (cluster {cluster}, cut {cut})"));
+                let (cluster, time) = (&archive.history().cluster_id, archive::time_text(chosen.state.head().time_ms));
+                let topics = chosen.state.live_topics().count();
+                fitting.push(format!("{id} (cluster {cluster}, {topics} topic(s) at {time})"));
                 first.get_or_insert((archive, chosen));
             }
             Err(error) if error.code == ErrorCode::StoreUnreachable => return Err(error),

@@ -191,3 +191,15 @@ fn a_history_that_anybody_could_have_written_does_not_pass_for_an_encrypted_one(
     world.site.0.lock().apply(Fact::BackupSet(own));
     assert_eq!(world.refusal(&topic("orders", "old")).code, ErrorCode::BackupDamaged);
 }
+
+#[test]
+fn several_histories_are_listed_with_what_tells_them_apart() {
+    let world = backed_up(3);
+    let history = History { id: vec![8; 16].into(), ..History::default() };
+    let mut other = Scribe::new(true);
+    other.archive =
+        block_on(Archive::create(world.scribe.store.clone(), keys(1), TestHost::new(3), history, true)).unwrap();
+    other.cut(true);
+    let error = world.refusal(&whole()).message;
+    assert!(error.contains("1 topic(s) at 1970-01-01T00:00:02.000Z") && error.contains("0 topic(s) at"), "{error}");
+}
