@@ -9,10 +9,15 @@ use crate::limits::{DIFFERENCES_MAX, NAMES_SHOWN_MAX, WARNINGS_MAX};
 pub(super) struct Names {
     shown: Vec<String>,
     count: usize,
+    last: Option<String>,
 }
 
 impl Names {
+    /// A name that comes several times in a row counts once.
     pub(super) fn push(&mut self, name: &str) {
+        if self.last.replace(name.to_owned()).is_some_and(|last| last == name) {
+            return;
+        }
         self.count += 1;
         if self.shown.len() < NAMES_SHOWN_MAX {
             self.shown.push(name.to_owned());
@@ -82,5 +87,19 @@ impl Report {
             warnings: self.warnings.into_iter().map(line).chain(more).collect(),
             ..Default::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_with_two_mechanisms_is_named_once() {
+        let mut report = Report::default();
+        for user in ["ann", "ann", "bob"] {
+            report.warn_of(user, "kept");
+        }
+        assert_eq!(report.into_response().warnings, ["kept: ann, bob"]);
     }
 }
