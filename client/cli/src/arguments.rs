@@ -74,11 +74,21 @@ fn start_at(text: &str, now_ms: i64) -> Result<Start, String> {
     Ok(Start::Time(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)))
 }
 
-/// Reads a time into ms since 1970: RFC 3339, in UTC if it has no offset, `10m ago`, or a time that [`start`] reads.
+/// Reads a time of the past into ms since 1970: RFC 3339, in UTC if it has no offset, `10m ago`, or a time that [`start`] reads.
 pub(super) fn time_ms(text: &str) -> Result<u64, String> {
-    time_at(text, wall_ms()).ok_or_else(|| {
-        "allowed: 2026-11-21T10:00:00Z, 2026-11-21T11:00:00+01:00, '10m ago', @MS (since 1970)".to_owned()
-    })
+    past_time(text, wall_ms())
+}
+
+/// A time in the future is most likely a local one without its offset. It would choose the newest cut, which has the mistake to undo.
+fn past_time(text: &str, now_ms: i64) -> Result<u64, String> {
+    /// The time may have been copied from a machine whose clock is ahead.
+    const AHEAD_MS_MAX: i64 = 60_000;
+    let allowed = "allowed: 2026-11-21T10:00:00Z, 2026-11-21T11:00:00+01:00, '10m ago', @MS (since 1970)";
+    let ms = time_at(text, now_ms).ok_or(allowed)?;
+    if i64::try_from(ms).is_ok_and(|ms| ms <= now_ms.saturating_add(AHEAD_MS_MAX)) {
+        return Ok(ms);
+    }
+    Err("that is in the future; a time without an offset, such as +01:00, is in UTC".to_owned())
 }
 
 fn time_at(text: &str, now_ms: i64) -> Option<u64> {
@@ -160,6 +170,14 @@ mod tests {
         for text in ["", "17", "latest", "ago", "1970-01-01T00:00:00+01:00", "1970-01-01T02:00:00+0é:0"] {
             assert_eq!(read(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn a_local_time_that_is_still_to_come_in_utc_is_refused() {
+        let read = |text| past_time(text, 7_200_000);
+        assert!(read("1970-01-01 02:50").unwrap_err().contains("UTC"));
+        assert_eq!(read("1970-01-01T02:50+01:00"), Ok(6_600_000));
+        assert_eq!(read("1970-01-01T02:00:05Z"), Ok(7_205_000));
     }
 
     #[test]

@@ -62,7 +62,7 @@ pub enum Verb {
 #[derive(Debug, Args)]
 #[allow(missing_docs, reason = "see above")]
 pub struct MomentArguments {
-    /// The last complete cut up to this time, such as 2026-11-21T10:00:00Z or '10m ago' [default: the newest]
+    /// The last complete cut up to this time, such as 2026-11-21T11:00:00+01:00 or '10m ago'; UTC if it has no offset [default: the newest]
     #[arg(long, value_parser = time_ms, allow_hyphen_values = true, value_name = "TIME")]
     at: Option<u64>,
     /// The cut with this number
