@@ -121,5 +121,8 @@ pub const FREED_BLOCK_BYTES: usize = 8 * 1024 * 1024;
 /// and by default a cut is written every 5 s.
 pub const BACKUP_FOLLOW_PAUSE: Duration = Duration::from_secs(5);
 
+/// Folders that are named when a store has no backup at its top. They fit a line or two.
+pub const BACKUP_FOLDERS_SHOWN: usize = 10;
+
 /// Time for a dev cluster to start its backup. Its brokers only have to look at a directory.
 pub const DEV_BACKUP_TIMEOUT: Duration = Duration::from_secs(60);

@@ -87,10 +87,21 @@ mod tests {
         directory.join(runtime.block_on(creating).unwrap().id().to_string())
     }
 
-    fn exit(command: &str, directory: &Path) -> Exit {
+    fn outcome(command: &str, directory: &Path) -> Result<Exit, Failure> {
         let from = format!("--from=file://{}", directory.display());
         let words = std::iter::once("backup").chain(command.split(' ')).chain([from.as_str()]);
-        run(&Cli::try_parse_from(words).unwrap().tool, Format::Table).unwrap_or_else(|failure| failure.exit)
+        run(&Cli::try_parse_from(words).unwrap().tool, Format::Table)
+    }
+
+    fn exit(command: &str, directory: &Path) -> Exit {
+        outcome(command, directory).unwrap_or_else(|failure| failure.exit)
+    }
+
+    #[test]
+    fn whoever_knows_only_the_bucket_is_shown_its_folders() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("shop")).unwrap();
+        assert!(outcome("list", dir.path()).unwrap_err().advice.unwrap().contains("shop"));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use super::failed;
 use crate::config;
+use crate::limits::BACKUP_FOLDERS_SHOWN;
 use archive::Archive;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -183,7 +184,12 @@ impl Source {
     pub(super) async fn histories(&self, opened: &Opened) -> Result<Vec<HistoryId>, Failure> {
         let all = archive::histories(&*opened.store).await.map_err(failed)?;
         if all.is_empty() {
-            return Err(Failure::new(Exit::NotFound, format!("{} holds no backup", opened.url)));
+            let folders = opened.store.list("").await.map(|listing| listing.folders).unwrap_or_default();
+            let advice = (!folders.is_empty()).then(|| {
+                let shown = &folders[..folders.len().min(BACKUP_FOLDERS_SHOWN)];
+                format!("it may be in one of the folders there, such as {shown:?}")
+            });
+            return Err(Failure { advice, ..Failure::new(Exit::NotFound, format!("{} holds no backup", opened.url)) });
         }
         let Some(front) = &self.history else { return Ok(all) };
         let fitting: Vec<HistoryId> = all.iter().copied().filter(|id| id.to_string().starts_with(front)).collect();
