@@ -49,6 +49,9 @@ def test(place: processes.Place, options: argparse.Namespace) -> None:
         guide = Guide(WITH_LINK, place, kafka, cluster.bootstrap)
         groups = [Group("billing", kafka, needs_pause=True), Group("reports", kafka, needs_pause=True, limit=options.records // 3)]
         try:
+            # The link's commands take less time than a group needs to join, and one that has read nothing has no offsets to move.
+            billing, reports = groups
+            place.wait_until("both groups have read", lambda: billing.count() > options.records and reports.member.left == 0)
             for heading in ("Import the settings", "Check", "Link"):
                 guide.run(heading)
             writer = switch_over(place, guide, cluster.bootstrap, groups, writer)

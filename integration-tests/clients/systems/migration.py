@@ -164,6 +164,8 @@ class Group:
 
         def have_arrived():
             both = guide.offsets(self.name)
+            if len(both) < 2:
+                return False  # One side does not know the group yet.
             seen.append([{partition: offset for partition, (offset, _) in side.items()} for side in both])
             if self.needs_pause:
                 return all(lag == "0" for side in both for _, lag in side.values()) and both[0].keys() == both[1].keys()
