@@ -18,10 +18,12 @@ pub(crate) fn restart(copy: &pb::Copy, log: &Extract) -> Option<Restart> {
     let has = |check: usize, position: pb::Position| position.epoch.is_none() || log.agrees.get(check) == Some(&true);
     // Without an epoch the copy is empty. It then follows the log start in either direction.
     let is_overtaken = stored.offset < log.log_start || (stored.epoch.is_none() && stored.offset != log.log_start);
+    let lacked = [(0, stored), (1, horizon)].into_iter().filter(|(check, position)| !has(*check, *position));
     let cause = if is_overtaken {
         RestartCause::Overtaken
-    } else if !has(0, stored) || !has(1, horizon) {
-        RestartCause::Diverged
+    } else if let Some(furthest) = lacked.map(|(_, position)| position.offset).max() {
+        // A log cannot be sure of what was before its start, so a difference there does not prove that it has gone back.
+        if furthest <= log.log_start { RestartCause::Overtaken } else { RestartCause::Diverged }
     } else if !shows_deletions(copy.forgotten, log, stored.offset) {
         RestartCause::Forgotten
     } else {

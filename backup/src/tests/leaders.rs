@@ -107,6 +107,16 @@ fn a_copy_goes_on_only_in_a_log_that_has_every_tombstone_that_it_needs_and_no_va
 }
 
 #[test]
+fn a_copy_that_differs_only_before_the_log_start_begins_anew_and_needs_no_explanation() {
+    let cause = |log_start: u64| {
+        let copy = pb::Copy { stored: position(60), ..empty(0) };
+        let log = Extract { log_start, agrees: vec![false, true, true], ..Extract::default() };
+        restart(&copy, &log).map(|restart| restart.cause())
+    };
+    assert_eq!([cause(59), cause(60)], [Some(RestartCause::Diverged), Some(RestartCause::Overtaken)]);
+}
+
+#[test]
 fn an_index_outlasts_lost_records_only_if_it_does_not_depend_on_them() {
     let keeps_index = |horizon: u64, agrees: [bool; 3]| {
         let (index, sealed) = (Some(pb::ObjectRef::default()), position(40));

@@ -106,10 +106,11 @@ impl Partition {
             (None, _) | (_, None) => Ok(offset <= start),
             (Some(theirs), Some(ours)) if theirs == ours => Ok(true),
             // A log that was copied from the middle of a gap takes the gap for a part of the epoch that follows it.
+            // At the log start, nothing is left that could tell such a gap from lost records.
             (Some(theirs), Some(ours))
                 if theirs < ours && epochs.entries().first().is_some_and(|e| e.epoch == ours) =>
             {
-                Ok(offset <= start || self.is_empty_below(offset)?)
+                Ok(offset < start || (offset > start && self.is_empty_below(offset)?))
             }
             (Some(_), Some(_)) => Ok(false),
         }
