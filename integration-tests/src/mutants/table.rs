@@ -149,7 +149,7 @@ mod tests {
     fn the_bugs_of_a_commit_are_always_the_same_and_over_time_every_bug_is_chosen() {
         assert_eq!(rotation("abc", 6), rotation("abc", 6));
         assert_eq!(rotation("abc", 6).len(), 6);
-        let mut seen: Vec<_> = (0..100).flat_map(|n| rotation(&format!("commit {n}"), 6)).collect();
+        let mut seen: Vec<_> = (0..4 * Bug::ALL.len()).flat_map(|n| rotation(&format!("commit {n}"), 6)).collect();
         seen.sort();
         seen.dedup();
         assert_eq!(seen.len(), Bug::ALL.len());
