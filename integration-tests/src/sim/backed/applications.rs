@@ -115,7 +115,7 @@ impl Application {
     async fn begin(&self) -> (TopicPartition, TopicPartition) {
         self.got_on().await;
         loop {
-            self.port.sleep(500).await;
+            self.port.timer(500).await;
             let found = self.port.with(|run| run.first_partition(INPUT).zip(run.first_partition(LEDGER)));
             if let Some(found) = found.await {
                 return found;

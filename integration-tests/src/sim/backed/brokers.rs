@@ -90,7 +90,7 @@ impl Broker {
             if image.batch_no.0 >= batch_no {
                 return Ok(image);
             }
-            self.port.sleep(10).await;
+            self.port.timer(10).await;
         }
         Err(unanswered("the metadata feed"))
     }
@@ -112,7 +112,7 @@ impl Broker {
         let gone = || ApiError::new(ErrorCode::NotReachable, format!("broker {to} is gone"));
         let mut response = self.port.ask(move |run, reply| run.carry_request((from, to), request, reply));
         while self.port.now_ms() < until {
-            if let Either::Left((outcome, _)) = select(&mut response, self.port.sleep(LOOK_MS)).await {
+            if let Either::Left((outcome, _)) = select(&mut response, self.port.timer(LOOK_MS)).await {
                 return outcome.unwrap_or_else(|| Err(gone()));
             }
             if to != from && self.image().await.brokers.get(to).is_none_or(|broker| broker.is_fenced()) {

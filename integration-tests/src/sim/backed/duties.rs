@@ -116,7 +116,7 @@ async fn next_done<D>(
     deadline: Option<Millis>,
 ) -> Option<D> {
     let pause =
-        broker.port.sleep(deadline.map_or(LOOK_MS, |due| due.saturating_sub(broker.port.now_ms()).clamp(1, LOOK_MS)));
+        broker.port.timer(deadline.map_or(LOOK_MS, |due| due.saturating_sub(broker.port.now_ms()).clamp(1, LOOK_MS)));
     if jobs.is_empty() {
         pause.await;
         return None;

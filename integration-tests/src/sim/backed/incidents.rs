@@ -62,7 +62,7 @@ pub(super) async fn incidents(port: Port) {
         match drawn.await {
             Some(Incident::UncleanElection) => _ = elect_uncleanly(&port).await,
             Some(Incident::DeleteRecords) => _ = delete_records(&port, &[EVENTS, LOOSE, TABLE, SINGLE]).await,
-            Some(incident) => port.sleep(port.with(move |run| run.begin_incident(incident)).await).await,
+            Some(incident) => port.timer(port.with(move |run| run.begin_incident(incident)).await).await,
             None => return,
         }
     }
@@ -160,7 +160,7 @@ async fn elect_uncleanly(port: &Port) -> Option<()> {
     let follower = loose.replicas.iter().copied().find(|id| *id != leader)?;
     let missed_ms = port.between(2_000, 5_000);
     port.with(move |run| run.keep_down(follower, missed_ms)).await;
-    port.sleep(missed_ms - 10).await;
+    port.timer(missed_ms - 10).await;
     port.with(move |run| run.keep_down(leader, 9_000)).await;
     // Meanwhile the follower is told what the backup has of the leader's log.
     port.rest(500, 2_500).await;
@@ -173,10 +173,10 @@ async fn elect_uncleanly(port: &Port) -> Option<()> {
             }
         });
         away.await;
-        port.sleep(1_000).await;
+        port.timer(1_000).await;
     }
     for _ in 0..12 {
-        port.sleep(500).await;
+        port.timer(500).await;
         let is_over = port.with(move |run| {
             let leads = run.loose().and_then(|loose| loose.leader);
             if leads.is_none() {
@@ -215,7 +215,7 @@ async fn delete_records(port: &Port, topics: &'static [&'static str]) -> Option<
             }
             _ => break,
         }
-        port.sleep(100).await;
+        port.timer(100).await;
     }
     Some(())
 }

@@ -125,7 +125,7 @@ impl Run {
 
 async fn operate(port: Port) {
     let plan = port.with(|run| run.plan.clone()).await;
-    port.sleep(plan.start_at_ms).await;
+    port.timer(plan.start_at_ms).await;
     let history = History { id: port.random().to_vec().into(), cluster_id: "simulated".to_owned(), began_ms: 1 };
     let archive = loop {
         let Source { store, keys, host } = source(&port, plan.keys());
@@ -153,7 +153,7 @@ async fn expire(port: &Port, archive: &Archive, keep_ms: Millis) {
         port.rest(1_000, 5_000).await;
         let outage_ms =
             port.with(|run| if run.world.faults { 0 } else { run.bucket.away_until.saturating_sub(run.world.now) });
-        port.sleep(outage_ms.await).await;
+        port.timer(outage_ms.await).await;
         let begun = port.with(|run| {
             let verdict = run.laws.judge_new_cuts(&run.world);
             run.check(verdict);

@@ -159,7 +159,8 @@ impl Port {
         }))
     }
 
-    pub(super) fn sleep(&self, ms: Millis) -> BoxFuture<'static, ()> {
+    /// Ends after this much simulated time, by the port's clock.
+    pub(super) fn timer(&self, ms: Millis) -> BoxFuture<'static, ()> {
         let ms = self.clock.when(self.clock.shows(0) + ms);
         or_never(self.ask(move |run, reply| run.after(ms, move |_| _ = reply.send(()))))
     }
@@ -172,9 +173,9 @@ impl Port {
         self.inbox.lock().rng.chance(percent)
     }
 
-    /// Sleeps for a random time.
+    /// A timer of a random length.
     pub(super) fn rest(&self, low: Millis, high: Millis) -> BoxFuture<'static, ()> {
-        self.sleep(self.between(low, high))
+        self.timer(self.between(low, high))
     }
 }
 
@@ -198,6 +199,6 @@ impl archive::Host for Port {
     }
 
     fn pause(&self, ms: u64) -> BoxFuture<'static, ()> {
-        self.sleep(ms)
+        self.timer(ms)
     }
 }
