@@ -142,13 +142,13 @@ impl Application {
         goes_on.await
     }
 
-    /// The offset after the next few inputs. None: there are none, or no answer.
+    /// The offset after the next few inputs, of which there may be none. None: no answer.
     async fn read(&self, input: TopicPartition, offset: u64) -> Option<u64> {
         let query =
             FetchQuery { offset, leader_epoch: None, last_fetched_epoch: None, from_replica: false, stable_only: true };
         match self.say(Says::Leader(input, Ask::Read { query, max_bytes: 8_192 })).await? {
             Heard::Leader(Answer::Values(inputs)) => {
-                inputs.iter().take(INPUTS_MAX).next_back().map(|(last, _)| last + 1)
+                Some(inputs.iter().take(INPUTS_MAX).next_back().map_or(offset, |(last, _)| last + 1))
             }
             _ => None,
         }
@@ -204,7 +204,7 @@ async fn pipe(application: Application, number: usize) {
             if !application.goes_on().await {
                 return;
             }
-            next_position = application.read(input, position).await;
+            next_position = application.read(input, position).await.filter(|next| *next > position);
             let group = application.name.clone();
             let (number, pieces) = port.with(move |run| run.new_transaction(group, next_position)).await;
             worker.begin(number, pieces, port.chance(85));
@@ -236,6 +236,10 @@ async fn copy(application: Application) {
     let mut position = 0;
     while application.goes_on().await {
         let Some(next) = application.read(input, position).await else { continue };
+        if next == position {
+            application.got_on().await;
+            continue;
+        }
         let values = port.with(Run::new_values).await;
         let (count, patience) = (values.len() as u64, LEADER_PATIENCE_MS);
         let written =

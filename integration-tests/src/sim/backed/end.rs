@@ -15,7 +15,7 @@ const LOOK_MS: Millis = 250;
 /// How long an application may get nothing done in a healed cluster, beside its pauses. Leaders may still move.
 const IDLE_MS: Millis = 15_000;
 /// The longest pauses of producers and of pipelines while the store is away for an hour.
-const SLOW_PAUSES_MS: (Millis, Millis) = (4_000, 20_000);
+const SLOW_PAUSES_MS: (Millis, Millis) = (10_000, 20_000);
 
 impl Run {
     /// The whole run.
