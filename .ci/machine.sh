@@ -3,7 +3,7 @@
 
 # A machine may lack what a step needs, such as network namespaces, strace, Docker, Prometheus or PyPI. The last lines of the output
 # list what was skipped. With CI_MAY_SKIP= (empty) that is a failure.
-export CI_MAY_SKIP="${CI_MAY_SKIP-scripts,package,manual,network,strace,released,full-disk,kafka,manifests,compose,observe}"
+export CI_MAY_SKIP="${CI_MAY_SKIP-scripts,package,manual,backup,network,strace,released,full-disk,kafka,manifests,compose,observe}"
 CI_MAY_SKIP="${CI_MAY_SKIP//ring3/network}"
 declare -a SKIPPED=()
 
@@ -54,13 +54,15 @@ install_tool() {
     echo "$1 could not be installed" >&2
 }
 
-# `install_minio`: tries to put MinIO from conda-forge on the PATH, if it is missing. Like `install_tool`, it never fails.
+# `install_minio`: tries to put MinIO and its client from conda-forge on the PATH, if they are missing. Like `install_tool`, it never fails.
 install_minio() {
-  command -v minio >/dev/null && return 0
+  command -v minio >/dev/null && mc --version 2>/dev/null | grep MinIO >/dev/null && return 0
   local prefix="$TARGET/minio"
-  [ -x "$prefix/bin/minio" ] || micromamba create -q -y -p "$prefix" -c conda-forge minio-server=2025.01.20 >&2 ||
-    echo "minio could not be installed" >&2
-  export PATH="$PATH:$prefix/bin"
+  [ -x "$prefix/bin/mc" ] ||
+    micromamba create -q -y -p "$prefix" -c conda-forge minio-server=2025.01.20 minio-client=2025.08.13 >&2 ||
+    echo "MinIO could not be installed" >&2
+  # In front, because Midnight Commander is called mc too.
+  export PATH="$prefix/bin:$PATH"
 }
 
 # `docker_engine`: succeeds if Docker answers. If it does not run and this is root, it is started and stops with the run.

@@ -178,6 +178,18 @@ step_links() {
     "$CLIENTS/links/run" --runs 2 --outcomes-only --program "$SEAWALL" switchover failover
 }
 
+# `backup_cases CASE...`: runs these cases of backup and restore against MinIO.
+backup_cases() {
+  install_minio
+  if_possible backup "backup and restore with real processes: MinIO or confluent-kafka cannot be installed here" \
+    "$CLIENTS/backup/run" --outcomes-only --program "$SEAWALL" "$@"
+}
+
+# What the step `backup` leaves out: refusals, damage, expiry, and failures of brokers and of the store.
+step_backup-faults() {
+  backup_cases oddities refusals renamed outage full-disk offline clone locked compacted damage
+}
+
 # Clients log in, and are refused what they may not do.
 step_kafka-access() {
   install_tool mvn maven
