@@ -257,7 +257,8 @@ impl Overseer {
             let is_unsettled = report.is_filled && report.end.as_ref().is_some_and(|end| !end.is_settled);
             let waiting = || ApiError::new(ErrorCode::NotEnoughReplicas, "too few of its replicas have all records");
             let error = report.error.map(ApiError::from).or_else(|| is_unsettled.then(waiting));
-            first = error.map(|error| about(&named(&self.image, at), error));
+            // Most refusals of a partition have their cause only in the code.
+            first = error.map(|error| about(&format!("{}: {}", named(&self.image, at), error.code), error));
         }
         first.map_or(Ok(()), Err)
     }

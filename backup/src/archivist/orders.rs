@@ -126,7 +126,8 @@ impl Archivist {
             return Ok(false);
         };
         if let Some(error) = report.error.as_ref().filter(|error| !error.message.is_empty()) {
-            self.status.obstacle = Some(format!("{} cannot be read: {}", named(&self.image, at), error.message));
+            let error = ApiError::from(error.clone());
+            self.status.obstacle = Some(format!("{} cannot be read: {error}", named(&self.image, at)));
         }
         entry.follow_topic(self.image.topics.get(topic).map_or(0, |topic| topic.created_ms));
         let places = report.places.len();

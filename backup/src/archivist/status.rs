@@ -282,7 +282,7 @@ impl Archivist {
         let mut troubles = self.status.seal_troubles.iter();
         let damaged = troubles.clone().find(|(_, trouble)| is_damage(trouble));
         let (at, trouble) = damaged.or_else(|| troubles.find(|(_, trouble)| now >= trouble.since + SEAL_TROUBLE_MS))?;
-        let message = format!("{} cannot be sealed: {}", named(&self.image, *at), trouble.latest.message);
+        let message = format!("{} cannot be sealed: {}", named(&self.image, *at), trouble.latest);
         let cure = match is_damage(trouble) {
             true => format!("`seawall backup verify` shows what is lost; {TAKE_OVER}"),
             false => "remove the cause; until then old cuts cannot expire, and a restore takes longer".to_owned(),

@@ -87,7 +87,7 @@ fn topics_open_only_when_all_records_and_then_all_offsets_are_there() {
     run.run(2 * TROUBLE_MS);
     let progress = run.overseer.progress(run.now);
     assert_eq!((progress.partitions_done, progress.partitions, run.is_ended), (1, 2, false));
-    assert!(progress.problems[0].message.contains("orders-old/0"), "{progress:?}");
+    assert!(progress.problems[0].message.contains("orders-old/0: NotEnoughReplicas"), "{progress:?}");
 
     run.world.logs.0.lock().refusing.clear();
     assert!(run.world.fill());
