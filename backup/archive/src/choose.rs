@@ -161,10 +161,7 @@ fn assemble(state: State, topics: BTreeSet<TopicId>, completion: &Completion, in
 }
 
 fn unusable(state: &State, what: &str) -> ArchiveError {
-    ArchiveError::NotInBackup(format!(
-        "cut {} {what}. Choose another one, or allow an inexact one",
-        state.head().number
-    ))
+    ArchiveError::NotInBackup(format!("cut {} {what}. Choose another one, or give --inexact", state.head().number))
 }
 
 fn no_topic(state: &State, name: &str) -> ArchiveError {
