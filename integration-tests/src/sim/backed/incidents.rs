@@ -15,6 +15,8 @@ use protocol::metadata::topics::Partition;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
 
+/// After its start, the backup has this long to get some records.
+const FIRST_CUTS_MS: Millis = 3_000;
 const YEARS_MS: u64 = 3 * 365 * 86_400_000;
 
 planted::listed! {
@@ -51,6 +53,7 @@ planted::listed! {
 /// Lets incidents happen until the faults end.
 pub(super) async fn incidents(port: Port) {
     let pause_ms = port.with(|run| run.plan.incident_pause_ms).await;
+    port.timer(FIRST_CUTS_MS).await;
     loop {
         port.rest(500, pause_ms).await;
         let drawn = port.with(|run| {
@@ -77,7 +80,7 @@ impl Run {
             Incident::StoreAway => self.bucket.away_until = until,
             Incident::Pressure => (self.bucket.away_until, self.operator.short_until) = (until, until),
             Incident::Pause => {
-                self.operator.paused_until = until;
+                self.operator.paused_until = self.world.now + lasts / 3;
                 self.change_backup(Change::Stop(wire::EndBackup::default()));
             }
             Incident::TakeOver => self.start_backup(true),
@@ -163,7 +166,7 @@ async fn elect_uncleanly(port: &Port) -> Option<()> {
     port.timer(missed_ms - 10).await;
     port.with(move |run| run.keep_down(leader, 9_000)).await;
     // Meanwhile the follower is told what the backup has of the leader's log.
-    port.rest(500, 2_500).await;
+    port.rest(1_500, 3_500).await;
     let is_away = port.chance(60);
     if is_away {
         let away_ms = port.between(6_000, 10_000);

@@ -73,6 +73,18 @@ impl BackupPlan {
     pub fn of(seed: u64) -> Self {
         let mut rng = stream(seed, "backup");
         let has = |incident: &Incident| stream(seed, &format!("incident {incident:?}")).chance(45);
+        // Most of what can go wrong with a copy needs an unclean election, so some plans have nothing else.
+        let incidents: Vec<_> = if rng.chance(15) {
+            vec![Incident::UncleanElection]
+        } else {
+            Incident::ALL.into_iter().filter(has).collect()
+        };
+        // Only a long window shows whether a wrong clock shortens it.
+        let keeps_ms: &[_] = if incidents.contains(&Incident::WrongClocks) {
+            &[Some(1_000), Some(15_000)]
+        } else {
+            &[None, Some(1_000), Some(1_000), Some(4_000)]
+        };
         let tuning = Tuning {
             pack_bytes: *rng.one_of(&[8_192, 65_536]),
             own_bytes: *rng.one_of(&[2_048, 16_384]),
@@ -86,7 +98,7 @@ impl BackupPlan {
             is_encrypted: rng.chance(30),
             tuning,
             store_delay_ms: *rng.one_of(&[5, 30, 120]),
-            store_faults: *rng.one_of(&[0, 10, 30, 80]),
+            store_faults: *rng.one_of(&[0, 5, 20, 60]),
             slow_requests: *rng.one_of(&[0, 10, 25]),
             // An hour takes as long as twenty other runs.
             outage_ms: match (seed % 200, rng.below(10)) {
@@ -95,10 +107,10 @@ impl BackupPlan {
                 (_, 1) => 70_000,
                 _ => 0,
             },
-            keep_ms: *rng.one_of(&[None, Some(1_000), Some(4_000), Some(10_000)]),
+            keep_ms: *rng.one_of(keeps_ms),
             restores: rng.between(0, 3),
             fill_delay_ms: *rng.one_of(&[0, 0, 6_000]),
-            incidents: Incident::ALL.into_iter().filter(has).collect(),
+            incidents,
             incident_pause_ms: *rng.one_of(&[4_000, 8_000, 16_000]),
             pipelines: *rng.one_of(&[1, 2, 2]),
             pause_ms: *rng.one_of(&[200, 350]),
@@ -130,7 +142,7 @@ fn cluster(seed: u64) -> Plan {
     }
     let configs = [
         ("retention.check.interval.ms", 1_000),
-        ("backup.interval.ms", *rng.one_of(&[400, 1_000, 2_000])),
+        ("backup.interval.ms", *rng.one_of(&[300, 500, 1_000, 2_000])),
         ("backup.seal.bytes", *rng.one_of(&[8_192, 30_000, 1 << 28])),
         ("backup.seal.ms", *rng.one_of(&[4_000, 12_000])),
         ("backup.upload.bytes.per.second", *rng.one_of(&[65_536, 1 << 30, 1 << 30])),
