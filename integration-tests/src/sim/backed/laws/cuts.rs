@@ -215,11 +215,12 @@ impl BackupLaws {
         let (Some(archive), Some(_)) = (self.cuts.archive.clone(), self.cuts.newest()) else { return Ok(()) };
         let floor = self.cuts.floor(&archive)?;
         if floor > 1 {
-            // A cut is taken after the one before it was written, and a clock may be a little fast.
+            // A restore to the first moment of the window needs a cut from before it. A cut is taken after the one before it was
+            // written, and a clock may be a little fast.
             let (taken_after, newest) =
-                (self.cuts.get(floor - 2).map_or(0, |(_, at)| *at), self.cuts.newest_complete());
+                (self.cuts.get(floor - 1).map_or(0, |(_, at)| *at), self.cuts.newest_complete());
             let age = newest.map_or(0, |(_, at)| at.saturating_sub(taken_after));
-            let what = || format!("cut {} has left a window of {keep_ms} ms after at most {age} ms", floor - 1);
+            let what = || format!("a window of {keep_ms} ms begins with cut {floor}, which is at most {age} ms old");
             holds(Law::NothingNeededExpires, age >= keep_ms * 9 / 10, what)?;
         }
         self.read(world, Moment::Cut(floor))?;
