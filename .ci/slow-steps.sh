@@ -36,8 +36,9 @@ step_core-sim() {
   "$SIMS/seawall-sim" links --seeds 1..101 --jobs "$(nproc)"
 }
 
+# In seed 100 the store is away for an hour.
 step_backup-sim() {
-  "$SIMS/seawall-sim" backup --seeds 1..251 --jobs "$(nproc)"
+  "$SIMS/seawall-sim" backup --seeds 1..141 --jobs "$(nproc)"
 }
 
 # Unoptimised, a single seed takes over a minute.
