@@ -1,5 +1,6 @@
 //! Exit codes and error messages of commands. A code means the same for every command, so that scripts can rely on it.
 
+use crate::output::printable_lines;
 use crate::views::ItemError;
 use crate::views::partition::LookupError;
 use client_core::config::ConfigError;
@@ -81,9 +82,9 @@ impl Failure {
         if self.exit == Exit::Ok {
             return;
         }
-        eprintln!("error: {}", self.text);
+        eprintln!("error: {}", printable_lines(&self.text));
         if let Some(advice) = &self.advice {
-            eprintln!("  hint: {advice}");
+            eprintln!("  hint: {}", printable_lines(advice));
         }
     }
 }

@@ -38,7 +38,7 @@ impl Output {
     pub fn show(self, view: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
         match self.format {
             Format::Json => print_text(&format!("{:#}", views::to_json(view))),
-            Format::Table => print_text(&text()),
+            Format::Table => print_text(&printable_lines(&text())),
         }
     }
 
@@ -71,6 +71,11 @@ pub(super) fn printable(text: &str) -> String {
         }
     }
     shown
+}
+
+/// Like [`printable`], for a whole message: its line breaks stay.
+pub(super) fn printable_lines(text: &str) -> String {
+    text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
 }
 
 /// Rows in aligned columns, those of numbers to the right. Each row has a cell for each name in the head.
@@ -143,7 +148,7 @@ pub(super) fn known(number: Option<u64>) -> String {
 
 /// Prints the plan and asks for a confirmation, unless `yes` was given or no person sits at a terminal. Fails if the answer is no.
 pub fn confirm(plan: &str, yes: bool) -> Result<(), Failure> {
-    eprintln!("{plan}");
+    eprintln!("{}", printable_lines(plan));
     if yes || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(());
     }
@@ -172,6 +177,11 @@ mod tests {
     fn a_cell_can_neither_begin_a_line_nor_command_the_terminal() {
         let text = table(&["name", "n"], [cells(&[&"é\n\u{1b}[2J", &5])].into_iter());
         assert_eq!(text, "NAME          N\né\\n\\u{1b}[2J  5");
+    }
+
+    #[test]
+    fn a_message_keeps_its_lines_but_cannot_command_the_terminal() {
+        assert_eq!(printable_lines("group a\u{1b}[2J\r\nis \\n\n"), "group a\\u{1b}[2J\\r\nis \\n\n");
     }
 
     #[test]
