@@ -129,14 +129,15 @@ impl Archive {
         self.create_if_absent(&name, &self.wrap(&name, self.host().random(), &[])).await.map(drop)
     }
 
-    /// A cut below the floor is still there if another pin has kept it.
+    /// A cut below the floor is still there if a lasting pin has kept it. The pin of a restore proves nothing: it may have lapsed, or
+    /// have lost the race with an expiry, and its broker cannot take it back.
     async fn check_kept(&self, pin: &pb::Pin) -> Result<()> {
         let floor = self.floor().await?;
         if pin.cut >= floor {
             return Ok(());
         }
         let pins = self.pins().await?;
-        if pins.iter().any(|other| other.pin.cut == pin.cut && other.pin.name != pin.name) {
+        if pins.iter().any(|other| other.pin.cut == pin.cut && other.pin.name != pin.name && other.pin.lasts_ms == 0) {
             return Ok(());
         }
         Err(ArchiveError::NotInBackup(format!("cut {} has expired; the window begins at cut {floor}", pin.cut)))

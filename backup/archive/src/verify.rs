@@ -1,7 +1,8 @@
 //! Checks that the cuts of the window and the pinned ones can be restored, without a cluster. It changes nothing.
 //!
 //! It reads all cuts, catalogs and indexes, and checks that offsets continue and that packs exist; if asked, it also reads every batch. Each
-//! finding names the records that are lost, and the cuts that need them.
+//! finding names the records that are lost, and the cuts that need them. The pins of restores do not count, since they stay for a while
+//! after they were refused or have lapsed.
 
 use crate::calls::concurrently;
 use crate::error::{ArchiveError, Result, tolerate};
@@ -60,7 +61,7 @@ impl Archive {
         let (floor, mut pinned) = (self.floor().await?, BTreeSet::new());
         for entry in self.pin_entries().await? {
             match tolerate(self.read_pin(last_part(&entry.name)).await)? {
-                Ok(pin) => pinned.extend(pin.map(|pin| pin.cut)),
+                Ok(pin) => pinned.extend(pin.filter(|pin| pin.lasts_ms == 0).map(|pin| pin.cut)),
                 Err(damage) => findings.add_alone(damage),
             }
         }

@@ -89,6 +89,25 @@ fn a_pin_that_races_with_an_expiry_is_refused_or_keeps_its_cut() {
 }
 
 #[test]
+fn the_pin_of_a_restore_that_has_lost_the_race_is_no_damage_and_vouches_for_nothing() {
+    let story = Story::long(40);
+    story.pin("kept", 7, 0);
+    let ((store, archive), (earlier_store, earlier)) = (story.fork(), story.fork());
+    let pin = |archive: &Archive, name: &str, cut: u64| {
+        block_on(archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms: 60_000 }))
+    };
+    assert_eq!(expire(&archive, KEEP_MS).unwrap().floor, 29);
+    // Both were checked before the floor was written, and arrive after the expiry. Cut 24 itself stays, for the tails of later ones.
+    assert_eq!((pin(&earlier, "first", 14), pin(&earlier, "second", 24)), (Ok(()), Ok(())));
+    for name in earlier_store.names().into_iter().filter(|name| name.contains("/pins/")) {
+        store.put(&name, earlier_store.get(&name).unwrap());
+    }
+    assert_eq!(verify(&archive, false), []);
+    assert_not_in_backup(pin(&archive, "third", 24), "has expired");
+    assert_eq!(pin(&archive, "fourth", 7), Ok(()));
+}
+
+#[test]
 fn a_pin_has_one_cut_and_may_lapse() {
     let mut story = Story::long(10);
     let archive = story.scribe.archive.clone();
@@ -101,7 +120,7 @@ fn a_pin_has_one_cut_and_may_lapse() {
     story.go_on(30);
     expire(&archive, KEEP_MS).unwrap();
     assert_not_in_backup(pin("late", 12), "has expired");
-    story.pin("again", 3, 1000);
+    assert_not_in_backup(pin("again", 3), "has expired");
     story.assert_restores(&archive, [3]);
     story.go_on(10);
     expire(&archive, KEEP_MS).unwrap();
