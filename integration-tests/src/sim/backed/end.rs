@@ -1,6 +1,7 @@
 //! How a run with a backup ends: faults stop, the store is away once more while nothing else is wrong, the backup has to catch up, and
 //! the laws judge every cut that is left.
 
+use super::operator::PIN;
 use super::plan::{DISK_BYTES, HOUR_MS};
 use super::run::Run;
 use super::scenes::{BackupTally, Scene};
@@ -39,6 +40,7 @@ impl Run {
             (!run.image().backup.holds_back()).then(|| "retention does not wait for the backup".to_owned())
         };
         self.wait_for(Law::CutsResume, yields)?;
+        self.remove_refused_pins();
         self.laws.judge(&self.world)?;
         let mut tally = std::mem::take(&mut self.laws.tally);
         tally.faults.clone_from(&self.world.laws.tally.faults);
@@ -70,6 +72,16 @@ impl Run {
         self.wait_for(Law::CutsResume, behind)?;
         self.saw_if(is_long, Scene::StoreAwayForAnHour);
         Ok(())
+    }
+
+    /// A pin of the operator that has lost the race with an expiry stays until it is removed, and `verify` rightly misses its cut.
+    fn remove_refused_pins(&self) {
+        for object in self.bucket.objects.names() {
+            let pin = object.split_once("/pins/").map(|(_, name)| name);
+            if pin.is_some_and(|name| name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name)) {
+                self.bucket.objects.remove(&object);
+            }
+        }
     }
 
     /// Goes on until nothing is amiss any more. The law is broken if that takes too long.

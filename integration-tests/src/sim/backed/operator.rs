@@ -27,6 +27,8 @@ use std::sync::Arc;
 
 /// The name of the store in the brokers' configuration.
 const STORE: &str = "far";
+/// What the names of the operator's pins begin with.
+pub(super) const PIN: &str = "pin-";
 
 #[derive(Debug, Default)]
 pub(super) struct Operator {
@@ -176,7 +178,7 @@ async fn pin(port: &Port, archive: &Archive) {
     for number in 0..2 {
         port.rest(4_000, 14_000).await;
         let Ok(floor) = archive.floor().await else { continue };
-        let pin = Pin { name: format!("pin-{number}"), cut: floor + port.between(0, 3), lasts_ms: 0 };
+        let pin = Pin { name: format!("{PIN}{number}"), cut: floor + port.between(0, 3), lasts_ms: 0 };
         if archive.pin(&pin).await.is_ok() {
             port.with(move |run| _ = run.laws.cuts.pins.insert(pin.name, pin.cut)).await;
         }
