@@ -127,6 +127,10 @@ impl Pass<'_> {
                 }
             }
         }
+        // The others only wait for their turn. Their logs may be open long before this pass ends, and the next one finds out.
+        if !self.lanes.is_empty() {
+            self.notes.with(self.restore, |book| waiting.iter().for_each(|(at, _)| book.of(*at).error = None));
+        }
         Ok(())
     }
 

@@ -77,6 +77,19 @@ fn a_partition_that_cannot_commit_holds_up_no_other_and_follows_later() {
 }
 
 #[test]
+fn a_log_that_is_not_open_is_reported_only_once_the_others_are_filled() {
+    let world = rounds(3);
+    world.restore(&whole()).unwrap();
+    world.logs.0.lock().unopened.insert(partition(1, 0));
+    for is_busy in [true, false] {
+        world.logs.0.lock().is_frozen = is_busy;
+        assert!(!world.fill());
+        assert_eq!(filled(&world), [false, !is_busy]);
+        assert_eq!(survey(&world).partitions[0].error.is_none(), is_busy);
+    }
+}
+
+#[test]
 fn appends_do_not_wait_for_commits_and_nothing_is_filled_without_them() {
     let world = rounds(4);
     world.restore(&whole()).unwrap();

@@ -233,6 +233,7 @@ pub(crate) struct LogsState {
     pub(crate) logs: BTreeMap<TopicPartition, Log>,
     pub(crate) epochs: BTreeMap<TopicPartition, LeaderEpoch>,
     pub(crate) refusing: BTreeSet<TopicPartition>,
+    pub(crate) unopened: BTreeSet<TopicPartition>,
     /// Appends are taken, and never committed.
     pub(crate) is_frozen: bool,
     pub(crate) appends: usize,
@@ -268,6 +269,9 @@ impl Logs {
 
 impl Target for Logs {
     fn shape(&self, at: TopicPartition) -> BoxFuture<'static, Result<Shape, ApiError>> {
+        if self.0.lock().unopened.contains(&at) {
+            return ready(Err(ApiError::new(ErrorCode::NotLeader, "not open"))).boxed();
+        }
         let Log { start, end, .. } = self.log(at);
         ready(Ok(Shape { leader_epoch: self.0.lock().epochs[&at], start, end })).boxed()
     }
