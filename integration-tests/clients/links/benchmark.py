@@ -34,7 +34,8 @@ sync.topic.acls.enabled = false
 west.producer.batch.size = 500000
 west.producer.linger.ms = 10
 """
-ROUNDS = 3
+# A round writes for about a second, so a median of few says little.
+ROUNDS = 12
 WRITTEN_BYTES = 80_000_000
 LARGE_RECORD = random.randbytes(10_000)
 TRANSACTION_SECONDS = 2
