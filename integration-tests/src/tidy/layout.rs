@@ -4,7 +4,7 @@ use super::RustFile;
 use super::source::word_positions;
 
 /// Pure folders and files. The `mod.rs` or `lib.rs` of a folder, or the single file, has the attribute [`DENY`].
-pub const PURE: [&str; 20] = [
+pub const PURE: [&str; 21] = [
     "protocol/src/batch",
     "protocol/src/metadata",
     "protocol/src/timers.rs",
@@ -13,6 +13,7 @@ pub const PURE: [&str; 20] = [
     "controller/src/decide",
     "broker/engine/src/partition/compaction_choice.rs",
     "cuts/src",
+    "deploy/drill/src",
     "links/src",
     "backup/src",
     "backup/archive/src",
