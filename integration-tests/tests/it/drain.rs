@@ -106,11 +106,26 @@ impl Feeder {
     }
 }
 
+/// The rate that [`hold_up_drain`] sets.
+const THROTTLE: &str = "leader.replication.throttled.rate";
+
+/// Gives broker 1 a replica that takes a quarter of an hour to copy, so that its drain lasts until [`THROTTLE`] is unset.
+fn hold_up_drain(cluster: &TestCluster) {
+    cluster.cli_ok(&["topic", "create", "anchor", "--partitions", "1", "--replicas", "3"]);
+    cluster.cli_ok(&["partition", "move", "anchor/0", "--to", "3,2,1", "--wait", "1m"]);
+    cluster.cli_ok(&["partition", "move", "anchor/0", "--unpin"]);
+    // Each new leader sends a megabyte at once, and the throttle begins after that.
+    cluster.produce_lines("anchor", &format!("{}\n", "x".repeat(999)).repeat(10_000), &[]);
+    cluster.cli_ok(&["config", "set", "--topic", "anchor", "leader.replication.throttled.replicas=*"]);
+    cluster.cli_ok(&["config", "set", &format!("{THROTTLE}=10000")]);
+}
+
 #[test]
 fn a_broker_is_drained_under_load_while_others_die() {
-    // Many more than a drain moves at once, so that it lasts until the last node was killed.
+    // Many more than a drain moves at once.
     let wanted = size("SEAWALL_TEST_REPLICAS", 300);
     let cluster = TestCluster::start(program(), &Options { brokers: 6, ..Options::default() });
+    hold_up_drain(&cluster);
     let partitions = (wanted * 2).to_string();
     let configs = ["--config", "min.insync.replicas=2", "--config", "min.insync.dcs=2"];
     let create = ["topic", "create", "moves", "--partitions", &partitions, "--replicas", "3", "--timeout", "2m"];
@@ -127,7 +142,7 @@ fn a_broker_is_drained_under_load_while_others_die() {
     let victims = [cluster.active_controller(), NodeName::broker(4), NodeName::broker(2)];
     let mut deaths = Vec::new();
     for (turn, victim) in (1..).zip(victims) {
-        eventually(&format!("{turn} quarters of the replicas are gone, or the drain is over"), || {
+        eventually(&format!("{turn} quarters of the replicas are gone"), || {
             let left = replicas_of(&cluster, 1);
             if left <= had * (4 - turn) / 4 { Ok(()) } else { Err(format!("{left} of {had}")) }
         });
@@ -140,13 +155,14 @@ fn a_broker_is_drained_under_load_while_others_die() {
         cluster.start_nodes(&[victim]);
         assert_eq!(below, Vec::<String>::new(), "one killed node must not take an ISR below two of three");
     }
+    cluster.cli_ok(&["config", "unset", THROTTLE]);
     eventually("the drain ends", || match drain.try_wait().expect("it can be asked") {
         Some(_) => Ok(()),
         None => Err(format!("{} replicas are left", replicas_of(&cluster, 1))),
     });
     let output = drain.wait_with_output().expect("it has ended");
     eprintln!("{had} replicas drained in {:?}; killed, with what was left: {deaths:?}", began.elapsed());
-    assert!(deaths.iter().any(|(_, left)| *left > 0), "the run is invalid: all nodes were killed after the drain");
+    assert!(deaths.iter().all(|(_, left)| *left > 0), "the run is invalid: a node was killed after the drain");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(replicas_of(&cluster, 1), 0);
     wait_for_three_in_sync(&cluster, "moves");

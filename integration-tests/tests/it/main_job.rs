@@ -5,9 +5,11 @@ use crate::lines::{Writer, leader_of};
 use crate::{program, size};
 use deploy::dev::layout::NodeName;
 use integration_tests::cluster::{Options, TestCluster};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-/// So many lines must be unsent when a node is killed, or the run proves nothing.
-const UNSENT: u64 = 100_000;
+/// At least so many lines are written after the last node was killed, however late that is.
+const AFTER_KILLS: u64 = 100_000;
 
 #[test]
 fn a_million_lines_survive_killed_nodes() {
@@ -16,29 +18,24 @@ fn a_million_lines_survive_killed_nodes() {
     let config = ["--config", "min.insync.replicas=2"];
     cluster.cli_ok(&[&["topic", "create", "job", "--partitions", "6", "--replicas", "3"][..], &config].concat());
 
-    let writer = Writer::start(&cluster, move |number| number < lines);
-    let unsent = || lines - writer.sent();
+    let end = Arc::new(AtomicU64::new(u64::MAX));
+    let known_end = Arc::clone(&end);
+    let writer = Writer::start(&cluster, move |number| number < known_end.load(Ordering::Relaxed));
     writer.wait_until_sent(lines / 8);
     let leader = leader_of(&cluster, 0);
-    kill_while_writing(&cluster, leader, unsent);
+    cluster.kill(leader);
     writer.wait_until_sent(lines / 4);
     cluster.start_nodes(&[leader]);
     writer.wait_until_sent(lines / 2);
     let second = NodeName::broker(leader.id % 3 + 1);
-    kill_while_writing(&cluster, second, unsent);
+    cluster.kill(second);
     writer.wait_until_sent(lines * 5 / 8);
     cluster.start_nodes(&[second]);
     let controller = cluster.active_controller();
-    kill_while_writing(&cluster, controller, unsent);
+    cluster.kill(controller);
+    end.store(lines.max(writer.sent() + AFTER_KILLS), Ordering::Relaxed);
     writer.wait_until_sent(lines * 7 / 8);
     cluster.start_nodes(&[controller]);
 
     writer.finish(&cluster);
-}
-
-fn kill_while_writing(cluster: &TestCluster, victim: NodeName, unsent: impl Fn() -> u64) {
-    cluster.kill(victim);
-    let left = unsent();
-    eprintln!("killed {victim} with {left} lines unsent");
-    assert!(left >= UNSENT, "the run is invalid: only {left} lines were unsent when {victim} died");
 }
