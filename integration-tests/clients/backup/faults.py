@@ -71,8 +71,9 @@ def renamed(options: argparse.Namespace) -> list[Figure]:
         # This leader dies while records arrive.
         victim = cluster.view("topic describe orders-old")["topics"][0]["partitions"][0]["leader"] or archivist
         pid = next(node["pid"] for node in cluster.nodes("broker") if node["id"] == victim)
+        relay.has_passed_records.clear()
         relay.passes_records.set()
-        time.sleep(0.15)
+        expect("whether records arrive", relay.has_passed_records.wait(options.patience), True)
         cluster.crash([pid])
         cluster.wait(lambda: f"the restore ends: {cluster.status()}", lambda: cluster.status()["restore"]["state"] == "done")
         cluster.dev(f"start broker-{victim}")

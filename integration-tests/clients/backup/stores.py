@@ -117,6 +117,8 @@ class Relay:
         # Reads of packs are held up while this is clear. Others pass, so a restore can be planned but gets no records.
         self.passes_records = threading.Event()
         self.passes_records.set()
+        # Set when an answer has had a megabyte, which only packs do.
+        self.has_passed_records = threading.Event()
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self) -> None:
@@ -129,11 +131,16 @@ class Relay:
             threading.Thread(target=self.copy, args=[server, client], daemon=True).start()
 
     def copy(self, source: socket.socket, sink: socket.socket) -> None:
+        answered = 0
         with suppress(OSError):
+            is_from_store = source.getpeername() == self.target
             while (data := source.recv(CHUNK_BYTES)) and not self.is_away:
                 if data.startswith(b"GET ") and b"/packs/" in data.partition(b"\r")[0]:
                     self.passes_records.wait()
                 sink.sendall(data)
+                answered = len(data) if data.startswith(b"HTTP/") else answered + len(data)
+                if is_from_store and answered > 1_000_000:
+                    self.has_passed_records.set()
         for end in (source, sink):
             with suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
