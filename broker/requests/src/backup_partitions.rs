@@ -1,12 +1,10 @@
 //! What the backup and a restore ask of this broker's partitions. The shards decide. This module only divides a request among them
 //! and merges their answers.
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use protocol::batch::BatchInfo;
 use protocol::error::ApiError;
 use protocol::extract::{Extract, ExtractRequest, Position};
-use protocol::ids::{BatchNo, LeaderEpoch, TopicPartition};
+use protocol::ids::{BatchNo, TopicPartition};
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archivist::v1::Keep;
 use protocol::rpc::pb::cuts::v1::TopicEnds;
@@ -16,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::Context;
 use crate::context::stopping;
 use engine::mailbox::ShardSender;
-use engine::mailbox::message::{BackupOrder, Extracted, LinkOrder, Mirror, Request};
+use engine::mailbox::message::{BackupOrder, Extracted, LinkOrder, Request};
 use engine::partition::extract::ExtractRoom;
 
 pub use engine::mailbox::message::{LogShape, Which};
@@ -93,19 +91,6 @@ pub async fn ends(context: &Context, which: Which) -> (BatchNo, Vec<TopicEnds>) 
 /// The shape of a log that this broker leads.
 pub async fn shape(context: &Context, at: TopicPartition) -> Result<LogShape, ApiError> {
     ask(context.shards.of(at), move |reply| Request::LogShape { at, reply }).await?
-}
-
-/// Appends batches to a partition that is being restored, and returns its end once they are committed. See [`Mirror`].
-pub async fn append(
-    context: &Context,
-    at: TopicPartition,
-    leader_epoch: LeaderEpoch,
-    from: u64,
-    batches: Bytes,
-    infos: Vec<BatchInfo>,
-) -> Result<u64, ApiError> {
-    let order = move |reply| Request::Mirror(Mirror { at, leader_epoch, from, batches, infos, reply });
-    ask(context.shards.of(at), order).await?
 }
 
 /// Deletes the committed records below these offsets in partitions that are being restored. If one fails, the others are still trimmed.
