@@ -163,8 +163,8 @@ groups:
       - alert: SeawallBackupOld
         expr: >-
           max(seawall_backup_running{job="seawall"}) == 1
-          unless min(seawall_backup_rpo_seconds{job="seawall"}) < 60
+          unless min(seawall_backup_rpo_seconds{job="seawall"}) - max(seawall_backup_interval_seconds{job="seawall"}) < 60
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the backup has no complete cut from the last minute: see `seawall backup status`"
+          summary: "the backup's next complete cut is more than a minute late: see `seawall backup status`"

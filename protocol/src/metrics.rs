@@ -246,6 +246,12 @@ pub const BROKERS: &[Metric] = &[
         "1 while the cluster's backup runs, 0 once it is stopped. Every broker reports it, unless none was ever started.",
     ),
     metric(
+        "seawall_backup_interval_seconds",
+        Kind::Gauge,
+        &[],
+        "The time between two cuts that backup.interval.ms asks for. Every broker reports it, unless no backup was ever started.",
+    ),
+    metric(
         "seawall_backup_rpo_seconds",
         Kind::Gauge,
         &[],

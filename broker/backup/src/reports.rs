@@ -10,6 +10,7 @@ use crate::parts::Backups;
 use membership::handles::BackupReports;
 
 const RUNNING: &str = "seawall_backup_running";
+const INTERVAL_SECONDS: &str = "seawall_backup_interval_seconds";
 const RPO_SECONDS: &str = "seawall_backup_rpo_seconds";
 const LAG_RECORDS: &str = "seawall_backup_lag_records";
 const STORED_BYTES: &str = "seawall_backup_stored_bytes";
@@ -23,7 +24,8 @@ impl Backups {
     pub fn metrics(&self) -> String {
         let image = self.parts.context.images.load();
         let Some(backup) = &image.backup.backup else { return self.writing.metrics.lock().clone() };
-        gauge(RUNNING, u8::from(backup.is_running).into()) + self.writing.metrics.lock().as_str()
+        let interval = gauge(INTERVAL_SECONDS, image.backup_settings().interval_ms as f64 / 1_000.0);
+        gauge(RUNNING, u8::from(backup.is_running).into()) + interval.as_str() + self.writing.metrics.lock().as_str()
     }
 }
 

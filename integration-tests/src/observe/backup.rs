@@ -9,7 +9,7 @@ pub const ALERT: &str = "SeawallBackupOld";
 
 /// The end of its condition, and the same with a threshold that an outage reaches within seconds.
 const THRESHOLD: [&str; 2] =
-    ["seawall_backup_rpo_seconds{job=\"seawall\"}) < 60", "seawall_backup_rpo_seconds{job=\"seawall\"}) < 6"];
+    ["seawall_backup_interval_seconds{job=\"seawall\"}) < 60", "seawall_backup_interval_seconds{job=\"seawall\"}) < 6"];
 
 /// Checks the panels with `dashboard`, and that the alert fires while the store is away, and only then.
 ///
