@@ -178,8 +178,11 @@ impl Log {
         let entry = entry.expect("an offset below the log end lies in a segment with batches");
         let mut cursor = Cursor::new(&segment.index, entry);
         // The first batch may be one index interval away, and the next known chain hash another one.
-        let interval = self.config.index_interval_bytes.saturating_mul(2) as usize;
-        let mut want = bounds.max_bytes.saturating_add(interval).saturating_add(Header::LEN);
+        let interval = self.config.index_interval_bytes;
+        let most =
+            (bounds.max_bytes as u64).saturating_add(interval.saturating_mul(2)).saturating_add(Header::LEN as u64);
+        let end = segment.index.read_end(entry.position.saturating_add(most), bounds.upto, interval);
+        let mut want = (end - entry.position) as usize;
         loop {
             let at = cursor.position;
             let len = want.min((segment.index.end - at) as usize);

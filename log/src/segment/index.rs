@@ -129,6 +129,19 @@ impl SegmentIndex {
         self.dates = Some(Dates { newest: before.newest.max(newest), ..before });
     }
 
+    /// Where a read may stop that returns no batch beyond the position `limit` or the offset `upto`. Reading on would only copy a large
+    /// batch that is then left out.
+    pub(crate) fn read_end(&self, limit: u64, upto: u64, interval: u64) -> u64 {
+        let beyond = self.entries.get(self.entries.partition_point(|entry| entry.offset < upto));
+        let end = beyond.map_or(self.end, |entry| entry.position);
+        if end <= limit {
+            return end;
+        }
+        // The last batch before the next entry passes the limit, and all others end within an interval.
+        let last = self.entries[..self.entries.partition_point(|entry| entry.position <= limit)].last();
+        last.map_or(limit, |last| limit.min(last.position + interval + Header::LEN as u64))
+    }
+
     /// Leader epoch of the last batch, or of the one before the segment.
     pub(crate) fn epoch(&self) -> Option<u32> {
         self.epochs.last().map(|(epoch, _)| *epoch).or(self.base_epoch)
@@ -349,6 +362,17 @@ mod tests {
     fn index() -> SegmentIndex {
         let entries = vec![entry(5, SEGMENT_HEADER_BYTES), entry(8, 5_000)];
         SegmentIndex { entries, epochs: vec![(1, 5), (2, 8)], next: 9, end: 6_000, ..SegmentIndex::new(&IDENTITY) }
+    }
+
+    #[test]
+    fn a_read_stops_before_a_large_batch_that_it_cannot_return() {
+        let entries = vec![entry(5, SEGMENT_HEADER_BYTES), entry(8, 600_000), entry(9, 1_200_000)];
+        let index = SegmentIndex { entries, next: 12, end: 1_800_000, ..SegmentIndex::new(&IDENTITY) };
+        let small_batches = 1_000 + Header::LEN as u64;
+        assert_eq!(index.read_end(1_000_000, 12, 1_000), 600_000 + small_batches, "the batch is too large");
+        assert_eq!(index.read_end(600_010, 12, 1_000), 600_010);
+        assert_eq!(index.read_end(u64::MAX, 9, 1_000), 1_200_000, "the batch is not committed");
+        assert_eq!(index.read_end(u64::MAX, 10, 1_000), 1_800_000);
     }
 
     #[test]
