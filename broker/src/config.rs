@@ -11,15 +11,15 @@ use protocol::metadata::record::Endpoint;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tokio::sync::watch;
-use transport::config::{ConfigError, Values, endpoint};
+use transport::config::{ConfigError, ConfigSource, Values, endpoint};
 use transport::https::Source;
 use transport::tls::{Files, KeyPair, MinVersion};
 
 use crate::limits;
-use remote::config::{PeerSource, Peers, take_peers};
+use remote::config::{Peers, take_peers};
 use requests::logins::Authentication;
 use requests::logins::keys::{KeySource, TokenConfig};
-use store::config::{StoreConfigs, StoreSource, take_stores};
+use store::config::{StoreConfigs, take_stores};
 
 /// Every key that may be written, in the order of the documentation.
 pub const KEYS: &[&str] = &[
@@ -121,12 +121,10 @@ pub struct Config {
     pub opens_to_clients: Option<watch::Receiver<bool>>,
     /// The other clusters that links can name, as they are configured at the start.
     pub peers: Peers,
-    /// Where to read them again while the broker runs. No key sets it: only the program knows where the values came from.
-    pub peer_source: Option<PeerSource>,
     /// The stores that backups can name, as they are configured at the start.
     pub stores: StoreConfigs,
-    /// Where to read them again while the broker runs, as for peers.
-    pub store_source: Option<StoreSource>,
+    /// Where to read peers and stores again while the broker runs. No key sets it: only the program knows where the values came from.
+    pub source: Option<ConfigSource>,
 }
 
 impl Config {
@@ -160,9 +158,8 @@ impl Config {
             power_loss: values.power_loss()?,
             opens_to_clients: None,
             peers,
-            peer_source: None,
             stores,
-            store_source: None,
+            source: None,
         })
     }
 }

@@ -148,7 +148,7 @@ async fn controller(settings: &Settings, render: Render) -> Result<(), Failure> 
 
 async fn broker(args: &RoleArgs, settings: &Settings, render: Render) -> Result<(), Failure> {
     let mut config = config::broker(settings).map_err(wrong)?;
-    (config.peer_source, config.store_source) = config::sources(args.config.as_deref(), &args.overrides);
+    config.source = config::source(args.config.as_deref(), &args.overrides);
     let (dir, storage) = storage(&config.data_dir, config.power_loss)?;
     config.data_dir = dir;
     let mut signals = Signals::install().map_err(failed)?;

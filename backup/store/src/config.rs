@@ -8,7 +8,6 @@ use crate::limits::{STORE_NAME_BYTES_MAX, STORES_MAX};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use url::Url;
 
 /// What every key of a store begins with.
@@ -119,29 +118,6 @@ impl Naming {
                 )
             }
         }
-    }
-}
-
-type ReadValues = dyn Fn() -> Result<BTreeMap<String, String>, String> + Send + Sync;
-
-/// Gives the values of a broker's configuration as they are now. It may block.
-#[derive(Clone)]
-pub struct StoreSource(Arc<ReadValues>);
-
-impl fmt::Debug for StoreSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("StoreSource")
-    }
-}
-
-impl StoreSource {
-    pub fn new(read: impl Fn() -> Result<BTreeMap<String, String>, String> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(read))
-    }
-
-    /// The stores, or what is wrong with the configuration.
-    pub fn read(&self) -> Result<StoreConfigs, String> {
-        take_stores(&mut (self.0)()?).map_err(|error| error.to_string())
     }
 }
 

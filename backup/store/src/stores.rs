@@ -4,7 +4,7 @@
 //! A broker that is never asked for a store reads nothing. What cannot be read or is wrong replaces nothing: a running backup goes on with
 //! the last good store and the problem is logged once, but a command gets the error.
 
-use crate::config::{StoreConfigs, StoreSource};
+use crate::config::{StoreConfigs, take_stores};
 use crate::limits::{READ_FILES, RELOAD};
 use crate::open::{Material, Opened};
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
+use transport::config::ConfigSource;
 use transport::machine;
 
 /// Cheap to clone, and usable from any runtime.
@@ -21,7 +22,7 @@ pub struct Stores(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    source: Option<StoreSource>,
+    source: Option<ConfigSource>,
     /// Stores that no configuration describes.
     fixed: BTreeMap<String, Opened>,
     /// Never locked while a file is read.
@@ -45,7 +46,7 @@ struct State {
 
 impl Stores {
     /// Without a `source`, only the files of these stores are read again.
-    pub fn new(configs: StoreConfigs, source: Option<StoreSource>) -> Self {
+    pub fn new(configs: StoreConfigs, source: Option<ConfigSource>) -> Self {
         Self(Arc::new(Shared { source, state: Mutex::new(State { configs, ..State::default() }), ..Shared::default() }))
     }
 
@@ -138,7 +139,7 @@ impl Shared {
     fn reload(&self, wanted: Option<String>) {
         let before = self.state.lock().clone();
         let mut state = State::default();
-        match self.source.as_ref().map(StoreSource::read) {
+        match self.source.as_ref().map(|source| source.read(take_stores)) {
             Some(Ok(configs)) => state.configs = configs,
             other => (state.configs, state.config_problem) = (before.configs.clone(), other.and_then(Result::err)),
         }

@@ -9,7 +9,6 @@ use protocol::metadata::record::Endpoint;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use transport::config::{ConfigError, endpoint};
 use transport::https::Source;
 use transport::tls::{Files, KeyPair, MinVersion};
@@ -121,29 +120,6 @@ impl fmt::Debug for Secret {
 pub fn is_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     (key.contains("password") || key.contains("secret")) && !key.ends_with(".file")
-}
-
-type ReadValues = dyn Fn() -> Result<BTreeMap<String, String>, String> + Send + Sync;
-
-/// Gives the values of a broker's configuration as they are now. It may block.
-#[derive(Clone)]
-pub struct PeerSource(Arc<ReadValues>);
-
-impl fmt::Debug for PeerSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PeerSource")
-    }
-}
-
-impl PeerSource {
-    pub fn new(read: impl Fn() -> Result<BTreeMap<String, String>, String> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(read))
-    }
-
-    /// The peers, or what is wrong with the configuration.
-    pub fn read(&self) -> Result<Peers, String> {
-        take_peers(&mut (self.0)()?).map_err(|error| error.to_string())
-    }
 }
 
 /// Why the keys of a peer are refused.

@@ -5,7 +5,7 @@
 //! wrong replaces nothing: the last good peer stays in use, and the problem is logged once and added to errors.
 
 use crate::apache::Kafka;
-use crate::config::{PeerConfig, PeerSource, Peers};
+use crate::config::{PeerConfig, Peers, take_peers};
 use crate::connection::Connection;
 use crate::errors::{about, unreachable};
 use crate::limits::{ASK, KAFKA_CUT, RELOAD};
@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
+use transport::config::ConfigSource;
 use transport::{clock, machine};
 
 /// The other clusters of a broker. Cheap to clone, and usable from any runtime.
@@ -30,7 +31,7 @@ pub struct Remotes(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    source: Option<PeerSource>,
+    source: Option<ConfigSource>,
     /// The last configuration without errors. Locked for the whole of a reload.
     configured: Mutex<Peers>,
     in_use: Mutex<InUse>,
@@ -56,7 +57,7 @@ struct Remote {
 impl Remotes {
     /// Reads the files of these peers. One whose files are unusable is reported, and does not keep the broker from starting.
     /// Without a `source`, only those files are read again.
-    pub fn new(peers: Peers, source: Option<PeerSource>) -> Self {
+    pub fn new(peers: Peers, source: Option<ConfigSource>) -> Self {
         let shared = Shared {
             source,
             configured: Mutex::new(peers.clone()),
@@ -193,7 +194,7 @@ impl Shared {
     fn reload(&self) {
         let mut configured = self.configured.lock();
         let mut problems = Vec::new();
-        match self.source.as_ref().map(PeerSource::read) {
+        match self.source.as_ref().map(|source| source.read(take_peers)) {
             Some(Ok(peers)) => *configured = peers,
             Some(Err(problem)) => problems.push(problem),
             None => {}

@@ -16,7 +16,7 @@ pub(super) fn start(
     below: &kafka_api::Service,
     registered: watch::Receiver<Option<BrokerEpoch>>,
 ) -> Result<(Backups, [Worker; 2]), SpawnError> {
-    let stores = Stores::new(config.stores.clone(), config.store_source.clone());
+    let stores = Stores::new(config.stores.clone(), config.source.clone());
     tokio::spawn(handles.stop.clone().run_until_cancelled_owned(stores.clone().watch()));
     let parts = Parts {
         me: below.me,

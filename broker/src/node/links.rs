@@ -23,7 +23,7 @@ pub(super) fn start(
     (groups, transactions): (&Coordinators, &Transactions),
 ) -> Result<(Links, [Worker; 2]), StartError> {
     let (me, stop) = (config.node_id, &handles.stop);
-    let remotes = Remotes::new(config.peers.clone(), config.peer_source.clone());
+    let remotes = Remotes::new(config.peers.clone(), config.source.clone());
     tokio::spawn(stop.clone().run_until_cancelled_owned(remotes.clone().watch()));
     let (images, shards) = (handles.images.clone(), handles.shards.clone());
     let (mirrors, copying) = Mirrors::start(me, images, shards, remotes.clone(), stop.clone())?;

@@ -7,12 +7,12 @@ mod listeners;
 
 pub(crate) use environment::{CONTAINER_VARIABLE, ENV_PREFIX};
 
-use broker::remote::config::{PeerSource, is_secret};
+use broker::remote::config::is_secret;
 use client::cli::text;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use store::config::StoreSource;
+use transport::config::ConfigSource;
 
 /// The configuration of a node as text, with the source of each value.
 #[derive(Default, Clone, PartialEq, Eq)]
@@ -65,13 +65,11 @@ pub(crate) fn load(file: Option<&Path>, overrides: &[String]) -> Result<Settings
     read(file, environment::for_nodes(std::env::vars_os())?, overrides)
 }
 
-/// Lets a running broker [`load`] its configuration again, for the keys of peers and of stores. Both are None if there is no file that
+/// Lets a running broker [`load`] its configuration again, for the keys of peers and of stores. None if there is no file that
 /// could change. A pipe would be empty the second time.
-pub(crate) fn sources(file: Option<&Path>, overrides: &[String]) -> (Option<PeerSource>, Option<StoreSource>) {
-    let Some(file) = file.filter(|file| file.is_file()) else { return (None, None) };
-    let (file, overrides) = (file.to_owned(), overrides.to_vec());
-    let read = move || load(Some(&file), &overrides).map(|settings| settings.values);
-    (Some(PeerSource::new(read.clone())), Some(StoreSource::new(read)))
+pub(crate) fn source(file: Option<&Path>, overrides: &[String]) -> Option<ConfigSource> {
+    let (file, overrides) = (file.filter(|file| file.is_file())?.to_owned(), overrides.to_vec());
+    Some(ConfigSource::new(move || load(Some(&file), &overrides).map(|settings| settings.values)))
 }
 
 /// Reads the configuration of another node, without the environment variables of this process.
@@ -175,6 +173,7 @@ fn as_text(value: &toml::Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use broker::remote::config::take_peers;
 
     fn read_all(text: &str, env: &[(&str, &str)], overrides: &[&str]) -> Result<Settings, String> {
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -243,13 +242,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("node.toml");
         std::fs::write(&path, "node.id = 1\n").expect("writable");
-        let source = sources(Some(&path), &["peer.east.bootstrap=e:1".to_owned()]).0.expect("there is a file");
-        assert_eq!(source.read().expect("good").len(), 1);
+        let again = source(Some(&path), &["peer.east.bootstrap=e:1".to_owned()]).expect("there is a file");
+        assert_eq!(again.read(take_peers).expect("good").len(), 1);
         std::fs::write(&path, "[peer.east]\nbootstrap = \"old:1\"\n[peer.west]\nbootstrap = [\"w:1\", \"w:2\"]\n")
             .expect("writable");
-        let peers = source.read().expect("good");
+        let peers = again.read(take_peers).expect("good");
         assert_eq!((peers["east"].bootstrap[0].host.as_str(), peers["west"].bootstrap.len()), ("e", 2));
-        assert!(sources(None, &[]).0.is_none());
+        assert!(source(None, &[]).is_none());
     }
 
     #[test]

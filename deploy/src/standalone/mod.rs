@@ -106,7 +106,7 @@ async fn serve(args: &StandaloneArgs, plan: &Plan, render: Render, began: Instan
     // Some tools take an open port for readiness, and a broker that is not active yet cannot create their topics.
     let (open_to_clients, opens) = tokio::sync::watch::channel(false);
     broker_config.opens_to_clients = Some(opens);
-    (broker_config.peer_source, broker_config.store_source) = config::sources(args.config.as_deref(), &args.overrides);
+    broker_config.source = config::source(args.config.as_deref(), &args.overrides);
 
     let controller =
         Controller::start(controller_config, controller_storage, Arc::clone(&render)).await.map_err(failed)?;

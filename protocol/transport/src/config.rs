@@ -6,8 +6,37 @@ use protocol::locality::Locality;
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::common::v1 as wire;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::sync::Arc;
+
+type ReadValues = dyn Fn() -> Result<BTreeMap<String, String>, String> + Send + Sync;
+
+/// Gives the values of a node's configuration as they are now, for the keys that may change while it runs.
+#[derive(Clone)]
+pub struct ConfigSource(Arc<ReadValues>);
+
+impl fmt::Debug for ConfigSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ConfigSource")
+    }
+}
+
+impl ConfigSource {
+    /// A source that calls `read` each time.
+    pub fn new(read: impl Fn() -> Result<BTreeMap<String, String>, String> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(read))
+    }
+
+    /// What `take` makes of the values, or what is wrong with the configuration. It may block.
+    pub fn read<T, E: fmt::Display>(
+        &self,
+        take: impl FnOnce(&mut BTreeMap<String, String>) -> Result<T, E>,
+    ) -> Result<T, String> {
+        take(&mut (self.0)()?).map_err(|error| error.to_string())
+    }
+}
 
 /// Why a configuration is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -3,16 +3,17 @@
 use super::mock::{Mock, answer};
 use super::{config, values};
 use crate::Stores;
-use crate::config::{Naming, StoreConfig, StoreConfigs, StoreSource};
+use crate::config::{Naming, StoreConfig, StoreConfigs};
 use crate::open::Material;
 use archive::Keys;
 use parking_lot::Mutex;
 use protocol::error::ErrorCode;
 use std::sync::Arc;
+use transport::config::ConfigSource;
 
 fn stores_from(settings: &Arc<Mutex<String>>) -> Stores {
     let settings = Arc::clone(settings);
-    Stores::new(StoreConfigs::new(), Some(StoreSource::new(move || Ok(values(&settings.lock())))))
+    Stores::new(StoreConfigs::new(), Some(ConfigSource::new(move || Ok(values(&settings.lock())))))
 }
 
 #[tokio::test]

@@ -3,12 +3,13 @@
 use crate::mock::{CLUSTER, Mock, Software, State};
 use crate::setup::{fails, inspect, remotes, values};
 use broker_remote::Remotes;
-use broker_remote::config::{PeerSource, Peers};
+use broker_remote::config::Peers;
 use parking_lot::Mutex;
 use protocol::error::ErrorCode::UnknownPeer;
 use protocol::rpc::pb::admin::v1::LinkTerms;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use transport::config::ConfigSource;
 use transport::foreign::shown;
 
 #[tokio::test]
@@ -16,7 +17,7 @@ async fn a_saved_edit_counts_for_the_next_command_and_a_broken_one_replaces_noth
     let mock = Mock::start(State { software: Software::Seawall, ..State::default() }).await;
     let file = Arc::new(Mutex::new(BTreeMap::new()));
     let read = Arc::clone(&file);
-    let remotes = Remotes::new(Peers::new(), Some(PeerSource::new(move || Ok(read.lock().clone()))));
+    let remotes = Remotes::new(Peers::new(), Some(ConfigSource::new(move || Ok(read.lock().clone()))));
     let command = || remotes.ask("east", inspect(LinkTerms::default()));
     fails(command().await, UnknownPeer, "(none)");
 
