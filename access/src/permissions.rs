@@ -67,7 +67,7 @@ const fn row(methods: &'static [&'static str], needs: &'static [Need]) -> Row {
 
 const TABLE: &[Row] = &[
     open(&["ApiVersions", "SaslHandshake", "SaslAuthenticate"]),
-    logged_in(&["DescribeCluster", "admin.AwaitApplied"]),
+    logged_in(&["DescribeCluster", "admin.AwaitApplied", "diagnosis.WhoAmI"]),
     // Each command of the stream has its own row.
     logged_in(&["admin.Commands"]),
     // Records.
@@ -103,6 +103,7 @@ const TABLE: &[Row] = &[
         &["groups.FetchCommitted", "OffsetFetch", "groups.DescribeGroup", "ConsumerGroupDescribe"],
         &[to(Describe, Group), to(Describe, Topic)],
     ),
+    row(&["diagnosis.Measure"], &[to(Describe, Group), to(Describe, Topic)]),
     row(&["DescribeGroups"], &[to(Describe, Group)]),
     row(&["groups.ListGroups", "ListGroups"], &[to(Describe, Group).or(Describe, Cluster)]),
     row(&["groups.DeleteGroup", "DeleteGroups"], &[to(Delete, Group)]),

@@ -35,14 +35,14 @@ pub(crate) fn group_of(request: &Request) -> &str {
         Request::DeleteOffsets(request) => &request.group_id,
         Request::ConsumerHeartbeat(request) => &request.group_id,
         Request::Describe(id) | Request::DescribeConsumer(id) | Request::Delete(id) => id,
-        Request::List(_) | Request::EndTransaction(_) | Request::Link(_) => "",
+        Request::List(_) | Request::Progress | Request::EndTransaction(_) | Request::Link(_) => "",
     }
 }
 
 /// Whether the group id of a request is too long, or empty where it must not be. Any broker can tell that, not only the coordinator.
 pub fn has_invalid_group_id(request: &Request) -> bool {
     match request {
-        Request::List(_) | Request::EndTransaction(_) | Request::Link(_) => false,
+        Request::List(_) | Request::Progress | Request::EndTransaction(_) | Request::Link(_) => false,
         // Old clients without a group commit their offsets under the empty id.
         Request::Commit(_) | Request::FetchOffsets(..) | Request::Describe(_) | Request::Delete(_) => {
             group_of(request).len() > ID_BYTES_MAX
@@ -95,6 +95,7 @@ pub(crate) fn refuse(request: Request, error: KafkaError) -> Response {
             Response::DescribeConsumer(refused)
         }
         Request::List(_) => Response::List(Vec::new()),
+        Request::Progress => Response::Progress(Vec::new()),
         Request::Delete(_) => Response::Delete(error),
         Request::Link(_) => Response::Link(Err(LinkRefusal::NotAMirror)),
     }
@@ -135,7 +136,9 @@ pub(crate) fn answer(group: &mut Group, step: &mut Step<'_>, id: RequestId, clie
             Response::CommitInTransaction(Ok(pending::as_answer(response)))
         }
         // These are not addressed to a single group, so `Coordinator::handle` deals with them before this point.
-        request @ (Request::EndTransaction(_) | Request::Link(_)) => refuse(request, KafkaError::InvalidRequest),
+        request @ (Request::Progress | Request::EndTransaction(_) | Request::Link(_)) => {
+            refuse(request, KafkaError::InvalidRequest)
+        }
         Request::FetchOffsets(request, require_stable) => {
             Response::FetchOffsets(offsets::fetch(group, step.topics, client, request, require_stable))
         }

@@ -147,6 +147,12 @@ impl Coordinator {
             effects.push(Effect::Reply(id, Response::List(listed)));
             return effects;
         }
+        if let Request::Progress = request {
+            let groups = self.groups.iter().filter(|(_, group)| !group.is_gone());
+            let progress = groups.map(|(id, group)| describe::progress(id, group, topics)).collect();
+            // Nobody resumes from these offsets, and operators need them most while the log cannot be written.
+            return vec![Effect::ReplyNow(id, Response::Progress(progress))];
+        }
         if let Request::EndTransaction(marker) = &request {
             return self.end_transaction(id, marker, topics, now);
         }

@@ -3,7 +3,7 @@
 use crate::classic::{CONSUMER, ClassicGroup, ClassicGroupState};
 use crate::consumer::{ConsumerGroup, Member, by_topic};
 use crate::group::Group;
-use crate::requests::Client;
+use crate::requests::{Client, Progress};
 use crate::topics::{Partition, Topics};
 use kafka::error::KafkaError;
 use kafka::messages::*;
@@ -115,6 +115,21 @@ pub(crate) fn listed(id: &str, group: &Group) -> ListedGroup {
         group_state: state.to_owned(),
         group_type: if is_consumer { "consumer" } else { "classic" }.to_owned(),
     }
+}
+
+/// A group with the offsets that a fetch of all of them would return.
+pub(crate) fn progress(id: &str, group: &Group, topics: &dyn Topics) -> Progress {
+    let classic = || group.classic.as_ref().map_or(0, |classic| classic.members.len());
+    let members = group.consumer.as_ref().map_or_else(classic, |consumer| consumer.members.len());
+    let offsets = group.committed_topics(topics).into_iter().filter_map(|committed| {
+        let topic = topics.by_id(committed.topic_id)?;
+        let partitions = committed.partition_indexes.into_iter().filter_map(|partition| {
+            let offset = group.offset_of(topic, partition)?.offset;
+            Some((u32::try_from(partition).ok()?, u64::try_from(offset).ok()?))
+        });
+        Some((topic.id, partitions.collect::<Vec<_>>())).filter(|(_, partitions)| !partitions.is_empty())
+    });
+    Progress { listed: listed(id, group), members, offsets: offsets.collect() }
 }
 
 /// Whether a list with these filters has the group. Without a filter it has all.

@@ -106,7 +106,7 @@ pub fn changes_group(request: &Request) -> bool {
         Request::ConsumerHeartbeat(_) | Request::Commit(_) | Request::CommitInTransaction(..) => true,
         Request::DeleteOffsets(_) | Request::Delete(_) => true,
         Request::FetchOffsets(..) | Request::Describe(_) | Request::DescribeConsumer(_) | Request::List(_) => false,
-        Request::EndTransaction(_) | Request::Link(_) => false,
+        Request::Progress | Request::EndTransaction(_) | Request::Link(_) => false,
     }
 }
 

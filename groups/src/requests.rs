@@ -6,6 +6,7 @@ use crate::topics::Viewer;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 pub use kafka::records::Record;
+use uuid::Uuid;
 
 /// The time of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub enum Request {
     Describe(String),
     DescribeConsumer(String),
     List(ListGroupsRequest),
+    /// All groups with their committed offsets.
+    Progress,
     Delete(String),
     Link(LinkRequest),
 }
@@ -75,8 +78,18 @@ pub enum Response {
     Describe(DescribeGroupsResponseDescribedGroup),
     DescribeConsumer(ConsumerGroupDescribeResponseDescribedGroup),
     List(Vec<ListedGroup>),
+    Progress(Vec<Progress>),
     Delete(KafkaError),
     Link(Result<LinkResponse, LinkRefusal>),
+}
+
+/// How far a group has read.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Progress {
+    pub listed: ListedGroup,
+    pub members: usize,
+    /// For each topic that exists, its id and the committed offset of each partition that has one.
+    pub offsets: Vec<(Uuid, Vec<(u32, u64)>)>,
 }
 
 /// Something to do for a step, in order.

@@ -42,7 +42,11 @@ pub fn client_routes(services: ClientServices, gate: &Gate) -> Routes {
         .expect("the build has checked these descriptors");
     let links = groups.links.clone();
     let produce = ProduceMethod { data: data.clone(), transactions: txn.transactions.clone(), links: links.clone() };
-    let diagnosis = DiagnosisService { data: data.clone(), scout: groups.admin.scout.clone() };
+    let diagnosis = DiagnosisService {
+        data: data.clone(),
+        scout: groups.admin.scout.clone(),
+        groups: Some(groups.coordinators.clone()),
+    };
     let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data, links.clone()));
     Routes::new(server::other(reflection))
         .add_service(gate.before(data))
@@ -67,8 +71,8 @@ pub fn internal_routes(
 ) -> Routes {
     let produce = ProduceMethod { data: data.clone(), transactions, links: links.clone() };
     let replication = guard.only(Some(NodeRole::Broker), server::replication(replication));
-    let diagnosis =
-        guard.only(Some(NodeRole::Broker), server::diagnosis(DiagnosisService { data: data.clone(), scout }));
+    let diagnosis = DiagnosisService { data: data.clone(), scout, groups: None };
+    let diagnosis = guard.only(Some(NodeRole::Broker), server::diagnosis(diagnosis));
     let audit = guard.only(Some(NodeRole::Broker), server::audit(AuditService(data.context.clone())));
     let data = server::data_zero_copy(data.clone(), produce, FetchMethod(data, links.clone()));
     let links = guard.only(Some(NodeRole::Broker), server::link_nodes(LinksService(links)));

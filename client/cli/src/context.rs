@@ -55,8 +55,44 @@ pub struct Globals {
 }
 
 impl Globals {
-    fn has_login(&self) -> bool {
+    /// Whether a user, a password or a token is given.
+    pub fn has_login(&self) -> bool {
         self.user.is_some() || self.password_file.is_some() || self.token_file.is_some()
+    }
+
+    /// The cluster that `--bootstrap` or its variable names, or else the dev cluster: its addresses, the certificates to connect with, and
+    /// the administrator of a dev cluster with logins.
+    pub fn destination(&self) -> Result<(String, Option<Files>, Option<DevLogin>), Failure> {
+        let (bootstrap, found, login) = match &self.bootstrap {
+            Some(list) => match discover::region(list) {
+                Some(dev) => (dev.bootstrap.join(","), dev.tls, dev.login),
+                None => (list.clone(), None, None),
+            },
+            None => {
+                let dev = discover::read().map_err(Failure::no_cluster)?;
+                (dev.bootstrap.join(","), dev.tls, dev.login)
+            }
+        };
+        Ok((bootstrap, self.tls()?.or_else(|| found.map(Into::into)), login))
+    }
+
+    /// Options for a producer, consumer or admin of the [destination](Self::destination).
+    pub fn client_config(&self) -> Result<ClientConfig, Failure> {
+        let (bootstrap, tls, login) = self.destination()?;
+        let mut config = ClientConfig::new(&bootstrap)?.set("client.id", "seawall-cli")?;
+        if let Some(files) = tls {
+            config = config.tls(files)?;
+        }
+        config = match login {
+            Some(DevLogin { user, password_file }) if !self.has_login() => {
+                config.set("user", &user)?.set("password.file", &password_file.display().to_string())?
+            }
+            _ => self.log_in(config)?,
+        };
+        if let Some(timeout_ms) = self.timeout {
+            config = config.set("request.timeout.ms", &timeout_ms.to_string())?;
+        }
+        Ok(config)
     }
 
     /// Adds the login from the options or environment variables to a config, if one is given.
@@ -103,32 +139,8 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// Options for a producer, consumer or admin, with the addresses from `--bootstrap`, its variable, or the dev cluster.
     pub(super) fn client_config(&self) -> Result<ClientConfig, Failure> {
-        let (bootstrap, found, login) = match &self.globals.bootstrap {
-            Some(list) => match discover::region(list) {
-                Some(dev) => (dev.bootstrap.join(","), dev.tls, dev.login),
-                None => (list.clone(), None, None),
-            },
-            None => {
-                let dev = discover::read().map_err(Failure::no_cluster)?;
-                (dev.bootstrap.join(","), dev.tls, dev.login)
-            }
-        };
-        let mut config = ClientConfig::new(&bootstrap)?.set("client.id", "seawall-cli")?;
-        if let Some(files) = self.globals.tls()?.or_else(|| found.map(Into::into)) {
-            config = config.tls(files)?;
-        }
-        config = match login {
-            Some(DevLogin { user, password_file }) if !self.globals.has_login() => {
-                config.set("user", &user)?.set("password.file", &password_file.display().to_string())?
-            }
-            _ => self.globals.log_in(config)?,
-        };
-        if let Some(timeout_ms) = self.globals.timeout {
-            config = config.set("request.timeout.ms", &timeout_ms.to_string())?;
-        }
-        Ok(config)
+        self.globals.client_config()
     }
 
     /// Prints the result of a command that has succeeded.

@@ -62,7 +62,7 @@ fn text(view: &SiteStatus, names: usize) -> String {
     }
     let mut of_dc = None;
     for (site, loss) in view.sites.iter().filter_map(|site| Some((site, site.if_lost.as_ref()?))) {
-        let lines = details(site, loss, view.grace_ms, names);
+        let lines = details(&site.name, loss, view.grace_ms, names);
         if site.level == "dc" {
             of_dc = Some(lines.clone());
         } else if of_dc.as_ref() == Some(&lines) {
@@ -92,7 +92,8 @@ fn row(site: &Site) -> Vec<String> {
     row
 }
 
-fn verdict(loss: &SiteLoss) -> &'static str {
+/// What a loss would cost, in a few words. Those that mean more than a pause are in capitals.
+pub fn verdict(loss: &SiteLoss) -> &'static str {
     match loss {
         SiteLoss { has_all_brokers: true, .. } => "EVERYTHING STOPS",
         SiteLoss { controllers_continue: false, .. } => "NEEDS AN OPERATOR",
@@ -112,7 +113,8 @@ fn pause(loss: &SiteLoss) -> String {
     }
 }
 
-fn details(site: &Site, loss: &SiteLoss, grace_ms: u64, names: usize) -> Vec<(&'static str, String)> {
+/// Labelled lines about a loss that would cost more than a pause. `names`: how many topics a line names at most.
+pub fn details(site: &str, loss: &SiteLoss, grace_ms: u64, names: usize) -> Vec<(&'static str, String)> {
     if loss.has_all_brokers {
         return vec![("stops", "everything, because all brokers are there".to_owned())];
     }
@@ -137,7 +139,7 @@ fn details(site: &Site, loss: &SiteLoss, grace_ms: u64, names: usize) -> Vec<(&'
         "to do",
         match action.as_str() {
             "start-controllers" => "start the controllers that are down; `seawall quorum status` names them".to_owned(),
-            "dc-failover" => format!("`seawall dc failover --lost {}`", site.name),
+            "dc-failover" => format!("`seawall dc failover --lost {site}`"),
             "quorum-recover" => "bring the site back, or use `seawall quorum recover`".to_owned(),
             other => other.to_owned(),
         },

@@ -43,6 +43,7 @@ pub mod views;
 pub use arguments::rate_or_off;
 pub use backup::MomentArguments;
 pub use context::Globals;
+pub use dc_status::{details as loss_details, verdict as loss_verdict};
 pub use exit::{EXIT_CODES, Exit, Failure};
 pub use output::{Format, Output, cells, columns, confirm, counted, facts, size};
 pub use status_line::StatusLine;

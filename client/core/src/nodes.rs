@@ -109,6 +109,8 @@ calls! {
     data::init_producer via data_client(InitProducerRequest) -> InitProducerResponse;
     diagnosis::inspect via diagnosis_client(InspectRequest) -> InspectResponse;
     diagnosis::preview_deletion via diagnosis_client(PreviewDeletionRequest) -> PreviewDeletionResponse;
+    diagnosis::measure via diagnosis_client(MeasureRequest) -> MeasureResponse;
+    diagnosis::who_am_i via diagnosis_client(WhoAmIRequest) -> WhoAmIResponse;
     groups::heartbeat via groups_client(HeartbeatRequest) -> HeartbeatResponse;
     groups::commit via groups_client(CommitRequest) -> CommitResponse;
     groups::fetch_committed via groups_client(FetchCommittedRequest) -> FetchCommittedResponse;

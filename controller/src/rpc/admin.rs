@@ -227,7 +227,11 @@ impl Admin for AdminService {
 
     async fn describe_sites(&self, request: Request<DescribeSitesRequest>) -> Answer<DescribeSitesResponse> {
         self.0.readable()?;
-        let sites = forecasts::describe(&self.0, request.into_inner().area, crate::limits::FORECAST_WAIT).await?;
+        let request = request.into_inner();
+        let sites = match request.lost_brokers.is_empty() && request.lost_controllers.is_empty() {
+            true => forecasts::describe(&self.0, request.area, crate::limits::FORECAST_WAIT).await?,
+            false => forecasts::describe_loss(&self.0, &request).await?,
+        };
         self.0.readable()?;
         Ok(Response::new(sites))
     }

@@ -3,16 +3,17 @@
 
 use super::Context;
 use crate::clock;
-use crate::decide::foresight::sites::{Losses, Voter};
+use crate::decide::foresight::sites::{self, Losses, Voter};
 use crate::decide::limits::CONTROLLER_SILENT_MS;
 use crate::decide::standing::Standing;
 use crate::limits::{FORECAST_AGE_MS_MAX, FORECAST_QUICK_MS, FORECAST_REST_FACTOR};
 use crate::metrics as name;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BatchNo, Millis};
+use protocol::ids::{BatchNo, BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::admin::v1 as wire;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use transport::machine;
@@ -21,7 +22,7 @@ use transport::machine;
 pub(crate) struct Forecasts {
     latest: Mutex<Option<Arc<Made>>>,
     /// Held while one is being made.
-    making: tokio::sync::Mutex<()>,
+    making: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct Made {
@@ -55,15 +56,19 @@ fn rests_until(began: Millis, took_ms: Millis) -> Millis {
 
 /// The voters as the active controller sees them. Health counts one as down after the same silence.
 pub(super) fn voters(context: &Context) -> Vec<Voter> {
+    voters_with_ids(context).1
+}
+
+fn voters_with_ids(context: &Context) -> (Vec<u32>, Vec<Voter>) {
     let now = transport::clock::now();
     let since_takeover = now.saturating_sub(context.decider.sessions().lock().active_since().unwrap_or(now));
     let patience = Duration::from_millis(context.timers.election_max_ms.max(CONTROLLER_SILENT_MS));
     let voters = context.quorum.status().voters.into_iter().map(|status| {
         let is_active = status.voter == context.quorum.me();
         let answers = is_active || status.silent.unwrap_or(Duration::from_millis(since_takeover)) < patience;
-        Voter { locality: status.node.locality.parse().ok(), answers, is_active }
+        (status.voter.id, Voter { locality: status.node.locality.parse().ok(), answers, is_active })
     });
-    voters.collect()
+    voters.unzip()
 }
 
 /// Makes a forecast, unless the latest is current or the rest after it is not over.
@@ -104,6 +109,30 @@ pub(super) async fn describe(
     let described =
         machine::blocking(move || made.losses.describe(&image, &basis.voters, &area)).await.map_err(stopped)??;
     Ok(wire::DescribeSitesResponse { age_ms, ..described })
+}
+
+/// What the loss of the nodes that a request names would cost. It is tried for each request, but never beside another forecast.
+pub(super) async fn describe_loss(
+    context: &Context,
+    request: &wire::DescribeSitesRequest,
+) -> Result<wire::DescribeSitesResponse, ApiError> {
+    let alone = Arc::clone(&context.forecasts.making).lock_owned().await;
+    let (image, now, (ids, voters)) = (context.feed.image(), clock::now(), voters_with_ids(context));
+    let brokers: BTreeSet<_> = request.lost_brokers.iter().copied().map(BrokerId).collect();
+    if let Some(id) = brokers.iter().find(|id| image.brokers.get(**id).is_none()) {
+        return Err(ApiError::bad(ErrorCode::UnknownBroker, "broker", id, "a registered broker"));
+    }
+    if let Some(id) = request.lost_controllers.iter().find(|id| !ids.contains(id)) {
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, "controller", id, "a controller with a vote"));
+    }
+    let seats = (0..ids.len()).filter(|seat| request.lost_controllers.contains(&ids[*seat])).collect();
+    let sessions = context.decider.sessions().lock().clone();
+    let foresee = move || {
+        // The thread keeps the turn even if the caller has given up.
+        let _alone = alone;
+        sites::loss_of_nodes(&image, &sessions, now, &voters, &brokers, &seats)
+    };
+    machine::blocking(foresee).await.map_err(stopped)
 }
 
 /// The samples of a forecast. They are written here and not recorded, so that they vanish with their site, and on a controller that is no

@@ -20,6 +20,19 @@ fn an_offset_comes_back_with_all_that_was_committed_also_after_a_failover() {
 }
 
 #[test]
+fn the_progress_of_a_group_has_its_members_and_the_offsets_of_topics_that_exist() {
+    let mut world = World::new();
+    assert_eq!(world.commit(8, commit("", -1, 2, 500)), 0);
+    world.classic_members(2);
+    let progress: Vec<groups::Progress> = world.ask(0, Request::Progress);
+    assert_eq!((progress.len(), progress[0].members), (1, 2));
+    assert_eq!(progress[0].offsets, [(world.topics.id("events"), vec![(2, 500)])]);
+    world.topics.delete("events");
+    let progress: Vec<groups::Progress> = world.ask(0, Request::Progress);
+    assert_eq!(progress[0].offsets, []);
+}
+
+#[test]
 fn what_was_never_committed_is_no_error() {
     let mut world = World::new();
     let committed = world.committed(2);

@@ -164,6 +164,7 @@ answers! {
     Describe: DescribeGroupsResponseDescribedGroup;
     DescribeConsumer: ConsumerGroupDescribeResponseDescribedGroup;
     List: Vec<ListedGroup>;
+    Progress: Vec<groups::Progress>;
     Link: Result<groups::LinkResponse, groups::LinkRefusal>;
 }
 

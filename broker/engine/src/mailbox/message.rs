@@ -9,9 +9,10 @@ use parking_lot::Mutex;
 use protocol::batch::{BatchInfo, Violation};
 use protocol::error::ApiError;
 use protocol::extract::{Extract, ExtractRequest, Position};
-use protocol::ids::{BrokerEpoch, BrokerId, HistoryId, LeaderEpoch, LinkId, Millis, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, HistoryId, LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::cuts::v1::TopicEnds;
+use protocol::rpc::pb::diagnosis::v1::MeasuredPartition;
 use protocol::rpc::pb::links::v1::{FoundEnd, TopicSurvey};
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -84,6 +85,8 @@ pub enum Request {
     Producers { at: TopicPartition, reply: oneshot::Sender<Result<Vec<ProducerDescription>, ApiError>> },
     // What these values of `retention.ms` and `retention.bytes` would delete. None: the partition is not here.
     Expiring { at: TopicPartition, retention: Retention, wall_ms: i64, reply: oneshot::Sender<Option<Expiring>> },
+    // All partitions that this shard leads, in order.
+    Measure { reply: oneshot::Sender<Vec<(TopicId, MeasuredPartition)>> },
     Confirm(Confirm),
     Mirror(Mirror),
     // Only a leader answers it.

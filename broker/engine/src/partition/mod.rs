@@ -34,6 +34,7 @@ use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, TopicConfig};
+use protocol::rpc::pb::diagnosis::v1::MeasuredPartition;
 use protocol::vitals::Load;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -180,6 +181,21 @@ impl Partition {
     /// Its load, if that has changed noticeably since it was last returned.
     pub(crate) fn measure_load(&mut self, now: Millis) -> Option<Load> {
         self.load.measure(self.log.size_bytes(), now)
+    }
+
+    /// Its offsets, size and traffic, if it leads and knows its high watermark.
+    pub(crate) fn figures(&self) -> Option<MeasuredPartition> {
+        let RoleName::Leader(epoch) = self.replica.role() else { return None };
+        let (state, [appended_bytes, read_bytes]) = (self.replica.wire_state(), self.load.totals());
+        Some(MeasuredPartition {
+            partition: self.at.partition,
+            leader_epoch: epoch.0,
+            log_start: state.log_start,
+            high_watermark: state.high_watermark?,
+            size_bytes: self.log.size_bytes(),
+            appended_bytes,
+            read_bytes,
+        })
     }
 
     /// Steps an input without batches.

@@ -183,6 +183,11 @@ impl Shard {
                 };
                 reply.send(described.map_err(|code| self.core.io.refusal(at, code))).ok();
             }
+            Request::Measure { reply } => {
+                let led =
+                    self.core.partitions().filter_map(|partition| Some((partition.at().topic, partition.figures()?)));
+                reply.send(led.collect()).ok();
+            }
             Request::Confirm(confirm) => self.confirm(confirm),
             Request::Mirror(mirror) => self.mirror(mirror),
             Request::LogShape { at, reply } => {

@@ -14,11 +14,14 @@ struct Rate {
     /// Bytes since the last measurement.
     bytes: u64,
     per_second: f64,
+    /// Bytes before the last measurement.
+    earlier: u64,
 }
 
 impl Rate {
     /// Averages in the bytes of the last `elapsed` ms, over a window that is at least as long.
     fn update(&mut self, elapsed: Millis, window: Millis) {
+        self.earlier += self.bytes;
         let latest = std::mem::take(&mut self.bytes) as f64 * 1_000.0 / elapsed as f64;
         self.per_second += (latest - self.per_second) * elapsed as f64 / window as f64;
     }
@@ -41,6 +44,11 @@ impl LoadMeter {
 
     pub(crate) fn count_read(&mut self, bytes: usize) {
         self.read.bytes += bytes as u64;
+    }
+
+    /// All bytes that were appended, and all that were read.
+    pub(crate) fn totals(&self) -> [u64; 2] {
+        [&self.appended, &self.read].map(|rate| rate.earlier + rate.bytes)
     }
 
     /// The load, if it differs noticeably from the one that was returned last.

@@ -41,7 +41,15 @@ impl Health {
 
     /// Also succeeds if the controllers cannot make decisions.
     pub async fn gather(admin: &Admin) -> Result<Self, Error> {
-        match admin.cluster_or_outage().await {
+        Self::explain(admin, admin.cluster_or_outage().await).await
+    }
+
+    /// The health that follows from the outcome of [`Admin::cluster_or_outage`].
+    pub async fn explain(
+        admin: &Admin,
+        outcome: Result<Diagnosed<wire::DescribeClusterResponse>, Error>,
+    ) -> Result<Self, Error> {
+        match outcome {
             Ok(Diagnosed::Answer(cluster)) => Ok(Self::new(&cluster, findings(admin, &cluster).await?)),
             Ok(Diagnosed::Outage(outage)) => {
                 let cluster = outage.best().and_then(|inspection| inspection.cluster.clone());

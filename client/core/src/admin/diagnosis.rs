@@ -18,7 +18,8 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::admin::v1 as pb;
 use protocol::rpc::pb::diagnosis::v1::{
-    Contact, InspectRequest, InspectResponse, PreviewDeletionRequest, PreviewDeletionResponse,
+    Contact, InspectRequest, InspectResponse, MeasureRequest, MeasureResponse, PreviewDeletionRequest,
+    PreviewDeletionResponse, WhoAmIRequest, WhoAmIResponse,
 };
 use protocol::rpc::pb::recovery::v1::SurveyRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -222,6 +223,22 @@ impl Admin {
             Err(_) => return Said::Nothing,
         }
         direct(node, left()).await.map_or(Said::Active, Said::Answer)
+    }
+
+    /// As whom the cluster serves this client. Every address is tried once. Errors: `NotLoggedIn`.
+    pub async fn who_am_i(&self) -> Result<WhoAmIResponse, Error> {
+        Ok(self.cluster.ask_any(WhoAmIRequest {}, Node::who_am_i).await?.1)
+    }
+
+    /// Asks every active broker, once, for the offsets and sizes of the partitions that it leads and the committed offsets of the groups
+    /// that it coordinates. Returns each broker's answer by its id, or why it gave none. What this client may not describe is left out.
+    pub async fn measure(&self) -> Result<BTreeMap<u32, Result<MeasureResponse, Error>>, Error> {
+        let routing = self.routing().await?;
+        let active = routing.brokers().iter().filter(|(_, broker)| !broker.fenced);
+        let (ids, calls): (Vec<u32>, Vec<_>) = active
+            .map(|(id, broker)| (*id, self.call_at("measure", &broker.address, MeasureRequest {}, Node::measure)))
+            .unzip();
+        Ok(ids.into_iter().zip(join_all(calls).await).collect())
     }
 
     /// Asks every active broker what a change of configs would delete in the partitions that it leads, once it has applied

@@ -119,8 +119,7 @@ impl Losses {
     /// Tries the loss of every site. It decides on each partition once for each of its racks and data centres, so it must not run on a thread
     /// that answers heartbeats.
     pub(crate) fn foresee(image: &MetadataImage, sessions: &Sessions, now: Now, voters: &[Voter]) -> Self {
-        let stopped = all_partitions(image).filter(|(_, topic, p)| !Writes::of(image, topic, p).go_on());
-        let stopped: Vec<_> = stopped.map(|(at, ..)| at.topic).collect();
+        let stopped = stopped(image);
         let mut by_site = BTreeMap::new();
         let (mut gone, mut forecast) = (BTreeSet::new(), Forecast::default());
         for (name, level) in sites(image, voters) {
@@ -130,7 +129,7 @@ impl Losses {
                 forecast = decided(image, sessions, now, &brokers, &hosted_on(image, &brokers));
                 gone = brokers;
             }
-            let site = Site { image, voters, name: &name, level, brokers: &gone };
+            let site = Site { image, voters, name: &name, level, brokers: &gone, seats: &seats_within(voters, &name) };
             let loss = site.loss(&forecast, &stopped, sessions.timers());
             by_site.insert(name, loss);
         }
@@ -153,9 +152,10 @@ impl Losses {
             return Err(ApiError::bad(ErrorCode::InvalidRequest, "area", area, limit));
         }
         let names = SITE_TOPICS_LISTED_MAX.div_ceil(asked.len().max(1));
-        let describe = |(name, level): &(String, Goal)| wire::Site {
-            loss: self.by_site.get(name).map(|loss| loss.wire(image, names)),
-            ..Site { image, voters, name, level: *level, brokers: &brokers_within(image, name) }.state()
+        let describe = |(name, level): &(String, Goal)| {
+            let (brokers, seats) = (&brokers_within(image, name), &seats_within(voters, name));
+            let loss = self.by_site.get(name).map(|loss| loss.wire(image, names));
+            wire::Site { loss, ..Site { image, voters, name, level: *level, brokers, seats }.state() }
         };
         Ok(wire::DescribeSitesResponse {
             sites: asked.iter().map(describe).collect(),
@@ -163,11 +163,44 @@ impl Losses {
             age_ms: 0,
             stopped_partitions: to_u32(self.stopped),
             grace_ms: grace::current(image),
+            loss_of_nodes: None,
         })
     }
 }
 
-/// A data centre or a rack.
+/// What the loss of some brokers and voters together would cost. `seats`: the positions of these voters in `voters`. Like
+/// [`Losses::foresee`], it must not run on a thread that answers heartbeats.
+pub(crate) fn loss_of_nodes(
+    image: &MetadataImage,
+    sessions: &Sessions,
+    now: Now,
+    voters: &[Voter],
+    brokers: &BTreeSet<BrokerId>,
+    seats: &BTreeSet<usize>,
+) -> wire::DescribeSitesResponse {
+    let forecast = decided(image, sessions, now, brokers, &hosted_on(image, brokers));
+    let nodes = Site { image, voters, name: "", level: Goal::Broker, brokers, seats };
+    let loss = nodes.loss(&forecast, &stopped(image), sessions.timers());
+    wire::DescribeSitesResponse {
+        batch_no: image.batch_no.0,
+        grace_ms: grace::current(image),
+        loss_of_nodes: Some(loss.wire(image, SITE_TOPICS_NAMED_MAX)),
+        ..Default::default()
+    }
+}
+
+/// The topic of each partition that takes no writes now.
+fn stopped(image: &MetadataImage) -> Vec<TopicId> {
+    let stopped = all_partitions(image).filter(|(_, topic, p)| !Writes::of(image, topic, p).go_on());
+    stopped.map(|(at, ..)| at.topic).collect()
+}
+
+/// The positions of the voters in an area.
+fn seats_within(voters: &[Voter], area: &str) -> BTreeSet<usize> {
+    (0..voters.len()).filter(|seat| voters[*seat].is_within(area)).collect()
+}
+
+/// A data centre, a rack, or some nodes that have no name.
 struct Site<'a> {
     image: &'a MetadataImage,
     /// Those of the whole cluster.
@@ -175,11 +208,17 @@ struct Site<'a> {
     name: &'a str,
     level: Goal,
     brokers: &'a BTreeSet<BrokerId>,
+    /// The positions of its own voters in `voters`.
+    seats: &'a BTreeSet<usize>,
 }
 
 impl Site<'_> {
     fn own_voters(&self) -> impl Iterator<Item = &Voter> {
-        self.voters.iter().filter(|voter| voter.is_within(self.name))
+        self.seats.iter().filter_map(|seat| self.voters.get(*seat))
+    }
+
+    fn other_voters(&self) -> impl Iterator<Item = &Voter> {
+        self.voters.iter().enumerate().filter(|(seat, _)| !self.seats.contains(seat)).map(|(_, voter)| voter)
     }
 
     fn state(&self) -> wire::Site {
@@ -214,7 +253,7 @@ impl Site<'_> {
     /// `decided`: the forecast for its brokers if the controllers go on. `stopped`: the topic of each partition that takes no writes now.
     fn loss(&self, decided: &Forecast, stopped: &[TopicId], timers: Timers) -> Loss {
         let image = self.image;
-        let has_majority = keeps_majority(self.voters, self.name);
+        let has_majority = self.other_voters().filter(|voter| voter.answers).count() > self.voters.len() / 2;
         let stuck = (!has_majority).then(|| undecided(image, self.brokers, &hosted_on(image, self.brokers)));
         let at_once = stuck.as_ref().unwrap_or(decided);
         let becomes =
@@ -261,10 +300,9 @@ impl Site<'_> {
 
     /// What an operator has to do when the controllers have lost their majority.
     fn by_hand(&self) -> &'static str {
-        let elsewhere = || self.voters.iter().filter(|voter| !voter.is_within(self.name));
-        if elsewhere().count() > self.voters.len() / 2 {
+        if self.other_voters().count() > self.voters.len() / 2 {
             "start-controllers"
-        } else if self.level == Goal::DataCentre && elsewhere().any(|voter| voter.answers) {
+        } else if self.level == Goal::DataCentre && self.other_voters().any(|voter| voter.answers) {
             "dc-failover"
         } else {
             "quorum-recover"

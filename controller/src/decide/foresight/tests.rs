@@ -1,6 +1,6 @@
 //! Forecasts agree with what then happens, and say what the controllers' layout adds.
 
-use super::sites::{Losses, Voter};
+use super::sites::{Losses, Voter, loss_of_nodes};
 use super::*;
 use crate::decide::limits::WORK_PARTITIONS_MAX;
 use crate::decide::tests::scene::{Scene, THREE_SITES};
@@ -38,6 +38,22 @@ fn loss(world: &World, voters: &[Voter], area: &str) -> wire::SiteLoss {
 
 fn names(affected: &Option<wire::AffectedTopics>) -> Vec<&str> {
     affected.iter().flat_map(|affected| &affected.names).map(String::as_str).collect()
+}
+
+#[test]
+fn the_loss_of_single_nodes_is_foreseen_like_that_of_a_site() {
+    let (world, voters) = (cluster(THREE), voters(&["eu/a/1", "eu/b/1", "eu/c/1"]));
+    let of = |brokers: &BTreeSet<BrokerId>, seats: &[usize]| {
+        let seats = seats.iter().copied().collect();
+        let answer = loss_of_nodes(&world.image, &world.sessions, world.now(), &voters, brokers, &seats);
+        answer.loss_of_nodes.expect("it was foreseen")
+    };
+    let (broker, none) = (brokers_within(&world.image, "eu/a/1"), BTreeSet::new());
+    assert_eq!(of(&broker, &[0]), loss(&world, &voters, "eu/a/1"));
+    assert_eq!(names(&of(&broker, &[]).offline), ["single"]);
+    assert!(of(&broker, &[]).pause_after_kill_ms < of(&broker, &[0]).pause_after_kill_ms, "no takeover is needed");
+    assert!(of(&none, &[0]).controllers_continue && names(&of(&none, &[0]).offline).is_empty());
+    assert_eq!(of(&none, &[0, 1]).by_hand, "quorum-recover");
 }
 
 #[test]

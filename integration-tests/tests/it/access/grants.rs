@@ -172,7 +172,9 @@ pub(super) async fn create(admin: &Admin) -> Topics {
 }
 
 /// What answers leave out instead of refusing it: see [`super::left_out`]. Lists of transactions name no topics.
-const LEFT_OUT: [(&str, ResourceType); 11] = [
+const LEFT_OUT: [(&str, ResourceType); 13] = [
+    ("diagnosis.Measure", ResourceType::Group),
+    ("diagnosis.Measure", ResourceType::Topic),
     ("groups.ListGroups", ResourceType::Group),
     ("ListGroups", ResourceType::Group),
     ("groups.DescribeGroup", ResourceType::Topic),

@@ -98,6 +98,13 @@ pub(super) async fn told(kafka: &mut Clients, door: &Door, user: &str) -> Vec<(&
     let routing = RoutingRequest { topics: Vec::new(), all: true };
     let (_, routing) = grpc::Clients::new(door).ask(user, "data.Routing", &routing).await;
     let partitions = DescribeTopicPartitionsRequest { response_partition_limit: 1_000, ..Default::default() };
+    let measured = admin.measure().await.expect("a broker answers");
+    let measured: Vec<_> = measured.into_values().map(|answer| answer.expect("every broker answers")).collect();
+    let groups = measured.iter().flat_map(|answer| &answer.groups);
+    // Topics are named by id there, and the viewer may see none.
+    let measured_topics =
+        measured.iter().any(|answer| !answer.topics.is_empty()) || groups.clone().any(|group| !group.topics.is_empty());
+    let groups: Vec<_> = groups.map(|group| &group.group).collect();
     vec![
         ("Metadata", text(kafka.ask(user, 12, &MetadataRequest { topics: None, ..Default::default() }).await)),
         ("data.Routing", text(routing.contains(TOPIC).then_some(TOPIC))),
@@ -106,6 +113,7 @@ pub(super) async fn told(kafka: &mut Clients, door: &Door, user: &str) -> Vec<(&
         ("OffsetFetch", text(kafka.ask(user, 9, &offsets).await)),
         ("ListGroups", text(kafka.ask(user, 5, &ListGroupsRequest::default()).await)),
         ("groups.ListGroups", text(admin.list_groups().await)),
+        ("diagnosis.Measure", text((groups, measured_topics.then_some(TOPIC)))),
         ("ListTransactions", text(kafka.ask(user, 1, &transactions).await)),
         ("txn.ListTransactions", text(admin.list_transactions(None).await)),
         ("ConsumerGroupDescribe", text(kafka.ask(user, 1, &group).await)),

@@ -201,6 +201,13 @@ impl Credentials {
         if nodes_only { loaded.nodes.clone() } else { loaded.others.clone() }
     }
 
+    /// The settings of a listener for browsers, which serves HTTP/1.1. None unless these are a listener's certificates.
+    pub fn web_server(&self) -> Option<Arc<ServerConfig>> {
+        let mut config = ServerConfig::clone(&*self.server(false)?);
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Some(Arc::new(config))
+    }
+
     /// The settings for a new connection. An application reads its files again here, so that it survives a change of its certificate or CA
     /// without a restart. Nodes have [`watch`] for that.
     pub(super) async fn client_now(
