@@ -50,9 +50,14 @@ pub struct CutSummary {
 }
 
 impl Archive {
-    pub async fn summary(&self) -> Result<Summary> {
+    /// The cut with which the window begins, and the number of the newest one.
+    pub async fn window(&self) -> Result<(Option<CutLabel>, u64)> {
         let (floor, newest) = (self.floor().await?, self.newest_cut().await?.unwrap_or(0));
-        let oldest = self.first_readable_cut(floor..=newest).await?.map(|stored| label(&stored.cut));
+        Ok((self.first_readable_cut(floor..=newest).await?.map(|stored| label(&stored.cut)), newest))
+    }
+
+    pub async fn summary(&self) -> Result<Summary> {
+        let (oldest, newest) = self.window().await?;
         let mut summary = Summary { oldest, ..Summary::default() };
         match tolerate(self.pins().await)? {
             Ok(pins) => summary.pins = pins,

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use transport::channel::backup_nodes_client;
 use transport::{clock, machine};
 
-use crate::limits::{APPLIED_MS, ARCHIVIST_POLL_MS, ARCHIVIST_SEARCH_MS, COMMAND_MS};
+use crate::limits::{APPLIED_MS, ARCHIVIST_POLL_MS, ARCHIVIST_SEARCH_MS, COMMAND_MS, WINDOW_MS};
 use crate::parts::{Backups, expect_backups, expect_encryption};
 use archive::{Archive, ArchiveError, check_conditional_writes, check_pin_name};
 use linking::within;
@@ -165,6 +165,12 @@ impl Backups {
             DescribeBackupResponse { problems: vec![problem], ..Default::default() }
         });
         known.restore = known.restore.take().or_else(|| self.restore_progress(&image));
+        if let Some(backup) = image.backup.backup.clone().filter(|_| request.with_window) {
+            match within(WINDOW_MS, "the store", self.off_shard(self.clone().oldest_cut(backup))).await {
+                Ok(oldest) => known.oldest = oldest,
+                Err(error) => known.window_error = error.message,
+            }
+        }
         Ok(DescribeBackupResponse {
             backup: record(&image),
             url: image.backup.backup.as_ref().and_then(|backup| stores.url(&backup.store)).unwrap_or_default(),
@@ -172,6 +178,10 @@ impl Backups {
             stores: stores.names(),
             ..known
         })
+    }
+
+    async fn oldest_cut(self, backup: Backup) -> Result<Option<CutLabel>, ApiError> {
+        Ok(self.archive(&backup).await?.window().await?.0)
     }
 
     /// What the archivist knows, if it is on this broker.

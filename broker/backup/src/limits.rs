@@ -26,6 +26,8 @@ pub const REPORT_INTERVAL_MS: Millis = 1_000;
 pub const ARCHIVIST_SEARCH_MS: Millis = 10_000;
 /// Pause between two questions to the archivist, ms: short beside a round.
 pub const ARCHIVIST_POLL_MS: Millis = 100;
+/// Longest search for the beginning of the window, ms: the answer has to reach a client that waits 3 s for each attempt.
+pub const WINDOW_MS: Millis = 2_500;
 /// Longest time for starting a backup, and for waiting for a cut to pin, ms. The call itself ends soon after.
 pub const COMMAND_MS: Millis = 100_000;
 /// How long a command waits for all brokers to know of its change, ms: the metadata feed is hardly ever further behind.

@@ -23,7 +23,14 @@ impl Admin {
 
     /// The state, age and problems of the backup, and the progress of a restore.
     pub async fn describe_backup(&self, with_topics: bool) -> Result<DescribeBackupResponse, Error> {
-        self.query("describe backup", DescribeBackupRequest { with_topics }, Node::describe_backup).await
+        let request = DescribeBackupRequest { with_topics, with_window: false };
+        self.query("describe backup", request, Node::describe_backup).await
+    }
+
+    /// Like [`Admin::describe_backup`], with the oldest cut that can be restored. The broker reads the store for that.
+    pub async fn describe_backup_window(&self) -> Result<DescribeBackupResponse, Error> {
+        let request = DescribeBackupRequest { with_topics: false, with_window: true };
+        self.query("describe backup", request, Node::describe_backup).await
     }
 
     /// Waits for a complete cut that has all that was committed before this call, and keeps it from expiring. Errors: `WrongBackupState`.
