@@ -4,7 +4,7 @@
 use crate::config::check::CheckArgs;
 use crate::node::Role;
 use crate::role::RoleArgs;
-use crate::{backup, bench, cert, dev, docs, format, healthcheck, log_tool, role, standalone};
+use crate::{backup, bench, cert, dev, docs, format, healthcheck, log_tool, logging, role, standalone};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use client::cli::{EXIT_CODES, Exit, Failure, Format, Globals};
 use std::ffi::OsString;
@@ -32,6 +32,8 @@ enum Command {
     Standalone(standalone::StandaloneArgs),
     /// Run a cluster on this machine, and stop, kill or freeze its nodes
     Dev(dev::DevArgs),
+    /// Serve the web console for a cluster
+    Console(console::ConsoleArgs),
     #[command(flatten)]
     Client(client::cli::Command),
     /// Run a controller
@@ -134,6 +136,10 @@ pub(crate) fn main(version: &'static str) -> ExitCode {
             Command::Format(args) => format::run(&args),
             Command::Healthcheck(args) => healthcheck::run(&args),
             Command::Dev(args) => dev::run(&args, globals.output),
+            Command::Console(args) => {
+                logging::install_default();
+                console::run(&args, &globals, version)
+            }
             Command::Cert(args) => cert::run(&args, globals.output),
             Command::Log(args) => log_tool::run(&args, globals.output),
             Command::Bench(args) => bench::run(&args, &globals),
@@ -168,6 +174,8 @@ mod tests {
             "seawall dev --data-dir D --controllers 3 --brokers 3 --dcs 3 --port-base 19090 --detach",
             "seawall dev --tls",
             "seawall dev --brokers 1 --no-kafka-port",
+            "seawall dev --no-console",
+            "seawall console -b h:1 --listen 0.0.0.0:8443 --host a.example --https-cert C --https-key K --read-only",
             "seawall standalone",
             "seawall standalone --data-dir D --listen 0.0.0.0:9092 --advertise h:9092 -X retention.ms=-1",
             "seawall config import server.properties --dry-run --skip log.segment.bytes --with-authorization -o json",

@@ -62,6 +62,11 @@ fn quieted(level: &str) -> String {
     if plain { format!("{given},openraft=error,openraft::raft::raft_inner=off") } else { given }
 }
 
+/// Starts logging as a node does whose configuration says nothing about it.
+pub(crate) fn install_default() {
+    install(Format::Text, Targets::new().with_default(LevelFilter::INFO));
+}
+
 /// Starts logging. A second call in the same process has no effect.
 pub(crate) fn install(format: Format, filter: Targets) {
     let (filtered, lines) =

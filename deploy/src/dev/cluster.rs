@@ -6,7 +6,7 @@ pub use super::error::DevError;
 use super::layout::{self, Node, NodeName, Role, Spec};
 use super::process::{self, ProcessId, ProcessState, Signal};
 use super::state::State;
-use super::{ports, secure, tls};
+use super::{console, ports, secure, tls};
 use crate::format::{format_node, parse_voters};
 use crate::{http, limits};
 use client::cli::Failure;
@@ -237,9 +237,10 @@ impl Cluster {
         Ok(state.nodes.iter().filter(|node| state.running(node.name).is_some()).count())
     }
 
-    /// Stops the brokers and then the controllers. Nodes that do not stop in time are killed, and returned.
+    /// Stops the console, the brokers and then the controllers. Nodes that do not stop in time are killed, and returned.
     pub fn stop(&self) -> Result<Vec<NodeName>, DevError> {
         let state = self.state()?;
+        console::stop(&state)?;
         let mut killed = Vec::new();
         for role in [Role::Broker, Role::Controller] {
             let of_role = state.nodes.iter().filter(|node| node.name.role == role);
@@ -266,6 +267,7 @@ impl Cluster {
     /// Kills all nodes, and deletes the files of the cluster. Other files in its folder are kept.
     pub fn purge(&self) -> Result<(), DevError> {
         let state = self.state()?;
+        console::stop(&state)?;
         let running: Vec<&ProcessId> = state.nodes.iter().filter_map(|node| state.running(node.name)).collect();
         for process in &running {
             process.signal(Signal::KILL).map_err(DevError::io("cannot kill a node"))?;
@@ -280,7 +282,7 @@ impl Cluster {
         if state.spec.secure {
             remove_folder(&secure::folder(&self.root))?;
         }
-        for file in ["dev.lock", "dev.json.new", "dev.json"] {
+        for file in [console::LOG, "dev.lock", "dev.json.new", "dev.json"] {
             let path = self.root.join(file);
             if path.exists() {
                 std::fs::remove_file(&path).map_err(DevError::io(path.display()))?;

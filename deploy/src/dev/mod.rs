@@ -2,6 +2,7 @@
 //! stdout, and everything else to stderr.
 
 pub mod cluster;
+mod console;
 pub(crate) mod discovery;
 mod error;
 pub mod layout;

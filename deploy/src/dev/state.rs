@@ -30,6 +30,9 @@ pub struct State {
     pub lacks_settings: bool,
     /// The last process of each node, by the name of the node.
     pub processes: BTreeMap<String, ProcessId>,
+    /// The last process of its web console.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub console: Option<ProcessId>,
 }
 
 impl State {
@@ -43,6 +46,7 @@ impl State {
             has_users: false,
             lacks_settings: true,
             processes: BTreeMap::new(),
+            console: None,
         }
     }
 
@@ -91,6 +95,10 @@ impl State {
         Self::change(root, |state| {
             state.processes.insert(name.to_string(), process);
         })
+    }
+
+    pub(super) fn set_console(root: &Path, process: ProcessId) -> Result<(), DevError> {
+        Self::change(root, |state| state.console = Some(process))
     }
 
     /// Records that the users have been created.

@@ -10,7 +10,7 @@ use super::error::DevError;
 use super::layout::{HOST, Layout, Node, NodeName, Role, Setting, Spec, bootstrap};
 use super::regions::Regions;
 use super::state::State;
-use super::{ports, secure};
+use super::{console, ports, secure};
 use crate::signals::Signals;
 use crate::{few_brokers, limits};
 use clap::Args;
@@ -43,6 +43,9 @@ pub(super) struct UpArgs {
     /// Do not use port 9092, even if it is free
     #[arg(long)]
     no_kafka_port: bool,
+    /// Do not start the web console, which otherwise uses port P
+    #[arg(long)]
+    no_console: bool,
     /// Return once the cluster is ready, and leave it running
     #[arg(long)]
     detach: bool,
@@ -147,7 +150,9 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
             }
         };
         let other = announce(&cluster);
-        print!("{}", welcome(&cluster, &state, &command_name(), other.as_deref()));
+        let console =
+            start_console(&cluster, args).map(|url| format!("  console    {url}{}\n", console_login(&cluster, &state)));
+        print!("{}", welcome(&cluster, &state, &console.unwrap_or_default(), &command_name(), other.as_deref()));
         if args.detach {
             println!("  {} dev stop{}", command_name(), data_dir_option(&cluster, other.is_some()));
         }
@@ -160,6 +165,19 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
         discovery::remove(cluster.root());
         Ok(Exit::Ok)
     })
+}
+
+/// Starts the console unless the arguments forbid that, and returns its URL. A cluster is of use without one, so a failure is only reported.
+fn start_console(cluster: &Cluster, args: &UpArgs) -> Option<String> {
+    let started = (!args.no_console).then(|| console::start(cluster))?;
+    started.inspect_err(|error| eprintln!("seawall dev: {error}")).ok()
+}
+
+/// How to log in to the console, if that is needed.
+fn console_login(cluster: &Cluster, state: &State) -> String {
+    let login = secure::login(cluster.root());
+    let text = format!(" (log in as {}, with the password in {})", login.user, login.password_file.display());
+    if state.spec.secure { text } else { String::new() }
 }
 
 /// Lets other commands find the cluster. If they already find another one that runs, returns its folder instead.
@@ -275,7 +293,7 @@ async fn watch(cluster: &Cluster, signals: &mut Signals) -> Result<(), DevError>
             _ = interval.tick() => {
                 if !print_changes(cluster, "", &mut stopped) {
                     eprintln!("all nodes have stopped");
-                    return Ok(());
+                    return cluster.state().map_or(Ok(()), |state| console::stop(&state));
                 }
             }
         }
@@ -351,8 +369,8 @@ fn credentials(cluster: &Cluster, state: &State) -> String {
     text
 }
 
-/// What to try with a new cluster. `other` is the folder of another one that commands without options use.
-fn welcome(cluster: &Cluster, state: &State, command: &str, other: Option<&Path>) -> String {
+/// What to try with a new cluster. `console` is a line about it, or empty. `other` is the folder of another one that commands without options use.
+fn welcome(cluster: &Cluster, state: &State, console: &str, command: &str, other: Option<&Path>) -> String {
     let Spec { controllers, brokers, dcs, .. } = state.spec;
     let count = |number: u32, noun: &str| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
     let addresses = bootstrap(&state.nodes).join(",");
@@ -370,7 +388,7 @@ fn welcome(cluster: &Cluster, state: &State, command: &str, other: Option<&Path>
 The cluster has {} and {} in {}.
 
   bootstrap  {addresses}
-  data       {}
+{console}  data       {}
 
 {intro}
   {command} topic create events --partitions {}
@@ -401,7 +419,7 @@ mod tests {
         let mut nodes = spec.nodes(Uuid::new_v4).expect("in range");
         nodes.last_mut().expect("there are brokers").port = port;
         let cluster = Cluster::new(Path::new("/d"), Path::new("seawall")).expect("an absolute path");
-        welcome(&cluster, &State::new(Uuid::new_v4(), spec, nodes), "seawall", None)
+        welcome(&cluster, &State::new(Uuid::new_v4(), spec, nodes), "", "seawall", None)
     }
 
     #[test]

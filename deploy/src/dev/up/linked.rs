@@ -2,13 +2,13 @@
 //! ready, all processes are stopped again.
 
 use super::{UpArgs, admin, announce, check_existing, command_name, credentials, data_dir_option, for_kafka};
-use super::{print_changes, print_killed, start};
+use super::{console_login, print_changes, print_killed, start, start_console};
 use crate::dev::cluster::Cluster;
 use crate::dev::error::DevError;
 use crate::dev::layout::bootstrap;
 use crate::dev::regions::{NAMES, Regions};
 use crate::dev::wan::Conditions;
-use crate::dev::{discovery, ports, secure};
+use crate::dev::{console, discovery, ports, secure};
 use crate::limits;
 use crate::signals::Signals;
 use client::Error;
@@ -32,7 +32,12 @@ pub(super) async fn run(place: &Cluster, args: &UpArgs, signals: &mut Signals) -
     let has_link = outcome.inspect_err(|_| drop(regions.stop()))?;
     let other = announce(place);
     let option = data_dir_option(place, other.is_some());
-    print!("{}", welcome(&regions, has_link, other.as_deref(), &option)?);
+    let mut consoles = String::new();
+    for (name, cluster) in regions.named() {
+        let login = console_login(cluster, &cluster.state()?);
+        consoles.extend(start_console(cluster, args).map(|url| format!("The console of {name} is at {url}{login}\n")));
+    }
+    print!("{}", welcome(&regions, has_link, &consoles, other.as_deref(), &option)?);
     if args.detach {
         println!("  {} dev stop{option}", command_name());
         return Ok(Exit::Ok);
@@ -151,13 +156,22 @@ async fn watch(regions: &Regions, signals: &mut Signals) -> Result<(), DevError>
         }
         if !any {
             eprintln!("all nodes have stopped");
+            for state in regions.clusters().iter().filter_map(|cluster| cluster.state().ok()) {
+                console::stop(&state)?;
+            }
             return regions.stop_wan();
         }
     }
 }
 
 /// What to try. `other` is the folder of another cluster that commands without options use, and `option` names this one instead.
-fn welcome(regions: &Regions, has_link: bool, other: Option<&Path>, option: &str) -> Result<String, DevError> {
+fn welcome(
+    regions: &Regions,
+    has_link: bool,
+    consoles: &str,
+    other: Option<&Path>,
+    option: &str,
+) -> Result<String, DevError> {
     let [east, west] = regions.clusters();
     let state = east.state()?;
     let [of_east, of_west] = [bootstrap(&state.nodes).join(","), bootstrap(&west.state()?.nodes).join(",")];
@@ -182,7 +196,7 @@ fn welcome(regions: &Regions, has_link: bool, other: Option<&Path>, option: &str
     Ok(format!(
         "Seawall is running in two regions. {}
 Each region is a cluster of its own. {link}
-
+{consoles}
   east  {of_east}
   west  {of_west}
   WAN   {}

@@ -1,0 +1,224 @@
+//! Watches the cluster with one set of credentials. An [`Observer`] owns its connections and everything that was fetched over them, and
+//! nothing is shared between observers. So nobody can be shown what was fetched with another's rights.
+
+pub(crate) mod census;
+pub(crate) mod history;
+pub(crate) mod overview;
+
+use crate::cache::{Cache, Fetched};
+use crate::error::{ApiError, Kind};
+use crate::limits::{
+    CACHED_ANSWERS_MAX, CALL_TIME_MAX, HISTORY_STEP_MS, OBSERVATION_TIME_MAX, PAUSE_PER_ITEM, REFRESH, SLOW_REFRESH,
+};
+use census::{Catalog, Census};
+use client_core::admin::wire_diagnosis::WhoAmIResponse;
+use client_core::{Admin, ClientConfig, Error};
+use history::History;
+use overview::{Forecast, Overview};
+use parking_lot::Mutex;
+use protocol::error::ErrorCode;
+use std::any::Any;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use transport::clock;
+
+/// As whom the cluster serves an observer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Identity {
+    Anonymous {
+        has_logins: bool,
+    },
+    User(String),
+    /// As nobody, for this reason.
+    Refused(String),
+}
+
+/// A [`Cache`] of any type.
+trait AnyCache: Any + Send + Sync {
+    fn outdate(&self);
+}
+
+impl<T: Send + Sync + 'static> AnyCache for Cache<T> {
+    fn outdate(&self) {
+        Cache::outdate(self);
+    }
+}
+
+pub(crate) struct Observer {
+    config: ClientConfig,
+    admin: Admin,
+    identity: Cache<Identity>,
+    overview: Cache<Overview>,
+    forecast: Cache<Forecast>,
+    census: Cache<Census>,
+    /// The topics must be described again, even if the brokers do not know of a change yet.
+    has_changed: AtomicBool,
+    /// Other answers by their keys, the one that was used last at the back.
+    others: Mutex<VecDeque<(String, Arc<dyn AnyCache>)>>,
+    pub(crate) history: Mutex<History>,
+}
+
+impl Observer {
+    /// Must be called in a runtime. Sends nothing yet.
+    pub(crate) fn new(config: ClientConfig) -> Self {
+        Self {
+            admin: Admin::new(config.clone()).with_timeout(CALL_TIME_MAX),
+            config,
+            identity: Cache::default(),
+            overview: Cache::default(),
+            forecast: Cache::default(),
+            census: Cache::default(),
+            has_changed: AtomicBool::new(false),
+            others: Mutex::default(),
+            history: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn admin(&self) -> &Admin {
+        &self.admin
+    }
+
+    pub(crate) fn config(&self) -> &ClientConfig {
+        &self.config
+    }
+
+    fn watcher(&self) -> Admin {
+        self.admin.with_timeout(OBSERVATION_TIME_MAX)
+    }
+
+    /// Makes the next answers fresh ones.
+    pub(crate) fn outdate(&self) {
+        self.has_changed.store(true, Ordering::Relaxed);
+        self.overview.outdate();
+        self.forecast.outdate();
+        self.census.outdate();
+        self.others.lock().iter().for_each(|(_, cache)| cache.outdate());
+    }
+
+    /// Fails only if the cluster has never answered.
+    pub(crate) async fn identity(&self) -> Result<Identity, ApiError> {
+        // Brokers hold connections that come to nothing against their address, so a refusal is seldom asked for again.
+        let is_refused = self.identity.last().is_some_and(|identity| matches!(*identity, Identity::Refused(_)));
+        let fetched = self.identity.get(if is_refused { SLOW_REFRESH } else { REFRESH }, || identify(self.watcher()));
+        Ok(Identity::clone(&fetched.await?.0))
+    }
+
+    /// The nodes and the health.
+    pub(crate) async fn overview(&self) -> Fetched<Overview> {
+        self.overview.get(REFRESH, || Overview::fetch(self.watcher(), self.overview.last())).await
+    }
+
+    /// What the loss of each site would cost in the cluster of this overview. None until the controller has said it.
+    pub(crate) async fn forecast(&self, overview: &Arc<Overview>) -> Option<Arc<Forecast>> {
+        let is_current = self.forecast.last().is_some_and(|forecast| forecast.is_current(overview));
+        let fetch = || Forecast::fetch(self.watcher(), Arc::clone(overview), self.forecast.last());
+        self.forecast.refresh(if is_current { SLOW_REFRESH } else { REFRESH }, fetch).await;
+        self.forecast.last()
+    }
+
+    /// The topics and groups. The larger the cluster is, the less often they are measured.
+    pub(crate) async fn census(&self) -> Fetched<Census> {
+        let last = self.census.last().filter(|census| census.has_rates);
+        let examined = last.map_or(0, |census| u32::try_from(census.examined).unwrap_or(u32::MAX));
+        self.census_within(REFRESH.max(PAUSE_PER_ITEM * examined)).await
+    }
+
+    /// Like [`Self::census`], but with a new one if the last lacks something that may have just been created.
+    pub(crate) async fn census_with(&self, has_it: impl Fn(&Census) -> bool) -> Fetched<Census> {
+        match self.census.last().is_some_and(|census| has_it(&census)) {
+            true => self.census().await,
+            false => self.census_within(REFRESH).await,
+        }
+    }
+
+    async fn census_within(&self, every: Duration) -> Fetched<Census> {
+        let fetch = || take_census(self.watcher(), self.census.last(), self.has_changed.swap(false, Ordering::Relaxed));
+        let (census, freshness) = self.census.get(every, fetch).await?;
+        let gap = census.gap.clone();
+        Ok((census, freshness.or_problem(gap)))
+    }
+
+    /// The answer to the question with this key. Questions with answers of different types may have the same key.
+    pub(crate) async fn cached<T, E, F>(&self, key: &str, every: Duration, fetch: impl Fn(Admin) -> F) -> Fetched<T>
+    where
+        T: Send + Sync + 'static,
+        E: Into<ApiError>,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let fetch = || {
+            let fetching = fetch(self.watcher());
+            async move { fetching.await.map_err(Into::into) }
+        };
+        self.cache_of(key).get(every, fetch).await
+    }
+
+    fn cache_of<T: Send + Sync + 'static>(&self, key: &str) -> Arc<Cache<T>> {
+        let typed = |cache: Arc<dyn AnyCache>| (cache as Arc<dyn Any + Send + Sync>).downcast::<Cache<T>>().ok();
+        let mut others = self.others.lock();
+        let known = others.iter().position(|(known, cache)| known == key && typed(Arc::clone(cache)).is_some());
+        let cache = known.and_then(|at| typed(others.remove(at)?.1)).unwrap_or_default();
+        if others.len() >= CACHED_ANSWERS_MAX {
+            others.pop_front();
+        }
+        others.push_back((key.to_owned(), Arc::clone(&cache) as Arc<dyn AnyCache>));
+        cache
+    }
+
+    /// Adds a point to the charts. Figures that could not be fetched leave a gap.
+    pub(crate) async fn record_history(&self) {
+        fn current<T>(fetched: Fetched<T>) -> Option<Arc<T>> {
+            let (value, freshness) = fetched.ok()?;
+            (!freshness.has_failed && freshness.age_ms <= freshness.every_ms + 2 * HISTORY_STEP_MS).then_some(value)
+        }
+        let (census, overview) = tokio::join!(self.census(), self.overview());
+        self.history.lock().record(clock::now(), current(census).as_deref(), current(overview).as_deref());
+    }
+}
+
+async fn identify(admin: Admin) -> Result<Identity, ApiError> {
+    match admin.who_am_i().await {
+        Ok(WhoAmIResponse { user, has_logins }) if user.is_empty() => Ok(Identity::Anonymous { has_logins }),
+        Ok(WhoAmIResponse { user, .. }) => Ok(Identity::User(user)),
+        Err(Error::Refused { error, .. }) if error.code == ErrorCode::NotLoggedIn => {
+            Ok(Identity::Refused(error.message))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// One call to each broker, and one to the controller if the metadata has changed.
+async fn take_census(admin: Admin, last: Option<Arc<Census>>, has_changed: bool) -> Result<Census, ApiError> {
+    let (now, mut answers, mut failures) = (clock::now(), BTreeMap::new(), Vec::new());
+    for (broker, answer) in admin.measure().await? {
+        match answer {
+            Ok(answer) => _ = answers.insert(broker, answer),
+            Err(error) => failures.push((broker, error)),
+        }
+    }
+    let Some(batch_no) = answers.values().map(|answer| answer.batch_no).max() else {
+        let none = || ApiError::new(Kind::Unreachable, "no broker is active");
+        return Err(failures.pop().map_or_else(none, |(_, error)| error.into()));
+    };
+    let mut gap =
+        failures.first().map(|(broker, error)| format!("the figures of broker {broker} are missing: {error}"));
+    if answers.values().any(|answer| answer.lacks_groups) {
+        gap.get_or_insert_with(|| "some groups are missing, because their coordinator is starting".to_owned());
+    }
+    let catalog = match last.as_ref().map(|census| Arc::clone(&census.catalog)) {
+        Some(known) if !has_changed && known.is_current(batch_no, now) => known,
+        known => match (admin.describe_topics(&[], true).await, known) {
+            (Ok(described), _) => Arc::new(Catalog::new(described.topics, batch_no, now)),
+            (Err(error), Some(known)) if error.is_retriable() => {
+                gap = Some(
+                    "no controller describes the topics, so their leaders and replicas are as last seen".to_owned(),
+                );
+                known
+            }
+            (Err(error), _) => return Err(error.into()),
+        },
+    };
+    let count = move || Census::new(catalog, answers, last.as_deref(), now, gap);
+    tokio::task::spawn_blocking(count).await.map_err(|error| ApiError::new(Kind::Internal, error.to_string()))
+}

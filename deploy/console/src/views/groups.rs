@@ -1,0 +1,137 @@
+//! The list of consumer groups with their lag, and one group with its members and partitions.
+
+use super::paging::{Column, Page, Paging, count, number, text};
+use crate::error::{ApiError, Kind};
+use crate::limits::NAMED_IN_ROW_MAX;
+use crate::observe::census::{Census, Group, Reading};
+use client_cli::views::group::{self, EndOffsets, Member, PartitionLag};
+use client_core::admin::wire_groups::{DescribeGroupResponse, Offset};
+use serde::Serialize;
+
+#[derive(Debug, Serialize)]
+struct TopicLag {
+    name: String,
+    lag: Option<u64>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct GroupRow {
+    name: String,
+    state: String,
+    kind: String,
+    members: u32,
+    coordinator: u32,
+    topic_count: usize,
+    topics: Vec<TopicLag>,
+    lag: Option<u64>,
+    lag_per_second: Option<f64>,
+    records_per_second: Option<f64>,
+}
+
+impl GroupRow {
+    /// `named`: how many of its topics it names at most.
+    fn new(census: &Census, group: &Group, named: usize) -> Self {
+        let topic = |of: &Reading| TopicLag { name: census.catalog.topics[of.topic].name.clone(), lag: of.lag };
+        Self {
+            name: group.name.clone(),
+            state: group.state.clone(),
+            kind: group.kind.clone(),
+            members: group.members,
+            coordinator: group.coordinator,
+            topic_count: group.readings.len(),
+            topics: group.readings.iter().take(named).map(topic).collect(),
+            lag: group.lag,
+            lag_per_second: group.lag_per_second,
+            records_per_second: group.records_per_second,
+        }
+    }
+}
+
+const GROUP_COLUMNS: [Column<GroupRow>; 7] = [
+    ("name", |row| text(&row.name)),
+    ("state", |row| text(&row.state)),
+    ("members", |row| count(Some(row.members.into()))),
+    ("topics", |row| count(Some(row.topic_count as u64))),
+    ("lag", |row| count(row.lag)),
+    ("lag_per_second", |row| number(row.lag_per_second)),
+    ("records_per_second", |row| number(row.records_per_second)),
+];
+
+/// All groups, or those that read the topic at this position, each with its lag there.
+pub(crate) fn list(census: &Census, topic: Option<usize>, paging: &Paging) -> Result<Page<GroupRow>, ApiError> {
+    let row = |group: &Group| GroupRow::new(census, group, NAMED_IN_ROW_MAX);
+    let Some(topic) = topic else { return paging.page(census.groups.iter().map(row), &GROUP_COLUMNS) };
+    let reader = |(group, lag): &(usize, Option<u64>)| GroupRow { lag: *lag, ..row(&census.groups[*group]) };
+    paging.page(census.topics[topic].groups.iter().map(reader), &GROUP_COLUMNS)
+}
+
+const PARTITION_COLUMNS: [Column<PartitionLag>; 5] = [
+    ("partition", |row| Some((&row.topic, row.partition.into()))),
+    ("lag", |row| count(row.lag)),
+    ("current_offset", |row| count(row.current_offset)),
+    ("log_end_offset", |row| count(row.log_end_offset)),
+    ("member_id", |row| text(row.member_id.as_deref()?)),
+];
+
+#[derive(Debug, Serialize)]
+pub(crate) struct GroupDetails {
+    group: GroupRow,
+    assignor: String,
+    members: Vec<Member>,
+    partitions: Page<PartitionLag>,
+}
+
+pub(crate) fn find<'a>(census: &'a Census, name: &str) -> Result<&'a Group, ApiError> {
+    let why = census.gap.as_ref().map_or_else(String::new, |gap| format!("; besides, {gap}"));
+    let unknown = || ApiError::new(Kind::NotFound, format!("group {name} does not exist, or you may not see it{why}"));
+    census.group(name).ok_or_else(unknown)
+}
+
+/// `described`: the group's members, as its coordinator has listed them.
+pub(crate) fn details(
+    census: &Census,
+    group: &Group,
+    described: &DescribeGroupResponse,
+    paging: &Paging,
+) -> Result<GroupDetails, ApiError> {
+    let (mut committed, mut ends) = (Vec::new(), EndOffsets::new());
+    for reading in &group.readings {
+        let topic = &census.catalog.topics[reading.topic].name;
+        let offset = |&(partition, offset): &(u32, u64)| Offset {
+            topic: topic.clone(),
+            partition,
+            offset,
+            ..Default::default()
+        };
+        committed.extend(reading.offsets.iter().map(offset));
+    }
+    let assigned = described.members.iter().flat_map(|member| &member.assigned);
+    let assigned = assigned.flat_map(|part| part.partitions.iter().map(|partition| (&part.topic, *partition)));
+    for (topic, partition) in committed.iter().map(|offset| (&offset.topic, offset.partition)).chain(assigned) {
+        let end = census.catalog.position(topic).and_then(|position| census.topics[position].end_offset(partition));
+        ends.extend(end.map(|end| ((topic.clone(), partition), end)));
+    }
+    let view = group::GroupDetails::new(&group.name, described, &committed, &ends);
+    Ok(GroupDetails {
+        group: GroupRow::new(census, group, usize::MAX),
+        assignor: view.assignor,
+        members: view.members,
+        partitions: paging.page(view.partitions.into_iter(), &PARTITION_COLUMNS)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observe::census::tests::census;
+
+    #[test]
+    fn the_lag_of_the_partitions_adds_up_to_that_in_the_list() {
+        let census = census(0, &[(1, 0, 1, 100), (2, 1, 1, 130)], 90, None);
+        let group = find(&census, "g").expect("it exists");
+        let details = details(&census, group, &Default::default(), &Paging::default()).expect("a legal request");
+        let lags: Vec<_> = details.partitions.rows.iter().map(|row| row.lag).collect();
+        assert_eq!((lags, details.group.lag), (vec![Some(10), Some(40)], Some(50)));
+        assert_eq!(find(&census, "h").map(drop).map_err(|error| error.kind), Err(Kind::NotFound));
+    }
+}
