@@ -46,6 +46,8 @@ enum Command {
     Cert(cert::CertArgs),
     /// Read and check logs on disk
     Log(log_tool::LogArgs),
+    /// Rehearse a failure and its recovery on a cluster of its own, and measure what it costs
+    Drill(crate::drill::DrillArgs),
     /// Measure throughput, latency and failover
     Bench(bench::BenchArgs),
     /// Print completions for a shell, as in `seawall completions bash > /etc/bash_completion.d/seawall`
@@ -143,6 +145,7 @@ pub(crate) fn main(version: &'static str) -> ExitCode {
             Command::Cert(args) => cert::run(&args, globals.output),
             Command::Log(args) => log_tool::run(&args, globals.output),
             Command::Bench(args) => bench::run(&args, &globals),
+            Command::Drill(args) => crate::drill::run(&args, &globals, version),
             Command::Completions { shell } => completions(shell),
             Command::Docs(args) => docs::run(&args, commands().version(version)),
             Command::Client(command) => {
@@ -205,6 +208,9 @@ mod tests {
             "seawall bench metadata --clients 1,64 --seconds 2",
             "seawall bench compare --total 5m -n 5 --only os-1mib --only latency-sync -o json",
             "seawall bench startup -n 1",
+            "seawall drill run all --report F --max-rto 10s --max-rpo 0s -o json",
+            "seawall drill run dc --layout 2.5dc,2dc --fault cut -X survive=broker -X acks=1 --keep-logs D",
+            "seawall drill run node --like h:1 --fault hang-disk-broker",
             "seawall bench footprint --partitions 10000 -X broker:shards=2",
             "seawall bench produce --single --record 100 --partitions 6 --bootstrap h:1",
             "seawall cert ca --out D",

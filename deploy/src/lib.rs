@@ -10,6 +10,7 @@ mod cli;
 pub mod config;
 pub mod dev;
 mod docs;
+mod drill;
 mod few_brokers;
 mod format;
 mod healthcheck;

@@ -126,3 +126,59 @@ pub const BACKUP_FOLDERS_SHOWN: usize = 10;
 
 /// Time for a dev cluster to start its backup. Its brokers only have to look at a directory.
 pub const DEV_BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a drill waits for anything, such as a new leader or the return of a site, before it gives up: several times the longest of
+/// these, which is the 10 s for which a broker that was unwell is kept out.
+pub const DRILL_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Pause between two checks of a drill's cluster. It is also how exactly the timeline knows the time of an election.
+pub const DRILL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a drill waits for the answer to one such check. The node that it asks may be the one that has failed.
+pub const DRILL_QUESTION_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a command that a drill runs may take before it is killed: longer than any command waits by itself.
+pub const DRILL_COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
+
+/// Time between two records of one partition in a drill, and so the precision of a measured pause.
+pub const DRILL_WRITE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Producers of a drill. They share the partitions.
+pub const DRILL_PRODUCERS: usize = 2;
+
+/// Partitions of each topic of a drill, unless there are more brokers: every broker has to lead one.
+pub const DRILL_PARTITIONS: u32 = 6;
+
+/// Size of a drill's records, in bytes, as in the benchmarks.
+pub const DRILL_RECORD_BYTES: usize = 100;
+
+/// For how long the pipeline of a drill collects records for one transaction: the commit interval of Kafka Streams with transactions.
+pub const DRILL_TRANSACTION_TIME: Duration = Duration::from_millis(100);
+
+/// For how long the workload runs undisturbed before a fault and after a recovery, so that a report shows what is normal.
+pub const DRILL_CALM: Duration = Duration::from_secs(2);
+
+/// How long a drill waits for partitions that may never answer: to be read, or to acknowledge the last records.
+pub const DRILL_READ_PATIENCE: Duration = Duration::from_secs(10);
+
+/// For how long before a kill or a cut the victims already reach no other node, while applications still reach them. A machine that loses
+/// power takes unsent bytes with it, and a killed process does not. It is shorter than a lease, so the pause does not grow.
+pub const DRILL_UNSENT_TIME: Duration = Duration::from_millis(150);
+
+/// Errors of a drill's applications that its timeline shows. After a failure they tend to repeat.
+pub const DRILL_ERRORS_NOTED: usize = 8;
+
+/// The ports that drills use: below those of dev clusters and tests, and below the range for outgoing connections.
+pub const DRILL_PORTS: std::ops::Range<u16> = 10_000..19_000;
+
+/// Ports that one cluster of a drill reserves: enough for the most controllers and brokers.
+pub const DRILL_CLUSTER_PORTS: u16 = 250;
+
+/// Most brokers in the copy that `--like` makes: two in each of six data centres, which a laptop can still run.
+pub const DRILL_BROKERS_MAX: usize = 12;
+
+/// Most topics in that copy. Each stands for all topics with the same replicas and durability settings.
+pub const DRILL_TOPICS_MAX: usize = 4;
+
+/// How often the proxy of a drill reads the system's list of sockets to find a new connection. The list can change while it is read.
+pub const DRILL_SOCKET_LOOKUPS: usize = 3;

@@ -35,10 +35,18 @@ pub(crate) fn failed(error: impl Display) -> Failure {
     Failure::new(Exit::Other, error.to_string())
 }
 
+/// Makes the storage that a node uses out of its data directory and the storage of that directory.
+pub(crate) type Disk = fn(&Path, Arc<dyn Storage>) -> Arc<dyn Storage>;
+
 pub(crate) fn run(role: Role, args: &RoleArgs) -> Result<Exit, Failure> {
+    run_on(|_, storage| storage, role, args)
+}
+
+/// Runs a node on a disk that a drill can make fail.
+pub(crate) fn run_on(disk: Disk, role: Role, args: &RoleArgs) -> Result<Exit, Failure> {
     let named = |failure: Failure| Failure { text: format!("cannot start the {role}: {}", failure.text), ..failure };
     let settings = config::load(args.config.as_deref(), &args.overrides).map_err(|error| named(wrong(error)))?;
-    match start_and_serve(role, args, &settings) {
+    match start_and_serve(disk, role, args, &settings) {
         Ok(()) => Ok(Exit::Ok),
         Err(failure) => {
             let source = settings.source(&failure.text);
@@ -47,12 +55,12 @@ pub(crate) fn run(role: Role, args: &RoleArgs) -> Result<Exit, Failure> {
     }
 }
 
-fn start_and_serve(role: Role, args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
+fn start_and_serve(disk: Disk, role: Role, args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
     let render = prepare_process(role, settings)?;
     block_on(async {
         match role {
-            Role::Controller => controller(settings, render).await,
-            Role::Broker => broker(args, settings, render).await,
+            Role::Controller => controller(disk, settings, render).await,
+            Role::Broker => broker(disk, args, settings, render).await,
         }
     })
 }
@@ -124,9 +132,10 @@ pub(crate) fn storage(dir: &Path, power_loss: bool) -> Result<(PathBuf, Arc<dyn 
     Err(wrong("config storage is \"power-loss\", allowed: file (power-loss exists in test builds only)"))
 }
 
-async fn controller(settings: &Settings, render: Render) -> Result<(), Failure> {
+async fn controller(disk: Disk, settings: &Settings, render: Render) -> Result<(), Failure> {
     let mut config = config::controller(settings).map_err(wrong)?;
     let (dir, storage) = storage(&config.data_dir, config.power_loss)?;
+    let storage = disk(&dir, storage);
     config.data_dir = dir;
     let mut signals = Signals::install().map_err(failed)?;
     loop {
@@ -146,10 +155,11 @@ async fn controller(settings: &Settings, render: Render) -> Result<(), Failure> 
     }
 }
 
-async fn broker(args: &RoleArgs, settings: &Settings, render: Render) -> Result<(), Failure> {
+async fn broker(disk: Disk, args: &RoleArgs, settings: &Settings, render: Render) -> Result<(), Failure> {
     let mut config = config::broker(settings).map_err(wrong)?;
     config.source = config::source(args.config.as_deref(), &args.overrides);
     let (dir, storage) = storage(&config.data_dir, config.power_loss)?;
+    let storage = disk(&dir, storage);
     config.data_dir = dir;
     let mut signals = Signals::install().map_err(failed)?;
     let running = broker::node::Broker::start(config, storage, render).await.map_err(|error| {

@@ -70,6 +70,11 @@ impl Cluster {
     /// Creates the files of a new cluster. Starts nothing. If this fails, [`Cluster::existing`] can complete the cluster.
     pub fn create(&self, spec: Spec) -> Result<State, DevError> {
         let nodes = spec.nodes(Uuid::new_v4)?;
+        self.create_with(spec, nodes)
+    }
+
+    /// The same with nodes that the caller has placed.
+    pub(crate) fn create_with(&self, spec: Spec, nodes: Vec<Node>) -> Result<State, DevError> {
         ports::check(&nodes)?;
         let root = self.root.display();
         std::fs::create_dir_all(&self.root).map_err(DevError::io(&root))?;
@@ -132,6 +137,11 @@ impl Cluster {
     /// Starts nodes, without waiting until they are ready. All their ports are checked first. Errors: [`DevError::PortTaken`],
     /// [`DevError::RunsAlready`], [`DevError::NoNode`].
     pub fn start(&self, names: &[NodeName]) -> Result<(), DevError> {
+        self.start_under(&[], names)
+    }
+
+    /// The same, with `command` before the usual arguments of each node.
+    pub(crate) fn start_under(&self, command: &[&str], names: &[NodeName]) -> Result<(), DevError> {
         let state = self.state()?;
         let nodes = names.iter().map(|name| self.node(&state, *name)).collect::<Result<Vec<_>, _>>()?;
         for node in &nodes {
@@ -143,7 +153,7 @@ impl Cluster {
         ports::check(&nodes)?;
         for node in nodes {
             let arguments = layout::arguments(&self.root, &node);
-            let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+            let arguments: Vec<&str> = command.iter().copied().chain(arguments.iter().map(String::as_str)).collect();
             let process = process::spawn(&self.program, &arguments, &node.log_file(&self.root))
                 .map_err(DevError::io(format!("cannot start {}", node.name)))?;
             State::add_process(&self.root, node.name, process)?;

@@ -1,6 +1,7 @@
 //! Errors of dev clusters.
 
 use crate::node::NodeName;
+use client::cli::{Exit, Failure};
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
@@ -34,5 +35,19 @@ impl DevError {
     /// Adds the operation or the file to an I/O error.
     pub(crate) fn io(what: impl Display) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Other(format!("{what}: {error}"))
+    }
+}
+
+impl From<DevError> for Failure {
+    fn from(error: DevError) -> Self {
+        let exit = match error {
+            DevError::Usage(_) => Exit::Usage,
+            DevError::NoCluster(_) | DevError::NoNode(..) => Exit::NotFound,
+            DevError::Refused(_) => Exit::Refused,
+            DevError::NotRunning(_) | DevError::RunsAlready(_) => Exit::ConditionFalse,
+            DevError::NotReady(_) => Exit::Unreachable,
+            DevError::PortTaken(..) | DevError::Other(_) => Exit::Other,
+        };
+        Failure::new(exit, error.to_string())
     }
 }

@@ -75,7 +75,7 @@ impl Layout {
     }
 
     /// The data centre and the rack of a node, both counted from 1.
-    fn place(self, name: NodeName) -> (u32, u32) {
+    pub(crate) fn place(self, name: NodeName) -> (u32, u32) {
         let index = name.id - 1;
         match (self, name.role) {
             (Self::Three, _) => (index % 3 + 1, index / 3 + 1),
@@ -116,6 +116,9 @@ impl FromStr for Setting {
 pub struct Node {
     #[serde(flatten)]
     pub name: NodeName,
+    /// Its region, unless that is `local`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
     /// Data centre, such as `dc1`.
     pub dc: String,
     /// Rack, such as `r2`. Without a layout there is only `r1`.
@@ -127,9 +130,15 @@ pub struct Node {
     /// Port for other nodes; only brokers have it.
     pub internal_port: Option<u16>,
     pub metrics_port: u16,
+    /// Whether clients and other nodes reach it through a proxy, as in a drill.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_proxied: bool,
 }
 
 pub const HOST: &str = "127.0.0.1";
+
+/// How far the port of a proxy is above the port that it stands for: within the ten ports of a node, and after those that it uses itself.
+const PROXY_OFFSET: u16 = 5;
 
 /// Where a broker serves clients, and where they are told to find it.
 pub const ADDRESS_KEYS: [&str; 2] = ["client.listen", "client.advertise"];
@@ -137,7 +146,12 @@ pub const ADDRESS_KEYS: [&str; 2] = ["client.listen", "client.advertise"];
 impl Node {
     /// `HOST:PORT` for clients.
     pub fn address(&self) -> String {
-        format!("{HOST}:{}", self.port)
+        format!("{HOST}:{}", self.advertised(self.port))
+    }
+
+    /// The port at which others are told to find one of its ports.
+    pub fn advertised(&self, port: u16) -> u16 {
+        if self.is_proxied { port + PROXY_OFFSET } else { port }
     }
 
     /// `HOST:PORT` for metrics and readiness.
@@ -147,7 +161,7 @@ impl Node {
 
     /// `REGION/DC/RACK`.
     pub fn locality(&self) -> String {
-        format!("local/{}/{}", self.dc, self.rack.as_deref().unwrap_or("r1"))
+        format!("{}/{}/{}", self.region.as_deref().unwrap_or("local"), self.dc, self.rack.as_deref().unwrap_or("r1"))
     }
 
     /// The port for clients that the layout gives it. The last broker may have Kafka's port instead.
@@ -211,12 +225,14 @@ impl Spec {
         let brokers = (1..=self.brokers).map(|id| (NodeName::broker(id), offset(id, 100)));
         let node = |(name, port): (NodeName, u16)| Node {
             name,
+            region: None,
             dc: format!("dc{}", dc(name)),
             rack: self.layout.map(|layout| format!("r{}", layout.place(name).1)),
             directory: fresh(),
             port,
             internal_port: (name.role == Role::Broker).then_some(port + 1),
             metrics_port: if name.role == Role::Broker { port + 2 } else { port + 1 },
+            is_proxied: false,
         };
         Ok(controllers.chain(brokers).map(node).collect())
     }
@@ -255,16 +271,16 @@ pub fn config_text(root: &Path, spec: &Spec, nodes: &[Node], node: &Node) -> Str
     set("metrics.listen", node.metrics().into());
     match node.name.role {
         Role::Controller => {
-            set("listen", node.address().into());
+            set("listen", format!("{HOST}:{}", node.port).into());
             set("advertise", node.address().into());
             set("voters", voters(nodes).into());
         }
         Role::Broker => {
-            let internal = format!("{HOST}:{}", node.internal_port.unwrap_or_default());
-            set("client.listen", node.address().into());
+            let internal = node.internal_port.unwrap_or_default();
+            set("client.listen", format!("{HOST}:{}", node.port).into());
             set("client.advertise", node.address().into());
-            set("internal.listen", internal.clone().into());
-            set("internal.advertise", internal.into());
+            set("internal.listen", format!("{HOST}:{internal}").into());
+            set("internal.advertise", format!("{HOST}:{}", node.advertised(internal)).into());
             let controllers = nodes.iter().filter(|node| node.name.role == Role::Controller);
             set("controllers", controllers.map(Node::address).collect::<Vec<_>>().into());
         }

@@ -107,17 +107,7 @@ pub(crate) fn run(args: &DevArgs, output: Format) -> Result<Exit, Failure> {
         None => up::run(&args.up),
         Some(verb) => run_verb(verb, output),
     };
-    result.map_err(|error| {
-        let exit = match error {
-            DevError::Usage(_) => Exit::Usage,
-            DevError::NoCluster(_) | DevError::NoNode(..) => Exit::NotFound,
-            DevError::Refused(_) => Exit::Refused,
-            DevError::NotRunning(_) | DevError::RunsAlready(_) => Exit::ConditionFalse,
-            DevError::NotReady(_) => Exit::Unreachable,
-            DevError::PortTaken(..) | DevError::Other(_) => Exit::Other,
-        };
-        Failure::new(exit, error.to_string())
-    })
+    Ok(result?)
 }
 
 fn run_verb(verb: &Verb, output: Format) -> Result<Exit, DevError> {

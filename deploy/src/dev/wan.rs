@@ -47,7 +47,7 @@ pub struct Wan {
 
 /// What all connections share.
 #[derive(Debug)]
-struct Line {
+pub(crate) struct Line {
     conditions: watch::Sender<Conditions>,
     /// Until when the bandwidth is used up, for requests and for responses.
     busy_until: [Mutex<Instant>; 2],
@@ -58,11 +58,7 @@ type Chunk = (Instant, Vec<u8>);
 
 impl Wan {
     pub fn new(conditions: Conditions) -> Self {
-        let busy_until = [Instant::now(); 2].map(Mutex::new);
-        Self {
-            line: Arc::new(Line { conditions: watch::channel(conditions).0, busy_until }),
-            listeners: JoinSet::new(),
-        }
+        Self { line: Line::new(conditions), listeners: JoinSet::new() }
     }
 
     /// Listens at `from`, and passes its connections on to `to`. Returns the address that it listens at, so `from` may have port 0.
@@ -83,11 +79,11 @@ impl Wan {
     }
 
     pub fn cut(&self) {
-        self.line.conditions.send_modify(|conditions| conditions.is_cut = true);
+        self.line.set_cut(true);
     }
 
     pub fn heal(&self) {
-        self.line.conditions.send_modify(|conditions| conditions.is_cut = false);
+        self.line.set_cut(false);
     }
 }
 
@@ -107,7 +103,17 @@ async fn accept(listener: TcpListener, to: SocketAddr, line: Arc<Line>) {
 }
 
 impl Line {
-    async fn connect(self: Arc<Self>, mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
+    pub(crate) fn new(conditions: Conditions) -> Arc<Self> {
+        let busy_until = [Instant::now(); 2].map(Mutex::new);
+        Arc::new(Self { conditions: watch::channel(conditions).0, busy_until })
+    }
+
+    pub(crate) fn set_cut(&self, is_cut: bool) {
+        self.conditions.send_modify(|conditions| conditions.is_cut = is_cut);
+    }
+
+    /// Passes a connection on to `to`, and carries it until both sides have closed it.
+    pub(crate) async fn connect(self: Arc<Self>, mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
         timeout(WAN_CONNECT_PATIENCE, self.healed()).await?;
         // TCP's handshake, which the client has had for free.
         sleep(self.one_way() * 2).await;

@@ -10,6 +10,7 @@ mod deleted;
 mod diagnosis;
 mod disk;
 mod drain;
+mod drill;
 mod failover;
 mod health;
 mod lines;

@@ -1,0 +1,101 @@
+//! The temporary folder of a drill, and the removal of all processes and files in it, however the drill ends.
+//!
+//! Each cluster is a dev cluster in a subfolder, so its processes can be found from its files alone. A second process, the sweeper, holds a
+//! pipe from the drill. If the drill is killed, the pipe closes, and the sweeper does what the drill no longer can.
+
+use crate::dev::cluster::{Cluster, DevError};
+use crate::role::{failed, wrong};
+use client::cli::Failure;
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use uuid::Uuid;
+
+/// The folder's name is this and a UUID. Nothing else is ever swept.
+const PREFIX: &str = "seawall-drill-";
+
+#[derive(Debug)]
+pub(super) struct Scratch {
+    folder: PathBuf,
+    sweeper: Child,
+}
+
+impl Scratch {
+    pub(super) fn create(parent: &Path, program: &Path) -> Result<Self, Failure> {
+        let unusable =
+            |error: io::Error| wrong(format!("cannot make the drill's folder in {}: {error}", parent.display()));
+        let folder = parent.canonicalize().map_err(unusable)?.join(format!("{PREFIX}{}", Uuid::new_v4().simple()));
+        // It starts before the folder exists, and in a process group of its own, so that what kills the drill does not kill it.
+        let mut command = Command::new(program);
+        command.args(["drill", "sweep"]).arg(&folder).env_clear().process_group(0);
+        let sweeper = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let sweeper = sweeper.map_err(|error| failed(format!("cannot start {}: {error}", program.display())))?;
+        let scratch = Self { folder, sweeper };
+        DirBuilder::new().mode(0o700).create(&scratch.folder).map_err(unusable)?;
+        Ok(scratch)
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// Copies the log of each node into a directory, as `CLUSTER-NODE.log`.
+    pub(super) fn copy_logs(&self, to: &Path) -> Result<(), Failure> {
+        std::fs::create_dir_all(to).map_err(DevError::io(to.display()))?;
+        for cluster in clusters(&self.folder)? {
+            let name = cluster.root().file_name().unwrap_or_default().to_string_lossy();
+            for node in cluster.state()?.nodes {
+                let (log, copy) = (node.log_file(cluster.root()), to.join(format!("{name}-{}.log", node.name)));
+                if log.exists() {
+                    std::fs::copy(log, &copy).map_err(DevError::io(copy.display()))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills all nodes, and deletes the folder.
+    pub(super) fn remove(self) -> Result<(), Failure> {
+        sweep(&self.folder)
+    }
+}
+
+impl Drop for Scratch {
+    /// Closes the pipe, and waits until the sweeper has removed whatever is left.
+    fn drop(&mut self) {
+        let _ = self.sweeper.wait();
+    }
+}
+
+/// The work of the sweeper.
+pub(super) fn sweep_when_orphaned(folder: &Path) -> Result<(), Failure> {
+    let id = folder.file_name().and_then(|name| name.to_str()?.strip_prefix(PREFIX));
+    if id.is_none_or(|id| Uuid::parse_str(id).is_err()) {
+        return Err(wrong(format!("{} is not the folder of a drill", folder.display())));
+    }
+    io::copy(&mut io::stdin(), &mut io::sink()).map_err(failed)?;
+    sweep(folder)
+}
+
+fn sweep(folder: &Path) -> Result<(), Failure> {
+    if !folder.exists() {
+        return Ok(());
+    }
+    // One cluster that cannot be removed must not keep the others running.
+    let purged: Vec<_> = clusters(folder)?.iter().map(Cluster::purge).collect();
+    purged.into_iter().collect::<Result<(), _>>()?;
+    Ok(std::fs::remove_dir_all(folder).map_err(DevError::io(folder.display()))?)
+}
+
+fn clusters(folder: &Path) -> Result<Vec<Cluster>, DevError> {
+    let mut clusters = Vec::new();
+    for entry in std::fs::read_dir(folder).map_err(DevError::io(folder.display()))? {
+        // Nothing is started through it, so it needs no program.
+        let cluster = Cluster::new(&entry.map_err(DevError::io(folder.display()))?.path(), Path::new(""))?;
+        clusters.extend(cluster.state().is_ok().then_some(cluster));
+    }
+    Ok(clusters)
+}

@@ -1,0 +1,221 @@
+//! A cluster that a drill has created: a dev cluster behind the drill's network. It can be started, harmed, repaired and given commands.
+
+use super::disk::Switch;
+use super::elections;
+use super::network::Party;
+use super::run::{Ran, Run};
+use super::settings::{LOG_LEVEL, RTT};
+use super::wait::{self, require};
+use crate::dev::cluster::{Cluster, DevError};
+use crate::dev::layout::{self, HOST, Node, Setting, Spec};
+use crate::dev::process::{ProcessState, Signal};
+use crate::limits::{
+    DEV_READY_TIMEOUT, DRILL_CLUSTER_PORTS, DRILL_PATIENCE, DRILL_PORTS, DRILL_QUESTION_TIMEOUT, DRILL_UNSENT_TIME,
+    POLL_INTERVAL,
+};
+use crate::node::{NodeName, Role};
+use crate::role::failed;
+use client::admin::wire::ResourceKind;
+use client::cli::{Failure, counted};
+use client::{Admin, ClientConfig};
+use std::cell::RefCell;
+use std::net::TcpListener;
+use tokio::task::JoinSet;
+use uuid::Uuid;
+
+pub(super) struct Testbed<'a> {
+    run: &'a Run,
+    name: String,
+    /// Among the clusters of the drill.
+    number: usize,
+    cluster: Cluster,
+    nodes: Vec<Node>,
+    pub(super) admin: Admin,
+    watchers: RefCell<JoinSet<()>>,
+    /// The first of its ports. While it is held, no other drill uses them, not even those of a node that is down.
+    _reservation: TcpListener,
+}
+
+impl<'a> Testbed<'a> {
+    pub(super) fn create(run: &'a Run, name: &str, number: usize) -> Result<Self, Failure> {
+        run.journal.step("creating a cluster");
+        let (reservation, port_base) = reserve_ports()?;
+        let setting = |role, key: &str, value: &str| Setting { role, key: key.to_owned(), value: value.to_owned() };
+        // All brokers share the processors of one machine.
+        let mut settings =
+            vec![setting(Some(Role::Broker), "shards", "1"), setting(None, RTT, &run.shape.rtt_ms.to_string())];
+        settings.extend(run.settings.log_level().map(|level| setting(None, LOG_LEVEL, level)));
+        let [controllers, brokers] = [Role::Controller, Role::Broker].map(|role| run.shape.named(role).len() as u32);
+        let spec = Spec { controllers, brokers, dcs: 1, layout: None, port_base, settings, tls: false, secure: false };
+        let placed = |node: Node| {
+            let at = run.shape.nodes[&node.name].clone();
+            Node { region: Some(at.region), dc: at.dc, rack: Some(at.rack), is_proxied: true, ..node }
+        };
+        let nodes: Vec<Node> = spec.nodes(Uuid::new_v4)?.into_iter().map(placed).collect();
+        let cluster = Cluster::new(&run.folder().join(if name.is_empty() { "cluster" } else { name }), &run.program)?;
+        cluster.create_with(spec, nodes.clone())?;
+        let admin = Admin::new(ClientConfig::new(&layout::bootstrap(&nodes).join(","))?);
+        let (name, watchers) = (name.to_owned(), RefCell::default());
+        Ok(Self { run, name, number, cluster, nodes, admin, watchers, _reservation: reservation })
+    }
+
+    pub(super) fn bootstrap(&self) -> String {
+        layout::bootstrap(&self.nodes).join(",")
+    }
+
+    /// All nodes, controllers first.
+    pub(super) fn names(&self) -> Vec<NodeName> {
+        self.nodes.iter().map(|node| node.name).collect()
+    }
+
+    fn named(&self, names: &[NodeName]) -> Vec<&Node> {
+        self.nodes.iter().filter(|node| names.contains(&node.name)).collect()
+    }
+
+    pub(super) fn parties(&self, names: &[NodeName]) -> Vec<Party> {
+        names.iter().map(|name| Party::Node(self.number, *name)).collect()
+    }
+
+    /// Starts all nodes, and gives the cluster its settings.
+    pub(super) async fn start(&self) -> Result<(), Failure> {
+        self.run.journal.step(&format!("starting {}", self.run.shape.describe()));
+        self.restart(&self.names()).await?;
+        let configs = Vec::from_iter(self.run.shape.configs.clone());
+        if !configs.is_empty() {
+            self.admin.alter_configs(ResourceKind::ResourceCluster, "", &configs, &[], false).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts nodes that do not run, and waits until they are ready.
+    pub(super) async fn restart(&self, names: &[NodeName]) -> Result<(), Failure> {
+        let command: &[&str] = if self.run.has_hangable_disks { &["drill", "node"] } else { &[] };
+        self.run.network.heal(&self.parties(names));
+        for node in self.named(names) {
+            let start = || {
+                self.cluster.start_under(command, &[node.name])?;
+                self.cluster
+                    .state()?
+                    .process(node.name)
+                    .map(|process| process.pid)
+                    .ok_or(DevError::NotRunning(node.name))
+            };
+            self.run.network.attach(Party::Node(self.number, node.name), node, start)?;
+        }
+        let (cluster, names) = (self.cluster.clone(), names.to_vec());
+        let ready = tokio::task::spawn_blocking(move || cluster.wait_ready(&names, DEV_READY_TIMEOUT, |_| ()));
+        Ok(ready.await.map_err(failed)??)
+    }
+
+    /// Cuts nodes off from all other nodes, also from those of other clusters, and waits while applications still reach them. Returns how
+    /// many connections that interrupts.
+    pub(super) async fn isolate(&self, names: &[NodeName]) -> usize {
+        let (victims, mut others) = (self.parties(names), self.run.network.nodes());
+        others.retain(|party| !victims.contains(party));
+        let connections = self.run.network.cut(&victims, &others);
+        tokio::time::sleep(DRILL_UNSENT_TIME).await;
+        connections
+    }
+
+    /// Ends nodes as a loss of power would: what they have last sent to other nodes never arrives.
+    pub(super) async fn kill(&self, names: &[NodeName]) -> Result<(), Failure> {
+        self.isolate(names).await;
+        self.signal(names, Signal::KILL)?;
+        for party in self.parties(names) {
+            self.run.network.detach(party).await;
+        }
+        let deadline = tokio::time::Instant::now() + DRILL_PATIENCE;
+        while !self.have_ended(names) && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    pub(super) fn signal(&self, names: &[NodeName], signal: Signal) -> Result<(), Failure> {
+        Ok(names.iter().try_for_each(|name| self.cluster.signal(*name, signal))?)
+    }
+
+    pub(super) fn have_ended(&self, names: &[NodeName]) -> bool {
+        self.are(names, ProcessState::Gone)
+    }
+
+    /// Whether the system says this of all their processes.
+    pub(super) fn are(&self, names: &[NodeName], expected: ProcessState) -> bool {
+        let Ok(state) = self.cluster.state() else { return false };
+        names.iter().all(|name| state.process(*name).is_some_and(|process| process.state() == expected))
+    }
+
+    pub(super) fn disks(&self, names: &[NodeName]) -> Vec<Switch> {
+        self.named(names).iter().map(|node| Switch::of(&node.data_dir(self.cluster.root()))).collect()
+    }
+
+    /// An admin that asks only these nodes at first, and does not wait long.
+    pub(super) fn asking(&self, names: &[NodeName]) -> Result<Admin, Failure> {
+        let addresses: Vec<String> = self.named(names).into_iter().map(Node::address).collect();
+        Ok(Admin::new(ClientConfig::new(&addresses.join(","))?).with_timeout(DRILL_QUESTION_TIMEOUT))
+    }
+
+    /// From now on, adds new leaders to the timeline.
+    pub(super) fn watch_elections(&self) {
+        let controllers = self.run.shape.named(Role::Controller);
+        let admins = controllers.iter().filter_map(|name| self.asking(&[*name]).ok()).collect();
+        let prefix = if self.name.is_empty() { String::new() } else { format!("{}: ", self.name) };
+        self.watchers.borrow_mut().spawn(elections::watch(admins, prefix, self.run.journal.clone()));
+    }
+
+    /// Waits until all nodes are back, and every partition has all its replicas in sync and its full rule.
+    pub(super) async fn await_restored(&self) -> Result<(), String> {
+        self.run.journal.step("waiting until all replicas are in sync");
+        let text = |error: client::Error| error.to_string();
+        wait::until(DRILL_PATIENCE, async || {
+            let topics = self.admin.describe_topics(&[], true).await.map_err(text)?.topics;
+            let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+            let behind = partitions
+                .filter(|p| {
+                    p.leader_id == 0 || p.degraded_since_ms > 0 || p.replicas.iter().any(|id| !p.isr.contains(id))
+                })
+                .count();
+            require(behind == 0, format!("a replica is missing from {}", counted(behind, "partition")))?;
+            let sites = self.admin.describe_sites("").await.map_err(text)?.sites;
+            sites
+                .iter()
+                .try_for_each(|site| require(site.state == "up", format!("{} is {}", site.name, site.state)))?;
+            let controllers: u32 = sites.iter().filter(|site| !site.is_rack).map(|site| site.controllers).sum();
+            require(controllers as usize == self.run.shape.named(Role::Controller).len(), "a controller does not vote")
+        })
+        .await
+    }
+
+    /// Runs a command of the manual against this cluster, and adds it to the timeline.
+    pub(super) async fn command(&self, arguments: &[&str]) -> Result<Ran, Failure> {
+        let target = if self.name.is_empty() { String::new() } else { format!(" -b {}", self.name) };
+        let bootstrap = self.bootstrap();
+        self.run
+            .execute(&[arguments, &["-b", &bootstrap]].concat(), format!("seawall {}{target}", arguments.join(" ")))
+            .await
+    }
+
+    /// The same for a command that has to succeed.
+    pub(super) async fn must(&self, arguments: &[&str]) -> Result<Ran, Failure> {
+        let ran = self.command(arguments).await?;
+        match ran.succeeded() {
+            true => Ok(ran),
+            false => Err(failed(format!("`seawall {}` has failed: {}", arguments.join(" "), ran.output()))),
+        }
+    }
+}
+
+/// Finds a range of ports that no other program uses, and holds its first one.
+fn reserve_ports() -> Result<(TcpListener, u16), Failure> {
+    let reserve = |first: u16| {
+        let reservation = TcpListener::bind((HOST, first)).ok()?;
+        (first + 1..first + DRILL_CLUSTER_PORTS)
+            .all(|port| TcpListener::bind((HOST, port)).is_ok())
+            .then_some((reservation, first))
+    };
+    let (start, end) = (DRILL_PORTS.start, DRILL_PORTS.end);
+    let found = DRILL_PORTS.step_by(DRILL_CLUSTER_PORTS.into()).find_map(reserve);
+    found.ok_or_else(|| {
+        failed(format!("there are no {DRILL_CLUSTER_PORTS} free ports in a row between {start} and {end}"))
+    })
+}
