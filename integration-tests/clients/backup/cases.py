@@ -29,7 +29,7 @@ CHECKS: dict[str, Event] = {
     "compacted": upkeep.compacted,
     "damage": damage.run,
 }
-BENCHMARKS: dict[str, Event] = {"speed": costs.speed, "producers": costs.producers, "partitions": costs.partitions}
+BENCHMARKS: dict[str, Event] = {"speed": costs.speed, "producers": costs.producers, "latency": costs.latency, "partitions": costs.partitions}
 
 
 def arguments() -> argparse.Namespace:
@@ -39,7 +39,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--program", required=True)
     parser.add_argument("--megabytes", type=int, default=10_000, help="what `speed` restores; it needs three times as much disk, and the store")
     parser.add_argument("--partitions", type=int, default=10_000, help="how many `partitions` writes to")
-    parser.add_argument("--rounds", type=int, default=3, help="how often `producers` measures with and without a backup")
+    parser.add_argument("--rounds", type=int, default=3, help="how often `producers` and `latency` measure with and without a backup")
     stores = "the store of `speed` and `producers`: minio, or a folder that is not on the brokers' disk (default: %(default)s)"
     parser.add_argument("--store", default="/dev/shm", help=stores)
     parser.add_argument("--outcomes-only", action="store_true", help="missed goals for figures do not change the exit code")

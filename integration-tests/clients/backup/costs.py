@@ -127,40 +127,44 @@ def speed(options: argparse.Namespace) -> list[Figure]:
     ]
 
 
-def producers(options: argparse.Namespace) -> list[Figure]:
-    """Takes turns with and without a backup in one cluster."""
+def in_turns(options: argparse.Namespace, load: str, interval_ms: int) -> tuple[list[Any], list[Any]]:
+    """The runs of a load without a backup, and those with one, in one cluster. Each also has the bytes that were `uploaded`."""
     with site(options, "producers") as place:
         cluster, store = place.cluster(), new_store(place, "producers")
         cluster.add_store(store)
-        cluster.command("config set delete.grace.ms=0")
-        runs: dict[tuple[str, bool], list[Any]] = {}
-        uploaded = []
-        # The steady load is first, because deleting the other's files stalls the disk. With the default interval, a run at full speed
-        # would be over before much is uploaded.
-        for load, interval in [(STEADY, 5_000), (f"{FULL_SPEED} --seconds 5", 500)]:
-            for _ in range(options.rounds):
-                for has_backup in (False, True):
-                    if has_backup:
-                        cluster.command(f"config set backup.interval.ms={interval}")
-                        cluster.command("backup start --store far")
-                    before = sum(metric(cluster, "seawall_backup_uploaded_bytes_total"))
-                    run = bench(cluster, f"{load} --no-ideal --runs 1")[0]
-                    runs.setdefault(("steady" if load == STEADY else "full", has_backup), []).append(run)
-                    if has_backup:
-                        sent = sum(metric(cluster, "seawall_backup_uploaded_bytes_total")) - before
-                        uploaded += [] if load == STEADY else [sent / run["bytes"]]
-                        cluster.command("backup stop --yes")
-    speeds, cpu = ([statistics.median(it[key] for it in runs["full", has]) for has in (False, True)] for key in ("mb_per_second", "cpu_seconds_per_gb"))
-    p99 = [statistics.median(run["latency"]["p99_ms"] for run in runs["steady", has]) for has in (False, True)]
-    for (load, has_backup), all_runs in runs.items():
-        print(load, "with" if has_backup else "without", [(round(it["mb_per_second"]), round(it["latency"]["p99_ms"], 1)) for it in all_runs])
+        cluster.command(f"config set delete.grace.ms=0 backup.interval.ms={interval_ms}")
+        runs: tuple[list[Any], list[Any]] = ([], [])
+        for _ in range(options.rounds):
+            for has_backup in (False, True):
+                if has_backup:
+                    cluster.command("backup start --store far")
+                before = sum(metric(cluster, "seawall_backup_uploaded_bytes_total"))
+                run = bench(cluster, f"{load} --no-ideal --runs 1")[0]
+                runs[has_backup].append(run | {"uploaded": sum(metric(cluster, "seawall_backup_uploaded_bytes_total")) - before})
+                if has_backup:
+                    cluster.command("backup stop --yes")
+    for name, some in zip(("without", "with"), runs):
+        print(name, "a backup, MB/s and p99:", [(round(run["mb_per_second"]), round(run["latency"]["p99_ms"], 2)) for run in some])
+    return runs
+
+
+def producers(options: argparse.Namespace) -> list[Figure]:
+    # With the default interval, a run at full speed would be over before much is uploaded.
+    runs = in_turns(options, f"{FULL_SPEED} --seconds 5", 500)
+    speeds, cpu = ([statistics.median(run[key] for run in some) for some in runs] for key in ("mb_per_second", "cpu_seconds_per_gb"))
     return [
         Figure("producer without a backup, MB/s", speeds[0]),
         Figure("producer with a backup, MB/s", speeds[1]),
         Figure("throughput that the backup costs, %", 100 * (1 - speeds[1] / speeds[0]), 15),
-        Figure("bytes uploaded during the run and its warm-up, to those measured", statistics.median(uploaded)),
+        Figure("bytes uploaded during the run and its warm-up, to those measured", statistics.median(it["uploaded"] / it["bytes"] for it in runs[1])),
         Figure("without a backup, CPU-s per GB", cpu[0]),
         Figure("with a backup, CPU-s per GB", cpu[1]),
+    ]
+
+
+def latency(options: argparse.Namespace) -> list[Figure]:
+    p99 = [statistics.median(run["latency"]["p99_ms"] for run in some) for some in in_turns(options, STEADY, 5_000)]
+    return [
         Figure("p99 without a backup, ms", p99[0]),
         Figure("p99 with a backup, ms", p99[1]),
         Figure("p99 that the backup adds, %", 100 * (p99[1] / p99[0] - 1), 25),

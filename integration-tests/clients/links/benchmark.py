@@ -130,6 +130,7 @@ def costs(options: argparse.Namespace, regions: Regions) -> list[Figure]:
     writer, transactional = Writer(east), {topic: Writer(east, {"transactional.id": topic, "linger.ms": 0}) for topic in topics}
     written: dict[str, list[tuple[float, float]]] = {topic: [] for topic in topics}
     times: dict[str, list[float]] = {topic: [] for topic in topics}
+    copied: list[float] = []
     original, copy = (Growth(regions.bootstrap(region), "linked", PARTITIONS) for region in ("east", "west"))
     for topic in topics:
         transactional[topic].producer.init_transactions(60)
@@ -140,7 +141,9 @@ def costs(options: argparse.Namespace, regions: Regions) -> list[Figure]:
             if topic == "linked":
                 regions.await_mirror("west", 1)
             took = transact(transactional[topic], topic)
+            before = copy.records()
             speed = write(writer, topic, source)
+            copied += [(copy.records() - before) * len(LARGE_RECORD) / WRITTEN_BYTES] if number and topic == "linked" else []
             copy.reach(original.records(), options.patience)
             times[topic] += took if number else []
             written[topic] += [speed] if number else []
@@ -150,6 +153,7 @@ def costs(options: argparse.Namespace, regions: Regions) -> list[Figure]:
         Figure("producer without a link, MB/s", speeds[0]),
         Figure("producer with a link, MB/s", speeds[1]),
         Figure("throughput that the link costs, %", 100 * (1 - speeds[1] / speeds[0]), 10),
+        Figure("share of a round that the mirror had when the producer finished", statistics.median(copied)),
         Figure("source without a link, CPU-s per GB", cpu[0]),
         Figure("source with a link, CPU-s per GB", cpu[1]),
         Figure("p99 of transactions without a link, ms", p99[0]),
