@@ -43,7 +43,7 @@ pub fn rate_or_off(text: &str) -> Result<u64, String> {
 
 /// Reads where to start: `earliest`, `latest`, an offset, `-2h` (ago), `@1700000000000` (ms since 1970) or `2026-11-21T10:00:00`
 /// (UTC).
-pub(super) fn start(text: &str) -> Result<Start, String> {
+pub fn start(text: &str) -> Result<Start, String> {
     start_at(text, wall_ms())
 }
 
@@ -109,7 +109,7 @@ fn time_at(text: &str, now_ms: i64) -> Option<u64> {
 }
 
 /// Reads `KEY=VALUE`.
-pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+pub fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err("it must be KEY=VALUE".to_owned()),
@@ -137,7 +137,7 @@ pub(super) fn partition(text: &str) -> Result<TopicPartition, String> {
 }
 
 /// Reads `TOPIC` or `TOPIC/PARTITION`.
-pub(super) fn maybe_partition(text: &str) -> Result<(String, Option<u32>), String> {
+pub fn maybe_partition(text: &str) -> Result<(String, Option<u32>), String> {
     match text.rsplit_once('/') {
         None if !text.is_empty() => Ok((text.to_owned(), None)),
         Some((topic, number)) if !topic.is_empty() => {

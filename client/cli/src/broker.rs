@@ -180,18 +180,24 @@ async fn set_placement(admin: &Admin, id: u32, value: Option<&str>) -> Result<()
     Ok(())
 }
 
-async fn replicas(admin: &Admin, id: u32) -> Result<u32, Failure> {
+/// The number of replicas that a broker has.
+pub async fn replicas_of(admin: &Admin, id: u32) -> Result<u32, Failure> {
     let cluster = admin.describe_cluster().await?;
     let broker = cluster.brokers.iter().find(|b| b.id == id).ok_or_else(|| unknown("drain broker", id))?;
     Ok(broker.replicas)
 }
 
+/// Has the controllers move all replicas of a broker to others, and does not wait for that.
+pub async fn begin_drain(admin: &Admin, id: u32) -> Result<(), Failure> {
+    set_placement(admin, id, Some("drain")).await
+}
+
 async fn drain(arguments: Drain, context: &Context) -> Result<Exit, Failure> {
     let Drain { id, no_wait, wait, yes } = arguments;
     let admin = context.admin()?;
-    let before = replicas(&admin, id).await?;
+    let before = replicas_of(&admin, id).await?;
     confirm(&format!("This moves the {} of broker {id} to other brokers.", counted(before, "replica")), yes)?;
-    set_placement(&admin, id, Some("drain")).await?;
+    begin_drain(&admin, id).await?;
     if !no_wait {
         let leaves = |m: &wire::Moving| m.state.as_ref().is_some_and(|s| s.removing.contains(&id));
         // Do not wait for replicas that no other broker can take: a broker has to be added first.
@@ -202,7 +208,7 @@ async fn drain(arguments: Drain, context: &Context) -> Result<Exit, Failure> {
         await_moves(&admin, wait, leaves, expects_more).await?;
     }
     let moves = admin.list_reassignments().await?;
-    let left = replicas(&admin, id).await?;
+    let left = replicas_of(&admin, id).await?;
     let view = DrainResult::new(id, before, left, &moves);
     context.out.show(&view, || {
         let text = match (left, no_wait) {
@@ -226,19 +232,22 @@ fn drains(state: &wire::PartitionState, id: u32) -> bool {
     state.removing == [id] && state.adding.len() == 1
 }
 
-async fn undrain(arguments: Undrain, context: &Context) -> Result<Exit, Failure> {
-    let Undrain { id, keep_moves } = arguments;
-    let admin = context.admin()?;
-    replicas(&admin, id).await?;
-    set_placement(&admin, id, None).await?;
+/// Lets a broker get replicas again. Unless `keep_moves` is set, the moves that its drain may have started are cancelled.
+pub async fn end_drain(admin: &Admin, id: u32, keep_moves: bool) -> Result<UndrainResult, Failure> {
+    replicas_of(admin, id).await?;
+    set_placement(admin, id, None).await?;
     let cancelled = if keep_moves {
         0
     } else {
         // A move that has ended in the meantime is an error here, and does not count.
-        cancel_moves(&admin, |state| drains(state, id)).await?.iter().filter(|r| r.error.is_none()).count()
+        cancel_moves(admin, |state| drains(state, id)).await?.iter().filter(|r| r.error.is_none()).count()
     };
-    let left = replicas(&admin, id).await?;
-    let view = UndrainResult { broker: id, replicas: left, cancelled_moves: cancelled };
+    Ok(UndrainResult { broker: id, replicas: replicas_of(admin, id).await?, cancelled_moves: cancelled })
+}
+
+async fn undrain(arguments: Undrain, context: &Context) -> Result<Exit, Failure> {
+    let view = end_drain(&context.admin()?, arguments.id, arguments.keep_moves).await?;
+    let UndrainResult { broker: id, replicas: left, cancelled_moves: cancelled } = view;
     context
         .done(&view, || format!("broker {id} gets replicas again; it has {left}, and {cancelled} moves were cancelled"))
 }

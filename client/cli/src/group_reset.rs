@@ -69,7 +69,7 @@ pub(super) async fn run(arguments: Reset, context: &Context) -> Result<Exit, Fai
     };
     view.partitions.iter().for_each(warn_if_outside_the_log);
     if execute {
-        commit(&admin, &name, &view.partitions).await?;
+        commit_reset(&admin, &name, &view.partitions).await?;
         view.executed = true;
     }
     context.out.show(&view, || {
@@ -109,7 +109,7 @@ fn warn_if_outside_the_log(change: &OffsetChange) {
 }
 
 /// Fails if the group has members, because they would overwrite the new offsets with their next commit.
-async fn refuse_members(admin: &Admin, name: &str) -> Result<(), Failure> {
+pub async fn refuse_members(admin: &Admin, name: &str) -> Result<(), Failure> {
     let members = match admin.describe_group(name).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownGroup) => return Ok(()),
         described => described?.members,
@@ -167,7 +167,8 @@ fn read_offsets(text: &str) -> Result<PartitionOffsets, String> {
     Ok(offsets)
 }
 
-async fn commit(admin: &Admin, group: &str, changes: &[OffsetChange]) -> Result<(), Failure> {
+/// Commits the new offsets of a plan.
+pub async fn commit_reset(admin: &Admin, group: &str, changes: &[OffsetChange]) -> Result<(), Failure> {
     let names: BTreeSet<&String> = changes.iter().map(|change| &change.topic).collect();
     let names: Vec<String> = names.into_iter().cloned().collect();
     let found = admin.describe_topics(&names, false).await?.topics;

@@ -8,6 +8,7 @@ mod arguments;
 mod backup;
 mod balance;
 mod broker;
+pub mod changes;
 mod cluster;
 mod configs;
 mod consume;

@@ -71,6 +71,21 @@ impl Lines {
         }
         tokio::time::timeout(LAST_READ, self.blocks.recv()).await.ok().flatten()
     }
+
+    /// The whole input, or why it cannot be had. A stop is an error, because it may have cut the input short.
+    pub(super) async fn whole(&mut self) -> Result<Bytes, String> {
+        let mut whole = BytesMut::new();
+        while let Some(block) = self.next().await {
+            whole.extend_from_slice(&block?);
+            if whole.len() > LINE_BYTES_MAX {
+                return Err(format!("the input is longer than {LINE_BYTES_MAX} bytes"));
+            }
+        }
+        match self.stop.is_stopped() {
+            true => Err("stopped before the end of the input; nothing was sent".to_owned()),
+            false => Ok(whole.freeze()),
+        }
+    }
 }
 
 /// Reads `input` to its end in blocks of whole lines; the last line may lack its newline.
@@ -137,6 +152,15 @@ mod tests {
         let input = [b"a\n\nb\n".as_slice(), &long, b"\nlast"].concat();
         assert_eq!(all(&mut Lines::read(std::io::Cursor::new(input.clone()), Stop::default())).await, input);
         assert_eq!(all(&mut Lines::read(std::io::empty(), Stop::default())).await, b"");
+    }
+
+    #[tokio::test]
+    async fn the_whole_input_keeps_its_line_breaks_and_is_refused_after_a_stop() {
+        let read = |stop| Lines::read(std::io::Cursor::new(b"a\n\nb"), stop);
+        assert_eq!(read(Stop::default()).whole().await, Ok(Bytes::from("a\n\nb")));
+        let stop = Stop::default();
+        stop.stop();
+        assert!(read(stop).whole().await.is_err());
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use clap::Args;
 use client_core::config::ProducerConfig;
 use client_core::limits::CLI_TIMEOUT_MS;
 use client_core::producer::{BatchReport, Producer, ProducerRecord, SendError};
-use client_core::{Effect, Error};
+use client_core::{Effect, Error, RecordHeader};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -28,6 +28,7 @@ Examples:
   seawall produce orders < lines.txt
   echo 'user7:login' | seawall produce events --key-delimiter :
   echo 'user7:' | seawall produce profiles --key-delimiter : --tombstone
+  seawall produce invoices --whole --key 1042 --header type=pdf < invoice.pdf
   seawall produce orders --compression zstd -X linger.ms=50 < lines.txt
 
 Exit codes: 0 all lines acknowledged, 8 some were not, 4 no such topic, 7 no answer in time, 2 wrong usage, 1 other";
@@ -54,6 +55,15 @@ pub struct Arguments {
     /// Character between the key and the value of a line, such as : or \t
     #[arg(short, long, value_parser = delimiter, value_name = "CHAR")]
     key_delimiter: Option<u8>,
+    /// Give every record this key
+    #[arg(long, conflicts_with = "key_delimiter")]
+    key: Option<String>,
+    /// Give every record this header; can be repeated
+    #[arg(short = 'H', long = "header", value_parser = pair, value_name = "NAME=VALUE")]
+    headers: Vec<(String, String)>,
+    /// Write all of stdin as one record, with its line breaks
+    #[arg(long, conflicts_with = "key_delimiter")]
+    whole: bool,
     /// Write an empty value as none, which deletes the key from a compacted topic
     #[arg(short = 'Z', long)]
     tombstone: bool,
@@ -250,6 +260,13 @@ async fn send_all(
     stop: Stop,
 ) -> Option<Failure> {
     let mut lines = Lines::read(std::io::stdin(), stop);
+    if arguments.whole {
+        let value = match lines.whole().await {
+            Ok(value) => value,
+            Err(why) => return Some(Failure::new(Exit::Other, why)),
+        };
+        return send(producer, record(topic, value, arguments), progress).await;
+    }
     while let Some(block) = lines.next().await {
         let mut rest: Bytes = match block {
             Ok(block) => block,
@@ -259,17 +276,20 @@ async fn send_all(
             let end = rest.iter().position(|b| *b == b'\n').unwrap_or(rest.len());
             let line = rest.split_to(end);
             let _newline = rest.split_to(rest.len().min(1));
-            progress.counts.lock().read += 1;
-            let record = record(topic, line, arguments);
-            if let Err(SendError { error, .. }) = producer.send(record).await.map(drop) {
-                progress.add_failure(1, Effect::NotWritten, &error);
-                if !matches!(error, Error::Batch { .. }) {
-                    return Some(Failure::from(error));
-                }
+            if let Some(failure) = send(producer, record(topic, line, arguments), progress).await {
+                return Some(failure);
             }
         }
     }
     None
+}
+
+/// Returns a failure if no further record can be sent.
+async fn send(producer: &Producer, record: ProducerRecord, progress: &Progress) -> Option<Failure> {
+    progress.counts.lock().read += 1;
+    let SendError { error, .. } = producer.send(record).await.err()?;
+    progress.add_failure(1, Effect::NotWritten, &error);
+    (!matches!(error, Error::Batch { .. })).then(|| Failure::from(error))
 }
 
 fn record(topic: &Arc<str>, line: Bytes, arguments: &Arguments) -> ProducerRecord {
@@ -279,6 +299,9 @@ fn record(topic: &Arc<str>, line: Bytes, arguments: &Arguments) -> ProducerRecor
         None => ProducerRecord::new(topic.clone(), line),
     };
     record.partition = arguments.partition;
+    record.key = record.key.or_else(|| arguments.key.clone().map(Bytes::from));
+    let header = |(key, value): &(String, String)| RecordHeader { key: key.clone(), value: Some(value.clone().into()) };
+    record.headers = arguments.headers.iter().map(header).collect();
     record.value = record.value.filter(|value| !arguments.tombstone || !value.is_empty());
     record
 }
@@ -319,6 +342,9 @@ mod tests {
             topic: "t".into(),
             acks: "all".into(),
             key_delimiter: Some(b':'),
+            key: None,
+            headers: vec![],
+            whole: false,
             tombstone: false,
             compression: "none".into(),
             partition: None,

@@ -198,7 +198,7 @@ async fn create(arguments: Create, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Waits for the leaders of a topic that was `created` or `restored`.
-async fn await_leaders(admin: &Admin, name: &str, done: &str, wait_ms: u64) -> Result<(), Failure> {
+pub async fn await_leaders(admin: &Admin, name: &str, done: &str, wait_ms: u64) -> Result<(), Failure> {
     let ready = admin.await_leaders(name, Duration::from_millis(wait_ms)).await;
     ready.map_err(|error| Failure::from(error).after(&format!("topic {name} was {done}, but is not ready")))
 }

@@ -97,13 +97,19 @@ pub struct Remove {
     operations: Vec<String>,
     #[command(flatten)]
     resources: Resources,
+    /// Only those that permit, or only those that forbid
+    #[arg(long, value_parser = ["allow", "deny"])]
+    effect: Option<String>,
+    /// Only those for this IP address, or with * those for all addresses
+    #[arg(long, value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
+    host: Option<String>,
     /// Only show what would be removed
     #[arg(long)]
     dry_run: bool,
 }
 
 /// `ann` and `User:ann` mean the same principal.
-fn principal(user: &str) -> String {
+pub fn principal(user: &str) -> String {
     if user.starts_with("User:") { user.to_owned() } else { format!("User:{user}") }
 }
 
@@ -185,8 +191,9 @@ async fn remove(arguments: &Remove, context: &Context) -> Result<Exit, Failure> 
             pattern: (*pattern).to_owned(),
             name: (*name).to_owned(),
             principal: principal(&arguments.user),
+            host: arguments.host.clone().unwrap_or_default(),
             operation: operation.clone(),
-            ..Default::default()
+            effect: arguments.effect.clone().unwrap_or_default(),
         })
     });
     let (remove, validate_only) = (filters.collect(), arguments.dry_run);

@@ -99,14 +99,20 @@ fn read_password(file: Option<&Path>) -> Result<String, Failure> {
     Ok(password.to_owned())
 }
 
-async fn set(arguments: Set, context: &Context) -> Result<Exit, Failure> {
-    let Set { name, new_password_file, mechanism } = arguments;
+/// Fails if nobody could log in under this name.
+pub fn check_user_name(name: &str) -> Result<(), Failure> {
     if name.contains(':') {
         return Err(Failure::new(
             Exit::Usage,
             format!("name is {name:?}, allowed: no colon, which logins have behind it"),
         ));
     }
+    Ok(())
+}
+
+async fn set(arguments: Set, context: &Context) -> Result<Exit, Failure> {
+    let Set { name, new_password_file, mechanism } = arguments;
+    check_user_name(&name)?;
     let password = read_password(new_password_file.as_deref())?;
     let mechanisms = mechanism.map_or(ScramMechanism::ALL.to_vec(), |mechanism| vec![mechanism]);
     context.admin()?.set_password(&name, &password, &mechanisms).await?;

@@ -9,16 +9,20 @@ use client_core::limits::DELETION_NAMED_MAX;
 
 /// A change of the configs of one resource.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Change<'a> {
-    pub(crate) kind: wire::ResourceKind,
-    pub(crate) name: &'a str,
-    pub(crate) set: &'a [(String, String)],
-    pub(crate) unset: &'a [String],
+pub struct Change<'a> {
+    /// The cluster, a broker, a topic or a group.
+    pub kind: wire::ResourceKind,
+    /// Its name; empty for the cluster.
+    pub name: &'a str,
+    /// Keys with their new values.
+    pub set: &'a [(String, String)],
+    /// Keys that go back to their defaults.
+    pub unset: &'a [String],
 }
 
 impl Change<'_> {
     /// Has the controller check the change, and finds out what it deletes. Also returns the batch at which it was checked.
-    pub(crate) async fn preview(self, admin: &Admin) -> Result<(u64, Option<Deletion>), Failure> {
+    pub async fn preview(self, admin: &Admin) -> Result<(u64, Option<Deletion>), Failure> {
         let Self { kind, name, set, unset } = self;
         let batch_no = admin.alter_configs(kind, name, set, unset, true).await?.batch_no;
         let set = set.iter().map(|(key, value)| wire::ConfigEntry { key: key.clone(), value: value.clone() }).collect();
@@ -42,7 +46,8 @@ impl Change<'_> {
     }
 }
 
-pub(super) fn text(deletion: &Deletion) -> String {
+/// What a change deletes, in sentences.
+pub fn text(deletion: &Deletion) -> String {
     let mut lines = Vec::new();
     let sum = |part: fn(&TopicLoss) -> u64| deletion.topics.iter().map(part).sum::<u64>();
     let amount = |records, bytes| format!("{} ({})", counted(records, "record"), size(bytes));

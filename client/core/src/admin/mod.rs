@@ -16,7 +16,8 @@ mod sites;
 mod transactions;
 
 use crate::cluster::Cluster;
-use crate::config::{ClientConfig, parse_address, show_address};
+use crate::config::{ClientConfig, ConfigError, ConsumerConfig, parse_address, show_address};
+use crate::consumer::Consumer;
 use crate::error::{Effect, Error};
 use crate::limits;
 use crate::nodes::Node;
@@ -70,6 +71,16 @@ impl Admin {
     /// The same handle with another deadline for each call.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { cluster: self.cluster.clone(), timeout_ms: timeout.as_millis() as u64 }
+    }
+
+    /// A consumer that shares this handle's connections and login, which makes it cheap enough for a single read. `configure` gets
+    /// the default options, and may set those of [`CONSUMER_OPTIONS`](crate::config::CONSUMER_OPTIONS).
+    pub fn consumer(
+        &self,
+        configure: impl FnOnce(ConsumerConfig) -> Result<ConsumerConfig, ConfigError>,
+    ) -> Result<Consumer, Error> {
+        let config = configure(ConsumerConfig::with_client(self.cluster.config().clone()))?;
+        Ok(Consumer::build(self.cluster.clone(), config, None))
     }
 
     /// Creates a topic; with `dry_run` only checks. Committed when this returns; [`Admin::await_leaders`] waits until it can be used.

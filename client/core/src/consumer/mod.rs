@@ -48,15 +48,15 @@ impl std::fmt::Debug for Consumer {
 impl Consumer {
     /// A consumer without partitions. Must be called inside a tokio runtime. It fetches from [`Consumer::assign`] on.
     pub fn new(config: ConsumerConfig) -> Self {
-        Self::build(config, None)
+        Self::build(Cluster::new(config.client.clone()), config, None)
     }
 
     /// A consumer that reports which records it skipped because some were deleted before it had read them.
     pub fn with_reports(config: ConsumerConfig, on_skipped: OnSkipped) -> Self {
-        Self::build(config, Some(on_skipped))
+        Self::build(Cluster::new(config.client.clone()), config, Some(on_skipped))
     }
 
-    fn build(config: ConsumerConfig, on_skipped: Option<OnSkipped>) -> Self {
+    pub(crate) fn build(cluster: Cluster, config: ConsumerConfig, on_skipped: Option<OnSkipped>) -> Self {
         let settings = Settings {
             partition_bytes: config.partition_fetch_bytes,
             queued_bytes: config.queued_max_bytes,
@@ -66,7 +66,7 @@ impl Consumer {
         };
         let positions = Positions::new(settings, transport::machine::random());
         let shared = Arc::new(ConsumerInner {
-            cluster: Cluster::new(config.client.clone()),
+            cluster,
             config,
             state: Mutex::new(State {
                 positions,
