@@ -86,6 +86,12 @@ impl From<protocol::error::ApiError> for ApiError {
     }
 }
 
+impl From<Failure> for ApiError {
+    fn from(failure: Failure) -> Self {
+        Self::of_failure(failure, None)
+    }
+}
+
 impl From<ConfigError> for ApiError {
     fn from(error: ConfigError) -> Self {
         Self::new(Kind::Invalid, error.to_string())

@@ -3,7 +3,9 @@
 //!
 //! A request passes `listener` and `guard`, and reaches a handler in `api`. The extractor in `user` gives the handler that person's
 //! `observe::Observer`, which has the connections and everything that was fetched with them. `views` turns that into answers.
+//! `records` is the record browser, `listings` has the smaller pages, and `actions` has everything that changes the cluster.
 
+mod actions;
 mod api;
 mod assets;
 mod cache;
@@ -13,8 +15,10 @@ mod extract;
 mod guard;
 pub mod limits;
 mod listener;
+mod listings;
 mod logins;
 mod observe;
+mod records;
 mod sessions;
 mod state;
 mod throttle;

@@ -105,3 +105,93 @@ pub const FAILED_LOGINS_PER_ADDRESS_MAX: usize = 20;
 
 /// Failed logins in that span from everywhere. It bounds the list of them, and what brokers spend on wrong passwords.
 pub const FAILED_LOGINS_MAX: usize = 1_000;
+
+/// Records in a page of the record browser, unless the request says otherwise: more than a screen shows.
+pub const PAGE_RECORDS: usize = 50;
+
+/// The most records in a page. With the sizes below, an answer stays at a few MiB.
+pub const PAGE_RECORDS_MAX: usize = 200;
+
+/// Bytes of a value in a list of records: most values whole, and enough of any other to recognise it.
+pub const LISTED_VALUE_BYTES: usize = 2 * 1024;
+
+/// Bytes of a key, and of a header's name and value, in a list of records.
+pub const LISTED_LABEL_BYTES: usize = 256;
+
+/// Headers of a record in a list.
+pub const LISTED_HEADERS_MAX: usize = 16;
+
+/// Bytes of a value when one record is shown: a browser lays that out at once. The rest can be downloaded.
+pub const DETAIL_VALUE_BYTES: usize = 256 * 1024;
+
+/// Bytes of a key, and of a header's name and value, when one record is shown.
+pub const DETAIL_LABEL_BYTES: usize = 4 * 1024;
+
+/// Headers when one record is shown.
+pub const DETAIL_HEADERS_MAX: usize = 200;
+
+/// Longest text to search for, in bytes: small beside [`SEARCH_PIECE_BYTES`], because the pieces overlap by that much.
+pub const SEARCH_TEXT_BYTES_MAX: usize = 1024;
+
+/// A search copies this much of a record at a time, so that the copy stays in the processor's cache.
+pub const SEARCH_PIECE_BYTES: usize = 64 * 1024;
+
+/// Offsets in a search's first window of a partition: little enough that a common text is found at once.
+pub const SEARCH_FIRST_WIDTH: u64 = 1_000;
+
+/// A window has at most this many times the offsets of the one before, whose records may have been unusually small.
+pub const WINDOW_GROWTH_MAX: u64 = 16;
+
+/// What a record counts for beside its contents, in bytes, so that a window of empty records ends too.
+pub const RECORD_OVERHEAD_BYTES: u64 = 64;
+
+/// Bytes that one round of reading aims at, in all its partitions together: a fraction of a second's work.
+pub const ROUND_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Partitions in one round, so that each gets a useful share of [`ROUND_BYTES`].
+pub const ROUND_PARTITIONS_MAX: usize = 64;
+
+/// After this time a round waits only for its first partition, so that huge records in many partitions cannot prolong it.
+pub const ROUND_TIME: Duration = Duration::from_secs(2);
+
+/// After this time a request for records begins no further round, so that the page can show progress and be stopped.
+pub const STEP_TIME: Duration = Duration::from_millis(500);
+
+/// The same for the live tail. It is longer, because what the tail has not read by then is skipped.
+pub const TAIL_TIME: Duration = Duration::from_secs(2);
+
+/// Partitions that send nothing for this long are left out and reported. The largest batch arrives in this time at 100 Mbit/s.
+pub const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// How long a broker holds a fetch at the end of a log, and how often positions are looked at. All that is wanted exists already.
+pub const FETCH_WAIT: Duration = Duration::from_millis(10);
+
+/// Bytes of one partition in a fetch without a search, which needs only a page of records.
+pub const LISTING_FETCH_BYTES: usize = 128 * 1024;
+
+/// Records that a read looks at before it lets other requests run.
+pub const RECORDS_BETWEEN_YIELDS: usize = 1_000;
+
+/// Reads of records that run at once, for all users together. Each may hold a few batches of the largest size.
+pub const READS_MAX: usize = 4;
+
+/// Downloads that run at once. Each holds its record until the browser has taken all of it.
+pub const DOWNLOADS_MAX: usize = 2;
+
+/// How long a read or a download waits for its turn before it is refused: the time of many steps.
+pub const READ_TURN_WAIT: Duration = Duration::from_secs(10);
+
+/// Problems in one answer with records, and partitions that one of them names: nobody reads more.
+pub const PROBLEMS_MAX: usize = 10;
+
+/// Rows in the table of an action's plan. Its summary and warnings count the others too.
+pub const PLAN_ROWS_MAX: usize = 200;
+
+/// Longest wait for the acknowledgement of a produced record: well within the time that a request may take.
+pub const PRODUCE_TIME: Duration = Duration::from_secs(10);
+
+/// How often transactions are listed. That takes a request for each open one, and those that matter are open for longer.
+pub const TRANSACTIONS_REFRESH: Duration = Duration::from_secs(5);
+
+/// How often a broker reads the store for the beginning of the backup's window, which moves only when cuts expire.
+pub const BACKUP_WINDOW_REFRESH: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@ mod figures;
 use crate::cache::Freshness;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::state::Console;
-use crate::{assets, guard, logins};
+use crate::{actions, assets, guard, listings, logins, records};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
@@ -18,6 +18,9 @@ pub(crate) fn routes(console: Console) -> Router {
         .merge(logins::routes())
         .merge(cluster::routes())
         .merge(figures::routes())
+        .merge(listings::routes())
+        .merge(records::routes())
+        .merge(actions::routes())
         .fallback(assets::serve)
         .method_not_allowed_fallback(assets::serve)
         .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))

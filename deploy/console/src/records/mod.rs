@@ -1,0 +1,212 @@
+//! The routes of the record browser. Each request is one step that is bounded in time and bytes, and only a few run at once. So a
+//! search of any length is a series of requests, and ends when the page stops asking.
+
+mod cursor;
+mod preview;
+mod reader;
+mod search;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use crate::error::{Answer, ApiError, Kind};
+use crate::extract::{Body, Query};
+use crate::limits::{DOWNLOADS_MAX, PAGE_RECORDS, PAGE_RECORDS_MAX, READ_TURN_WAIT, READS_MAX};
+use crate::limits::{SEARCH_TEXT_BYTES_MAX, STEP_TIME, TAIL_TIME};
+use crate::state::Console;
+use crate::user::User;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use client_core::{ConsumerRecord, Start};
+use cursor::{Cursor, Order};
+use preview::{DETAILED, RecordView};
+use reader::Reader;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use uuid::Uuid;
+
+/// Both limit the memory of the process, so they belong to the process.
+static READS: Semaphore = Semaphore::const_new(READS_MAX);
+static DOWNLOADS: Semaphore = Semaphore::const_new(DOWNLOADS_MAX);
+
+/// The POSTs only read: a cursor does not fit into a URL.
+pub(crate) fn routes() -> Router<Console> {
+    Router::new()
+        .route("/api/records", post(page))
+        .route("/api/records/tail", post(tail))
+        .route("/api/record", get(one))
+        .route("/api/record/download", get(download))
+}
+
+async fn turn(turns: &'static Semaphore, what: &str) -> Result<SemaphorePermit<'static>, ApiError> {
+    let permit = tokio::time::timeout(READ_TURN_WAIT, turns.acquire()).await.ok().and_then(Result::ok);
+    permit.ok_or_else(|| ApiError::new(Kind::Busy, format!("the console is busy with other {what}; try again")))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Listing {
+    topic: String,
+    partition: Option<u32>,
+    from: Option<String>,
+    search: Option<String>,
+    committed_only: Option<bool>,
+    limit: Option<usize>,
+    cursor: Option<String>,
+}
+
+impl Listing {
+    fn limit(&self) -> Result<usize, ApiError> {
+        match self.limit.unwrap_or(PAGE_RECORDS) {
+            limit @ 1..=PAGE_RECORDS_MAX => Ok(limit),
+            limit => Err(ApiError::invalid("limit", limit, format!("1 to {PAGE_RECORDS_MAX}"))),
+        }
+    }
+
+    fn start(&self) -> Result<Start, ApiError> {
+        let text = self.from.as_deref().map(str::trim).filter(|text| !text.is_empty()).unwrap_or("latest");
+        let invalid = |allowed: String| ApiError::invalid("from", text, allowed.trim_start_matches("allowed: "));
+        client_cli::changes::start(text).map_err(invalid)
+    }
+
+    async fn reader(&self, user: &User) -> Result<Reader, ApiError> {
+        let search = self.search.as_deref().unwrap_or_default();
+        if search.len() > SEARCH_TEXT_BYTES_MAX {
+            let (length, limit) = (format!("{} bytes long", search.len()), format!("{SEARCH_TEXT_BYTES_MAX} bytes"));
+            return Err(ApiError::invalid("search", length, limit));
+        }
+        let reader = Reader::open(user.admin(), &self.topic, self.partition).await?;
+        Ok(reader.filtered(search, self.committed_only.unwrap_or(false)))
+    }
+
+    /// What the cursor says, if there is one. Offsets mean nothing in another topic of the same name.
+    fn resumed<T: DeserializeOwned>(&self, topic_id: Uuid) -> Result<Option<T>, ApiError> {
+        let Some(text) = &self.cursor else { return Ok(None) };
+        match STANDARD.decode(text).ok().and_then(|bytes| postcard::from_bytes::<(Uuid, T)>(&bytes).ok()) {
+            Some((id, state)) if id == topic_id => Ok(Some(state)),
+            Some(_) => Err(ApiError::new(Kind::Refused, format!("topic {} was deleted and created again", self.topic))),
+            None => Err(ApiError::invalid("cursor", "unreadable", "the cursor of the last answer")),
+        }
+    }
+}
+
+fn cursor_text(topic_id: Uuid, state: &impl Serialize) -> String {
+    STANDARD.encode(postcard::to_stdvec(&(topic_id, state)).expect("a cursor consists of numbers and maps"))
+}
+
+#[derive(Debug, Serialize)]
+struct Page {
+    records: Vec<RecordView>,
+    cursor: Option<String>,
+    offsets_done: u64,
+    offsets_total: u64,
+    bytes_read: u64,
+    problems: BTreeSet<String>,
+}
+
+async fn page(user: User, Body(listing): Body<Listing>) -> Answer<Page> {
+    let (limit, start) = (listing.limit()?, listing.start()?);
+    let mut reader = listing.reader(&user).await?;
+    let mut cursor = match listing.resumed(reader.topic_id)? {
+        Some(cursor) => cursor,
+        None => reader.begin(start, limit).await?,
+    };
+    let _turn = turn(&READS, "reads").await?;
+    let records = reader.read(&mut cursor, limit, STEP_TIME).await?;
+    Ok(Json(Page {
+        records,
+        cursor: (!cursor.is_done()).then(|| cursor_text(reader.topic_id, &cursor)),
+        offsets_done: cursor.offsets_total().saturating_sub(cursor.offsets_left()),
+        offsets_total: cursor.offsets_total(),
+        bytes_read: reader.bytes_read,
+        problems: reader.problems,
+    }))
+}
+
+#[derive(Debug, Serialize)]
+struct Tail {
+    records: Vec<RecordView>,
+    cursor: String,
+    skipped: u64,
+    problems: BTreeSet<String>,
+}
+
+/// Lists the newest of the records that were written since the last request. Its cursor has the ends of the logs at that time.
+async fn tail(user: User, Body(listing): Body<Listing>) -> Answer<Tail> {
+    let limit = listing.limit()?;
+    let mut reader = listing.reader(&user).await?;
+    let mut seen: BTreeMap<u32, u64> = listing.resumed(reader.topic_id)?.unwrap_or_default();
+    let mut spans = BTreeMap::new();
+    for (partition, end) in reader.offsets(Start::Latest).await? {
+        spans.insert(partition, reader.span(seen.insert(partition, end).unwrap_or(0), end, limit));
+    }
+    let mut cursor = Cursor::new(Order::NewestFirst, spans);
+    let _turn = turn(&READS, "reads").await?;
+    let records = reader.read(&mut cursor, limit, TAIL_TIME).await?;
+    let skipped = if listing.cursor.is_some() { cursor.offsets_left() } else { 0 };
+    Ok(Json(Tail { records, cursor: cursor_text(reader.topic_id, &seen), skipped, problems: reader.problems }))
+}
+
+#[derive(Debug, Deserialize)]
+struct Place {
+    topic: String,
+    partition: u32,
+    offset: u64,
+    /// What to download.
+    #[serde(default)]
+    part: Part,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Part {
+    Key,
+    #[default]
+    Value,
+}
+
+impl Place {
+    async fn record(&self, user: &User) -> Result<ConsumerRecord, ApiError> {
+        let mut reader = Reader::open(user.admin(), &self.topic, Some(self.partition)).await?;
+        let _turn = turn(&READS, "reads").await?;
+        reader.record(self.partition, self.offset).await
+    }
+}
+
+async fn one(user: User, Query(place): Query<Place>) -> Answer<RecordView> {
+    Ok(Json(RecordView::new(&place.record(&user).await?, DETAILED)))
+}
+
+/// Bytes that count as a download until the last of them has been sent.
+struct Download {
+    bytes: Bytes,
+    _turn: SemaphorePermit<'static>,
+}
+
+impl AsRef<[u8]> for Download {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Always an attachment without a type of its own: a browser must never run what a producer has written.
+async fn download(user: User, Query(place): Query<Place>) -> Result<Response, ApiError> {
+    let _turn = turn(&DOWNLOADS, "downloads").await?;
+    let record = place.record(&user).await?;
+    let (part, bytes) = match place.part {
+        Part::Key => ("key", record.key),
+        Part::Value => ("value", record.value),
+    };
+    let bytes = bytes.ok_or_else(|| ApiError::new(Kind::NotFound, format!("the record has no {part}")))?;
+    // The topic exists, so its name has only letters, digits, dots, hyphens and underscores.
+    let attachment = format!("attachment; filename=\"{}-{}-{}.{part}\"", place.topic, place.partition, place.offset);
+    let headers = [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_DISPOSITION, attachment)];
+    Ok((headers, Bytes::from_owner(Download { bytes, _turn })).into_response())
+}

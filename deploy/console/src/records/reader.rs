@@ -1,0 +1,225 @@
+//! Asks the cluster for the offsets and records that a [`Cursor`] wants, with the user's own rights. It joins no group and commits nothing.
+
+use super::cursor::{Cursor, Order, Span};
+use super::preview::RecordView;
+use super::search::Search;
+use super::window::Window;
+use crate::error::{ApiError, Kind};
+use crate::limits::{FETCH_WAIT, LISTING_FETCH_BYTES, PROBLEMS_MAX, RECORDS_BETWEEN_YIELDS, ROUND_TIME};
+use crate::limits::{SEARCH_FIRST_WIDTH, SILENCE_MAX};
+use client_core::{Admin, Consumer, ConsumerRecord, Error, Start};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+/// Reads one topic for one request.
+#[derive(Debug)]
+pub(super) struct Reader {
+    admin: Admin,
+    topic: String,
+    committed_only: bool,
+    search: Search,
+    /// The chosen partitions that have a leader.
+    readable: Vec<u32>,
+    /// The chosen partitions that have none.
+    leaderless: Vec<u32>,
+    pub(super) topic_id: Uuid,
+    pub(super) bytes_read: u64,
+    pub(super) problems: BTreeSet<String>,
+}
+
+impl Reader {
+    /// Looks up the leaders of one partition, or of all.
+    pub(super) async fn open(admin: &Admin, topic: &str, partition: Option<u32>) -> Result<Self, ApiError> {
+        admin.expect_topic(topic).await?;
+        let routing = admin.routing().await?;
+        let info =
+            routing.topic(topic).ok_or_else(|| ApiError::new(Kind::NotFound, format!("there is no topic {topic}")))?;
+        let count = info.partitions.len() as u32;
+        if let Some(partition) = partition.filter(|partition| *partition >= count) {
+            return Err(ApiError::invalid("partition", partition, format!("less than {count}")));
+        }
+        let chosen = (0..count).filter(|number| partition.is_none_or(|partition| partition == *number));
+        let (readable, leaderless) = chosen.partition(|number| routing.leader(topic, *number).is_some());
+        Ok(Self {
+            admin: admin.clone(),
+            topic: topic.to_owned(),
+            committed_only: false,
+            search: Search::new(""),
+            readable,
+            leaderless,
+            topic_id: info.id,
+            bytes_read: 0,
+            problems: BTreeSet::new(),
+        })
+    }
+
+    pub(super) fn filtered(self, search: &str, committed_only: bool) -> Self {
+        Self { search: Search::new(search), committed_only, ..self }
+    }
+
+    /// Dropping it cancels its fetches.
+    fn consumer(&self) -> Result<Consumer, Error> {
+        self.admin.consumer(|config| {
+            let level = if self.committed_only { "read_committed" } else { "read_uncommitted" };
+            let config = config.set("isolation.level", level)?;
+            let config = config.set("fetch.max.wait.ms", &FETCH_WAIT.as_millis().to_string())?;
+            match self.search.is_empty() {
+                true => config.set("max.partition.fetch.bytes", &LISTING_FETCH_BYTES.to_string()),
+                false => Ok(config),
+            }
+        })
+    }
+
+    /// The offset of a starting point in each readable partition that has one.
+    pub(super) async fn offsets(&mut self, start: Start) -> Result<BTreeMap<u32, u64>, Error> {
+        self.report_left_out(&self.leaderless.clone(), "no leader");
+        let offsets = self.consumer()?.offsets(&self.topic, Some(&self.readable), start).await?;
+        Ok(offsets.found.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect())
+    }
+
+    /// A span that nothing is known about yet.
+    pub(super) fn span(&self, from: u64, to: u64, limit: usize) -> Span {
+        Span::new(from, to, if self.search.is_empty() { limit as u64 } else { SEARCH_FIRST_WIDTH })
+    }
+
+    /// The cursor of a new listing, which covers what the topic has now.
+    pub(super) async fn begin(&mut self, from: Start, limit: usize) -> Result<Cursor, Error> {
+        let starts = self.offsets(if matches!(from, Start::Time(_)) { from } else { Start::Earliest }).await?;
+        let ends = self.offsets(Start::Latest).await?;
+        let least = if let Start::Offset(offset) = from { offset } else { 0 };
+        let span = |(partition, start): (u32, u64)| {
+            Some((partition, self.span(start.max(least), *ends.get(&partition)?, limit)))
+        };
+        let order = if from == Start::Latest { Order::NewestFirst } else { Order::OldestFirst };
+        Ok(Cursor::new(order, starts.into_iter().filter_map(span).collect()))
+    }
+
+    /// The next records of a listing. It begins no further round after `time`.
+    pub(super) async fn read(
+        &mut self,
+        cursor: &mut Cursor,
+        limit: usize,
+        time: Duration,
+    ) -> Result<Vec<RecordView>, Error> {
+        let lost: Vec<u32> = self.leaderless.iter().copied().filter(|partition| cursor.leave_out(*partition)).collect();
+        self.report_left_out(&lost, "no leader");
+        let (began, mut records) = (Instant::now(), Vec::new());
+        while !cursor.is_done() && records.len() < limit && began.elapsed() < time {
+            let wanted = limit - records.len();
+            let mut windows = cursor.windows(wanted);
+            let silent = self.fill(&mut windows).await?;
+            self.bytes_read += windows.iter().map(|(_, window)| window.bytes()).sum::<u64>();
+            windows.retain(|(partition, _)| !(silent.contains(partition) && cursor.leave_out(*partition)));
+            self.report_left_out(&silent, &format!("no records arrived for {} s", SILENCE_MAX.as_secs()));
+            records.extend(cursor.advance(windows, wanted));
+        }
+        Ok(records)
+    }
+
+    /// Reads one round. Returns the partitions whose leaders have fallen silent.
+    async fn fill(&mut self, windows: &mut [(u32, Window)]) -> Result<Vec<u32>, Error> {
+        let (mut consumer, first) = (self.consumer()?, windows.first().map(|(partition, _)| *partition));
+        let mut open = BTreeMap::new();
+        for (partition, window) in windows {
+            consumer.assign(&self.topic, Some(&[*partition]), Start::Offset(window.position())).await?;
+            open.insert(*partition, window);
+        }
+        let (began, mut heard) = (Instant::now(), Instant::now());
+        while !open.is_empty() && (began.elapsed() < ROUND_TIME || first.is_some_and(|first| open.contains_key(&first)))
+        {
+            // Markers of transactions move the positions without ending this wait.
+            if let Ok(item) = timeout(FETCH_WAIT, consumer.recv()).await {
+                self.take(item, &consumer, &mut open)?;
+                for _ in 0..RECORDS_BETWEEN_YIELDS {
+                    let Some(item) = consumer.try_recv() else { break };
+                    self.take(item, &consumer, &mut open)?;
+                }
+                tokio::task::yield_now().await;
+                heard = Instant::now();
+            } else if heard.elapsed() >= SILENCE_MAX {
+                return Ok(open.into_keys().collect());
+            }
+            open.retain(|partition, window| {
+                window.pass(consumer.position(&self.topic, *partition).unwrap_or(0));
+                if !window.is_open() {
+                    consumer.unassign(&self.topic, Some(&[*partition]));
+                }
+                window.is_open()
+            });
+        }
+        Ok(Vec::new())
+    }
+
+    fn take(
+        &mut self,
+        item: Result<ConsumerRecord, Error>,
+        consumer: &Consumer,
+        open: &mut BTreeMap<u32, &mut Window>,
+    ) -> Result<(), Error> {
+        match item {
+            Ok(record) => {
+                let Some(window) = open.get_mut(&record.partition) else { return Ok(()) };
+                window.see(&record, &mut self.search);
+                if !window.is_open() {
+                    consumer.unassign(&self.topic, Some(&[record.partition]));
+                }
+            }
+            Err(Error::OffsetOutOfRange { partition, offset, log_start, .. }) if offset < log_start => {
+                open.entry(partition).and_modify(|window| window.trimmed(log_start));
+                consumer.seek(&self.topic, partition, Start::Offset(log_start));
+            }
+            Err(Error::Undecodable { partition, next, error, .. }) => {
+                self.report(format!(
+                    "Partition {partition}: the batch before offset {next} cannot be decoded ({error})."
+                ));
+                consumer.seek(&self.topic, partition, Start::Offset(next));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// The record at an offset of the one chosen partition.
+    pub(super) async fn record(&mut self, partition: u32, offset: u64) -> Result<ConsumerRecord, ApiError> {
+        let at = format!("{}/{partition}", self.topic);
+        let missing = || ApiError::new(Kind::NotFound, format!("{at} has no record at offset {offset}"));
+        match self.offsets(Start::Latest).await?.get(&partition) {
+            None => return Err(ApiError::new(Kind::Unreachable, format!("{at} has no leader"))),
+            Some(end) if *end <= offset => return Err(missing()),
+            Some(_) => {}
+        }
+        let (mut consumer, began) = (self.consumer()?, Instant::now());
+        consumer.assign(&self.topic, Some(&[partition]), Start::Offset(offset)).await?;
+        while began.elapsed() < SILENCE_MAX {
+            match timeout(FETCH_WAIT, consumer.recv()).await {
+                Ok(Ok(record)) if record.offset == offset => return Ok(record),
+                Ok(Ok(_) | Err(Error::OffsetOutOfRange { .. })) => return Err(missing()),
+                Ok(Err(error)) => return Err(error.into()),
+                Err(_) if consumer.position(&self.topic, partition) > Some(offset) => return Err(missing()),
+                Err(_) => {}
+            }
+        }
+        Err(ApiError::new(
+            Kind::Unreachable,
+            format!("the record has not arrived from {at} within {} s", SILENCE_MAX.as_secs()),
+        ))
+    }
+
+    fn report_left_out(&mut self, partitions: &[u32], why: &str) {
+        let named: Vec<String> = partitions.iter().take(PROBLEMS_MAX).map(u32::to_string).collect();
+        let (list, unnamed) = (named.join(", "), partitions.len() - named.len());
+        match (named.len(), unnamed) {
+            (0, _) => {}
+            (1, _) => self.report(format!("Partition {list} is left out: {why}.")),
+            (_, 0) => self.report(format!("Partitions {list} are left out: {why}.")),
+            _ => self.report(format!("Partitions {list} and {unnamed} more are left out: {why}.")),
+        }
+    }
+
+    fn report(&mut self, problem: String) {
+        let is_full = self.problems.len() >= PROBLEMS_MAX;
+        self.problems.insert(if is_full { "Still more was left out.".to_owned() } else { problem });
+    }
+}
