@@ -11,10 +11,6 @@ pub const PACKS_IN_MEMORY: usize = 4;
 /// Most that one read takes from the logs, bytes, unless a single batch is larger. The first packs of an upload have twice this size,
 /// so that it ends in time on a slow connection.
 pub const READ_BYTES: usize = 4 * 1024 * 1024;
-/// The same at the beginning of an upload, bytes. A shard reads that much in a quarter of a millisecond, which producers hardly notice.
-pub const SHORT_READ_BYTES: usize = 256 * 1024;
-/// How long an upload keeps its reads that short, ms. One that lasts longer has a backlog or busy shards, and would fall behind.
-pub const SHORT_READS_MS: Millis = 250;
 /// Most partitions in one read, so that producers never wait long for their shard.
 pub const READ_PARTITIONS_MAX: usize = 256;
 /// Reads that a throttled broker makes in a second, so that an upload gets its turn among the seals.

@@ -25,26 +25,15 @@ use std::task::{Context, Poll};
 
 use crate::continuation::{checks, horizon_of, is_same_log, later, restart, restarted, shows_deletions};
 use crate::leader::Leader;
-use crate::limits::{
-    ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX, SHORT_READ_BYTES, SHORT_READS_MS,
-};
+use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX};
 
 /// Carries out an order. Partitions that it has not come to in time are left out of the answer.
 pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
     let mut parts: Vec<_> = request.partitions.into_iter().filter_map(Part::new).collect();
     parts.sort_by_key(|part| part.upto.saturating_sub(part.read_to));
-    let began = leader.now();
-    let deadline = began.saturating_add(request.within_ms.into());
-    let mut run = Run {
-        leader,
-        round: request.round,
-        began,
-        deadline,
-        parts,
-        shared: None,
-        places: 0,
-        writes: Writes::default(),
-    };
+    let deadline = leader.now().saturating_add(request.within_ms.into());
+    let mut run =
+        Run { leader, round: request.round, deadline, parts, shared: None, places: 0, writes: Writes::default() };
     let packed = run.pack_all().await;
     run.writes.until_fewer_than(1).await;
     let Run { mut parts, writes, .. } = run;
@@ -202,7 +191,6 @@ impl Writes<'_> {
 struct Run<'a> {
     leader: Leader<'a>,
     round: u64,
-    began: Millis,
     deadline: Millis,
     /// Those with the fewest records first.
     parts: Vec<Part>,
@@ -274,9 +262,7 @@ impl Run<'_> {
     /// Reads once from each of these partitions. Returns how many have come further.
     async fn read(&mut self, group: &[usize], max_bytes: usize) -> usize {
         let requests = group.iter().map(|index| self.parts[*index].request(max_bytes)).collect();
-        let is_early = self.leader.now() < self.began.saturating_add(SHORT_READS_MS);
-        let most_bytes = if is_early { SHORT_READ_BYTES } else { usize::MAX };
-        let answers = self.writes.during(Box::pin(self.leader.read(requests, most_bytes))).await;
+        let answers = self.writes.during(Box::pin(self.leader.read(requests))).await;
         let mut served = 0;
         for (index, answer) in group.iter().zip(answers) {
             served += usize::from(self.parts[*index].take(answer));

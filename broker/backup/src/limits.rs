@@ -37,7 +37,3 @@ pub const APPLIED_MS: Millis = 2_000;
 pub const RESTORE_STORE_RETRY_MS: Millis = 5_000;
 /// Least time between two looks at which partitions of a restore a broker leads, ms. Each goes through all of them.
 pub const RESTORE_IMAGE_PAUSE_MS: Millis = 100;
-
-/// How much nicer than the others the thread is that moves records to and from the store. It then gets a third of a shard's share of
-/// a busy core. That is still enough to keep up, because it needs about an eighth of the processor time that the writes do.
-pub const MOVER_NICENESS: i32 = 5;

@@ -4,9 +4,9 @@
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use transport::machine::{self, SpawnError, Worker};
+use transport::machine::{SpawnError, Worker};
 
-use crate::limits::{MOVER_NICENESS, QUEUE_MAX};
+use crate::limits::QUEUE_MAX;
 use crate::parts::{Backups, Parts, Work};
 use membership::handles::BackupReports;
 
@@ -20,7 +20,6 @@ pub fn start(
     let backups = Backups::new(parts, work, questions);
     let (mover, stop_moving) = (backups.clone(), stop.clone());
     let moving = async move {
-        lower_priority();
         stop_moving.run_until_cancelled(async { tokio::join!(run(queued), mover.run_restores()) }).await;
     };
     let archivist = backups.clone();
@@ -30,15 +29,6 @@ pub fn start(
     let moving = Worker::start_with_sockets("backup", move || Ok::<_, SpawnError>(moving))?;
     let archiving = Worker::start_with_sockets("archivist", move || Ok::<_, SpawnError>(archiving))?;
     Ok((backups, [moving, archiving]))
-}
-
-/// Lets the shards go first when the cores are busy. On Linux, niceness belongs to the calling thread, and to those that it starts later.
-fn lower_priority() {
-    if machine::simulated().is_none()
-        && let Err(error) = rustix::process::nice(MOVER_NICENESS)
-    {
-        tracing::warn!(%error, "cannot lower the priority of the backup's thread: uploads may delay producers");
-    }
 }
 
 async fn run(mut queued: mpsc::Receiver<Work>) {
