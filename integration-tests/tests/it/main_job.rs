@@ -8,9 +8,6 @@ use integration_tests::cluster::{Options, TestCluster};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// At least so many lines are written after the last node was killed, however late that is.
-const AFTER_KILLS: u64 = 100_000;
-
 #[test]
 fn a_million_lines_survive_killed_nodes() {
     let lines = size("SEAWALL_TEST_LINES", 1_000_000);
@@ -24,17 +21,17 @@ fn a_million_lines_survive_killed_nodes() {
     writer.wait_until_sent(lines / 8);
     let leader = leader_of(&cluster, 0);
     cluster.kill(leader);
-    writer.wait_until_sent(lines / 4);
+    writer.wait_until_sent(writer.sent() + lines / 8);
     cluster.start_nodes(&[leader]);
-    writer.wait_until_sent(lines / 2);
+    writer.wait_until_sent(writer.sent() + lines / 8);
     let second = NodeName::broker(leader.id % 3 + 1);
     cluster.kill(second);
-    writer.wait_until_sent(lines * 5 / 8);
+    writer.wait_until_sent(writer.sent() + lines / 8);
     cluster.start_nodes(&[second]);
     let controller = cluster.active_controller();
     cluster.kill(controller);
-    end.store(lines.max(writer.sent() + AFTER_KILLS), Ordering::Relaxed);
-    writer.wait_until_sent(lines * 7 / 8);
+    end.store(lines.max(writer.sent() + lines / 4), Ordering::Relaxed);
+    writer.wait_until_sent(writer.sent() + lines / 8);
     cluster.start_nodes(&[controller]);
 
     writer.finish(&cluster);
