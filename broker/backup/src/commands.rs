@@ -153,7 +153,12 @@ impl Backups {
         request: DescribeBackupRequest,
     ) -> Result<DescribeBackupResponse, ApiError> {
         self.parts.context.cluster_image(caller)?;
-        let answer = self.ask_archivist(request).await;
+        let asked = self.parts.context.images.load().backup.backup.clone().filter(|_| request.with_window);
+        let window = async {
+            let Some(backup) = asked else { return Ok(None) };
+            within(WINDOW_MS, "the store", self.off_shard(self.clone().oldest_cut(backup))).await
+        };
+        let (answer, window) = tokio::join!(self.ask_archivist(request), window);
         let (image, stores) = (self.parts.context.images.load(), &self.parts.stores);
         let mut known = answer.unwrap_or_else(|error| {
             let problem = BackupProblem {
@@ -165,11 +170,9 @@ impl Backups {
             DescribeBackupResponse { problems: vec![problem], ..Default::default() }
         });
         known.restore = known.restore.take().or_else(|| self.restore_progress(&image));
-        if let Some(backup) = image.backup.backup.clone().filter(|_| request.with_window) {
-            match within(WINDOW_MS, "the store", self.off_shard(self.clone().oldest_cut(backup))).await {
-                Ok(oldest) => known.oldest = oldest,
-                Err(error) => known.window_error = error.message,
-            }
+        match window {
+            Ok(oldest) => known.oldest = oldest,
+            Err(error) => known.window_error = error.message,
         }
         Ok(DescribeBackupResponse {
             backup: record(&image),

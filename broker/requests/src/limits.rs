@@ -148,3 +148,10 @@ pub const QUOTA_HOLD_MS_MAX: u64 = 10_000;
 /// Longest time that records wait because their producer's quota is used up, ms: well below the time after which clients
 /// send them again.
 pub const PRODUCE_HOLD_MS_MAX: u64 = 1_000;
+
+/// How long a measurement waits for a coordinator, ms. One without a lease may not answer at all, and the figures of partitions must still
+/// reach the client before it gives up.
+pub const MEASURE_GROUPS_WAIT_MS: u64 = 1_000;
+/// Most partitions, groups and committed offsets in one broker's measurement, so that it fits into a message. Further groups are left out,
+/// and the answer says so.
+pub const MEASURED_ENTRIES_MAX: usize = 400_000;

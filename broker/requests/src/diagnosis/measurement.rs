@@ -13,10 +13,13 @@ use protocol::rpc::pb::diagnosis::v1::{
     CommittedOffset, CommittedOffsets, MeasureResponse, MeasuredGroup, MeasuredPartition, MeasuredTopic,
 };
 use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::context::stopping;
 use crate::groups::client;
+use crate::limits::{MEASURE_GROUPS_WAIT_MS, MEASURED_ENTRIES_MAX};
 use crate::{Caller, Context};
 use coordinators::Coordinators;
 use engine::mailbox::message::Request;
@@ -41,16 +44,21 @@ pub async fn measure(context: &Context, groups: &Coordinators, caller: &Caller) 
     let topics = led.into_iter().filter(|(id, _)| sees_topic(caller, &image, *id));
     let topics = topics.map(|(id, partitions)| MeasuredTopic { topic_id: uuid_bytes(id.0), partitions }).collect();
     let mut response = MeasureResponse { batch_no: image.batch_no.0, topics, ..Default::default() };
-    let ask = |at| groups.ask_partition(at, client(caller, 0), groups::Request::Progress);
+    let patience = Duration::from_millis(MEASURE_GROUPS_WAIT_MS);
+    let ask = |at| timeout(patience, groups.ask_partition(at, client(caller, 0), groups::Request::Progress));
     for answer in join_all(groups.partitions().into_iter().map(ask)).await {
         match answer {
-            Ok(groups::Response::Progress(some)) => {
+            Ok(Ok(groups::Response::Progress(some))) => {
                 let offsets = some.iter().flat_map(|progress| &progress.offsets);
                 examined += some.len() + offsets.map(|(_, partitions)| partitions.len()).sum::<usize>();
+                if examined > MEASURED_ENTRIES_MAX {
+                    response.lacks_groups = true;
+                    break;
+                }
                 response.groups.extend(some.into_iter().filter_map(|progress| shown(caller, &image, progress)));
             }
             // Another broker has taken over this partition, and measures its groups.
-            Err(KafkaError::NotCoordinator) => {}
+            Ok(Err(KafkaError::NotCoordinator)) => {}
             _ => response.lacks_groups = true,
         }
     }
