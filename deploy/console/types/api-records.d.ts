@@ -74,7 +74,7 @@ export interface Payload {
   /** Of all bytes. */
   size: number;
   truncated: boolean;
-  /** If they are UTF-8. */
+  /** If they are UTF-8 without a zero byte. */
   text: string | null;
   /** Two digits for each byte, without blanks. */
   hex: string | null;
@@ -287,13 +287,16 @@ export interface BackupWindow {
 
 // ---------------------------------------------------------------- Transactions and access
 
+/** It is sent as a number of up to 63 bits. The pages read it as a string, which keeps all its digits. */
+export type ProducerId = string;
+
 /** GET api/transactions. */
 export interface TransactionList {
   transactions: {
     transactional_id: string;
     /** "Ongoing", "PrepareCommit" and "PrepareAbort" are open. */
     state: string;
-    producer_id: number;
+    producer_id: ProducerId;
     /** Both are null unless it is open. */
     started_ms: number | null;
     partitions: number | null;
@@ -304,7 +307,7 @@ export interface TransactionList {
 export interface TransactionDetails {
   transactional_id: string;
   state: string;
-  producer_id: number;
+  producer_id: ProducerId;
   producer_epoch: number;
   coordinator: number;
   timeout_ms: number;

@@ -94,7 +94,8 @@ async function request(path, init, signal) {
   if (!response.headers.get("Content-Type")?.includes("json")) {
     throw new Failure("no-answer", `The answer did not come from the console's server. Its status is ${response.status}.`);
   }
-  const body = JSON.parse(text);
+  // Producer ids have 63 bits, which a number would round. Within a string the quotes are escaped, so this matches only the field.
+  const body = JSON.parse(text.replace(/([{,]"producer_id":)(-?\d+)/g, '$1"$2"'));
   if (response.ok) return body;
   const { kind, message, field } = /** @type {Core.ErrorBody} */ (body).error;
   if (kind === "login" && path !== "login") loginNeeded.dispatchEvent(new Event("needed"));

@@ -108,7 +108,7 @@ export function capital(text) {
 
 /** Turns a state such as `partly-down` or `PreparingRebalance` into words. @param {string} state */
 export function words(state) {
-  return state.replace(/([a-z])([A-Z])/g, "$1 $2").replace(/[-_]/g, " ").toLowerCase();
+  return state.replace(/([a-z])([A-Z])/g, "$1 $2").replace(/(?<!under)[-_]/g, " ").toLowerCase();
 }
 
 /** A duration that is given in seconds. @param {Figure} value */
@@ -116,7 +116,7 @@ export function seconds(value) {
   return typeof value === "number" ? duration(value * 1000) : UNKNOWN;
 }
 
-/** Offsets and ids have no separators, so that they can be pasted into a command. @param {Figure} value */
+/** Offsets have no separators, so that they can be pasted into a command. @param {Figure} value */
 export function plain(value) {
   return typeof value === "number" ? String(value) : UNKNOWN;
 }

@@ -26,7 +26,7 @@ const OUTCOME_SHOWN_MS = 10_000;
 let offered = [];
 /** @type {ActionDialog | null} */
 let open = null;
-/** @type {{message: string, at: number} | null} */
+/** @type {{tone: "good" | "bad", message: string, at: number} | null} */
 let outcome = null;
 
 /** @param {Action[]} actions */
@@ -52,8 +52,8 @@ export function closeAction() {
 
 /** The open dialog, and what the last action has done. */
 export function actionLayer() {
-  const message = outcome !== null && Date.now() - outcome.at < OUTCOME_SHOWN_MS && outcome.message;
-  return [open?.view(), h("div.outcome", { role: "status" }, message && notice("good", prose(message)))];
+  const recent = outcome !== null && Date.now() - outcome.at < OUTCOME_SHOWN_MS && outcome;
+  return [open?.view(), h("div.outcome", { role: "status" }, recent && notice(recent.tone, prose(recent.message)))];
 }
 
 class ActionDialog {
@@ -91,7 +91,7 @@ class ActionDialog {
     // Closing the dialog would not stop the change, but would hide its result.
     const oncancel = (/** @type {Event} */ event) => isApplying && event.preventDefault();
     const back = () => ([this.#planned, this.#failure] = [null, null]);
-    return h("dialog", { "aria-labelledby": "action-title", created, oncancel, onclose: closeAction },
+    return h("dialog", { "aria-labelledby": "action-title", created, oncancel, onclose: () => open === this && closeAction() },
       h("h2", { id: "action-title" }, this.#action.title),
       form({ key: plan ? "plan" : "form", "aria-busy": this.#waitsFor !== null, created: focusFirst }, () => this.#submit(),
         h("div.body.stack", null, plan ? this.#planView(plan) : this.#formView(), failureNotice(this.#failure)),
@@ -156,9 +156,9 @@ class ActionDialog {
     try {
       if (planned) {
         const { message } = await post("actions/apply", { action, input: planned.input, confirm: planned.plan.confirm === null ? undefined : this.#typed.name });
-        outcome = { message, at: Date.now() };
+        outcome = { tone: "good", message, at: Date.now() };
         this.#element?.close();
-        this.#options.done?.();
+        if (open === this) this.#options.done?.();
         refreshAll();
       } else {
         const values = { ...this.#values };
@@ -169,6 +169,8 @@ class ActionDialog {
       const failure = Failure.from(thrown);
       const isInDoubt = planned && failure.kind === "no-answer";
       this.#failure = isInDoubt ? new Failure(failure.kind, `${failure.message} The change may have been made. Look before you try again.`) : failure;
+      // The user has left the page meanwhile, and must still hear of it.
+      if (planned && open !== this) outcome = { tone: "bad", message: `${this.#action.title}: ${this.#failure.message}`, at: Date.now() };
     }
     this.#waitsFor = null;
     redraw();

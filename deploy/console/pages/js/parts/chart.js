@@ -11,7 +11,7 @@ const WIDTH = 1000;
 const HEIGHT = 100;
 const MINUTE = 60_000;
 /** A young console has little history. Its charts show the shortest of these spans that has room for all of it. */
-const SPANS = [5 * MINUTE, 15 * MINUTE, 30 * MINUTE, 60 * MINUTE];
+const SPANS = [2 * MINUTE, 10 * MINUTE, 30 * MINUTE, 60 * MINUTE];
 
 export class Chart {
   #title;

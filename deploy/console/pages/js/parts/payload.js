@@ -42,6 +42,16 @@ export function preview(payload, format) {
 }
 
 /**
+ * For a header, which is too short for a dump with addresses.
+ * @param {Payload | null} payload
+ * @param {Format} format
+ */
+export function inline(payload, format) {
+  if (payload === null || payload.size === 0) return preview(payload, format);
+  return [payload.text === null || format === "hex" ? h("span.muted", null, hexDigits(octets(payload))) : visible(payload.text), payload.truncated && "…"];
+}
+
+/**
  * All that the server has sent. Bytes that are not UTF-8 are always hex, and text that is not JSON is always text.
  * @param {Payload | null} payload
  * @param {Format} format

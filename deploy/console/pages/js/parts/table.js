@@ -24,7 +24,7 @@ import { count } from "../core/format.js";
  * @property {string} label
  * @property {Column<Row>[]} columns
  * @property {(row: Row) => string | number} key
- * @property {string} empty What to say if there are no rows.
+ * @property {string | (() => string)} empty What to say if there are no rows.
  * @property {string} [sortBy] The title of a column.
  * @property {((row: Row) => string) | true} [search] The text that the filter looks in, or true if the server filters. Without it there is no filter.
  * @property {() => void} [reload] Makes it a table that the server arranges. It is called when `query` has changed.
@@ -86,7 +86,7 @@ export class Table {
     return h("div.table", { key: label },
       (search ?? tools) && h("div.toolbar", null, search && this.#filterBox(), tools),
       total === 0
-        ? h("p.empty", null, this.#filter.trim() === "" ? empty : "Nothing matches the filter.")
+        ? h("p.empty", null, this.#filter.trim() === "" ? (typeof empty === "string" ? empty : empty()) : "Nothing matches the filter.")
         : h("div.scroll", null,
           h("table", { "aria-label": label }, h("thead", null, h("tr", null, columns.map((column) => this.#heading(column)))), h("tbody", null, body))),
       total > PAGE_ROWS && this.#pager(first, total));
@@ -121,8 +121,13 @@ export class Table {
     this.#options.reload?.();
   }
 
+  /** The label within a sentence. An abbreviation keeps its capitals. */
+  #noun() {
+    return this.#options.label.replace(/^[A-Z](?=[a-z])/, (letter) => letter.toLowerCase());
+  }
+
   #filterBox() {
-    const label = `Filter ${this.#options.label.toLowerCase()}`;
+    const label = `Filter ${this.#noun()}`;
     const oninput = (/** @type {{target: HTMLInputElement}} */ event) => {
       this.#filter = event.target.value;
       this.#startOver();
@@ -152,7 +157,7 @@ export class Table {
   #pager(first, total) {
     const end = Math.min(first + PAGE_ROWS, total);
     // `aria-disabled` keeps the focus on a button that has reached the end.
-    return h("div.pager", { role: "group", "aria-label": `Pages of ${this.#options.label.toLowerCase()}` },
+    return h("div.pager", { role: "group", "aria-label": `Pages of ${this.#noun()}` },
       h("span.muted", null, `${count(first + 1)}–${count(end)} of ${count(total)}`),
       h("button", { type: "button", "aria-disabled": first === 0, onclick: () => this.#turnTo(this.#page - 1, total) }, "Previous"),
       h("button", { type: "button", "aria-disabled": end === total, onclick: () => this.#turnTo(this.#page + 1, total) }, "Next"));

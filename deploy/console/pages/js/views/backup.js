@@ -40,7 +40,7 @@ export function backupPage(signal) {
       backup.problems.length > 0 && card("Problems", {}, findings(backup.problems)),
       restore,
       card("Window", { beside: h("span.muted", null, `Times are in ${timeZone()}.`) },
-        window ? loaded(window, (found) => timeline(backup, found)) : h("p.empty", null, "The backup has no complete cut yet, so nothing can be restored.")),
+        window ? loaded(window, (found) => timeline(backup, found, poll.staleness()?.ageMs ?? 0)) : h("p.empty", null, "The backup has no complete cut yet, so nothing can be restored.")),
       h("div.columns", null, card("Topics", {}, table.view(backup.topics)), storeCard(backup)),
     ];
   }
@@ -59,12 +59,13 @@ function invitation({ stores }) {
 /**
  * @param {BackupStatus} backup
  * @param {BackupWindow} window
+ * @param {number} ageMs Of `backup`. Nothing is known to have been stored since.
  */
-function timeline({ complete_cut: newest, rpo_seconds: rpo }, { oldest_cut: oldest, unknown }) {
+function timeline({ store, complete_cut: newest, rpo_seconds: rpo }, { oldest_cut: oldest, unknown }, ageMs) {
   if (!newest || !oldest) return h("p.empty", null, prose(unknown ?? "The backup has no complete cut now."));
   const kept = Math.max(0, newest.time_ms - oldest.time_ms);
   // The cluster's own figure does not depend on this browser's clock.
-  const atRisk = rpo === null ? Math.max(0, Date.now() - newest.time_ms) : rpo * 1000;
+  const atRisk = rpo === null ? Math.max(0, Date.now() - newest.time_ms) : rpo * 1000 + ageMs;
   const edge = Math.min(100 - LEAST_PERCENT, Math.max(LEAST_PERCENT, (100 * kept) / Math.max(1, kept + atRisk)));
   const summary = `Any time from ${time(oldest.time_ms)} to ${time(newest.time_ms)} can be restored.`;
   return h("div.padded.timeline", null,
@@ -75,7 +76,10 @@ function timeline({ complete_cut: newest, rpo_seconds: rpo }, { oldest_cut: olde
       [0, 25, 50, 75, 100].map((share) => h("line", { x1: `${share}%`, x2: `${share}%`, y1: 28, y2: 35 }))),
     h("div.marks", { "aria-hidden": true },
       h("span", null, time(oldest.time_ms)), h("span.minor", null, time(oldest.time_ms + (kept + atRisk) / 2)), h("span", null, "now")),
-    h("div.row", null, badge("good", `can be restored: ${duration(kept)}`), badge("warn", `not in the backup yet: the last ${duration(atRisk)}`)));
+    h("div.row", null, badge("good", `can be restored: ${duration(kept)}`), badge("warn", `at risk: the last ${duration(atRisk)}`)),
+    store !== null && h("div.field", null,
+      h("small", null, "This command shows the plan of a restore, and changes nothing without --execute:"),
+      command(`seawall backup restore --store ${store} --at TIME --topic NAME --as NEW_NAME`)));
 }
 
 /** @param {BackupStatus} backup */

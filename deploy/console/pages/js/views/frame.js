@@ -52,7 +52,7 @@ export function frame(session, status, loggedOut, page) {
       h("span.muted.minor", { title: status.data && `Cluster ${status.data.cluster_id}` }, session.bootstrap[0]),
       stale && h("span.faint", null, stale.problem === null && stale.ageMs < LIVE_MS ? "Live" : `As of ${age(stale.ageMs)} ago`),
       account(session, loggedOut)),
-    h("main", { tabindex: -1 }, failureNotice(logoutFailure), staleNotice(status, stale), page));
+    h("main", { tabindex: -1, class: status.data?.state === "down" || status.failure?.isPassing ? "old" : null }, failureNotice(logoutFailure), staleNotice(status, stale), page));
 }
 
 export function brand() {

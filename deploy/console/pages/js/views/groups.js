@@ -38,7 +38,10 @@ export function groupsTable(topic, signal) {
   /** @type {Table<GroupRow>} */
   const table = new Table({
     label: "Groups", key: (group) => group.name, sortBy: "Lag", search: true, reload: () => poll.refresh(),
-    empty: topic === null ? "There are no groups that you may see." : "No group that you may see reads this topic.",
+    empty: () => {
+      if (poll.data?.freshness.problem) return "No groups are known while figures are missing.";
+      return topic === null ? "There are no groups that you may see." : "No group that you may see reads this topic.";
+    },
     columns: [
       { title: "Name", sort: "name", cell: (group) => link("groups", group.name) },
       { title: "State", sort: "state", cell: (group) => stateBadge(group.state) },

@@ -12,20 +12,22 @@ import { icon } from "../parts/icons.js";
 
 /**
  * Something on the map that can be chosen. Its `loss` is undefined if the map does not carry it, and the server has to be asked.
- * @typedef {{id: string, title: string, loss: Loss | null | undefined, isOutside?: boolean}} Part
+ * @typedef {{id: string, title: string, loss: Loss | null | undefined, state?: string, isOutside?: boolean}} Part
  */
 
 /** The button for a part. @typedef {(part: Part, selector: string, ...children: Child[]) => Child} Choice */
 
-const regionPart = (/** @type {Region} */ { id }) => ({ id, title: `region ${id}`, loss: undefined });
-const dcPart = (/** @type {DataCentre} */ dc) => ({ id: dc.id, title: `data centre ${dc.id}`, loss: dc.if_lost });
-const rackPart = (/** @type {Rack} */ rack) => ({ id: rack.id, title: `rack ${rack.id}`, loss: rack.if_lost ?? undefined });
-const nodePart = (/** @type {MapNode} */ { id }) => ({ id, title: id, loss: undefined });
+const isGone = (/** @type {string | undefined} */ state) => state === "down" || state === "lost";
+
+const regionPart = (/** @type {Region} */ { id, state }) => ({ id, title: `region ${id}`, state, loss: undefined });
+const dcPart = (/** @type {DataCentre} */ dc) => ({ id: dc.id, title: `data centre ${dc.id}`, state: dc.state, loss: dc.if_lost });
+const rackPart = (/** @type {Rack} */ rack) => ({ id: rack.id, title: `rack ${rack.id}`, state: rack.state, loss: rack.if_lost ?? undefined });
+const nodePart = (/** @type {MapNode} */ { id, state }) => ({ id, title: id, state, loss: undefined });
 const linkPart = (/** @type {MapLink} */ link) => ({ id: `link ${link.name}`, title: `the other cluster of link ${link.name}`, loss: link.if_lost, isOutside: true });
 const backupPart = (/** @type {MapBackup} */ backup) => ({ id: "the backup", title: "the backup", loss: backup.if_lost, isOutside: true });
 
 /**
- * Data centres come first, because the first part is the one that a visit begins with.
+ * Data centres come first, because a visit begins with the first part that is still there.
  * @param {ClusterMap} map
  * @returns {Part[]}
  */
@@ -60,7 +62,7 @@ export function mapPage(query, signal) {
   /** @param {ClusterMap} map */
   function view(map) {
     const parts = partsOf(map);
-    const chosen = parts.find(({ id }) => id === chosenId) ?? parts[0];
+    const chosen = parts.find(({ id }) => id === chosenId) ?? parts.find(({ state }) => !isGone(state)) ?? parts[0];
     const isDown = map.state === "down";
     askAbout(isDown ? undefined : chosen);
     /** @type {Choice} */
@@ -70,8 +72,9 @@ export function mapPage(query, signal) {
       totals(map),
       h("div.overview", null,
         card("Sites", { beside: h("span.muted", null, "Choose any part to see what its loss would cost now.") },
-          h("div.map", { class: isDown || poll.failure ? "old" : null }, map.regions.map((region) => regionView(region, choice)), outside(map, choice))),
-        h("div.beside", null, chosen && lossPanel(chosen, isDown, asked?.poll), health(map, poll.failure === null))),
+          h("div.map", null, map.regions.map((region) => regionView(region, choice)), outside(map, choice)),
+          chosen && lossPanel(chosen, isDown, asked?.poll)),
+        health(map, poll.failure === null)),
     ];
   }
 
@@ -87,7 +90,7 @@ function health({ state, problems, summary, findings: list }, isCurrent) {
   return card("Health", { beside: problems > 0 && badge(toneOf(state), plural(problems, "problem")) },
     state === "healthy" && isCurrent
       ? h("div.well.good", null, icon("good"), h("b", null, "Nothing needs your attention."), h("span.muted", null, summary))
-      : h("p.summary", null, isCurrent ? null : "When last seen: ", prose(summary)),
+      : h("p.summary", null, isCurrent ? null : "When last seen: ", prose(summary), state === "down" && list.length > 0 && " These are the last findings before that."),
     findings(list));
 }
 
@@ -95,7 +98,7 @@ function health({ state, problems, summary, findings: list }, isCurrent) {
 function totals(map) {
   return tiles([
     ["Active brokers", `${count(map.active_brokers)} of ${count(map.brokers)}`, map.active_brokers < map.brokers && "warn"],
-    ["Topics", count(map.topics)],
+    ["All topics", count(map.topics)],
     ["Partitions", count(map.partitions)],
     ["Under-replicated", count(map.under_replicated), map.under_replicated > 0 && "warn"],
     ["Below min. ISR", count(map.under_min_isr), map.under_min_isr > 0 && "bad"],
@@ -123,14 +126,13 @@ function regionView(region, choice) {
  * @param {Choice} choice
  */
 function dcView(dc, choice) {
-  const isGone = dc.state === "down" || dc.state === "lost";
-  return h("div.site.dc", { key: dc.id, class: isGone ? "gone" : null, role: "group", "aria-label": `Data centre ${dc.id}` },
+  return h("div.site.dc", { key: dc.id, class: isGone(dc.state) ? "gone" : null, role: "group", "aria-label": `Data centre ${dc.id}` },
     choice(dcPart(dc), "title", h("span.kind", null, "Data centre "), h("b", null, dc.name), siteState(dc.state)),
     h("div.racks", null, dc.racks.map((rack) =>
       h("div.site.rack", { key: rack.id, role: "group", "aria-label": `Rack ${rack.id}` },
         choice(rackPart(rack), "title", h("span.kind", null, "Rack "), h("span.name", null, rack.name), siteState(rack.state)),
         h("div.nodes", null, rack.nodes.map((node) => nodeView(node, choice)))))),
-    !isGone && dc.if_lost && h("p.forecast", null, h("span.muted", null, "If lost "), badge(toneOf(dc.if_lost.level), dc.if_lost.verdict)));
+    !isGone(dc.state) && dc.if_lost && h("p.forecast", null, h("span.muted", null, "If lost "), badge(toneOf(dc.if_lost.level), dc.if_lost.verdict)));
 }
 
 /**
@@ -175,11 +177,13 @@ function outside({ links, backup }, choice) {
 function lossPanel(part, isDown, asked) {
   const loss = isDown ? null : (part.loss ?? asked?.data?.loss);
   const why = isDown ? "There is no forecast while the cluster is down." : "There is no forecast while no controller is active.";
-  return h("section.card.loss", { "aria-label": "Cost of the loss" },
+  return h("section.loss", { "aria-label": "Cost of the loss" },
     h("header", { "aria-live": "polite" },
-      h("h2", null, `If ${part.title} were lost now`),
+      h("h3", null, isGone(part.state) ? `If ${part.title} stayed away` : `If ${part.title} were lost now`),
       loss && h("b.verdict", { class: toneOf(loss.level) }, icon(toneOf(loss.level)), capital(loss.verdict))),
-    loss ? lossView(loss, part.isOutside ?? false) : asked ? loaded(asked, () => null) : h("p.muted", null, why));
+    h("div.stack", null,
+      loss && isGone(part.state) && h("p.muted", null, "It is down already. What that has stopped is among the findings, and is not counted here."),
+      loss ? lossView(loss, part.isOutside ?? false) : asked ? loaded(asked, () => null) : h("p.muted", null, why)));
 }
 
 /**

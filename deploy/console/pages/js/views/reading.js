@@ -10,6 +10,8 @@ const PAGE_RECORDS = 50;
 /** The most records that the page holds. Beyond that, those that came first are dropped. */
 export const MOST_RECORDS = 500;
 const MOST_PROBLEMS = 10;
+/** The most that the server returns at once. */
+const TAIL_RECORDS = 200;
 const TAIL_EVERY_MS = 1000;
 
 export class Reading {
@@ -87,7 +89,7 @@ export class Reading {
   /** Outlasts an outage, and then goes on where it was. @param {AbortSignal} signal */
   async #tail(signal) {
     for (;;) {
-      const step = await post("records/tail", { ...this.request, cursor: this.#cursor }, signal).catch(Failure.from);
+      const step = await post("records/tail", { ...this.request, limit: TAIL_RECORDS, cursor: this.#cursor }, signal).catch(Failure.from);
       signal.throwIfAborted();
       if (step instanceof Failure) {
         if (!step.isPassing) throw step;

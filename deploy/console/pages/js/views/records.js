@@ -5,9 +5,9 @@ import { h } from "../core/dom.js";
 import { bytes, count, exactTime, plural, timeZone } from "../core/format.js";
 import { Poll } from "../core/poll.js";
 import { href, queryString, remember } from "../core/router.js";
-import { failureNotice, notice, prose } from "../parts/blocks.js";
+import { badge, failureNotice, notice, prose } from "../parts/blocks.js";
 import { checkbox, form, input, segments, select } from "../parts/forms.js";
-import { preview, whole } from "../parts/payload.js";
+import { inline, preview, whole } from "../parts/payload.js";
 import { MOST_RECORDS, Reading } from "./reading.js";
 
 /** @import { Child, View } from "../core/dom.js" */
@@ -55,6 +55,7 @@ export function recordBrowser(topic, query, signal) {
   /** @param {boolean} isTail */
   function restart(isTail) {
     reading.cancel();
+    list.close();
     reading = start(isTail);
   }
 
@@ -74,8 +75,8 @@ export function recordBrowser(topic, query, signal) {
       failureNotice(reading.failure),
       [...reading.problems].map((problem) => notice("warn", prose(problem))),
       h("div.card", null,
-        h("div.toolbar", null, progress(reading), h("div.actions", null, list.formats())),
-        list.view(reading.records),
+        h("div.toolbar", null, progress(reading), isTailing && list.isOpen && badge("info", "held while a record is open"), h("div.actions", null, list.formats())),
+        list.view(reading.records, reading.isTail),
         reading.state === "ended" && reading.records.length === 0 && h("p.empty", null, reading.request.search ? "No record has this text." : "There are no records here."),
         !reading.isTail && reading.state !== "ended" && reading.records.length > 0 && h("div.pager", null,
           h("button", { type: "button", "aria-disabled": reading.state === "reading", onclick: () => reading.state === "reading" || reading.goOn() }, "Load more"))),
@@ -112,6 +113,8 @@ class RecordList {
   #format = "json";
   /** `full` is there if the list has only a part of the record. @type {{id: string, ending: AbortController, full: Poll<"record"> | null} | null} */
   #open = null;
+  /** @type {RecordView[]} */
+  #shown = [];
   /** Records never change, so each row is described once. @type {WeakMap<RecordView, View>} */
   #rows = new WeakMap();
   /** @type {WeakMap<RecordView, View>} */
@@ -132,8 +135,22 @@ class RecordList {
     });
   }
 
-  /** @param {RecordView[]} records */
-  view(records) {
+  get isOpen() {
+    return this.#open !== null;
+  }
+
+  close() {
+    this.#open?.ending.abort();
+    this.#open = null;
+  }
+
+  /**
+   * @param {RecordView[]} latest
+   * @param {boolean} isTail New records would push an open one out of sight, so they wait until it is closed.
+   */
+  view(latest, isTail) {
+    if (!isTail || !this.isOpen) this.#shown = latest;
+    const records = this.#shown;
     const titles = [["Offset", ""], ["Partition", "minor"], [`Time (${timeZone()})`, "minor"], ["Key", ""], ["Value", ""], ["Size", "number minor"]];
     return records.length > 0 && h("table.records", { "aria-label": "Records" },
       h("thead", null, h("tr", null, titles.map(([title, classes]) => h("th", { scope: "col", class: classes }, title)))),
@@ -166,7 +183,7 @@ class RecordList {
   #toggle(record) {
     const { partition, offset, key, value, headers } = record;
     const wasOpen = this.#open?.id === idOf(record);
-    this.#open?.ending.abort();
+    this.close();
     const ending = new AbortController();
     const isPartial = headers.length < record.header_count || [key, value, ...headers.map((header) => header.value)].some((payload) => payload?.truncated);
     const ask = () => new Poll("record", AbortSignal.any([this.#signal, ending.signal]), { query: () => ({ topic: this.#topic, partition, offset }), everyMs: null });
@@ -201,7 +218,7 @@ function details(topic, record, format) {
   const part = (title, payload) => h("div.part", { role: "group", "aria-label": title },
     h("header", null, h("h3", null, title),
       payload && h("small", null, bytes(payload.size), payload.truncated && ", of which this is the beginning"),
-      payload && h("a", { href: `api/record/download${queryString({ topic, partition, offset, part: title.toLowerCase() })}`, download: true }, "Download")),
+      payload && payload.size > 0 && h("a", { href: `api/record/download${queryString({ topic, partition, offset, part: title.toLowerCase() })}`, download: true }, "Download")),
     h("pre", { tabindex: 0 }, whole(payload, format)));
   return h("section.details", { "aria-label": "Record" },
     part("Value", record.value),
@@ -210,7 +227,7 @@ function details(topic, record, format) {
       h("div.part", { role: "group", "aria-label": "Headers" },
         h("header", null, h("h3", null, "Headers"), h("small", null, headers.length < record.header_count ? `the first ${headers.length} of ${count(record.header_count)}` : headers.length || "none")),
         headers.length > 0 && h("dl.facts.mono", null, headers.map(({ key, value }) =>
-          [h("dt", null, key), h("dd", null, whole(value, format === "hex" ? "hex" : "text"), value?.truncated && "…")]))),
+          [h("dt", null, key), h("dd", null, inline(value, format))]))),
       h("p.muted", null, `Partition ${partition}, offset ${offset}, ${exactTime(record.timestamp)}. `,
         h("a", { href: href(["topics", topic, "records"], { from: offset, partition }) }, "Read from here"))));
 }

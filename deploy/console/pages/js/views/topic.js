@@ -1,7 +1,7 @@
 // One topic: its figures, and a tab each for its partitions, records, groups and configs.
 
 import { h } from "../core/dom.js";
-import { byteRate, bytes, count, plain, rate, UNKNOWN } from "../core/format.js";
+import { byteRate, bytes, count, plain, plural, rate, UNKNOWN } from "../core/format.js";
 import { Poll } from "../core/poll.js";
 import { href } from "../core/router.js";
 import { actionButton } from "../parts/actions.js";
@@ -109,8 +109,8 @@ function settingsTab(name, signal) {
       ],
     }, h("div.padded", null, facts([
       ["Id", h("span.mono", null, answer.id)],
-      ["Goal", answer.goal !== null && `to survive the loss of: ${survives(answer.goal)}`],
-      ["Minimum in sync", `replicas: ${answer.min_insync_replicas}, data centres: ${answer.min_insync_dcs}`],
+      ["Survival goal", answer.goal !== null && survives(answer.goal)],
+      ["Minimum in sync", `${plural(answer.min_insync_replicas, "replica")} in ${plural(answer.min_insync_dcs, "data centre")}`],
       ["Link", answer.topic.link !== null && link("links", answer.topic.link)],
     ]))),
     configs(actionButton("topic.configure", { fixed })),

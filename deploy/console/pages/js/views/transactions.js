@@ -1,7 +1,7 @@
 // Transactions: the list, in which the longest open one comes first, and one with its partitions.
 
 import { h } from "../core/dom.js";
-import { count, duration, plain, time } from "../core/format.js";
+import { count, duration, time } from "../core/format.js";
 import { Poll } from "../core/poll.js";
 import { actionButton } from "../parts/actions.js";
 import { card, heading, link, loaded, stateBadge, tiles } from "../parts/blocks.js";
@@ -20,7 +20,7 @@ export function transactionsPage(signal) {
     columns: [
       { title: "Transactional id", value: (row) => row.transactional_id, cell: (row) => link("transactions", row.transactional_id) },
       { title: "State", value: ({ state }) => state, cell: ({ state }) => stateBadge(state) },
-      figures("Producer id", (row) => row.producer_id, { format: plain, minor: true }),
+      { title: "Producer id", minor: true, cell: (row) => h("span.mono", null, row.producer_id) },
       figures("Partitions", (row) => row.partitions, { minor: true }),
       figures("Open for", openFor, { format: duration }),
     ],
@@ -50,7 +50,7 @@ export function transactionPage(id, signal) {
     }),
     loaded(poll, (details) => [
       tiles([
-        ["Open for", duration(openFor(details))], ["Timeout", duration(details.timeout_ms)], ["Producer id", plain(details.producer_id)],
+        ["Open for", duration(openFor(details))], ["Timeout", duration(details.timeout_ms)], ["Producer id", details.producer_id],
         ["Producer epoch", count(details.producer_epoch)], ["Coordinator", `broker ${details.coordinator}`],
       ]),
       card("Written to", {}, table.view(details.topics)),
