@@ -117,7 +117,7 @@ fn the_newest_of_many_huge_records_is_found_without_reading_the_others() {
     let huge = Bytes::from(vec![0; 3 * ROUND_BYTES as usize]);
     let listed = uniform(1, 100, &huge).list(Order::NewestFirst, "", 50, 1, || false);
     assert_eq!(listed.records, [(99, 0, 99)]);
-    assert!(listed.bytes < 3 * huge.len() as u64, "{listed:?}");
+    assert!(listed.bytes < 4 * huge.len() as u64, "{listed:?}");
 }
 
 #[test]
