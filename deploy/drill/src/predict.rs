@@ -30,12 +30,12 @@ pub struct Timers {
     pub failover_survey: u64,
     /// Between two announcements of a new incarnation.
     pub announcement: u64,
-    /// Between a mirror's requests to the owner.
-    pub link_round: u64,
-    /// That a link's failover allows for a survey of the logs.
-    pub link_survey: u64,
+    /// Between two checks whether a mirror has reached a cut.
+    pub link_poll: u64,
     /// Between two surveys of a restore.
     pub restore_survey: u64,
+    /// Between two questions of `backup restore` whether the restore is done.
+    pub restore_poll: u64,
     /// Not a time: the bytes that the slowest supported network carries in a millisecond.
     pub bytes_per_ms: u64,
     /// The client's longest pause before a retry.
@@ -74,9 +74,14 @@ fn at_most(terms: impl Into<Vec<Term>>) -> Pause {
 }
 
 impl Timers {
-    /// One change of metadata, as the controller's forecast counts it: its next check, the commit, and the brokers' applying it.
+    /// One change of metadata that is asked for: the request, the commit, and the brokers' applying it.
+    fn command(&self) -> u64 {
+        3 * self.rtt
+    }
+
+    /// One that may wait for the controller's next check, as its forecast counts it.
     fn change(&self) -> u64 {
-        self.heartbeat + 3 * self.rtt
+        self.heartbeat + self.command()
     }
 
     fn election_of_leaders(&self) -> Term {
@@ -154,8 +159,8 @@ pub fn dc_failover(timers: &Timers, until_command: Duration) -> Pause {
 pub fn link_failover(timers: &Timers, until_command: Duration) -> Pause {
     at_most([
         operator("until `link failover` is given", until_command),
-        timed("the mirror surveys its logs", timers.link_survey),
-        timed("it stops copying, rewinds and opens: three changes of metadata", 3 * timers.change()),
+        timed("the mirror stores the order, surveys its logs and imports offsets: five round trips", 5 * timers.rtt),
+        timed("it stops copying, rewinds and opens: three changes of metadata", 3 * timers.command()),
         timers.client(Failure::Killed),
     ])
 }
@@ -164,9 +169,9 @@ pub fn link_failover(timers: &Timers, until_command: Duration) -> Pause {
 pub fn link_switchover(timers: &Timers, wan: Duration) -> Pause {
     let wan = u64::try_from(wan.as_millis()).unwrap_or(u64::MAX);
     at_most([
-        timed("the mirror asks for the last cut", timers.link_round),
-        timed("it copies the rest, confirms and takes over: three round trips", wan.saturating_mul(3)),
-        timed("one cluster closes and the other opens: four changes of metadata", 4 * timers.change()),
+        timed("the mirror gets the last cut, confirms it and takes over: three round trips", wan.saturating_mul(3)),
+        timed("it notices that it has all records of that cut", timers.link_poll),
+        timed("one cluster closes and the other opens: four changes of metadata", 4 * timers.command()),
         timers.client(Failure::Killed),
     ])
 }
@@ -178,6 +183,7 @@ pub fn restore(timers: &Timers, until_command: Duration, bytes: u64) -> Pause {
         timed("it begins, creates the topics and opens them: three changes of metadata", 3 * timers.change()),
         timed("it surveys the leaders three times", 3 * timers.restore_survey),
         term("it copies the bytes of its plan", bytes.div_ceil(timers.bytes_per_ms.max(1)), Source::Forecast),
+        timed("the command sees the end, and the applications start", timers.restore_poll),
         timers.client(Failure::Killed),
     ])
 }

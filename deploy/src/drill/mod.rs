@@ -3,15 +3,19 @@
 //!
 //! A drill changes only clusters that it has started, and removes them however it ends. Reports go to stdout, and progress to stderr.
 
+mod disaster;
 mod disk;
 mod elections;
 mod forecast;
 mod journal;
 mod like;
 mod loss;
+mod mistake;
 mod network;
+mod outage;
 mod plan;
 mod read_back;
+mod region;
 mod run;
 mod scratch;
 mod settings;
@@ -19,6 +23,7 @@ mod shape;
 mod sockets;
 mod testbed;
 mod timers;
+mod vault;
 mod wait;
 mod workload;
 
@@ -68,7 +73,7 @@ struct RunArgs {
     /// What fails
     #[arg(value_enum)]
     scenario: Scenario,
-    /// The layouts to drill, with commas between them [default: for rack and dc each that applies, for node 3dc]
+    /// The layouts to drill, with commas between them [default: for rack and dc each that applies, for region 2regions, otherwise 3dc]
     #[arg(long = "layout", value_enum, value_delimiter = ',', value_name = "LAYOUT")]
     layouts: Vec<Layout>,
     /// How it fails, with commas between several ways [default: for rack and dc kill, for node each of its faults]
@@ -161,6 +166,9 @@ async fn run_all(args: &RunArgs, globals: &Globals, version: &str) -> Result<Exi
 async fn perform(trial: &Trial, run: &Run) -> Result<(), Failure> {
     match trial.scenario {
         Scenario::Node | Scenario::Rack | Scenario::Dc => loss::run(run, trial).await,
+        Scenario::Region => region::run(run).await,
+        Scenario::Outage => outage::run(run).await,
+        Scenario::Mistake => mistake::run(run).await,
         Scenario::All => unreachable!("the plan has a trial for each scenario instead"),
     }
 }

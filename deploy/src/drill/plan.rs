@@ -14,6 +14,12 @@ pub(super) enum Scenario {
     Rack,
     /// A data centre is lost, and returns
     Dc,
+    /// A whole cluster is lost; its mirror takes over, and hands back when it has returned
+    Region,
+    /// A cluster is lost with all its disks, and a new one is restored from the backup
+    Outage,
+    /// A topic is trimmed and deleted; it is undeleted, and restored from the moment before
+    Mistake,
     /// Each of these, one after the other
     All,
 }
@@ -78,11 +84,12 @@ impl Fault {
 impl Scenario {
     /// The layouts in which it can run, and how many of the first ones it uses by default.
     fn layouts(self) -> (&'static [Layout], usize) {
-        use Layout::{One, Three, Two, TwoAndAHalf};
+        use Layout::{One, Three, Two, TwoAndAHalf, TwoRegions};
         match self {
-            Self::Node => (&[Three, TwoAndAHalf, Two, One], 1),
+            Self::Node | Self::Outage | Self::Mistake => (&[Three, TwoAndAHalf, Two, One], 1),
             Self::Rack => (&[One, Three, TwoAndAHalf, Two], 4),
             Self::Dc => (&[Three, TwoAndAHalf, Two], 3),
+            Self::Region => (&[TwoRegions], 1),
             Self::All => (&[], 0),
         }
     }

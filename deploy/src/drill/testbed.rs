@@ -76,6 +76,26 @@ impl<'a> Testbed<'a> {
         names.iter().map(|name| Party::Node(self.number, *name)).collect()
     }
 
+    /// Adds keys to the configuration file of each broker, which must not have them yet.
+    pub(super) fn configure_brokers(&self, keys: &[(&str, &str)]) -> Result<(), Failure> {
+        let added: toml::Table = keys.iter().map(|(key, value)| ((*key).to_owned(), (*value).into())).collect();
+        for node in self.nodes.iter().filter(|node| node.name.role == Role::Broker) {
+            let path = node.config_file(self.cluster.root());
+            let changed =
+                std::fs::read_to_string(&path).and_then(|text| std::fs::write(&path, format!("{text}{added}")));
+            changed.map_err(DevError::io(path.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the data directories of all nodes, which must have ended.
+    pub(super) fn erase(&self) -> Result<(), Failure> {
+        for path in self.nodes.iter().map(|node| node.data_dir(self.cluster.root())) {
+            std::fs::remove_dir_all(&path).map_err(DevError::io(path.display()))?;
+        }
+        Ok(())
+    }
+
     /// Starts all nodes, and gives the cluster its settings.
     pub(super) async fn start(&self) -> Result<(), Failure> {
         self.run.journal.step(&format!("starting {}", self.run.shape.describe()));
@@ -189,10 +209,9 @@ impl<'a> Testbed<'a> {
     /// Runs a command of the manual against this cluster, and adds it to the timeline.
     pub(super) async fn command(&self, arguments: &[&str]) -> Result<Ran, Failure> {
         let target = if self.name.is_empty() { String::new() } else { format!(" -b {}", self.name) };
-        let bootstrap = self.bootstrap();
-        self.run
-            .execute(&[arguments, &["-b", &bootstrap]].concat(), format!("seawall {}{target}", arguments.join(" ")))
-            .await
+        let typed = |word: &&str| if word.contains('*') { format!("'{word}'") } else { (*word).to_owned() };
+        let shown = format!("seawall {}{target}", arguments.iter().map(typed).collect::<Vec<_>>().join(" "));
+        self.run.execute(&[arguments, &["-b", &self.bootstrap()]].concat(), shown).await
     }
 
     /// The same for a command that has to succeed.

@@ -39,6 +39,11 @@ pub(super) struct Workload {
 impl Workload {
     /// Creates the topics, sets the drill's clock to 0, and returns when all applications have worked for a while.
     pub(super) async fn start(run: &Run, cluster: &Testbed<'_>) -> Result<Self, Failure> {
+        Self::start_with(run, cluster, &cluster.bootstrap()).await
+    }
+
+    /// The same for applications that have these bootstrap servers.
+    pub(super) async fn start_with(run: &Run, cluster: &Testbed<'_>, bootstrap: &str) -> Result<Self, Failure> {
         run.journal.step("starting the applications");
         let topics = run.shape.topics.clone();
         let output = NewTopic { name: OUTPUT.to_owned(), partitions: topics[0].partitions, ..NewTopic::default() };
@@ -53,7 +58,7 @@ impl Workload {
         let mut workload = Self { journal: run.journal.clone(), topics, acks_all, history, applications: None };
         run.journal.edit(|recording| recording.subject.setup.push(("workload".to_owned(), workload.describe())));
         run.journal.begin();
-        workload.resume(&cluster.bootstrap())?;
+        workload.resume(bootstrap)?;
         let started = workload.await_progress(DRILL_PATIENCE).await;
         started.map_err(|why| failed(format!("the applications do not work even without a failure: {why}")))?;
         tokio::time::sleep(DRILL_CALM).await;
@@ -98,6 +103,11 @@ impl Workload {
             .iter()
             .map(|stream| (stream.topic.to_string(), stream.partition, stream.acks.clone()))
             .collect()
+    }
+
+    /// How many of the records that were sent from this time on are acknowledged.
+    pub(super) fn acked_of_those_sent_since(&self, time: Duration) -> usize {
+        self.history.lock().streams.iter().flat_map(|stream| &stream.acks).filter(|ack| ack.sent >= time).count()
     }
 
     /// Waits until each partition has acknowledged a record that is sent from now on, the group has received one from each, and the pipeline
