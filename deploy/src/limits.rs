@@ -155,7 +155,7 @@ pub const DRILL_RECORD_BYTES: usize = 100;
 /// For how long the pipeline of a drill collects records for one transaction: the commit interval of Kafka Streams with transactions.
 pub const DRILL_TRANSACTION_TIME: Duration = Duration::from_millis(100);
 
-/// For how long the workload runs undisturbed before a fault and after a recovery, so that a report shows what is normal.
+/// For how long the workload runs undisturbed before a fault, without the victims, and after their return, so that a report shows each.
 pub const DRILL_CALM: Duration = Duration::from_secs(2);
 
 /// How long a drill waits for partitions that may never answer: to be read, or to acknowledge the last records.

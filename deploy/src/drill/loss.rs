@@ -70,6 +70,7 @@ impl Incident<'_> {
         // What the cluster has said would stop is not waited for long.
         let patience = if goes_on { DRILL_PATIENCE } else { 3 * DRILL_CALM };
         journal.outcome(format!("all applications go on without {victim}"), workload.await_progress(patience).await);
+        tokio::time::sleep(DRILL_CALM).await;
         self.prove(connections);
         self.cluster.command(&["cluster", "health"]).await?;
         let gone = self.read_without_victim(workload).await;
