@@ -63,12 +63,12 @@ pub(crate) fn judge(report: &Report, recording: &Recording) -> (Verdict, String,
 /// The reasons why the run proves nothing.
 fn doubts(recording: &Recording) -> Vec<String> {
     let mut doubts = Vec::new();
-    if recording.disruptions.is_empty() || recording.evidence.is_empty() {
-        doubts.push("nothing shows that the failure took effect".to_owned());
-    }
     for check in recording.evidence.iter().filter(|check| !check.holds) {
         let detail = if check.detail.is_empty() { String::new() } else { format!(" ({})", check.detail) };
         doubts.push(format!("the drill could not confirm that {}{detail}", check.what));
+    }
+    if recording.disruptions.is_empty() || recording.evidence.is_empty() {
+        doubts.push("nothing shows that the failure took effect".to_owned());
     }
     let (logs, failed_at) = (&recording.workload.partitions, recording.failed_at());
     if logs.is_empty() || logs.iter().any(|log| log.acks.iter().all(|ack| ack.acked >= failed_at)) {

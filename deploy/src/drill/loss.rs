@@ -42,7 +42,9 @@ pub(super) async fn run(run: &Run, trial: &Trial) -> Result<(), Failure> {
     let gone = outcome?;
     run.journal.edit(|recording| {
         for (log, gone) in recording.workload.partitions.iter_mut().zip(gone) {
-            log.read_back.iter_mut().for_each(|stored| stored.retain(|sequence| !gone.contains(sequence)));
+            for sequences in log.read_back.iter_mut().chain([&mut log.piped]) {
+                sequences.retain(|sequence| !gone.contains(sequence));
+            }
         }
     });
     Ok(())
@@ -61,15 +63,23 @@ impl Incident<'_> {
                 (has_failed_over && stops.is_none(), has_failed_over)
             }
         };
-        if has_controllers && self.forecast.nodes.iter().all(|name| name.role == Role::Controller) {
+        let is_controller = self.forecast.nodes.iter().all(|name| name.role == Role::Controller);
+        if has_controllers && is_controller {
             self.change_metadata().await?;
         }
-        if has_controllers {
+        // A controller whose disk hangs may stay active, because the disks of the others are a majority.
+        if has_controllers && !(is_controller && self.harm == Harm::HangDisk) {
             self.await_notice().await?;
         }
         // What the cluster has said would stop is not waited for long.
-        let patience = if goes_on { DRILL_PATIENCE } else { 3 * DRILL_CALM };
-        journal.outcome(format!("all applications go on without {victim}"), workload.await_progress(patience).await);
+        let progress = workload.await_progress(if goes_on { DRILL_PATIENCE } else { 3 * DRILL_CALM }).await;
+        let progress = progress.map_err(|seen| match &self.forecast.course {
+            Course::Stops { why, .. } | Course::NeedsFailover { stops: Some(why), .. } => {
+                format!("{seen}; as predicted, {why}")
+            }
+            _ => seen,
+        });
+        journal.outcome(format!("all applications go on without {victim}"), progress);
         tokio::time::sleep(DRILL_CALM).await;
         self.prove(connections);
         self.cluster.command(&["cluster", "health"]).await?;

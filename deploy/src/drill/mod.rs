@@ -27,6 +27,7 @@ mod vault;
 mod wait;
 mod workload;
 
+use crate::limits::RUNTIME_STOP;
 use crate::node::Role;
 use crate::role::{self, RoleArgs};
 use crate::signals::Signals;
@@ -40,6 +41,7 @@ use shape::Layout;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::runtime::Runtime;
 
 const HELP: &str = "\
 A drill starts a cluster of its own on this machine, and removes it afterwards. It exits with 0 if it has passed, with 3 if it has
@@ -112,44 +114,43 @@ pub(crate) fn run(args: &DrillArgs, globals: &Globals, version: &str) -> Result<
     match &args.verb {
         Verb::Node { role, node } => role::run_on(disk::hangable, *role, node),
         Verb::Sweep { folder } => scratch::sweep_when_orphaned(folder).map(|()| Exit::Ok),
-        Verb::Run(args) => {
-            // The proxy and the workload run on these threads, so the steps of a scenario never delay them.
-            let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-            let runtime = runtime.map_err(role::failed)?;
-            let outcome = runtime.block_on(Box::pin(run_all(args, globals, version)));
-            runtime.shutdown_background();
-            outcome
-        }
+        Verb::Run(args) => run_all(args, globals, version),
     }
 }
 
-async fn run_all(args: &RunArgs, globals: &Globals, version: &str) -> Result<Exit, Failure> {
+fn runtime(threads: usize) -> Result<Runtime, Failure> {
+    tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build().map_err(role::failed)
+}
+
+fn run_all(args: &RunArgs, globals: &Globals, version: &str) -> Result<Exit, Failure> {
     let settings = Settings::new(&args.settings);
     args.report.as_deref().map(check_writable).transpose()?;
     if let Some(folder) = &args.keep_logs {
         std::fs::create_dir_all(folder).map_err(|error| wrong_path("--keep-logs", folder, &error))?;
     }
     let copy = match &args.like {
-        Some(address) => Some(like::read(address, globals).await?),
+        Some(address) => Some(runtime(1)?.block_on(like::read(address, globals))?),
         None => None,
     };
     let trials = plan::trials(args.scenario, &args.layouts, &args.faults, copy.as_ref()).map_err(role::wrong)?;
     // Installed before anything is created, so that a signal always removes it.
-    let mut signals = Signals::install().map_err(role::failed)?;
+    let of_signals = runtime(1)?;
+    let mut signals = of_signals.block_on(async { Signals::install() }).map_err(role::failed)?;
     let (output, mut reports) = (Output::new(globals.output), Vec::new());
     for (number, trial) in (1..).zip(&trials) {
-        let label = format!("[{number}/{}] {}", trials.len(), trial.name());
-        say(&label);
+        say(&format!("[{number}/{}] {}", trials.len(), trial.name()));
         let run = Run::new(trial, &settings, args.data_dir.as_deref(), version)?;
-        let outcome = tokio::select! {
-            // Ctrl-C also ends a command that is running, which must not count as its failure.
-            biased;
-            signal = signals.next() => Err(signal),
-            outcome = perform(trial, &run) => Ok(outcome),
-        };
+        // The proxy and the workload run on these threads, so the steps of a scenario never delay them.
+        let outcome = perform_unless_interrupted(runtime(2)?, trial, &run, &mut signals);
         let recording = run.end(args.keep_logs.as_deref().map(|folder| folder.join(trial.folder_name())))?;
         let interrupted = |signal| role::failed(format!("interrupted by {signal}; the drill's cluster is removed"));
-        let report = judge(recording, outcome.map_err(interrupted)?, args)?;
+        let report = match outcome.map_err(interrupted)? {
+            // The cluster refuses a setting. After the first drill, the reports so far are worth more than an early end.
+            Err(failure) if failure.exit == Exit::Usage && number == 1 && recording.disruptions.is_empty() => {
+                return Err(failure);
+            }
+            outcome => judge(recording, outcome, args),
+        };
         let is_shown = args.scenario != Scenario::All || report.verdict != Verdict::Passed;
         if globals.output == Format::Table && is_shown {
             output.show(&report, || {
@@ -163,6 +164,26 @@ async fn run_all(args: &RunArgs, globals: &Globals, version: &str) -> Result<Exi
     conclude(&Reports::new(reports), trials.len() > 1, args, output)
 }
 
+/// The outcome of a drill, or the name of the signal that has ended it.
+fn perform_unless_interrupted(
+    runtime: Runtime,
+    trial: &Trial,
+    run: &Run,
+    signals: &mut Signals,
+) -> Result<Result<(), Failure>, &'static str> {
+    let outcome = runtime.block_on(Box::pin(async {
+        tokio::select! {
+            // Ctrl-C also ends a command that is running, which must not count as its failure.
+            biased;
+            signal = signals.next() => Err(signal),
+            outcome = perform(trial, run) => Ok(outcome),
+        }
+    }));
+    // Clients that were dropped still try to leave their groups. They must not reach the next cluster on the same ports.
+    runtime.shutdown_timeout(RUNTIME_STOP);
+    outcome
+}
+
 async fn perform(trial: &Trial, run: &Run) -> Result<(), Failure> {
     match trial.scenario {
         Scenario::Node | Scenario::Rack | Scenario::Dc => loss::run(run, trial).await,
@@ -173,18 +194,16 @@ async fn perform(trial: &Trial, run: &Run) -> Result<(), Failure> {
     }
 }
 
-/// A drill that could not go on is reported like the others, unless the user has asked for something impossible.
-fn judge(mut recording: Recording, outcome: Result<(), Failure>, args: &RunArgs) -> Result<Report, Failure> {
+/// A drill that could not go on is reported like the others.
+fn judge(mut recording: Recording, outcome: Result<(), Failure>, args: &RunArgs) -> Report {
     match outcome {
         Ok(()) => {}
-        Err(failure) if failure.exit == Exit::Usage && recording.disruptions.is_empty() => return Err(failure),
-        // Without its end, the recording would show a loss that nobody has looked for.
         Err(failure) if recording.evidence.is_empty() => {
-            recording.evidence.push(::drill::Check::new("the drill gets as far as the failure", false, failure.text));
+            recording.evidence.push(::drill::Check::new("it got as far as the failure", false, failure.text));
         }
         Err(failure) => recording.checks.push(::drill::Check::new("the drill runs to its end", false, failure.text)),
     }
-    Ok(Report::new(&recording, Limits { max_rto: args.max_rto, max_rpo: args.max_rpo }))
+    Report::new(&recording, Limits { max_rto: args.max_rto, max_rpo: args.max_rpo })
 }
 
 fn conclude(reports: &Reports, has_several: bool, args: &RunArgs, output: Output) -> Result<Exit, Failure> {

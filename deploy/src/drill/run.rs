@@ -8,11 +8,13 @@ use super::settings::{RTT, Settings};
 use super::shape::Shape;
 use super::testbed::Testbed;
 use crate::config::ENV_PREFIX;
-use crate::limits::{DRILL_COMMAND_TIMEOUT, DRILL_WRITE_INTERVAL};
+use crate::dev::layout::HOST;
+use crate::limits::{DRILL_CLUSTER_PORTS, DRILL_COMMAND_TIMEOUT, DRILL_PORTS, DRILL_WRITE_INTERVAL};
 use crate::role::failed;
 use ::drill::{Event, Recording, Subject};
 use client::cli::Failure;
-use std::cell::Cell;
+use std::cell::RefCell;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -26,8 +28,9 @@ pub(super) struct Run {
     pub(super) program: PathBuf,
     /// Whether the nodes get disks that can hang.
     pub(super) has_hangable_disks: bool,
-    clusters: Cell<usize>,
     scratch: Scratch,
+    /// The first port of each cluster. While it is held, no other drill uses that cluster's ports, not even those of a node that is down.
+    reservations: RefCell<Vec<TcpListener>>,
 }
 
 /// How a command has ended.
@@ -77,7 +80,7 @@ impl Run {
             journal: Journal::new(Recording { subject, ..Recording::default() }),
             network: Network::new(shape.distance_ms()),
             has_hangable_disks: trial.fault.is_some_and(|fault| fault.harm() == Harm::HangDisk),
-            clusters: Cell::new(0),
+            reservations: RefCell::default(),
             shape,
             program,
             scratch,
@@ -95,7 +98,9 @@ impl Run {
 
     /// Creates the files of a cluster, and starts nothing. Its name may be empty if the drill has only one.
     pub(super) fn create(&self, name: &str) -> Result<Testbed<'_>, Failure> {
-        Testbed::create(self, name, self.clusters.replace(self.clusters.get() + 1))
+        let ((reservation, port_base), mut reservations) = (reserve_ports()?, self.reservations.borrow_mut());
+        reservations.push(reservation);
+        Testbed::create(self, name, reservations.len(), port_base)
     }
 
     /// Runs this program, and adds that to the timeline as `shown`. It gets none of the user's addresses and logins.
@@ -125,4 +130,19 @@ impl Run {
         let copied = logs.map_or(Ok(()), |folder| self.scratch.copy_logs(&folder));
         self.scratch.remove().and(copied).map(|()| recording)
     }
+}
+
+/// Finds a range of ports that no other program uses, and holds its first one.
+fn reserve_ports() -> Result<(TcpListener, u16), Failure> {
+    let reserve = |first: u16| {
+        let reservation = TcpListener::bind((HOST, first)).ok()?;
+        (first + 1..first + DRILL_CLUSTER_PORTS)
+            .all(|port| TcpListener::bind((HOST, port)).is_ok())
+            .then_some((reservation, first))
+    };
+    let (start, end) = (DRILL_PORTS.start, DRILL_PORTS.end);
+    let found = DRILL_PORTS.step_by(DRILL_CLUSTER_PORTS.into()).find_map(reserve);
+    found.ok_or_else(|| {
+        failed(format!("there are no {DRILL_CLUSTER_PORTS} free ports in a row between {start} and {end}"))
+    })
 }

@@ -7,19 +7,15 @@ use super::run::{Ran, Run};
 use super::settings::{LOG_LEVEL, RTT};
 use super::wait::{self, require};
 use crate::dev::cluster::{Cluster, DevError};
-use crate::dev::layout::{self, HOST, Node, Setting, Spec};
+use crate::dev::layout::{self, Node, Setting, Spec};
 use crate::dev::process::{ProcessState, Signal};
-use crate::limits::{
-    DEV_READY_TIMEOUT, DRILL_CLUSTER_PORTS, DRILL_PATIENCE, DRILL_PORTS, DRILL_QUESTION_TIMEOUT, DRILL_UNSENT_TIME,
-    POLL_INTERVAL,
-};
+use crate::limits::{DEV_READY_TIMEOUT, DRILL_PATIENCE, DRILL_QUESTION_TIMEOUT, DRILL_UNSENT_TIME, POLL_INTERVAL};
 use crate::node::{NodeName, Role};
 use crate::role::failed;
 use client::admin::wire::ResourceKind;
 use client::cli::{Failure, counted};
 use client::{Admin, ClientConfig};
 use std::cell::RefCell;
-use std::net::TcpListener;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
@@ -32,14 +28,11 @@ pub(super) struct Testbed<'a> {
     nodes: Vec<Node>,
     pub(super) admin: Admin,
     watchers: RefCell<JoinSet<()>>,
-    /// The first of its ports. While it is held, no other drill uses them, not even those of a node that is down.
-    _reservation: TcpListener,
 }
 
 impl<'a> Testbed<'a> {
-    pub(super) fn create(run: &'a Run, name: &str, number: usize) -> Result<Self, Failure> {
+    pub(super) fn create(run: &'a Run, name: &str, number: usize, port_base: u16) -> Result<Self, Failure> {
         run.journal.step("creating a cluster");
-        let (reservation, port_base) = reserve_ports()?;
         let setting = |role, key: &str, value: &str| Setting { role, key: key.to_owned(), value: value.to_owned() };
         // All brokers share the processors of one machine.
         let mut settings =
@@ -56,7 +49,7 @@ impl<'a> Testbed<'a> {
         cluster.create_with(spec, nodes.clone())?;
         let admin = Admin::new(ClientConfig::new(&layout::bootstrap(&nodes).join(","))?);
         let (name, watchers) = (name.to_owned(), RefCell::default());
-        Ok(Self { run, name, number, cluster, nodes, admin, watchers, _reservation: reservation })
+        Ok(Self { run, name, number, cluster, nodes, admin, watchers })
     }
 
     pub(super) fn bootstrap(&self) -> String {
@@ -222,19 +215,4 @@ impl<'a> Testbed<'a> {
             false => Err(failed(format!("`seawall {}` has failed: {}", arguments.join(" "), ran.output()))),
         }
     }
-}
-
-/// Finds a range of ports that no other program uses, and holds its first one.
-fn reserve_ports() -> Result<(TcpListener, u16), Failure> {
-    let reserve = |first: u16| {
-        let reservation = TcpListener::bind((HOST, first)).ok()?;
-        (first + 1..first + DRILL_CLUSTER_PORTS)
-            .all(|port| TcpListener::bind((HOST, port)).is_ok())
-            .then_some((reservation, first))
-    };
-    let (start, end) = (DRILL_PORTS.start, DRILL_PORTS.end);
-    let found = DRILL_PORTS.step_by(DRILL_CLUSTER_PORTS.into()).find_map(reserve);
-    found.ok_or_else(|| {
-        failed(format!("there are no {DRILL_CLUSTER_PORTS} free ports in a row between {start} and {end}"))
-    })
 }
