@@ -10,6 +10,8 @@ import { icon } from "./icons.js";
 /** @import { Finding } from "../../../types/api-core.js" */
 /** @typedef {"good" | "warn" | "bad" | "info" | "neutral"} Tone */
 
+const LONG_TITLE_CHARACTERS = 100;
+
 /** The tone of each state that the server names. All others are neutral. @type {Record<Exclude<Tone, "neutral">, string[]>} */
 const TONES = {
   good: ["ok", "up", "healthy", "Stable", "balanced", "running", "done", "mirroring", "owning", "agrees", "allow", "CompleteCommit"],
@@ -101,10 +103,13 @@ export function loaded(poll, view) {
 
 /** @param {(Pick<Finding, "level" | "what" | "next"> & Partial<Finding>)[]} list */
 export function findings(list) {
-  return h("ul.findings", null, list.map(({ level, kind, what, why = "", cost = "", next_loss: nextLoss = "", next }) =>
-    h("li.finding", { key: kind },
-      h("header", null, stateBadge(level), h("h3", null, prose(what))),
-      facts([["Why", prose(why)], ["Cost", prose(cost)], ["Next loss", prose(nextLoss)], ["To do", prose(next)]]))));
+  return h("ul.findings", null, list.map(({ level, kind, what, why = "", cost = "", next_loss: nextLoss = "", next }) => {
+    // Those of links and of the backup have their reasons in `what`, which would make a heading of many lines.
+    const [title = "", ...reasons] = why === "" && what.length > LONG_TITLE_CHARACTERS ? what.split("; ") : [what];
+    return h("li.finding", { key: kind },
+      h("header", null, stateBadge(level), h("h3", null, prose(title))),
+      facts([["Why", prose(why || reasons.join("; "))], ["Cost", prose(cost)], ["Next loss", prose(nextLoss)], ["To do", prose(next)]]));
+  }));
 }
 
 /** The button that has last copied something, and whether that worked. @type {{text: string, says: string} | null} */

@@ -115,7 +115,8 @@ function line(runs, number, filled) {
   const path = (/** @type {[number, number][]} */ run) => `M${run.map(([x, y]) => `${x.toFixed(1)} ${y.toFixed(1)}`).join("L")}h0`;
   return h("g", { class: `series-${number % 6}` },
     filled && h("path.area", { d: runs.map((run) => `${path(run)}V${HEIGHT}H${run[0]?.[0]}Z`).join("") }),
-    h("path.line", { d: runs.map(path).join("") }));
+    h("path.line", { d: runs.map(path).join("") }),
+    h("path.dot", { d: runs.map((run) => path(run.slice(-1))).join("") }));
 }
 
 /**

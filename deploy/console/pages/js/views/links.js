@@ -66,7 +66,7 @@ export function linkPage(name, signal) {
       { title: "State", value: (row) => row.state, cell: (row) => h("span.row", null, row.state ? stateBadge(row.state) : UNKNOWN, h("small", null, row.detail)) },
       figures("End offset here", (row) => row.high_watermark, { format: plain, minor: true }),
       figures("End offset there", (row) => row.peer_high_watermark, { format: plain, minor: true }),
-      figures("Lag", ({ high_watermark: here, peer_high_watermark: there }) => (here === null || there === null ? null : Math.abs(there - here))),
+      figures("Lag", ({ state, high_watermark: here, peer_high_watermark: there }) => (state === null || here === null || there === null ? null : Math.abs(there - here))),
     ],
   });
   return () => [
@@ -91,7 +91,7 @@ export function linkPage(name, signal) {
 /** @param {Link} row */
 function settings(row) {
   const patterns = (/** @type {string[]} */ list) => list.length > 0 && h("span.row", null, list.map((pattern) => h("code", null, pattern)));
-  return card("Settings", {}, h("div.padded", null, facts([
+  return card("Settings", {}, h("div.padded.paired", null, facts([
     ["Other cluster", peerOf(row)],
     ["Last heard from", row.peer_silent_seconds !== null && `${seconds(row.peer_silent_seconds)} ago`],
     ["Turn", row.turn],
