@@ -193,5 +193,6 @@ pub const PRODUCE_TIME: Duration = Duration::from_secs(10);
 /// How often transactions are listed. That takes a request for each open one, and those that matter are open for longer.
 pub const TRANSACTIONS_REFRESH: Duration = Duration::from_secs(5);
 
-/// How often a broker reads the store for the beginning of the backup's window, which moves only when cuts expire.
-pub const BACKUP_WINDOW_REFRESH: Duration = Duration::from_secs(10);
+/// How often a broker reads the store for the beginning of the backup's window, which moves only when cuts expire. It has to download a
+/// whole cut for that.
+pub const BACKUP_WINDOW_REFRESH: Duration = Duration::from_secs(300);

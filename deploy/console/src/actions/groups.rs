@@ -7,7 +7,8 @@ use super::plan::{Action, Plan, Planned, Request};
 use crate::error::{ApiError, Kind};
 use client_cli::changes::{commit_reset, maybe_partition, refuse_members, start};
 use client_cli::views::offset_reset::{OffsetChange, PlanError, ResetPlan, Target};
-use client_cli::{cells, counted};
+use client_cli::{Exit, cells, counted};
+use client_core::Admin;
 
 pub(super) fn actions() -> Vec<Action> {
     let group = || Field::required(Text, "group", "Group");
@@ -23,6 +24,15 @@ pub(super) fn actions() -> Vec<Action> {
         Action::new("group.reset", "Reset offsets", fields, |request| Box::pin(reset(request))),
         Action::new("group.delete", "Delete group", [group()], |request| Box::pin(delete(request))),
     ]
+}
+
+async fn expect_no_members(admin: &Admin, group: &str) -> Result<(), ApiError> {
+    refuse_members(admin, group).await.map_err(|failure| match &failure.advice {
+        Some(advice) if failure.exit == Exit::Refused => {
+            ApiError::new(Kind::Refused, format!("{}; {advice}", failure.text))
+        }
+        _ => failure.into(),
+    })
 }
 
 /// Where the group is to go on, and the command with that option.
@@ -69,7 +79,7 @@ async fn reset(Request { admin, input, .. }: Request) -> Planned {
     let invalid = |line: &String| ApiError::invalid("topics", line, "TOPIC or TOPIC/PARTITION on each line");
     let selection: Vec<_> =
         topics.iter().map(|line| maybe_partition(line).map_err(|_| invalid(line))).collect::<Result<_, _>>()?;
-    refuse_members(&admin, &group).await?;
+    expect_no_members(&admin, &group).await?;
     let changes = match ResetPlan::gather(&admin, &admin.consumer(Ok)?, &group, &target, &selection).await {
         Ok(plan) => plan.partitions,
         Err(PlanError::Request(error)) => return Err(error.into()),
@@ -93,7 +103,7 @@ async fn reset(Request { admin, input, .. }: Request) -> Planned {
 async fn delete(Request { admin, input, .. }: Request) -> Planned {
     let group = input.text("group");
     admin.describe_group(&group).await?;
-    refuse_members(&admin, &group).await?;
+    expect_no_members(&admin, &group).await?;
     let partitions = counted(admin.committed_offsets(&group).await?.len(), "partition");
     let summary = format!("This deletes group {group} and its offsets in {partitions}. Its consumers begin anew.");
     Plan::new(summary, Command::new("group delete").argument(&group)).destructive(&group).then(async move {
