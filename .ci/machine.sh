@@ -3,7 +3,7 @@
 
 # A machine may lack what a step needs, such as network namespaces, strace, Docker, Prometheus or PyPI. The last lines of the output
 # list what was skipped. With CI_MAY_SKIP= (empty) that is a failure.
-export CI_MAY_SKIP="${CI_MAY_SKIP-scripts,package,manual,backup,network,strace,released,full-disk,kafka,manifests,compose,observe}"
+export CI_MAY_SKIP="${CI_MAY_SKIP-scripts,package,manual,backup,network,strace,released,full-disk,kafka,manifests,compose,observe,console}"
 CI_MAY_SKIP="${CI_MAY_SKIP//ring3/network}"
 declare -a SKIPPED=()
 

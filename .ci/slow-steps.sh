@@ -209,6 +209,13 @@ validator() {
   python3 -m venv "$1" && "$1/bin/pip" install -q "kubernetes-validate==${KUBERNETES_VALIDATE}" "setuptools<81"
 }
 
+# Drives the console in Chromium, and compares each of its actions with the command that it shows.
+step_console() {
+  install_tool chromium chromium
+  if_possible console "the console in a browser: Chromium or Playwright cannot be installed here" \
+    integration-tests/console/run --program "$SEAWALL"
+}
+
 # Checks alert rules, Kubernetes manifests and systemd units with the tools that will read them.
 step_manifests() {
   install_tool promtool prometheus

@@ -1,0 +1,154 @@
+"""The console's API without a browser: every action against the command that it shows, and the corners of the record browser."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from browser import Tab
+from cluster import Cluster, Console, equal, refusal, wait_for
+
+# A shell or a parser of options would take it for something else.
+AWKWARD = "--it's $HOME `a` \"b\"; *"
+PASSWORD = "correct horse"
+
+Perform = Callable[[str, dict[str, str]], None]
+
+
+def change_topics(cluster: Cluster, console: Console, perform: Perform, name: str) -> None:
+    def described() -> Any:
+        return cluster.json("topic", "describe", name)["topics"][0]
+
+    perform("topic.create", {"topic": name, "partitions": "2", "replicas": "3", "survive": "broker", "configs": "segment.ms=7200000"})
+    equal(described()["configs"], {"segment.ms": "7200000", "survive": "broker"})
+    perform("topic.configure", {"topic": name, "configs": "retention.ms=-1", "unset": "segment.ms"})
+    perform("topic.add-partitions", {"topic": name, "partitions": "3"})
+    perform("topic.set-replicas", {"topic": name, "replicas": "4"})
+    wait_for("four replicas of three partitions", lambda: [len(part["isr"]) for part in described()["partitions"]] == [4, 4, 4])
+    equal(described()["configs"], {"retention.ms": "-1", "survive": "broker"})
+
+    value = f"{AWKWARD}\nsecond line\n"
+    perform("record.produce", {"topic": name, "partition": "1", "key": AWKWARD, "value": value, "headers": f"a={AWKWARD}\nb="})
+    perform("record.produce", {"topic": name, "partition": "1", "key": "gone", "tombstone": "true"})
+    tombstone, record = console.records(name)
+    equal([record["partition"], record["key"]["text"], record["value"]["text"], tombstone["value"]], [1, AWKWARD, value, None])
+    equal([(header["key"], header["value"]["text"]) for header in record["headers"]], [("a", AWKWARD), ("b", "")])
+
+    perform("group.reset", {"group": AWKWARD, "to": "latest", "topics": f"{name}/1"})
+    perform("group.reset", {"group": AWKWARD, "shift_by": "-1"})
+    equal(cluster.committed(AWKWARD), [1])
+    perform("group.delete", {"group": AWKWARD})
+    assert AWKWARD not in [group["group"] for group in cluster.json("group", "list")["groups"]]
+
+    perform("topic.trim", {"topic": name, "partition": "1", "before": "1"})
+    perform("topic.delete", {"topic": name})
+    perform("topic.restore", {"topic": name, "new_name": f"{name}-again"})
+    equal([record["offset"] for record in console.records(f"{name}-again")], [1])
+
+
+def change_access(cluster: Cluster, perform: Perform) -> None:
+    def users() -> list[str]:
+        return [user["name"] for user in cluster.json("user", "list")["users"]]
+
+    perform("user.set", {"user": AWKWARD, "password": PASSWORD})
+    assert AWKWARD in users()
+    perform("user.remove", {"user": AWKWARD})
+    assert AWKWARD not in users()
+
+    acl = {"principal": AWKWARD, "operation": "read", "resource": "group", "pattern": "prefixed", "name": AWKWARD}
+    acls = [acl, acl | {"effect": "deny"}, acl | {"host": "127.0.0.1"}, {"principal": AWKWARD, "resource": "cluster", "operation": "alter"}]
+    for added in acls:
+        perform("acl.add", added)
+    for count, removed in enumerate(acls, 1):
+        perform("acl.remove", removed)
+        equal(len(cluster.json("acl", "list", f"--of={AWKWARD}")["acls"]), len(acls) - count)
+
+    quota = {"user": "*", "client_id": AWKWARD, "quota": "consumer_byte_rate"}
+    stored = {"user": "", "client_id": AWKWARD, "address": None, "quota": "consumer_byte_rate", "value": 2e6}
+    perform("quota.set", quota | {"value": "2000000"})
+    assert stored in cluster.json("quota", "list")["quotas"]
+    perform("quota.remove", quota)
+    assert stored not in cluster.json("quota", "list")["quotas"]
+
+
+def change_brokers(cluster: Cluster, perform: Perform) -> None:
+    perform("balancer.pause", {})
+    wait_for("the pause", lambda: cluster.json("balance", "status")["state"] == "paused")
+    perform("broker.drain", {"broker": "6"})
+    wait_for("the drain", lambda: len(cluster.json("partition", "status")["draining"]) == 1)
+    perform("broker.undrain", {"broker": "6"})
+    wait_for("the end of the drain", lambda: not cluster.json("partition", "status")["draining"])
+    perform("balancer.resume", {})
+    wait_for("the end of the pause", lambda: cluster.json("balance", "status")["state"] != "paused")
+
+
+def actions(cluster: Cluster, console: Console, _: Tab) -> None:
+    """Each action and its command have the same effect, and the server itself asks for the name."""
+    performed, confirmed = set(), set()
+
+    def by_console(action: str, values: dict[str, str]) -> None:
+        plan = console.post("actions/plan", action=action, input=values)
+        assert PASSWORD not in str(plan)
+        if plan["confirm"] is not None:
+            equal(refusal(lambda: console.post("actions/apply", action=action, input=values)), "invalid")
+            equal(refusal(lambda: console.post("actions/apply", action=action, input=values, confirm="yes")), "invalid")
+            confirmed.add(action)
+        console.post("actions/apply", action=action, input=values, confirm=plan["confirm"])
+        performed.add(action)
+
+    def by_command(action: str, values: dict[str, str]) -> None:
+        cluster.execute("bash", "-c", console.post("actions/plan", action=action, input=values)["command"], stdin=PASSWORD.encode())
+
+    for perform in [by_console, by_command]:
+        change_topics(cluster, console, perform, perform.__name__)
+        change_access(cluster, perform)
+        change_brokers(cluster, perform)
+    in_browser = {"link.pause", "link.resume", "transaction.abort"}
+    equal(performed | in_browser, {action["id"] for action in console.get("actions")["actions"]})
+    destructive = {"topic.trim", "topic.delete", "group.reset", "group.delete", "broker.drain", "user.remove", "acl.remove"}
+    equal(destructive - confirmed, set())
+
+    cluster.fill("aging", ["old"])
+    shorter = {"topic": "aging", "configs": "retention.ms=1"}
+    wait_for("a plan that deletes", lambda: console.post("actions/plan", action="topic.configure", input=shorter)["confirm"] == "aging")
+
+
+def listings(cluster: Cluster, console: Console, _: Tab) -> None:
+    """Records from an offset or a time, in many partitions, after a trim, and of the largest and the oddest kinds."""
+
+    def values(**request: Any) -> list[str]:
+        return [record["value"]["text"] for record in console.records("numbers", **request)]
+
+    numbers = [str(number) for number in range(3000)]
+    cluster.fill("numbers", [], partitions=70)
+    cluster.run("produce", "numbers", "--key-delimiter", ":", stdin="".join(f"{number}:{number}\n" for number in numbers).encode())
+    newest_first = console.records("numbers", limit=200)
+    equal(sorted((record["value"]["text"] for record in newest_first), key=int), numbers)
+    times = [record["timestamp"] for record in newest_first]
+    equal(times, sorted(times, reverse=True))
+    equal(sorted(values(search="77"), key=int), [number for number in numbers if "77" in number])
+    equal(len(values(limit=200, **{"from": f"@{times[100]}"})), sum(time >= times[100] for time in times))
+    equal(values(**{"from": f"@{times[0] + 1}"}), [])
+
+    in_one = values(partition=5, **{"from": "earliest"})
+    equal([values(partition=5, limit=7), values(partition=5, **{"from": "10"})], [in_one[::-1], in_one[10:]])
+    begun = console.post("records", topic="numbers", partition=5, limit=1)
+    cluster.run("topic", "trim", "numbers", "--partition", "5", "--before", str(len(in_one) - 2))
+    rest = console.post("records", topic="numbers", partition=5, cursor=begun["cursor"])
+    equal([[record["value"]["text"] for record in rest["records"]], rest["cursor"]], [[in_one[-2]], None])
+
+    tail = console.post("records/tail", topic="numbers", partition=0)
+    cluster.run("produce", "numbers", "--partition", "0", stdin="".join(f"{number}\n" for number in numbers).encode())
+    tail = console.post("records/tail", topic="numbers", partition=0, cursor=tail["cursor"])
+    equal([[record["value"]["text"] for record in tail["records"]], tail["skipped"]], [numbers[:-51:-1], 2950])
+
+    large = bytes(range(256)) * 4000
+    cluster.fill("large", [])
+    cluster.run("produce", "large", "--whole", stdin=large)
+    listed, detailed = console.records("large")[0]["value"], console.get("record", topic="large", partition=0, offset=0)["value"]
+    equal([listed["size"], listed["hex"], detailed["hex"] == large[: 256 * 1024].hex()], [len(large), large[:2048].hex(), True])
+    assert console.fetch("record/download?topic=large&partition=0&offset=0") == large
+
+    equal(refusal(lambda: console.post("records", topic="large", cursor=begun["cursor"])), "refused")
+    for field, wrong in [("limit", 201), ("partition", 70), ("from", "yesterday"), ("cursor", "?"), ("search", "x" * 1025)]:
+        equal(refusal(partial(console.post, "records", topic="numbers", **{field: wrong})), "invalid")
+    equal(refusal(lambda: console.post("records", topic="absent")), "not-found")

@@ -1,0 +1,158 @@
+"""The console at full size. These cases measure times, so they need a machine that does nothing else."""
+
+import contextlib
+import os
+import re
+import subprocess
+import time
+from concurrent.futures import Future
+from pathlib import Path
+
+from browser import Tab, visit
+from cluster import Cluster, Console, equal, wait_for
+from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
+from confluent_kafka.admin import AdminClient
+from confluent_kafka.cimpl import NewTopic
+from playwright.sync_api import Locator, expect
+
+TOPICS, PARTITIONS, GROUPS = 100, 100, 1000
+PAGE_S_MAX = 1.0
+CONSOLES, CORE_PERCENT_MAX = 10, 5.0
+MIB = 1024 * 1024
+# The console may hold a few records of the largest size, and nothing that grows with a search.
+CONSOLE_BYTES_MAX = 1024 * MIB
+SEARCHED_GB = int(os.environ.get("SEAWALL_TEST_SEARCH_GB", "10"))
+MEASURED_S = int(os.environ.get("SEAWALL_TEST_MEASURE_SECONDS", "60"))
+
+
+def populate(cluster: Cluster) -> None:
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap()})
+    for number in range(TOPICS):
+        admin.create_topics([NewTopic(f"topic-{number}", PARTITIONS, 3)])[f"topic-{number}"].result()
+    cluster.run("produce", "topic-0", "--key-delimiter", ":", stdin="".join(f"{number}:v\n" for number in range(10_000)).encode())
+    cluster.commit("group-0", "topic-0", "earliest")
+    commits: list[Future[ConsumerGroupTopicPartitions]] = []
+    for number in range(1, GROUPS):
+        offsets = [TopicPartition(f"topic-{number % TOPICS}", partition, 0) for partition in range(PARTITIONS)]
+        commits += admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(f"group-{number}", offsets)]).values()
+    equal([offset.error for commit in commits for offset in commit.result().topic_partitions or [] if offset.error], [])
+
+
+def pages(tab: Tab) -> list[tuple[list[str], Locator]]:
+    """The address of each page, and what is there once it has its figures."""
+    main = tab.page.get_by_role("main")
+    return [
+        ([], tab.page.get_by_role("button", name="Data centre dc1")),
+        (["topics"], tab.rows("Topics").first),
+        (["topics", "topic-0"], tab.rows("Partitions").first),
+        (["topics", "topic-0", "records"], tab.rows("Records").first),
+        (["groups"], tab.rows("Groups").first),
+        (["groups", "group-0"], tab.rows("Partitions").first),
+        (["brokers"], tab.rows("Brokers").first),
+        (["transactions"], main.get_by_text("There are no transactional ids")),
+        (["links"], main.get_by_text("has no links")),
+        (["backup"], main.get_by_text("has no backup")),
+        (["access"], main.get_by_text("There are no ACLs")),
+        (["charts"], main.get_by_role("img").first),
+    ]
+
+
+def core_percent(cluster: Cluster, tab: Tab) -> float:
+    """The processor time that all nodes use, in percent of one core."""
+    pids = [node["pid"] for node in cluster.json("dev", "status", "--data-dir", str(cluster.data))]
+
+    def ticks() -> int:
+        return sum(int(field) for pid in pids for field in Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13])
+
+    before, began = ticks(), time.monotonic()
+    tab.page.wait_for_timeout(MEASURED_S * 1000)
+    return 100 * (ticks() - before) / os.sysconf("SC_CLK_TCK") / (time.monotonic() - began)
+
+
+def many(cluster: Cluster, console: Console, tab: Tab) -> None:
+    """With 10,000 partitions and 1,000 groups, every page appears within a second, and ten open consoles cost under 5 % of a core."""
+    populate(cluster)
+    wait_for("all groups", lambda: console.get("groups")["total"] == GROUPS)
+    wait_for("a healthy cluster", lambda: console.get("status")["state"] == "healthy", patience_s=600)
+    slow = []
+    for path, content in pages(tab):
+        tab.page.goto("about:blank")
+        began = time.monotonic()
+        tab.open(*path)
+        content.wait_for()
+        took = time.monotonic() - began
+        print(f"  /{'/'.join(path)}: {took:.2f} s")
+        slow += [path] if took > PAGE_S_MAX else []
+
+    tab.page.goto("about:blank")
+    browser = tab.page.context.browser
+    assert browser is not None
+    with contextlib.ExitStack() as stack:
+        for path, _ in pages(tab)[:CONSOLES]:
+            stack.enter_context(visit(browser, console)).open(*path)
+        watched = core_percent(cluster, tab)
+    with console.frozen():
+        alone = core_percent(cluster, tab)
+    print(f"  the nodes use {alone:.1f} % of a core alone, and {watched:.1f} % with {CONSOLES} open consoles")
+    equal(slow, [])
+    assert watched - alone < CORE_PERCENT_MAX
+
+
+def check_memory(console: Console) -> None:
+    peak = re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{console.pid}/status").read_text())
+    assert peak is not None
+    print(f"  the console has used at most {int(peak[1]) // 1024} MiB")
+    assert int(peak[1]) * 1024 < CONSOLE_BYTES_MAX
+
+
+def huge_record(cluster: Cluster, console: Console, tab: Tab) -> None:
+    """Records of 100 MiB are listed, searched, shown and downloaded."""
+    cluster.run("topic", "create", "huge", "--replicas", "1", "--config", f"max.message.bytes={100 * MIB}")
+    for number in range(3):
+        value = f"record {number} ".encode().ljust(100 * MIB - 1024, b".") + f"end {number}".encode()
+        cluster.run("produce", "huge", "--whole", stdin=value)
+    began = time.monotonic()
+    tab.open("topics", "huge", "records")
+    expect(tab.rows("Records")).to_contain_text(["record 2", "record 1", "record 0"])
+    print(f"  three records are listed after {time.monotonic() - began:.1f} s")
+    tab.search("END 2")
+    expect(tab.status("Progress")).to_contain_text("1 record, and there are no more")
+    shown = tab.record(0, 2).get_by_role("group", name="Value")
+    expect(shown).to_contain_text("of which this is the beginning")
+    with tab.page.expect_download() as download:
+        shown.get_by_role("link", name="Download").click()
+    assert download.value.path().read_bytes() == value
+    check_memory(console)
+
+
+def long_search(cluster: Cluster, console: Console, tab: Tab) -> None:
+    """A search through 10 GB shows its progress, can be stopped and continued, and leaves the console free for others."""
+    cluster.run("topic", "create", "haystack", "--partitions", "4", "--replicas", "1")
+    cluster.run("produce", "haystack", stdin=b"the needle")
+    block = b"".join(os.urandom(500).hex().encode()[1:] + b"\n" for _ in range(10_000))
+    with subprocess.Popen([cluster.program, "produce", "haystack"], stdin=subprocess.PIPE, env=cluster.environment) as producer:
+        assert producer.stdin is not None
+        producer.stdin.writelines([block] * (SEARCHED_GB * 10**9 // len(block)))
+    equal(producer.returncode, 0)
+
+    tab.open("topics", "haystack", "records", search="needle")
+    progress = tab.status("Progress")
+    expect(progress).to_contain_text("Searched")
+    tab.button("Cancel").click()
+    expect(progress).to_contain_text("Stopped at 0 records")
+    tab.button("Continue").click()
+    began, longest = time.monotonic(), 0.0
+
+    def has_ended() -> bool:
+        nonlocal longest
+        asked = time.monotonic()
+        console.get("topics")
+        text = progress.inner_text()
+        longest = max(longest, time.monotonic() - asked)
+        return "there are no more" in text
+
+    wait_for("the end of the search", has_ended, patience_s=1800)
+    print(f"  {progress.inner_text()} That took {time.monotonic() - began:.0f} s, and console and page answered within {longest:.2f} s")
+    expect(tab.rows("Records")).to_contain_text(["the needle"])
+    assert longest < PAGE_S_MAX
+    check_memory(console)
