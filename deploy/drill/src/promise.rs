@@ -82,7 +82,7 @@ pub enum Source {
 impl Source {
     pub(crate) fn words(self) -> &'static str {
         match self {
-            Self::Forecast => "the cluster's forecast",
+            Self::Forecast => "cluster",
             Self::Timers => "timers",
             Self::Operator => "measured",
         }

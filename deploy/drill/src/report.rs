@@ -132,8 +132,11 @@ impl Report {
         self.pauses.first().map(|failure| failure.at).unwrap_or_default()
     }
 
-    /// A time as the distance from the failure: `+1.25 s`.
+    /// A time as the distance from the failure: `+1.25 s`. What was done before the workload began has no time.
     pub(crate) fn since_failure(&self, at: Seconds) -> String {
+        if at.0.is_zero() {
+            return "setup".to_owned();
+        }
         format!("{:+.2} s", at.0.as_secs_f64() - self.failed_at().0.as_secs_f64())
     }
 }

@@ -54,7 +54,7 @@ impl Row {
     }
 }
 
-/// The rows, with the gravest subjects first.
+/// The rows, with the gravest subjects first, and one for each check at the end.
 pub(crate) fn rows(report: &Report, recording: &Recording, limits: Limits) -> Vec<Row> {
     let mut rows = vec![lost_records(report, &recording.loss)];
     rows.extend(lost_time(report, &recording.loss));
@@ -83,7 +83,7 @@ fn lost_records(report: &Report, promise: &Loss) -> Row {
     match promise {
         Loss::Nothing => row("none".to_owned()).broken_if(rpo.records > 0, format!("{loss}, although none should be")),
         Loss::Possible { why } => {
-            row(format!("some may be: {why}")).broken_if(rpo.records > 0, format!("{loss}, as was to be expected"))
+            row("some may be".to_owned()).broken_if(rpo.records > 0, format!("{loss}, as predicted: {why}"))
         }
         Loss::Tail { .. } => {
             let planned = number(rpo.predicted_records.unwrap_or_default());
@@ -125,7 +125,7 @@ fn pause(pause: &Measured) -> Row {
     let promised = match &pause.prediction {
         Pause::None { .. } => format!("none (under {bound})"),
         Pause::AtMost { .. } => format!("at most {bound}"),
-        Pause::UntilRepaired { why } => format!("until it is repaired: {why}"),
+        Pause::UntilRepaired { .. } => "until the repair".to_owned(),
     };
     let how = if *fit == Fit::Longer { "longer" } else { "much shorter" };
     Row::new(format!("RTO: pause after {after}"), promised, seconds.to_string())
@@ -173,5 +173,5 @@ fn check(check: &Check) -> Row {
     let measured = if check.holds { "yes".to_owned() } else { format!("no{detail}") };
     let mut letters = check.what.chars();
     let what: String = letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect();
-    Row::new(what, "yes", measured).broken_if(!check.holds, format!("it is not true that {}{detail}", check.what))
+    Row::new(what, "yes", measured).broken_if(!check.holds, format!("the check \"{}\" fails{detail}", check.what))
 }

@@ -135,7 +135,7 @@ fn a_loss_that_the_cluster_has_warned_of_still_fails_whatever_the_limits() {
     lose(&mut recording, 0, 151..=200);
     assert_eq!(
         Report::new(&recording, limits).sentence,
-        "Failed: when broker 1 is killed, 50 acknowledged records are lost (490 ms of writes), as was to be expected."
+        "Failed: when broker 1 is killed, 50 acknowledged records are lost (490 ms of writes), as predicted: acks=1."
     );
 }
 
@@ -202,7 +202,7 @@ fn duplicates_disorder_and_what_the_group_or_the_pipeline_gets_wrong_fail() {
         (|it| it.workload.partitions[1].consumed.truncate(599), "the group misses 1 record"),
         (|it| it.workload.partitions[1].piped[0] = 2, "lacks 1 record and has 1 extra"),
         (|it| it.workload.partitions[0].piped.push(230), "has 1 extra"),
-        (|it| it.checks.push(Check::new("it is healthy", false, "weak")), "not true that it is healthy (weak)"),
+        (|it| it.checks.push(Check::new("it is healthy", false, "weak")), "\"it is healthy\" fails (weak)"),
     ];
     for (change, words) in cases {
         let report = judged(change);

@@ -2,7 +2,7 @@
 
 use crate::recording::EventKind;
 use crate::report::{Report, Reports};
-use crate::table::Outcome;
+use crate::table::{Outcome, Row};
 use crate::units::{number, printable};
 
 /// Rows in aligned columns.
@@ -21,23 +21,31 @@ fn with_head<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String
     columns([head.map(str::to_owned)].into_iter().chain(rows))
 }
 
+/// As wide as the longest of these words, and in capitals if it needs attention.
+fn result(row: &Row) -> String {
+    let word = format!("{:<1$}", row.outcome.word(), Outcome::Broken.word().len());
+    if row.outcome == Outcome::Kept { word } else { word.to_uppercase() }
+}
+
 /// The timeline, promise against measurement, and the verdict.
 pub fn text(report: &Report) -> String {
     let timeline = report.timeline.iter().map(|entry| {
         let prompt = if entry.kind == EventKind::Command { "$ " } else { "" };
         [format!("{:>9}", report.since_failure(entry.at)), format!("{prompt}{}", entry.text)]
     });
-    let promises = report.promises.iter().map(|row| {
-        let word = row.outcome.word();
-        let outcome = if row.outcome == Outcome::Kept { word.to_owned() } else { word.to_uppercase() };
-        [row.what.clone(), outcome, row.promised.clone(), row.measured.clone()]
-    });
+    // Checks are sentences, and would make the table too wide.
+    let (promises, checks) = report.promises.split_at(report.promises.len().saturating_sub(report.checks.len()));
+    let promises =
+        promises.iter().map(|row| [result(row), row.what.clone(), row.promised.clone(), row.measured.clone()]);
+    let checks = checks.iter().map(|row| [result(row), row.what.clone()]);
     let mut verdict = vec![printable(&report.sentence)];
     verdict.extend(report.problems.iter().skip(1).map(|problem| format!("  also: {}", printable(problem))));
     let parts = [
         printable(&format!("drill {}", report.title())),
         columns(timeline),
-        with_head(["WHAT", "RESULT", "PROMISED", "MEASURED"], promises),
+        format!("{}\n{}", with_head(["RESULT", "WHAT", "PROMISED", "MEASURED"], promises), columns(checks))
+            .trim_end()
+            .to_owned(),
         verdict.join("\n"),
     ];
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")

@@ -49,7 +49,7 @@ pub(crate) fn judge(report: &Report, recording: &Recording) -> (Verdict, String,
         return (Verdict::Failed, format!("Failed: when {failure}, {first}."), broken);
     }
     let is_planned = matches!(recording.loss, Loss::Tail { .. }) && report.rpo.records > 0;
-    let loss = format!("{}{}", loss_clause(report), if is_planned { ", exactly as planned," } else { "" });
+    let loss = format!("{}{}", loss_clause(report), if is_planned { ", exactly as predicted," } else { "" });
     let goes_on = |bound: Duration| report.rto.0 <= bound;
     let writes = match report.pauses.iter().all(|it| matches!(it.prediction, Pause::None { below } if goes_on(below.0)))
     {

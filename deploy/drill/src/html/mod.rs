@@ -5,7 +5,7 @@
 
 mod plots;
 
-use crate::promise::Pause;
+use crate::promise::{Pause, Source};
 use crate::recording::EventKind;
 use crate::report::{Entry, Report, Reports};
 use crate::text::figures;
@@ -25,6 +25,18 @@ impl fmt::Display for Text<'_> {
             _ => write!(f, "{character}"),
         })
     }
+}
+
+/// Prose, in which backticks enclose code.
+fn prose(text: &str) -> String {
+    let is_paired = text.matches('`').count().is_multiple_of(2);
+    if !is_paired {
+        return Text(text).to_string();
+    }
+    each(text.split('`').enumerate(), |(index, part)| match index % 2 {
+        0 => Text(part).to_string(),
+        _ => format!("<code>{}</code>", Text(part)),
+    })
 }
 
 /// The markup of each item, one after the other.
@@ -62,7 +74,7 @@ fn table(class: &str, head: &[&str], rows: &str) -> String {
 }
 
 fn cells<const N: usize>(texts: [String; N]) -> String {
-    each(texts, |text| format!("<td>{}</td>", Text(&text)))
+    each(texts, |text| format!("<td>{}</td>", prose(&text)))
 }
 
 fn badge(word: &'static str) -> String {
@@ -72,7 +84,7 @@ fn badge(word: &'static str) -> String {
 /// The sentence, with its first word in the colour of the verdict.
 fn headline(tag: &str, sentence: &str) -> String {
     let (word, rest) = sentence.split_once(' ').unwrap_or((sentence, ""));
-    format!("<{tag} class=\"sentence\"><b>{}</b> {}</{tag}>", Text(word), Text(rest))
+    format!("<{tag} class=\"sentence\"><b>{}</b> {}</{tag}>", Text(word), prose(rest))
 }
 
 fn overview(reports: &Reports) -> String {
@@ -95,7 +107,7 @@ fn overview(reports: &Reports) -> String {
 }
 
 fn drill(index: usize, report: &Report, tag: &str) -> String {
-    let problems = each(report.problems.iter().skip(1), |problem| format!("<li>Also, {}.</li>", Text(problem)));
+    let problems = each(report.problems.iter().skip(1), |problem| format!("<li>Also, {}.</li>", prose(problem)));
     format!(
         "<article id=\"drill-{index}\">\n<header class=\"{verdict}\"><p class=\"label\"><span><b>Seawall</b> drill: {title}</span>\
          <span>{began}</span></p>\n{headline}<ul>{problems}</ul></header>\n{figures}\
@@ -159,7 +171,7 @@ fn kind(kind: EventKind) -> &'static str {
 fn entry(report: &Report, entry: &Entry) -> String {
     let text = match entry.kind {
         EventKind::Command => format!("<code>{}</code>", Text(&entry.text)),
-        _ => Text(&entry.text).to_string(),
+        _ => prose(&entry.text),
     };
     let text = match entry.output.is_empty() {
         true => text,
@@ -178,17 +190,17 @@ fn predictions(report: &Report) -> String {
         let row = |texts| format!("<tr>{}</tr>\n", cells(texts));
         let terms = match &pause.prediction {
             Pause::AtMost { terms } => {
-                each(terms, |it| row([it.what.replace('`', ""), it.source.words().to_owned(), it.seconds.to_string()]))
+                each(terms, |it| row([it.what.clone(), it.source.words().to_owned(), it.seconds.to_string()]))
             }
             Pause::None { below } => row([
                 "no request waits so long that it counts as stalled".to_owned(),
-                "timers".to_owned(),
+                Source::Timers.words().to_owned(),
                 below.to_string(),
             ]),
-            Pause::UntilRepaired { why } => row([why.clone(), "the cluster's forecast".to_owned(), String::new()]),
+            Pause::UntilRepaired { why } => row([why.clone(), Source::Forecast.words().to_owned(), String::new()]),
         };
         let total = pause.predicted_seconds.map_or("no limit".to_owned(), |bound| bound.to_string());
-        format!("{terms}<tr class=\"sum\">{}</tr>\n", cells([format!("After {}", pause.after), String::new(), total]))
+        format!("<tr class=\"sum\">{}</tr>\n{terms}", cells([format!("After {}", pause.after), String::new(), total]))
     });
     table("terms", &["Wait", "From", "At most"], &rows)
 }

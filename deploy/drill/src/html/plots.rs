@@ -1,6 +1,7 @@
 //! The plots of a report, as one SVG picture with a common time axis: events, throughput, latency, and a lane for each partition.
 
 use super::{Text, each, kind};
+use crate::promise::Pause;
 use crate::recording::EventKind;
 use crate::report::{Partition, Report};
 use crate::units::{Seconds, counted, number};
@@ -52,7 +53,7 @@ impl Axis {
         let (first, last) = ((-self.failure / every).ceil() as i64, ((self.end - self.failure) / every).floor() as i64);
         each(first..=last, |tick| {
             let (seconds, x) = (tick as f64 * every, self.x(self.failure + tick as f64 * every));
-            let label = if tick == 0 { "failure".to_owned() } else { format!("{seconds:+} s") };
+            let label = if tick == 0 { "0".to_owned() } else { format!("{seconds:+} s") };
             format!("<path class=\"grid\" d=\"M{x:.1} {y}v4\"/>{}", text("middle", x, y + 17.0, &label))
         })
     }
@@ -93,11 +94,14 @@ pub(super) fn plots(report: &Report) -> String {
         lane(partition, &axis, lanes_top + LANE * index as f64)
     });
     let disruptions = each(&report.pauses, |pause| {
-        let predicted = pause.predicted_seconds.map_or(String::new(), |bound| {
+        let bound = pause.predicted_seconds.filter(|_| matches!(pause.prediction, Pause::AtMost { .. }));
+        let predicted = bound.map_or(String::new(), |bound| {
             let x = axis.at(Seconds(pause.at.0.saturating_add(bound.0)));
             format!("<path class=\"predicted\" d=\"M{x:.1} {}V{bottom}\"/>", lanes_top - 4.0)
         });
-        format!("<path class=\"moment\" d=\"M{:.1} 0V{bottom}\"/>{predicted}", axis.at(pause.at))
+        let x = axis.at(pause.at);
+        let name = text("middle title", x, LANE - 4.0, pause.after.trim_start_matches("the "));
+        format!("<path class=\"moment\" d=\"M{x:.1} {LANE}V{bottom}\"/>{name}{predicted}")
     });
     format!(
         "<div class=\"scroll\"><svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" \
@@ -120,13 +124,14 @@ pub(super) fn plots(report: &Report) -> String {
     )
 }
 
-/// A lane for each kind of event that has occurred, and where the lanes end.
+/// A lane for each kind of event that has occurred, and where the lanes end. The first is left for the names of disruptions.
 fn events(report: &Report, axis: &Axis) -> (String, f64) {
     let kinds = [EventKind::Fault, EventKind::Election, EventKind::Command, EventKind::Repair];
-    let of_kind = |wanted: EventKind| report.timeline.iter().filter(move |entry| entry.kind == wanted);
+    let of_kind =
+        |wanted: EventKind| report.timeline.iter().filter(move |entry| entry.kind == wanted && !entry.at.0.is_zero());
     let present: Vec<EventKind> = kinds.into_iter().filter(|wanted| of_kind(*wanted).next().is_some()).collect();
     let lanes = each(present.iter().enumerate(), |(index, wanted)| {
-        let y = 2.0 + LANE * index as f64;
+        let y = 2.0 + LANE * (index + 1) as f64;
         let marks = each(of_kind(*wanted), |entry| {
             let from = axis.at(entry.at);
             let to = axis.at(Seconds(entry.at.0.saturating_add(entry.took.unwrap_or_default().0)));
@@ -135,7 +140,7 @@ fn events(report: &Report, axis: &Axis) -> (String, f64) {
         });
         grid_line(y + 5.5, &format!("{}s", kind(*wanted))) + &marks
     });
-    (lanes, LANE * present.len() as f64)
+    (lanes, LANE * (present.len() + 1) as f64)
 }
 
 /// The records that waited during a pause are acknowledged at once. That peak is cut off, or it would flatten all the rest.
