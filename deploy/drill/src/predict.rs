@@ -22,6 +22,8 @@ pub struct Timers {
     pub election: u64,
     /// For which a new active controller fences nobody.
     pub takeover_quiet: u64,
+    /// After which a node gives up a connection on which its pings get no answer.
+    pub keepalive: u64,
     /// For which a broker must be unwell before it is avoided.
     pub unwell_after: u64,
     /// Between two samples of a broker's vitals.
@@ -111,12 +113,19 @@ pub fn stops(why: &str) -> Pause {
     Pause::UntilRepaired { why: why.to_owned() }
 }
 
-/// A rack or a data centre fails, for which `seawall dc status` has forecast this pause.
-pub fn site(timers: &Timers, forecast_ms: u64, failure: Failure) -> Pause {
+/// A rack or a data centre with so many controllers fails, for which `seawall dc status` has forecast this pause.
+pub fn site(timers: &Timers, forecast_ms: u64, failure: Failure, controllers: u64) -> Pause {
     if forecast_ms == 0 {
         return none(timers);
     }
-    at_most([term("the pause in `seawall dc status`", forecast_ms, Source::Forecast), timers.client(failure)])
+    let mut terms = vec![term("the pause in `seawall dc status`", forecast_ms, Source::Forecast)];
+    // A broker gets the metadata from any controller. The forecast assumes that it hears of the fencing at once.
+    let late = timers.keepalive.saturating_sub(timers.session_timeout);
+    if failure == Failure::Silent && controllers > 0 && late > 0 {
+        terms.push(timed("a broker that follows a silent controller turns to another", late));
+    }
+    terms.push(timers.client(failure));
+    at_most(terms)
 }
 
 /// One broker fails.
@@ -143,16 +152,22 @@ fn unwell(timers: &Timers, patience: Term) -> Pause {
     at_most([patience, report, timers.election_of_leaders(), timers.client(Failure::Silent)])
 }
 
-/// One of two data centres fails, and `seawall dc failover` is given after `until_command`.
-pub fn dc_failover(timers: &Timers, until_command: Duration) -> Pause {
-    at_most([
+/// One of two data centres fails with so many controllers, and `seawall dc failover` is given after `until_command`.
+pub fn dc_failover(timers: &Timers, until_command: Duration, failure: Failure, controllers: u64) -> Pause {
+    let mut terms = vec![
         operator("until `dc failover` is given", until_command),
         timed("the command waits for the lost site to answer", timers.failover_survey),
         timed("a survivor becomes the active controller", 2 * timers.election + timers.takeover_quiet),
         timed("the brokers hear of it, and register again", timers.announcement + timers.change()),
-        timers.election_of_leaders(),
-        timers.client(Failure::Killed),
-    ])
+    ];
+    if failure == Failure::Silent {
+        terms.push(timed(
+            "a restarted broker may try each silent controller first",
+            controllers * timers.session_timeout,
+        ));
+    }
+    terms.extend([timers.election_of_leaders(), timers.client(failure)]);
+    at_most(terms)
 }
 
 /// The owner of a link fails, and `seawall link failover` is given after `until_command`.

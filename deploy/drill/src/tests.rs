@@ -11,6 +11,7 @@ const TIMERS: Timers = Timers {
     session_timeout: 2_000,
     election: 500,
     takeover_quiet: 400,
+    keepalive: 3_000,
     unwell_after: 2_000,
     vitals_sample: 250,
     failover_survey: 1_500,

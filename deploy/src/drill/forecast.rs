@@ -51,7 +51,7 @@ pub(super) async fn take(
     Ok(forecast)
 }
 
-fn failure(harm: Harm) -> ::drill::Failure {
+pub(super) fn failure(harm: Harm) -> ::drill::Failure {
     if harm == Harm::Kill { ::drill::Failure::Killed } else { ::drill::Failure::Silent }
 }
 
@@ -103,7 +103,7 @@ async fn of_site(run: &Run, cluster: &Testbed<'_>, scenario: Scenario, harm: Har
     });
     let sites = current.await.map_err(failed)?.into_iter().rev().filter(|site| site.level == level);
     let worst = sites.max_by_key(|site| (site.leaders > 0, site.has_active_controller, site.leaders));
-    let Some(Site { name, if_lost: Some(cost), .. }) = worst else {
+    let Some(Site { name, controllers, if_lost: Some(cost), .. }) = worst else {
         return Err(failed(format!("the cluster has no forecast for the loss of a {noun}")));
     };
     let stops = |affected: &[&Affected]| {
@@ -112,7 +112,9 @@ async fn of_site(run: &Run, cluster: &Testbed<'_>, scenario: Scenario, harm: Har
     };
     let pause_ms = if harm == Harm::Kill { cost.pause_after_kill_ms } else { cost.pause_after_silence_ms };
     let course = match (pause_ms, stops(&[&cost.offline, &cost.refused])) {
-        (Some(pause_ms), None) => Course::GoesOn(predict::site(&run.timers(), pause_ms, failure(harm))),
+        (Some(pause_ms), None) => {
+            Course::GoesOn(predict::site(&run.timers(), pause_ms, failure(harm), controllers.into()))
+        }
         (Some(_), Some(why)) => Course::Stops { why, has_controllers: true },
         (None, _) if cost.by_hand.as_deref() == Some("dc-failover") => {
             Course::NeedsFailover { lost: name.clone(), stops: stops(&[&cost.stopped_afterwards]) }

@@ -10,7 +10,7 @@ use super::testbed::Testbed;
 use super::wait::{self, require};
 use super::workload::{PREFIX, Workload};
 use crate::dev::process::{ProcessState, Signal};
-use crate::limits::{DRILL_CALM, DRILL_PATIENCE};
+use crate::limits::{DRILL_CALM, DRILL_PATIENCE, DRILL_READ_PATIENCE};
 use crate::node::{NodeName, Role};
 use crate::role::failed;
 use ::drill::{Ack, EventKind, predict};
@@ -156,9 +156,13 @@ impl Incident<'_> {
         let mut ran = cluster.command(&["dc", "failover", "--lost", lost, "--dry-run"]).await?;
         if ran.succeeded() {
             let (now, timers) = (run.journal.now(), run.timers());
+            let controllers = self.forecast.nodes.iter().filter(|name| name.role == Role::Controller).count() as u64;
             run.journal.edit(|recording| {
                 let failure = &mut recording.disruptions[0];
-                failure.pause = stops.map_or_else(|| predict::dc_failover(&timers, now - failure.at), predict::stops);
+                failure.pause = stops.map_or_else(
+                    || predict::dc_failover(&timers, now - failure.at, forecast::failure(self.harm), controllers),
+                    predict::stops,
+                );
             });
             ran = cluster.command(&["dc", "failover", "--lost", lost, "--yes"]).await?;
         }
@@ -239,8 +243,8 @@ impl Incident<'_> {
         self.run.journal.evidence(what, holds, detail);
     }
 
-    /// Reads what has been acknowledged so far. Returns for each partition the records that are missing because it cannot be read at all.
-    /// Those that a readable partition lacks are still missing after the return, unless they were only not committed yet.
+    /// Reads what has been acknowledged so far. Returns for each partition the records that are missing because it has no leader: they
+    /// would be lost if the victim never came back. A partition that has one either has its records, or still lacks them after the return.
     async fn read_without_victim(&self, workload: &Workload) -> Vec<BTreeSet<u64>> {
         let victim = &self.forecast.victim;
         self.run.journal.step(&format!("reading everything back without {victim}"));
@@ -260,11 +264,18 @@ impl Incident<'_> {
         })
         .await;
         self.run.journal.outcome(format!("every acknowledged record can be read without {victim}"), complete);
-        missing(&read)
-            .into_iter()
-            .zip(&read)
-            .map(|(missing, read)| if read.is_err() { missing } else { BTreeSet::new() })
-            .collect()
+        // Without controllers nobody can say, and no partition has been found to lack a copy.
+        let topics =
+            self.cluster.admin.with_timeout(DRILL_READ_PATIENCE).describe_topics(&workload.topics(), true).await;
+        let topics = topics.map(|answer| answer.topics).unwrap_or_default();
+        let is_offline = |name: &str, number: u32| {
+            let mut partitions = topics.iter().filter(|topic| topic.name == name).flat_map(|topic| &topic.partitions);
+            partitions.any(|partition| partition.partition == number && partition.leader_id == 0)
+        };
+        let gone = |(missing, (topic, partition, _)): (BTreeSet<u64>, &(String, u32, _))| {
+            if is_offline(topic, *partition) { missing } else { BTreeSet::new() }
+        };
+        missing(&read).into_iter().zip(&acks).map(gone).collect()
     }
 
     async fn repair(&self) -> Result<(), Failure> {

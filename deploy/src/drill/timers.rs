@@ -17,6 +17,7 @@ pub(super) fn timers(rtt_ms: u64, write_interval: Duration) -> ::drill::Timers {
         session_timeout: cluster.session_timeout_ms,
         election: cluster.election_max_ms,
         takeover_quiet: cluster.takeover_quiet_ms,
+        keepalive: transport::limits::KEEPALIVE_INTERVAL_MS + transport::limits::KEEPALIVE_TIMEOUT_MS,
         unwell_after: cluster.session_timeout_ms.max(controller::decide::limits::UNWELL_AFTER_MS_MIN),
         vitals_sample: broker::limits::VITALS_SAMPLE_MS,
         failover_survey: of_client::FAILOVER_SURVEY_MS,
