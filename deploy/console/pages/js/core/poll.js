@@ -8,6 +8,8 @@ import { redraw } from "./dom.js";
 /** @import { Freshness } from "../../../types/api-core.js" */
 
 const EVERY_MS = 2000;
+/** The server measures the whole cluster again before it says that a name does not exist. */
+const NOT_FOUND_EVERY_MS = 15_000;
 /** A request that takes this long is reported, although it has not failed yet. */
 const SLOW_MS = 8000;
 
@@ -88,7 +90,7 @@ export class Poll {
       redraw();
       // The cluster writes each denial to its audit log, so that question is not repeated.
       if (this.failure?.kind === "denied" || (this.#everyMs === null && !this.failure?.isPassing)) return;
-      await pause(this.#everyMs ?? EVERY_MS, signal);
+      await pause(this.failure?.kind === "not-found" ? NOT_FOUND_EVERY_MS : (this.#everyMs ?? EVERY_MS), signal);
     }
   }
 

@@ -5,8 +5,9 @@ import { Failure, post } from "../core/api.js";
 import { h, redraw } from "../core/dom.js";
 import { plural } from "../core/format.js";
 import { refreshAll } from "../core/poll.js";
-import { command, failureNotice, notice, prose } from "./blocks.js";
+import { command, failureNotice, notice } from "./blocks.js";
 import { form, input, select, textArea } from "./forms.js";
+import { visible } from "./payload.js";
 
 /** @import { Action, ActionId, Field, Plan } from "../../../types/api-records.js" */
 
@@ -53,7 +54,7 @@ export function closeAction() {
 /** The open dialog, and what the last action has done. */
 export function actionLayer() {
   const recent = outcome !== null && Date.now() - outcome.at < OUTCOME_SHOWN_MS && outcome;
-  return [open?.view(), h("div.outcome", { role: "status" }, recent && notice(recent.tone, prose(recent.message)))];
+  return [open?.view(), h("div.outcome", { role: "status" }, recent && notice(recent.tone, visible(recent.message)))];
 }
 
 class ActionDialog {
@@ -104,7 +105,7 @@ class ActionDialog {
 
   #isConfirmed() {
     const name = this.#planned?.plan.confirm ?? null;
-    return name === null || name === this.#typed.name;
+    return name === null || typeable(name) === this.#typed.name;
   }
 
   #formView() {
@@ -136,15 +137,15 @@ class ActionDialog {
   /** @param {Plan} plan */
   #planView({ summary, table, warnings, command: line, confirm }) {
     return [
-      h("p", null, prose(summary)),
+      h("p.lines", null, visible(summary)),
       table && h("div.table", { tabindex: 0 },
         h("table", { "aria-label": "Plan" },
           h("thead", null, h("tr", null, table.columns.map((title) => h("th", { scope: "col" }, title)))),
           h("tbody", null, table.rows.map((row) => h("tr", null, row.map((cell) => h("td", null, cell)))))),
         table.omitted_rows > 0 && h("p.padded.muted", null, `And ${plural(table.omitted_rows, "more row")}.`)),
-      warnings.map((warning) => notice("warn", h("span.lines", null, prose(warning)))),
+      warnings.map((warning) => notice("warn", h("span.lines", null, visible(warning)))),
       h("div.field", null, h("small", null, "This command does the same:"), command(line)),
-      confirm !== null && input("Type the name to confirm", this.#typed, "name", { scope: "action", hint: `The name is ${confirm}` }),
+      confirm !== null && input("Type the name to confirm", this.#typed, "name", { scope: "action", hint: `The name is ${typeable(confirm)}` }),
     ];
   }
 
@@ -155,7 +156,7 @@ class ActionDialog {
     [this.#waitsFor, this.#failure] = [planned ? "apply" : "plan", null];
     try {
       if (planned) {
-        const { message } = await post("actions/apply", { action, input: planned.input, confirm: planned.plan.confirm === null ? undefined : this.#typed.name });
+        const { message } = await post("actions/apply", { action, input: planned.input, confirm: planned.plan.confirm ?? undefined });
         outcome = { tone: "good", message, at: Date.now() };
         this.#element?.close();
         if (open === this) this.#options.done?.();
@@ -167,6 +168,13 @@ class ActionDialog {
       }
     } catch (thrown) {
       const failure = Failure.from(thrown);
+      if (planned && failure.field === "confirm") {
+        // The action has become destructive since it was planned, so the user has to see the new plan.
+        [this.#planned, this.#waitsFor] = [null, null];
+        redraw();
+        await this.#submit();
+        return;
+      }
       const isInDoubt = planned && failure.kind === "no-answer";
       this.#failure = isInDoubt ? new Failure(failure.kind, `${failure.message} The change may have been made. Look before you try again.`) : failure;
       // The user has left the page meanwhile, and must still hear of it.
@@ -175,6 +183,11 @@ class ActionDialog {
     this.#waitsFor = null;
     redraw();
   }
+}
+
+/** A name as it can be seen and typed on one line. Line breaks, and blanks that would go unnoticed, are written as escapes. @param {string} name */
+function typeable(name) {
+  return visible(name).replace(/[^\S ]|^ | $| (?= )/g, (blank) => `\\u${blank.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
 /**

@@ -70,10 +70,9 @@ export function facts(lines) {
   return h("dl.facts", null, lines.filter(([, value]) => value || value === 0).map(([label, value]) => [h("dt", null, label), h("dd", null, value)]));
 }
 
-/** The server's sentences, in which commands stand between backquotes. @param {string} text */
+/** The server's sentences. Commands, flags and settings between backquotes become code. Other backquotes may belong to a name, and stay. @param {string} text */
 export function prose(text) {
-  const parts = text.split("`");
-  return text && (parts.length % 2 === 0 ? text : parts.map((part, index) => (index % 2 === 1 ? h("code", null, part) : part)));
+  return text && text.split(/(?<![^\s(])`((?:seawall |--)[^`]+|[a-z]+(?:\.[a-z]+)+)`/).map((part, index) => (index % 2 === 1 ? h("code", null, part) : part));
 }
 
 /**
@@ -88,7 +87,7 @@ export function notice(tone, ...children) {
 export function failureNotice(failure) {
   if (failure === null) return null;
   const lead = failure.kind === "denied" ? "Denied. " : failure.kind === "unreachable" ? "The cluster does not answer. " : null;
-  return h("div.failure", { role: "alert" }, notice(failure.kind === "denied" ? "warn" : "bad", lead && h("b", null, lead), prose(failure.message)));
+  return h("div.failure", { role: "alert" }, notice(failure.kind === "denied" ? "warn" : "bad", lead && h("b", null, lead), failure.message));
 }
 
 /**

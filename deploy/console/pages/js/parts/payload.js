@@ -15,7 +15,7 @@ const MOST_INDENTS = 16;
 const TOKEN = /"(?:[^"\\]|\\[^])*(?:"|\\?$)|[{[]\s*[}\]]|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 /** Control characters, and those that turn the direction of writing, would be invisible or would garble what follows. @param {string} text */
-function visible(text) {
+export function visible(text) {
   return text.replace(/[^\P{Cc}\n\t]|\p{Bidi_Control}/gu, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 

@@ -99,7 +99,6 @@ export class Reading {
         this.records = [...step.records, ...this.records].slice(0, MOST_RECORDS);
         [this.#cursor, this.failure] = [step.cursor, null];
         this.skipped += step.skipped;
-        this.problems.clear();
         this.#note(step.problems);
       }
       redraw();
