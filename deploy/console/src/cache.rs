@@ -84,14 +84,14 @@ impl<T: Send + Sync + 'static> Cache<T> {
         let freshness = Freshness {
             age_ms: asked.elapsed().as_millis() as u64,
             every_ms: every.as_millis() as u64,
-            problem: state.error.as_ref().map(|error| error.message.clone()).or(slow),
+            problem: state.error.as_ref().map(brief).or(slow),
             has_failed: state.error.is_some(),
         };
         Ok((Arc::clone(value), freshness))
     }
 
     /// Begins a fetch if one is due, and waits a moment for it.
-    pub(crate) async fn refresh<F>(&self, every: Duration, fetch: impl Fn() -> F)
+    async fn refresh<F>(&self, every: Duration, fetch: impl Fn() -> F)
     where
         F: Future<Output = Result<T, ApiError>> + Send + 'static,
     {
@@ -112,6 +112,11 @@ impl<T: Send + Sync + 'static> Cache<T> {
             }
         }
     }
+}
+
+/// Why figures are old, in words that fit beside their age.
+fn brief(error: &ApiError) -> String {
+    if error.kind == Kind::Unreachable { "the cluster does not answer".to_owned() } else { error.message.clone() }
 }
 
 impl<T> State<T> {

@@ -47,7 +47,7 @@ pub const DENIED_PAUSE: Duration = Duration::from_secs(30);
 
 /// Pause between two measurements for each partition, group and committed offset of the cluster. It keeps the cost of one
 /// user below half a percent of a core.
-pub const PAUSE_PER_ITEM: Duration = Duration::from_micros(250);
+pub const PAUSE_PER_ITEM: Duration = Duration::from_micros(300);
 
 /// Answers about single groups, losses and the like that are kept for one user: more than one person has open at a time.
 pub const CACHED_ANSWERS_MAX: usize = 32;

@@ -226,7 +226,7 @@ export interface Configs { configs: { key: string; value: string; source: string
 export interface Groups extends Page<GroupRow> { freshness: Freshness }
 export interface GroupRow {
   name: string;
-  /** Empty, Stable, Assigning, Reconciling, PreparingRebalance or CompletingRebalance */
+  /** Empty, Stable, Assigning, Reconciling, PreparingRebalance or CompletingRebalance; Unknown while its coordinator does not answer */
   state: string;
   /** consumer or classic */
   kind: string;

@@ -4,7 +4,7 @@ use super::Aged;
 use crate::cache::Freshness;
 use crate::error::{Answer, ApiError, Kind};
 use crate::extract::Query;
-use crate::limits::{BALANCE_REFRESH, SLOW_REFRESH};
+use crate::limits::{BALANCE_REFRESH, FRESH_PATIENCE, SLOW_REFRESH};
 use crate::observe::overview::no_controller;
 use crate::state::Console;
 use crate::user::User;
@@ -20,6 +20,7 @@ use client_core::Admin;
 use client_core::admin::wire::ResourceKind;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use tokio::time::timeout;
 
 pub(super) fn routes() -> Router<Console> {
     Router::new()
@@ -37,7 +38,9 @@ async fn status(user: User) -> Answer<Aged<Status>> {
 
 async fn map(user: User) -> Answer<Aged<Map>> {
     let (overview, freshness) = user.observer.overview().await?;
-    let forecast = user.observer.forecast(&overview).await.unwrap_or_default();
+    // The map does not wait for the first forecast, which takes seconds in a large cluster.
+    let forecast = timeout(FRESH_PATIENCE + FRESH_PATIENCE / 10, user.observer.forecast(&overview)).await;
+    let forecast = forecast.ok().and_then(Result::ok).map(|(forecast, _)| forecast).unwrap_or_default();
     Ok(Json(Aged { view: Map::new(&overview, &forecast, freshness.has_failed), freshness }))
 }
 
@@ -61,9 +64,12 @@ async fn loss(user: User, Query(Chosen { of }): Query<Chosen>) -> Answer<LossAns
     if lost.is_empty() {
         return Err(ApiError::new(Kind::NotFound, format!("the cluster has no node or site called {of:?}")));
     }
-    let forecast =
-        user.observer.forecast(&overview).await.filter(|_| overview.has_controller() && !freshness.has_failed);
-    let sites = forecast.as_ref().and_then(|forecast| forecast.sites.as_ref()).ok_or_else(no_controller)?;
+    if !overview.has_controller() || freshness.has_failed {
+        return Err(no_controller());
+    }
+    let (forecast, _) = user.observer.forecast(&overview).await?;
+    let unfinished = || ApiError::new(Kind::Busy, "the controller has not finished its forecast yet");
+    let sites = forecast.sites.as_ref().ok_or_else(unfinished)?;
     let answer = |freshness, name: &str, loss: &SiteLoss| {
         let loss = Loss::of_nodes(name, loss, sites.grace_ms, &overview.health);
         Ok(Json(LossAnswer { freshness, of: of.clone(), loss }))

@@ -4,6 +4,7 @@ use super::Aged;
 use crate::error::{Answer, ApiError, Kind};
 use crate::extract::Query;
 use crate::limits::REFRESH;
+use crate::observe::census::UNHEARD;
 use crate::observe::history::{Chart, Now};
 use crate::state::Console;
 use crate::user::User;
@@ -79,9 +80,9 @@ async fn group(
         async move { admin.describe_group(&name).await }
     };
     // The offsets are worth showing without the members, which a user may see only with all their topics.
-    let (described, problem) = match group.members {
-        0 => Default::default(),
-        _ => match user.cached(&name, REFRESH, describe).await {
+    let (described, problem) = match group.members == 0 || group.state == UNHEARD {
+        true => Default::default(),
+        false => match user.cached(&name, REFRESH, describe).await {
             Ok((described, freshness)) => (described, freshness.problem),
             Err(error) => (Default::default(), Some(format!("the members are missing: {}", error.message))),
         },

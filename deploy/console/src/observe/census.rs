@@ -2,13 +2,14 @@
 //! never 0. Pure: answers and the time in, rows out.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use crate::limits::{GROUP_RATE_SPAN_MS, RATE_SPAN_MS_MIN, SLOW_REFRESH};
+use crate::limits::{GROUP_RATE_SPAN_MS, HISTORY_MS, RATE_SPAN_MS_MIN, SLOW_REFRESH};
 use client_core::admin::wire::TopicDescription;
 use client_core::admin::wire_diagnosis::{MeasureResponse, MeasuredGroup, MeasuredPartition};
 use protocol::ids::Millis;
+use protocol::metadata::names::OFFSETS_TOPIC;
 use serde::Serialize;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The topics as the controller has described them. Others refer to a topic by its position here.
@@ -121,6 +122,9 @@ pub(crate) struct Reading {
     pub(crate) lag: Option<u64>,
 }
 
+/// The state of a group whose coordinator does not answer.
+pub(crate) const UNHEARD: &str = "Unknown";
+
 /// Where a group was at some time.
 #[derive(Debug, Clone, Copy)]
 struct Mark {
@@ -184,6 +188,50 @@ impl Group {
             marks,
         }
     }
+
+    /// The group while its coordinator is silent, for an hour at most. It may have committed since, so nothing is said about its offsets.
+    fn unheard(&self, old: &Catalog, new: &Catalog) -> Self {
+        let reading = |reading: &Reading| {
+            let topic = *new.by_id.get(&old.topics[reading.topic].topic_id[..])?;
+            Some(Reading { topic, offsets: Vec::new(), lag: None })
+        };
+        Self {
+            name: self.name.clone(),
+            state: UNHEARD.to_owned(),
+            kind: self.kind.clone(),
+            readings: self.readings.iter().filter_map(reading).collect(),
+            lag: None,
+            lag_per_second: None,
+            records_per_second: None,
+            ..*self
+        }
+    }
+}
+
+/// Who has not answered for a census.
+#[derive(Debug, Default)]
+pub(crate) struct Gaps {
+    /// The catalog is as last seen.
+    pub(crate) lacks_controller: bool,
+    /// Brokers that count as active.
+    pub(crate) silent: Vec<u32>,
+    /// What one of them has said instead, such as that its release cannot measure.
+    pub(crate) refusal: Option<String>,
+}
+
+impl Gaps {
+    fn text(&self, lacks_groups: bool) -> Option<String> {
+        let ids = self.silent.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
+        let noun = if self.silent.len() == 1 { "broker" } else { "brokers" };
+        let parts = [
+            self.lacks_controller
+                .then(|| "no controller is active, so leaders and replicas are as last seen".to_owned()),
+            (!ids.is_empty()).then(|| format!("the figures of {noun} {ids} are missing")),
+            self.refusal.clone(),
+            (lacks_groups && ids.is_empty()).then(|| "the figures of some groups are missing".to_owned()),
+        ];
+        parts.into_iter().flatten().reduce(|text, part| format!("{text}; {part}"))
+    }
 }
 
 #[derive(Debug)]
@@ -195,6 +243,8 @@ pub(crate) struct Census {
     pub(crate) groups: Vec<Group>,
     /// What is missing, and why.
     pub(crate) gap: Option<String>,
+    /// The brokers that have answered, if there is no controller that would fence the others.
+    pub(crate) only_answering: Option<BTreeSet<u32>>,
     /// How many partitions, groups and offsets the brokers had to look at.
     pub(super) examined: u64,
     pub(super) has_rates: bool,
@@ -208,12 +258,26 @@ impl Census {
         answers: BTreeMap<u32, MeasureResponse>,
         last: Option<&Self>,
         at: Millis,
-        gap: Option<String>,
+        gaps: &Gaps,
     ) -> Self {
         let topics = topics(&catalog, &answers, last, at);
         let examined = answers.values().map(|answer| answer.examined).sum();
-        let mut census = Self { catalog, topics, groups: Vec::new(), gap, examined, has_rates: last.is_some(), at };
+        let offsets =
+            catalog.position(OFFSETS_TOPIC).map_or(&[][..], |position| &catalog.topics[position].partitions[..]);
+        let lacks_groups = !gaps.silent.is_empty()
+            || answers.values().any(|answer| answer.lacks_groups)
+            || offsets.iter().any(|partition| partition.leader_id == 0);
+        let (gap, only_answering) =
+            (gaps.text(lacks_groups), gaps.lacks_controller.then(|| answers.keys().copied().collect()));
+        let mut census =
+            Self { catalog, topics, groups: Vec::new(), gap, only_answering, examined, has_rates: last.is_some(), at };
         let mut groups = Vec::new();
+        if let Some(last) = last.filter(|_| lacks_groups) {
+            let is_complete = |broker| !gaps.lacks_controller && answers.get(broker).is_some_and(|of| !of.lacks_groups);
+            let orphans = last.groups.iter().filter(|group| !is_complete(&group.coordinator));
+            let orphans = orphans.filter(|group| at < group.marks[2].at + HISTORY_MS);
+            groups.extend(orphans.map(|group| group.unheard(&last.catalog, &census.catalog)));
+        }
         for (broker, answer) in answers {
             groups.extend(answer.groups.into_iter().map(|measured| {
                 let before = last.and_then(|last| last.group(&measured.group));
@@ -221,8 +285,8 @@ impl Census {
             }));
         }
         // While a group moves from one coordinator to another, both may report it. The one with the later offsets is right.
-        groups
-            .sort_by(|one, other| one.name.cmp(&other.name).then(other.marks[2].position.cmp(&one.marks[2].position)));
+        let rank = |group: &Group| (group.state == UNHEARD, Reverse(group.marks[2].position));
+        groups.sort_by(|one, other| one.name.cmp(&other.name).then(rank(one).cmp(&rank(other))));
         groups.dedup_by(|one, other| one.name == other.name);
         for (position, group) in groups.iter().enumerate() {
             for reading in &group.readings {
@@ -311,7 +375,7 @@ pub(crate) mod tests {
         let partitions = (0..2).map(|partition| CommittedOffset { partition, offset: committed }).collect();
         let topics = vec![CommittedOffsets { topic_id: "id".into(), partitions }];
         answers.entry(1).or_default().groups.push(MeasuredGroup { group: "g".into(), topics, ..Default::default() });
-        Census::new(Arc::new(Catalog::new(vec![topic], 1, at)), answers, last, at, None)
+        Census::new(Arc::new(Catalog::new(vec![topic], 1, at)), answers, last, at, &Gaps::default())
     }
 
     #[test]
@@ -340,6 +404,23 @@ pub(crate) mod tests {
         let measured = second.topics[0].partitions[0].expect("it was measured");
         assert_eq!(measured.broker, 2);
         assert_eq!((measured.traffic.records_per_second, measured.traffic.bytes_in_per_second), (Some(50.0), None));
+    }
+
+    #[test]
+    fn a_group_stays_listed_while_its_coordinator_is_silent_but_not_once_it_is_deleted() {
+        let first = census(0, &[(1, 0, 1, 100), (2, 1, 1, 100)], 90, None);
+        let without_broker_1 = |gaps: &Gaps| {
+            let answers = BTreeMap::from([(2, MeasureResponse::default())]);
+            Census::new(Arc::clone(&first.catalog), answers, Some(&first), 2_000, gaps)
+        };
+        let silent = without_broker_1(&Gaps { silent: vec![1], ..Gaps::default() });
+        assert_eq!((silent.groups[0].state.as_str(), silent.groups[0].lag), (UNHEARD, None));
+        assert_eq!(silent.topics[0].groups, [(0, None)]);
+        assert_eq!(silent.gap.as_deref(), Some("the figures of broker 1 are missing"));
+        assert!(without_broker_1(&Gaps::default()).groups.is_empty());
+        let without_lease = BTreeMap::from([(1, MeasureResponse { lacks_groups: true, ..Default::default() })]);
+        let census = Census::new(Arc::clone(&first.catalog), without_lease, Some(&silent), 4_000, &Gaps::default());
+        assert_eq!(census.groups[0].state, UNHEARD);
     }
 
     #[test]

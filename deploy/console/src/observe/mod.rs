@@ -10,7 +10,7 @@ use crate::error::{ApiError, Kind};
 use crate::limits::{
     CACHED_ANSWERS_MAX, CALL_TIME_MAX, HISTORY_STEP_MS, OBSERVATION_TIME_MAX, PAUSE_PER_ITEM, REFRESH, SLOW_REFRESH,
 };
-use census::{Catalog, Census};
+use census::{Catalog, Census, Gaps};
 use client_core::admin::wire_diagnosis::WhoAmIResponse;
 use client_core::{Admin, ClientConfig, Error};
 use history::History;
@@ -110,12 +110,11 @@ impl Observer {
         self.overview.get(REFRESH, || Overview::fetch(self.watcher(), self.overview.last())).await
     }
 
-    /// What the loss of each site would cost in the cluster of this overview. None until the controller has said it.
-    pub(crate) async fn forecast(&self, overview: &Arc<Overview>) -> Option<Arc<Forecast>> {
+    /// What the loss of each site would cost in the cluster of this overview.
+    pub(crate) async fn forecast(&self, overview: &Arc<Overview>) -> Fetched<Forecast> {
         let is_current = self.forecast.last().is_some_and(|forecast| forecast.is_current(overview));
         let fetch = || Forecast::fetch(self.watcher(), Arc::clone(overview), self.forecast.last());
-        self.forecast.refresh(if is_current { SLOW_REFRESH } else { REFRESH }, fetch).await;
-        self.forecast.last()
+        self.forecast.get(if is_current { SLOW_REFRESH } else { REFRESH }, fetch).await
     }
 
     /// The topics and groups. The larger the cluster is, the less often they are measured.
@@ -134,7 +133,11 @@ impl Observer {
     }
 
     async fn census_within(&self, every: Duration) -> Fetched<Census> {
-        let fetch = || take_census(self.watcher(), self.census.last(), self.has_changed.swap(false, Ordering::Relaxed));
+        let fetch = || {
+            let has_changed = self.has_changed.swap(false, Ordering::Relaxed);
+            let lacks_controller = self.overview.last().is_some_and(|overview| !overview.has_controller());
+            take_census(self.watcher(), self.census.last(), Hints { has_changed, lacks_controller })
+        };
         let (census, freshness) = self.census.get(every, fetch).await?;
         let gap = census.gap.clone();
         Ok((census, freshness.or_problem(gap)))
@@ -188,8 +191,15 @@ async fn identify(admin: Admin) -> Result<Identity, ApiError> {
     }
 }
 
+/// What the observer knows before a census.
+struct Hints {
+    has_changed: bool,
+    /// Waiting for one would only make the brokers' figures late.
+    lacks_controller: bool,
+}
+
 /// One call to each broker, and one to the controller if the metadata has changed.
-async fn take_census(admin: Admin, last: Option<Arc<Census>>, has_changed: bool) -> Result<Census, ApiError> {
+async fn take_census(admin: Admin, last: Option<Arc<Census>>, hints: Hints) -> Result<Census, ApiError> {
     let (now, mut answers, mut failures) = (clock::now(), BTreeMap::new(), Vec::new());
     for (broker, answer) in admin.measure().await? {
         match answer {
@@ -201,24 +211,21 @@ async fn take_census(admin: Admin, last: Option<Arc<Census>>, has_changed: bool)
         let none = || ApiError::new(Kind::Unreachable, "no broker is active");
         return Err(failures.pop().map_or_else(none, |(_, error)| error.into()));
     };
-    let mut gap =
-        failures.first().map(|(broker, error)| format!("the figures of broker {broker} are missing: {error}"));
-    if answers.values().any(|answer| answer.lacks_groups) {
-        gap.get_or_insert_with(|| "some groups are missing, because their coordinator is starting".to_owned());
-    }
     let catalog = match last.as_ref().map(|census| Arc::clone(&census.catalog)) {
-        Some(known) if !has_changed && known.is_current(batch_no, now) => known,
+        Some(known) if hints.lacks_controller => Err(known),
+        // If a broker is silent, only the controller can say whether that stops anything.
+        Some(known) if !hints.has_changed && failures.is_empty() && known.is_current(batch_no, now) => Ok(known),
         known => match (admin.describe_topics(&[], true).await, known) {
-            (Ok(described), _) => Arc::new(Catalog::new(described.topics, batch_no, now)),
-            (Err(error), Some(known)) if error.is_retriable() => {
-                gap = Some(
-                    "no controller describes the topics, so their leaders and replicas are as last seen".to_owned(),
-                );
-                known
-            }
+            (Ok(described), _) => Ok(Arc::new(Catalog::new(described.topics, batch_no, now))),
+            (Err(error), Some(known)) if error.is_retriable() => Err(known),
             (Err(error), _) => return Err(error.into()),
         },
     };
-    let count = move || Census::new(catalog, answers, last.as_deref(), now, gap);
+    let gaps = Gaps {
+        lacks_controller: catalog.is_err(),
+        silent: failures.iter().map(|(broker, _)| *broker).collect(),
+        refusal: failures.iter().find(|(_, error)| !error.is_retriable()).map(|(_, error)| error.to_string()),
+    };
+    let count = move || Census::new(catalog.unwrap_or_else(|old| old), answers, last.as_deref(), now, &gaps);
     tokio::task::spawn_blocking(count).await.map_err(|error| ApiError::new(Kind::Internal, error.to_string()))
 }

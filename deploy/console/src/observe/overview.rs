@@ -3,10 +3,10 @@
 
 use crate::error::{ApiError, Kind};
 use crate::limits::SLOW_REFRESH;
-use client_cli::views::backup::Backup;
+use client_cli::views::backup::{Backup, BackupFigures};
 use client_cli::views::dc::SiteStatus;
 use client_cli::views::health::Health;
-use client_cli::views::link::{LinkEnd, LinkList};
+use client_cli::views::link::{LinkEnd, LinkFigures, LinkList};
 use client_cli::views::quorum::Voter;
 use client_core::Admin;
 use client_core::admin::wire_diagnosis::InspectResponse;
@@ -47,7 +47,7 @@ pub(crate) struct Overview {
 impl Overview {
     pub(super) async fn fetch(admin: Admin, last: Option<Arc<Self>>) -> Result<Self, ApiError> {
         let outcome = admin.cluster_or_outage().await;
-        let health = Health::explain(&admin, outcome.clone()).await?;
+        let mut health = Health::explain(&admin, outcome.clone()).await?;
         let (cluster, witness, quorum) = match outcome {
             Ok(Diagnosed::Answer(cluster)) => (Some(cluster), Witness::Controller, None),
             Ok(Diagnosed::Outage(outage)) => {
@@ -56,6 +56,12 @@ impl Overview {
             }
             Err(_) => (None, Witness::Nobody, None),
         };
+        // Only the controller reports links and the backup. Without it they stay on the map, without figures.
+        if let Some(last) = last.as_ref().filter(|_| !matches!(witness, Witness::Controller)) {
+            let unknown = |link: &LinkFigures| LinkFigures { lag_records: None, rpo_seconds: None, ..link.clone() };
+            health.links = last.health.links.iter().map(unknown).collect();
+            health.backup = last.health.backup.as_ref().map(|_| BackupFigures { rpo_seconds: None });
+        }
         let cluster = cluster.or_else(|| last.as_ref().map(|last| last.cluster.clone())).unwrap_or_default();
         let findings = health.findings.iter().map(|finding| (finding.kind.clone(), finding.nodes.clone())).collect();
         let basis = Basis { batch_no: cluster.batch_no, active_controller: cluster.active_controller, findings };

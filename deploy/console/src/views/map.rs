@@ -151,6 +151,8 @@ fn level<'a>(findings: impl Iterator<Item = &'a Finding>) -> Level {
 impl Map {
     pub(crate) fn new(overview: &Overview, forecast: &Forecast, is_down: bool) -> Self {
         let (health, findings) = (&overview.health, &overview.health.findings);
+        // Nobody vouches for them during an outage.
+        let least = if is_down || !overview.has_controller() { Level::Weak } else { Level::Ok };
         let link = |figures: &LinkFigures| {
             let end = forecast.links.iter().find(|end| end.name == figures.name);
             let names_it = |finding: &&Finding| finding.what.split([' ', ':']).any(|word| word == figures.name);
@@ -159,14 +161,15 @@ impl Map {
                 direction: if is_owner(figures) { "out" } else { "in" },
                 peer: end.map(|end| end.peer.clone().unwrap_or_else(|| end.peer_cluster.clone())),
                 peer_kind: end.map(|end| end.peer_kind),
-                level: level(findings.iter().filter(|finding| finding.kind.starts_with("link-")).filter(names_it)),
+                level: level(findings.iter().filter(|finding| finding.kind.starts_with("link-")).filter(names_it))
+                    .max(least),
                 if_lost: Loss::of_peer(figures, end),
             }
         };
         let backup = health.backup.as_ref().map(|figures| Backup {
             store: forecast.backup.as_ref().and_then(|backup| backup.store.clone()),
             rpo_seconds: figures.rpo_seconds,
-            level: level(findings.iter().filter(|finding| finding.kind.starts_with("backup-"))),
+            level: level(findings.iter().filter(|finding| finding.kind.starts_with("backup-"))).max(least),
             if_lost: Loss::of_store(forecast.backup.as_ref()),
         });
         Self {

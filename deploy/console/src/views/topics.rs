@@ -7,6 +7,7 @@ use crate::observe::census::{Census, Measured, Traffic};
 use client_core::admin::wire;
 use protocol::metadata::names::{AUDIT_TOPIC, LINKS_TOPIC, is_internal};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// From best to worst.
@@ -20,11 +21,15 @@ enum State {
 }
 
 impl State {
-    fn of(partition: &wire::PartitionState) -> Self {
+    /// `only_answering`: see [`Census::only_answering`].
+    fn of(partition: &wire::PartitionState, only_answering: Option<&BTreeSet<u32>>) -> Self {
+        let is_silent = |broker: &u32| only_answering.is_some_and(|answering| !answering.contains(broker));
         let is_missing = |broker: &u32| !partition.isr.contains(broker) && !partition.adding.contains(broker);
         match partition {
             wire::PartitionState { leader_id: 0, .. } => Self::Offline,
+            _ if is_silent(&partition.leader_id) => Self::Offline,
             wire::PartitionState { satisfies: false, .. } => Self::NoWrites,
+            _ if partition.isr.iter().any(is_silent) => Self::NoWrites,
             _ if partition.replicas.iter().any(is_missing) => Self::UnderReplicated,
             _ => Self::Ok,
         }
@@ -64,7 +69,7 @@ impl TopicRow {
     /// `named`: how many of its groups it names at most.
     fn new(census: &Census, position: usize, named: usize) -> Self {
         let (topic, measured) = (&census.catalog.topics[position], &census.topics[position]);
-        let states = topic.partitions.iter().map(State::of);
+        let states = topic.partitions.iter().map(|partition| State::of(partition, census.only_answering.as_ref()));
         let reader = |(group, lag): &(usize, Option<u64>)| {
             let group = &census.groups[*group];
             Reader { name: group.name.clone(), state: group.state.clone(), lag: *lag }
@@ -123,10 +128,10 @@ struct PartitionRow {
 }
 
 impl PartitionRow {
-    fn new((partition, measured): (&wire::PartitionState, &Option<Measured>)) -> Self {
+    fn new(census: &Census, partition: &wire::PartitionState, measured: &Option<Measured>) -> Self {
         Self {
             partition: partition.partition,
-            state: State::of(partition),
+            state: State::of(partition, census.only_answering.as_ref()),
             leader: Some(partition.leader_id).filter(|id| *id != 0),
             replicas: partition.replicas.clone(),
             isr: partition.isr.clone(),
@@ -169,7 +174,8 @@ pub(crate) fn find(census: &Census, name: &str) -> Result<usize, ApiError> {
 pub(crate) fn details(census: &Census, name: &str, paging: &Paging) -> Result<TopicDetails, ApiError> {
     let position = find(census, name)?;
     let topic = &census.catalog.topics[position];
-    let partitions = topic.partitions.iter().zip(&census.topics[position].partitions).map(PartitionRow::new);
+    let partitions = topic.partitions.iter().zip(&census.topics[position].partitions);
+    let partitions = partitions.map(|(partition, measured)| PartitionRow::new(census, partition, measured));
     Ok(TopicDetails {
         topic: TopicRow::new(census, position, usize::MAX),
         id: Uuid::from_slice(&topic.topic_id).unwrap_or_default().to_string(),
@@ -185,10 +191,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn without_a_controller_a_silent_broker_stops_its_partitions() {
+        let (replicas, isr) = (vec![1, 2], vec![1, 2]);
+        let partition = wire::PartitionState { leader_id: 1, satisfies: true, replicas, isr, ..Default::default() };
+        let state = |answering: &[u32]| State::of(&partition, Some(&answering.iter().copied().collect()));
+        assert_eq!([state(&[1, 2]), state(&[1]), state(&[2])], [State::Ok, State::NoWrites, State::Offline]);
+    }
+
+    #[test]
     fn a_replica_that_a_move_is_still_copying_is_no_trouble() {
         let state = |leader_id, satisfies, adding: &[u32]| {
             let (replicas, isr, adding) = (vec![1, 2, 3], vec![1, 2], adding.to_vec());
-            State::of(&wire::PartitionState { leader_id, satisfies, replicas, isr, adding, ..Default::default() })
+            State::of(&wire::PartitionState { leader_id, satisfies, replicas, isr, adding, ..Default::default() }, None)
         };
         assert_eq!([state(1, true, &[3]), state(1, true, &[])], [State::Ok, State::UnderReplicated]);
         assert_eq!([state(1, false, &[]), state(0, false, &[])], [State::NoWrites, State::Offline]);
