@@ -34,11 +34,11 @@ sync.topic.acls.enabled = false
 west.producer.batch.size = 500000
 west.producer.linger.ms = 10
 """
-# A round writes for about a second, so a median of few says little.
-ROUNDS = 12
-WRITTEN_BYTES = 80_000_000
+ROUNDS = 4
+# A round has to last several seconds. After a short one, the mirror does most of its copying when the producer has already finished.
+WRITTEN_BYTES = 320_000_000
 LARGE_RECORD = random.randbytes(10_000)
-TRANSACTION_SECONDS = 2
+TRANSACTION_SECONDS = 4
 
 
 @dataclass(frozen=True)
@@ -147,6 +147,7 @@ def costs(options: argparse.Namespace, regions: Regions) -> list[Figure]:
             copy.reach(original.records(), options.patience)
             times[topic] += took if number else []
             written[topic] += [speed] if number else []
+    print("MB/s in each round:", {topic: [round(run[0]) for run in written[topic]] for topic in topics})
     speeds, cpu = ([statistics.median(run[column] for run in written[topic]) for topic in topics] for column in (0, 1))
     p99 = [statistics.quantiles(times[topic], n=100)[-1] for topic in topics]
     return [
