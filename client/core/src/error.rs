@@ -84,8 +84,11 @@ pub enum Error {
     /// The producer has a `transactional.id`, so its records have to be part of a transaction.
     #[error("a producer with a transactional.id writes in transactions only; begin one with Producer::transaction")]
     NoTransaction,
-    /// A partition that the transaction has read from was reassigned to another member, which reads the same records again.
-    #[error("the group has given partitions with records of the transaction to another member")]
+    /// A partition that the transaction has read from was reassigned to another member, which reads the same records again. Or its
+    /// topic was deleted, and may be restored.
+    #[error(
+        "the group has given partitions with records of the transaction to another member, or their topic was deleted"
+    )]
     InputLost,
     /// The producer, consumer or admin was closed.
     #[error("the client is closed")]

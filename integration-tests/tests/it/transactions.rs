@@ -147,3 +147,47 @@ fn a_hanging_transaction_is_found_and_aborted() {
     });
     assert_eq!(committed(&cluster, "events"), [0, 2, 3]);
 }
+
+#[test]
+fn each_record_is_copied_once_although_the_input_is_deleted_and_restored() {
+    const RECORDS: u64 = 10;
+    let cluster = TestCluster::start(program(), &Options::default());
+    for topic in ["orders", "invoices"] {
+        cluster.cli_ok(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
+    }
+    cluster.produce("orders", 0..RECORDS);
+    let config = ConsumerConfig::new(&cluster.bootstrap()).expect("addresses of brokers");
+    let config = config.set("enable.auto.commit", "false").expect("a legal value");
+    runtime().block_on(async {
+        let mut producer = producer(&cluster, "billing-1");
+        // The second member has only the committed offsets to go on. It is done when it has copied a record that is written after the restore.
+        for last in [RECORDS - 1, RECORDS] {
+            let mut consumer = Consumer::new(config.clone());
+            consumer.subscribe("orders", "billing").await.expect("the group accepts it");
+            let mut transaction = producer.transaction_from(&mut consumer).await.expect("the cluster is healthy");
+            let mut offset = None;
+            while offset != Some(last) {
+                let record = transaction.recv().await.expect("the topic exists");
+                offset = Some(record.offset);
+                let value = record.value.expect("every record has one");
+                transaction.send(ProducerRecord::new("invoices", value)).await.expect("a small record");
+            }
+            if last == RECORDS {
+                transaction.commit().await.expect("the cluster is healthy");
+                break;
+            }
+            cluster.cli_ok(&["topic", "delete", "orders", "--yes"]);
+            // It may commit if the coordinator has not heard of the deletion yet, and so stores its offsets.
+            if let Err(error) = transaction.commit().await {
+                assert!(matches!(error, TransactionError::Aborted(_)), "{error}");
+            }
+            consumer.close().await.expect("it has nothing to commit");
+            cluster.cli_ok(&["topic", "restore", "orders"]);
+            cluster.produce("orders", RECORDS..RECORDS + 1);
+        }
+    });
+    eventually("each record is there once", || match committed(&cluster, "invoices") {
+        found if found == Vec::from_iter(0..=RECORDS) => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+}

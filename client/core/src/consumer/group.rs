@@ -193,11 +193,11 @@ fn offset(done: &OffsetToCommit) -> pb::Offset {
     }
 }
 
-/// Fails with the first partition whose commit was refused. Deleted topics are ignored, because their offsets no longer matter.
-fn first_refusal(refused: Vec<pb::RefusedPartition>) -> Result<(), ApiError> {
+/// Fails with the first partition whose commit was refused, unless its topic was deleted. Returns whether there is such a topic.
+fn first_refusal(refused: Vec<pb::RefusedPartition>) -> Result<bool, ApiError> {
     let is_gone = |error: &ApiError| matches!(error.code, ErrorCode::UnknownTopic | ErrorCode::UnknownPartition);
     let mut refusals = refused.into_iter().filter_map(|refused| refused.error).map(ApiError::from);
-    refusals.find(|error| !is_gone(error)).map_or(Ok(()), Err)
+    refusals.try_fold(false, |_, error| if is_gone(&error) { Ok(true) } else { Err(error) })
 }
 
 struct HeartbeatResponse {
@@ -279,7 +279,7 @@ impl Group {
     }
 
     /// Adds the offsets of the processed records to a transaction, and returns them. They take effect when it commits. Returns
-    /// `None` if the transaction must be aborted, because another member may be reading some of its records again.
+    /// `None` if the transaction must be aborted, because some of its records may be read again.
     pub(super) async fn commit_in(
         &self,
         shared: &ConsumerInner,
@@ -303,7 +303,10 @@ impl Group {
                 member_epoch,
                 offsets: some.iter().map(offset).collect(),
             };
-            first_refusal(self.coordinator.ask(&request, Node::commit_offsets).await?.refused)?;
+            // A deleted topic can be restored. Without their offsets, its records would then be processed a second time.
+            if first_refusal(self.coordinator.ask(&request, Node::commit_offsets).await?.refused)? {
+                return Ok(None);
+            }
         }
         Ok(Some(done))
     }
