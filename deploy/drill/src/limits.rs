@@ -5,6 +5,9 @@ use std::time::Duration;
 /// A prediction is too cautious if the pause is shorter than its share of one in this many. Nobody can plan with such a figure.
 pub const CAUTIOUS_FACTOR: u32 = 3;
 
+/// By how much lost records may span more time than the cluster's RPO before a drill fails. A busy machine notes acknowledgements late.
+pub const RPO_SLACK: Duration = Duration::from_millis(500);
+
 /// Shortest stretch of time that one point of a plot covers: short beside the pause after a kill, and long enough for dozens of records.
 pub const STEP_MIN: Duration = Duration::from_millis(100);
 

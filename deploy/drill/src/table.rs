@@ -1,5 +1,6 @@
 //! The table of promise against measurement. A drill fails if one of its rows is broken, so the verdict never disagrees with it.
 
+use crate::limits::RPO_SLACK;
 use crate::pauses::{Fit, Measured};
 use crate::promise::{Loss, Pause};
 use crate::recording::{Check, Recording};
@@ -98,9 +99,12 @@ fn lost_time(report: &Report, promise: &Loss) -> Option<Row> {
     let (what, measured) = ("RPO: time lost", report.rpo.seconds);
     match promise {
         Loss::Tail { within, .. } => {
-            let complaint = format!("the cluster had reported an RPO of only {}", Seconds(*within));
+            let complaint =
+                format!("{measured} of writes are lost, but the cluster had reported an RPO of {}", Seconds(*within));
             let row = Row::new(what, format!("at most {}", Seconds(*within)), measured.to_string());
-            Some(row.off_if(measured.0 > *within, complaint))
+            // The plan is made after the failure. Only this figure was promised before it.
+            let row = row.off_if(measured.0 > *within, complaint.clone());
+            Some(row.broken_if(measured.0 > within.saturating_add(RPO_SLACK), complaint))
         }
         // The row of the records says it all.
         Loss::Nothing | Loss::Possible { .. } => None,
@@ -163,8 +167,11 @@ fn group(report: &Report) -> Row {
 fn pipeline(report: &Report) -> Row {
     let (missed, surplus) = (report.total(|tally| tally.pipeline_missed), report.total(|tally| tally.pipeline_surplus));
     let measured = format!("{} missed, {} extra; paused {}", number(missed), number(surplus), report.pipeline_pause);
-    let complaint =
-        format!("the pipeline's output lacks {} and has {} extra", counted(missed, "record"), number(surplus));
+    let complaint = match (missed, surplus) {
+        (0, _) => format!("the pipeline's output has {} too many", counted(surplus, "record")),
+        (_, 0) => format!("the pipeline's output lacks {}", counted(missed, "record")),
+        _ => format!("the pipeline's output lacks {} and has {} extra", counted(missed, "record"), number(surplus)),
+    };
     Row::new("Transactional pipeline", "each record exactly once", measured).broken_if(missed + surplus > 0, complaint)
 }
 

@@ -160,6 +160,17 @@ fn an_asynchronous_copy_may_lose_exactly_what_its_plan_gives_up() {
 }
 
 #[test]
+fn a_copy_that_is_further_behind_than_the_cluster_had_reported_fails_although_its_plan_is_exact() {
+    let report = judged(|recording| {
+        recording.loss = tail(Kept::Records(250));
+        lose(recording, 0, 51..=200);
+    });
+    assert!(report.rpo.as_predicted);
+    assert_eq!(report.verdict, Verdict::Failed);
+    assert_eq!(report.problems, ["1.49 s of writes are lost, but the cluster had reported an RPO of 500 ms"]);
+}
+
+#[test]
 fn a_fault_without_effect_makes_the_run_invalid_and_a_loss_is_still_said() {
     assert_eq!(judged(|recording| recording.evidence.clear()).verdict, Verdict::Invalid);
     assert_eq!(judged(|recording| recording.workload.partitions[0] = log(0, &[(0, 3_000)])).verdict, Verdict::Invalid);
@@ -202,7 +213,7 @@ fn duplicates_disorder_and_what_the_group_or_the_pipeline_gets_wrong_fail() {
         (|it| stored(it, 0).swap(3, 4), "1 out of order"),
         (|it| it.workload.partitions[1].consumed.truncate(599), "the group misses 1 record"),
         (|it| it.workload.partitions[1].piped[0] = 2, "lacks 1 record and has 1 extra"),
-        (|it| it.workload.partitions[0].piped.push(230), "has 1 extra"),
+        (|it| it.workload.partitions[0].piped.push(230), "has 1 record too many"),
         (|it| it.checks.push(Check::new("it is healthy", false, "weak")), "\"it is healthy\" fails (weak)"),
     ];
     for (change, words) in cases {

@@ -3,7 +3,7 @@
 //!
 //! A trimmed record counts as readable only if that copy has it at its old offset.
 
-use super::read_back;
+use super::read_back::{self, Mark};
 use super::run::Run;
 use super::testbed::Testbed;
 use super::vault::{self, STORE};
@@ -11,7 +11,8 @@ use super::wait::{self, require};
 use super::workload::Workload;
 use crate::limits::{DRILL_CALM, DRILL_PATIENCE};
 use crate::role::failed;
-use ::drill::{EventKind, predict};
+use ::drill::limits::RPO_SLACK;
+use ::drill::{Ack, EventKind, predict};
 use client::cli::{Failure, counted};
 use client::limits::UNKNOWN_TOPIC_PATIENCE_MS;
 use std::time::{Duration, SystemTime};
@@ -22,6 +23,40 @@ struct Mistake<'a> {
     cluster: &'a Testbed<'a>,
     topic: String,
     before: u64,
+}
+
+/// The moment before the mistake.
+struct Moment {
+    /// For `--at`.
+    text: String,
+    /// On the drill's clock, as is `backed_up`.
+    at: Duration,
+    /// Up to when the backup was complete.
+    backed_up: Duration,
+}
+
+impl Moment {
+    async fn now(run: &Run, cluster: &Testbed<'_>) -> Result<Self, Failure> {
+        let asked = run.journal.now();
+        let rpo_ms =
+            cluster.admin.describe_backup(false).await?.rpo_ms.ok_or_else(|| failed("the backup has no RPO"))?;
+        let text = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+        Ok(Self { text, at: run.journal.now(), backed_up: asked.saturating_sub(Duration::from_millis(rpo_ms)) })
+    }
+
+    /// Checks that a restored partition has its own records at their offsets: all that the backup had, and none from after this moment.
+    /// A cut is not taken in an instant, so both times have some slack.
+    fn compare(&self, stream: usize, restored: &[Mark], acks: &[Ack]) -> Result<(), String> {
+        acks.iter().try_for_each(|ack| {
+            let problem = match restored.get(ack.offset as usize) {
+                None if ack.acked + RPO_SLACK < self.backed_up => "is missing",
+                Some(found) if *found != (Mark { stream, sequence: ack.sequence }) => "has another record",
+                Some(_) if ack.sent > self.at + RPO_SLACK => "was written later",
+                _ => return Ok(()),
+            };
+            Err(format!("offset {} of partition {stream} {problem}", ack.offset))
+        })
+    }
 }
 
 pub(super) async fn run(run: &Run) -> Result<(), Failure> {
@@ -38,7 +73,7 @@ pub(super) async fn run(run: &Run) -> Result<(), Failure> {
     tokio::time::sleep(DRILL_CALM).await;
 
     let mistake = Mistake { run, cluster: &cluster, topic, before };
-    let moment = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+    let moment = Moment::now(run, &cluster).await?;
     let copy = async {
         mistake.make().await?;
         mistake.undelete(&workload).await?;
@@ -46,7 +81,11 @@ pub(super) async fn run(run: &Run) -> Result<(), Failure> {
     }
     .await;
     workload.finish(&cluster).await;
-    mistake.count_in(&copy?);
+    let copy = copy?;
+    let mut partitions = copy.iter().zip(workload.acks()).enumerate();
+    let is_right = partitions.try_for_each(|(stream, (marks, (_, _, acks)))| moment.compare(stream, marks, &acks));
+    run.journal.outcome("the copy has each partition as it was at the last cut before the mistake", is_right);
+    mistake.count_in(&copy[0]);
     Ok(())
 }
 
@@ -87,30 +126,49 @@ impl Mistake<'_> {
         Ok(())
     }
 
-    /// Returns the sequences in partition 0 of the copy.
-    async fn restore(&self, moment: &str) -> Result<Vec<u64>, Failure> {
-        let Self { cluster, topic, .. } = self;
+    /// Returns the records in each partition of the copy.
+    async fn restore(&self, moment: &Moment) -> Result<Vec<Vec<Mark>>, Failure> {
+        let Self { run, cluster, topic, .. } = self;
         let copy = format!("{topic}-old");
-        let choice = ["--store", STORE, "--at", moment, "--topic", topic, "--as", &copy];
+        let choice = ["--store", STORE, "--at", &moment.text, "--topic", topic, "--as", &copy];
         cluster.must(&[&["backup", "restore"], &choice[..], &["--execute", "--yes"]].concat()).await?;
-        let read = read_back::sequences(&cluster.bootstrap(), &copy, 1).await.into_values().next();
-        read.expect("one partition was read").map_err(|why| failed(format!("cannot read {copy}: {why}")))
+        let read = read_back::marks(&cluster.bootstrap(), &copy, run.shape.topics[0].partitions).await;
+        read.into_values().collect::<Result<_, _>>().map_err(|why| failed(format!("cannot read {copy}: {why}")))
     }
 
     /// Puts the trimmed records that the copy has in front of what was read from the topic itself.
-    fn count_in(&self, copy: &[u64]) {
+    fn count_in(&self, copy: &[Mark]) {
         let is_trimmed = self.run.journal.edit(|recording| {
             let log = &mut recording.workload.partitions[0];
             let stored = log.read_back.as_mut().ok()?;
             let mut trimmed = log.acks.iter().filter(|ack| ack.offset < self.before);
             let is_trimmed = trimmed.all(|ack| !stored.contains(&ack.sequence));
             if is_trimmed {
-                stored.splice(..0, copy.iter().copied().take(self.before as usize));
+                stored.splice(..0, copy.iter().map(|mark| mark.sequence).take(self.before as usize));
             }
             Some(is_trimmed)
         });
         if let Some(is_trimmed) = is_trimmed {
             self.run.journal.evidence("the undeleted topic lacks the trimmed records", is_trimmed, "");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_from_another_time_or_of_another_partition_is_noticed() {
+        let at = Duration::from_secs;
+        let acks: Vec<Ack> = (0..10).map(|n| Ack { sequence: n, offset: n, sent: at(n), acked: at(n) }).collect();
+        let moment = Moment { text: String::new(), at: at(6), backed_up: at(4) };
+        let compare = |stream, sequences: std::ops::Range<u64>| {
+            moment.compare(1, &Vec::from_iter(sequences.map(|sequence| Mark { stream, sequence })), &acks)
+        };
+        assert_eq!((compare(1, 0..4), compare(1, 0..7)), (Ok(()), Ok(())));
+        assert_eq!(compare(1, 0..3).unwrap_err(), "offset 3 of partition 1 is missing");
+        assert_eq!(compare(1, 0..8).unwrap_err(), "offset 7 of partition 1 was written later");
+        assert!(compare(0, 0..5).is_err() && compare(1, 1..6).is_err());
     }
 }
