@@ -104,10 +104,14 @@ def actions(cluster: Cluster, console: Console, _: Tab) -> None:
         change_brokers(cluster, perform)
     in_browser = {"link.pause", "link.resume", "transaction.abort"}
     equal(performed | in_browser, {action["id"] for action in console.get("actions")["actions"]})
-    destructive = {"topic.trim", "topic.delete", "group.reset", "group.delete", "broker.drain", "user.remove", "acl.remove"}
-    equal(destructive - confirmed, set())
+    destructive = {"topic.add-partitions", "topic.trim", "topic.delete", "group.reset", "group.delete", "broker.drain", "user.remove"}
+    equal((destructive | {"acl.remove"}) - confirmed, set())
+
+    cluster.run("quota", "set", "--client-id", "*", "producer_byte_rate=1000000")
+    equal(refusal(lambda: by_console("quota.set", {"client_id": "*", "value": "1"})), "refused")
 
     cluster.fill("aging", ["old"])
+    equal(console.post("actions/plan", action="topic.configure", input={"topic": "aging", "configs": "survive=none"})["confirm"], "aging")
     shorter = {"topic": "aging", "configs": "retention.ms=1"}
     wait_for("a plan that deletes", lambda: console.post("actions/plan", action="topic.configure", input=shorter)["confirm"] == "aging")
 

@@ -172,9 +172,25 @@ fn typed_quota(input: &Input, verb: &str, value: f64) -> Result<(wire::Quota, Co
     Ok((wire::Quota { entity, kind: input.text("quota"), value }, command, holders.join(" with ")))
 }
 
+/// In a form `*` stands for the default. If a user or a client is really called that, the wrong quota could be changed.
+async fn refuse_ambiguous(admin: &Admin, input: &Input) -> Result<(), ApiError> {
+    if input.text("user") != WILDCARD && input.text("client_id") != WILDCARD {
+        return Ok(());
+    }
+    let is_literal =
+        |quota: &Quota| [&quota.user, &quota.client_id].iter().any(|name| name.as_deref() == Some(WILDCARD));
+    if QuotaList::gather(admin).await?.quotas.iter().any(is_literal) {
+        let text =
+            "a user or a client id with a quota is called *, which here also means the default; use `seawall quota`";
+        return Err(ApiError::new(Kind::Refused, text));
+    }
+    Ok(())
+}
+
 async fn set_quota(Request { admin, input, .. }: Request) -> Planned {
     let value: f64 = input.parsed("value", "a number")?.unwrap_or_default();
     let (quota, command, holder) = typed_quota(&input, "set", value)?;
+    refuse_ambiguous(&admin, &input).await?;
     let kind = quota.kind.clone();
     let request = wire::AlterQuotasRequest { set: vec![quota], ..Default::default() };
     admin.alter_quotas(wire::AlterQuotasRequest { validate_only: true, ..request.clone() }).await?;
@@ -188,6 +204,7 @@ async fn set_quota(Request { admin, input, .. }: Request) -> Planned {
 
 async fn remove_quota(Request { admin, input, .. }: Request) -> Planned {
     let (quota, command, holder) = typed_quota(&input, "unset", 0.0)?;
+    refuse_ambiguous(&admin, &input).await?;
     let (kind, quotas) = (quota.kind.clone(), QuotaList::gather(&admin).await?.quotas);
     let found = quotas.iter().find(|set| **set == Quota { value: set.value, ..Quota::from(&quota) });
     let value = found.ok_or_else(|| ApiError::new(Kind::NotFound, format!("{kind} is not set for {holder}")))?.value;

@@ -98,7 +98,8 @@ async fn abort(Request { admin, input, .. }: Request) -> Planned {
         ));
     }
     let summary = format!(
-        "This aborts the open transaction of {id}. Its records will never count, and readers of committed records go on."
+        "This aborts the transaction that {id} has open when you confirm. Its records will never count, and readers of \
+         committed records go on."
     );
     let rows = transaction.topics.iter().map(|part| cells(&[&part.topic, &part.partitions.len()]));
     Plan::new(summary, Command::new("txn abort").argument(&id))

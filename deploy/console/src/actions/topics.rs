@@ -11,7 +11,7 @@ use client_cli::{cells, counted};
 use client_core::admin::wire::{self, ResourceKind::ResourceTopic};
 use client_core::limits::LEADERS_WAIT_MS;
 use client_core::{Admin, NewTopic, Start};
-use protocol::metadata::configs::SURVIVE;
+use protocol::metadata::configs::{DC_LOSS_POLICY, SURVIVE};
 
 const CLUSTERS_GOAL: &str = "default";
 
@@ -77,6 +77,10 @@ async fn create(Request { admin, input, .. }: Request) -> Planned {
     })
 }
 
+fn is_about_durability(key: &str) -> bool {
+    [SURVIVE, DC_LOSS_POLICY, "min.insync.", "unclean.", "flush."].iter().any(|beginning| key.starts_with(beginning))
+}
+
 async fn configure(Request { admin, input, .. }: Request) -> Planned {
     let (name, set, unset) = (input.text("topic"), input.pairs("configs")?, input.lines("unset"));
     if set.is_empty() && unset.is_empty() {
@@ -84,6 +88,7 @@ async fn configure(Request { admin, input, .. }: Request) -> Planned {
     }
     let change = ConfigChange { kind: ResourceTopic, name: &name, set: &set, unset: &unset };
     let (_, deletion) = change.preview(&admin).await?;
+    let changes_durability = set.iter().map(|(key, _)| key).chain(&unset).any(|key| is_about_durability(key));
     let own = described(&admin, &name).await?.configs;
     let now = |key: &String| own.iter().find(|config| config.key == *key).map_or("(default)", |config| &config.value);
     let new = set.iter().map(|(key, value)| (key, value.as_str())).chain(unset.iter().map(|key| (key, "(default)")));
@@ -92,7 +97,8 @@ async fn configure(Request { admin, input, .. }: Request) -> Planned {
     Plan::new(summary, command)
         .table(&["Config", "Now", "New"], new.map(|(key, value)| cells(&[key, &now(key), &value])))
         .warnings(deletion.as_ref().map(deletion_text))
-        .destructive_if(deletion.is_some(), &name)
+        .warnings(changes_durability.then_some("This changes which failures the topic's records survive."))
+        .destructive_if(deletion.is_some() || changes_durability, &name)
         .then(async move {
             admin.alter_configs(ResourceTopic, &name, &set, &unset, false).await?;
             Ok(format!("The configs of topic {name} were changed."))
@@ -106,6 +112,7 @@ async fn grow(Request { admin, input, .. }: Request) -> Planned {
     let command = Command::new("topic alter").argument(&name).option("partitions", total);
     Plan::new(format!("This gives topic {name} {total} partitions instead of {before}."), command)
         .warnings(["It cannot be undone, and new records of a key may go to another partition than its old ones."])
+        .destructive(&name)
         .then(async move {
             admin.create_partitions(&name, total, false).await?;
             Ok(format!("Topic {name} has {total} partitions."))

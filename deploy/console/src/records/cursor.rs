@@ -80,9 +80,9 @@ impl Cursor {
         self.spans.values().map(Span::offsets).fold(0, u64::saturating_add)
     }
 
-    /// Gives up a partition that cannot be read. Returns whether anything was left of it.
-    pub(super) fn leave_out(&mut self, partition: u32) -> bool {
-        self.spans.remove(&partition).is_some()
+    /// Gives up a partition that cannot be read. Returns how many offsets were left of it, if any.
+    pub(super) fn leave_out(&mut self, partition: u32) -> Option<u64> {
+        self.spans.remove(&partition).as_ref().map(Span::offsets)
     }
 
     /// The windows of the next round, by partition. The listing makes progress if the first one is read until it closes.

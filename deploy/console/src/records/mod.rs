@@ -5,6 +5,7 @@ mod cursor;
 mod preview;
 mod reader;
 mod search;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -28,7 +29,8 @@ use preview::{DETAILED, RecordView};
 use reader::Reader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use tail::Positions;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use uuid::Uuid;
 
@@ -138,20 +140,24 @@ struct Tail {
     problems: BTreeSet<String>,
 }
 
-/// Lists the newest of the records that were written since the last request. Its cursor has the ends of the logs at that time.
+/// Lists the newest of the records that were written since the last request.
 async fn tail(user: User, Body(listing): Body<Listing>) -> Answer<Tail> {
     let limit = listing.limit()?;
     let mut reader = listing.reader(&user).await?;
-    let mut seen: BTreeMap<u32, u64> = listing.resumed(reader.topic_id)?.unwrap_or_default();
-    let mut spans = BTreeMap::new();
-    for (partition, end) in reader.offsets(Start::Latest).await? {
-        spans.insert(partition, reader.span(seen.insert(partition, end).unwrap_or(0), end, limit));
-    }
-    let mut cursor = Cursor::new(Order::NewestFirst, spans);
+    let mut positions = listing.resumed(reader.topic_id)?.unwrap_or_else(|| Positions::new(&reader.leaderless));
+    let ends = reader.offsets(Start::Latest).await?;
+    let news: Vec<_> = ends.into_iter().map(|(partition, end)| (partition, positions.news(partition, end))).collect();
+    let spans = news.iter().map(|(partition, offsets)| (*partition, reader.span(offsets.start, offsets.end, limit)));
+    let mut cursor = Cursor::new(Order::NewestFirst, spans.collect());
     let _turn = turn(&READS, "reads").await?;
     let records = reader.read(&mut cursor, limit, TAIL_TIME).await?;
-    let skipped = if listing.cursor.is_some() { cursor.offsets_left() } else { 0 };
-    Ok(Json(Tail { records, cursor: cursor_text(reader.topic_id, &seen), skipped, problems: reader.problems }))
+    let mut skipped = cursor.offsets_left();
+    for (partition, offsets) in news {
+        skipped += positions.pass(partition, offsets, reader.left_out.get(&partition).copied().unwrap_or(0));
+    }
+    // What the first request does not list was written before the tail began.
+    let skipped = if listing.cursor.is_some() { skipped } else { 0 };
+    Ok(Json(Tail { records, cursor: cursor_text(reader.topic_id, &positions), skipped, problems: reader.problems }))
 }
 
 #[derive(Debug, Deserialize)]

@@ -23,7 +23,9 @@ pub(super) struct Reader {
     /// The chosen partitions that have a leader.
     readable: Vec<u32>,
     /// The chosen partitions that have none.
-    leaderless: Vec<u32>,
+    pub(super) leaderless: Vec<u32>,
+    /// By partition, the offsets that a listing has had to give up.
+    pub(super) left_out: BTreeMap<u32, u64>,
     pub(super) topic_id: Uuid,
     pub(super) bytes_read: u64,
     pub(super) problems: BTreeSet<String>,
@@ -49,6 +51,7 @@ impl Reader {
             search: Search::new(""),
             readable,
             leaderless,
+            left_out: BTreeMap::new(),
             topic_id: info.id,
             bytes_read: 0,
             problems: BTreeSet::new(),
@@ -103,16 +106,15 @@ impl Reader {
         limit: usize,
         time: Duration,
     ) -> Result<Vec<RecordView>, Error> {
-        let lost: Vec<u32> = self.leaderless.iter().copied().filter(|partition| cursor.leave_out(*partition)).collect();
-        self.report_left_out(&lost, "no leader");
+        self.leave_out(cursor, self.leaderless.clone(), "no leader");
         let (began, mut records) = (Instant::now(), Vec::new());
         while !cursor.is_done() && records.len() < limit && began.elapsed() < time {
             let wanted = limit - records.len();
             let mut windows = cursor.windows(wanted);
             let silent = self.fill(&mut windows).await?;
             self.bytes_read += windows.iter().map(|(_, window)| window.bytes()).sum::<u64>();
-            windows.retain(|(partition, _)| !(silent.contains(partition) && cursor.leave_out(*partition)));
-            self.report_left_out(&silent, &format!("no records arrived for {} s", SILENCE_MAX.as_secs()));
+            windows.retain(|(partition, _)| !silent.contains(partition));
+            self.leave_out(cursor, silent, &format!("no records arrived for {} s", SILENCE_MAX.as_secs()));
             records.extend(cursor.advance(windows, wanted));
         }
         Ok(records)
@@ -205,6 +207,15 @@ impl Reader {
             Kind::Unreachable,
             format!("the record has not arrived from {at} within {} s", SILENCE_MAX.as_secs()),
         ))
+    }
+
+    fn leave_out(&mut self, cursor: &mut Cursor, mut partitions: Vec<u32>, why: &str) {
+        partitions.retain(|partition| {
+            let offsets = cursor.leave_out(*partition);
+            self.left_out.extend(offsets.map(|offsets| (*partition, offsets)));
+            offsets.is_some()
+        });
+        self.report_left_out(&partitions, why);
     }
 
     fn report_left_out(&mut self, partitions: &[u32], why: &str) {
