@@ -427,6 +427,11 @@ impl Group {
             self.preserve_deleted_topic_offset(step, topic, partition);
             self.write(step, Change::Offset(name.to_owned(), partition, Some(value)));
         } else if topics.by_id(id).is_some() || topics.is_restorable(id) {
+            // The older offset may not have been set aside yet, and would then replace this one.
+            let older = self.offsets.get(name).and_then(|offsets| offsets.get(&partition));
+            if older.is_some_and(|older| older.topic_id == id) {
+                self.write(step, Change::Offset(name.to_owned(), partition, None));
+            }
             self.write(step, Change::DeletedTopicOffset(id, partition, Some(value)));
         }
     }

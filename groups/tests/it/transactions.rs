@@ -193,6 +193,20 @@ fn offsets_of_a_topic_that_is_deleted_before_its_transaction_ends_come_back_with
     assert_eq!(world.committed(0).committed_offset, 8);
 }
 
+#[test]
+fn an_older_offset_does_not_replace_one_that_is_committed_just_after_its_topic_was_deleted() {
+    let mut world = World::new();
+    world.transact(0, 5);
+    assert_eq!(world.end(marker(0, 1, true)), KafkaError::None);
+    world.transact(0, 8);
+    let id = world.topics.hide("events");
+    assert_eq!(world.end(marker(0, 1, true)), KafkaError::None);
+    world.tick();
+    world.topics.restore(id, "events");
+    world.tick();
+    assert_eq!(world.committed(0).committed_offset, 8);
+}
+
 /// Otherwise the client could begin its next transaction, and ask for the offset before it counts.
 #[test]
 fn a_marker_is_answered_once_its_offsets_count() {
