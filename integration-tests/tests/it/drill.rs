@@ -31,7 +31,7 @@ fn nothing_is_left_in(folder: &Path) -> Result<(), String> {
 
 /// Runs one drill, which must end with this exit code and leave nothing behind. Returns its report.
 fn report_of(arguments: &str, code: i32) -> Value {
-    let (_slot, folder) = (Slot::beside_others(), tempfile::tempdir().expect("a temporary folder"));
+    let (_slot, folder) = (Slot::alone(), tempfile::tempdir().expect("a temporary folder"));
     let output = drill(folder.path(), arguments).args(["-o", "json"]).output().expect("it starts");
     assert_eq!(output.status.code(), Some(code), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(nothing_is_left_in(folder.path()), Ok(()));
