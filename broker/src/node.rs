@@ -472,12 +472,12 @@ fn kafka_service(
     let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
     let groups = Coordinators::new(data.me, handles.images.clone());
     let peers = Peers::new(handles.images.clone(), dialer);
-    let transactions = Transactions::new(data.me, &groups, peers, data.context.lease.clone());
+    let admin = Admin::new(handles);
+    let transactions = Transactions::new(data.me, &groups, peers, data.context.lease.clone(), admin.clone());
     let cluster = TransactionCluster { context: data.context.clone(), transactions: transactions.clone() };
     let coordinators = (&groups, &transactions.coordinators);
     let open_log = requests::coordinator_log::opener(data.me, &data.context);
     let thread = coordinators::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
-    let admin = Admin::new(handles);
     let (links, for_links) =
         links::start(config, handles, (&data.context, &admin, logins.audit()), (&groups, &transactions))?;
     let reconnects = kafka_api::Reconnects::new(handles.stop.clone());

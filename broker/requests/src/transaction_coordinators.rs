@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use transactions::{Coordinator, Partition, Request, Response};
 
 use crate::admin::Admin;
-use crate::coordinators::{partition_of, refer};
+use crate::coordinators::{coordinator_routing, refer};
 use crate::groups::client;
 use crate::groups::group_access::{check_group, denied_as};
 use crate::limits::{CONFIRMATION_MS, TRANSACTIONS_LISTED_BYTES_MAX};
@@ -40,6 +40,8 @@ pub struct Transactions {
     pub peers: Peers,
     /// Has this broker's permits to write to links.
     lease: LeaseCell,
+    /// Creates the topic of the coordinators.
+    admin: Admin,
 }
 
 /// Names a partition of `__consumer_offsets` as a participant of a transaction.
@@ -207,9 +209,9 @@ fn own(version: i16) -> Client {
 }
 
 impl Transactions {
-    pub fn new(me: BrokerId, groups: &Coordinators, peers: Peers, lease: LeaseCell) -> Self {
+    pub fn new(me: BrokerId, groups: &Coordinators, peers: Peers, lease: LeaseCell, admin: Admin) -> Self {
         let coordinators = Coordinators::new(me, Arc::clone(&groups.images));
-        Self { me, coordinators, groups: groups.clone(), peers, lease }
+        Self { me, coordinators, groups: groups.clone(), peers, lease, admin }
     }
 
     /// Fails unless this broker may write to the links of a transactional id and of these topics.
@@ -232,10 +234,12 @@ impl Transactions {
     /// Asks the coordinator of the transactional id once.
     async fn ask(&self, request: AddPartitionsToTxnTransaction) -> Result<AddPartitionsToTxnResult, KafkaError> {
         let (at, leader) = {
-            let image = self.coordinators.images.load();
-            let topic = image.topics.by_name(TRANSACTIONS_TOPIC).ok_or(KafkaError::CoordinatorNotAvailable)?;
-            let at = partition_of(topic, &request.transactional_id);
-            (at, image.topics.partition(at).and_then(|partition| partition.leader))
+            // This creates the topic if there is none. After a failover, a producer from the other cluster may be the first with a
+            // transaction here, and only a coordinator can refuse it.
+            let routing = coordinator_routing(&self.coordinators, &self.admin, &Caller::own()).await;
+            let routing = routing.map_err(|_| KafkaError::CoordinatorNotAvailable)?;
+            let at = routing.partition(&request.transactional_id);
+            (at, routing.image.topics.partition(at).and_then(|partition| partition.leader))
         };
         let leader = leader.ok_or(KafkaError::CoordinatorNotAvailable)?;
         if leader == self.me {

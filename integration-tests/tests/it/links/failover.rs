@@ -5,9 +5,9 @@ use crate::runtime;
 use client::{Admin, ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord};
 use deploy::dev::layout::NodeName;
 use integration_tests::linked::Pair;
-use integration_tests::wait::eventually;
+use integration_tests::wait::{PATIENCE, eventually};
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 const OUTPUTS: [&str; 2] = ["shop.invoices", "shop.ledger"];
 
@@ -82,6 +82,24 @@ fn each_input_of_a_pipeline_counts_once_although_its_region_is_lost() {
         assert_eq!(west.committed(output), numbers(0..INPUTS), "{output}");
     }
     west.await_finding("link-not-mirrored");
+}
+
+#[test]
+fn a_mirror_that_never_had_a_transaction_refuses_one_that_was_open_at_the_failover() {
+    let pair = linked("");
+    let config = ProducerConfig::new(&pair.bootstrap()).expect("addresses of brokers");
+    let config = config.set("transactional.id", "shop.billing-1").expect("a name");
+    // Longer than the test waits, so that only a refusal can end the transaction.
+    let config = config.set("delivery.timeout.ms", "600000").expect("a legal value");
+    runtime().block_on(async {
+        let mut producer = Producer::new(config);
+        let open = producer.transaction().await.expect("the owner is healthy");
+        pair.east.kill_all();
+        pair.west.run("link failover dr --yes");
+        open.send(ProducerRecord::new("shop.orders", "777")).await.expect("a small record");
+        timeout(PATIENCE, open.commit()).await.expect("it is refused in time").expect_err("its coordinator is lost");
+    });
+    assert_eq!(pair.west.committed("shop.orders"), numbers(0..100));
 }
 
 #[test]
