@@ -1,12 +1,13 @@
-//! The applications of a drill, and the history of what they have sent and seen. They use Seawall's client with its default timeouts. After an
-//! error that the client does not overcome by itself, each makes its clients again, as an application that is restarted would.
+//! The applications of a drill, and the history of what they have sent and seen. They use Seawall's client with its default timeouts, except
+//! that the pipeline gives a transaction up sooner. After an error that the client does not overcome by itself, each makes its clients again,
+//! as an application that is restarted would.
 
 use super::{GROUP, OUTPUT, PIPELINE};
 use crate::drill::journal::Journal;
 use crate::drill::read_back::Mark;
 use crate::limits::{
-    DRILL_ERRORS_NOTED, DRILL_POLL_INTERVAL, DRILL_PRODUCERS, DRILL_READ_PATIENCE, DRILL_TRANSACTION_TIME,
-    DRILL_WRITE_INTERVAL,
+    DRILL_ERRORS_NOTED, DRILL_POLL_INTERVAL, DRILL_PRODUCERS, DRILL_READ_PATIENCE, DRILL_TRANSACTION_PATIENCE,
+    DRILL_TRANSACTION_TIME, DRILL_WRITE_INTERVAL,
 };
 use ::drill::{Ack, EventKind};
 use client::{
@@ -102,6 +103,7 @@ impl Applications {
         let member = ConsumerConfig::new(bootstrap)?.offset_reset(OffsetReset::Earliest);
         let input = member.clone().set("isolation.level", "read_committed")?.set("enable.auto.commit", "false")?;
         let output = ProducerConfig::new(bootstrap)?.set("transactional.id", PIPELINE)?;
+        let output = output.set("delivery.timeout.ms", &DRILL_TRANSACTION_PATIENCE.as_millis().to_string())?;
         let (sending, is_sending) = watch::channel(());
         let (mut producers, mut readers, streams) = (JoinSet::new(), JoinSet::new(), history.lock().streams.len());
         for first in 0..DRILL_PRODUCERS {
