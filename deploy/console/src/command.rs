@@ -1,7 +1,7 @@
 //! The command `seawall console`: reads its options, opens the listener, and serves until a signal comes.
 
 use crate::guard::Policy;
-use crate::state::{Console, Settings};
+use crate::state::{Certificate, Console, Settings};
 use crate::{api, listener};
 use clap::Args;
 use client_cli::{Exit, Failure, Format, Globals};
@@ -66,6 +66,11 @@ impl ConsoleArgs {
         }
         // The administrator of a dev cluster is left out on purpose.
         let (bootstrap, tls, _) = globals.destination()?;
+        let certificate = match tls.as_ref().is_some_and(|files| files.pair.is_some()) {
+            true if self.as_certificate => Certificate::Lent,
+            true => Certificate::Withheld,
+            false => Certificate::None,
+        };
         let mut client = ClientConfig::new(&bootstrap)?.set("client.id", "seawall-console")?;
         let mut command_options = vec!["-b".to_owned(), bootstrap];
         if let Some(files) = tls {
@@ -86,7 +91,8 @@ impl ConsoleArgs {
             command_options,
             policy,
             is_private,
-            lends_certificate: self.as_certificate,
+            certificate,
+            is_behind_proxy: self.behind_proxy,
             cookie,
             version,
         })
@@ -115,6 +121,12 @@ async fn serve(args: &ConsoleArgs, globals: &Globals, version: &'static str) -> 
     let console = Console::new(args.settings(globals, address.port(), version)?);
     if globals.has_login() {
         eprintln!("note: the console does not use your login; people log in with their own credentials");
+    }
+    if (args.behind_proxy || !address.ip().is_loopback()) && !args.read_only {
+        eprintln!(
+            "warning: if the cluster serves clients without a login, everybody who reaches the console may do what \
+             User:ANONYMOUS may do from this machine, such as deleting topics; --read-only prevents changes"
+        );
     }
     if !console.settings.is_private {
         eprintln!("warning: the console listens on the network without TLS, so it refuses logins");

@@ -100,7 +100,7 @@ pub const FAILED_LOGINS_SPAN_MS: u64 = 60_000;
 /// Failed logins in that span for one name from one address: a few typing errors.
 pub const FAILED_LOGINS_PER_USER_MAX: usize = 5;
 
-/// Failed logins in that span from one address, which may be that of a proxy.
+/// Failed logins in that span from one address, which several people may share.
 pub const FAILED_LOGINS_PER_ADDRESS_MAX: usize = 20;
 
 /// Failed logins in that span from everywhere. It bounds the list of them, and what brokers spend on wrong passwords.

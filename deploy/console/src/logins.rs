@@ -19,12 +19,16 @@ use axum::{Extension, Json, Router};
 use client_core::ClientConfig;
 use client_core::config::show_address;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 use std::sync::Arc;
 use transport::login::Login;
 use transport::{clock, machine};
 
 const NOT_PRIVATE: &str = "passwords would cross the network in plain text: start the console with --https-cert and \
 --https-key, or with --behind-proxy if a proxy serves TLS for it";
+
+const CLOSED: &str = "the cluster has no logins, and the console does not lend its client certificate to visitors; \
+for your own use, start it with --as-certificate";
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
@@ -50,6 +54,7 @@ async fn describe(console: &Console, user: Option<&str>) -> Json<Session> {
         Ok(Entry::Open { has_logins: false }) => ("none", None),
         Ok(Entry::Open { has_logins: true }) => ("optional", not_private),
         Ok(Entry::AfterLogin) => ("required", not_private),
+        Ok(Entry::Closed) => ("required", Some(CLOSED.to_owned())),
         Err(error) => ("unknown", Some(error.message)),
     };
     let bootstrap = settings.client.bootstrap().iter().map(show_address).collect();
@@ -57,9 +62,18 @@ async fn describe(console: &Console, user: Option<&str>) -> Json<Session> {
     Json(Session { login, user, read_only, bootstrap, version: settings.version, problem })
 }
 
-async fn session(State(console): State<Console>, headers: HeaderMap) -> Json<Session> {
+async fn session(State(console): State<Console>, headers: HeaderMap) -> Response {
     let user = User::of_session(&console, &headers).await;
-    describe(&console, user.as_ref().and_then(User::name)).await
+    match user {
+        // The page learns here that it has no user any more, so from now on it may go on without one.
+        None if cookie(&console, &headers).is_some() => log_out(State(console), headers).await,
+        user => describe(&console, user.as_ref().and_then(User::name)).await.into_response(),
+    }
+}
+
+/// The address that a proxy has added to the request. Earlier ones are the client's own words.
+fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+    headers.get_all("x-forwarded-for").iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
 }
 
 /// A user and a password, or a token. It is never printed.
@@ -105,7 +119,9 @@ async fn log_in(
         return Err(ApiError::new(Kind::Forbidden, NOT_PRIVATE));
     }
     let (config, header) = credentials.log_in(console.settings.client.clone())?;
-    let attempt = Attempt { at: clock::now(), from, user: fingerprint(&credentials.user) };
+    let from = forwarded_for(&headers).filter(|_| console.settings.is_behind_proxy).unwrap_or(from);
+    let who = if credentials.user.is_empty() { &credentials.token } else { &credentials.user };
+    let attempt = Attempt { at: clock::now(), from, user: fingerprint(who) };
     if !console.throttle.lock().admit(attempt) {
         let seconds = FAILED_LOGINS_SPAN_MS / 1_000;
         return Err(ApiError::new(Kind::Busy, format!("too many logins have failed; try again in {seconds} s")));
@@ -152,6 +168,15 @@ fn set_cookie(console: &Console, value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_address_that_the_proxy_has_added_counts() {
+        let mut headers = HeaderMap::new();
+        for value in ["192.0.2.1", "192.0.2.2, 192.0.2.3"] {
+            headers.append("x-forwarded-for", value.parse().expect("a legal value"));
+        }
+        assert_eq!(forwarded_for(&headers), Some([192, 0, 2, 3].into()));
+    }
 
     #[test]
     fn a_login_without_a_name_does_not_become_an_anonymous_client() {

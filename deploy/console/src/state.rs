@@ -22,26 +22,44 @@ pub(crate) struct Settings {
     pub(crate) policy: Arc<Policy>,
     /// Whether a password that is typed into the console is safe from the network.
     pub(crate) is_private: bool,
-    /// Whether visitors act as the user that the client's certificate names.
-    pub(crate) lends_certificate: bool,
+    pub(crate) certificate: Certificate,
+    pub(crate) is_behind_proxy: bool,
     /// The name of the session's cookie.
     pub(crate) cookie: String,
     pub(crate) version: &'static str,
 }
 
+/// The client certificate with which the console connects to brokers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Certificate {
+    None,
+    /// It is used only together with a login, which takes precedence over it.
+    Withheld,
+    /// Visitors act as the user that it names.
+    Lent,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Entry {
-    Open { has_logins: bool },
+    Open {
+        has_logins: bool,
+    },
     AfterLogin,
+    /// The certificate is withheld, and the cluster has no logins.
+    Closed,
 }
 
 impl Entry {
-    /// `identity`: as whom the cluster serves the console without a login.
-    fn of(identity: &Identity, lends_certificate: bool) -> Self {
-        match identity {
-            Identity::Anonymous { has_logins } => Self::Open { has_logins: *has_logins },
-            Identity::User(_) if lends_certificate => Self::Open { has_logins: false },
-            Identity::User(_) | Identity::Refused(_) => Self::AfterLogin,
+    /// `identity`: as whom one broker serves the console without a login. Another broker may take the certificate for a user even if this
+    /// one does not, such as during a rolling restart.
+    fn of(identity: &Identity, certificate: Certificate) -> Self {
+        match (identity, certificate) {
+            (Identity::Anonymous { has_logins: false }, Certificate::Withheld) => Self::Closed,
+            (Identity::Anonymous { has_logins }, Certificate::None | Certificate::Lent) => {
+                Self::Open { has_logins: *has_logins }
+            }
+            (Identity::User(_), Certificate::Lent) => Self::Open { has_logins: false },
+            _ => Self::AfterLogin,
         }
     }
 }
@@ -79,7 +97,7 @@ impl Console {
 
     /// Whether people have to log in. Fails only if the cluster has never answered.
     pub(crate) async fn entry(&self) -> Result<Entry, ApiError> {
-        Ok(Entry::of(&self.anonymous.identity().await?, self.settings.lends_certificate))
+        Ok(Entry::of(&self.anonymous.identity().await?, self.settings.certificate))
     }
 
     /// Ends the sessions whose credentials the cluster no longer accepts.
@@ -122,8 +140,11 @@ mod tests {
     #[test]
     fn the_rights_of_the_consoles_certificate_are_not_lent_unless_that_is_asked_for() {
         let (named, refused) = (Identity::User("CN=console".into()), Identity::Refused(String::new()));
-        assert_eq!([Entry::of(&named, false), Entry::of(&refused, true)], [Entry::AfterLogin; 2]);
-        assert_eq!(Entry::of(&named, true), Entry::Open { has_logins: false });
-        assert_eq!(Entry::of(&Identity::Anonymous { has_logins: true }, false), Entry::Open { has_logins: true });
+        let anonymous = |has_logins| Identity::Anonymous { has_logins };
+        let withheld = [&named, &anonymous(true), &anonymous(false)].map(|who| Entry::of(who, Certificate::Withheld));
+        assert_eq!(withheld, [Entry::AfterLogin, Entry::AfterLogin, Entry::Closed]);
+        assert_eq!(Entry::of(&refused, Certificate::Lent), Entry::AfterLogin);
+        assert_eq!(Entry::of(&named, Certificate::Lent), Entry::Open { has_logins: false });
+        assert_eq!(Entry::of(&anonymous(true), Certificate::None), Entry::Open { has_logins: true });
     }
 }

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 pub(crate) struct Attempt {
     pub(crate) at: Millis,
     pub(crate) from: IpAddr,
-    /// Of the user name.
+    /// Of the user name, or of the token.
     pub(crate) user: Hash,
 }
 

@@ -64,6 +64,7 @@ impl User {
     /// The options with which a command reaches the same cluster as the same user.
     pub(crate) fn command_options(&self) -> Vec<String> {
         let user = self.observer.config().get("user").map(|name| ["--user".to_owned(), name]);
+        let user = user.or_else(|| self.name.is_some().then(|| ["--token-file", "FILE"].map(str::to_owned)));
         self.console.settings.command_options.iter().cloned().chain(user.into_iter().flatten()).collect()
     }
 
@@ -90,11 +91,15 @@ impl FromRequestParts<Console> for User {
         if let Some(user) = Self::of_session(console, &parts.headers).await {
             return Ok(user);
         }
+        // What was planned as one user must not be carried out as another.
+        if cookie(console, &parts.headers).is_some() {
+            return Err(ApiError::new(Kind::Login, "your session has ended; log in again"));
+        }
         match console.entry().await? {
             Entry::Open { .. } => {
                 Ok(Self { console: console.clone(), observer: Arc::clone(&console.anonymous), name: None })
             }
-            Entry::AfterLogin => Err(ApiError::new(Kind::Login, "log in to use this cluster")),
+            Entry::AfterLogin | Entry::Closed => Err(ApiError::new(Kind::Login, "log in to use this cluster")),
         }
     }
 }

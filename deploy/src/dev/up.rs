@@ -279,6 +279,8 @@ fn check_existing(cluster: &Cluster, state: &State, args: &UpArgs) -> Result<(),
         let text = format!("{place} has {flag} {has}, not {asked}; `seawall dev purge` deletes it");
         return Err(DevError::Refused(text));
     }
+    // It outlives nodes that were killed one by one.
+    console::stop(state)?;
     eprintln!("starting the existing dev cluster in {}", cluster.root().display());
     Ok(())
 }

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
     use crate::guard::{OWN_HEADER, Policy};
     use crate::listener::Remote;
-    use crate::state::Settings;
+    use crate::state::{Certificate, Settings};
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
     use client_core::ClientConfig;
@@ -54,11 +54,13 @@ mod tests {
             command_options: Vec::new(),
             policy: Arc::new(Policy { is_read_only: true, ..Policy::default() }),
             is_private: false,
-            lends_certificate: false,
+            certificate: Certificate::None,
+            is_behind_proxy: false,
             cookie: "seawall".to_owned(),
             version: "1",
         };
         let request = Request::builder().method(method).uri(path).header("host", host).header(OWN_HEADER, "1");
+        let request = request.header("cookie", "seawall=of-a-session-that-has-ended");
         let request = request.header("content-type", "application/json").extension(Remote([127, 0, 0, 1].into()));
         let request = request.body(Body::from(body)).expect("a legal request");
         let response = routes(Console::new(settings)).oneshot(request).await.expect("errors are responses");
@@ -81,6 +83,12 @@ mod tests {
         ] {
             assert_eq!(ask(method, host, path, String::new()).await.0, expected, "{method} {host}{path}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_session_that_has_ended_does_not_go_on_without_a_login() {
+        let (status, body) = ask("GET", "localhost", "/api/topics", String::new()).await;
+        assert!(status == 401 && body.contains("session has ended"), "{body}");
     }
 
     #[tokio::test]

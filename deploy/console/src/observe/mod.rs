@@ -20,7 +20,7 @@ use protocol::error::ErrorCode;
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use transport::clock;
 
@@ -55,6 +55,8 @@ pub(crate) struct Observer {
     census: Cache<Census>,
     /// The topics must be described again, even if the brokers do not know of a change yet.
     has_changed: AtomicBool,
+    /// From when on a missing name may bring a census forward again.
+    next_hurry: AtomicU64,
     /// Other answers by their keys, the one that was used last at the back.
     others: Mutex<VecDeque<(String, Arc<dyn AnyCache>)>>,
     pub(crate) history: Mutex<History>,
@@ -71,6 +73,7 @@ impl Observer {
             forecast: Cache::default(),
             census: Cache::default(),
             has_changed: AtomicBool::new(false),
+            next_hurry: AtomicU64::new(0),
             others: Mutex::default(),
             history: Mutex::default(),
         }
@@ -126,9 +129,13 @@ impl Observer {
 
     /// Like [`Self::census`], but with a new one if the last lacks something that may have just been created.
     pub(crate) async fn census_with(&self, has_it: impl Fn(&Census) -> bool) -> Fetched<Census> {
-        match self.census.last().is_some_and(|census| has_it(&census)) {
-            true => self.census().await,
-            false => self.census_within(REFRESH).await,
+        let is_missing = !self.census.last().is_some_and(|census| has_it(&census));
+        // A page that stays open on a name that does not exist must not set the pace.
+        let now = clock::now();
+        let is_rested = |at: u64| (at <= now).then_some(now + SLOW_REFRESH.as_millis() as u64);
+        match is_missing && self.next_hurry.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_rested).is_ok() {
+            true => self.census_within(REFRESH).await,
+            false => self.census().await,
         }
     }
 
