@@ -56,7 +56,7 @@ def parse():
 def cluster(system, folder, options):
     if system == "kafka":
         return Kafka(folder, options.kafka, {})
-    return Seawall(folder, options.kafka, {"flush.policy": system.removeprefix("seawall-")}, options.seawall)
+    return Seawall(folder, options.kafka, {"flush.policy": system.removeprefix("seawall-")}, options.seawall, ["--no-console"])
 
 
 def turn(system, folder, options):
