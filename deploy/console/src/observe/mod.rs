@@ -120,32 +120,33 @@ impl Observer {
         self.forecast.get(if is_current { SLOW_REFRESH } else { REFRESH }, fetch).await
     }
 
-    /// The topics and groups. The larger the cluster is, the less often they are measured.
-    pub(crate) async fn census(&self) -> Fetched<Census> {
+    /// The larger the cluster is, the less often it is measured.
+    fn census_pause(&self) -> Duration {
         let last = self.census.last().filter(|census| census.has_rates);
         let examined = last.map_or(0, |census| u32::try_from(census.examined).unwrap_or(u32::MAX));
-        self.census_within(REFRESH.max(PAUSE_PER_ITEM * examined)).await
+        REFRESH.max(PAUSE_PER_ITEM * examined)
     }
 
     /// Like [`Self::census`], but with a new one if the last lacks something that may have just been created.
     pub(crate) async fn census_with(&self, has_it: impl Fn(&Census) -> bool) -> Fetched<Census> {
-        let is_missing = !self.census.last().is_some_and(|census| has_it(&census));
-        // A page that stays open on a name that does not exist must not set the pace.
-        let now = clock::now();
-        let is_rested = |at: u64| (at <= now).then_some(now + SLOW_REFRESH.as_millis() as u64);
-        match is_missing && self.next_hurry.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_rested).is_ok() {
-            true => self.census_within(REFRESH).await,
-            false => self.census().await,
+        let is_missing = self.census.last().is_some_and(|census| !has_it(&census));
+        // Once in each pause, so that a page that stays open on a name that does not exist cannot set the pace.
+        let (now, pause_ms) = (clock::now(), self.census_pause().as_millis() as u64);
+        let is_rested = |at: u64| (at <= now).then_some(now + pause_ms);
+        if is_missing && self.next_hurry.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_rested).is_ok() {
+            self.census.outdate();
         }
+        self.census().await
     }
 
-    async fn census_within(&self, every: Duration) -> Fetched<Census> {
+    /// The topics and groups.
+    pub(crate) async fn census(&self) -> Fetched<Census> {
         let fetch = || {
             let has_changed = self.has_changed.swap(false, Ordering::Relaxed);
             let lacks_controller = self.overview.last().is_some_and(|overview| !overview.has_controller());
             take_census(self.watcher(), self.census.last(), Hints { has_changed, lacks_controller })
         };
-        let (census, freshness) = self.census.get(every, fetch).await?;
+        let (census, freshness) = self.census.get(self.census_pause(), fetch).await?;
         let gap = census.gap.clone();
         Ok((census, freshness.or_problem(gap)))
     }
