@@ -86,7 +86,7 @@ fn each_input_of_a_pipeline_counts_once_although_its_region_is_lost() {
 
 #[test]
 fn a_mirror_that_never_had_a_transaction_refuses_one_that_was_open_at_the_failover() {
-    let pair = linked("");
+    let pair = linked("--redirect");
     let config = ProducerConfig::new(&pair.bootstrap()).expect("addresses of brokers");
     let config = config.set("transactional.id", "shop.billing-1").expect("a name");
     // Longer than the test waits, so that only a refusal can end the transaction.
