@@ -14,8 +14,6 @@ pub struct Timers {
     pub rtt: u64,
     /// Between a broker's heartbeats, and so between the controller's checks.
     pub heartbeat: u64,
-    /// Until a broker with a broken connection is fenced.
-    pub fence_after_reset: u64,
     /// Until a silent broker is fenced.
     pub session_timeout: u64,
     /// The longest election timeout of controllers.
@@ -128,13 +126,12 @@ pub fn site(timers: &Timers, forecast_ms: u64, failure: Failure, controllers: u6
     at_most(terms)
 }
 
-/// One broker fails.
-pub fn broker(timers: &Timers, failure: Failure) -> Pause {
-    let fencing = match failure {
-        Failure::Killed => timed("the broker's lease runs out", timers.fence_after_reset),
-        Failure::Silent => timed("the broker's session times out", timers.session_timeout),
-    };
-    at_most([fencing, timers.election_of_leaders(), timers.client(failure)])
+/// One broker fails, for which the active controller has forecast this pause.
+pub fn broker(timers: &Timers, forecast_ms: u64, failure: Failure) -> Pause {
+    at_most([
+        term("the pause that the controller forecasts for this broker", forecast_ms, Source::Forecast),
+        timers.client(failure),
+    ])
 }
 
 /// A broker's disk hangs.

@@ -7,7 +7,6 @@ use std::time::Duration;
 const TIMERS: Timers = Timers {
     rtt: 20,
     heartbeat: 100,
-    fence_after_reset: 440,
     session_timeout: 2_000,
     election: 500,
     takeover_quiet: 400,
@@ -52,7 +51,7 @@ fn log(partition: u32, pauses: &[(u64, u64)]) -> PartitionLog {
 
 /// A broker is killed after two seconds, and one of two partitions pauses for 600 ms.
 fn recording() -> Recording {
-    let pause = predict::broker(&TIMERS, Failure::Killed);
+    let pause = predict::broker(&TIMERS, 600, Failure::Killed);
     Recording {
         subject: Subject {
             scenario: "node".to_owned(),

@@ -1,6 +1,7 @@
 //! Chooses what fails in the drills `node`, `rack` and `dc`, and asks the cluster just before what that would cost.
 //!
-//! It chooses the worst case: a broker that leads, the active controller, or the site that has the active controller as well as leaders.
+//! It chooses a broker that leads, the active controller, or the site whose loss would cost most. Among sites that would cost the same, it
+//! prefers one that has leaders and the active controller.
 
 use super::plan::{Fault, Harm, Scenario};
 use super::run::Run;
@@ -10,7 +11,7 @@ use crate::limits::DRILL_PATIENCE;
 use crate::node::{NodeName, Role};
 use crate::role::failed;
 use ::drill::{Loss, Pause, predict};
-use client::cli::views::dc::{Affected, Site, SiteStatus};
+use client::cli::views::dc::{Affected, Site, SiteLoss, SiteStatus};
 use client::cli::{Failure, counted};
 
 /// What is about to fail, and what the cluster says about that.
@@ -59,35 +60,26 @@ async fn of_broker(run: &Run, cluster: &Testbed<'_>, harm: Harm) -> Result<Forec
     let first = &run.shape.topics[0].name;
     cluster.must(&["explain", "partition", &format!("{first}/0")]).await?;
     let id = cluster.admin.explain_partition(first, 0).await?.state.unwrap_or_default().leader_id;
-    let (victim, mut stopped, mut only_copy) = (format!("broker {id}"), 0, 0);
-    for topic in &run.shape.topics {
-        for partition in 0..topic.partitions {
-            let losses = cluster.admin.explain_partition(&topic.name, partition).await?.losses;
-            for loss in losses.iter().filter(|loss| loss.what.starts_with(&format!("{victim} "))) {
-                stopped += u32::from(!loss.writes_continue);
-                only_copy += u32::from(!loss.acked_records_safe);
-            }
-        }
-    }
-    let course = match (stopped, harm) {
-        (0, Harm::HalfCut) => Course::GoesOn(predict::half_cut(&run.timers())),
-        (0, Harm::HangDisk) => Course::GoesOn(predict::hanging_disk(&run.timers())),
-        (0, _) => Course::GoesOn(predict::broker(&run.timers(), failure(harm))),
-        _ => Course::Stops {
-            why: format!("{} cannot do without {victim}", counted(stopped, "partition")),
-            has_controllers: true,
-        },
+    let (victim, cost) = (format!("broker {id}"), cluster.admin.describe_loss(&[id], &[]).await?);
+    let pause_ms = if harm == Harm::Kill { cost.pause_after_kill_ms } else { cost.pause_after_silence_ms };
+    let cost = SiteLoss::from(&cost);
+    let course = match (stops(&victim, &[&cost.offline, &cost.refused]), harm) {
+        (Some(why), _) => Course::Stops { why, has_controllers: true },
+        // The cluster forecasts no pause for a broker that still sends heartbeats.
+        (None, Harm::HalfCut) => Course::GoesOn(predict::half_cut(&run.timers())),
+        (None, Harm::HangDisk) => Course::GoesOn(predict::hanging_disk(&run.timers())),
+        (None, _) => Course::GoesOn(predict::broker(&run.timers(), pause_ms, failure(harm))),
     };
-    Ok(Forecast { loss: loss(&victim, only_copy), victim, nodes: vec![NodeName::broker(id)], course })
+    Ok(Forecast { loss: loss(&victim, cost.only_copy.partitions), victim, nodes: vec![NodeName::broker(id)], course })
 }
 
 async fn of_controller(run: &Run, cluster: &Testbed<'_>) -> Result<Forecast, Failure> {
     cluster.must(&["quorum", "status"]).await?;
     let quorum = cluster.admin.describe_quorum().await?;
     let victim = format!("controller {}", quorum.leader_id);
-    let course = match quorum.voters.len() {
-        3.. => Course::GoesOn(predict::none(&run.timers())),
-        _ => {
+    let course = match cluster.admin.describe_loss(&[], &[quorum.leader_id]).await?.controllers_continue {
+        true => Course::GoesOn(predict::none(&run.timers())),
+        false => {
             Course::Stops { why: format!("the controllers have no majority without {victim}"), has_controllers: false }
         }
     };
@@ -102,22 +94,20 @@ async fn of_site(run: &Run, cluster: &Testbed<'_>, scenario: Scenario, harm: Har
         require(status.age_ms == 0, "the cluster has no current forecast").map(|()| status.sites)
     });
     let sites = current.await.map_err(failed)?.into_iter().rev().filter(|site| site.level == level);
-    let worst = sites.max_by_key(|site| (site.leaders > 0, site.has_active_controller, site.leaders));
+    let worst = sites.max_by_key(|site| {
+        (site.if_lost.as_ref().map(gravity), site.leaders > 0, site.has_active_controller, site.leaders)
+    });
     let Some(Site { name, controllers, if_lost: Some(cost), .. }) = worst else {
         return Err(failed(format!("the cluster has no forecast for the loss of a {noun}")));
     };
-    let stops = |affected: &[&Affected]| {
-        let count: u32 = affected.iter().map(|affected| affected.partitions).sum();
-        (count > 0).then(|| format!("{} cannot do without {name}", counted(count, "partition")))
-    };
     let pause_ms = if harm == Harm::Kill { cost.pause_after_kill_ms } else { cost.pause_after_silence_ms };
-    let course = match (pause_ms, stops(&[&cost.offline, &cost.refused])) {
+    let course = match (pause_ms, stops(&name, &[&cost.offline, &cost.refused])) {
         (Some(pause_ms), None) => {
             Course::GoesOn(predict::site(&run.timers(), pause_ms, failure(harm), controllers.into()))
         }
         (Some(_), Some(why)) => Course::Stops { why, has_controllers: true },
         (None, _) if cost.by_hand.as_deref() == Some("dc-failover") => {
-            Course::NeedsFailover { lost: name.clone(), stops: stops(&[&cost.stopped_afterwards]) }
+            Course::NeedsFailover { lost: name.clone(), stops: stops(&name, &[&cost.stopped_afterwards]) }
         }
         (None, _) => {
             Course::Stops { why: format!("the controllers have no majority without {name}"), has_controllers: false }
@@ -125,6 +115,17 @@ async fn of_site(run: &Run, cluster: &Testbed<'_>, scenario: Scenario, harm: Har
     };
     let victim = format!("{noun} {name}");
     Ok(Forecast { loss: loss(&victim, cost.only_copy.partitions), nodes: run.shape.within(&name), victim, course })
+}
+
+/// Greater for a worse loss.
+fn gravity(cost: &SiteLoss) -> [bool; 3] {
+    [cost.only_copy.partitions > 0, !cost.controllers_continue, !cost.survived]
+}
+
+/// Says how many partitions would stop, if any would.
+fn stops(victim: &str, affected: &[&Affected]) -> Option<String> {
+    let count: u32 = affected.iter().map(|affected| affected.partitions).sum();
+    (count > 0).then(|| format!("{} cannot do without {victim}", counted(count, "partition")))
 }
 
 fn loss(victim: &str, only_copy: u32) -> Loss {

@@ -93,18 +93,25 @@ fn shrink(
         }
     }
     let mut topics: Vec<NewTopic> = kinds.into_iter().map(|topic| copy_of(topic, brokers.len() as u32)).collect();
+    let mut remarks = Vec::new();
+    if left_out > 0 {
+        remarks.push(("not copied".to_owned(), format!("{} with rarer settings", counted(left_out, "topic"))));
+    }
     if topics.is_empty() {
+        remarks.push((
+            "not copied".to_owned(),
+            "topics, because this login sees none; the drill's has the cluster's defaults".to_owned(),
+        ));
         topics.push(shape::topic("orders", brokers.len() as u32));
     }
     let controllers = (1..).map(NodeName::controller).zip(controllers.iter().cloned());
-    let remark = || ("not copied".to_owned(), format!("{} with rarer settings", counted(left_out, "topic")));
     Ok(Shape {
         name: "copy".to_owned(),
         nodes: controllers.chain((1..).map(NodeName::broker).zip(brokers)).collect(),
         rtt_ms: Timers::default().rtt_ms,
         configs,
         topics,
-        remarks: Vec::from_iter((left_out > 0).then(remark)),
+        remarks,
     })
 }
 

@@ -16,6 +16,7 @@ use crate::role::failed;
 use ::drill::{Ack, EventKind, predict};
 use client::cli::{Failure, counted};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// A failure while it lasts.
 struct Incident<'a> {
@@ -59,13 +60,14 @@ impl Incident<'_> {
             Course::GoesOn(_) => (true, true),
             Course::Stops { has_controllers, .. } => (false, *has_controllers),
             Course::NeedsFailover { lost, stops } => {
-                let has_failed_over = self.fail_over(lost, stops.as_deref()).await?;
+                let has_failed_over =
+                    self.fail_over(lost, stops.as_deref()).await.inspect_err(|_| self.prove(connections))?;
                 (has_failed_over && stops.is_none(), has_failed_over)
             }
         };
         let is_controller = self.forecast.nodes.iter().all(|name| name.role == Role::Controller);
         if has_controllers && is_controller {
-            self.change_metadata().await?;
+            self.change_metadata().await.inspect_err(|_| self.prove(connections))?;
         }
         // A controller whose disk hangs may stay active, because the disks of the others are a majority.
         if has_controllers && !(is_controller && self.harm == Harm::HangDisk) {
@@ -83,7 +85,7 @@ impl Incident<'_> {
         tokio::time::sleep(DRILL_CALM).await;
         self.prove(connections);
         self.cluster.command(&["cluster", "health"]).await?;
-        let gone = self.read_without_victim(workload).await;
+        let gone = self.read_without_victim(workload, goes_on).await;
         self.repair().await?;
         if journal
             .outcome(format!("{victim} is back, and all replicas are in sync"), self.cluster.await_restored().await)
@@ -245,7 +247,7 @@ impl Incident<'_> {
 
     /// Reads what has been acknowledged so far. Returns for each partition the records that are missing because it has no leader: they
     /// would be lost if the victim never came back. A partition that has one either has its records, or still lacks them after the return.
-    async fn read_without_victim(&self, workload: &Workload) -> Vec<BTreeSet<u64>> {
+    async fn read_without_victim(&self, workload: &Workload, goes_on: bool) -> Vec<BTreeSet<u64>> {
         let victim = &self.forecast.victim;
         self.run.journal.step(&format!("reading everything back without {victim}"));
         let (acks, mut read) = (workload.acks(), Vec::new());
@@ -256,7 +258,7 @@ impl Incident<'_> {
                 .collect()
         };
         let complete = wait::until(DRILL_CALM, async || {
-            read = workload.read(self.cluster).await;
+            read = workload.read(self.cluster, if goes_on { DRILL_PATIENCE } else { Duration::ZERO }).await;
             let lacking: Vec<usize> = missing(&read).iter().map(BTreeSet::len).filter(|count| *count > 0).collect();
             let (records, partitions) =
                 (counted(lacking.iter().sum::<usize>(), "record"), counted(lacking.len(), "partition"));

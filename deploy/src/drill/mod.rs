@@ -198,7 +198,7 @@ async fn perform(trial: &Trial, run: &Run) -> Result<(), Failure> {
 fn judge(mut recording: Recording, outcome: Result<(), Failure>, args: &RunArgs) -> Report {
     match outcome {
         Ok(()) => {}
-        Err(failure) if recording.evidence.is_empty() => {
+        Err(failure) if recording.disruptions.is_empty() => {
             recording.evidence.push(::drill::Check::new("it got as far as the failure", false, failure.text));
         }
         Err(failure) => recording.checks.push(::drill::Check::new("the drill runs to its end", false, failure.text)),

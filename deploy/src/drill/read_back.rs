@@ -1,7 +1,7 @@
 //! The records of a drill, and how they are read back: by a new consumer that sees only committed transactions, from the first record of each
 //! partition to its end.
 
-use crate::limits::{DRILL_CALM, DRILL_READ_PATIENCE, DRILL_RECORD_BYTES, POLL_INTERVAL};
+use crate::limits::{DRILL_READ_PATIENCE, DRILL_RECORD_BYTES, POLL_INTERVAL};
 use client::{Consumer, ConsumerConfig, ConsumerRecord, Error, Start};
 use std::collections::BTreeMap;
 use tokio::time::timeout;
@@ -56,21 +56,12 @@ async fn read_partition(bootstrap: &str, topic: &str, partition: u32) -> Result<
     let text = |error: Error| error.to_string();
     let config = ConsumerConfig::new(bootstrap).and_then(|config| config.set("isolation.level", "read_committed"));
     let mut consumer = Consumer::new(config.map_err(|error| error.to_string())?);
-    // A new leader that lacks followers cannot say where its log ends, but serves it up to the high watermark that it knows.
-    let ends = timeout(DRILL_CALM, consumer.offsets(topic, Some(&[partition]), Start::Latest))
-        .await
-        .ok()
-        .transpose()
-        .map_err(text)?;
-    let end = ends.and_then(|ends| ends.found.get(&partition).copied().flatten());
-    let is_at_end = |consumer: &Consumer| {
-        let end = end.or_else(|| consumer.high_watermark(topic, partition));
-        consumer.position(topic, partition).zip(end).is_some_and(|(position, end)| position >= end)
-    };
+    let ends = consumer.offsets(topic, Some(&[partition]), Start::Latest).await.map_err(text)?;
+    let end = ends.found.get(&partition).copied().flatten().ok_or("its end is not known")?;
     consumer.assign(topic, Some(&[partition]), Start::Earliest).await.map_err(text)?;
     let mut marks = Vec::new();
     // The last offsets may be markers of transactions, which move the position without a record.
-    while !is_at_end(&consumer) {
+    while consumer.position(topic, partition).is_none_or(|position| position < end) {
         if let Ok(record) = timeout(POLL_INTERVAL, consumer.recv()).await {
             let record = record.map_err(text)?;
             marks.push(

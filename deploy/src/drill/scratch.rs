@@ -6,8 +6,11 @@
 use crate::dev::cluster::{Cluster, DevError};
 use crate::role::{failed, wrong};
 use client::cli::Failure;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use std::ffi::OsStr;
 use std::fs::DirBuilder;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -86,8 +89,30 @@ fn sweep(folder: &Path) -> Result<(), Failure> {
     }
     // One cluster that cannot be removed must not keep the others running.
     let purged: Vec<_> = clusters(folder)?.iter().map(Cluster::purge).collect();
+    kill_unrecorded(folder);
     purged.into_iter().collect::<Result<(), _>>()?;
     Ok(std::fs::remove_dir_all(folder).map_err(DevError::io(folder.display()))?)
+}
+
+/// A drill that is killed just after it has started a node has not noted its process. That one is known by its configuration file.
+fn kill_unrecorded(folder: &Path) {
+    let Ok(processes) = std::fs::read_dir("/proc") else { return };
+    for process in processes.flatten() {
+        let is_node = || {
+            let line = std::fs::read(process.path().join("cmdline")).unwrap_or_default();
+            let mut from_option = line.split(|byte| *byte == 0).skip_while(|word| *word != b"--config");
+            from_option.nth(1).is_some_and(|file| Path::new(OsStr::from_bytes(file)).starts_with(folder))
+        };
+        // Looked at again once it is open, in case its id has been given to another process.
+        if let Some(pid) = process.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?))
+            && is_node()
+            && let Ok(handle) = pidfd_open(pid, PidfdFlags::empty())
+            && is_node()
+        {
+            // It may have ended by itself.
+            let _ = pidfd_send_signal(&handle, Signal::KILL);
+        }
+    }
 }
 
 fn clusters(folder: &Path) -> Result<Vec<Cluster>, DevError> {

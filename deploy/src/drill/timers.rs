@@ -13,7 +13,6 @@ pub(super) fn timers(rtt_ms: u64, write_interval: Duration) -> ::drill::Timers {
     ::drill::Timers {
         rtt: cluster.rtt_ms,
         heartbeat: cluster.broker_heartbeat_ms,
-        fence_after_reset: cluster.fence_after_reset_ms,
         session_timeout: cluster.session_timeout_ms,
         election: cluster.election_max_ms,
         takeover_quiet: cluster.takeover_quiet_ms,

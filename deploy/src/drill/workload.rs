@@ -128,11 +128,23 @@ impl Workload {
         .await
     }
 
-    /// What a new reader finds in each partition, in the order of [`Workload::acks`].
-    pub(super) async fn read(&self, cluster: &Testbed<'_>) -> Vec<Result<Vec<u64>, String>> {
-        let bootstrap = cluster.bootstrap();
-        let topics = self.topics.iter().map(|topic| read_back::sequences(&bootstrap, &topic.name, topic.partitions));
-        futures_util::future::join_all(topics).await.into_iter().flat_map(BTreeMap::into_values).collect()
+    /// What a new reader finds in each partition, in the order of [`Workload::acks`]. It tries for so long to read all of them.
+    pub(super) async fn read(&self, cluster: &Testbed<'_>, patience: Duration) -> Vec<Result<Vec<u64>, String>> {
+        let (bootstrap, mut read) = (cluster.bootstrap(), Vec::new());
+        let own = |(stream, marks): (usize, Result<Vec<Mark>, String>)| {
+            let sequence = |mark: &Mark| {
+                require(mark.stream == stream, "it has a record of another partition").map(|()| mark.sequence)
+            };
+            marks?.iter().map(sequence).collect::<Result<Vec<u64>, String>>()
+        };
+        let _ = wait::until(patience, async || {
+            let topics = self.topics.iter().map(|topic| read_back::marks(&bootstrap, &topic.name, topic.partitions));
+            let partitions = futures_util::future::join_all(topics).await.into_iter().flat_map(BTreeMap::into_values);
+            read = partitions.enumerate().map(own).collect();
+            require(read.iter().all(Result::is_ok), "")
+        })
+        .await;
+        read
     }
 
     /// Lets the applications work a little longer, stops them when they have caught up, reads everything back from this cluster, and puts
@@ -149,7 +161,7 @@ impl Workload {
             self.acks().iter().map(|(_, _, acks)| acks.iter().map(|ack| ack.sequence).max()).collect();
         let mut stored = Vec::new();
         let _ = wait::until(DRILL_CALM, async || {
-            stored = self.read(cluster).await;
+            stored = self.read(cluster, DRILL_PATIENCE).await;
             require(stored.iter().zip(&last_acks).all(|(read, acked)| last(read) >= *acked), "")
         })
         .await;
