@@ -38,20 +38,6 @@ pub(super) async fn marks(bootstrap: &str, topic: &str, partitions: u32) -> BTre
     futures_util::future::join_all((0..partitions).map(read)).await.into_iter().collect()
 }
 
-/// The same with only the sequence of each record.
-pub(super) async fn sequences(
-    bootstrap: &str,
-    topic: &str,
-    partitions: u32,
-) -> BTreeMap<u32, Result<Vec<u64>, String>> {
-    let only_sequences = |marks: Vec<Mark>| marks.iter().map(|mark| mark.sequence).collect();
-    marks(bootstrap, topic, partitions)
-        .await
-        .into_iter()
-        .map(|(partition, read)| (partition, read.map(only_sequences)))
-        .collect()
-}
-
 async fn read_partition(bootstrap: &str, topic: &str, partition: u32) -> Result<Vec<Mark>, String> {
     let text = |error: Error| error.to_string();
     let config = ConsumerConfig::new(bootstrap).and_then(|config| config.set("isolation.level", "read_committed"));
