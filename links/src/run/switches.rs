@@ -20,7 +20,9 @@ use super::{Run, claims, is_kafka};
 use crate::context::{Cx, Moment, name_of, numbered, partitions_of, seconds, since_wall, topics_of};
 use crate::effects::RequestId;
 use crate::exchange::Incoming;
-use crate::limits::{CLOSED_MS_MAX, DRY_RUNS_MAX, OUTCOMES_MAX, SILENCE_MS, SWITCHOVER_MS_MAX, SWITCHOVER_RPO_MS_MAX};
+use crate::limits::{
+    CLOSED_MS_MAX, DRY_RUNS_MAX, OUTCOMES_MAX, OWNER_PATIENCE_MS, SILENCE_MS, SWITCHOVER_MS_MAX, SWITCHOVER_RPO_MS_MAX,
+};
 use crate::store::{Kind, Store, key};
 use crate::stored::{StoredCut, Switch};
 
@@ -167,9 +169,9 @@ impl Run {
             cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(report) })));
             return Ok(());
         }
-        if matches!(kind, SwitchKind::Switchover | SwitchKind::Resync) && self.lacks_first_answer(cx) {
+        if matches!(kind, SwitchKind::Switchover | SwitchKind::Resync) && self.awaits_owner(cx) {
             // Brokers ask again after this error, as they do while the coordinator moves.
-            let text = format!("the coordinator of link {} has just begun, and is calling the peer", cx.link.name);
+            let text = format!("link {} is waiting for an answer of its owner", cx.link.name);
             return Err(ApiError::new(ErrorCode::NotCoordinator, text));
         }
         let mut switch = match kind {
@@ -197,10 +199,24 @@ impl Run {
         Ok(())
     }
 
-    /// Whether this coordinator is too new to know if the owner answers.
-    fn lacks_first_answer(&self, cx: &Cx) -> bool {
-        let is_calling = matches!(cx.link.state, LinkState::Mirroring | LinkState::Fenced) && !cx.link.peer.is_empty();
-        is_calling && self.peer.heard_at.is_none() && self.peer.error.is_none() && cx.now.mono < self.began + SILENCE_MS
+    /// Whether it is too early to say that the owner is gone. Calls also fail while a coordinator moves, here or there.
+    fn awaits_owner(&self, cx: &Cx) -> bool {
+        let link = cx.link;
+        let is_calling = matches!(link.state, LinkState::Mirroring | LinkState::Fenced) && !link.peer.is_empty();
+        let silent_since = self.peer.heard_at.unwrap_or(self.began);
+        is_calling && !self.peer.is_present(cx.now) && cx.now.mono < silent_since + OWNER_PATIENCE_MS
+    }
+
+    /// Why the peer does not count as the owner. None if it does.
+    fn missing_owner(&self, cx: &Cx) -> Option<String> {
+        if !self.peer.is_present(cx.now) {
+            let why = self.peer.error.as_ref().map_or(String::new(), |error| format!(" ({})", error.message));
+            return Some(format!("its owner does not answer{why}"));
+        }
+        (!self.peer.is_owner(cx.link)).then(|| match &self.peer.end {
+            Some(theirs) => format!("the other cluster is {} in turn {}", theirs.state.name(), theirs.turn),
+            None => "the other cluster has no such link".to_owned(),
+        })
     }
 
     /// Takes `--keep-all` for a failover that waits for the coordinators of groups. Its rewinds are over, and stay.
@@ -262,9 +278,8 @@ impl Run {
         if link.terms.is_paused {
             return Some("it is paused; resume it".to_owned());
         }
-        if !self.peer.is_present(now) || !self.peer.is_owner(link) {
-            let why = self.peer.error.as_ref().map_or(String::new(), |error| format!(" ({})", error.message));
-            return Some(format!("its owner does not answer as such{why}; if that cluster is lost, fail over"));
+        if let Some(why) = self.missing_owner(cx) {
+            return Some(format!("{why}; if the owner is lost, fail over"));
         }
         if self.peer.end.as_ref().is_some_and(|theirs| theirs.peer.is_empty()) {
             return Some(
@@ -351,12 +366,7 @@ impl Run {
             LinkState::Mirroring | LinkState::Fenced if link.terms.is_paused => {
                 Some("it is paused; resume it".to_owned())
             }
-            LinkState::Mirroring | LinkState::Fenced if self.peer.is_present(cx.now) && self.peer.is_owner(link) => {
-                None
-            }
-            LinkState::Mirroring | LinkState::Fenced => {
-                Some("the other cluster does not answer as its owner".to_owned())
-            }
+            LinkState::Mirroring | LinkState::Fenced => self.missing_owner(cx),
             state => Some(format!("it is {}, and neither fenced nor a mirror that has diverged", state.name())),
         };
         if let Some(obstacle) = obstacle {

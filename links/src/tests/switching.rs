@@ -581,6 +581,29 @@ fn a_new_coordinator_refuses_no_resync_before_it_has_called_the_owner() {
 }
 
 #[test]
+fn a_resync_waits_through_failed_calls_and_is_refused_only_when_the_owner_stays_silent() {
+    for is_new_coordinator in [true, false] {
+        let mut world = torn(&terms());
+        world.switch(1, Failover).unwrap();
+        world.is_cut = false;
+        world.run(12_000);
+        world.is_cut = true;
+        if is_new_coordinator {
+            world.restart(0);
+        }
+        world.run(5_000);
+        assert_eq!(world.switch(0, Resync).unwrap_err().code, ErrorCode::NotCoordinator);
+        world.run(4_000);
+        let refusal = world.switch(0, Resync).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::WrongLinkState);
+        assert!(refusal.message.contains("its owner does not answer (it is cut off)"), "{refusal:?}");
+        world.is_cut = false;
+        world.run(2_000);
+        world.switch(0, Resync).unwrap();
+    }
+}
+
+#[test]
 fn of_two_owners_in_one_turn_exactly_one_stays_and_both_report_it() {
     let mut world = torn(&terms());
     world.switch(1, Failover).unwrap();
