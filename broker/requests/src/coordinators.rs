@@ -119,10 +119,22 @@ async fn create(
         && error.code != ErrorCode::TopicExists
     {
         tracing::warn!(topic, %error, "an internal topic cannot be created");
+        let error = not_created(topic, error);
         *failure = Some((Instant::now(), error.clone()));
         return Err(error);
     }
     created(topic, images).await
+}
+
+/// What a client learns of a refused creation. It has not asked for a topic, so brokers that are down mean to it only that there is no
+/// coordinator yet, and it must try again.
+fn not_created(topic: &str, error: ApiError) -> ApiError {
+    match error.code {
+        ErrorCode::InvalidReplication => {
+            ApiError::new(ErrorCode::LeaderNotAvailable, format!("{topic} cannot be created yet: {}", error.message))
+        }
+        _ => error,
+    }
 }
 
 /// Waits for the image that has the topic.

@@ -109,6 +109,32 @@ fn a_newer_producer_with_the_same_id_fences_the_older_one() {
 }
 
 #[test]
+fn the_first_transaction_of_a_cluster_waits_for_brokers_that_are_down() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
+    let down = [NodeName::broker(2), NodeName::broker(3)];
+    down.iter().for_each(|name| cluster.kill(*name));
+    eventually("no topic can be created", || {
+        let created = cluster.cli(&["topic", "create", "probe", "--replicas", "3", "--dry-run"]);
+        let said = String::from_utf8_lossy(&created.stderr).into_owned();
+        if said.contains("could be in sync now") { Ok(()) } else { Err(said) }
+    });
+    let (runtime, mut producer) = (runtime(), producer(&cluster, "first"));
+    let written = runtime.spawn(async move {
+        let transaction = producer.transaction().await?;
+        transaction.send(ProducerRecord::new("events", "1")).await.expect("a small record");
+        transaction.commit().await
+    });
+    eventually("the topic of transactions is refused", || {
+        let log = cluster.log_text(NodeName::broker(1));
+        if log.contains("an internal topic cannot be created") { Ok(()) } else { Err(log) }
+    });
+    cluster.start_nodes(&down);
+    runtime.block_on(written).expect("it does not panic").expect("it has waited");
+    assert_eq!(committed(&cluster, "events"), [1]);
+}
+
+#[test]
 fn a_hanging_transaction_is_found_and_aborted() {
     let cluster = TestCluster::start(program(), &Options::default());
     cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
