@@ -94,6 +94,18 @@ impl Controllers {
         self.active.borrow().clone()
     }
 
+    /// Waits until another controller than this one is believed to be active.
+    pub(crate) async fn active_other_than(&self, endpoint: &Endpoint) -> Endpoint {
+        let mut active = self.active.subscribe();
+        loop {
+            if let Some(other) = active.borrow_and_update().clone().filter(|active| active != endpoint) {
+                return other;
+            }
+            // This cannot fail, because `self` has the sender.
+            _ = active.changed().await;
+        }
+    }
+
     pub(crate) fn set_active(&self, endpoint: &Endpoint) {
         self.active.send_if_modified(|active| active.replace(endpoint.clone()).as_ref() != Some(endpoint));
     }

@@ -123,10 +123,25 @@ impl Follower {
     }
 
     async fn follow(&self, source: &Endpoint) -> FeedFault {
-        match self.open(source).await {
+        let opened = tokio::select! {
+            biased;
+            opened = self.open(source) => opened,
+            active = self.other_active(source) => {
+                self.controllers.set_ahead(Some(active));
+                Err(FeedFault::Switch("it did not answer, and another controller is active".into()))
+            }
+        };
+        match opened {
             Ok(stream) => self.take_all(stream).await,
             Err(fault) => fault,
         }
+    }
+
+    /// Returns the active controller once `source` has had time to answer, unless that is the active one. When a site has fallen
+    /// silent, each of its controllers would otherwise cost the whole patience.
+    async fn other_active(&self, source: &Endpoint) -> Endpoint {
+        tokio::time::sleep(self.patience / limits::FEED_OPEN_DIVISOR).await;
+        self.controllers.active_other_than(source).await
     }
 
     /// Applies a controller's feed until the stream ends or a fault occurs.
@@ -138,12 +153,17 @@ impl Follower {
         // controller after a timeout. A first snapshot may take as long as it needs, provided that chunks keep
         // arriving.
         let mut nothing_came = pin!(tokio::time::sleep(self.patience));
+        // The first item may take long: a snapshot has to be encoded, and a large batch has to cross a slow link.
+        let mut is_current = false;
         loop {
             let items = tokio::select! {
                 biased;
                 items = stream.next() => items,
                 () = &mut nothing_came, if !self.images.load().cluster.is_formed() => {
                     return FeedFault::Switch("it knows of no cluster".into());
+                }
+                () = tokio::time::sleep(Duration::from_millis(limits::FEED_SILENCE_MS)), if is_current => {
+                    return FeedFault::Switch("it has fallen silent".into());
                 }
                 () = self.change_source.notified() => {
                     return FeedFault::Switch("it stays behind another controller".into());
@@ -152,6 +172,7 @@ impl Follower {
             let Some(items) = items else { return FeedFault::Switch("it ended the stream".into()) };
             let facts = |item: &FeedItem| matches!(item.item, Some(Item::Snapshot(_) | Item::Batch(_)));
             let has_facts = items.iter().flatten().any(facts);
+            is_current = matches!(items.last(), Some(Ok(FeedItem { item: Some(Item::Batch(_) | Item::Position(_)) })));
             if let Err(fault) = self.take(&mut reader, items).await {
                 return fault;
             }
@@ -265,6 +286,29 @@ mod tests {
         assert_eq!(follower.source_ahead(None), None, "after it, the others have their turn");
         let fault = follower.take_all(slow(chunks(), PATIENCE / 2)).await;
         assert_eq!(fault, FeedFault::Switch("it ended the stream".into()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_source_that_falls_silent_is_left_before_brokers_are_fenced() {
+        let follower = follower();
+        let position = FeedItem { item: Some(Item::Position(FeedPosition { batch_no: 1 })) };
+        follower.take_all(slow(chunks(), Duration::from_millis(1))).await;
+        let begin = Instant::now();
+        let items = slow(vec![position; 3], Duration::from_secs(1)).chain(futures_util::stream::pending());
+        assert_eq!(follower.take_all(items).await, FeedFault::Switch("it has fallen silent".into()));
+        let silence = begin.elapsed() - Duration::from_secs(3);
+        assert!(silence.as_millis() < protocol::timers::Timers::default().session_timeout_ms.into(), "{silence:?}");
+    }
+
+    #[tokio::test]
+    async fn a_source_that_does_not_answer_is_left_for_the_active_controller() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let at = |port| Endpoint { host: "127.0.0.1".to_owned(), port };
+        let (follower, source, active) = (follower(), at(silent.local_addr().expect("it is bound").port()), at(1));
+        follower.controllers.set_active(&active);
+        let fault = follower.follow(&source).await;
+        assert_eq!(fault, FeedFault::Switch("it did not answer, and another controller is active".into()));
+        assert_eq!(follower.source_ahead(Some(&source)), Some(active));
     }
 
     #[tokio::test(start_paused = true)]
