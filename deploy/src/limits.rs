@@ -155,9 +155,8 @@ pub const DRILL_RECORD_BYTES: usize = 100;
 /// For how long the pipeline of a drill collects records for one transaction: the commit interval of Kafka Streams with transactions.
 pub const DRILL_TRANSACTION_TIME: Duration = Duration::from_millis(100);
 
-/// After this time the pipeline of a drill gives up a transaction that it cannot write or commit, as Kafka Streams does. One that was open
-/// at the failover of a link can never be committed.
-pub const DRILL_TRANSACTION_PATIENCE: Duration = Duration::from_secs(10);
+/// Time between the commits of a drill's group. With the default of 5 s, it might have no offsets to lose when the failure comes.
+pub const DRILL_COMMIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// For how long the workload runs undisturbed before a fault, without the victims, and after their return, so that a report shows each.
 pub const DRILL_CALM: Duration = Duration::from_secs(2);

@@ -27,7 +27,7 @@ mod verdict;
 pub use html::html;
 pub use predict::{Failure, Timers};
 pub use promise::{Kept, Loss, Pause};
-pub use recording::{Ack, Check, Disruption, Event, EventKind, PartitionLog, Recording, Subject, Workload};
+pub use recording::{Ack, Check, Disruption, Event, EventKind, NOT_COPIED, PartitionLog, Recording, Subject, Workload};
 pub use report::{Report, Reports};
 pub use text::{summary, text};
 pub use units::Seconds;

@@ -20,8 +20,10 @@ pub struct Timers {
     pub election: u64,
     /// For which a new active controller fences nobody.
     pub takeover_quiet: u64,
-    /// After which a node gives up a connection on which its pings get no answer.
-    pub keepalive: u64,
+    /// After which a broker leaves a controller that sends it no metadata.
+    pub feed_silence: u64,
+    /// After which it leaves one that has not answered yet for the active controller.
+    pub feed_hedge: u64,
     /// For which a broker must be unwell before it is avoided.
     pub unwell_after: u64,
     /// Between two samples of a broker's vitals.
@@ -117,8 +119,8 @@ pub fn site(timers: &Timers, forecast_ms: u64, failure: Failure, controllers: u6
         return none(timers);
     }
     let mut terms = vec![term("the pause in `seawall dc status`", forecast_ms, Source::Forecast)];
-    // A broker gets the metadata from any controller. The forecast assumes that it hears of the fencing at once.
-    let late = timers.keepalive.saturating_sub(timers.session_timeout);
+    // The forecast assumes that a broker has left a silent controller by the time of the fencing. With short timers it has not.
+    let late = timers.feed_silence.saturating_sub(timers.session_timeout);
     if failure == Failure::Silent && controllers > 0 && late > 0 {
         terms.push(timed("a broker that follows a silent controller turns to another", late));
     }
@@ -149,8 +151,8 @@ fn unwell(timers: &Timers, patience: Term) -> Pause {
     at_most([patience, report, timers.election_of_leaders(), timers.client(Failure::Silent)])
 }
 
-/// One of two data centres fails with so many controllers, and `seawall dc failover` is given after `until_command`.
-pub fn dc_failover(timers: &Timers, until_command: Duration, failure: Failure, controllers: u64) -> Pause {
+/// One of two data centres fails, and `seawall dc failover` is given after `until_command`.
+pub fn dc_failover(timers: &Timers, until_command: Duration, failure: Failure) -> Pause {
     let mut terms = vec![
         operator("until `dc failover` is given", until_command),
         timed("the command waits for the lost site to answer", timers.failover_survey),
@@ -158,10 +160,7 @@ pub fn dc_failover(timers: &Timers, until_command: Duration, failure: Failure, c
         timed("the brokers hear of it, and register again", timers.announcement + timers.change()),
     ];
     if failure == Failure::Silent {
-        terms.push(timed(
-            "a restarted broker may try each silent controller first",
-            controllers * timers.session_timeout,
-        ));
+        terms.push(timed("a restarted broker turns from a silent controller to the active one", timers.feed_hedge));
     }
     terms.extend([timers.election_of_leaders(), timers.client(failure)]);
     at_most(terms)

@@ -19,8 +19,10 @@ pub enum Loss {
         kept: Kept,
         /// When the recovery began. Records that are acknowledged later are not at risk.
         until: Duration,
-        /// The RPO that the cluster reported before the failure, and the time from then until the failure was complete.
-        within: Duration,
+        /// The RPO that the cluster reported before the failure.
+        reported: Duration,
+        /// From the question for that RPO until the failure was complete. The copy may have aged by this much.
+        since_report: Duration,
     },
 }
 

@@ -4,7 +4,11 @@
 
 use crate::promise::{Loss, Pause};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The name in [`Subject::setup`] for what a copy of a running cluster lacks. It limits what the verdict says, so every report shows it.
+pub const NOT_COPIED: &str = "not copied";
 
 /// One run of one drill.
 #[derive(Debug, Clone, Default)]
@@ -127,6 +131,10 @@ pub struct PartitionLog {
     pub acks: Vec<Ack>,
     /// The sequences that a new reader finds afterwards, in the order of the log, or why it cannot read the partition.
     pub read_back: Result<Vec<u64>, String>,
+    /// The offset at which that reader has found each sequence.
+    pub offsets: BTreeMap<u64, u64>,
+    /// The newest sequence that the group is known to have committed before the failure, and when that was seen.
+    pub committed: Option<(u64, Duration)>,
     /// Each record of this partition that the group has received, and when.
     pub consumed: Vec<(u64, Duration)>,
     /// The sequences from this partition that are in the pipeline's committed output afterwards, each as often as it is there.

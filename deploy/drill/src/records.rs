@@ -24,10 +24,14 @@ pub struct Tally {
     pub duplicates: u64,
     /// Records that stand behind one that was sent later.
     pub out_of_order: u64,
+    /// Readable at another offset than the acknowledged one.
+    pub moved: u64,
     /// Readable, and never received by the group.
     pub group_missed: u64,
     /// Further deliveries of a record to the group, which Kafka's semantics permit.
     pub group_repeated: u64,
+    /// Those of them that the group had committed before the failure, which means that its offsets were lost.
+    pub group_rewound: u64,
     /// Readable, and not in the pipeline's output.
     pub pipeline_missed: u64,
     /// Outputs beyond one for each copy of a record in the log.
@@ -70,6 +74,10 @@ impl Tally {
         let mut distinct = BTreeSet::new();
         let firsts: Vec<u64> = readable.iter().copied().filter(|sequence| distinct.insert(*sequence)).collect();
         let consumed: BTreeSet<u64> = log.consumed.iter().map(|(sequence, _)| *sequence).collect();
+        let has_moved = |ack: &&Ack| log.offsets.get(&ack.sequence).is_some_and(|offset| *offset != ack.offset);
+        let was_committed = |(sequence, at): &&(u64, Duration)| {
+            log.committed.is_some_and(|(newest, seen)| *sequence <= newest && *at > seen)
+        };
         Self {
             acknowledged: log.acks.len() as u64,
             lost: lost.len() as u64,
@@ -77,8 +85,10 @@ impl Tally {
             unreadable: log.read_back.as_ref().err().cloned(),
             duplicates: (readable.len() - firsts.len()) as u64,
             out_of_order: count(firsts.windows(2).filter(|pair| pair[0] > pair[1])),
+            moved: count(log.acks.iter().filter(has_moved)),
             group_missed: count(distinct.difference(&consumed)),
             group_repeated: (log.consumed.len() - consumed.len()) as u64,
+            group_rewound: count(log.consumed.iter().filter(was_committed)),
             pipeline_missed: excess(readable, &log.piped),
             pipeline_surplus: if log.read_back.is_ok() { excess(&log.piped, readable) } else { 0 },
         }
@@ -106,9 +116,9 @@ impl Rpo {
         let (predicted_records, predicted_seconds, as_predicted) = match promise {
             Loss::Nothing => (Some(0), Some(Seconds::default()), records == 0),
             Loss::Possible { .. } => (None, None, true),
-            Loss::Tail { kept, until, within } => {
+            Loss::Tail { kept, until, reported, since_report } => {
                 let (predicted, is_exact) = tail(logs, &lost, kept, *until);
-                (Some(predicted), Some(Seconds(*within)), is_exact)
+                (Some(predicted), Some(Seconds(*reported + *since_report)), is_exact)
             }
         };
         Self { records, seconds: Seconds(seconds), predicted_records, predicted_seconds, as_predicted }

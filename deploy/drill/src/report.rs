@@ -5,7 +5,7 @@ use crate::pauses::{Gap, Measured, longest};
 use crate::recording::{Check, Event, EventKind, PartitionLog, Recording, Subject};
 use crate::records::{Rpo, Tally};
 use crate::series::Series;
-use crate::table::{self, Row};
+use crate::table::{self, Outcome, Row};
 use crate::units::{Seconds, counted};
 use crate::verdict::{self, Limits, Verdict};
 use serde::Serialize;
@@ -155,10 +155,12 @@ impl Reports {
         let with = |verdict| drills.iter().filter(|drill| drill.verdict == verdict).count() as u64;
         let (failed, invalid, all) = (with(Verdict::Failed), with(Verdict::Invalid), drills.len() as u64);
         let of_all = counted(all, "drill");
+        let off = drills.iter().filter(|drill| drill.promises.iter().any(|row| row.outcome == Outcome::Off)).count();
+        let remark = if off == 0 { String::new() } else { format!("; in {off} of them a time is not as predicted") };
         let (verdict, sentence) = match (drills.as_slice(), failed, invalid) {
             ([], ..) => (Verdict::Invalid, "Invalid: no drill has run.".to_owned()),
             ([only], ..) => (only.verdict, only.sentence.clone()),
-            (_, 0, 0) => (Verdict::Passed, format!("Passed: the cluster has recovered in all {of_all}.")),
+            (_, 0, 0) => (Verdict::Passed, format!("Passed: the cluster has recovered in all {of_all}{remark}.")),
             (_, 0, _) => (Verdict::Invalid, format!("Invalid: {invalid} of {of_all} proved nothing.")),
             (_, _, 0) => (Verdict::Failed, format!("Failed: {failed} of {of_all} failed.")),
             _ => (Verdict::Failed, format!("Failed: {failed} of {of_all} failed, and {invalid} proved nothing.")),

@@ -98,12 +98,14 @@ fn lost_records(report: &Report, promise: &Loss) -> Row {
 fn lost_time(report: &Report, promise: &Loss) -> Option<Row> {
     let (what, measured) = ("RPO: time lost", report.rpo.seconds);
     match promise {
-        Loss::Tail { within, .. } => {
-            let complaint =
-                format!("{measured} of writes are lost, but the cluster had reported an RPO of {}", Seconds(*within));
-            let row = Row::new(what, format!("at most {}", Seconds(*within)), measured.to_string());
+        Loss::Tail { reported, since_report, .. } => {
+            let (within, reported, since) = (*reported + *since_report, Seconds(*reported), Seconds(*since_report));
+            let complaint = format!(
+                "{measured} of writes are lost, but the cluster had reported an RPO of {reported}, {since} before it was gone"
+            );
+            let row = Row::new(what, format!("at most {reported} + {since} since"), measured.to_string());
             // The plan is made after the failure. Only this figure was promised before it.
-            let row = row.off_if(measured.0 > *within, complaint.clone());
+            let row = row.off_if(measured.0 > within, complaint.clone());
             Some(row.broken_if(measured.0 > within.saturating_add(RPO_SLACK), complaint))
         }
         // The row of the records says it all.
@@ -151,16 +153,24 @@ fn availability(report: &Report) -> Row {
 
 fn order(report: &Report, is_idempotent: bool) -> Row {
     let (twice, disordered) = (report.total(|tally| tally.duplicates), report.total(|tally| tally.out_of_order));
-    let promised = if is_idempotent { "each record once, in order" } else { "nothing, without idempotence" };
+    let moved = report.total(|tally| tally.moved);
+    let promised = if is_idempotent { "each record once, at its offset" } else { "nothing, without idempotence" };
     let complaint = format!("{} stored twice and {} out of order", counted_are(twice, "record"), number(disordered));
-    Row::new("Log", promised, format!("{} twice, {} out of order", number(twice), number(disordered)))
+    let measured = format!("{} twice, {} out of order, {} moved", number(twice), number(disordered), number(moved));
+    Row::new("Log", promised, measured)
+        .broken_if(
+            is_idempotent && moved > 0,
+            format!("{} not at the acknowledged offset", counted_are(moved, "record")),
+        )
         .broken_if(is_idempotent && twice + disordered > 0, complaint)
 }
 
 fn group(report: &Report) -> Row {
     let (missed, again) = (report.total(|tally| tally.group_missed), report.total(|tally| tally.group_repeated));
     let measured = format!("{} missed, {} again; paused {}", number(missed), number(again), report.group_pause);
+    let rewound = report.total(|tally| tally.group_rewound);
     Row::new("Group", "each record at least once", measured)
+        .broken_if(rewound > 0, format!("the group gets {} again that it had committed", counted(rewound, "record")))
         .broken_if(missed > 0, format!("the group misses {}", counted(missed, "record")))
 }
 

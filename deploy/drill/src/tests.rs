@@ -10,7 +10,8 @@ const TIMERS: Timers = Timers {
     session_timeout: 2_000,
     election: 500,
     takeover_quiet: 400,
-    keepalive: 3_000,
+    feed_silence: 1_400,
+    feed_hedge: 200,
     unwell_after: 2_000,
     vitals_sample: 250,
     failover_survey: 1_500,
@@ -45,6 +46,8 @@ fn log(partition: u32, pauses: &[(u64, u64)]) -> PartitionLog {
         acks: (0..).zip(&sequences).map(ack).collect(),
         consumed: sequences.iter().map(|sequence| (*sequence, ms(sequence * 10 + 1))).collect(),
         piped: sequences.clone(),
+        offsets: sequences.iter().copied().zip(0..).collect(),
+        committed: Some((100, ms(1_500))),
         read_back: Ok(sequences),
     }
 }
@@ -89,7 +92,7 @@ fn lose(recording: &mut Recording, partition: usize, sequences: std::ops::RangeI
 
 /// A plan that gives up the records 191 to 200 of partition 0.
 fn tail(kept: Kept) -> Loss {
-    Loss::Tail { kept, until: ms(2_005), within: ms(500) }
+    Loss::Tail { kept, until: ms(2_005), reported: ms(300), since_report: ms(200) }
 }
 
 fn ends() -> Kept {
@@ -207,7 +210,9 @@ fn a_partition_that_never_resumes_fails_even_if_a_last_acknowledgement_came_afte
 #[test]
 fn duplicates_disorder_and_what_the_group_or_the_pipeline_gets_wrong_fail() {
     type Change = fn(&mut Recording);
-    let cases: [(Change, &str); 6] = [
+    let cases: [(Change, &str); 8] = [
+        (|it| _ = it.workload.partitions[0].offsets.insert(7, 8), "1 record is not at the acknowledged offset"),
+        (|it| it.workload.partitions[0].consumed.push((100, ms(3_000))), "gets 1 record again that it had committed"),
         (|it| stored(it, 0).push(600), "1 record is stored twice"),
         (|it| stored(it, 0).swap(3, 4), "1 out of order"),
         (|it| it.workload.partitions[1].consumed.truncate(599), "the group misses 1 record"),
@@ -219,7 +224,7 @@ fn duplicates_disorder_and_what_the_group_or_the_pipeline_gets_wrong_fail() {
         let report = judged(change);
         assert!(report.verdict == Verdict::Failed && report.sentence.contains(words), "{}", report.sentence);
     }
-    assert_eq!(judged(|it| it.workload.partitions[0].consumed.push((1, ms(3_000)))).verdict, Verdict::Passed);
+    assert_eq!(judged(|it| it.workload.partitions[0].consumed.push((101, ms(3_000)))).verdict, Verdict::Passed);
 }
 
 #[test]
@@ -228,6 +233,8 @@ fn a_pause_that_misses_its_prediction_is_said_but_passes() {
         let report = judged(|recording| recording.workload.partitions[0] = log(0, &[(2_000, end)]));
         assert_eq!((report.verdict, report.pauses[0].fit), (Verdict::Passed, fit));
         assert!(report.sentence.ends_with(&format!("is {words} than the predicted 890 ms.")), "{}", report.sentence);
+        let all = Reports::new(vec![report, judged(|_| ())]);
+        assert!(all.sentence.ends_with("in 1 of them a time is not as predicted."), "{}", all.sentence);
     }
 }
 

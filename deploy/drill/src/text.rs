@@ -1,6 +1,6 @@
 //! A report for the terminal.
 
-use crate::recording::EventKind;
+use crate::recording::{EventKind, NOT_COPIED};
 use crate::report::{Report, Reports};
 use crate::table::{Outcome, Row};
 use crate::units::{number, printable};
@@ -40,6 +40,8 @@ pub fn text(report: &Report) -> String {
     let checks = checks.iter().map(|row| [result(row), row.what.clone()]);
     let mut verdict = vec![printable(&report.sentence)];
     verdict.extend(report.problems.iter().skip(1).map(|problem| format!("  also: {}", printable(problem))));
+    let omissions = report.subject.setup.iter().filter(|(name, _)| name == NOT_COPIED);
+    verdict.extend(omissions.map(|(name, what)| format!("  {name}: {}", printable(what))));
     let parts = [
         printable(&format!("drill {}", report.title())),
         columns(timeline),

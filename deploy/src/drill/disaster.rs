@@ -13,7 +13,8 @@ pub(super) struct Disaster<'a> {
     began: Duration,
     /// When the last process had ended.
     ended: Duration,
-    /// How old the copy can have been by then.
+    /// When the cluster was asked for its RPO, and its answer.
+    asked: Duration,
     rpo: Duration,
 }
 
@@ -33,7 +34,7 @@ impl<'a> Disaster<'a> {
         let ended = journal.now();
         let what = format!("the processes of all {} have ended", counted(nodes.len(), "node"));
         journal.evidence(what, cluster.have_ended(&nodes), "");
-        Ok(Self { run, began, ended, rpo: Duration::from_millis(rpo_ms) + (ended - asked) })
+        Ok(Self { run, began, ended, asked, rpo: Duration::from_millis(rpo_ms) })
     }
 
     /// Call this just before the command that recovers. `pause` gets the time since the failure.
@@ -41,9 +42,9 @@ impl<'a> Disaster<'a> {
         let (journal, until) = (&self.run.journal, self.run.journal.now());
         let taken = workload.acked_of_those_sent_since(self.ended);
         let detail = if taken == 0 { String::new() } else { format!("{} acknowledged", counted(taken, "record")) };
-        journal.evidence("no cluster takes writes until the recovery", taken == 0, detail);
+        journal.check("no cluster takes writes until the recovery", taken == 0, detail);
         journal.edit(|recording| {
-            recording.loss = Loss::Tail { kept, until, within: self.rpo };
+            recording.loss = Loss::Tail { kept, until, reported: self.rpo, since_report: self.ended - self.asked };
             recording.disruptions[0].pause = pause(until - self.began);
         });
     }

@@ -8,6 +8,7 @@ use super::shape::{self, Shape};
 use crate::limits::{DEV_CONTROLLERS_MAX, DRILL_BROKERS_MAX, DRILL_READ_PATIENCE, DRILL_TOPICS_MAX};
 use crate::node::NodeName;
 use crate::role::{failed, wrong};
+use ::drill::NOT_COPIED;
 use client::admin::wire;
 use client::cli::{Failure, Globals, counted};
 use client::{Admin, NewTopic};
@@ -32,7 +33,8 @@ const DURABILITY_KEYS: [&str; 9] = [
 ];
 
 /// Defaults for topics that would remove or refuse the drill's records, which it would take for a loss.
-const NOT_COPIED: [&str; 4] = ["retention.ms", "retention.bytes", configs::CLEANUP_POLICY, LEASE_GRACE_LOWERED_FROM];
+const HARMFUL_DEFAULTS: [&str; 4] =
+    ["retention.ms", "retention.bytes", configs::CLEANUP_POLICY, LEASE_GRACE_LOWERED_FROM];
 
 /// The longest part of a topic's name that the name of its copy has. With the prefix, it is within the limit for names.
 const NAME_CHARS: usize = 200;
@@ -55,9 +57,9 @@ pub(super) async fn read(address: &str, globals: &Globals) -> Result<Shape, Fail
     copy.remarks.insert(0, ("copy of".to_owned(), format!("{address}, which has {controllers} and {brokers}")));
     match rtt_ms(&sites.sites) {
         Some(rtt_ms) => copy.rtt_ms = rtt_ms,
-        None => copy
-            .remarks
-            .push(("not copied".to_owned(), format!("{RTT}, which the cluster does not reveal; -X sets it"))),
+        None => {
+            copy.remarks.push((NOT_COPIED.to_owned(), format!("{RTT}, which the cluster does not reveal; -X sets it")))
+        }
     }
     Ok(copy)
 }
@@ -76,7 +78,7 @@ fn shrink(
     let is_copied = |entry: &&wire::ConfigValue| {
         let key = entry.key.as_str();
         let is_set = entry.source != "default" || [SURVIVE, BALANCE_MODE].contains(&key);
-        is_set && !NOT_COPIED.contains(&key) && !AUTHORIZATION_KEYS.contains(&key)
+        is_set && !HARMFUL_DEFAULTS.contains(&key) && !AUTHORIZATION_KEYS.contains(&key)
     };
     let configs: BTreeMap<_, _> =
         configs.iter().filter(is_copied).map(|entry| (entry.key.clone(), entry.value.clone())).collect();
@@ -95,11 +97,11 @@ fn shrink(
     let mut topics: Vec<NewTopic> = kinds.into_iter().map(|topic| copy_of(topic, brokers.len() as u32)).collect();
     let mut remarks = Vec::new();
     if left_out > 0 {
-        remarks.push(("not copied".to_owned(), format!("{} with rarer settings", counted(left_out, "topic"))));
+        remarks.push((NOT_COPIED.to_owned(), format!("{} with rarer settings", counted(left_out, "topic"))));
     }
     if topics.is_empty() {
         remarks.push((
-            "not copied".to_owned(),
+            NOT_COPIED.to_owned(),
             "topics, because this login sees none; the drill's has the cluster's defaults".to_owned(),
         ));
         topics.push(shape::topic("orders", brokers.len() as u32));
@@ -142,7 +144,7 @@ fn durability(topic: &wire::TopicDescription) -> Vec<(String, String)> {
     own.map(|entry| (entry.key.clone(), entry.value.clone())).collect()
 }
 
-/// The first topic of each of the most common kinds, and the number of topics of other kinds.
+/// The first topic of each of the most common kinds and of the kind with the fewest replicas, and the number of topics of other kinds.
 fn kinds(topics: &[wire::TopicDescription]) -> (Vec<&wire::TopicDescription>, usize) {
     let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for topic in topics.iter().filter(|topic| topic.error.is_none() && !topic.name.starts_with("__")) {
@@ -150,6 +152,10 @@ fn kinds(topics: &[wire::TopicDescription]) -> (Vec<&wire::TopicDescription>, us
     }
     let mut kinds: Vec<_> = by_kind.into_values().collect();
     kinds.sort_by_key(|topics| Reverse(topics.len()));
+    let weakest = (0..kinds.len()).min_by_key(|at| kinds[*at][0].replication_factor);
+    if let Some(at) = weakest.filter(|at| *at >= DRILL_TOPICS_MAX) {
+        kinds.swap(at, DRILL_TOPICS_MAX - 1);
+    }
     let left_out = kinds.iter().skip(DRILL_TOPICS_MAX).map(Vec::len).sum();
     (kinds.iter().take(DRILL_TOPICS_MAX).map(|topics| topics[0]).collect(), left_out)
 }
@@ -185,6 +191,14 @@ mod tests {
         assert_eq!(few_brokers(&places("a/1 a/1 a/2 a/3 b/1 b/1 b/1 c/1"), 3), places("a/1 b/1 c/1 a/2 b/1"));
         assert_eq!(few_brokers(&places("a/1 a/1 a/2 a/2 a/3 a/3"), 3), places("a/1 a/2 a/3"));
         assert_eq!(few_brokers(&places("a/1 a/1 a/2 a/2 a/3 a/3"), 5).len(), 5);
+    }
+
+    #[test]
+    fn a_rare_topic_with_one_replica_is_not_left_out() {
+        let topic = |replication_factor| wire::TopicDescription { replication_factor, ..Default::default() };
+        let topics = [2, 2, 3, 3, 4, 4, 5, 5, 1].map(topic);
+        let (kept, left_out) = kinds(&topics);
+        assert_eq!((Vec::from_iter(kept.iter().map(|it| it.replication_factor)), left_out), (vec![2, 3, 4, 1], 2));
     }
 
     #[test]

@@ -4,7 +4,9 @@
 
 use super::forecast::{self, Course, Forecast};
 use super::network::Party;
+use super::placement;
 use super::plan::{Harm, Trial};
+use super::read_back::Found;
 use super::run::Run;
 use super::testbed::Testbed;
 use super::wait::{self, require};
@@ -31,6 +33,7 @@ pub(super) async fn run(run: &Run, trial: &Trial) -> Result<(), Failure> {
     let cluster = run.create("")?;
     cluster.start().await?;
     let mut workload = Workload::start(run, &cluster).await?;
+    placement::worsen(run, &cluster, trial.scenario).await?;
     cluster.watch_elections();
     cluster
         .await_restored()
@@ -55,6 +58,7 @@ impl Incident<'_> {
     /// Returns for each partition the acknowledged records that only the return has brought back.
     async fn go_through(&self, workload: &Workload) -> Result<Vec<BTreeSet<u64>>, Failure> {
         let (journal, victim) = (&self.run.journal, &self.forecast.victim);
+        let confined = placement::confined(self.cluster, &workload.topics(), &self.forecast.nodes).await?;
         let connections = self.strike().await?;
         let (goes_on, has_controllers) = match &self.forecast.course {
             Course::GoesOn(_) => (true, true),
@@ -85,7 +89,7 @@ impl Incident<'_> {
         tokio::time::sleep(DRILL_CALM).await;
         self.prove(connections);
         self.cluster.command(&["cluster", "health"]).await?;
-        let gone = self.read_without_victim(workload, goes_on).await;
+        let gone = self.read_without_victim(workload, goes_on, &confined).await;
         self.repair().await?;
         if journal
             .outcome(format!("{victim} is back, and all replicas are in sync"), self.cluster.await_restored().await)
@@ -158,11 +162,10 @@ impl Incident<'_> {
         let mut ran = cluster.command(&["dc", "failover", "--lost", lost, "--dry-run"]).await?;
         if ran.succeeded() {
             let (now, timers) = (run.journal.now(), run.timers());
-            let controllers = self.forecast.nodes.iter().filter(|name| name.role == Role::Controller).count() as u64;
             run.journal.edit(|recording| {
                 let failure = &mut recording.disruptions[0];
                 failure.pause = stops.map_or_else(
-                    || predict::dc_failover(&timers, now - failure.at, forecast::failure(self.harm), controllers),
+                    || predict::dc_failover(&timers, now - failure.at, forecast::failure(self.harm)),
                     predict::stops,
                 );
             });
@@ -214,7 +217,7 @@ impl Incident<'_> {
         .await;
         let (holds, detail) =
             (noticed.is_ok(), noticed.map_or_else(|why| why, |signs| Vec::from_iter(signs).join(", ")));
-        self.run.journal.evidence(format!("the cluster misses {victim}"), holds, detail);
+        self.run.journal.check(format!("the cluster misses {victim}"), holds, detail);
         Ok(())
     }
 
@@ -247,15 +250,18 @@ impl Incident<'_> {
 
     /// Reads what has been acknowledged so far. Returns for each partition the records that are missing because it has no leader: they
     /// would be lost if the victim never came back. A partition that has one either has its records, or still lacks them after the return.
-    async fn read_without_victim(&self, workload: &Workload, goes_on: bool) -> Vec<BTreeSet<u64>> {
+    /// `confined` are the partitions that have no replica elsewhere.
+    async fn read_without_victim(
+        &self,
+        workload: &Workload,
+        goes_on: bool,
+        confined: &[(String, u32)],
+    ) -> Vec<BTreeSet<u64>> {
         let victim = &self.forecast.victim;
         self.run.journal.step(&format!("reading everything back without {victim}"));
         let (acks, mut read) = (workload.acks(), Vec::new());
-        let missing = |read: &[Result<Vec<u64>, String>]| -> Vec<BTreeSet<u64>> {
-            acks.iter()
-                .zip(read)
-                .map(|((_, _, acks), read)| not_among(acks, read.as_deref().unwrap_or_default()))
-                .collect()
+        let missing = |read: &[Found<u64>]| -> Vec<BTreeSet<u64>> {
+            acks.iter().zip(read).map(|((_, _, acks), read)| not_among(acks, read)).collect()
         };
         let complete = wait::until(DRILL_CALM, async || {
             read = workload.read(self.cluster, if goes_on { DRILL_PATIENCE } else { Duration::ZERO }).await;
@@ -266,13 +272,14 @@ impl Incident<'_> {
         })
         .await;
         self.run.journal.outcome(format!("every acknowledged record can be read without {victim}"), complete);
-        // Without controllers nobody can say, and no partition has been found to lack a copy.
+        // Without controllers nobody can say, so only the confined partitions count then.
         let topics =
             self.cluster.admin.with_timeout(DRILL_READ_PATIENCE).describe_topics(&workload.topics(), true).await;
         let topics = topics.map(|answer| answer.topics).unwrap_or_default();
         let is_offline = |name: &str, number: u32| {
             let mut partitions = topics.iter().filter(|topic| topic.name == name).flat_map(|topic| &topic.partitions);
             partitions.any(|partition| partition.partition == number && partition.leader_id == 0)
+                || confined.contains(&(name.to_owned(), number))
         };
         let gone = |(missing, (topic, partition, _)): (BTreeSet<u64>, &(String, u32, _))| {
             if is_offline(topic, *partition) { missing } else { BTreeSet::new() }
@@ -301,7 +308,7 @@ impl Incident<'_> {
 }
 
 /// The sequences of the acknowledged records that are not stored.
-fn not_among(acks: &[Ack], stored: &[u64]) -> BTreeSet<u64> {
-    let stored = BTreeSet::from_iter(stored);
+fn not_among(acks: &[Ack], stored: &Found<u64>) -> BTreeSet<u64> {
+    let stored: BTreeSet<&u64> = stored.iter().flat_map(|found| found.values()).collect();
     acks.iter().map(|ack| ack.sequence).filter(|sequence| !stored.contains(sequence)).collect()
 }

@@ -15,6 +15,7 @@ use ::drill::limits::RPO_SLACK;
 use ::drill::{Ack, EventKind, predict};
 use client::cli::{Failure, counted};
 use client::limits::UNKNOWN_TOPIC_PATIENCE_MS;
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 /// The mistake trims partition 0 of `topic`, up to the offset `before`.
@@ -46,9 +47,9 @@ impl Moment {
 
     /// Checks that a restored partition has its own records at their offsets: all that the backup had, and none from after this moment.
     /// A cut is not taken in an instant, so both times have some slack.
-    fn compare(&self, stream: usize, restored: &[Mark], acks: &[Ack]) -> Result<(), String> {
+    fn compare(&self, stream: usize, restored: &BTreeMap<u64, Mark>, acks: &[Ack]) -> Result<(), String> {
         acks.iter().try_for_each(|ack| {
-            let problem = match restored.get(ack.offset as usize) {
+            let problem = match restored.get(&ack.offset) {
                 None if ack.acked + RPO_SLACK < self.backed_up => "is missing",
                 Some(found) if *found != (Mark { stream, sequence: ack.sequence }) => "has another record",
                 Some(_) if ack.sent > self.at + RPO_SLACK => "was written later",
@@ -61,7 +62,8 @@ impl Moment {
 
 pub(super) async fn run(run: &Run) -> Result<(), Failure> {
     vault::create(run).await?;
-    let cluster = vault::start_cluster(run, "").await?;
+    let cluster = vault::create_cluster(run, "")?;
+    cluster.start().await?;
     let mut workload = Workload::start(run, &cluster).await?;
     cluster.watch_elections();
     // These records are trimmed. They are older than the backup's first cut, and the pipeline has dealt with them.
@@ -75,9 +77,11 @@ pub(super) async fn run(run: &Run) -> Result<(), Failure> {
     let mistake = Mistake { run, cluster: &cluster, topic, before };
     let moment = Moment::now(run, &cluster).await?;
     let copy = async {
-        mistake.make().await?;
-        mistake.undelete(&workload).await?;
-        mistake.restore(&moment).await
+        let deleted_at = mistake.make().await?;
+        mistake.undelete(&workload, deleted_at).await?;
+        let copy = mistake.restore(&moment).await?;
+        run.journal.outcome("all applications go on beside the copy", workload.await_progress(DRILL_PATIENCE).await);
+        Ok::<_, Failure>(copy)
     }
     .await;
     workload.finish(&cluster).await;
@@ -90,44 +94,39 @@ pub(super) async fn run(run: &Run) -> Result<(), Failure> {
 }
 
 impl Mistake<'_> {
-    async fn make(&self) -> Result<(), Failure> {
+    /// Returns when the deletion began.
+    async fn make(&self) -> Result<Duration, Failure> {
         let Self { run, cluster, topic, before } = self;
         let failure = format!("somebody trims {} of {topic} and deletes it", counted(*before as usize, "record"));
         run.journal.edit(|recording| recording.subject.failure.clone_from(&failure));
         run.journal.disruption("the mistake", predict::stops("the topic is deleted"));
         run.journal.event(EventKind::Fault, failure);
         cluster.must(&["topic", "trim", topic, "--partition", "0", "--before", &before.to_string(), "--yes"]).await?;
+        let deleted_at = run.journal.now();
         cluster.must(&["topic", "delete", topic, "--yes"]).await?;
         let gone = wait::until(DRILL_PATIENCE, async || {
-            let deleted = cluster.admin.deleted_topics().await.map_err(|error| error.to_string())?;
-            require(deleted.iter().any(|deleted| deleted.name == *topic), "it is not")
+            let topics = cluster.admin.describe_topics(&[], false).await.map_err(|error| error.to_string())?.topics;
+            require(topics.iter().all(|listed| listed.name != *topic || listed.deleted), "it is still listed")
         });
         let gone = gone.await;
-        run.journal.evidence(
-            format!("{topic} is among the deleted topics"),
-            gone.is_ok(),
-            gone.err().unwrap_or_default(),
-        );
-        Ok(())
+        run.journal.evidence(format!("{topic} is gone"), gone.is_ok(), gone.err().unwrap_or_default());
+        Ok(deleted_at)
     }
 
-    async fn undelete(&self, workload: &Workload) -> Result<(), Failure> {
+    async fn undelete(&self, workload: &Workload, deleted_at: Duration) -> Result<(), Failure> {
         let Self { run, cluster, topic, .. } = self;
         // Nobody notices a mistake before the applications fail, and clients hide an unknown topic from them for this long.
         tokio::time::sleep(Duration::from_millis(UNKNOWN_TOPIC_PATIENCE_MS) + DRILL_CALM / 2).await;
         cluster.must(&["topic", "list", "--deleted"]).await?;
-        let now = run.journal.now();
-        run.journal.edit(|recording| {
-            let mistake = &mut recording.disruptions[0];
-            mistake.pause = predict::undelete(&run.timers(), now - mistake.at);
-        });
+        let pause = predict::undelete(&run.timers(), run.journal.now() - deleted_at);
+        run.journal.edit(|recording| recording.disruptions[0].pause = pause);
         cluster.must(&["topic", "restore", topic]).await?;
         run.journal.outcome("all applications go on with the topic", workload.await_progress(DRILL_PATIENCE).await);
         Ok(())
     }
 
     /// Returns the records in each partition of the copy.
-    async fn restore(&self, moment: &Moment) -> Result<Vec<Vec<Mark>>, Failure> {
+    async fn restore(&self, moment: &Moment) -> Result<Vec<BTreeMap<u64, Mark>>, Failure> {
         let Self { run, cluster, topic, .. } = self;
         let copy = format!("{topic}-old");
         let choice = ["--store", STORE, "--at", &moment.text, "--topic", topic, "--as", &copy];
@@ -137,14 +136,14 @@ impl Mistake<'_> {
     }
 
     /// Puts the trimmed records that the copy has in front of what was read from the topic itself.
-    fn count_in(&self, copy: &[Mark]) {
+    fn count_in(&self, copy: &BTreeMap<u64, Mark>) {
         let is_trimmed = self.run.journal.edit(|recording| {
             let log = &mut recording.workload.partitions[0];
             let stored = log.read_back.as_mut().ok()?;
             let mut trimmed = log.acks.iter().filter(|ack| ack.offset < self.before);
             let is_trimmed = trimmed.all(|ack| !stored.contains(&ack.sequence));
             if is_trimmed {
-                stored.splice(..0, copy.iter().map(|mark| mark.sequence).take(self.before as usize));
+                stored.splice(..0, copy.range(..self.before).map(|(_, mark)| mark.sequence));
             }
             Some(is_trimmed)
         });
@@ -164,7 +163,7 @@ mod tests {
         let acks: Vec<Ack> = (0..10).map(|n| Ack { sequence: n, offset: n, sent: at(n), acked: at(n) }).collect();
         let moment = Moment { text: String::new(), at: at(6), backed_up: at(4) };
         let compare = |stream, sequences: std::ops::Range<u64>| {
-            moment.compare(1, &Vec::from_iter(sequences.map(|sequence| Mark { stream, sequence })), &acks)
+            moment.compare(1, &(0..).zip(sequences.map(|sequence| Mark { stream, sequence })).collect(), &acks)
         };
         assert_eq!((compare(1, 0..4), compare(1, 0..7)), (Ok(()), Ok(())));
         assert_eq!(compare(1, 0..3).unwrap_err(), "offset 3 of partition 1 is missing");

@@ -13,6 +13,7 @@ mod loss;
 mod mistake;
 mod network;
 mod outage;
+mod placement;
 mod plan;
 mod read_back;
 mod region;
@@ -142,14 +143,21 @@ fn run_all(args: &RunArgs, globals: &Globals, version: &str) -> Result<Exit, Fai
         let run = Run::new(trial, &settings, args.data_dir.as_deref(), version)?;
         // The proxy and the workload run on these threads, so the steps of a scenario never delay them.
         let outcome = perform_unless_interrupted(runtime(2)?, trial, &run, &mut signals);
-        let recording = run.end(args.keep_logs.as_deref().map(|folder| folder.join(trial.folder_name())))?;
+        let (mut recording, removed) =
+            run.end(args.keep_logs.as_deref().map(|folder| folder.join(trial.folder_name())));
         let interrupted = |signal| role::failed(format!("interrupted by {signal}; the drill's cluster is removed"));
-        let report = match outcome.map_err(interrupted)? {
+        let report = match removed.and(outcome.map_err(interrupted)) {
+            // The report has the drills so far, so that the file does not keep an older verdict.
+            Err(failure) => {
+                recording.evidence.insert(0, ::drill::Check::new("it ran to its end", false, &failure.text));
+                reports.push(judge(recording, Ok(()), args));
+                return write_report(&Reports::new(reports), args).and(Err(failure));
+            }
             // The cluster refuses a setting. After the first drill, the reports so far are worth more than an early end.
-            Err(failure) if failure.exit == Exit::Usage && number == 1 && recording.disruptions.is_empty() => {
+            Ok(Err(failure)) if failure.exit == Exit::Usage && number == 1 && recording.disruptions.is_empty() => {
                 return Err(failure);
             }
-            outcome => judge(recording, outcome, args),
+            Ok(outcome) => judge(recording, outcome, args),
         };
         let is_shown = args.scenario != Scenario::All || report.verdict != Verdict::Passed;
         if globals.output == Format::Table && is_shown {
@@ -206,12 +214,17 @@ fn judge(mut recording: Recording, outcome: Result<(), Failure>, args: &RunArgs)
     Report::new(&recording, Limits { max_rto: args.max_rto, max_rpo: args.max_rpo })
 }
 
-fn conclude(reports: &Reports, has_several: bool, args: &RunArgs, output: Output) -> Result<Exit, Failure> {
+fn write_report(reports: &Reports, args: &RunArgs) -> Result<(), Failure> {
     if let Some(file) = &args.report {
         let written = std::fs::write(file, ::drill::html(reports));
         written.map_err(|error| role::failed(format!("cannot write {}: {error}", file.display())))?;
         say(&format!("the report is in {}", file.display()));
     }
+    Ok(())
+}
+
+fn conclude(reports: &Reports, has_several: bool, args: &RunArgs, output: Output) -> Result<Exit, Failure> {
+    write_report(reports, args)?;
     if output.is_json() || has_several {
         output.show(reports, || ::drill::summary(reports).trim_end().to_owned())?;
     }

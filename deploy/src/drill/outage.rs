@@ -14,7 +14,8 @@ use client::cli::Failure;
 
 pub(super) async fn run(run: &Run) -> Result<(), Failure> {
     vault::create(run).await?;
-    let old = vault::start_cluster(run, "old").await?;
+    let old = vault::create_cluster(run, "old")?;
+    old.start().await?;
     let mut workload = Workload::start(run, &old).await?;
     vault::back_up(run, &old).await?;
     // Just after a cut, hardly anything would be lost.
@@ -27,7 +28,12 @@ pub(super) async fn run(run: &Run) -> Result<(), Failure> {
     workload.halt().await;
 
     run.journal.event(EventKind::Repair, "a new, empty cluster is installed");
-    let new = vault::start_cluster(run, "new").await;
+    let new = async {
+        // Its settings have to come from the backup.
+        let new = vault::create_cluster(run, "new")?;
+        new.restart(&new.names()).await.map(|()| new)
+    }
+    .await;
     let outcome = match &new {
         Ok(new) => restore(run, new, &disaster, &mut workload).await,
         Err(_) => Ok(()),
@@ -53,5 +59,8 @@ async fn restore(
     run.journal.event(EventKind::Repair, "the applications start again, with the new cluster");
     workload.resume(&new.bootstrap())?;
     run.journal.outcome("all applications work with the new cluster", workload.await_progress(DRILL_PATIENCE).await);
-    new.must(&["backup", "start", "--store", STORE]).await.map(drop)
+    run.journal.outcome("the new cluster has the settings of the old one", new.check_settings().await);
+    new.must(&["backup", "start", "--store", STORE]).await?;
+    run.journal.outcome("all applications go on with the new backup", workload.await_progress(DRILL_PATIENCE).await);
+    Ok(())
 }

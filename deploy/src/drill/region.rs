@@ -10,9 +10,10 @@ use super::wait::{self, require};
 use super::workload::{PREFIX, Workload};
 use crate::limits::{DEV_WAN_RTT_MS, DRILL_CALM, DRILL_PATIENCE};
 use crate::role::failed;
-use ::drill::{EventKind, Kept, predict};
+use ::drill::{Ack, EventKind, Kept, predict};
 use client::admin::wire_links::{SwitchKind, SwitchLinkRequest, SwitchReport};
 use client::cli::Failure;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const LINK: &str = "dr";
@@ -34,6 +35,7 @@ pub(super) async fn run(run: &Run) -> Result<(), Failure> {
     west.watch_elections();
     // A link that could be switched over has all topics in its cuts, and is not far behind.
     plan(&west, SwitchKind::Switchover).await?;
+    workload.await_commits(&west).await?;
     west.must(&["link", "describe", LINK]).await?;
     let asked = run.journal.now();
     let rpo_ms = west.admin.describe_link(LINK, false).await?.rpo_ms.ok_or_else(|| failed("the link has no RPO"))?;
@@ -55,10 +57,15 @@ pub(super) async fn run(run: &Run) -> Result<(), Failure> {
 async fn fail_over(run: &Run, west: &Testbed<'_>, disaster: &Disaster<'_>, workload: &Workload) -> Result<(), Failure> {
     west.must(&["link", "failover", LINK, "--dry-run"]).await?;
     let outcomes = plan(west, SwitchKind::Failover).await?.outcomes;
-    let ends = outcomes.iter().map(|log| (format!("{}/{}", log.topic, log.partition), log.end)).collect();
-    disaster.recovery_begins(workload, Kept::Before(ends), |waited| predict::link_failover(&run.timers(), waited));
+    let ends: BTreeMap<_, _> =
+        outcomes.iter().map(|log| (format!("{}/{}", log.topic, log.partition), log.end)).collect();
+    let pause = |waited| predict::link_failover(&run.timers(), waited);
+    disaster.recovery_begins(workload, Kept::Before(ends.clone()), pause);
     west.must(&["link", "failover", LINK, "--yes"]).await?;
     run.journal.outcome("all applications follow to west", workload.await_progress(DRILL_PATIENCE).await);
+    // The last reading is from east, whose own copy of these records would hide what west lacks.
+    let is_kept = |partition: &str, ack: &Ack| ends.get(partition).is_some_and(|end| ack.offset < *end);
+    run.journal.outcome("west has all records that the failover has kept", workload.check_copy(west, is_kept).await);
     tokio::time::sleep(DRILL_CALM).await;
     Ok(())
 }

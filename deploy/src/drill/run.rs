@@ -125,10 +125,10 @@ impl Run {
     }
 
     /// Removes all clusters, after it has copied their logs if there is a place for them.
-    pub(super) fn end(self, logs: Option<PathBuf>) -> Result<Recording, Failure> {
+    pub(super) fn end(self, logs: Option<PathBuf>) -> (Recording, Result<(), Failure>) {
         let recording = self.journal.end();
         let copied = logs.map_or(Ok(()), |folder| self.scratch.copy_logs(&folder));
-        self.scratch.remove().and(copied).map(|()| recording)
+        (recording, self.scratch.remove().and(copied))
     }
 }
 

@@ -4,6 +4,7 @@
 //! pipe from the drill. If the drill is killed, the pipe closes, and the sweeper does what the drill no longer can.
 
 use crate::dev::cluster::{Cluster, DevError};
+use crate::limits::{DEV_STOP_TIMEOUT, POLL_INTERVAL};
 use crate::role::{failed, wrong};
 use client::cli::Failure;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -15,6 +16,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 use uuid::Uuid;
 
 /// The folder's name is this and a UUID. Nothing else is ever swept.
@@ -87,32 +89,46 @@ fn sweep(folder: &Path) -> Result<(), Failure> {
     if !folder.exists() {
         return Ok(());
     }
+    kill_unrecorded(folder);
     // One cluster that cannot be removed must not keep the others running.
     let purged: Vec<_> = clusters(folder)?.iter().map(Cluster::purge).collect();
+    // A process that was just starting had no command line the first time.
     kill_unrecorded(folder);
-    purged.into_iter().collect::<Result<(), _>>()?;
-    Ok(std::fs::remove_dir_all(folder).map_err(DevError::io(folder.display()))?)
+    let removed = std::fs::remove_dir_all(folder).map_err(DevError::io(folder.display()));
+    // If everything is gone, it does not matter that such a process was in the way.
+    Ok(removed.or_else(|error| purged.into_iter().collect::<Result<(), _>>().and(Err(error)))?)
 }
 
-/// A drill that is killed just after it has started a node has not noted its process. That one is known by its configuration file.
+/// Kills the processes that no file has to name, and waits for their end: a command of the manual, and a node that had just started when the
+/// drill was killed. Either could reach the next cluster on the same ports.
 fn kill_unrecorded(folder: &Path) {
     let Ok(processes) = std::fs::read_dir("/proc") else { return };
+    let mut killed = Vec::new();
     for process in processes.flatten() {
-        let is_node = || {
-            let line = std::fs::read(process.path().join("cmdline")).unwrap_or_default();
-            let mut from_option = line.split(|byte| *byte == 0).skip_while(|word| *word != b"--config");
-            from_option.nth(1).is_some_and(|file| Path::new(OsStr::from_bytes(file)).starts_with(folder))
-        };
         // Looked at again once it is open, in case its id has been given to another process.
         if let Some(pid) = process.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?))
-            && is_node()
+            && belongs_to(&process.path(), folder)
             && let Ok(handle) = pidfd_open(pid, PidfdFlags::empty())
-            && is_node()
+            && belongs_to(&process.path(), folder)
         {
             // It may have ended by itself.
             let _ = pidfd_send_signal(&handle, Signal::KILL);
+            killed.push(process.path());
         }
     }
+    let deadline = Instant::now() + DEV_STOP_TIMEOUT;
+    while killed.iter().any(|process| belongs_to(process, folder)) && Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Whether the process in this directory of `/proc` is a node with its configuration in the folder, or a command that the drill runs there.
+fn belongs_to(process: &Path, folder: &Path) -> bool {
+    let line = std::fs::read(process.join("cmdline")).unwrap_or_default();
+    let mut from_option = line.split(|byte| *byte == 0).skip_while(|word| *word != b"--config");
+    let is_node = from_option.nth(1).is_some_and(|file| Path::new(OsStr::from_bytes(file)).starts_with(folder));
+    let is_inside = process.join("cwd").read_link().is_ok_and(|cwd| cwd == folder);
+    is_node || (is_inside && process.join("exe").read_link().ok() == Path::new("/proc/self/exe").read_link().ok())
 }
 
 fn clusters(folder: &Path) -> Result<Vec<Cluster>, DevError> {

@@ -100,6 +100,16 @@ impl<'a> Testbed<'a> {
         Ok(())
     }
 
+    /// Checks that the cluster has those settings.
+    pub(super) async fn check_settings(&self) -> Result<(), String> {
+        let described = self.admin.describe_configs(ResourceKind::ResourceCluster, "").await;
+        let entries = described.map_err(|error| error.to_string())?.entries;
+        self.run.shape.configs.iter().try_for_each(|(key, value)| {
+            let is_set = entries.iter().any(|entry| entry.key == *key && entry.value == *value);
+            require(is_set, format!("{key} is not {value}"))
+        })
+    }
+
     /// Starts nodes that do not run, and waits until they are ready.
     pub(super) async fn restart(&self, names: &[NodeName]) -> Result<(), Failure> {
         let command: &[&str] = if self.run.has_hangable_disks { &["drill", "node"] } else { &[] };

@@ -23,13 +23,12 @@ pub(super) async fn create(run: &Run) -> Result<(), Failure> {
     require(ran.succeeded(), ran.output()).map_err(failed)
 }
 
-/// Starts a new cluster whose brokers have the store and its key.
-pub(super) async fn start_cluster<'a>(run: &'a Run, name: &str) -> Result<Testbed<'a>, Failure> {
+/// Creates a new cluster whose brokers have the store and its key.
+pub(super) fn create_cluster<'a>(run: &'a Run, name: &str) -> Result<Testbed<'a>, Failure> {
     let [directory, key] = [STORE, KEY_FILE].map(|name| run.folder().join(name).display().to_string());
     let cluster = run.create(name)?;
     let [url_key, key_key] = ["url", "key.file"].map(|key| format!("store.{STORE}.{key}"));
     cluster.configure_brokers(&[(&url_key, &format!("file://{directory}")), (&key_key, &key)])?;
-    cluster.start().await?;
     Ok(cluster)
 }
 

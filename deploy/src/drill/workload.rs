@@ -4,7 +4,7 @@
 mod applications;
 
 use super::journal::Journal;
-use super::read_back::{self, Mark};
+use super::read_back::{self, Found, Mark};
 use super::run::Run;
 use super::testbed::Testbed;
 use super::wait::{self, require};
@@ -61,8 +61,24 @@ impl Workload {
         workload.resume(bootstrap)?;
         let started = workload.await_progress(DRILL_PATIENCE).await;
         started.map_err(|why| failed(format!("the applications do not work even without a failure: {why}")))?;
+        workload.await_commits(cluster).await?;
         tokio::time::sleep(DRILL_CALM).await;
         Ok(workload)
+    }
+
+    /// Waits until this cluster has offsets of the group for each partition, and notes them. The group must never go back before them.
+    pub(super) async fn await_commits(&self, cluster: &Testbed<'_>) -> Result<(), Failure> {
+        let noted = wait::until(DRILL_PATIENCE, async || {
+            let offsets = cluster.admin.committed_offsets(GROUP).await.map_err(|error| error.to_string())?;
+            let now = self.journal.now();
+            self.history.lock().streams.iter_mut().try_for_each(|stream| {
+                let own = offsets.iter().find(|it| *it.topic == *stream.topic && it.partition == stream.partition);
+                let before = stream.acks.iter().rfind(|ack| own.is_some_and(|committed| ack.offset < committed.offset));
+                stream.committed = before.map(|ack| (ack.sequence, now));
+                require(stream.committed.is_some(), format!("the group commits no offset of {stream}"))
+            })
+        });
+        noted.await.map_err(failed)
     }
 
     fn describe(&self) -> String {
@@ -128,14 +144,14 @@ impl Workload {
         .await
     }
 
-    /// What a new reader finds in each partition, in the order of [`Workload::acks`]. It tries for so long to read all of them.
-    pub(super) async fn read(&self, cluster: &Testbed<'_>, patience: Duration) -> Vec<Result<Vec<u64>, String>> {
+    /// The sequences that a new reader finds in each partition, in the order of [`Workload::acks`]. It tries for so long to read all of them.
+    pub(super) async fn read(&self, cluster: &Testbed<'_>, patience: Duration) -> Vec<Found<u64>> {
         let (bootstrap, mut read) = (cluster.bootstrap(), Vec::new());
-        let own = |(stream, marks): (usize, Result<Vec<Mark>, String>)| {
-            let sequence = |mark: &Mark| {
-                require(mark.stream == stream, "it has a record of another partition").map(|()| mark.sequence)
+        let own = |(stream, marks): (usize, Found<Mark>)| {
+            let sequence = |(offset, mark): (u64, Mark)| {
+                require(mark.stream == stream, "it has a record of another partition").map(|()| (offset, mark.sequence))
             };
-            marks?.iter().map(sequence).collect::<Result<Vec<u64>, String>>()
+            marks?.into_iter().map(sequence).collect::<Found<u64>>()
         };
         let _ = wait::until(patience, async || {
             let topics = self.topics.iter().map(|topic| read_back::marks(&bootstrap, &topic.name, topic.partitions));
@@ -145,6 +161,29 @@ impl Workload {
         })
         .await;
         read
+    }
+
+    /// Checks that this cluster has each record that `is_kept` selects at its offset, and once in the pipeline's output.
+    pub(super) async fn check_copy(
+        &self,
+        cluster: &Testbed<'_>,
+        is_kept: impl Fn(&str, &Ack) -> bool,
+    ) -> Result<(), String> {
+        let (acks, partitions) = (self.acks(), self.history.lock().output_partitions);
+        let stored = self.read(cluster, DRILL_PATIENCE).await;
+        let mut copies: BTreeMap<(usize, u64), usize> = BTreeMap::new();
+        for output in read_back::marks(&cluster.bootstrap(), OUTPUT, partitions).await.into_values() {
+            output?.into_values().for_each(|mark| *copies.entry((mark.stream, mark.sequence)).or_default() += 1);
+        }
+        for (stream, ((topic, partition, acks), stored)) in acks.iter().zip(stored).enumerate() {
+            let (name, stored) = (format!("{topic}/{partition}"), stored?);
+            for Ack { offset, sequence, .. } in acks.iter().filter(|ack| is_kept(&name, ack)) {
+                require(stored.get(offset) == Some(sequence), format!("{name} lacks the record at offset {offset}"))?;
+                let count = copies.get(&(stream, *sequence)).copied().unwrap_or(0);
+                require(count == 1, format!("the pipeline has copied offset {offset} of {name} {count} times"))?;
+            }
+        }
+        Ok(())
     }
 
     /// Lets the applications work a little longer, stops them when they have caught up, reads everything back from this cluster, and puts
@@ -168,11 +207,13 @@ impl Workload {
         let piped = self.catch_up(cluster, &stored).await;
         self.halt().await;
         let mut history = self.history.lock();
-        let log = |(number, (stream, read_back)): (usize, (&mut Stream, _))| PartitionLog {
+        let log = |(number, (stream, read_back)): (usize, (&mut Stream, Found<u64>))| PartitionLog {
             topic: stream.topic.to_string(),
             partition: stream.partition,
             acks: stream.acks.clone(),
-            read_back,
+            offsets: read_back.iter().flatten().map(|(offset, sequence)| (*sequence, *offset)).collect(),
+            read_back: read_back.map(|found| found.into_values().collect()),
+            committed: stream.committed,
             consumed: std::mem::take(&mut stream.consumed),
             piped: piped.iter().filter(|mark| mark.stream == number).map(|mark| mark.sequence).collect(),
         };
@@ -185,7 +226,7 @@ impl Workload {
 
     /// Waits until the group and the pipeline have reached the last stored records, and returns the pipeline's output. What they still lack
     /// when the time is up shows in the recording.
-    async fn catch_up(&self, cluster: &Testbed<'_>, stored: &[Result<Vec<u64>, String>]) -> Vec<Mark> {
+    async fn catch_up(&self, cluster: &Testbed<'_>, stored: &[Found<u64>]) -> Vec<Mark> {
         let ends =
             || stored.iter().enumerate().filter_map(|(stream, read)| Some(Mark { stream, sequence: last(read)? }));
         let partitions = self.history.lock().output_partitions;
@@ -195,7 +236,7 @@ impl Workload {
             unreadable = read
                 .iter()
                 .find_map(|(partition, read)| Some(format!("{OUTPUT}/{partition}: {}", read.as_ref().err()?)));
-            piped = read.into_values().flatten().flatten().collect();
+            piped = read.into_values().flatten().flat_map(BTreeMap::into_values).collect();
             let history = self.history.lock();
             require(
                 ends().all(|end| piped.contains(&end) && history.streams[end.stream].has_consumed(end.sequence)),
@@ -210,6 +251,6 @@ impl Workload {
     }
 }
 
-fn last(read: &Result<Vec<u64>, String>) -> Option<u64> {
-    read.as_ref().ok()?.iter().copied().max()
+fn last(read: &Found<u64>) -> Option<u64> {
+    read.as_ref().ok()?.values().copied().max()
 }

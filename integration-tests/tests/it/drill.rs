@@ -57,6 +57,13 @@ fn a_drill_with_acks_1_shows_the_loss_and_fails() {
 }
 
 #[test]
+fn a_goal_that_does_not_cover_a_data_centre_shows_the_loss_and_fails() {
+    let report = report_of("dc --layout 3dc -X survive=broker", 3);
+    let lost: Vec<bool> = report["partitions"].as_array().expect("a list").iter().map(|it| it["lost"] != 0).collect();
+    assert_eq!(lost, [true, false, false, false, false, false], "{}", report["sentence"]);
+}
+
+#[test]
 fn a_drill_that_is_interrupted_or_killed_leaves_nothing_behind() {
     let _slot = Slot::beside_others();
     for (signal, code) in [(Signal::INT, Some(1)), (Signal::KILL, None)] {

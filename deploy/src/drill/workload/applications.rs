@@ -1,12 +1,11 @@
-//! The applications of a drill, and the history of what they have sent and seen. They use Seawall's client with its default timeouts, except
-//! that the pipeline gives a transaction up sooner. After an error that the client does not overcome by itself, each makes its clients again,
-//! as an application that is restarted would.
+//! The applications of a drill, and the history of what they have sent and seen. They use Seawall's client with its default timeouts. After
+//! an error that the client does not overcome by itself, each makes its clients again, as an application that is restarted would.
 
 use super::{GROUP, OUTPUT, PIPELINE};
 use crate::drill::journal::Journal;
 use crate::drill::read_back::Mark;
 use crate::limits::{
-    DRILL_ERRORS_NOTED, DRILL_POLL_INTERVAL, DRILL_PRODUCERS, DRILL_READ_PATIENCE, DRILL_TRANSACTION_PATIENCE,
+    DRILL_COMMIT_INTERVAL, DRILL_ERRORS_NOTED, DRILL_POLL_INTERVAL, DRILL_PRODUCERS, DRILL_READ_PATIENCE,
     DRILL_TRANSACTION_TIME, DRILL_WRITE_INTERVAL,
 };
 use ::drill::{Ack, EventKind};
@@ -53,13 +52,23 @@ pub(super) struct Stream {
     /// In the order of their sequences.
     pub(super) acks: Vec<Ack>,
     pub(super) consumed: Vec<(u64, Duration)>,
+    /// See [`::drill::PartitionLog::committed`].
+    pub(super) committed: Option<(u64, Duration)>,
     /// The highest sequence in a transaction that the pipeline has committed.
     pub(super) piped: Option<u64>,
 }
 
 impl Stream {
     pub(super) fn new(topic: &str, partition: u32) -> Self {
-        Self { topic: topic.into(), partition, next: 0, acks: Vec::new(), consumed: Vec::new(), piped: None }
+        Self {
+            topic: topic.into(),
+            partition,
+            next: 0,
+            acks: Vec::new(),
+            consumed: Vec::new(),
+            committed: None,
+            piped: None,
+        }
     }
 
     /// Whether the group has received this record or a later one.
@@ -103,7 +112,7 @@ impl Applications {
         let member = ConsumerConfig::new(bootstrap)?.offset_reset(OffsetReset::Earliest);
         let input = member.clone().set("isolation.level", "read_committed")?.set("enable.auto.commit", "false")?;
         let output = ProducerConfig::new(bootstrap)?.set("transactional.id", PIPELINE)?;
-        let output = output.set("delivery.timeout.ms", &DRILL_TRANSACTION_PATIENCE.as_millis().to_string())?;
+        let member = member.set("auto.commit.interval.ms", &DRILL_COMMIT_INTERVAL.as_millis().to_string())?;
         let (sending, is_sending) = watch::channel(());
         let (mut producers, mut readers, streams) = (JoinSet::new(), JoinSet::new(), history.lock().streams.len());
         for first in 0..DRILL_PRODUCERS {
