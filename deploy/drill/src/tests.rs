@@ -169,7 +169,10 @@ fn a_copy_that_is_further_behind_than_the_cluster_had_reported_fails_although_it
     });
     assert!(report.rpo.as_predicted);
     assert_eq!(report.verdict, Verdict::Failed);
-    assert_eq!(report.problems, ["1.49 s of writes are lost, but the cluster had reported an RPO of 500 ms"]);
+    assert_eq!(
+        report.problems,
+        ["1.49 s of writes are lost, but the cluster had reported an RPO of 300 ms, 200 ms before it was gone"]
+    );
 }
 
 #[test]
