@@ -199,12 +199,17 @@ impl Run {
         Ok(())
     }
 
-    /// Whether it is too early to say that the owner is gone. Calls also fail while a coordinator moves, here or there.
+    /// Whether it is too early to say that there is no owner. Calls also fail while a coordinator moves, here or there. And the word that
+    /// has just ended this cluster's turn may be from before the peer had opened.
     fn awaits_owner(&self, cx: &Cx) -> bool {
         let link = cx.link;
         let is_calling = matches!(link.state, LinkState::Mirroring | LinkState::Fenced) && !link.peer.is_empty();
-        let silent_since = self.peer.heard_at.unwrap_or(self.began);
-        is_calling && !self.peer.is_present(cx.now) && cx.now.mono < silent_since + OWNER_PATIENCE_MS
+        let is_opening = |theirs: &Link| matches!(theirs.state, LinkState::TakingOver | LinkState::Stopping);
+        let since = match self.peer.is_present(cx.now) {
+            false => Some(self.peer.heard_at.unwrap_or(self.began)),
+            true => self.peer.end.as_ref().is_some_and(is_opening).then_some(self.state_since),
+        };
+        is_calling && since.is_some_and(|since| cx.now.mono < since + OWNER_PATIENCE_MS)
     }
 
     /// Why the peer does not count as the owner. None if it does.

@@ -581,13 +581,24 @@ fn a_new_coordinator_refuses_no_resync_before_it_has_called_the_owner() {
 }
 
 #[test]
+fn a_resync_waits_for_an_owner_that_was_still_opening_when_it_fenced_this_cluster() {
+    let mut world = torn(&terms());
+    world.is_cut = false;
+    world.switch(1, Failover).unwrap();
+    world.run_until(2_000, |world| world.sites[0].state() == Some(Fenced));
+    assert_eq!(world.switch(0, Resync).unwrap_err().code, ErrorCode::NotCoordinator);
+    world.run(1_500);
+    world.switch(0, Resync).unwrap();
+}
+
+#[test]
 fn a_resync_waits_through_failed_calls_and_is_refused_only_when_the_owner_stays_silent() {
     for is_new_coordinator in [true, false] {
         let mut world = torn(&terms());
         world.switch(1, Failover).unwrap();
         world.is_cut = false;
         world.run(12_000);
-        world.is_cut = true;
+        world.refuses_calls = true;
         if is_new_coordinator {
             world.restart(0);
         }
@@ -596,8 +607,8 @@ fn a_resync_waits_through_failed_calls_and_is_refused_only_when_the_owner_stays_
         world.run(4_000);
         let refusal = world.switch(0, Resync).unwrap_err();
         assert_eq!(refusal.code, ErrorCode::WrongLinkState);
-        assert!(refusal.message.contains("its owner does not answer (it is cut off)"), "{refusal:?}");
-        world.is_cut = false;
+        assert!(refusal.message.contains("its owner does not answer (connection refused)"), "{refusal:?}");
+        world.refuses_calls = false;
         world.run(2_000);
         world.switch(0, Resync).unwrap();
     }

@@ -55,6 +55,8 @@ pub(super) struct World {
     /// Requests of the operator that a coordinator has not answered.
     asked: BTreeSet<RequestId>,
     pub(super) is_cut: bool,
+    /// Calls between the sites fail at once.
+    pub(super) refuses_calls: bool,
     pub(super) is_kafka: bool,
     pub(super) is_producing: bool,
     /// Partitions that are compared, but not copied.
@@ -79,6 +81,7 @@ impl World {
             replies: BTreeMap::new(),
             asked: BTreeSet::new(),
             is_cut: false,
+            refuses_calls: false,
             is_kafka: false,
             is_producing: true,
             stalled: BTreeSet::new(),
@@ -206,6 +209,7 @@ impl World {
         let other = 1 - giver.0;
         let response = match request.request.unwrap() {
             _ if self.is_cut => Err(ApiError::new(ErrorCode::PeerUnreachable, "it is cut off")),
+            _ if self.refuses_calls => Err(ApiError::new(ErrorCode::PeerUnreachable, "connection refused")),
             peer_request::Request::Inspect(request) => {
                 let mut response = inspect::answer(&self.sites[other].cluster.image, &request, &OVER_TLS).unwrap();
                 response.identity = Some(self.identity(other));
