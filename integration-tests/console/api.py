@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from browser import Tab
-from cluster import Cluster, Console, equal, refusal, wait_for
+from cluster import Cluster, Console, Refused, equal, refusal, wait_for
 
 # A shell or a parser of options would take it for something else.
 AWKWARD = "--it's $HOME `a` \"b\"; *"
@@ -156,3 +156,27 @@ def listings(cluster: Cluster, console: Console, _: Tab) -> None:
     for field, wrong in [("limit", 201), ("partition", 70), ("from", "yesterday"), ("cursor", "?"), ("search", "x" * 1025)]:
         equal(refusal(partial(console.post, "records", topic="numbers", **{field: wrong})), "invalid")
     equal(refusal(lambda: console.post("records", topic="absent")), "not-found")
+
+
+def mirror(cluster: Cluster, _: Console, __: Tab) -> None:
+    """The console of a mirror stays there, although the link sends readers and writers to the owner."""
+    cluster.fill("copied", ["first"])
+    with cluster.console("-b", "west") as west:
+        cluster_id = west.get("status")["cluster_id"]
+        wait_for("the copy", lambda: any(row["name"] == "copied" and row["records"] for row in west.get("topics")["rows"]))
+        cluster.run("link", "alter", "dr", "--redirect", "-b", "west")
+        # A console that has looked up no topic yet is the one that could move.
+        with cluster.console("-b", "west") as fresh:
+
+            def is_sent_away() -> bool:
+                try:
+                    fresh.records("copied")
+                except Refused as refused:
+                    return "--redirect" in str(refused)
+                return False
+
+            wait_for("the mirror's refusal", is_sent_away)
+            equal(refusal(lambda: fresh.post("actions/apply", action="record.produce", input={"topic": "copied", "value": "no"})), "refused")
+            fresh.post("actions/apply", action="user.set", input={"user": "western", "password": PASSWORD})
+            equal(fresh.get("status")["cluster_id"], cluster_id)
+    equal(["western" in cluster.run("user", "list", "-b", region) for region in ["east", "west"]], [False, True])

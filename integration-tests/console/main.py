@@ -43,6 +43,7 @@ USUAL = [
     Case(pages.data_centre, THREE_DCS),
     Case(pages.denied, SECURE),
     Case(pages.link, TWO_REGIONS),
+    Case(api.mirror, TWO_REGIONS),
 ]
 SCALE = [Case(scale.many, THREE_BROKERS), Case(scale.huge_record, ONE_BROKER), Case(scale.long_search, ONE_BROKER)]
 

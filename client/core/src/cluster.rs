@@ -61,11 +61,20 @@ struct Refresh {
 impl Cluster {
     /// Must be called inside a tokio runtime. Sends nothing yet.
     pub(crate) fn new(config: ClientConfig) -> Self {
+        Self::with_routing(config, Routing::default())
+    }
+
+    /// The same for a client that stays with the first cluster that answers.
+    pub(crate) fn pinned(config: ClientConfig) -> Self {
+        Self::with_routing(config, Routing::pinned())
+    }
+
+    fn with_routing(config: ClientConfig, routing: Routing) -> Self {
         let shared = Arc::new(ClusterInner {
             nodes: Nodes::new(config.connects(), config.connect_timeout_ms),
             config,
             clock: Clock::new(),
-            routing: RwLock::default(),
+            routing: RwLock::new(Arc::new(routing)),
             topics: Mutex::default(),
             redirect: Mutex::default(),
             failed: Mutex::default(),
@@ -164,9 +173,9 @@ impl Cluster {
     }
 
     /// If a mirror's refusal names the owner of its link, sets out for that cluster and returns an error that is retried. Other errors
-    /// stay as they are. Admins do not use this: a command is meant for the cluster that it is sent to.
+    /// stay as they are, and so do all errors of a pinned client.
     pub(crate) fn redirected(&self, error: ApiError) -> ApiError {
-        let Some(owner) = Owner::named_by(&error) else { return error };
+        let Some(owner) = Owner::named_by(&error).filter(|_| !self.routing().is_pinned()) else { return error };
         if self.routing().cluster_id() != Some(owner.cluster) {
             *self.0.redirect.lock() = Some(owner);
             self.refresh_soon();

@@ -4,7 +4,8 @@
 //!
 //! A client uses one cluster at a time. It moves to another only along a cluster link, and only with all of its topics: when its own
 //! cluster sends it there, or when the other one owns the same topic ids in a later turn. It then begins anew, because broker ids,
-//! epochs and batch numbers of one cluster mean nothing in the other.
+//! epochs and batch numbers of one cluster mean nothing in the other. An admin is pinned: it never moves, and neither do the readers and
+//! writers that share its routing.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
@@ -110,9 +111,20 @@ pub struct Routing {
     topics: BTreeMap<String, Arc<TopicInfo>>,
     /// The brokers of the cluster that the client has left. Their late answers must not lead it back.
     left: BTreeSet<Endpoint>,
+    /// It stays with the first cluster that answers.
+    is_pinned: bool,
 }
 
 impl Routing {
+    /// The routing of a client that never moves to another cluster.
+    pub(crate) fn pinned() -> Self {
+        Self { is_pinned: true, ..Self::default() }
+    }
+
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.is_pinned
+    }
+
     /// The cluster's id, once known.
     pub fn cluster_id(&self) -> Option<Uuid> {
         self.cluster
@@ -187,7 +199,7 @@ impl Routing {
         let is_taken_over = |(known, theirs): (&TopicInfo, Option<&pb::RoutingTopic>)| {
             theirs.map(Claim::of).is_some_and(|claim| claim.is_owner && claim > known.claim)
         };
-        if !self.topics.is_empty() && self.paired(answer).all(is_taken_over) {
+        if !self.is_pinned && !self.topics.is_empty() && self.paired(answer).all(is_taken_over) {
             return Ok(found);
         }
         Err(RoutingError::OtherCluster { expected, found })
@@ -198,7 +210,7 @@ impl Routing {
     pub(crate) fn leave_for_owner(&mut self, answer: &pb::RoutingResponse) {
         let is_other = self.cluster.is_some_and(|cluster| cluster.as_bytes()[..] != answer.cluster_id[..]);
         let are_linked = self.paired(answer).all(|(known, theirs)| theirs.is_some() || known.claim.turn > 0);
-        if is_other && are_linked {
+        if is_other && are_linked && !self.is_pinned {
             self.leave();
         }
     }

@@ -1,7 +1,9 @@
 //! Producers and consumers follow a cluster link to its owner. The two fake clusters copy nothing; tests put records where they need them.
 
 use crate::fake::{Fake, Watched};
-use client::{Compression, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, Start};
+use client::{
+    Admin, ClientConfig, Compression, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, Start,
+};
 use protocol::batch::BatchBuilder;
 use protocol::error::ErrorCode;
 use protocol::metadata::record::Endpoint;
@@ -100,4 +102,28 @@ async fn a_consumer_whose_region_is_lost_goes_on_after_the_failover() {
     set_role(&west, 2, false);
     west.append("t", 0, &batch("after"));
     assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_admin_stays_at_a_mirror_that_sends_its_producer_to_the_owner() {
+    let (east, west) = linked().await;
+    redirect(&west, &east);
+    let admin = Admin::new(ClientConfig::new(&west.bootstrap()).unwrap());
+    let producer = admin.producer(Ok).unwrap();
+    let failure = producer.send(ProducerRecord::new("t", "no".to_owned())).await.unwrap().await.unwrap_err();
+    assert_eq!(failure.error.code(), Some(ErrorCode::ReadOnlyMirror));
+    let mirror = west.world.lock().cluster_id;
+    assert_eq!(admin.routing().await.unwrap().cluster_id(), Some(mirror));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_admin_whose_region_is_lost_does_not_turn_to_the_new_owner() {
+    let (east, west) = linked().await;
+    west.kill(1).await;
+    let admin = Admin::new(ClientConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap());
+    admin.expect_topic("t").await.unwrap();
+    west.restart(1).await;
+    east.kill(1).await;
+    set_role(&west, 2, false);
+    assert!(admin.routing().await.is_err());
 }

@@ -11,7 +11,7 @@ use axum::extract::FromRequestParts;
 use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
 use axum::http::request::Parts;
-use client_core::{Admin, ClientConfig};
+use client_core::Admin;
 use std::sync::Arc;
 use std::time::Duration;
 use transport::clock;
@@ -49,11 +49,6 @@ impl User {
     /// A client that is logged in as this user.
     pub(crate) fn admin(&self) -> &Admin {
         self.observer.admin()
-    }
-
-    /// Options for further clients with the same login.
-    pub(crate) fn config(&self) -> ClientConfig {
-        self.observer.config().clone()
     }
 
     /// None if nobody has logged in.

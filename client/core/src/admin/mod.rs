@@ -16,11 +16,12 @@ mod sites;
 mod transactions;
 
 use crate::cluster::Cluster;
-use crate::config::{ClientConfig, ConfigError, ConsumerConfig, parse_address, show_address};
+use crate::config::{ClientConfig, ConfigError, ConsumerConfig, ProducerConfig, parse_address, show_address};
 use crate::consumer::Consumer;
 use crate::error::{Effect, Error};
 use crate::limits;
 use crate::nodes::Node;
+use crate::producer::Producer;
 use crate::routing::Routing;
 use calls::{Attempts, refused};
 use protocol::error::ErrorCode;
@@ -42,6 +43,9 @@ pub use protocol::rpc::pb::links::v1 as wire_links;
 pub use protocol::rpc::pb::txn::v1 as wire_txn;
 
 /// Administers a cluster. Cheap to clone. Every method fails with [`Error::Unreachable`] or [`Error::Timeout`] if no node answers in time.
+///
+/// A command is meant for the cluster that it is sent to. So an admin never follows a cluster link, and neither do the consumers and
+/// producers that it makes: they report the refusal of a mirror.
 #[derive(Debug, Clone)]
 pub struct Admin {
     cluster: Cluster,
@@ -65,7 +69,7 @@ impl Admin {
     /// A handle; must be made inside a tokio runtime. `request.timeout.ms` bounds each call as a whole.
     pub fn new(config: ClientConfig) -> Self {
         let timeout_ms = config.request_timeout_ms;
-        Self { cluster: Cluster::new(config), timeout_ms }
+        Self { cluster: Cluster::pinned(config), timeout_ms }
     }
 
     /// The same handle with another deadline for each call.
@@ -81,6 +85,15 @@ impl Admin {
     ) -> Result<Consumer, Error> {
         let config = configure(ConsumerConfig::with_client(self.cluster.config().clone()))?;
         Ok(Consumer::build(self.cluster.clone(), config, None))
+    }
+
+    /// Like [`Admin::consumer`], for a single write. `configure` may set the options of [`PRODUCER_OPTIONS`](crate::config::PRODUCER_OPTIONS).
+    pub fn producer(
+        &self,
+        configure: impl FnOnce(ProducerConfig) -> Result<ProducerConfig, ConfigError>,
+    ) -> Result<Producer, Error> {
+        let config = configure(ProducerConfig::with_client(self.cluster.config().clone()))?;
+        Ok(Producer::build(self.cluster.clone(), config, None))
     }
 
     /// Creates a topic; with `dry_run` only checks. Committed when this returns; [`Admin::await_leaders`] waits until it can be used.

@@ -74,16 +74,15 @@ impl fmt::Debug for Producer {
 impl Producer {
     /// A producer. Must be called inside a tokio runtime. It connects when the first record is sent.
     pub fn new(config: ProducerConfig) -> Self {
-        Self::build(config, None)
+        Self::build(Cluster::new(config.client.clone()), config, None)
     }
 
     /// A producer that reports the outcome of each batch, before the deliveries of its records resolve.
     pub fn with_reports(config: ProducerConfig, on_batch: OnBatch) -> Self {
-        Self::build(config, Some(on_batch))
+        Self::build(Cluster::new(config.client.clone()), config, Some(on_batch))
     }
 
-    fn build(config: ProducerConfig, on_batch: Option<OnBatch>) -> Self {
-        let cluster = Cluster::new(config.client.clone());
+    pub(crate) fn build(cluster: Cluster, config: ProducerConfig, on_batch: Option<OnBatch>) -> Self {
         let manager = TransactionManager::new(&config, &cluster);
         Self { shared: Self::start(cluster, config, on_batch), manager }
     }

@@ -51,7 +51,7 @@ async fn has_user(admin: &Admin, name: &str) -> Result<bool, ApiError> {
     Ok(UserList::gather(admin).await?.users.iter().any(|user| user.name == name))
 }
 
-async fn set_user(Request { admin, input, .. }: Request) -> Planned {
+async fn set_user(Request { admin, input }: Request) -> Planned {
     let (name, password) = (input.text("user"), input.text("password"));
     check_user_name(&name)?;
     let exists = has_user(&admin, &name).await?;
@@ -63,7 +63,7 @@ async fn set_user(Request { admin, input, .. }: Request) -> Planned {
     })
 }
 
-async fn remove_user(Request { admin, input, .. }: Request) -> Planned {
+async fn remove_user(Request { admin, input }: Request) -> Planned {
     let name = input.text("user");
     if !has_user(&admin, &name).await? {
         return Err(ApiError::new(Kind::NotFound, format!("there is no user {name}")));
@@ -116,7 +116,7 @@ fn user_of(acl: &wire::Acl) -> &str {
     acl.principal.strip_prefix("User:").unwrap_or(&acl.principal)
 }
 
-async fn add_acl(Request { admin, input, .. }: Request) -> Planned {
+async fn add_acl(Request { admin, input }: Request) -> Planned {
     let acl = typed_acl(&input)?;
     if acl.pattern == "prefixed" && acl.name == WILDCARD {
         return Err(ApiError::invalid("pattern", "prefixed", "literal, because * stands for all names"));
@@ -134,7 +134,7 @@ async fn add_acl(Request { admin, input, .. }: Request) -> Planned {
         })
 }
 
-async fn remove_acl(Request { admin, input, .. }: Request) -> Planned {
+async fn remove_acl(Request { admin, input }: Request) -> Planned {
     let acl = typed_acl(&input)?;
     let wire::Acl { resource, pattern, name, principal, host, operation, effect } = acl.clone();
     let remove = vec![wire::AclFilter { resource, pattern, name, principal, host, operation, effect }];
@@ -187,7 +187,7 @@ async fn refuse_ambiguous(admin: &Admin, input: &Input) -> Result<(), ApiError> 
     Ok(())
 }
 
-async fn set_quota(Request { admin, input, .. }: Request) -> Planned {
+async fn set_quota(Request { admin, input }: Request) -> Planned {
     let value: f64 = input.parsed("value", "a number")?.unwrap_or_default();
     let (quota, command, holder) = typed_quota(&input, "set", value)?;
     refuse_ambiguous(&admin, &input).await?;
@@ -202,7 +202,7 @@ async fn set_quota(Request { admin, input, .. }: Request) -> Planned {
     )
 }
 
-async fn remove_quota(Request { admin, input, .. }: Request) -> Planned {
+async fn remove_quota(Request { admin, input }: Request) -> Planned {
     let (quota, command, holder) = typed_quota(&input, "unset", 0.0)?;
     refuse_ambiguous(&admin, &input).await?;
     let (kind, quotas) = (quota.kind.clone(), QuotaList::gather(&admin).await?.quotas);

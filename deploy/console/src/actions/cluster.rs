@@ -26,7 +26,7 @@ pub(super) fn actions() -> Vec<Action> {
     ]
 }
 
-async fn drain(Request { admin, input, .. }: Request) -> Planned {
+async fn drain(Request { admin, input }: Request) -> Planned {
     let id = input.number("broker")?;
     let replicas = counted(replicas_of(&admin, id).await?, "replica");
     let summary = format!("This moves the {replicas} of broker {id} to other brokers, and gives it no new ones.");
@@ -37,7 +37,7 @@ async fn drain(Request { admin, input, .. }: Request) -> Planned {
     })
 }
 
-async fn undrain(Request { admin, input, .. }: Request) -> Planned {
+async fn undrain(Request { admin, input }: Request) -> Planned {
     let id = input.number("broker")?;
     replicas_of(&admin, id).await?;
     let summary =
@@ -66,7 +66,7 @@ async fn resume_balancer(Request { admin, .. }: Request) -> Planned {
         })
 }
 
-async fn set_link_paused(Request { admin, input, .. }: Request, is_paused: bool) -> Planned {
+async fn set_link_paused(Request { admin, input }: Request, is_paused: bool) -> Planned {
     let name = input.text("link");
     let max_lag = Link::gather(&admin, &name, false).await?.end.max_lag_seconds.filter(|_| is_paused);
     let (verb, done, summary) = match is_paused {
@@ -88,7 +88,7 @@ async fn set_link_paused(Request { admin, input, .. }: Request, is_paused: bool)
         })
 }
 
-async fn abort(Request { admin, input, .. }: Request) -> Planned {
+async fn abort(Request { admin, input }: Request) -> Planned {
     let id = input.text("transactional_id");
     let transaction = admin.describe_transaction(&id).await?;
     if !is_open(&transaction.state) {

@@ -73,7 +73,7 @@ fn consequences(changes: &[OffsetChange]) -> Vec<String> {
     sentences.into_iter().flatten().collect()
 }
 
-async fn reset(Request { admin, input, .. }: Request) -> Planned {
+async fn reset(Request { admin, input }: Request) -> Planned {
     let (group, topics) = (input.text("group"), input.lines("topics"));
     let (target, command) = target(&input, Command::new("group reset-offsets").argument(&group))?;
     let invalid = |line: &String| ApiError::invalid("topics", line, "TOPIC or TOPIC/PARTITION on each line");
@@ -100,7 +100,7 @@ async fn reset(Request { admin, input, .. }: Request) -> Planned {
         })
 }
 
-async fn delete(Request { admin, input, .. }: Request) -> Planned {
+async fn delete(Request { admin, input }: Request) -> Planned {
     let group = input.text("group");
     admin.describe_group(&group).await?;
     expect_no_members(&admin, &group).await?;

@@ -57,7 +57,7 @@ async fn prepare(user: &User, id: &str, values: BTreeMap<String, String>) -> Pla
     let unknown = || ApiError::invalid("action", id, "one of those that api/actions lists");
     let action = all().find(|action| action.id == id).ok_or_else(unknown)?;
     let input = Input::new(&action.fields, values)?;
-    (action.prepare)(Request { admin: user.admin().clone(), config: user.config(), input }).await
+    (action.prepare)(Request { admin: user.admin().clone(), input }).await
 }
 
 #[derive(Serialize)]

@@ -4,14 +4,13 @@ use super::command::Command;
 use super::form::{Field, Input};
 use crate::error::ApiError;
 use crate::limits::PLAN_ROWS_MAX;
-use client_core::{Admin, ClientConfig};
+use client_core::Admin;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 
 /// The user's connection and what the user has typed.
 pub(super) struct Request {
     pub(super) admin: Admin,
-    pub(super) config: ClientConfig,
     pub(super) input: Input,
 }
 

@@ -9,7 +9,7 @@ use crate::error::ApiError;
 use crate::limits::PRODUCE_TIME;
 use bytes::Bytes;
 use client_cli::size;
-use client_core::{ClientConfig, Effect, Producer, ProducerConfig, ProducerRecord, RecordHeader};
+use client_core::{Admin, Effect, ProducerRecord, RecordHeader};
 
 pub(super) fn actions() -> Vec<Action> {
     let fields = [
@@ -24,7 +24,7 @@ pub(super) fn actions() -> Vec<Action> {
     vec![Action::new("record.produce", "Produce record", fields, |request| Box::pin(produce(request)))]
 }
 
-async fn produce(Request { admin, config, input }: Request) -> Planned {
+async fn produce(Request { admin, input }: Request) -> Planned {
     let (topic, key, value) = (input.text("topic"), input.optional("key"), input.text("value"));
     let (headers, partition) = (input.pairs("headers")?, input.optional_number("partition")?);
     let (is_tombstone, length) = (input.flag("tombstone"), size(value.len() as u64));
@@ -50,13 +50,12 @@ async fn produce(Request { admin, config, input }: Request) -> Planned {
         headers: headers.into_iter().map(header).collect(),
         timestamp: None,
     };
-    plan.then(write(config, record))
+    plan.then(write(admin, record))
 }
 
-async fn write(config: ClientConfig, record: ProducerRecord) -> Result<String, ApiError> {
+async fn write(admin: Admin, record: ProducerRecord) -> Result<String, ApiError> {
     let time = PRODUCE_TIME.as_millis().to_string();
-    let config = ProducerConfig::with_client(config).set("delivery.timeout.ms", &time)?.set("max.block.ms", &time)?;
-    let producer = Producer::new(config);
+    let producer = admin.producer(|config| config.set("delivery.timeout.ms", &time)?.set("max.block.ms", &time))?;
     let delivery = producer.send(record).await.map_err(|refused| refused.error)?;
     let written = delivery.await.map_err(|failure| {
         let mut error = ApiError::from(failure.error);

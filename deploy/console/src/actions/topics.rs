@@ -57,7 +57,7 @@ fn brokers(ids: &[u32]) -> String {
     ids.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
 }
 
-async fn create(Request { admin, input, .. }: Request) -> Planned {
+async fn create(Request { admin, input }: Request) -> Planned {
     let (name, mut configs) = (input.text("topic"), input.pairs("configs")?);
     let (partitions, replicas) = (input.optional_number("partitions")?, input.optional_number("replicas")?);
     let goal = input.optional("survive").filter(|goal| goal != CLUSTERS_GOAL);
@@ -81,7 +81,7 @@ fn is_about_durability(key: &str) -> bool {
     [SURVIVE, DC_LOSS_POLICY, "min.insync.", "unclean.", "flush."].iter().any(|beginning| key.starts_with(beginning))
 }
 
-async fn configure(Request { admin, input, .. }: Request) -> Planned {
+async fn configure(Request { admin, input }: Request) -> Planned {
     let (name, set, unset) = (input.text("topic"), input.pairs("configs")?, input.lines("unset"));
     if set.is_empty() && unset.is_empty() {
         return Err(ApiError::invalid("configs", "empty", "at least one config to set or to reset"));
@@ -105,7 +105,7 @@ async fn configure(Request { admin, input, .. }: Request) -> Planned {
         })
 }
 
-async fn grow(Request { admin, input, .. }: Request) -> Planned {
+async fn grow(Request { admin, input }: Request) -> Planned {
     let (name, total) = (input.text("topic"), input.number("partitions")?);
     admin.create_partitions(&name, total, true).await?;
     let before = described(&admin, &name).await?.partition_count;
@@ -119,7 +119,7 @@ async fn grow(Request { admin, input, .. }: Request) -> Planned {
         })
 }
 
-async fn replicate(Request { admin, input, .. }: Request) -> Planned {
+async fn replicate(Request { admin, input }: Request) -> Planned {
     let (name, replicas) = (input.text("topic"), input.number("replicas")?);
     let checked = admin.alter_replication(&name, replicas, true).await?;
     let (wanted, before, changing) =
@@ -135,7 +135,7 @@ async fn replicate(Request { admin, input, .. }: Request) -> Planned {
         })
 }
 
-async fn trim(Request { admin, input, .. }: Request) -> Planned {
+async fn trim(Request { admin, input }: Request) -> Planned {
     let (name, partition) = (input.text("topic"), input.number("partition")?);
     let typed =
         if input.text("before").trim() == "end" { None } else { input.parsed("before", "an offset, or end")? };
@@ -159,7 +159,7 @@ async fn trim(Request { admin, input, .. }: Request) -> Planned {
     })
 }
 
-async fn delete(Request { admin, input, .. }: Request) -> Planned {
+async fn delete(Request { admin, input }: Request) -> Planned {
     let name = input.text("topic");
     let partitions = counted(described(&admin, &name).await?.partition_count, "partition");
     let summary = format!(
@@ -172,7 +172,7 @@ async fn delete(Request { admin, input, .. }: Request) -> Planned {
     })
 }
 
-async fn restore(Request { admin, input, .. }: Request) -> Planned {
+async fn restore(Request { admin, input }: Request) -> Planned {
     let (topic, new_name) = (input.text("topic"), input.optional("new_name"));
     let deleted = DeletedTopicList::gather(&admin).await?.topics;
     let found = deleted.iter().find(|it| it.restorable && (it.name == topic || it.topic_id == topic));

@@ -8,6 +8,7 @@ use crate::error::{ApiError, Kind};
 use crate::limits::{FETCH_WAIT, LISTING_FETCH_BYTES, PROBLEMS_MAX, RECORDS_BETWEEN_YIELDS, ROUND_TIME};
 use crate::limits::{SEARCH_FIRST_WIDTH, SILENCE_MAX};
 use client_core::{Admin, Consumer, ConsumerRecord, Error, Start};
+use protocol::error::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -105,13 +106,13 @@ impl Reader {
         cursor: &mut Cursor,
         limit: usize,
         time: Duration,
-    ) -> Result<Vec<RecordView>, Error> {
+    ) -> Result<Vec<RecordView>, ApiError> {
         self.leave_out(cursor, self.leaderless.clone(), "no leader");
         let (began, mut records) = (Instant::now(), Vec::new());
         while !cursor.is_done() && records.len() < limit && began.elapsed() < time {
             let wanted = limit - records.len();
             let mut windows = cursor.windows(wanted);
-            let silent = self.fill(&mut windows).await?;
+            let silent = self.fill(&mut windows).await.map_err(unreadable)?;
             self.bytes_read += windows.iter().map(|(_, window)| window.bytes()).sum::<u64>();
             windows.retain(|(partition, _)| !silent.contains(partition));
             self.leave_out(cursor, silent, &format!("no records arrived for {} s", SILENCE_MAX.as_secs()));
@@ -198,7 +199,7 @@ impl Reader {
             match timeout(FETCH_WAIT, consumer.recv()).await {
                 Ok(Ok(record)) if record.offset == offset => return Ok(record),
                 Ok(Ok(_) | Err(Error::OffsetOutOfRange { .. })) => return Err(missing()),
-                Ok(Err(error)) => return Err(error.into()),
+                Ok(Err(error)) => return Err(unreadable(error)),
                 Err(_) if consumer.position(&self.topic, partition) > Some(offset) => return Err(missing()),
                 Err(_) => {}
             }
@@ -233,4 +234,14 @@ impl Reader {
         let is_full = self.problems.len() >= PROBLEMS_MAX;
         self.problems.insert(if is_full { "Still more was left out.".to_owned() } else { problem });
     }
+}
+
+/// A mirror refuses readers in the words that it has for writers.
+fn unreadable(error: Error) -> ApiError {
+    if error.code() != Some(ErrorCode::ReadOnlyMirror) {
+        return error.into();
+    }
+    let text = "this topic is the mirror of a link with --redirect, which sends readers to the owner; read its records in the \
+                console of the cluster that owns the link";
+    ApiError::new(Kind::Refused, text)
 }
