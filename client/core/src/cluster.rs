@@ -35,8 +35,8 @@ struct ClusterInner {
     nodes: Nodes,
     clock: Clock,
     routing: RwLock<Arc<Routing>>,
-    /// Topics whose routing is fetched.
-    topics: Mutex<BTreeSet<String>>,
+    /// Topics whose routing is fetched, and when each was last looked up.
+    topics: Mutex<BTreeMap<String, Millis>>,
     /// The owner that a mirror has named, until the next refresh has asked it.
     redirect: Mutex<Option<Owner>>,
     /// When nodes last failed to answer.
@@ -129,8 +129,8 @@ impl Cluster {
     /// A topic's routing, fetched if it is not known yet. If the topic does not exist, this retries for a short time, because a new
     /// topic takes a moment to reach every broker.
     pub(crate) async fn topic(&self, name: &str, within_ms: u64) -> Result<Arc<TopicInfo>, Error> {
-        self.0.topics.lock().insert(name.to_owned());
         let start = self.0.clock.now();
+        self.0.topics.lock().insert(name.to_owned(), start);
         let mut attempt = 0_u32;
         let mut dice = crate::retry::Dice::new(transport::machine::random());
         loop {
@@ -153,6 +153,13 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    /// Stops fetching the routing of the topics that [`Cluster::topic`] has not been called for in this time.
+    pub(crate) fn forget_topics(&self, idle_ms: u64) {
+        let (now, mut topics) = (self.0.clock.now(), self.0.topics.lock());
+        topics.retain(|_, used| now.saturating_sub(*used) < idle_ms);
+        Arc::make_mut(&mut self.0.routing.write()).keep_topics(|name| topics.contains_key(name));
     }
 
     /// Takes a partition's leader from the hint of a refusal. Without a useful hint it asks for a refresh.
@@ -260,7 +267,7 @@ impl Cluster {
     }
 
     async fn fetch_routing(&self) -> Result<(), Error> {
-        let topics: Vec<String> = self.0.topics.lock().iter().cloned().collect();
+        let topics: Vec<String> = self.0.topics.lock().keys().cloned().collect();
         let request = RoutingRequest { topics, all: false };
         let of_owner = self.ask_owner(&request).await;
         let is_redirected = of_owner.is_some();

@@ -145,6 +145,10 @@ impl Routing {
         self.topics.keys().map(String::as_str)
     }
 
+    pub(crate) fn keep_topics(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.topics.retain(|name, _| is_kept(name));
+    }
+
     /// A partition's leader, if there is one whose address is known.
     pub fn leader(&self, topic: &str, partition: u32) -> Option<Leader> {
         let topic = self.topics.get(topic)?;

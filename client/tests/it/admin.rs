@@ -119,3 +119,16 @@ async fn records_are_deleted_at_the_leader() {
     let error = admin(&fake).delete_records("t", 2, None).await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::UnknownPartition));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_that_is_no_longer_used_leaves_the_routing() {
+    let fake = Fake::start(1).await;
+    fake.topic("t", 1);
+    let admin = admin(&fake);
+    admin.expect_topic("t").await.unwrap();
+    for (idle, known) in [(3_600, 1), (0, 0)] {
+        admin.forget_topics(std::time::Duration::from_secs(idle));
+        assert_eq!(admin.routing().await.unwrap().topic_names().count(), known);
+    }
+    admin.expect_topic("t").await.unwrap();
+}

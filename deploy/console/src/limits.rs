@@ -49,6 +49,9 @@ pub const DENIED_PAUSE: Duration = Duration::from_secs(30);
 /// user below half a percent of a core.
 pub const PAUSE_PER_ITEM: Duration = Duration::from_micros(300);
 
+/// The leaders of a topic are no longer fetched once nobody has read or changed it for this long: longer than any request or action takes.
+pub const TOPIC_IDLE: Duration = Duration::from_secs(120);
+
 /// Answers about single groups, losses and the like that are kept for one user: more than one person has open at a time.
 pub const CACHED_ANSWERS_MAX: usize = 32;
 

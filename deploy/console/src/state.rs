@@ -117,7 +117,7 @@ impl Console {
                 let console = self.clone();
                 tokio::spawn(async move {
                     match observer.identity().await {
-                        Ok(Identity::User(_)) => observer.record_history().await,
+                        Ok(Identity::User(_)) => observer.step().await,
                         Ok(_) => console.end_sessions_of(&observer),
                         Err(_) => {}
                     }
@@ -126,7 +126,7 @@ impl Console {
             let console = self.clone();
             tokio::spawn(async move {
                 if let Ok(Entry::Open { .. }) = console.entry().await {
-                    console.anonymous.record_history().await;
+                    console.anonymous.step().await;
                 }
             });
         }

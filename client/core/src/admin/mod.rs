@@ -146,6 +146,12 @@ impl Admin {
         self.cluster.topic(name, self.timeout_ms).await.map(drop)
     }
 
+    /// Forgets the leaders of the topics that no call has named for this long. Each refresh of the routing fetches those of all known
+    /// topics, so a handle that lives long should call this now and then. `idle` must be longer than its consumers and producers live.
+    pub fn forget_topics(&self, idle: Duration) {
+        self.cluster.forget_topics(idle.as_millis() as u64);
+    }
+
     /// Whether it is certain that no topic has that name.
     async fn is_gone(&self, name: &str) -> bool {
         let Ok(found) = self.describe_topics(&[name.to_owned()], false).await else { return false };

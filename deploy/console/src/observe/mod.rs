@@ -9,6 +9,7 @@ use crate::cache::{Cache, Fetched};
 use crate::error::{ApiError, Kind};
 use crate::limits::{
     CACHED_ANSWERS_MAX, CALL_TIME_MAX, HISTORY_STEP_MS, OBSERVATION_TIME_MAX, PAUSE_PER_ITEM, REFRESH, SLOW_REFRESH,
+    TOPIC_IDLE,
 };
 use census::{Catalog, Census, Gaps};
 use client_core::admin::wire_diagnosis::WhoAmIResponse;
@@ -177,8 +178,14 @@ impl Observer {
         cache
     }
 
+    /// What is due at each step of the history, whether or not a page is open.
+    pub(crate) async fn step(&self) {
+        self.admin.forget_topics(TOPIC_IDLE);
+        self.record_history().await;
+    }
+
     /// Adds a point to the charts. Figures that could not be fetched leave a gap.
-    pub(crate) async fn record_history(&self) {
+    async fn record_history(&self) {
         fn current<T>(fetched: Fetched<T>) -> Option<Arc<T>> {
             let (value, freshness) = fetched.ok()?;
             (!freshness.has_failed && freshness.age_ms <= freshness.every_ms + 2 * HISTORY_STEP_MS).then_some(value)
