@@ -55,6 +55,7 @@ export interface Status {
   /** One sentence. */
   summary: string;
   cluster_id: string;
+  has_controller: boolean;
   /** The number of findings that are not notes. */
   problems: number;
   brokers: number;
@@ -86,7 +87,7 @@ export interface Place {
   leaders: number;
 }
 export interface Region extends Place { dcs: DataCentre[] }
-/** `if_lost` is null while no controller is active. */
+/** `if_lost` is null while no controller is active, and after a node has failed or returned until there is a new forecast. */
 export interface DataCentre extends Place { if_lost: Loss | null; racks: Rack[] }
 export interface Rack extends Place { if_lost: Loss | null; nodes: MapNode[] }
 export interface MapNode {

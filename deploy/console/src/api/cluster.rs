@@ -40,7 +40,9 @@ async fn map(user: User) -> Answer<Aged<Map>> {
     let (overview, freshness) = user.observer.overview().await?;
     // The map does not wait for the first forecast, which takes seconds in a large cluster.
     let forecast = timeout(FRESH_PATIENCE + FRESH_PATIENCE / 10, user.observer.forecast(&overview)).await;
-    let forecast = forecast.ok().and_then(Result::ok).map(|(forecast, _)| forecast).unwrap_or_default();
+    let forecast = forecast.ok().and_then(Result::ok);
+    let (forecast, age_ms) = forecast.map(|(forecast, fetched)| (forecast, fetched.age_ms)).unwrap_or_default();
+    let freshness = forecast.aged(age_ms, &overview, freshness);
     Ok(Json(Aged { view: Map::new(&overview, &forecast, freshness.has_failed), freshness }))
 }
 
@@ -67,9 +69,9 @@ async fn loss(user: User, Query(Chosen { of }): Query<Chosen>) -> Answer<LossAns
     if !overview.has_controller() || freshness.has_failed {
         return Err(no_controller());
     }
-    let (forecast, _) = user.observer.forecast(&overview).await?;
+    let (forecast, fetched) = user.observer.forecast(&overview).await?;
     let unfinished = || ApiError::new(Kind::Busy, "the controller has not finished its forecast yet");
-    let sites = forecast.sites.as_ref().ok_or_else(unfinished)?;
+    let sites = forecast.sites_for(&overview).ok_or_else(unfinished)?;
     let answer = |freshness, name: &str, loss: &SiteLoss| {
         let loss = Loss::of_nodes(name, loss, sites.grace_ms, &overview.health);
         Ok(Json(LossAnswer { freshness, of: of.clone(), loss }))
@@ -77,7 +79,7 @@ async fn loss(user: User, Query(Chosen { of }): Query<Chosen>) -> Answer<LossAns
     // A region with one data centre is that data centre, from which there may be a failover.
     let is_it = |name: &str| name.starts_with(&of) && lost.iter().all(|node| node.is_within(name));
     if let Some(Site { name, if_lost: Some(loss), .. }) = sites.sites.iter().find(|site| is_it(&site.name)) {
-        return answer(freshness, name, loss);
+        return answer(forecast.aged(fetched.age_ms, &overview, freshness), name, loss);
     }
     let numbers = |role| Vec::from_iter(lost.iter().filter(|node| node.role == role).map(|node| node.number));
     let fetch = |admin: Admin| {

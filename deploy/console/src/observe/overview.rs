@@ -1,6 +1,7 @@
 //! Fetches what the map shows. The nodes and the health take one call. What costs the controller more is asked for again only when that
 //! call shows a change.
 
+use crate::cache::Freshness;
 use crate::error::{ApiError, Kind};
 use crate::limits::SLOW_REFRESH;
 use client_cli::views::backup::{Backup, BackupFigures};
@@ -40,6 +41,8 @@ pub(crate) struct Overview {
     pub(crate) voters: Vec<Voter>,
     pub(crate) witness: Witness,
     pub(crate) basis: Basis,
+    /// The metadata batch at which the findings were first seen as they are now. 0 if they have not changed yet.
+    pub(crate) findings_batch_no: u64,
     /// When the active controller named the voters. None: they are as last seen.
     pub(crate) voters_at: Option<Instant>,
 }
@@ -65,6 +68,10 @@ impl Overview {
         let cluster = cluster.or_else(|| last.as_ref().map(|last| last.cluster.clone())).unwrap_or_default();
         let findings = health.findings.iter().map(|finding| (finding.kind.clone(), finding.nodes.clone())).collect();
         let basis = Basis { batch_no: cluster.batch_no, active_controller: cluster.active_controller, findings };
+        let findings_batch_no = last.as_ref().map_or(0, |last| match last.basis.findings == basis.findings {
+            true => last.findings_batch_no,
+            false => basis.batch_no,
+        });
         let unchanged = last.as_ref().filter(|last| last.basis == basis).and_then(|last| last.voters_at);
         let voters_at = unchanged.filter(|at| at.elapsed() < SLOW_REFRESH);
         let (quorum, voters_at) = match witness {
@@ -77,7 +84,7 @@ impl Overview {
         };
         let voters = quorum.map(|quorum| quorum.voters.iter().map(Voter::from).collect());
         let voters = voters.or_else(|| last.map(|last| last.voters.clone())).unwrap_or_default();
-        Ok(Self { cluster, health, voters, witness, basis, voters_at })
+        Ok(Self { cluster, health, voters, witness, basis, findings_batch_no, voters_at })
     }
 
     pub(crate) fn has_controller(&self) -> bool {
@@ -119,6 +126,20 @@ impl Forecast {
         Ok(Self { basis: overview.basis.clone(), sites: sites.ok(), links, backup })
     }
 
+    /// The losses, unless they were tried before a node failed or returned. They would promise too much then.
+    pub(crate) fn sites_for(&self, overview: &Overview) -> Option<&SiteStatus> {
+        let is_later = |sites: &&SiteStatus| sites.age_ms == 0 || sites.batch_no >= overview.findings_batch_no;
+        let holds = overview.has_controller() && self.basis.findings == overview.basis.findings;
+        self.sites.as_ref().filter(is_later).filter(|_| holds)
+    }
+
+    /// The freshness of an answer with the overview and these losses, which were fetched `age_ms` ago. Their age counts only if the
+    /// metadata has changed since.
+    pub(crate) fn aged(&self, age_ms: u64, overview: &Overview, freshness: Freshness) -> Freshness {
+        let behind = self.sites_for(overview).filter(|_| !self.is_current(overview));
+        Freshness { age_ms: freshness.age_ms.max(behind.map_or(0, |sites| age_ms + sites.age_ms)), ..freshness }
+    }
+
     pub(super) fn is_current(&self, overview: &Overview) -> bool {
         self.basis == overview.basis && self.sites.as_ref().is_some_and(|sites| sites.age_ms == 0)
     }
@@ -126,4 +147,38 @@ impl Forecast {
 
 pub(crate) fn no_controller() -> ApiError {
     ApiError::new(Kind::Unreachable, "only an active controller can say what a loss would cost")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::views::map::tests::overview;
+
+    /// A forecast for [`overview`], from metadata that was this old.
+    fn forecast(age_ms: u64) -> Forecast {
+        let sites = SiteStatus::from(&wire::DescribeSitesResponse { age_ms, ..Default::default() });
+        Forecast { sites: Some(sites), ..Forecast::default() }
+    }
+
+    #[test]
+    fn a_forecast_from_before_a_failure_is_not_shown() {
+        let mut failed = overview();
+        failed.basis.findings.push(("broker-down".into(), vec!["broker 2".into()]));
+        failed.findings_batch_no = 7;
+        assert!(forecast(0).sites_for(&overview()).is_some());
+        assert!(forecast(0).sites_for(&failed).is_none());
+        let fetched_since = |age_ms| Forecast { basis: failed.basis.clone(), ..forecast(age_ms) };
+        assert!(fetched_since(0).sites_for(&failed).is_some());
+        assert!(fetched_since(500).sites_for(&failed).is_none(), "the controller has answered with its last one");
+    }
+
+    #[test]
+    fn a_forecast_of_older_metadata_makes_the_answer_as_old() {
+        let fresh = Freshness { age_ms: 10, every_ms: 0, problem: None, has_failed: false };
+        let age = |forecast: Forecast, overview: &Overview| forecast.aged(60_000, overview, fresh.clone()).age_ms;
+        let mut changed = overview();
+        changed.basis.batch_no += 1;
+        assert_eq!([age(forecast(0), &overview()), age(forecast(0), &changed)], [10, 60_000]);
+        assert_eq!(age(forecast(500), &overview()), 60_500);
+    }
 }

@@ -14,6 +14,7 @@ pub(crate) struct Status {
     state: &'static str,
     summary: String,
     cluster_id: String,
+    has_controller: bool,
     problems: usize,
     brokers: usize,
     active_brokers: usize,
@@ -43,6 +44,7 @@ impl Status {
             state,
             summary: summary.to_owned(),
             cluster_id: cluster.cluster_id,
+            has_controller: overview.has_controller(),
             problems: findings.iter().filter(|finding| finding.level != "note").count(),
             brokers: cluster.brokers.len(),
             active_brokers: cluster.brokers.iter().filter(|broker| broker.state == "active").count(),
@@ -184,7 +186,7 @@ impl Map {
 
 fn regions(overview: &Overview, forecast: &Forecast, is_down: bool) -> Vec<Region> {
     // A forecast from before an outage would promise too much.
-    let sites = forecast.sites.as_ref().filter(|_| overview.has_controller() && !is_down);
+    let sites = forecast.sites_for(overview).filter(|_| !is_down);
     let site = |id: &str| sites?.sites.iter().find(|site| site.name == id);
     let if_lost = |id: &str| Some(Loss::of_nodes(id, site(id)?.if_lost.as_ref()?, sites?.grace_ms, &overview.health));
     let place = |id: String, nodes: &[Node]| Place {
@@ -205,7 +207,7 @@ fn regions(overview: &Overview, forecast: &Forecast, is_down: bool) -> Vec<Regio
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::observe::overview::Witness;
     use client_cli::views::dc::SiteStatus;
@@ -215,7 +217,7 @@ mod tests {
     use client_core::admin::wire_diagnosis::{Contact, InspectResponse, InspectedBroker};
 
     /// Two data centres with a broker and a controller each. The nodes of the second are down.
-    fn overview() -> Overview {
+    pub(crate) fn overview() -> Overview {
         let locality = |id: u32| format!("eu/dc{id}/r1");
         let broker = |id, state: &str| wire::BrokerDescription {
             id,
@@ -229,7 +231,15 @@ mod tests {
         let (level, kind, nodes) = ("weak".into(), "controller-down".into(), vec!["controller 2".into()]);
         let health = Health::new(&cluster, vec![Finding { level, kind, nodes, ..Finding::default() }]);
         let voters = vec![voter(1), voter(2)];
-        Overview { cluster, health, voters, witness: Witness::Controller, basis: Default::default(), voters_at: None }
+        Overview {
+            cluster,
+            health,
+            voters,
+            witness: Witness::Controller,
+            basis: Default::default(),
+            findings_batch_no: 0,
+            voters_at: None,
+        }
     }
 
     /// The states of the cluster, its region and its data centres, and whether the loss of the first is foreseen.

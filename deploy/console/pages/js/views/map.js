@@ -73,7 +73,7 @@ export function mapPage(query, signal) {
       h("div.overview", null,
         card("Sites", { beside: h("span.muted", null, "Choose any part to see what its loss would cost now.") },
           h("div.map", null, map.regions.map((region) => regionView(region, choice)), outside(map, choice)),
-          chosen && lossPanel(chosen, isDown, asked?.poll)),
+          chosen && lossPanel(chosen, map, asked?.poll)),
         health(map, poll.failure === null)),
     ];
   }
@@ -171,12 +171,14 @@ function outside({ links, backup }, choice) {
 
 /**
  * @param {Part} part
- * @param {boolean} isDown
+ * @param {ClusterMap} map
  * @param {Poll<"loss"> | undefined} asked
  */
-function lossPanel(part, isDown, asked) {
+function lossPanel(part, map, asked) {
+  const isDown = map.state === "down";
   const loss = isDown ? null : (part.loss ?? asked?.data?.loss);
-  const why = isDown ? "There is no forecast while the cluster is down." : "There is no forecast while no controller is active.";
+  const whyWhileUp = map.has_controller ? "The controller has not finished its forecast yet." : "There is no forecast while no controller is active.";
+  const why = isDown ? "There is no forecast while the cluster is down." : whyWhileUp;
   return h("section.loss", { "aria-label": "Cost of the loss" },
     h("header", { "aria-live": "polite" },
       h("h3", null, isGone(part.state) ? `If ${part.title} stayed away` : `If ${part.title} were lost now`),
