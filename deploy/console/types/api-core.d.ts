@@ -59,12 +59,14 @@ export interface Status {
   /** The number of findings that are not notes. */
   problems: number;
   brokers: number;
-  active_brokers: number;
+  /** Without a controller: those that answer another broker. */
+  active_brokers: number | null;
   topics: number;
   partitions: number;
-  offline_partitions: number;
-  under_replicated: number;
-  under_min_isr: number;
+  /** These three are null while no controller is active. */
+  offline_partitions: number | null;
+  under_replicated: number | null;
+  under_min_isr: number | null;
 }
 
 /** GET api/map */

@@ -111,12 +111,15 @@ fn of_traffic(traffic: Traffic) -> [Option<f64>; 4] {
 }
 
 /// The last six figures of [`CLUSTER`]. Of several links, the lag is the sum and the RPO is the worst.
-fn of_overview(Overview { cluster, health, .. }: &Overview) -> [Option<f64>; 6] {
+fn of_overview(overview: &Overview) -> [Option<f64>; 6] {
+    let Overview { cluster, health, .. } = overview;
+    // Without a controller these are not measured, but as last seen.
+    let counted = |count: f64| overview.has_controller().then_some(count);
     let active = cluster.brokers.iter().filter(|broker| broker.state == "active").count();
     [
-        Some(cluster.under_replicated.into()),
-        Some(cluster.offline_partitions.into()),
-        Some(active as f64),
+        counted(cluster.under_replicated.into()),
+        counted(cluster.offline_partitions.into()),
+        counted(active as f64),
         health.links.iter().filter_map(|link| link.lag_records).map(|lag| lag as f64).reduce(|one, other| one + other),
         health.links.iter().filter_map(|link| link.rpo_seconds).reduce(f64::max),
         health.backup.as_ref().and_then(|backup| backup.rpo_seconds),
@@ -160,6 +163,8 @@ impl History {
 mod tests {
     use super::*;
     use crate::observe::census::tests::census;
+    use crate::observe::overview::Witness;
+    use crate::views::map::tests::overview;
     use serde_json::json;
 
     #[test]
@@ -184,5 +189,18 @@ mod tests {
             named.record(step * HISTORY_STEP_MS, [(last.as_str(), [Some(1.0)])].into_iter());
         }
         assert_eq!((named.0.len(), named.0[last].points.len()), (1, POINTS_MAX));
+    }
+
+    fn series(history: &History, name: &str) -> serde_json::Value {
+        json!(history.of_cluster(Now { mono: 0, wall: 0 }).series[name])
+    }
+
+    #[test]
+    fn counts_that_no_controller_has_confirmed_are_a_gap() {
+        let mut history = History::default();
+        history.record(0, None, Some(&overview()));
+        history.record(1, None, Some(&Overview { witness: Witness::Broker(Box::default()), ..overview() }));
+        assert_eq!(series(&history, "active_brokers"), json!([1.0, null]));
+        assert_eq!(series(&history, "offline_partitions"), json!([0.0, null]));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::loss::{Level, Loss, is_owner};
 use super::nodes::{Node, NodeState, Role, nodes};
-use crate::observe::overview::{Forecast, Overview};
+use crate::observe::overview::{Forecast, Overview, Witness};
 use client_cli::views::cluster::ClusterStatus;
 use client_cli::views::health::Finding;
 use client_cli::views::link::LinkFigures;
@@ -17,12 +17,12 @@ pub(crate) struct Status {
     has_controller: bool,
     problems: usize,
     brokers: usize,
-    active_brokers: usize,
+    active_brokers: Option<usize>,
     topics: u32,
     partitions: u32,
-    offline_partitions: u32,
-    under_replicated: u32,
-    under_min_isr: u32,
+    offline_partitions: Option<u32>,
+    under_replicated: Option<u32>,
+    under_min_isr: Option<u32>,
 }
 
 impl Status {
@@ -40,6 +40,11 @@ impl Status {
             }
             () => ("unknown", "The controllers have not heard from every node yet."),
         };
+        // Only a controller fences brokers and takes their partitions away, so without one the metadata goes on looking healthy.
+        let counted = |count: u32| overview.has_controller().then_some(count);
+        let runs =
+            |node: &&Node| node.role == Role::Broker && !matches!(node.state, NodeState::Down | NodeState::Stopping);
+        let is_seen = !matches!(overview.witness, Witness::Nobody);
         Self {
             state,
             summary: summary.to_owned(),
@@ -47,12 +52,12 @@ impl Status {
             has_controller: overview.has_controller(),
             problems: findings.iter().filter(|finding| finding.level != "note").count(),
             brokers: cluster.brokers.len(),
-            active_brokers: cluster.brokers.iter().filter(|broker| broker.state == "active").count(),
+            active_brokers: is_seen.then(|| nodes(overview, false).iter().filter(runs).count()),
             topics: cluster.topics,
             partitions: cluster.partitions,
-            offline_partitions: cluster.offline_partitions,
-            under_replicated: cluster.under_replicated,
-            under_min_isr: cluster.under_min_isr,
+            offline_partitions: counted(cluster.offline_partitions),
+            under_replicated: counted(cluster.under_replicated),
+            under_min_isr: counted(cluster.under_min_isr),
         }
     }
 }
@@ -209,7 +214,6 @@ fn regions(overview: &Overview, forecast: &Forecast, is_down: bool) -> Vec<Regio
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::observe::overview::Witness;
     use client_cli::views::dc::SiteStatus;
     use client_cli::views::health::Health;
     use client_cli::views::quorum::Voter;
@@ -271,5 +275,7 @@ pub(crate) mod tests {
         overview.cluster.brokers[1].state = "active".into();
         overview.witness = Witness::Broker(Box::new(InspectResponse { brokers, ..Default::default() }));
         assert_eq!(states(&overview, false), (vec!["weak", "partly-down", "up", "down"], false));
+        let status = Status::new(&overview, false);
+        assert_eq!((status.active_brokers, status.offline_partitions), (Some(1), None));
     }
 }

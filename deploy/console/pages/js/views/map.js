@@ -97,12 +97,12 @@ function health({ state, problems, summary, findings: list }, isCurrent) {
 /** @param {ClusterMap} map */
 function totals(map) {
   return tiles([
-    ["Active brokers", `${count(map.active_brokers)} of ${count(map.brokers)}`, map.active_brokers < map.brokers && "warn"],
+    ["Active brokers", `${count(map.active_brokers)} of ${count(map.brokers)}`, map.active_brokers !== map.brokers && "warn"],
     ["All topics", count(map.topics)],
     ["Partitions", count(map.partitions)],
-    ["Under-replicated", count(map.under_replicated), map.under_replicated > 0 && "warn"],
-    ["Below min. ISR", count(map.under_min_isr), map.under_min_isr > 0 && "bad"],
-    ["Offline", count(map.offline_partitions), map.offline_partitions > 0 && "bad"],
+    ["Under-replicated", count(map.under_replicated), Boolean(map.under_replicated) && "warn"],
+    ["Below min. ISR", count(map.under_min_isr), Boolean(map.under_min_isr) && "bad"],
+    ["Offline", count(map.offline_partitions), Boolean(map.offline_partitions) && "bad"],
   ]);
 }
 
