@@ -192,7 +192,7 @@ export interface TopicRow extends Traffic {
   group_count: number;
   /** The three groups with the most lag; in api/topic, all of them. */
   groups: { name: string; state: string; lag: number | null }[];
-  /** The lag of the group that is furthest behind. */
+  /** The lag of the group that is furthest behind. Null if that of any group is unknown. */
   lag: number | null;
 }
 export type PartitionState = "ok" | "under-replicated" | "no-writes" | "offline";
@@ -224,7 +224,7 @@ export interface PartitionRow extends Traffic {
 /** GET api/configs?topic=NAME, or ?broker=ID, or neither for the cluster. It is not cached, so do not poll it. */
 export interface Configs { configs: { key: string; value: string; source: string; doc: string }[] }
 
-/** GET api/groups. Also takes `topic=NAME`; then the lag is that in this topic. sort: name (default), state, members, topics, lag,
+/** GET api/groups. Also takes `topic=NAME`; then the lag is that in this topic, and a group with other topics has no rates. sort: name (default), state, members, topics, lag,
  * lag_per_second, records_per_second. */
 export interface Groups extends Page<GroupRow> { freshness: Freshness }
 export interface GroupRow {

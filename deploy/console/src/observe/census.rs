@@ -10,6 +10,7 @@ use protocol::metadata::names::OFFSETS_TOPIC;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Add;
 use std::sync::Arc;
 
 /// The topics as the controller has described them. Others refer to a topic by its position here.
@@ -50,16 +51,26 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// A size is unknown if one of its parts is. Rates are those of the parts that could be measured.
+    /// Of a partition without a leader: nobody knows its size, but nothing is written or read.
+    const STILL: Self = Self {
+        bytes: None,
+        records: None,
+        records_per_second: Some(0.0),
+        bytes_in_per_second: Some(0.0),
+        bytes_out_per_second: Some(0.0),
+    };
+
+    /// A figure is unknown if one of its parts is.
     pub(crate) fn sum(parts: impl Iterator<Item = Self>) -> Self {
-        let both = |sum: Option<u64>, part: Option<u64>| Some(sum? + part?);
-        let either = |sum: Option<f64>, part: Option<f64>| part.map(|part| part + sum.unwrap_or(0.0)).or(sum);
-        parts.fold(Self { bytes: Some(0), records: Some(0), ..Self::default() }, |sum, part| Self {
+        fn both<T: Add<Output = T>>(sum: Option<T>, part: Option<T>) -> Option<T> {
+            Some(sum? + part?)
+        }
+        parts.fold(Self { bytes: Some(0), records: Some(0), ..Self::STILL }, |sum, part| Self {
             bytes: both(sum.bytes, part.bytes),
             records: both(sum.records, part.records),
-            records_per_second: either(sum.records_per_second, part.records_per_second),
-            bytes_in_per_second: either(sum.bytes_in_per_second, part.bytes_in_per_second),
-            bytes_out_per_second: either(sum.bytes_out_per_second, part.bytes_out_per_second),
+            records_per_second: both(sum.records_per_second, part.records_per_second),
+            bytes_in_per_second: both(sum.bytes_in_per_second, part.bytes_in_per_second),
+            bytes_out_per_second: both(sum.bytes_out_per_second, part.bytes_out_per_second),
         })
     }
 }
@@ -108,6 +119,11 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
+    /// The lag of the group that is furthest behind. Any group whose lag is unknown may be that one.
+    pub(crate) fn lag(&self) -> Option<u64> {
+        self.groups.iter().map(|(_, lag)| *lag).reduce(|one, other| Some(one?.max(other?)))?
+    }
+
     pub(crate) fn end_offset(&self, partition: u32) -> Option<u64> {
         Some(self.partitions.get(partition as usize)?.as_ref()?.figures.high_watermark)
     }
@@ -335,11 +351,17 @@ fn topics(
             }
         }
     }
-    let topic = |partitions: Vec<Option<Measured>>| {
-        let traffic = Traffic::sum(partitions.iter().map(|slot| slot.map(|one| one.traffic).unwrap_or_default()));
+    let traffic = |slot: &Option<Measured>, leader_id: u32| match slot {
+        Some(measured) => measured.traffic,
+        None if leader_id == 0 => Traffic::STILL,
+        None => Traffic::default(),
+    };
+    let topic = |(partitions, described): (Vec<Option<Measured>>, &TopicDescription)| {
+        let parts = partitions.iter().zip(&described.partitions);
+        let traffic = Traffic::sum(parts.map(|(slot, state)| traffic(slot, state.leader_id)));
         Topic { partitions, traffic, groups: Vec::new() }
     };
-    all.into_iter().map(topic).collect()
+    all.into_iter().zip(&catalog.topics).map(topic).collect()
 }
 
 #[cfg(test)]
@@ -353,7 +375,8 @@ pub(crate) mod tests {
 
     /// A census of the topic `t` with two partitions, in both of which the group `g` has committed `committed`.
     pub(crate) fn census(at: Millis, led: &[Led], committed: u64, last: Option<&Census>) -> Census {
-        let partitions = (0..2).map(|partition| PartitionState { partition, ..Default::default() }).collect();
+        let partitions =
+            (0..2).map(|partition| PartitionState { partition, leader_id: 1, ..Default::default() }).collect();
         let topic = TopicDescription { name: "t".into(), topic_id: "id".into(), partitions, ..Default::default() };
         let mut answers = BTreeMap::<u32, MeasureResponse>::new();
         for &(broker, partition, leader_epoch, end) in led {
@@ -429,5 +452,23 @@ pub(crate) mod tests {
         let first = census(0, &led, 10, None);
         let second = census(2_000, &led, 90, Some(&first));
         assert_eq!(census(4_000, &led, 50, Some(&second)).groups[0].records_per_second, None);
+    }
+
+    #[test]
+    fn a_rate_is_unknown_while_a_leader_is_silent_but_not_while_a_partition_has_none() {
+        let first = census(0, &[(1, 0, 1, 100), (2, 1, 1, 100)], 90, None);
+        let silent = census(2_000, &[(1, 0, 1, 120)], 90, Some(&first));
+        assert_eq!(silent.topics[0].traffic.records_per_second, None);
+        let mut described = first.catalog.topics.clone();
+        described[0].partitions.iter_mut().for_each(|partition| partition.leader_id = 0);
+        let offline = topics(&Catalog::new(described, 2, 2_000), &BTreeMap::new(), Some(&first), 2_000);
+        assert_eq!((offline[0].traffic.records_per_second, offline[0].traffic.bytes), (Some(0.0), None));
+    }
+
+    #[test]
+    fn the_lag_of_a_topic_is_unknown_if_that_of_any_group_is() {
+        let lag = |groups| Topic { partitions: Vec::new(), traffic: Traffic::default(), groups }.lag();
+        assert_eq!(lag(vec![(0, Some(9)), (1, Some(0))]), Some(9));
+        assert_eq!([lag(vec![(1, Some(0)), (0, None)]), lag(Vec::new())], [None, None]);
     }
 }

@@ -57,11 +57,17 @@ const GROUP_COLUMNS: [Column<GroupRow>; 7] = [
     ("records_per_second", |row| number(row.records_per_second)),
 ];
 
-/// All groups, or those that read the topic at this position, each with its lag there.
+/// All groups, or those that read the topic at this position, each with its lag there. Rates are measured only for a whole group, so one
+/// that reads other topics too has none there.
 pub(crate) fn list(census: &Census, topic: Option<usize>, paging: &Paging) -> Result<Page<GroupRow>, ApiError> {
     let row = |group: &Group| GroupRow::new(census, group, NAMED_IN_ROW_MAX);
     let Some(topic) = topic else { return paging.page(census.groups.iter().map(row), &GROUP_COLUMNS) };
-    let reader = |(group, lag): &(usize, Option<u64>)| GroupRow { lag: *lag, ..row(&census.groups[*group]) };
+    let reader = |(group, lag): &(usize, Option<u64>)| {
+        let whole = row(&census.groups[*group]);
+        let here = |rate: Option<f64>| rate.filter(|_| whole.topic_count == 1);
+        let (lag_per_second, records_per_second) = (here(whole.lag_per_second), here(whole.records_per_second));
+        GroupRow { lag: *lag, lag_per_second, records_per_second, ..whole }
+    };
     paging.page(census.topics[topic].groups.iter().map(reader), &GROUP_COLUMNS)
 }
 
@@ -133,5 +139,17 @@ mod tests {
         let lags: Vec<_> = details.partitions.rows.iter().map(|row| row.lag).collect();
         assert_eq!((lags, details.group.lag), (vec![Some(10), Some(40)], Some(50)));
         assert_eq!(find(&census, "h").map(drop).map_err(|error| error.kind), Err(Kind::NotFound));
+    }
+
+    #[test]
+    fn the_trend_of_a_group_is_not_that_of_one_of_its_topics() {
+        let first = census(0, &[(1, 0, 1, 100), (2, 1, 1, 100)], 90, None);
+        let mut second = census(1_000, &[(1, 0, 1, 100), (2, 1, 1, 130)], 90, Some(&first));
+        let trend = |census: &Census, topic| {
+            list(census, topic, &Paging::default()).expect("a legal request").rows[0].lag_per_second
+        };
+        assert_eq!(trend(&second, Some(0)), Some(30.0));
+        second.groups[0].readings.push(Reading { topic: 0, offsets: Vec::new(), lag: Some(0) });
+        assert_eq!([trend(&second, Some(0)), trend(&second, None)], [None, Some(30.0)]);
     }
 }

@@ -86,7 +86,7 @@ impl TopicRow {
             is_mirror: topic.is_mirror,
             group_count: measured.groups.len(),
             groups: measured.groups.iter().take(named).map(reader).collect(),
-            lag: measured.groups.first().and_then(|(_, lag)| *lag),
+            lag: measured.lag(),
             traffic: measured.traffic,
         }
     }

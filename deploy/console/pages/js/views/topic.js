@@ -58,7 +58,7 @@ export function topicPage(name, wantedTab, query, signal) {
 function totals({ topic }) {
   return tiles([
     ["Partitions", count(topic.partitions)], ["Replicas", count(topic.replicas)], ["Survives the loss of", survives(topic.survives)],
-    ["Size", bytes(topic.bytes)], ["Records", count(topic.records)], ["Records in", rate(topic.records_per_second)], ["Groups", count(topic.group_count)],
+    ["Size", bytes(topic.bytes)], ["Records, at most", count(topic.records)], ["Records in", rate(topic.records_per_second)], ["Groups", count(topic.group_count)],
   ]);
 }
 
