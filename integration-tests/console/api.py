@@ -180,3 +180,13 @@ def mirror(cluster: Cluster, _: Console, __: Tab) -> None:
             fresh.post("actions/apply", action="user.set", input={"user": "western", "password": PASSWORD})
             equal(fresh.get("status")["cluster_id"], cluster_id)
     equal(["western" in cluster.run("user", "list", "-b", region) for region in ["east", "west"]], [False, True])
+
+
+def revoked(cluster: Cluster, console: Console, _: Tab) -> None:
+    """Charts lose what their user may no longer see."""
+    cluster.run("user", "set", "auditor", stdin=PASSWORD.encode())
+    cluster.run("acl", "allow", "auditor", "describe", "--cluster")
+    console.post("login", user="auditor", password=PASSWORD)
+    wait_for("a point in the chart", lambda: any(console.get("history")["series"]["active_brokers"]))
+    cluster.run("acl", "deny", "auditor", "describe", "--cluster")
+    wait_for("an empty chart", lambda: not any(console.get("history")["series"]["active_brokers"]))

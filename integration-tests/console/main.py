@@ -42,6 +42,7 @@ USUAL = [
     # The last one on this cluster, because it stops all nodes.
     Case(pages.data_centre, THREE_DCS),
     Case(pages.denied, SECURE),
+    Case(api.revoked, SECURE),
     Case(pages.link, TWO_REGIONS),
     Case(api.mirror, TWO_REGIONS),
 ]

@@ -62,6 +62,11 @@ impl<T: Send + Sync + 'static> Cache<T> {
         self.0.borrow().value.as_ref().map(|(_, value)| Arc::clone(value))
     }
 
+    /// Whether an ACL has denied the last fetch.
+    pub(crate) fn is_denied(&self) -> bool {
+        self.0.borrow().error.as_ref().is_some_and(|error| error.kind == Kind::Denied)
+    }
+
     /// Makes the next caller fetch a new answer.
     pub(crate) fn outdate(&self) {
         self.0.send_modify(|state| state.is_outdated = true);
@@ -185,7 +190,9 @@ mod tests {
         advance(REFRESH).await;
         assert_eq!(ask(&cache, Ok(8)).await, Err(Kind::Denied), "the audit log is spared");
         advance(DENIED_PAUSE).await;
+        assert!(cache.is_denied());
         assert_eq!(ask(&cache, Ok(8)).await, Ok((8, false)));
+        assert!(!cache.is_denied());
     }
 
     #[tokio::test(start_paused = true)]

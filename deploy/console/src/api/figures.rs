@@ -107,7 +107,7 @@ async fn history(user: User, Query(scope): Query<Scope>) -> Answer<Chart> {
             groups::find(&user.observer.census_with(|census| census.group(&name).is_some()).await?.0, &name)?;
             user.observer.history.lock().of_group(&name, now)
         }
-        (None, None) => user.observer.history.lock().of_cluster(now),
+        (None, None) => user.observer.cluster_chart(now),
     };
     Ok(Json(chart))
 }

@@ -146,6 +146,10 @@ impl History {
         self.cluster.push(now, figures);
     }
 
+    pub(crate) fn forget_overviews(&mut self) {
+        self.cluster.points.iter_mut().for_each(|(_, figures)| figures[5..].fill(f32::NAN));
+    }
+
     pub(crate) fn of_cluster(&self, now: Now) -> Chart {
         self.cluster.chart(CLUSTER, now)
     }
@@ -202,5 +206,13 @@ mod tests {
         history.record(1, None, Some(&Overview { witness: Witness::Broker(Box::default()), ..overview() }));
         assert_eq!(series(&history, "active_brokers"), json!([1.0, null]));
         assert_eq!(series(&history, "offline_partitions"), json!([0.0, null]));
+    }
+
+    #[test]
+    fn the_figures_of_topics_outlive_those_of_the_overview() {
+        let (mut history, census) = (History::default(), census(0, &[(1, 0, 1, 100), (2, 1, 1, 100)], 90, None));
+        history.record(0, Some(&census), Some(&overview()));
+        history.forget_overviews();
+        assert_eq!([series(&history, "lag"), series(&history, "under_replicated")], [json!([20.0]), json!([null])]);
     }
 }

@@ -14,7 +14,7 @@ use crate::limits::{
 use census::{Catalog, Census, Gaps};
 use client_core::admin::wire_diagnosis::WhoAmIResponse;
 use client_core::{Admin, ClientConfig, Error};
-use history::History;
+use history::{Chart, History, Now};
 use overview::{Forecast, Overview};
 use parking_lot::Mutex;
 use protocol::error::ErrorCode;
@@ -114,6 +114,15 @@ impl Observer {
         self.overview.get(REFRESH, || Overview::fetch(self.watcher(), self.overview.last())).await
     }
 
+    /// The history of the cluster, without what came from overviews if the user may no longer see those.
+    pub(crate) fn cluster_chart(&self, now: Now) -> Chart {
+        let mut history = self.history.lock();
+        if self.overview.is_denied() {
+            history.forget_overviews();
+        }
+        history.of_cluster(now)
+    }
+
     /// What the loss of each site would cost in the cluster of this overview.
     pub(crate) async fn forecast(&self, overview: &Arc<Overview>) -> Fetched<Forecast> {
         let is_current = self.forecast.last().is_some_and(|forecast| forecast.is_current(overview));
@@ -190,8 +199,10 @@ impl Observer {
             let (value, freshness) = fetched.ok()?;
             (!freshness.has_failed && freshness.age_ms <= freshness.every_ms + 2 * HISTORY_STEP_MS).then_some(value)
         }
-        let (census, overview) = tokio::join!(self.census(), self.overview());
-        self.history.lock().record(clock::now(), current(census).as_deref(), current(overview).as_deref());
+        // Each denial is a line in the audit log, so only a page that somebody opens asks again.
+        let overview = async { if self.overview.is_denied() { None } else { current(self.overview().await) } };
+        let (census, overview) = tokio::join!(self.census(), overview);
+        self.history.lock().record(clock::now(), current(census).as_deref(), overview.as_deref());
     }
 }
 
