@@ -88,11 +88,11 @@ def actions(cluster: Cluster, console: Console, _: Tab) -> None:
     def by_console(action: str, values: dict[str, str]) -> None:
         plan = console.post("actions/plan", action=action, input=values)
         assert PASSWORD not in str(plan)
+        apply = partial(console.post, "actions/apply", action=action, input=values, subject=plan["subject"])
         if plan["confirm"] is not None:
-            equal(refusal(lambda: console.post("actions/apply", action=action, input=values)), "invalid")
-            equal(refusal(lambda: console.post("actions/apply", action=action, input=values, confirm="yes")), "invalid")
+            equal([refusal(apply), refusal(partial(apply, confirm="yes"))], ["invalid", "invalid"])
             confirmed.add(action)
-        console.post("actions/apply", action=action, input=values, confirm=plan["confirm"])
+        apply(confirm=plan["confirm"])
         performed.add(action)
 
     def by_command(action: str, values: dict[str, str]) -> None:
@@ -183,10 +183,18 @@ def mirror(cluster: Cluster, _: Console, __: Tab) -> None:
 
 
 def revoked(cluster: Cluster, console: Console, _: Tab) -> None:
-    """Charts lose what their user may no longer see."""
+    """Charts lose what their user may no longer see, and a plan does not pass to the next login."""
     cluster.run("user", "set", "auditor", stdin=PASSWORD.encode())
     cluster.run("acl", "allow", "auditor", "describe", "--cluster")
     console.post("login", user="auditor", password=PASSWORD)
     wait_for("a point in the chart", lambda: any(console.get("history")["series"]["active_brokers"]))
     cluster.run("acl", "deny", "auditor", "describe", "--cluster")
     wait_for("an empty chart", lambda: not any(console.get("history")["series"]["active_brokers"]))
+
+    request = {"action": "topic.create", "input": {"topic": "planned", "replicas": "1"}}
+    console.post("login", user="admin", password=cluster.password("admin"))
+    plan = console.post("actions/plan", **request)
+    console.post("login", user="auditor", password=PASSWORD)
+    cluster.run("acl", "allow", "auditor", "create", "--topic", "planned")
+    equal(refusal(lambda: console.post("actions/apply", user=plan["user"], **request)), "refused")
+    assert "planned" not in cluster.run("topic", "list")

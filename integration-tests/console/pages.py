@@ -112,14 +112,24 @@ def markup(cluster: Cluster, console: Console, tab: Tab) -> None:
 
 
 def transaction(cluster: Cluster, console: Console, tab: Tab) -> None:
-    """Find a hanging transaction, and abort it."""
+    """Find a hanging transaction, and abort it, but not with the plan for the one before."""
     cluster.fill("payments", ["before"])
     producer = Producer({"bootstrap.servers": cluster.bootstrap(), "transactional.id": MARKUP, "transaction.timeout.ms": 600_000})
     producer.init_transactions(60)
+    cluster.fill("refunds", [])
+    producer.begin_transaction()
+    producer.produce("refunds", b"finished")
+    equal(producer.flush(60), 0)
+    tab.open("transactions", MARKUP)
+    dialog = tab.plan("Abort transaction")
+    dialog.get_by_label("Type the name to confirm").fill(MARKUP)
+    producer.commit_transaction(60)
     producer.begin_transaction()
     producer.produce("payments", b"unfinished")
     equal(producer.flush(60), 0)
     cluster.run("produce", "payments", stdin=b"after")
+    dialog.get_by_role("button", name="Abort transaction").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("nothing was changed")
 
     def values(committed_only: bool) -> list[str]:
         return [record["value"]["text"] for record in console.records("payments", committed_only=committed_only)]

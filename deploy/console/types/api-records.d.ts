@@ -139,6 +139,9 @@ export interface ActionRequest {
   input: Record<string, string>;
   /** For apply: what the user has typed, if the plan has `confirm`. */
   confirm?: string;
+  /** For apply: those of the plan. It is refused if either has changed. */
+  user?: string | null;
+  subject?: string | null;
 }
 
 export interface Plan {
@@ -151,6 +154,10 @@ export interface Plan {
   command: string;
   /** If the action is destructive: the name that has to be typed. */
   confirm: string | null;
+  /** Who would carry it out. */
+  user: string | null;
+  /** Which transaction or topic it is about, since another may take its name. */
+  subject: string | null;
 }
 
 export interface Outcome {

@@ -7,7 +7,7 @@ use super::plan::{Action, Plan, Planned, Request};
 use crate::error::{ApiError, Kind};
 use client_cli::changes::{begin_drain, end_drain, replicas_of};
 use client_cli::views::link::Link;
-use client_cli::views::transaction::is_open;
+use client_cli::views::transaction::{TransactionDetails, is_open};
 use client_cli::{cells, counted};
 use client_core::admin::wire_links::AlterLinkRequest;
 
@@ -98,12 +98,15 @@ async fn abort(Request { admin, input }: Request) -> Planned {
         ));
     }
     let summary = format!(
-        "This aborts the transaction that {id} has open when you confirm. Its records will never count, and readers of \
+        "This aborts the transaction that {id} has open now, and no later one. Its records will never count, and readers of \
          committed records go on."
     );
+    let TransactionDetails { producer_epoch, .. } = TransactionDetails::new(&id, &transaction);
+    let subject = format!("the transaction of epoch {producer_epoch} that began at @{}", transaction.started_ms);
     let rows = transaction.topics.iter().map(|part| cells(&[&part.topic, &part.partitions.len()]));
     Plan::new(summary, Command::new("txn abort").argument(&id))
         .table(&["Topic", "Partitions"], rows)
+        .about(subject)
         .destructive(&id)
         .then(async move {
             admin.abort_transaction(&id).await?;

@@ -51,6 +51,9 @@ struct Submission {
     #[serde(default)]
     input: BTreeMap<String, String>,
     confirm: Option<String>,
+    /// These two are repeated from the plan that was shown.
+    user: Option<String>,
+    subject: Option<String>,
 }
 
 async fn prepare(user: &User, id: &str, values: BTreeMap<String, String>) -> Planned {
@@ -65,11 +68,16 @@ struct ShownPlan {
     #[serde(flatten)]
     plan: Plan,
     command: String,
+    user: Option<String>,
 }
 
 async fn show_plan(Actor(user): Actor, Body(submission): Body<Submission>) -> Answer<ShownPlan> {
     let plan = prepare(&user, &submission.action, submission.input).await?.plan;
-    Ok(Json(ShownPlan { command: plan.command.line(&user.command_options()), plan }))
+    Ok(Json(ShownPlan {
+        command: plan.command.line(&user.command_options()),
+        user: user.name().map(str::to_owned),
+        plan,
+    }))
 }
 
 #[derive(Serialize)]
@@ -78,7 +86,12 @@ struct Outcome {
 }
 
 async fn apply(Actor(user): Actor, Body(submission): Body<Submission>) -> Answer<Outcome> {
+    // All tabs share one cookie, so another tab may have changed the user since the plan.
+    if submission.user.as_deref() != user.name() {
+        return Err(ApiError::new(Kind::Refused, "nothing was changed: the plan was made for another login"));
+    }
     let prepared = prepare(&user, &submission.action, submission.input).await?;
+    prepared.plan.check_subject(submission.subject.as_deref())?;
     prepared.plan.check_confirmed(submission.confirm.as_deref())?;
     // In a task of its own, so that closing the page cannot stop a change between two of its steps.
     let work = tokio::spawn(async move {

@@ -2,7 +2,7 @@
 
 use super::command::Command;
 use super::form::{Field, Input};
-use crate::error::ApiError;
+use crate::error::{ApiError, Kind};
 use crate::limits::PLAN_ROWS_MAX;
 use client_core::Admin;
 use futures_util::future::BoxFuture;
@@ -44,6 +44,8 @@ pub(super) struct Plan {
     warnings: Vec<String>,
     /// The name that has to be typed, if the action is destructive.
     confirm: Option<String>,
+    /// Tells what the plan is about from what may have the same name when it is applied.
+    subject: Option<String>,
     #[serde(skip)]
     pub(super) command: Command,
 }
@@ -63,7 +65,7 @@ pub(super) struct Prepared {
 
 impl Plan {
     pub(super) fn new(summary: impl Into<String>, command: Command) -> Self {
-        Self { summary: summary.into(), table: None, warnings: Vec::new(), confirm: None, command }
+        Self { summary: summary.into(), table: None, warnings: Vec::new(), confirm: None, subject: None, command }
     }
 
     pub(super) fn table(self, columns: &'static [&'static str], mut all: impl Iterator<Item = Vec<String>>) -> Self {
@@ -82,6 +84,22 @@ impl Plan {
 
     pub(super) fn destructive_if(self, is_destructive: bool, name: &str) -> Self {
         Self { confirm: is_destructive.then(|| name.to_owned()), ..self }
+    }
+
+    pub(super) fn about(self, subject: String) -> Self {
+        Self { subject: Some(subject), ..self }
+    }
+
+    /// Fails unless the plan that was shown was about the same thing as this one.
+    pub(super) fn check_subject(&self, shown: Option<&str>) -> Result<(), ApiError> {
+        match self.subject.as_deref() {
+            Some(subject) if shown != Some(subject) => {
+                let shown = shown.unwrap_or("something else");
+                let text = format!("nothing was changed: the plan was for {shown}, and now there is {subject}");
+                Err(ApiError::new(Kind::Refused, text))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fails if the plan is destructive and its name was not typed.

@@ -12,6 +12,7 @@ use client_core::admin::wire::{self, ResourceKind::ResourceTopic};
 use client_core::limits::LEADERS_WAIT_MS;
 use client_core::{Admin, NewTopic, Start};
 use protocol::metadata::configs::{DC_LOSS_POLICY, SURVIVE};
+use uuid::Uuid;
 
 const CLUSTERS_GOAL: &str = "default";
 
@@ -161,15 +162,19 @@ async fn trim(Request { admin, input }: Request) -> Planned {
 
 async fn delete(Request { admin, input }: Request) -> Planned {
     let name = input.text("topic");
-    let partitions = counted(described(&admin, &name).await?.partition_count, "partition");
+    let topic = described(&admin, &name).await?;
+    let partitions = counted(topic.partition_count, "partition");
+    let subject = format!("the topic with the id {}", Uuid::from_slice(&topic.topic_id).unwrap_or_default());
     let summary = format!(
         "This deletes topic {name} and the records of its {partitions}. It can be restored until delete.grace.ms has passed, \
          unless a disk needs the room."
     );
-    Plan::new(summary, Command::new("topic delete").argument(&name)).destructive(&name).then(async move {
-        admin.delete_topic(&name).await?;
-        Ok(format!("Topic {name} was deleted."))
-    })
+    Plan::new(summary, Command::new("topic delete").argument(&name)).about(subject).destructive(&name).then(
+        async move {
+            admin.delete_topic(&name).await?;
+            Ok(format!("Topic {name} was deleted."))
+        },
+    )
 }
 
 async fn restore(Request { admin, input }: Request) -> Planned {

@@ -156,7 +156,8 @@ class ActionDialog {
     [this.#waitsFor, this.#failure] = [planned ? "apply" : "plan", null];
     try {
       if (planned) {
-        const { message } = await post("actions/apply", { action, input: planned.input, confirm: planned.plan.confirm ?? undefined });
+        const { confirm, user, subject } = planned.plan;
+        const { message } = await post("actions/apply", { action, input: planned.input, confirm: confirm ?? undefined, user, subject });
         outcome = { tone: "good", message, at: Date.now() };
         this.#element?.close();
         if (open === this) this.#options.done?.();
