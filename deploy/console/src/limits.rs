@@ -178,8 +178,14 @@ pub const RECORDS_BETWEEN_YIELDS: usize = 1_000;
 /// Reads of records that run at once, for all users together. Each may hold a few batches of the largest size.
 pub const READS_MAX: usize = 4;
 
-/// Downloads that run at once. Each holds its record until the browser has taken all of it.
+/// Downloads that run at once. Each holds its record while the browser is taking it.
 pub const DOWNLOADS_MAX: usize = 2;
+
+/// A download of which the browser takes nothing for this long gives up its turn: well within [`READ_TURN_WAIT`].
+pub const DOWNLOAD_STALL: Duration = Duration::from_secs(3);
+
+/// A download is sent in pieces of this many bytes. A paused one keeps only a few of them.
+pub const DOWNLOAD_PIECE_BYTES: usize = 64 * 1024;
 
 /// How long a read or a download waits for its turn before it is refused: the time of many steps.
 pub const READ_TURN_WAIT: Duration = Duration::from_secs(10);

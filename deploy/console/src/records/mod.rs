@@ -2,6 +2,7 @@
 //! search of any length is a series of requests, and ends when the page stops asking.
 
 mod cursor;
+mod download;
 mod preview;
 mod reader;
 mod search;
@@ -16,15 +17,15 @@ use crate::limits::{DOWNLOADS_MAX, PAGE_RECORDS, PAGE_RECORDS_MAX, READ_TURN_WAI
 use crate::limits::{SEARCH_TEXT_BYTES_MAX, STEP_TIME, TAIL_TIME};
 use crate::state::Console;
 use crate::user::User;
-use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use client_core::{ConsumerRecord, Start};
 use cursor::{Cursor, Order};
+use download::Held;
 use preview::{DETAILED, RecordView};
 use reader::Reader;
 use serde::de::DeserializeOwned;
@@ -160,7 +161,7 @@ async fn tail(user: User, Body(listing): Body<Listing>) -> Answer<Tail> {
     Ok(Json(Tail { records, cursor: cursor_text(reader.topic_id, &positions), skipped, problems: reader.problems }))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 struct Place {
     topic: String,
     partition: u32,
@@ -178,11 +179,32 @@ enum Part {
     Value,
 }
 
+impl Part {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+}
+
 impl Place {
     async fn record(&self, user: &User) -> Result<ConsumerRecord, ApiError> {
         let mut reader = Reader::open(user.admin(), &self.topic, Some(self.partition)).await?;
         let _turn = turn(&READS, "reads").await?;
         reader.record(self.partition, self.offset).await
+    }
+
+    /// Waits for a turn to download, and reads the part.
+    async fn hold(self, user: User) -> Result<Held, ApiError> {
+        let _turn = turn(&DOWNLOADS, "downloads").await?;
+        let record = self.record(&user).await?;
+        let bytes = match self.part {
+            Part::Key => record.key,
+            Part::Value => record.value,
+        };
+        let missing = || ApiError::new(Kind::NotFound, format!("the record has no {}", self.part.name()));
+        Ok(Held { bytes: bytes.ok_or_else(missing)?, timestamp: record.timestamp, _turn })
     }
 }
 
@@ -190,29 +212,15 @@ async fn one(user: User, Query(place): Query<Place>) -> Answer<RecordView> {
     Ok(Json(RecordView::new(&place.record(&user).await?, DETAILED)))
 }
 
-/// Bytes that count as a download until the last of them has been sent.
-struct Download {
-    bytes: Bytes,
-    _turn: SemaphorePermit<'static>,
-}
-
-impl AsRef<[u8]> for Download {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
 /// Always an attachment without a type of its own: a browser must never run what a producer has written.
 async fn download(user: User, Query(place): Query<Place>) -> Result<Response, ApiError> {
-    let _turn = turn(&DOWNLOADS, "downloads").await?;
-    let record = place.record(&user).await?;
-    let (part, bytes) = match place.part {
-        Part::Key => ("key", record.key),
-        Part::Value => ("value", record.value),
-    };
-    let bytes = bytes.ok_or_else(|| ApiError::new(Kind::NotFound, format!("the record has no {part}")))?;
+    let first = place.clone().hold(user.clone()).await?;
     // The topic exists, so its name has only letters, digits, dots, hyphens and underscores.
-    let attachment = format!("attachment; filename=\"{}-{}-{}.{part}\"", place.topic, place.partition, place.offset);
-    let headers = [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_DISPOSITION, attachment)];
-    Ok((headers, Bytes::from_owner(Download { bytes, _turn })).into_response())
+    let name = format!("{}-{}-{}.{}", place.topic, place.partition, place.offset, place.part.name());
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\"")),
+        (CONTENT_LENGTH, first.bytes.len().to_string()),
+    ];
+    Ok((headers, download::body(first, move || place.clone().hold(user.clone()))).into_response())
 }
