@@ -35,7 +35,7 @@ class Case:
 
 
 USUAL = [
-    *(Case(test, THREE_DCS) for test in [pages.topic, pages.reset, pages.markup, pages.transaction, pages.backup]),
+    *(Case(test, THREE_DCS) for test in [pages.topic, pages.settings, pages.reset, pages.markup, pages.transaction, pages.backup]),
     Case(pages.read_only, THREE_DCS, ("--read-only",)),
     Case(api.listings, THREE_DCS),
     Case(api.actions, THREE_DCS),

@@ -9,6 +9,8 @@ from confluent_kafka import Producer
 from playwright.sync_api import expect
 
 MARKUP = """<img src=x onerror=alert(1)><script>alert(2)</script>"'&amp; $(echo) /?#%41"""
+# How often the pages ask for what changes seldom.
+SELDOM_MS = 15_000
 
 
 def topic(cluster: Cluster, console: Console, tab: Tab) -> None:
@@ -58,6 +60,18 @@ def topic(cluster: Cluster, console: Console, tab: Tab) -> None:
     tab.plan("Delete topic")
     tab.apply("Delete topic", "orders")
     equal([deleted["name"] for deleted in console.get("deleted-topics")["topics"]].count("orders"), 1)
+
+
+def settings(cluster: Cluster, console: Console, tab: Tab) -> None:
+    """A change that somebody else makes to a topic's configs appears without a reload."""
+    cluster.fill("tuned", [])
+    tab.page.clock.install()
+    tab.open("topics", "tuned", "settings")
+    row = tab.rows("Configs").filter(has=tab.page.get_by_role("cell", name="retention.ms", exact=True))
+    expect(row).to_be_visible()
+    console.post("actions/apply", action="topic.configure", input={"topic": "tuned", "configs": "retention.ms=987654321"})
+    tab.page.clock.fast_forward(SELDOM_MS)
+    expect(row).to_contain_text("987654321")
 
 
 def reset(cluster: Cluster, console: Console, tab: Tab) -> None:
@@ -146,8 +160,11 @@ def transaction(cluster: Cluster, console: Console, tab: Tab) -> None:
 
 def backup(cluster: Cluster, console: Console, tab: Tab) -> None:
     """The timeline begins where the store says that the window does."""
+    tab.page.clock.install()
     tab.open("backup")
     expect(tab.region("Window")).to_contain_text(re.compile("Any time from .* can be restored"))
+    with tab.page.expect_request("**/api/backup/window"):
+        tab.page.clock.fast_forward(SELDOM_MS)
     listed = cluster.json("backup", "list", "--from", f"file://{cluster.folder}/backup")
     equal(console.get("backup/window")["oldest_cut"], listed["histories"][0]["oldest_cut"])
 

@@ -221,7 +221,7 @@ export interface PartitionRow extends Traffic {
   start_offset: number | null;
   end_offset: number | null;
 }
-/** GET api/configs?topic=NAME, or ?broker=ID, or neither for the cluster. It is not cached, so do not poll it. */
+/** GET api/configs?topic=NAME, or ?broker=ID, or neither for the cluster. It is not cached, so ask seldom. */
 export interface Configs { configs: { key: string; value: string; source: string; doc: string }[] }
 
 /** GET api/groups. Also takes `topic=NAME`; then the lag is that in this topic, and a group with other topics has no rates. sort: name (default), state, members, topics, lag,

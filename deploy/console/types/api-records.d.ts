@@ -283,7 +283,7 @@ export interface RestoreProgress {
 }
 
 /**
- * GET api/backup/window: where the timeline begins. It reads the store, so ask once when the page opens.
+ * GET api/backup/window: where the timeline begins. The server reads the store for it every five minutes at most.
  * Any time from `oldest_cut` to the status's `complete_cut` can be restored; what was written after that is at risk.
  */
 export interface BackupWindow {

@@ -8,6 +8,8 @@ import { redraw } from "./dom.js";
 /** @import { Freshness } from "../../../types/api-core.js" */
 
 const EVERY_MS = 2000;
+/** For what changes seldom. Its age is not shown unless there is a problem. */
+export const SELDOM_MS = 15_000;
 /** The server measures the whole cluster again before it says that a name does not exist. */
 const NOT_FOUND_EVERY_MS = 15_000;
 /** A request that takes this long is reported, although it has not failed yet. */
@@ -100,7 +102,7 @@ export class Poll {
     const { freshness } = /** @type {{freshness?: Freshness}} */ (this.data);
     const isSlow = this.#askedAt !== null && Date.now() - this.#askedAt > SLOW_MS;
     const problem = this.failure?.message ?? freshness?.problem ?? (isSlow ? "The answer is overdue." : null);
-    if (problem === null && !freshness && this.#everyMs > EVERY_MS) return null;
+    if (problem === null && this.#everyMs > EVERY_MS) return null;
     return { ageMs: Date.now() - this.#receivedAt + (freshness?.age_ms ?? 0), problem };
   }
 }

@@ -2,19 +2,16 @@
 
 import { h } from "../core/dom.js";
 import { byteRate, UNKNOWN, words } from "../core/format.js";
-import { Poll } from "../core/poll.js";
+import { Poll, SELDOM_MS } from "../core/poll.js";
 import { actionButton } from "../parts/actions.js";
 import { badge, card, heading, loaded, stateBadge } from "../parts/blocks.js";
 import { Table } from "../parts/table.js";
 
 /** @import { Acl, Quota, UserList } from "../../../types/api-records.js" */
 
-/** These lists change seldom, and the server does not cache them. */
-const EVERY_MS = 15_000;
-
 /** @param {AbortSignal} signal */
 export function accessPage(signal) {
-  const options = { everyMs: EVERY_MS };
+  const options = { everyMs: SELDOM_MS };
   const polls = { users: new Poll("users", signal, options), acls: new Poll("acls", signal, options), quotas: new Poll("quotas", signal, options) };
   const tables = { users: usersTable(), acls: aclsTable(), quotas: quotasTable() };
   return () => [

@@ -2,7 +2,7 @@
 
 import { h } from "../core/dom.js";
 import { byteRate, bytes, count, duration, seconds, time, timeZone } from "../core/format.js";
-import { Poll } from "../core/poll.js";
+import { Poll, SELDOM_MS } from "../core/poll.js";
 import { badge, card, command, facts, findings, heading, link, loaded, prose, stateBadge, tiles } from "../parts/blocks.js";
 import { figures, Table } from "../parts/table.js";
 
@@ -31,7 +31,7 @@ export function backupPage(signal) {
   function view(backup) {
     const restore = backup.restore && restoreCard(backup.restore);
     if (backup.state === "never-started") return [restore, invitation(backup)];
-    if (backup.complete_cut) window ??= new Poll("backup/window", signal, { everyMs: null });
+    if (backup.complete_cut) window ??= new Poll("backup/window", signal, { everyMs: SELDOM_MS });
     return [
       tiles([
         ["RPO", seconds(backup.rpo_seconds)], ["Lag in records", count(backup.lag_records)], ["Stored", bytes(backup.stored_bytes)],

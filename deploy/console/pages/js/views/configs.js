@@ -1,7 +1,7 @@
 // The configs of a topic or a broker, with where each value comes from.
 
 import { h } from "../core/dom.js";
-import { Poll } from "../core/poll.js";
+import { Poll, SELDOM_MS } from "../core/poll.js";
 import { badge, card, loaded, prose } from "../parts/blocks.js";
 import { Table } from "../parts/table.js";
 
@@ -13,7 +13,7 @@ import { Table } from "../parts/table.js";
  * @param {AbortSignal} signal
  */
 export function configsCard(owner, signal) {
-  const poll = new Poll("configs", signal, { query: () => owner, everyMs: null });
+  const poll = new Poll("configs", signal, { query: () => owner, everyMs: SELDOM_MS });
   /** @type {Table<Configs["configs"][number]>} */
   const table = new Table({
     label: "Configs", key: (config) => config.key, empty: "There are no configs.", sortBy: "Source", search: (config) => config.key,
