@@ -14,7 +14,7 @@ SELDOM_MS = 15_000
 
 
 def topic(cluster: Cluster, console: Console, tab: Tab) -> None:
-    """Create a topic, produce, find a record, follow new ones, and delete the topic."""
+    """Create a topic, produce, find a record, follow new ones, delete the topic, and restore it."""
     tab.open()
     tab.follow("Pages", "Topics")
     plan = tab.plan("Create topic", {"Name": "orders", "Partitions": "3"})
@@ -59,7 +59,13 @@ def topic(cluster: Cluster, console: Console, tab: Tab) -> None:
     tab.follow("Sections", "Settings")
     tab.plan("Delete topic")
     tab.apply("Delete topic", "orders")
-    equal([deleted["name"] for deleted in console.get("deleted-topics")["topics"]].count("orders"), 1)
+    expect(tab.rows("Deleted topics")).to_contain_text("orders")
+    tab.button("Restore orders").click()
+    tab.button("Show plan").click()
+    tab.apply("Restore topic")
+    expect(tab.link("orders")).to_be_visible()
+    expect(tab.region("Deleted topics")).to_have_count(0)
+    equal(len(console.records("orders", search="anchor")), 2)
 
 
 def settings(cluster: Cluster, console: Console, tab: Tab) -> None:

@@ -12,7 +12,7 @@ import { queryString } from "./router.js";
  *   configs: Core.Configs, groups: Core.Groups, group: Core.Group, brokers: Core.Brokers, history: Core.History,
  *   record: Records.RecordView, actions: Records.ActionList, links: Records.LinkList, link: Records.Link, backup: Records.BackupStatus,
  *   "backup/window": Records.BackupWindow, transactions: Records.TransactionList, transaction: Records.TransactionDetails,
- *   users: Records.UserList, acls: Records.AclList, quotas: Records.QuotaList,
+ *   users: Records.UserList, acls: Records.AclList, quotas: Records.QuotaList, "deleted-topics": Records.DeletedTopicList,
  * }} Gets
  */
 

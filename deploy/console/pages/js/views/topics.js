@@ -1,14 +1,15 @@
-// The list of topics, with their sizes, rates, replicas and groups.
+// The list of topics, with their sizes, rates, replicas and groups, and the deleted ones that the cluster still knows.
 
 import { h } from "../core/dom.js";
-import { byteRate, bytes, count, rate, words } from "../core/format.js";
-import { Poll } from "../core/poll.js";
+import { byteRate, bytes, count, rate, time, words } from "../core/format.js";
+import { Poll, SELDOM_MS } from "../core/poll.js";
 import { actionButton } from "../parts/actions.js";
-import { badge, heading, link, loaded, someLinks, toneOf } from "../parts/blocks.js";
+import { badge, card, heading, link, loaded, someLinks, toneOf } from "../parts/blocks.js";
 import { checkbox } from "../parts/forms.js";
 import { figures, Table } from "../parts/table.js";
 
 /** @import { TopicRow } from "../../../types/api-core.js" */
+/** @import { DeletedTopicList } from "../../../types/api-records.js" */
 
 /** @param {TopicRow} topic */
 export function topicState({ state, troubled_partitions: troubled }) {
@@ -46,11 +47,35 @@ export function topicsPage(signal) {
     ],
   });
   const poll = new Poll("topics", signal, { query: () => ({ ...table.query(), internal: shown.internal || null }) });
+  const deleted = deletedCard(signal);
   return () => [
     heading("Topics", {
       beside: poll.data && h("span.muted", null, count(poll.data.total)),
-      actions: [actionButton("topic.restore"), actionButton("topic.create", { look: "primary" })],
+      actions: actionButton("topic.create", { look: "primary" }),
     }),
     loaded(poll, (topics) => h("div.card", null, table.view(topics, h("span", { onchange: () => poll.refresh() }, checkbox("Internal topics", shown, "internal"))))),
+    deleted(),
   ];
+}
+
+/** It is left out while there are none. @param {AbortSignal} signal */
+function deletedCard(signal) {
+  const poll = new Poll("deleted-topics", signal, { everyMs: SELDOM_MS });
+  /** @type {Table<DeletedTopicList["topics"][number]>} */
+  const table = new Table({
+    label: "Deleted topics", key: (topic) => topic.topic_id, empty: "", sortBy: "Deleted",
+    columns: [
+      { title: "Name", value: ({ name }) => name, cell: ({ name }) => h("span.name", null, name) },
+      figures("Partitions", (topic) => topic.partition_count, { minor: true }),
+      figures("Deleted", (topic) => topic.deleted_ms, { format: time }),
+      figures("Can be restored until", (topic) => topic.restorable_until_ms, { format: time, minor: true }),
+      {
+        title: "Actions", untitled: true,
+        // By its id, because several deleted topics may have one name.
+        cell: ({ name, topic_id: topic, restorable }) =>
+          (restorable ? actionButton("topic.restore", { fixed: { topic }, text: "Restore", of: name }) : h("span.faint", null, "cannot be restored")),
+      },
+    ],
+  });
+  return () => poll.data !== null && poll.data.topics.length > 0 && card("Deleted topics", {}, table.view(poll.data.topics));
 }
