@@ -187,6 +187,11 @@ def data_centre(cluster: Cluster, console: Console, tab: Tab) -> None:
     expect(site).to_have_accessible_name(re.compile("Data centre dc2 (down|lost)"))
     expect(state).to_contain_text("Weak")
     expect(tab.region("Health").get_by_role("listitem").first).to_contain_text("To do")
+    nodes = cluster.json("dev", "status", "--data-dir", str(cluster.data))
+    dead, alive = (next(node["address"] for node in nodes if (node["role"], node["dc"]) == ("broker", dc)) for dc in ["dc2", "dc3"])
+    with cluster.console("-b", f"{dead},{alive}") as other:
+        other.get("status")
+        equal(other.post("actions/plan", action="balancer.pause")["command"], f"seawall balance pause -b {alive}")
 
     cluster.dev("start", "--dc", "dc2")
     expect(site).to_have_accessible_name("Data centre dc2 up")

@@ -72,7 +72,7 @@ impl ConsoleArgs {
             false => Certificate::None,
         };
         let mut client = ClientConfig::new(&bootstrap)?.set("client.id", "seawall-console")?;
-        let mut command_options = vec!["-b".to_owned(), bootstrap];
+        let mut command_options = Vec::new();
         if let Some(files) = tls {
             let (cert, key) = files.pair.as_ref().map(|pair| (&pair.cert, &pair.key)).unzip();
             for (option, file) in [("--tls-ca", files.ca.as_ref()), ("--tls-cert", cert), ("--tls-key", key)] {

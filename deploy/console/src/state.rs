@@ -17,7 +17,7 @@ use transport::clock;
 pub(crate) struct Settings {
     /// How to reach the cluster. It has no login.
     pub(crate) client: ClientConfig,
-    /// The options with which a command reaches the same cluster.
+    /// The options with which a command connects to the same cluster, apart from its address.
     pub(crate) command_options: Vec<String>,
     pub(crate) policy: Arc<Policy>,
     /// Whether a password that is typed into the console is safe from the network.

@@ -60,7 +60,9 @@ impl User {
     pub(crate) fn command_options(&self) -> Vec<String> {
         let user = self.observer.config().get("user").map(|name| ["--user".to_owned(), name]);
         let user = user.or_else(|| self.name.is_some().then(|| ["--token-file", "FILE"].map(str::to_owned)));
-        self.console.settings.command_options.iter().cloned().chain(user.into_iter().flatten()).collect()
+        let address = ["-b".to_owned(), self.observer.address()];
+        let connection = address.into_iter().chain(self.console.settings.command_options.iter().cloned());
+        connection.chain(user.into_iter().flatten()).collect()
     }
 
     /// Says that this user has changed something, so that the next answers are fetched anew.

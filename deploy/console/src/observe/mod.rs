@@ -11,8 +11,10 @@ use crate::limits::{
     CACHED_ANSWERS_MAX, CALL_TIME_MAX, HISTORY_STEP_MS, OBSERVATION_TIME_MAX, PAUSE_PER_ITEM, REFRESH, SLOW_REFRESH,
     TOPIC_IDLE,
 };
+use crate::views::nodes::{NodeState, nodes};
 use census::{Catalog, Census, Gaps};
 use client_core::admin::wire_diagnosis::WhoAmIResponse;
+use client_core::config::show_address;
 use client_core::{Admin, ClientConfig, Error};
 use history::{Chart, History, Now};
 use overview::{Forecast, Overview};
@@ -86,6 +88,14 @@ impl Observer {
 
     pub(crate) fn config(&self) -> &ClientConfig {
         &self.config
+    }
+
+    /// One bootstrap address, for a command: the first that is not known to be down.
+    pub(crate) fn address(&self) -> String {
+        let nodes = self.overview.last().map(|overview| nodes(&overview, false)).unwrap_or_default();
+        let is_down =
+            |address: &String| nodes.iter().any(|node| node.state == NodeState::Down && node.address == *address);
+        self.config.bootstrap().iter().map(show_address).min_by_key(is_down).unwrap_or_default()
     }
 
     fn watcher(&self) -> Admin {
