@@ -36,7 +36,7 @@ pub(super) fn start(cluster: &Cluster) -> Result<String, DevError> {
     let deadline = Instant::now() + limits::DEV_READY_TIMEOUT;
     loop {
         let text = std::fs::read_to_string(&log).map_err(DevError::io(log.display()))?;
-        if let Some((url, _)) = text.split_once(console::ANNOUNCEMENT).and_then(|(_, rest)| rest.split_once('\n')) {
+        if let Some(url) = announced(&text) {
             return Ok(url.to_owned());
         }
         if process.state() == ProcessState::Gone || Instant::now() > deadline {
@@ -44,6 +44,16 @@ pub(super) fn start(cluster: &Cluster) -> Result<String, DevError> {
         }
         std::thread::sleep(limits::POLL_INTERVAL);
     }
+}
+
+/// The URL of the console, if it runs.
+pub(super) fn url(cluster: &Cluster) -> Option<String> {
+    cluster.state().ok()?.console.filter(|process| process.state() != ProcessState::Gone)?;
+    announced(&std::fs::read_to_string(cluster.root().join(LOG)).ok()?).map(str::to_owned)
+}
+
+fn announced(log: &str) -> Option<&str> {
+    Some(log.split_once(console::ANNOUNCEMENT)?.1.split_once('\n')?.0)
 }
 
 /// Ends the console if it runs. It has nothing to save.

@@ -215,15 +215,20 @@ fn print_status(place: &Cluster, output: Format) -> Result<(), DevError> {
     let head = ["REGION", "ROLE", "ID", "DC", "PID", "ADDRESS", "METRICS", "STATE"];
     let Some(regions) = Regions::at(place) else {
         let nodes = place.status()?;
-        output::print(&nodes, output, || output::table(&head[1..], nodes.iter().map(status_row)));
+        let console = console::url(place).map(|url| format!("\n\nConsole: {url}")).unwrap_or_default();
+        output::print(&nodes, output, || output::table(&head[1..], nodes.iter().map(status_row)) + console.as_str());
         return Ok(());
     };
     let (mut nodes, conditions) = (Vec::new(), regions.conditions()?);
+    let mut consoles = String::new();
     for (region, cluster) in regions.named() {
+        consoles.extend(console::url(cluster).map(|url| format!("\nConsole of {region}: {url}")));
         nodes.extend(cluster.status()?.into_iter().map(|node| InRegion { region, node }));
     }
     let row = |of: &InRegion| [vec![of.region.to_owned()], status_row(&of.node)].concat();
-    output::print(&nodes, output, || format!("{}\n\nWAN: {conditions}", output::table(&head, nodes.iter().map(row))));
+    output::print(&nodes, output, || {
+        format!("{}\n\nWAN: {conditions}{consoles}", output::table(&head, nodes.iter().map(row)))
+    });
     Ok(())
 }
 
