@@ -59,7 +59,7 @@ class Cluster(Dev):
         return done
 
     def start(self, arguments: str) -> None:
-        self.dev(f"--no-kafka-port --detach {arguments}")
+        self.dev(f"--no-kafka-port --no-console --detach {arguments}")
         self.brokers = ",".join(node["address"] for node in self.nodes("broker"))
         self.environment["SEAWALL_BOOTSTRAP"] = self.brokers
         if "--secure" in arguments:

@@ -127,7 +127,7 @@ def started(options: argparse.Namespace, arguments: str = "") -> Iterator[Region
     with tempfile.TemporaryDirectory(prefix="seawall-links-") as folder:
         regions = Regions(options.program, Path(folder))
         try:
-            regions.dev(f"--layout 2regions --port-base {PORT_BASE} --no-kafka-port --detach {arguments}")
+            regions.dev(f"--layout 2regions --port-base {PORT_BASE} --no-kafka-port --no-console --detach {arguments}")
             yield regions
         finally:
             regions.purge(options.logs)
