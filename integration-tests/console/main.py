@@ -39,6 +39,7 @@ USUAL = [
     Case(pages.read_only, THREE_DCS, ("--read-only",)),
     Case(api.listings, THREE_DCS),
     Case(api.actions, THREE_DCS),
+    Case(pages.drain, THREE_DCS),
     # The last one on this cluster, because it stops all nodes.
     Case(pages.data_centre, THREE_DCS),
     Case(pages.denied, SECURE),

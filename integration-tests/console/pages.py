@@ -164,6 +164,17 @@ def transaction(cluster: Cluster, console: Console, tab: Tab) -> None:
     equal(refusal(lambda: console.get("record", topic="payments", partition=0, offset=3)), "not-found")
 
 
+def drain(cluster: Cluster, console: Console, tab: Tab) -> None:
+    """A broker's page offers either to drain it, or to end that."""
+    tab.open("brokers", "5")
+    for title, other, name in [("Drain broker", "Undrain broker", "5"), ("Undrain broker", "Drain broker", None)]:
+        expect(tab.button(title)).to_be_visible()
+        expect(tab.button(other)).to_have_count(0)
+        tab.plan(title)
+        tab.apply(title, name)
+    wait_for("the end of the drain", lambda: not cluster.json("partition", "status")["draining"])
+
+
 def backup(cluster: Cluster, console: Console, tab: Tab) -> None:
     """The timeline begins where the store says that the window does."""
     tab.page.clock.install()

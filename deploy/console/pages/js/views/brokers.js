@@ -8,7 +8,7 @@ import { actionButton } from "../parts/actions.js";
 import { badge, card, facts, findings, heading, link, loaded, notice, prose, stateBadge, tiles } from "../parts/blocks.js";
 import { bar } from "../parts/chart.js";
 import { figures, Table } from "../parts/table.js";
-import { configsCard } from "./configs.js";
+import { configsCard, pollConfigs } from "./configs.js";
 
 /** @import { Balance, BrokerRow, Brokers } from "../../../types/api-core.js" */
 
@@ -100,15 +100,18 @@ function balancerCard() {
 export function brokerPage(id, signal) {
   const poll = new Poll("brokers", signal);
   const fixed = { broker: id };
-  const configs = configsCard(fixed, signal);
+  const settings = pollConfigs(fixed, signal);
+  const configs = configsCard(settings);
   return () => {
     const broker = poll.data?.brokers.find((candidate) => String(candidate.id) === id);
+    const placement = settings.data?.configs.find(({ key }) => key === "placement")?.value;
     return [
       heading(`Broker ${id}`, {
         above: ["Brokers", ["brokers"]],
-        beside: broker && [stateBadge(broker.state), h("span.muted", null, `${broker.locality}, ${broker.address}`)],
+        beside: broker && [stateBadge(broker.state), placement === "drain" && badge("info", broker.replicas > 0 ? "draining" : "drained"), h("span.muted", null, `${broker.locality}, ${broker.address}`)],
         actions: broker && [
-          h("a.button", { href: href([], { lose: `broker ${id}` }) }, "Cost of its loss"), actionButton("broker.undrain", { fixed }), actionButton("broker.drain", { fixed, look: "danger" }),
+          h("a.button", { href: href([], { lose: `broker ${id}` }) }, "Cost of its loss"),
+          placement !== undefined && (placement === "drain" ? actionButton("broker.undrain", { fixed }) : actionButton("broker.drain", { fixed, look: "danger" })),
         ],
       }),
       loaded(poll, () => (broker === undefined ? notice("bad", "The cluster has no broker with this id.") : [

@@ -12,8 +12,12 @@ import { Table } from "../parts/table.js";
  * @param {{topic: string} | {broker: string}} owner
  * @param {AbortSignal} signal
  */
-export function configsCard(owner, signal) {
-  const poll = new Poll("configs", signal, { query: () => owner, everyMs: SELDOM_MS });
+export function pollConfigs(owner, signal) {
+  return new Poll("configs", signal, { query: () => owner, everyMs: SELDOM_MS });
+}
+
+/** @param {Poll<"configs">} poll */
+export function configsCard(poll) {
   /** @type {Table<Configs["configs"][number]>} */
   const table = new Table({
     label: "Configs", key: (config) => config.key, empty: "There are no configs.", sortBy: "Source", search: (config) => config.key,

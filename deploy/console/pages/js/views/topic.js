@@ -8,7 +8,7 @@ import { actionButton } from "../parts/actions.js";
 import { card, facts, heading, link, loaded, stateBadge, tabs, tiles } from "../parts/blocks.js";
 import { figures, Table } from "../parts/table.js";
 import { historyCharts } from "./charts.js";
-import { configsCard } from "./configs.js";
+import { configsCard, pollConfigs } from "./configs.js";
 import { groupsTable } from "./groups.js";
 import { recordBrowser } from "./records.js";
 import { survives, topicMarks, topicState } from "./topics.js";
@@ -99,7 +99,7 @@ function replicas(row) {
  */
 function settingsTab(name, signal) {
   const fixed = { topic: name };
-  const configs = configsCard(fixed, signal);
+  const configs = configsCard(pollConfigs(fixed, signal));
   const done = () => location.assign(href(["topics"]));
   return (/** @type {Topic} */ answer) => [
     card("Placement and data", {
