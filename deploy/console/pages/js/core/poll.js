@@ -10,7 +10,7 @@ import { redraw } from "./dom.js";
 const EVERY_MS = 2000;
 /** For what changes seldom. Its age is not shown unless there is a problem. */
 export const SELDOM_MS = 15_000;
-/** The server measures the whole cluster again before it says that a name does not exist. */
+/** The server measures the whole cluster again before it says that a name does not exist. The first such answer may be about a name that is just new. */
 const NOT_FOUND_EVERY_MS = 15_000;
 /** A request that takes this long is reported, although it has not failed yet. */
 const SLOW_MS = 8000;
@@ -83,6 +83,7 @@ export class Poll {
       const answer = await get(this.#path, this.#query(), signal).catch(Failure.from);
       if (signal.aborted) return;
       this.#askedAt = null;
+      const wasMissing = this.failure?.kind === "not-found";
       if (answer instanceof Failure) {
         this.failure = answer;
         if (!answer.isPassing) this.data = null;
@@ -92,7 +93,7 @@ export class Poll {
       redraw();
       // The cluster writes each denial to its audit log, so that question is not repeated.
       if (this.failure?.kind === "denied" || (this.#everyMs === null && !this.failure?.isPassing)) return;
-      await pause(this.failure?.kind === "not-found" ? NOT_FOUND_EVERY_MS : (this.#everyMs ?? EVERY_MS), signal);
+      await pause(wasMissing && this.failure?.kind === "not-found" ? NOT_FOUND_EVERY_MS : (this.#everyMs ?? EVERY_MS), signal);
     }
   }
 
