@@ -6,6 +6,7 @@ import re
 import subprocess
 import time
 from concurrent.futures import Future
+from functools import partial
 from pathlib import Path
 
 from browser import Tab, visit
@@ -88,8 +89,11 @@ def many(cluster: Cluster, console: Console, tab: Tab) -> None:
     browser = tab.page.context.browser
     assert browser is not None
     with contextlib.ExitStack() as stack:
-        for path, _ in pages(tab)[:CONSOLES]:
-            stack.enter_context(visit(browser, console)).open(*path)
+        # Pages on one console would share their figures. People with logins do not, and neither do processes.
+        consoles = [console, *(stack.enter_context(cluster.console()) for _ in range(CONSOLES - 1))]
+        for own, (path, _) in zip(consoles, pages(tab), strict=False):
+            wait_for("the first measurement", partial(own.get, "topics"))
+            stack.enter_context(visit(browser, own)).open(*path)
         watched = core_percent(cluster, tab)
     with console.frozen():
         alone = core_percent(cluster, tab)
