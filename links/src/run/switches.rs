@@ -169,7 +169,7 @@ impl Run {
             cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(report) })));
             return Ok(());
         }
-        if matches!(kind, SwitchKind::Switchover | SwitchKind::Resync) && self.awaits_owner(cx) {
+        if matches!(kind, SwitchKind::Switchover | SwitchKind::Resync) && self.expects_owner_soon(cx) {
             // Brokers ask again after this error, as they do while the coordinator moves.
             let text = format!("link {} is waiting for an answer of its owner", cx.link.name);
             return Err(ApiError::new(ErrorCode::NotCoordinator, text));
@@ -201,7 +201,7 @@ impl Run {
 
     /// Whether it is too early to say that there is no owner. Calls also fail while a coordinator moves, here or there. And the word that
     /// has just ended this cluster's turn may be from before the peer had opened.
-    fn awaits_owner(&self, cx: &Cx) -> bool {
+    fn expects_owner_soon(&self, cx: &Cx) -> bool {
         let link = cx.link;
         let is_calling = matches!(link.state, LinkState::Mirroring | LinkState::Fenced) && !link.peer.is_empty();
         let is_opening = |theirs: &Link| matches!(theirs.state, LinkState::TakingOver | LinkState::Stopping);
