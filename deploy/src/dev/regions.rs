@@ -131,7 +131,11 @@ impl Regions {
 
     fn create_clusters(&self, [of_east, of_west]: [Spec; 2]) -> Result<(), DevError> {
         let [east, west] = &self.clusters;
-        let (eastern, western) = (east.create(of_east)?, west.create(of_west)?);
+        let create = |cluster: &Cluster, spec: Spec, name: &str| {
+            let nodes = spec.nodes(uuid::Uuid::new_v4)?.into_iter();
+            cluster.create_with(spec, nodes.map(|node| Node { region: Some(name.to_owned()), ..node }).collect())
+        };
+        let (eastern, western) = (create(east, of_east, NAMES[0])?, create(west, of_west, NAMES[1])?);
         // Clients that follow the link have to be accepted by both, and to trust both.
         if western.spec.tls {
             let names = western.nodes.iter().map(|node| node.name);
