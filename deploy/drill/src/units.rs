@@ -53,14 +53,7 @@ pub(crate) fn listed(names: &[&str]) -> String {
     }
 }
 
-/// Text with its control characters escaped, so that no name can command a terminal.
+/// Text on one line, with spaces for its control characters, so that no name can command a terminal.
 pub(crate) fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character.is_control() {
-            true => shown.extend(character.escape_default()),
-            false => shown.push(character),
-        }
-    }
-    shown
+    text.replace(char::is_control, " ")
 }
