@@ -300,7 +300,7 @@ mod tests {
         assert!(silence.as_millis() < protocol::timers::Timers::default().session_timeout_ms.into(), "{silence:?}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_source_that_does_not_answer_is_left_for_the_active_controller() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let at = |port| Endpoint { host: "127.0.0.1".to_owned(), port };
