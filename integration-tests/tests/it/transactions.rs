@@ -119,7 +119,8 @@ fn the_first_transaction_of_a_cluster_waits_for_brokers_that_are_down() {
         let said = String::from_utf8_lossy(&created.stderr).into_owned();
         if said.contains("could be in sync now") { Ok(()) } else { Err(said) }
     });
-    let (runtime, mut producer) = (runtime(), producer(&cluster, "first"));
+    let runtime = runtime();
+    let mut producer = runtime.block_on(async { producer(&cluster, "first") });
     let written = runtime.spawn(async move {
         let transaction = producer.transaction().await?;
         transaction.send(ProducerRecord::new("events", "1")).await.expect("a small record");
