@@ -6,7 +6,7 @@
 use super::background::find_work;
 use super::changes::{Budget, Work};
 use super::command::{Command, Now, Reply};
-use super::limits::{BATCH_FACT_BYTES_MAX, COMMANDS_MAX, READ_ONLY_SCANS_MAX};
+use super::limits::{BATCH_FACT_BYTES_MAX, COMMAND_PARTITIONS_MAX, COMMANDS_MAX, READ_ONLY_SCANS_MAX};
 use super::sessions::Sessions;
 use super::{backup, decide, deleted};
 use protocol::error::{ApiError, ErrorCode};
@@ -32,7 +32,7 @@ pub struct Plan {
 pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, commands: &[Command]) -> Plan {
     let mut draft = Draft::new(committed.clone());
     let mut replies = Vec::new();
-    let (mut used, mut unwritten) = (0, 0);
+    let (mut used, mut unwritten, mut partitions) = (0, 0, 0);
     for command in commands.iter().take(COMMANDS_MAX) {
         let (before, mut bytes) = (draft.facts().len(), 0);
         let outcome = draft.attempt(|draft| {
@@ -47,7 +47,8 @@ pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, c
         replies.push(outcome);
         record(committed, &draft, sessions, before, now);
         unwritten += usize::from(command.may_scan_many_partitions() && draft.facts().len() == before);
-        if unwritten == READ_ONLY_SCANS_MAX {
+        partitions += command.partitions_named().max(partitions_changed(draft.state(), &draft.facts()[before..]));
+        if unwritten == READ_ONLY_SCANS_MAX || partitions >= COMMAND_PARTITIONS_MAX {
             break;
         }
     }
@@ -88,6 +89,19 @@ pub fn run_on_full_disk(
 
 fn encoded_len(facts: &[Fact]) -> usize {
     facts.iter().map(Fact::encoded_len).sum()
+}
+
+/// How many partitions these facts create, change, delete or restore. `image` includes the facts.
+fn partitions_changed(image: &MetadataImage, facts: &[Fact]) -> usize {
+    let of_topic = |id| image.topics.get(id).map_or(0, |topic| topic.partitions.len());
+    let count = |fact: &Fact| match fact {
+        Fact::PartitionsCreated(f) => f.assignments.len(),
+        Fact::PartitionsChanged(f) => f.changes.len(),
+        Fact::TopicDeleted(f) => of_topic(f.topic),
+        Fact::TopicUndeleted(f) => of_topic(f.topic),
+        _ => 0,
+    };
+    facts.iter().map(count).sum()
 }
 
 /// Refuses the facts of one command if no batch can hold them.

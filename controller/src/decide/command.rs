@@ -42,6 +42,16 @@ pub enum Command {
 }
 
 impl Command {
+    /// How many partitions a broker's request names. Each is examined, even if nothing changes.
+    pub(super) fn partitions_named(&self) -> usize {
+        match self {
+            Self::ProveRestart(proof) => proof.proved.len(),
+            Self::AlterPartitions(request) => request.partitions.len(),
+            Self::ReportLogEnds(report) => report.ends.len(),
+            Self::Tick | Self::Register(_) | Self::Heartbeat(_) | Self::Balance(_) | Self::Execute(_) => 0,
+        }
+    }
+
     /// Whether deciding it may scan many partitions, even if it changes nothing.
     pub fn may_scan_many_partitions(&self) -> bool {
         use AdminCommand as Admin;

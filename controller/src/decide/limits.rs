@@ -86,6 +86,9 @@ pub const PARTITIONS_NAMED_MAX: usize = 5;
 pub const ALTERATIONS_MAX: usize = 10_000;
 /// Commands in one batch. Limited because heartbeats wait while a batch is being decided.
 pub const COMMANDS_MAX: usize = 1_000;
+/// A batch takes no further command once its commands have named or changed this many partitions. The limit on a batch's bytes allows
+/// over ten times as many, and heartbeats would wait for longer than a lease.
+pub const COMMAND_PARTITIONS_MAX: usize = 5_000;
 /// Commands in one batch that may scan many partitions without writing anything, such as dry runs. The limit on a batch's bytes does not
 /// bound them, and heartbeats wait meanwhile.
 pub const READ_ONLY_SCANS_MAX: usize = 8;

@@ -1,7 +1,8 @@
 //! Batches: order, limits, and refused commands.
 
 use super::*;
-use crate::decide::tests::world::{World, configs, create, delete, execute};
+use crate::decide::command::{AlterPartitions, ProveRestart};
+use crate::decide::tests::world::{World, b, configs, create, delete, execute};
 use protocol::rpc::commands::AdminOutcome;
 use protocol::rpc::pb::admin::v1::{CreateTopicRequest, ResourceKind};
 
@@ -35,7 +36,7 @@ fn wide() -> World {
 #[test]
 fn commands_that_do_not_fit_wait_in_order() {
     let mut world = wide();
-    let big: Vec<_> = (0..3).map(|n| execute(create(&format!("t{n}"), 5_000, 10, &[]))).collect();
+    let big: Vec<_> = (0..3).map(|n| execute(create(&format!("t{n}"), 4_900, 10, &[]))).collect();
     let plan = world.batch(&big);
     assert!(plan.more && plan.replies.len() == 1 && plan.replies[0].is_ok(), "{} of 3", plan.replies.len());
     assert_eq!(world.image.topics.iter().count(), 1);
@@ -56,6 +57,34 @@ fn the_number_of_commands_in_a_batch_is_limited() {
     let mut world = World::of(1);
     let plan = world.batch(&vec![Command::Tick; COMMANDS_MAX + 10]);
     assert_eq!((plan.replies.len(), plan.more), (COMMANDS_MAX, true));
+}
+
+#[test]
+fn a_batch_creates_and_deletes_a_limited_number_of_partitions() {
+    let mut world = World::of(1);
+    let half = u32::try_from(COMMAND_PARTITIONS_MAX / 2).expect("small");
+    let creations = ["a", "b", "c"].map(|name| execute(create(name, half, 1, &[])));
+    let deletions = ["a", "b", "c"].map(|name| execute(delete(name)));
+    for commands in [creations, deletions] {
+        let plan = world.batch(&commands);
+        assert_eq!((plan.replies.len(), plan.more), (2, true));
+        let rest = world.batch(&commands[2..]);
+        assert!(plan.replies.iter().chain(&rest.replies).all(Result::is_ok));
+    }
+    assert_eq!(world.image.topics.deleted().count(), 3);
+}
+
+#[test]
+fn requests_of_brokers_in_one_batch_name_a_limited_number_of_partitions() {
+    let mut world = World::of(1);
+    let at = world.topic("t", 1, 1, &[]);
+    let (broker, epoch, half) = (b(1), world.epoch(1), COMMAND_PARTITIONS_MAX / 2);
+    let proposals = AlterPartitions { broker, epoch, partitions: vec![world.proposal(at, &[1]); half] };
+    let proof = ProveRestart { broker, epoch, proved: vec![at; half], last: true };
+    for command in [Command::AlterPartitions(proposals), Command::ProveRestart(proof)] {
+        let plan = world.batch(&vec![command; 3]);
+        assert_eq!((plan.replies.len(), plan.more), (2, true));
+    }
 }
 
 #[test]
