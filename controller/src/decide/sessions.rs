@@ -186,11 +186,12 @@ impl Sessions {
     /// that has been replaced, or because the table of contacts is full.
     pub fn on_heartbeat(&mut self, image: &MetadataImage, heartbeat: &Heartbeat, now: Millis) -> bool {
         self.check_own_pause(now);
-        if self.contacts.len() >= BROKERS_MAX {
-            // Standby controllers keep the contacts of removed brokers until the table is full.
+        let is_new = !self.contacts.contains_key(&heartbeat.broker);
+        if is_new && self.contacts.len() >= BROKERS_MAX {
+            // Standby controllers keep the contacts of removed brokers until the room is needed.
             self.contacts.retain(|id, _| image.brokers.get(*id).is_some());
         }
-        let full = self.contacts.len() >= BROKERS_MAX && !self.contacts.contains_key(&heartbeat.broker);
+        let full = is_new && self.contacts.len() >= BROKERS_MAX;
         let outdated = self.contacts.get(&heartbeat.broker).is_some_and(|c| c.epoch > heartbeat.epoch);
         if full || outdated {
             return false;

@@ -321,6 +321,20 @@ fn the_number_of_contacts_is_limited() {
     assert!(world.sessions.contacts.len() <= BROKERS_MAX);
 }
 
+#[test]
+fn only_the_heartbeat_of_a_new_broker_searches_a_full_table_of_contacts() {
+    let mut world = World::of(1);
+    let last = u32::try_from(BROKERS_MAX).expect("small");
+    let mut contacts_after = |id| {
+        let heartbeat = Heartbeat { broker: b(id), ..world.heartbeat(1) };
+        assert!(world.sessions.on_heartbeat(&world.image, &heartbeat, world.mono));
+        world.sessions.contacts.len()
+    };
+    (2..=last).for_each(|id| _ = contacts_after(id));
+    assert_eq!(contacts_after(1), BROKERS_MAX);
+    assert_eq!(contacts_after(last + 1), 2, "brokers that are not registered make room");
+}
+
 /// Decides the registration of another process of broker 2. Whether it is committed is open.
 fn register_unconfirmed(world: &mut World) -> BrokerEpoch {
     let command = Register { previous_epoch: Some(world.epoch(2)), ..world.registration(2, 2) };
