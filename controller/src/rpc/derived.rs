@@ -31,12 +31,42 @@ impl<T: Clone + Send + 'static> CachedScan<T> {
         {
             return Ok((image, value.clone()));
         }
-        let scanned = Arc::clone(&image);
-        let value = transport::machine::blocking(move || compute(&scanned)).await;
-        let value = value.map_err(|e| ApiError::new(ErrorCode::ShuttingDown, e.to_string()))?;
+        let value = scan_off_thread(Arc::clone(&image), compute).await?;
         *last = Some((which, value.clone()));
         Ok((image, value))
     }
+
+    /// The value of the image after batch `oldest`, which must be committed, or of a later one. However often the image changes, a caller
+    /// waits for at most two scans.
+    ///
+    /// # Errors
+    /// `ShuttingDown` when the process ends meanwhile.
+    pub(crate) async fn at_least(
+        &self,
+        feed: &Feed,
+        oldest: BatchNo,
+        compute: fn(&MetadataImage) -> T,
+    ) -> Result<T, ApiError> {
+        let mut last = self.0.lock().await;
+        if let Some(((known, _), value)) = &*last
+            && *known >= oldest
+        {
+            return Ok(value.clone());
+        }
+        let image = feed.image();
+        let which = (image.batch_no, image.chain_hash);
+        let value = scan_off_thread(image, compute).await?;
+        *last = Some((which, value.clone()));
+        Ok(value)
+    }
+}
+
+async fn scan_off_thread<T: Send + 'static>(
+    image: Arc<MetadataImage>,
+    compute: fn(&MetadataImage) -> T,
+) -> Result<T, ApiError> {
+    let value = transport::machine::blocking(move || compute(&image)).await;
+    value.map_err(|e| ApiError::new(ErrorCode::ShuttingDown, e.to_string()))
 }
 
 #[cfg(test)]
@@ -64,5 +94,20 @@ mod tests {
         assert_eq!((image.batch_no.0, value, SCANS.load(Ordering::SeqCst)), (1, 1, 2), "the value of the new image");
         derived.of(&feed, scan).await.expect("it is running");
         assert_eq!(SCANS.load(Ordering::SeqCst), 2);
+    }
+
+    #[tokio::test]
+    async fn a_value_that_is_new_enough_is_shared_although_the_image_has_changed() {
+        let (feed, derived) = (Feed::default(), CachedScan::default());
+        let publish = |number| {
+            feed.publish(MetadataImage { batch_no: BatchNo(number), ..MetadataImage::default() }, Bytes::new());
+        };
+        let at_least = |oldest| derived.at_least(&feed, BatchNo(oldest), |image| image.batch_no.0);
+        publish(1);
+        assert_eq!(at_least(1).await.expect("it is running"), 1);
+        publish(2);
+        publish(3);
+        assert_eq!(at_least(1).await.expect("it is running"), 1);
+        assert_eq!(at_least(2).await.expect("it is running"), 3, "the newest image serves all who are waiting");
     }
 }

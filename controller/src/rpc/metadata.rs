@@ -6,6 +6,7 @@ use crate::feed::FeedStep;
 use crate::limits::{
     FEED_FOLLOWER_QUEUE, FEED_FOLLOWER_STALL, FEED_FOLLOWERS_MAX, FEED_PACE, FEED_POSITION_INTERVAL, FEED_STEP_BYTES,
 };
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use protocol::error::{ApiError, ErrorCode};
@@ -22,11 +23,28 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-use transport::machine;
 
 pub(super) struct MetadataService(pub(super) Arc<Context>);
 
 type Items = mpsc::Sender<Result<FeedItem, Status>>;
+
+/// An image as the feed sends it. Followers share it, because the brokers of a whole data centre may ask at once, and each gives up on a
+/// controller that lets it wait.
+#[derive(Clone, Default)]
+pub(super) struct EncodedImage {
+    batch_no: BatchNo,
+    chain_hash: u64,
+    chunks: Vec<Bytes>,
+    crc: u32,
+}
+
+impl EncodedImage {
+    fn of(image: &MetadataImage) -> Self {
+        let chunks = snapshot::encode(image);
+        let crc = chunks.iter().fold(0, |crc, chunk| crc32c::crc32c_append(crc, chunk));
+        Self { batch_no: image.batch_no, chain_hash: image.chain_hash, chunks, crc }
+    }
+}
 
 /// A follower and its position.
 struct Follower {
@@ -72,7 +90,7 @@ impl Follower {
             }
             let next = self.context.feed.next(self.at, self.chain_hash, FEED_STEP_BYTES);
             let sent = match next.map_err(|e| ApiError::new(ErrorCode::FeedDiverged, e.to_string()))? {
-                FeedStep::Snapshot(image) => self.send_snapshot(image).await,
+                FeedStep::Snapshot(image) => self.send_snapshot(image.batch_no).await,
                 FeedStep::Batches(batches) => {
                     sent_at = Some(Instant::now());
                     self.send_batches(batches).await
@@ -113,27 +131,18 @@ impl Follower {
         Ok(())
     }
 
-    async fn send_snapshot(&mut self, image: Arc<MetadataImage>) -> Result<(), FollowerGone> {
-        let encoding = Arc::clone(&image);
-        let encoded = machine::blocking(move || {
-            let chunks = snapshot::encode(&encoding);
-            let crc = chunks.iter().fold(0, |crc, chunk| crc32c::crc32c_append(crc, chunk));
-            (chunks, crc)
-        });
-        let (chunks, crc) = encoded.await.map_err(|_| FollowerGone)?;
+    /// Sends the image after batch `oldest`, or a later one.
+    async fn send_snapshot(&mut self, oldest: BatchNo) -> Result<(), FollowerGone> {
+        let encoded = self.context.scans.feed_snapshot.at_least(&self.context.feed, oldest, EncodedImage::of).await;
+        let EncodedImage { batch_no, chain_hash, chunks, crc } = encoded.map_err(|_| FollowerGone)?;
         let count = chunks.len();
         for (number, data) in chunks.into_iter().enumerate() {
             let last = number + 1 == count;
-            let item = FeedSnapshot {
-                batch_no: image.batch_no.0,
-                chain_hash: image.chain_hash,
-                data,
-                last,
-                crc32c: if last { crc } else { 0 },
-            };
+            let item =
+                FeedSnapshot { batch_no: batch_no.0, chain_hash, data, last, crc32c: if last { crc } else { 0 } };
             self.send(Item::Snapshot(item)).await?;
         }
-        (self.at, self.chain_hash) = (image.batch_no, image.chain_hash);
+        (self.at, self.chain_hash) = (batch_no, chain_hash);
         Ok(())
     }
 }

@@ -73,6 +73,7 @@ pub(crate) struct Context {
 pub(crate) struct ImageScans {
     cluster_counts: CachedScan<ClusterCounts>,
     image_hash: CachedScan<u64>,
+    feed_snapshot: CachedScan<metadata::EncodedImage>,
 }
 
 impl Context {
