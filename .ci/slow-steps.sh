@@ -109,6 +109,7 @@ step_bench() {
   benchmark_works elections --seconds 1
   benchmark_works failover -n 1 --scenario controller-kill --standing 100
   benchmark_works footprint --partitions 30 --seconds 0.5
+  benchmark_works large-cluster --brokers 12 --partitions 2000
 }
 
 # Compares our messages with the definitions in the jars of Kafka's tools.

@@ -208,6 +208,7 @@ mod tests {
             "seawall bench metadata --clients 1,64 --seconds 2",
             "seawall bench compare --total 5m -n 5 --only os-1mib --only latency-sync -o json",
             "seawall bench startup -n 1",
+            "seawall bench large-cluster --brokers 100 --partitions 200000 -o json",
             "seawall drill run all --report F --max-rto 10s --max-rpo 0s -o json",
             "seawall drill run dc --layout 2.5dc,2dc --fault cut -X survive=broker -X acks=1 --keep-logs D",
             "seawall drill run node --like h:1 --fault hang-disk-broker",

@@ -28,7 +28,7 @@ pub mod foresight;
 mod goal_settings;
 pub mod goals;
 mod grace;
-pub(crate) mod health;
+pub mod health;
 mod isr;
 pub(crate) mod leader_preference;
 mod leaving;

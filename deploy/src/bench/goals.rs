@@ -19,7 +19,7 @@ pub(super) enum Bound {
 pub(super) struct Goal {
     /// Its name. Scripts find figures by it, so it does not change.
     pub(super) what: String,
-    measured: f64,
+    pub(super) measured: f64,
     unit: &'static str,
     /// Its goal, if there is one.
     wanted: Option<Bound>,
@@ -54,10 +54,10 @@ pub(super) fn table(goals: &[Goal]) -> String {
     output::table(&["MEASURED", "", "", "GOAL", ""], goals.iter().map(row))
 }
 
-/// A number with at least three digits.
+/// A number with at least three digits, unless it is whole.
 fn shown(value: f64) -> String {
     match value.abs() {
-        large if large >= 100.0 => format!("{value:.0}"),
+        whole if whole >= 100.0 || whole.fract() == 0.0 => format!("{value:.0}"),
         middle if middle >= 10.0 => format!("{value:.1}"),
         _ => format!("{value:.2}"),
     }

@@ -11,6 +11,7 @@ mod failover;
 mod footprint;
 mod goals;
 mod ideal;
+mod large_cluster;
 mod load;
 mod memory;
 mod metadata;
@@ -79,6 +80,11 @@ other processes used the machine or it is too slow.")]
     /// Measure what an idle cluster uses, without and with many partitions, and how long it takes to create them
     #[command(after_help = "Exits with 3 if a goal was missed.")]
     Footprint(footprint::FootprintArgs),
+    /// Simulate a large cluster, and measure what its metadata and its failures cost the controller
+    #[command(after_help = "\
+Starts no nodes: the controller's decisions run in this process, with simulated brokers and a simulated clock. Times are
+processor time. Exits with 3 if one step of the controller took longer than a broker's lease.")]
+    LargeCluster(large_cluster::LargeClusterArgs),
 }
 
 pub(crate) fn run(args: &BenchArgs, globals: &Globals) -> Result<Exit, Failure> {
@@ -117,6 +123,7 @@ fn perform(verb: &Verb, globals: &Globals) -> Result<bool, BenchError> {
             Ok(compare::is_met(&compared))
         }
         Verb::Startup { runs } => startup::run(*runs).map(|goals| print_goals(&goals, globals)),
+        Verb::LargeCluster(args) => large_cluster::run(args).map(|goals| print_goals(&goals, globals)),
         Verb::Footprint(args) => footprint::run(args).map(|goals| print_goals(&goals, globals)),
     }
 }

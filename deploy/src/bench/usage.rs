@@ -2,8 +2,9 @@
 //! the measured processes nor the kernel have used counts as used by others, so that a disturbed measurement is noticed.
 
 use super::error::BenchError;
+use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Process {
@@ -83,6 +84,14 @@ impl Reading {
     }
 }
 
+/// Runs `work`, and also returns the processor time that this thread used for it.
+pub(super) fn cpu_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("processor time is not negative");
+    let before = used();
+    let result = work();
+    (result, used().saturating_sub(before))
+}
+
 pub(super) fn resident_bytes(pid: u32) -> Result<u64, BenchError> {
     let path = format!("/proc/{pid}/status");
     let kib = field(&read_file(&path)?, "VmRSS:").ok_or_else(|| unexpected(&path))?;
@@ -154,7 +163,7 @@ mod tests {
     fn the_processor_time_of_a_process_is_measured() {
         let processes = [Process::this("test")];
         let before = read(&processes).expect("readable");
-        let deadline = Instant::now() + std::time::Duration::from_secs(20);
+        let deadline = Instant::now() + Duration::from_secs(20);
         loop {
             let used = before.until(&read(&processes).expect("readable"));
             if used.processes[0].cpu_seconds > 0.0 {

@@ -29,7 +29,7 @@ pub(crate) use finding::{Finding, Kind};
 pub(crate) use incarnations::{Incarnations, SetAside};
 pub(crate) use links::LinksHeard;
 pub(crate) use partitions::is_under_replicated;
-pub(crate) use partitions::{PartitionProblems, problems};
+pub use partitions::{PartitionProblems, problems};
 pub(crate) use reports::{BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Reports};
 
 use protocol::ids::Millis;

@@ -30,7 +30,7 @@ impl PartitionSample {
 
 /// What is wrong with the partitions of one image.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PartitionProblems {
+pub struct PartitionProblems {
     offline: PartitionSample,
     under_min_isr: PartitionSample,
     under_replicated: PartitionSample,
@@ -57,7 +57,7 @@ pub(crate) fn is_under_replicated(topic: &Topic, partition: &Partition, brokers:
 }
 
 /// Checks every partition.
-pub(crate) fn problems(image: &MetadataImage) -> PartitionProblems {
+pub fn problems(image: &MetadataImage) -> PartitionProblems {
     let (mut found, brokers) = (PartitionProblems::default(), image.brokers.iter().count());
     for topic in image.topics.iter().filter(|t| t.is_live()) {
         found.exposure.add(topic);
