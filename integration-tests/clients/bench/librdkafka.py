@@ -2,6 +2,7 @@
 sends or receives thousands of records."""
 
 import ctypes
+import functools
 import glob
 import os
 import pathlib
@@ -166,6 +167,7 @@ class Total(ctypes.Structure):
     _fields_ = [("records", ctypes.c_int64), ("bytes", ctypes.c_int64), ("error", ctypes.c_int)]
 
 
+@functools.cache
 def compile_count():
     with tempfile.TemporaryDirectory() as folder:
         library = f"{folder}/count.so"
@@ -173,13 +175,13 @@ def compile_count():
         return ctypes.CDLL(library).count
 
 
-def read(brokers, topic, partitions, records):
+def read(brokers, topic, partitions, records, start=FROM_START):
     """Reads a topic with that many records from its start. Returns the bytes that followed the first answer, and how long they took."""
     count, total = compile_count(), Total()
     with Client(CONSUMER, brokers, topic, {}) as consumer:
         queue = LIBRARY.rd_kafka_queue_new(consumer.handle)
         for partition in range(partitions):
-            LIBRARY.rd_kafka_consume_start_queue(consumer.topic, partition, FROM_START, queue)
+            LIBRARY.rd_kafka_consume_start_queue(consumer.topic, partition, start, queue)
         first = begin = 0
         while total.records < records:
             received = LIBRARY.rd_kafka_consume_callback_queue(queue, TIMEOUT_MS, count, ctypes.byref(total))

@@ -78,6 +78,7 @@ class Cluster:
         self.jars = jars  # Apache Kafka, also for its clients.
         self.topic_config = topic_config
         self.bootstrap = ""
+        self.security = {}  # The settings with which librdkafka connects.
         self.brokers = {}  # Process ids by broker id.
         self.pids = []  # Of all nodes.
         self.numbers = itertools.count(1)
@@ -87,7 +88,7 @@ class Cluster:
         begin = time.monotonic()
         try:
             self.start()
-            self.admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 2})
+            self.admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 2, **self.security})
             wait_until("all brokers answer", self.has_brokers)
         except BaseException:
             self.__exit__()
@@ -134,8 +135,10 @@ class Cluster:
 
 
 class Kafka(Cluster):
-    def __init__(self, folder, jars, topic_config):
+    def __init__(self, folder, jars, topic_config, protocol="PLAINTEXT", properties=""):
         super().__init__(folder, jars, topic_config)
+        self.protocol = protocol  # for clients and replication
+        self.properties = properties  # Further lines for each node's file.
         self.processes = []
 
     def start(self):
@@ -143,7 +146,7 @@ class Kafka(Cluster):
         voters = ",".join(f"{node}@127.0.0.1:{base + 5 + node}" for node in NODES)
         files = {}
         for node in NODES:
-            client = f"PLAINTEXT://127.0.0.1:{base + node}"
+            client = f"{self.protocol}://127.0.0.1:{base + node}"
             files[node] = self.folder / f"{node}.properties"
             files[node].write_text(
                 f"process.roles=broker,controller\nnode.id={node}\nlog.dirs={self.folder}/{node}\n"
@@ -151,6 +154,7 @@ class Kafka(Cluster):
                 f"controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n"
                 # Topics of the warm-up are deleted, and would fill the disk for a minute.
                 "log.segment.delete.delay.ms=1000\n"
+                f"{self.properties}"
             )
         tool = ["kafka.tools.StorageTool", "format", "--cluster-id", "bench", "--config"]
         formatting = [self.run(TOOL_OPTIONS, *tool, file) for file in files.values()]

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -36,7 +37,7 @@ var (
 	producers   = flag.Int("producers", 1000, "number of producers")
 	groups      = flag.Int("groups", 10, "number of groups, each with one member")
 
-	loads = map[string]func(context.Context) figures{"tail": tail}
+	loads = map[string]func(context.Context) figures{"tail": tail, "commits": commits, "transactions": transactions}
 	// Makes the names of groups and transactional ids differ from those of earlier runs.
 	runID = time.Now().UnixNano()
 )
@@ -124,13 +125,19 @@ func measure(work func()) figures {
 	}
 }
 
+func (f figures) addPercentiles(prefix string, delays []time.Duration) {
+	slices.Sort(delays)
+	f[prefix+"p50_ms"] = delays[len(delays)/2].Seconds() * 1000
+	f[prefix+"p99_ms"] = delays[len(delays)*99/100].Seconds() * 1000
+}
+
 func duration() time.Duration {
 	return time.Duration(*seconds * float64(time.Second))
 }
 
 func main() {
 	if len(os.Args) < 2 || loads[os.Args[1]] == nil {
-		fail("usage: crowd tail -brokers HOST:PORT,... -topics NAME,... [options, see -help]")
+		fail("usage: crowd tail|commits|transactions -brokers HOST:PORT,... -topics NAME,... [options, see -help]")
 	}
 	check("arguments", flag.CommandLine.Parse(os.Args[2:]))
 	if *brokers == "" || *topicNames == "" {

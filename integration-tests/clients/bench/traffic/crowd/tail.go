@@ -145,12 +145,6 @@ func send(ctx context.Context, p *plan, writers []*kgo.Client) []time.Duration {
 	return delays
 }
 
-func (f figures) addPercentiles(prefix string, delays []time.Duration) {
-	slices.Sort(delays)
-	f[prefix+"p50_ms"] = delays[len(delays)/2].Seconds() * 1000
-	f[prefix+"p99_ms"] = delays[len(delays)*99/100].Seconds() * 1000
-}
-
 func tail(ctx context.Context) figures {
 	p := &plan{partitions: logEnds(ctx), records: int(*seconds * *rate * float64(*producers))}
 	if *producers < 1 || p.records < 1 || *recordBytes < numberBytes || *groups < 0 || *split && *groups > len(topics()) {

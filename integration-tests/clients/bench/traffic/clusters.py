@@ -1,0 +1,166 @@
+"""Starts the systems that are compared, and gives loads their topics and meters."""
+
+import itertools
+import json
+import os
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka.admin import OffsetSpec
+from confluent_kafka.cimpl import NewTopic
+from meter import Failure, Meter, Usage, cpu_seconds
+from systems import NODES, TIMEOUT, Cluster, Kafka, Seawall, free_ports, wait_until
+
+CURRENT, BASELINE, KAFKA = "current", "baseline", "kafka"
+# Flags of `seawall dev` that older programs lack, along with what they switch off.
+NEWER_FLAGS = ["--no-console", "--no-kafka-port"]
+# Neither setting matters while a load is measured. They save the wait for a new group, and free the disk when a topic is deleted.
+KAFKA_PROPERTIES = "group.initial.rebalance.delay.ms=0\nlog.segment.delete.delay.ms=100\n"
+SEAWALL_CONFIGS = {"group.initial.rebalance.delay.ms": 0, "delete.grace.ms": 0}  # Older programs have only the second.
+# A measurement waits this long for all clusters together to use less than this share of a core.
+QUIET_SECONDS, QUIET_SHARE = 3, 0.2
+
+topic_numbers = itertools.count(1)
+
+
+def with_tls(ca: Path, certificate: Path, key: Path) -> dict[str, str]:
+    files = {"ssl.ca.location": str(ca), "ssl.certificate.location": str(certificate), "ssl.key.location": str(key)}
+    return {"security.protocol": "SSL", **files}
+
+
+def new_kafka(folder: Path, jars: Path, tls: bool) -> Cluster:
+    if not tls:
+        return Kafka(folder, jars, {}, properties=KAFKA_PROPERTIES)
+    key, certificate, both = (folder.with_suffix(suffix) for suffix in (".key", ".crt", ".pem"))
+    request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2", "-subj", "/CN=kafka"]
+    names = ["-addext", "subjectAltName=IP:127.0.0.1"]
+    subprocess.run(["openssl", *request, *names, "-keyout", key, "-out", certificate], capture_output=True, check=True)
+    both.write_text(key.read_text() + certificate.read_text())
+    properties = (
+        # As in `seawall dev --tls`, replication is encrypted too, and clients show a certificate.
+        f"{KAFKA_PROPERTIES}inter.broker.listener.name=SSL\nssl.client.auth=required\n"
+        "listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT\n"
+        f"ssl.keystore.type=PEM\nssl.keystore.location={both}\nssl.truststore.type=PEM\nssl.truststore.location={certificate}\n"
+    )
+    cluster = Kafka(folder, jars, {}, "SSL", properties)
+    cluster.security = with_tls(certificate, certificate, key)
+    return cluster
+
+
+class Synced(Seawall):
+    """Any version of Seawall, whose topics sync every write."""
+
+    def __init__(self, folder: Path, program: Path, tls: bool = False) -> None:
+        offered = subprocess.check_output([program, "dev", "--help"], text=True)
+        super().__init__(folder, None, {"flush.policy": "sync"}, program, [flag for flag in NEWER_FLAGS if flag in offered])
+        if tls:
+            self.options.append("--tls")
+            self.security = with_tls(*(folder / "cluster/tls" / name for name in ("ca.pem", "client.pem", "client.key")))
+
+    def start(self) -> None:
+        super().start()
+        known = self.ask(self.bootstrap, "config", "list")
+        self.ask(self.bootstrap, "config", "set", *(f"{key}={value}" for key, value in SEAWALL_CONFIGS.items() if key in known))
+
+    def ask(self, brokers: str, *words: str) -> str:
+        """What a command prints, as JSON."""
+        names = {"ca": "ca", "cert": "certificate", "key": "key"} if self.security else {}
+        tls = [f"--tls-{flag}={self.security[f'ssl.{name}.location']}" for flag, name in names.items()]
+        return subprocess.check_output([self.program, "-b", brokers, *tls, "-o", "json", "--timeout", f"{TIMEOUT}s", *words], text=True)
+
+
+class Linked(Synced):
+    """The cluster `east`, with a link that mirrors all its topics to `west`, and with the store `near` for a backup."""
+
+    PORTS = 500
+
+    def start(self) -> None:
+        store = self.folder / "store"
+        store.mkdir()
+        layout = ["--layout=2regions", f"--port-base={free_ports(self.PORTS)}", f"-Xbroker:store.near.url=file://{store}"]
+        self.dev("--detach", *layout, *self.options)
+        nodes = json.loads(self.dev("status", "-o", "json"))
+        east, west = ([node for node in nodes if node["region"] == region] for region in ("east", "west"))
+        self.pids, self.mirror_pids = ([node["pid"] for node in region] for region in (east, west))
+        self.bootstrap, self.mirror = (",".join(node["address"] for node in region if node["role"] == "broker") for region in (east, west))
+
+
+@dataclass(frozen=True)
+class Topic:
+    name: str
+    partitions: int
+
+
+@dataclass
+class System:
+    """A running cluster, which takes turns with others."""
+
+    name: str
+    cluster: Any
+    # The processes of all clusters that run.
+    everybody: list[int]
+    # What the meters have read since the list was last emptied.
+    usages: list[Usage] = field(default_factory=list)
+
+    @contextmanager
+    def topics(self, count: int, partitions: int) -> Iterator[list[Topic]]:
+        admin, names = self.cluster.admin, [f"traffic-{next(topic_numbers)}" for _ in range(count)]
+        wanted = [NewTopic(name, partitions, len(NODES), config=self.cluster.topic_config) for name in names]
+        for created in admin.create_topics(wanted, request_timeout=TIMEOUT).values():
+            created.result()
+        topics = [Topic(name, partitions) for name in names]
+
+        def are_ready() -> bool:
+            known = admin.list_topics(timeout=TIMEOUT).topics
+            found = [partition for name in names if name in known for partition in known[name].partitions.values()]
+            if sum(partition.leader >= 0 and len(partition.isrs) == len(NODES) for partition in found) < count * partitions:
+                return False
+            try:
+                return self.stored(topics) == 0
+            except KafkaException:
+                return False  # Kafka names leaders before they have opened their logs.
+
+        wait_until("new topics have leaders and all replicas", are_ready)
+        try:
+            yield topics
+        finally:
+            for deleted in admin.delete_topics(names, request_timeout=TIMEOUT).values():
+                deleted.result()
+
+    @contextmanager
+    def topic(self, partitions: int) -> Iterator[Topic]:
+        with self.topics(1, partitions) as [topic]:
+            yield topic
+
+    def stored(self, topics: Sequence[Topic]) -> int:
+        """How many records consumers can read."""
+        wanted = {TopicPartition(topic.name, number): OffsetSpec.latest() for topic in topics for number in range(topic.partitions)}
+        return sum(end.result().offset for end in self.cluster.admin.list_offsets(wanted, request_timeout=TIMEOUT).values())
+
+    def expect_stored(self, topics: Sequence[Topic], records: float) -> None:
+        if (stored := self.stored(topics)) != records:
+            raise Failure(f"{records:.0f} records were acknowledged, but {stored} are stored")
+
+    def settle(self) -> None:
+        """Lets the disk and the clusters finish what earlier turns have left them. What remains shows in the meters."""
+        os.sync()
+        deadline, step = time.monotonic() + QUIET_SECONDS, 0.1
+        while time.monotonic() < deadline:
+            before = cpu_seconds(self.everybody)
+            time.sleep(step)
+            if cpu_seconds(self.everybody) - before < QUIET_SHARE * step:
+                return
+
+    def meter(self, *clients: int) -> Meter:
+        waiting = [pid for pid in self.everybody if pid not in self.cluster.pids]
+        return Meter(self.cluster.pids, list(clients), waiting, is_java=self.name == KAFKA)
+
+    def read(self, meter: Meter) -> Usage:
+        self.usages.append(meter.read())
+        return self.usages[-1]
