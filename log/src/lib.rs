@@ -32,6 +32,7 @@ pub use engine::Log;
 pub use engine::config::{LogConfig, Verify};
 pub use engine::flush::{FlushJob, Flushed};
 pub use engine::head::{Dropped, HeadDropped, HeadJob};
+pub use engine::prefetch::Prefetch;
 pub use engine::read::LimitedRead;
 pub use engine::recovery::{Cut, Recovery};
 pub use engine::shared::Provenance;

@@ -109,6 +109,13 @@ pub const TIMES_CHECK_OPENING_BYTES: u64 = 64 * 1024;
 /// Indexes of older segments that a log keeps in memory. A lagging consumer reads one or two segments at a time.
 pub const MAX_LOADED_INDEXES: usize = 4;
 
+/// Bytes that a prefetch reads at a time, into a buffer that it then discards. Small enough to stay in the processor's cache.
+pub const PREFETCH_CHUNK_BYTES: usize = 128 * 1024;
+
+/// Distance in bytes between the pages of a file that are tested for being in the page cache. The kernel reads ahead and evicts in runs
+/// of about this size or more, and a test of each page would cost more than the read.
+pub const CACHE_PROBE_BYTES: usize = 128 * 1024;
+
 /// A flush rewrites the active segment's index file once the part that the file does not cover reaches this many bytes
 /// and an eighth of the segment. This limits how much is scanned after an unclean shutdown.
 pub const INDEX_SNAPSHOT_BYTES: u64 = 4 * 1024 * 1024;

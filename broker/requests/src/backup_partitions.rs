@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::Context;
 use crate::context::stopping;
 use engine::mailbox::ShardSender;
-use engine::mailbox::message::{BackupOrder, Extracted, LinkOrder, Request};
+use engine::mailbox::message::{BackupOrder, ExtractOrder, Extracted, LinkOrder, Request};
 use engine::partition::extract::ExtractRoom;
 
 pub use engine::mailbox::message::{LogShape, Which};
@@ -36,7 +36,7 @@ pub async fn extract(
         let (numbers, mut requests): (Vec<usize>, Vec<ExtractRequest>) = requests.into_iter().unzip();
         let mut numbers = numbers.into_iter();
         while !requests.is_empty() {
-            let order = move |reply| Request::Backup(BackupOrder::Extract { requests, room, reply });
+            let order = move |reply| Request::Backup(BackupOrder::Extract(ExtractOrder { requests, room, reply }));
             let Ok(Extracted { answers, left, room: rest }) = ask(context.shards.at(shard), order).await else { break };
             for (answer, number) in answers.into_iter().zip(&mut numbers) {
                 all[number] = Some(answer);

@@ -141,6 +141,10 @@ impl StorageFile for Hangable<dyn StorageFile> {
         self.real.read_new(position, len)
     }
 
+    fn is_cached(&self, range: std::ops::Range<u64>) -> bool {
+        self.real.is_cached(range)
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.real.set_len(len)
     }

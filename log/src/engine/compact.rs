@@ -12,7 +12,7 @@ use crate::compaction::{
     Compaction, CompactionPlan, CompactionRules, Finished, Ready, Source, Switched, compacted_upto, join_dates, plan,
 };
 use crate::error::LogError;
-use crate::limits::{MAX_LOADED_INDEXES, SEGMENT_HEADER_BYTES};
+use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::segment::segment_path;
 
 /// The cached size of the clean part of a segment that is only partly compacted.
@@ -103,12 +103,8 @@ impl Log {
             self.undated.extend(mark.dates.map(|_| base));
         }
         self.frozen.insert(base, Frozen { identity, mark, pending: None });
-        let mut loaded = self.loaded.lock();
-        loaded.retain(|(base, _)| !bases.contains(base));
-        loaded.push((base, index.clone()));
-        if loaded.len() > MAX_LOADED_INDEXES {
-            loaded.remove(0);
-        }
+        self.loaded.retain(|base| !bases.contains(&base));
+        self.loaded.insert(index.clone());
         compaction.switched(index, first_file);
         Switched {
             segments: old.len(),

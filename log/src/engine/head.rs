@@ -134,7 +134,7 @@ impl Log {
             dropped.segments += 1;
             dropped.bytes += frozen.mark.end - SEGMENT_HEADER_BYTES;
         }
-        self.loaded.lock().retain(|(base, _)| !done.gone.contains(base));
+        self.loaded.retain(|base| !done.gone.contains(&base));
         Ok(dropped)
     }
 }

@@ -11,8 +11,10 @@ pub(crate) mod config;
 mod dates;
 pub(crate) mod flush;
 pub(crate) mod head;
+mod loaded;
 mod newest;
 mod open;
+pub(crate) mod prefetch;
 mod producer_snapshot;
 pub(crate) mod read;
 pub(crate) mod recovery;
@@ -26,17 +28,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use self::compact::CleanPart;
 use self::config::LogConfig;
+use self::loaded::LoadedIndexes;
 use self::segments::{Active, Frozen};
 use self::shared::{Provenance, SharedLogState};
 use self::times::TimesChecks;
 use crate::epochs::EpochTable;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::retention::SegmentMeta;
-use crate::segment::{EndMark, Identity, SegmentIndex};
+use crate::segment::{EndMark, Identity};
 use crate::spares::Spares;
 use crate::storage::Storage;
 
@@ -86,8 +87,8 @@ pub struct Log {
     head_jobs: Arc<()>,
     /// The progress and results of [`Log::check_times`].
     times_checks: TimesChecks,
-    /// Indexes of frozen segments, most recently used last.
-    loaded: Mutex<Vec<(u64, Arc<SegmentIndex>)>>,
+    /// Indexes of sealed segments.
+    loaded: LoadedIndexes,
 }
 
 impl Log {

@@ -8,9 +8,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use super::config::LogConfig;
+use super::loaded::LoadedIndexes;
 use super::recovery::{Recovery, Scan, scan};
 use super::segments::Active;
 use super::shared::SharedLogState;
@@ -80,7 +79,7 @@ impl Log {
             clean_part: None,
             head_jobs: Arc::default(),
             times_checks: TimesChecks::default(),
-            loaded: Mutex::new(Vec::new()),
+            loaded: LoadedIndexes::default(),
         };
         log.remove_garbage(names_unsynced, &garbage, &of_former)?;
         log.sync_recovered(&recovery, names_unsynced)?;

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,15 +15,16 @@ use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, Header, Limits, Origin};
 
 use super::Log;
+use super::loaded::Sealed;
 use super::segments::Frozen;
 use super::times::newest_time;
 use crate::error::{Damage, LogError};
-use crate::limits::{HEADERS_READ_BYTES, MAX_LOADED_INDEXES, SEARCH_DECOMPRESSED_BYTES_MAX};
+use crate::limits::{HEADERS_READ_BYTES, SEARCH_DECOMPRESSED_BYTES_MAX};
 use crate::segment::walk::{Stop, Walker};
 use crate::segment::{
-    ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, read_index, segment_path,
+    ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, segment_path,
 };
-use crate::storage::{StorageFile, if_exists, read_up_to};
+use crate::storage::{StorageFile, read_up_to};
 
 /// What [`Log::read_limited`] has found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -334,33 +335,14 @@ impl Log {
         if let Some((file, index)) = &frozen.pending {
             return Ok(Opened::new(file, index.clone()));
         }
-        let path = segment_path(&self.dir, frozen.identity.base);
-        let file = if_exists(self.storage.open(&path)).map_err(LogError::read(&path))?;
-        let file = file.ok_or_else(|| Damage::new(&path, 0, "segment is missing"))?;
-        let index = self.index_of(frozen, &*file, &path)?;
-        Ok(Opened { index, file, path, identity: frozen.identity })
+        let sealed = self.sealed(frozen);
+        let file = sealed.open()?;
+        let index = sealed.index(&self.loaded, &*file, self.config.index_interval_bytes)?;
+        Ok(Opened { index, file, path: segment_path(&self.dir, frozen.identity.base), identity: frozen.identity })
     }
 
-    /// The index of a frozen segment: from memory, from its file, or rebuilt from the batches.
-    fn index_of(&self, frozen: &Frozen, file: &dyn StorageFile, path: &Path) -> Result<Arc<SegmentIndex>, LogError> {
-        let base = frozen.identity.base;
-        let mut loaded = self.loaded.lock();
-        if let Some(at) = loaded.iter().position(|(b, _)| *b == base) {
-            let hit = loaded.remove(at);
-            loaded.push(hit.clone());
-            return Ok(hit.1);
-        }
-        let stored = read_index(&*self.storage, &self.dir, base)?;
-        let index = match stored.filter(|o| o.matches(&frozen.identity, &frozen.mark)) {
-            Some(index) => index,
-            None => rebuild(frozen, file, path, self.config.index_interval_bytes)?,
-        };
-        let index = Arc::new(index);
-        loaded.push((base, index.clone()));
-        if loaded.len() > MAX_LOADED_INDEXES {
-            loaded.remove(0);
-        }
-        Ok(index)
+    pub(super) fn sealed<'a>(&'a self, frozen: &'a Frozen) -> Sealed<'a> {
+        Sealed { storage: &*self.storage, dir: &self.dir, identity: &frozen.identity, mark: &frozen.mark }
     }
 
     /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. For large batches,
@@ -551,17 +533,6 @@ pub(super) fn retry_read<T>(read: impl Fn() -> Result<T, LogError>) -> Result<T,
         }
         other => other,
     }
-}
-
-fn rebuild(frozen: &Frozen, file: &dyn StorageFile, path: &Path, interval: u64) -> Result<SegmentIndex, Damage> {
-    let mut index = SegmentIndex::new(&frozen.identity);
-    let stop = Walker::new(file, &frozen.identity, frozen.mark.end).run(&mut index, interval);
-    let stop = stop.map_err(|e| Damage::new(path, index.end, format!("cannot be read: {e}")))?;
-    if stop != Stop::Limit || !index.matches(&frozen.identity, &frozen.mark) {
-        let what = format!("the batches do not match the segment's last end mark ({stop:?})");
-        return Err(Damage::new(path, index.end, what));
-    }
-    Ok(index)
 }
 
 #[cfg(test)]

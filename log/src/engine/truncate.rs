@@ -100,7 +100,7 @@ impl Log {
             self.shared.change_state(locked, |state| state.truncating = None)?;
         }
         self.frozen.retain(|base, _| *base < index.base);
-        self.loaded.lock().retain(|(base, _)| *base < index.base);
+        self.loaded.retain(|base| base < index.base);
         self.epochs.truncate(index.next);
         self.end = index.next;
         self.durable_end = self.durable_end.min(self.end);
@@ -221,7 +221,7 @@ impl Log {
         self.storage.sync_dir(&self.dir).map_err(LogError::io("sync of directory", &self.dir))?;
         self.frozen.clear();
         self.active = None;
-        self.loaded.lock().clear();
+        self.loaded.retain(|_| false);
         self.epochs = EpochTable::new();
         (self.start, self.end, self.durable_end, self.marked) = (start, start, start, start);
         self.names_synced = self.names;

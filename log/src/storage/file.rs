@@ -3,6 +3,7 @@
 
 use std::ffi::OsStr;
 use std::io;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use parking_lot::{Mutex, RwLock};
 
 use rustix::buffer::spare_capacity;
 use rustix::fs::{self, FallocateFlags, FlockOperation, Mode, OFlags};
-use rustix::io::Errno;
+use rustix::io::{Errno, ReadWriteFlags};
 
 use super::{DirEntry, Shortage, Storage, StorageFile, StorageLock, if_exists, write_zeros};
-use crate::limits::{DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES};
+use crate::limits::{CACHE_PROBE_BYTES, DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES};
 
 /// Storage on the real file system, confined to one root directory.
 #[derive(Debug, Clone)]
@@ -318,6 +319,16 @@ impl StorageFile for RealFile {
         }
         out.truncate(len);
         Ok(out)
+    }
+
+    fn is_cached(&self, range: Range<u64>) -> bool {
+        // File systems that cannot tell, such as tmpfs, answer with another error.
+        let would_wait = |fd: &OwnedFd, at: u64| {
+            let read = rustix::io::preadv2(fd, &mut [io::IoSliceMut::new(&mut [0])], at, ReadWriteFlags::NOWAIT);
+            read == Err(Errno::AGAIN)
+        };
+        let mut probed = range.clone().step_by(CACHE_PROBE_BYTES).chain(range.clone().next_back());
+        self.with(|fd| Ok(!probed.any(|at| would_wait(fd, at)))).unwrap_or(true)
     }
 
     fn sync(&self) -> io::Result<()> {

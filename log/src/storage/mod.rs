@@ -16,6 +16,7 @@ pub use shortage::Shortage;
 
 use std::fmt::Debug;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -106,6 +107,10 @@ pub trait StorageFile: Send + Sync + Debug {
         let got = self.read_at(position, &mut out)?;
         out.truncate(got);
         Ok(out)
+    }
+    /// Whether these bytes can probably be read without waiting for the disk. True if that is not known.
+    fn is_cached(&self, _range: Range<u64>) -> bool {
+        true
     }
     /// Makes contents and length durable (fdatasync). Never repeat it after an error: Linux has marked the lost pages
     /// as clean, and the next call succeeds without writing them.

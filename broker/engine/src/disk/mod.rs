@@ -1,9 +1,10 @@
-//! The work on the disk that a shard must not wait for, each kind on threads of its own: syncs, the registry, checkpoints,
-//! compaction and the removal of partitions. Also the recovery at start, and the account of free space.
+//! The work on the disk that a shard must not wait for, each kind on threads of its own: syncs, prefetches, the registry,
+//! checkpoints, compaction and the removal of partitions. Also the recovery at start, and the account of free space.
 
 pub mod checkpoints;
 pub mod compactor;
 pub mod flush_pool;
+pub(crate) mod prefetch;
 pub mod probe;
 pub mod recovery;
 pub mod registry_writer;

@@ -24,7 +24,7 @@ use crate::metadata::feed::Change;
 use crate::partition::end_search::EndSearch;
 use crate::partition::expiring::{Expiring, Retention};
 use crate::partition::extract::ExtractRoom;
-use crate::partition::io::{PartitionInstance, RegistryEntry};
+use crate::partition::io::{PartitionInstance, RegistryEntry, Subscription};
 use crate::partition::{FoundOffset, OffsetQuestion};
 use crate::replication::follower::LeaderStream;
 use crate::replication::leader::FollowerStream;
@@ -79,6 +79,7 @@ pub enum Control {
 pub enum Request {
     Append(Append),
     Read(Read),
+    Prefetched(Box<Prefetched>),
     ListOffset(ListOffset),
     DeleteRecords(DeleteRecords),
     Describe { at: TopicPartition, reply: oneshot::Sender<Result<DescribedReplica, ApiError>> },
@@ -153,12 +154,20 @@ pub struct SearchProgress {
 /// What the backup or a restore asks about the partitions of one shard.
 #[derive(Debug)]
 pub enum BackupOrder {
-    Extract { requests: Vec<ExtractRequest>, room: ExtractRoom, reply: oneshot::Sender<Extracted> },
+    Extract(ExtractOrder),
     Keep { history: HistoryId, stored: Vec<(TopicPartition, Position)> },
     Ends { which: Which, reply: oneshot::Sender<Vec<TopicEnds>> },
 }
 
-/// The answers to the first requests of a [`BackupOrder::Extract`]. The others come back, to be sent again.
+/// Reads committed batches from partitions of one shard.
+#[derive(Debug)]
+pub struct ExtractOrder {
+    pub requests: Vec<ExtractRequest>,
+    pub room: ExtractRoom,
+    pub reply: oneshot::Sender<Extracted>,
+}
+
+/// The answers to the first requests of an [`ExtractOrder`]. The others come back, to be sent again.
 #[derive(Debug)]
 pub struct Extracted {
     pub answers: Vec<Result<Extract, ApiError>>,
@@ -285,20 +294,42 @@ pub struct PartitionRead {
 }
 
 impl Read {
-    /// Reads all partitions in order, passing the remaining room to `read`. With no room left, `read` still returns the
-    /// replica's state, because clients want to know how far each log reaches.
+    /// Reads the partitions that have no answer yet in order, passing the remaining room to `read`, until that fails. With no room
+    /// left, `read` still returns the replica's state, because clients want to know how far each log reaches.
+    pub fn go_on<E>(
+        &self,
+        answers: &mut Vec<PartitionAnswer<Batches>>,
+        mut read: impl FnMut(&PartitionRead, &Room) -> Result<PartitionAnswer<Batches>, E>,
+    ) -> Result<(), E> {
+        let mut room = self.room;
+        for (place, wanted) in self.partitions.iter().enumerate() {
+            if place == answers.len() {
+                answers.push(read(wanted, &room)?);
+            }
+            room.take(&wanted.query, wanted.max_bytes, &answers[place]);
+        }
+        Ok(())
+    }
+
+    /// Reads all partitions in one go.
+    #[cfg(any(test, feature = "testing"))]
     pub fn answers(
         &self,
         mut read: impl FnMut(&PartitionRead, &Room) -> PartitionAnswer<Batches>,
     ) -> Vec<PartitionAnswer<Batches>> {
-        let (mut room, mut answers) = (self.room, Vec::with_capacity(self.partitions.len()));
-        for wanted in &self.partitions {
-            let answer = read(wanted, &room);
-            room.take(&wanted.query, wanted.max_bytes, &answer);
-            answers.push(answer);
-        }
+        let mut answers = Vec::new();
+        let Ok(()) = self.go_on::<std::convert::Infallible>(&mut answers, |wanted, room| Ok(read(wanted, room)));
         answers
     }
+}
+
+/// Work that has waited for a prefetch. Its next read does not ask for another one, so it gets on even if memory is scarce.
+#[derive(Debug)]
+pub enum Prefetched {
+    /// With the answers that it had before.
+    Read(Read, Vec<PartitionAnswer<Batches>>),
+    Extract(ExtractOrder),
+    Push(Subscription),
 }
 
 /// The `field` of the error that a search by time gets while stored timestamps are still being checked. Each retry

@@ -1,7 +1,7 @@
 //! The interface through which a partition reaches everything outside its log: replies, streams, flushes, the registry
 //! and the controller. The shard implements it with tasks and sockets, a simulation with queues.
 
-use log::FlushJob;
+use log::{FlushJob, Prefetch};
 use log::retention::Arrival;
 use protocol::batch::{Header, Parts};
 use protocol::error::ErrorCode;
@@ -123,6 +123,11 @@ pub trait PartitionIo {
     fn copied(&mut self, to: Subscription, bytes: usize);
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
+    /// Runs the prefetch for a follower on another thread, then calls [`super::Partition::prefetched`]. False: there is no such
+    /// thread, so the partition has to read without it.
+    fn prefetch(&mut self, _to: Subscription, _prefetch: Prefetch) -> bool {
+        false
+    }
     /// Whether the disk has room for records that a leader pushes. Room for produced records is reserved earlier.
     fn has_room(&self, at: TopicPartition, need: Need) -> bool;
     /// Whether the disk is about to refuse records, or does.

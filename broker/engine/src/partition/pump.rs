@@ -34,6 +34,10 @@ enum Flow {
     /// No file descriptor was available for the read. The next attempt waits for [`Partition::retry_flush`].
     Short,
     Retried,
+    /// Another thread is bringing the next batches from the disk.
+    Prefetching,
+    /// It has done so. The next read does not ask again, so the follower gets on even if memory is scarce.
+    Prefetched,
 }
 
 #[derive(Debug)]
@@ -170,11 +174,15 @@ impl Partition {
             if pump.next >= self.log.end_offset() {
                 return self.send_positions(key, pump, out);
             }
-            if pump.flow == Flow::Short {
+            if matches!(pump.flow, Flow::Short | Flow::Prefetching) {
                 return;
             }
             let copying = self.replica.is_copying(follower);
             if !out.may_push(to) || (copying && !out.may_copy(to, now.at)) {
+                return;
+            }
+            if pump.flow == Flow::Free && self.starts_prefetch(to, pump.next, out) {
+                self.pumps.pumps.insert(key, Pump { flow: Flow::Prefetching, ..pump });
                 return;
             }
             let (end, batches) = match self.batches_from(pump.next) {
@@ -187,7 +195,7 @@ impl Partition {
                     return self.step(Input::PumpFailed { follower, subscription, damaged: true }, now, out);
                 }
                 Err(error) if error.shortage().is_some() => {
-                    if pump.flow == Flow::Free {
+                    if pump.flow != Flow::Retried {
                         tracing::warn!(partition = %self.at, %follower, %error, "a follower waits");
                     }
                     self.pumps.pumps.insert(key, Pump { flow: Flow::Short, ..pump });
@@ -202,6 +210,20 @@ impl Partition {
                 out.copied(to, push.batches.len());
             }
             out.push(to, push);
+        }
+    }
+
+    /// Starts a prefetch if the batches from this offset on are neither kept nor in the page cache.
+    fn starts_prefetch(&self, to: Subscription, from: u64, out: &mut dyn PartitionIo) -> bool {
+        let needed = || self.log.prefetch(from, limits::PUSH_BYTES, u64::MAX);
+        self.pumps.kept_at(from).is_none() && needed().is_some_and(|prefetch| out.prefetch(to, prefetch))
+    }
+
+    /// The prefetch for a follower has ended.
+    pub fn prefetched(&mut self, to: Subscription) {
+        let key = (to.follower, to.number);
+        if let Some(pump) = self.pumps.pumps.get(&key).copied().filter(|pump| pump.flow == Flow::Prefetching) {
+            self.pumps.pumps.insert(key, Pump { flow: Flow::Prefetched, ..pump });
         }
     }
 

@@ -1,7 +1,7 @@
 //! What clients read from a partition, as far as the replica permits.
 
 use bytes::Bytes;
-use log::{LimitedRead, Log, LogError, TimesChecked};
+use log::{LimitedRead, Log, LogError, Prefetch, TimesChecked};
 use protocol::batch::Header;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
@@ -80,6 +80,11 @@ impl Partition {
         let read = self.log.read_limited(query.offset, max_bytes, upto, first_max);
         self.load.count_read(read.as_ref().map_or(0, |read| read.batches.len()));
         read.map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
+    }
+
+    /// The work that keeps a read of committed records from waiting for the disk, if it would.
+    pub(crate) fn prefetch(&self, from: u64, max_bytes: usize, upto: u64) -> Option<Prefetch> {
+        self.log.prefetch(from, max_bytes, upto.min(self.replica.high_watermark()))
     }
 
     /// Checks about `bytes` more of the timestamps that an older release has stored, if this replica would answer a

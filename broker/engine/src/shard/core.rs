@@ -235,6 +235,14 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.touched.insert(instance.at);
     }
 
+    /// The batches that a follower needs next are in memory.
+    pub fn prefetched(&mut self, to: Subscription) {
+        if let Some(partition) = self.partitions.get_mut(&to.at) {
+            partition.prefetched(to);
+            self.touched.insert(to.at);
+        }
+    }
+
     /// A registry entry is durable.
     pub fn saved(&mut self, instance: PartitionInstance, entry: RegistryEntry, now: Now) {
         if let Some(partition) = self.partitions.get_mut(&instance.at) {

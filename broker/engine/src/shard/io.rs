@@ -2,7 +2,7 @@
 //! request given to a replica has one entry here until it is answered, exactly once. An answer that needs a lease is
 //! checked against it when it is sent.
 
-use log::Compaction;
+use log::{Compaction, Prefetch};
 use log::registry::Event;
 use log::retention::Arrival;
 use protocol::error::{ApiError, ErrorCode, Hint};
@@ -24,6 +24,7 @@ use super::waiters::Waiters;
 use crate::disk::checkpoints::CheckpointWriter;
 use crate::disk::compactor::Compactor;
 use crate::disk::flush_pool::FlushPool;
+use crate::disk::prefetch::Prefetches;
 use crate::disk::registry_writer::RegistryWriter;
 use crate::disk::removal::Remover;
 use crate::disk::room::DiskRoom;
@@ -31,7 +32,7 @@ use crate::fatal::{Fatal, Halt};
 use crate::limits;
 use crate::mailbox::ShardSender;
 use crate::mailbox::answer::{self, ReplicaState};
-use crate::mailbox::message::{ProduceReply, Produced};
+use crate::mailbox::message::{Prefetched, ProduceReply, Produced, Request};
 use crate::metadata::images::Images;
 use crate::metrics::{ISR_CHANGES, REASSIGNMENT_BYTES_OUT, ShardMetrics};
 use crate::partition::io::{
@@ -84,6 +85,7 @@ pub(super) struct ShardIo {
     pub(super) progress: Progress,
     /// Partitions that have current observers. Those without any never take the lock of the shared list.
     observed: BTreeSet<TopicPartition>,
+    prefetches: Prefetches,
 }
 
 #[derive(Debug, Clone)]
@@ -117,6 +119,7 @@ impl ShardIo {
         Self {
             progress: services.vitals.shards.add(),
             observed: BTreeSet::new(),
+            prefetches: Prefetches::default(),
             services,
             shard,
             image: Arc::default(),
@@ -173,6 +176,12 @@ impl ShardIo {
 
     pub(super) fn save_checkpoints(&mut self) {
         self.services.checkpoints.remember(std::mem::take(&mut self.checkpoints).into_iter().collect());
+    }
+
+    /// Hands the work back to this shard once the prefetch has ended.
+    pub(super) fn after_prefetch(&self, prefetch: Prefetch, work: Prefetched) {
+        let shard = self.shard.clone();
+        self.prefetches.start(prefetch, async move { shard.request(Request::Prefetched(Box::new(work))).await });
     }
 
     pub(super) fn enter(&mut self, open: Open) -> RequestId {
@@ -328,6 +337,11 @@ impl PartitionIo for ShardIo {
         }
         self.metrics.replicated_out.increment(push.batches.len() as u64);
         stream.push(to.number, &push);
+    }
+
+    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch) -> bool {
+        self.after_prefetch(prefetch, Prefetched::Push(to));
+        true
     }
 
     fn has_room(&self, at: TopicPartition, need: Need) -> bool {

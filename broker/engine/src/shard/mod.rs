@@ -1,6 +1,6 @@
 //! Shards: threads that own some partitions and connections each. `core` has the partitions, `run` is the thread around
 //! them. A request for a partition of another shard goes through its queue. A shard never waits for a sync, a socket or
-//! the controller.
+//! the controller, and lets other threads bring old records from the disk.
 
 pub mod controller_queue;
 pub mod core;
@@ -9,6 +9,7 @@ mod followers;
 mod io;
 mod leader_dialer;
 mod leaders;
+mod reads;
 mod run;
 mod streams;
 mod waiters;

@@ -1,7 +1,7 @@
 //! A shard's event loop: receives messages, passes them to the partitions, sends their answers, and sleeps until the
 //! next deadline.
 
-use log::{LimitedRead, TimesChecked};
+use log::TimesChecked;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
 use std::pin::Pin;
@@ -12,12 +12,11 @@ use transport::clock;
 use super::core::{CoreParts, ShardCore};
 use super::io::{Open, Services, ShardIo};
 use crate::limits;
-use crate::mailbox::answer::{Batches, PartitionAnswer};
+use crate::mailbox::answer::PartitionAnswer;
 use crate::mailbox::message::{
-    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, Extracted, LinkOrder, ListOffset, Mirror,
-    PartitionRead, Read, Request, SearchProgress, UNCHECKED_TIMES,
+    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, ListOffset, Mirror,
+    Request, SearchProgress, UNCHECKED_TIMES,
 };
-use crate::mailbox::room::Room;
 use crate::mailbox::{ShardQueues, ShardSender};
 use crate::partition::foreign::ForeignAppend;
 use replica::input::Produce;
@@ -164,6 +163,7 @@ impl Shard {
         match request {
             Request::Append(append) => self.append(append),
             Request::Read(read) => self.read(read),
+            Request::Prefetched(work) => self.prefetched(*work),
             Request::ListOffset(list) => self.list_offset(list),
             Request::DeleteRecords(delete) => self.delete_records(delete),
             Request::Describe { at, reply } => {
@@ -242,14 +242,7 @@ impl Shard {
     fn on_backup_order(&mut self, order: BackupOrder) {
         let now = self.now();
         match order {
-            BackupOrder::Extract { mut requests, mut room, reply } => {
-                let answers = self.core.extract(&requests, &mut room, now);
-                let answered = requests.drain(..answers.len()).zip(answers);
-                let explained =
-                    answered.map(|(asked, answer)| answer.map_err(|code| self.core.io.refusal(asked.at, code)));
-                let answers = explained.collect();
-                reply.send(Extracted { answers, left: requests, room }).ok();
-            }
+            BackupOrder::Extract(order) => self.extract_when_cached(order),
             BackupOrder::Keep { history, stored } => self.core.keep_stored(history, &stored),
             BackupOrder::Ends { which, reply } => {
                 reply.send(self.core.ends(which, now)).ok();
@@ -268,38 +261,6 @@ impl Shard {
             None => Err(self.core.why_absent(at)),
         };
         reply.send(needed.map_err(|code| self.core.io.refusal(at, code))).ok();
-    }
-
-    fn read(&mut self, read: Read) {
-        let answers = read.answers(|wanted, room| self.read_partition(wanted, room, &read));
-        read.reply.send(answers).ok();
-    }
-
-    fn read_partition(&mut self, wanted: &PartitionRead, room: &Room, read: &Read) -> PartitionAnswer<Batches> {
-        let PartitionRead { at, query, max_bytes } = *wanted;
-        let (now, most) = (self.now(), max_bytes.min(room.bytes));
-        let (outcome, known) = match most {
-            0 => self.core.look(at, &query, now),
-            _ if room.may_be_exceeded() => self.core.read_limited(at, &query, (most, room.batch_max), now),
-            _ => self.core.read_limited(at, &query, (most, 0), now),
-        };
-        let io = &mut self.core.io;
-        if let Ok(LimitedRead { batches: bytes, .. }) = &outcome {
-            // Register a reader that got too little, to be woken by new records or a change of leader.
-            if most > 0 && bytes.len() < read.enough_bytes {
-                let waiters = if query.stable_only { &mut io.stable_waiters } else { &mut io.waiters };
-                waiters.add(at, &read.waiter);
-            }
-            io.metrics.bytes_out.increment(bytes.len() as u64);
-        }
-        let outcome = outcome.and_then(|LimitedRead { batches, withheld }| {
-            // A batch that may not exceed the room is left for the next fetch.
-            let withheld = if room.may_be_exceeded() { withheld } else { 0 };
-            self.core.with_aborted(at, &query, batches, now).map(|batches| Batches { withheld, ..batches })
-        });
-        let io = &self.core.io;
-        let (outcome, state) = (outcome.map_err(|refusal| io.read_refusal(at, refusal)), io.state(known, now.lease));
-        PartitionAnswer { outcome, state: Some(state), lease: now.lease }
     }
 
     fn list_offset(&mut self, list: ListOffset) {
