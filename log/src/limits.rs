@@ -156,12 +156,25 @@ pub const JOURNAL_VERSION: u32 = 1;
 /// KiB each. After an unclean stop, both are read and put back.
 pub const JOURNAL_FILE_BYTES: u64 = 16 * 1024 * 1024;
 
+/// A journal file that fills up with bytes of this many logs grows: below 128 KiB for each log, the syncs of their files
+/// cost as much as a tenth of the requests.
+pub const JOURNAL_MANY_LOGS: usize = 128;
+
+/// How many times as large it becomes. After an unclean stop, a start holds up to three such files in memory.
+pub const JOURNAL_GROWTH: u64 = 4;
+
+/// Bytes in one write of the zeros that fill a new journal file.
+pub const JOURNAL_ZEROS_BYTES: u64 = 16 * 1024;
+
+/// Bytes of these zeros between two syncs: about a millisecond of the disk's time.
+pub const JOURNAL_ZEROS_SYNCED_BYTES: u64 = 256 * 1024;
+
 /// Groups of the journal begin at multiples of this, in bytes. Disks write such a sector as a whole, so a torn write of
 /// one group cannot harm the one before it.
 pub const JOURNAL_GROUP_ALIGN: usize = 512;
 
-/// With fewer eligible flush jobs than this, the logs sync their own files in parallel. That is just as fast, and
-/// writes the bytes only once.
+/// With fewer eligible flush jobs than this, the logs sync their own files in parallel, unless flushes are frequent. That is
+/// about as fast, and a quiet broker then needs no journal.
 pub const JOURNAL_LEAST_JOBS: usize = 8;
 
 /// Largest range in bytes that goes through the journal. Writing more than that twice costs more than a sync.

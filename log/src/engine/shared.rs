@@ -130,6 +130,8 @@ pub(crate) struct SharedLogState {
     generation: AtomicU64,
     /// Set once the journal has taken any bytes of this log.
     journal: OnceLock<Arc<Journal>>,
+    /// The log's name in the journal, once that has asked. Finding it anew would cost more than copying a small record.
+    journal_name: OnceLock<Option<Box<str>>>,
 }
 
 impl SharedLogState {
@@ -142,6 +144,7 @@ impl SharedLogState {
             replaced: Mutex::new(None),
             generation: AtomicU64::new(0),
             journal: OnceLock::new(),
+            journal_name: OnceLock::new(),
         }
     }
 
@@ -249,6 +252,11 @@ impl SharedLogState {
     /// Whether `generation` is still current. If it is not, the bytes of its jobs may have been truncated.
     pub(crate) fn is_current(&self, generation: u64) -> bool {
         self.generation.load(Ordering::Acquire) == generation
+    }
+
+    /// `None` if the journal cannot take bytes of this log.
+    pub(crate) fn journal_name(&self, journal: &Journal) -> Option<&str> {
+        self.journal_name.get_or_init(|| journal.name(&self.dir).map(Box::from)).as_deref()
     }
 
     /// Records that the journal is about to take bytes of this log. From now on the log must be released from the

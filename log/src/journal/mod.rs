@@ -12,7 +12,8 @@
 //!    its place.
 //!    Compaction may replace a segment whose bytes are still in the journal. Nothing is put back into the new one.
 //! 5. There are two files. A full one is used again when everything in it is synced in the logs' own files. It gets a
-//!    new number first, durably, and groups with another number do not count.
+//!    new number first, durably, and groups with another number do not count. If it had bytes of many logs, it also grows,
+//!    because each of these logs costs a sync whenever a file is full.
 //! 6. If there is no space for the journal, or none left in it, logs are synced by their own files. A failed write or
 //!    sync of the journal poisons it and every log that uses it, and the process stops.
 //! 7. If the journal is damaged, a start puts nothing back, and reports that the newest records of every log may be
@@ -44,7 +45,7 @@ use crate::storage::{Storage, StorageFile};
 /// Sizes of a journal. The defaults are for a broker; tests use smaller ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JournalConfig {
-    /// Size in bytes of each of its two files.
+    /// Size in bytes of each of its two files, until many logs make them grow.
     pub file_bytes: u64,
     /// With fewer eligible jobs than this, the journal is bypassed and each log syncs its own files.
     pub least_jobs: usize,
@@ -85,6 +86,7 @@ struct JournalFile {
     number: u64,
     path: PathBuf,
     file: Arc<dyn StorageFile>,
+    len: u64,
     /// Position of the next group.
     at: u64,
     /// The logs that have frames in this file, by name. `None` if all of a log's bytes are already durable in its own
@@ -95,8 +97,8 @@ struct JournalFile {
 }
 
 impl JournalFile {
-    fn new(number: u64, path: PathBuf, file: Arc<dyn StorageFile>) -> JournalFile {
-        JournalFile { number, path, file, at: 0, logs: BTreeMap::new(), not_written_back: Vec::new() }
+    fn new(number: u64, path: PathBuf, file: Arc<dyn StorageFile>, len: u64) -> JournalFile {
+        JournalFile { number, path, file, len, at: 0, logs: BTreeMap::new(), not_written_back: Vec::new() }
     }
 }
 
@@ -140,8 +142,8 @@ impl State {
     }
 
     /// The open file, if it has room for a group of `len` bytes. Opens the spare one if needed.
-    fn room(&mut self, len: u64, file_bytes: u64) -> Option<&mut JournalFile> {
-        let fits = |file: &JournalFile| file.at + len + JOURNAL_GROUP_ALIGN as u64 <= file_bytes;
+    fn room(&mut self, len: u64) -> Option<&mut JournalFile> {
+        let fits = |file: &JournalFile| file.at + len + JOURNAL_GROUP_ALIGN as u64 <= file.len;
         if self.open.as_ref().is_some_and(|open| !fits(open)) {
             if self.full.is_some() {
                 return None;

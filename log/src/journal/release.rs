@@ -31,7 +31,7 @@ impl Journal {
         let mut group = Group::default();
         logs.iter().for_each(|name| group.add_released(name));
         let mut state = self.state.lock();
-        while state.room(frame::space(logs.len() as u64 * FRAME_BYTES), self.config.file_bytes).is_none() {
+        while state.room(frame::space(logs.len() as u64 * FRAME_BYTES)).is_none() {
             drop(state);
             self.write_back_full()?;
             state = self.state.lock();

@@ -46,11 +46,19 @@ impl Journal {
     /// before.
     pub fn suits(&self, job: &FlushJob) -> bool {
         let fits = |bytes| bytes <= self.config.range_bytes && self.is_one_group(bytes + FRAME_BYTES);
-        job.journal_bytes().is_some_and(fits) && self.name(job.shared.dir()).is_some()
+        job.journal_bytes().is_some_and(fits) && job.shared.journal_name(self).is_some()
     }
 
     /// Makes the eligible jobs durable together, provided that there are enough of them and the journal has room.
     pub fn take(self: &Arc<Self>, jobs: Vec<FlushJob>) -> Vec<Taken> {
+        if jobs.iter().filter(|job| self.suits(job)).count() < self.config.least_jobs {
+            return jobs.into_iter().map(Taken::Left).collect();
+        }
+        self.take_any(jobs)
+    }
+
+    /// Like [`Journal::take`], however few the jobs are.
+    pub fn take_any(self: &Arc<Self>, jobs: Vec<FlushJob>) -> Vec<Taken> {
         let mut outcomes: Vec<Outcome> = jobs.iter().map(|_| None).collect();
         self.write(&jobs, &mut outcomes);
         let taken = |(job, outcome): (FlushJob, Outcome)| outcome.map_or_else(|| Taken::Left(job), Taken::Done);
@@ -59,9 +67,6 @@ impl Journal {
 
     fn write(self: &Arc<Self>, jobs: &[FlushJob], outcomes: &mut [Outcome]) {
         let suitable: Vec<usize> = (0..jobs.len()).filter(|i| self.suits(&jobs[*i])).collect();
-        if suitable.len() < self.config.least_jobs {
-            return;
-        }
         let mut rest = suitable.as_slice();
         while !rest.is_empty() {
             let (mut body, mut count) = (0, 0);
@@ -108,7 +113,7 @@ impl Journal {
         // Keep some room for `Released` frames, so that releasing a log does not have to wait for other logs'
         // write-back.
         let kept = self.config.file_bytes / JOURNAL_RELEASE_SHARE;
-        if state.room(frame::space(body) + kept, self.config.file_bytes).is_none() {
+        if state.room(frame::space(body) + kept).is_none() {
             return Ok(None);
         }
         let (mut group, mut copied, mut outcomes) = (Group::with_room(body), Vec::new(), Vec::new());
@@ -140,7 +145,7 @@ impl Journal {
             return Some(Err(error));
         }
         let (Some((file, mark)), Some(from), Some(name)) =
-            (&job.active, job.journaled_from, self.name(job.shared.dir()))
+            (&job.active, job.journaled_from, job.shared.journal_name(self))
         else {
             return Some(Ok(job.journaled(true)));
         };

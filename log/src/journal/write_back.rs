@@ -2,14 +2,18 @@
 //! recycling that file. Threads that flush logs call it afterwards. The journal's state is not locked while a log's
 //! file is synced.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{Journal, JournalFile, State, WriteBack};
 use crate::error::LogError;
-use crate::limits::{JOURNAL_ROOM_FACTOR, JOURNAL_WRITTEN_BACK_TOGETHER};
-use crate::storage::{Shortage, create_dir_durably, remove_if_exists, write_zeros};
+use crate::limits::{
+    JOURNAL_GROWTH, JOURNAL_MANY_LOGS, JOURNAL_ROOM_FACTOR, JOURNAL_WRITTEN_BACK_TOGETHER, JOURNAL_ZEROS_BYTES,
+    JOURNAL_ZEROS_SYNCED_BYTES,
+};
+use crate::storage::{Shortage, StorageFile, create_dir_durably, remove_if_exists, write_zeros};
 
-/// Name of a file that is being created. Ignored by a start.
+/// Name of a file that is being created or extended. Ignored by a start.
 const UNFINISHED: &str = "unfinished";
 
 /// The name of a file has its number and length.
@@ -30,6 +34,12 @@ impl Journal {
     pub fn upkeep(&self) -> Result<bool, LogError> {
         let Some(_turn) = self.upkeep.try_lock() else { return Ok(false) };
         self.work(JOURNAL_WRITTEN_BACK_TOGETHER)
+    }
+
+    /// Whether [`Journal::upkeep`] has anything to do.
+    pub fn needs_upkeep(&self) -> bool {
+        let state = self.state.lock();
+        state.full.is_some() || (state.ready && state.wanted && state.spare.is_none())
     }
 
     /// Writes everything back to the logs' own files. Call it before all logs are closed, so that they need not be
@@ -80,29 +90,30 @@ impl Journal {
     /// system metadata. Returns `None` if there is not enough space.
     fn create_file(&self, number: u64) -> Result<Option<JournalFile>, LogError> {
         let len = self.config.file_bytes;
-        let free = self.storage.free_space(&self.root).map_err(LogError::read(&self.root))?;
-        if free / JOURNAL_ROOM_FACTOR < len {
+        if !self.has_room_for(len)? {
             return Ok(None);
         }
         let unfinished = self.dir.join(UNFINISHED);
         let remove = || remove_if_exists(&*self.storage, &unfinished).map_err(LogError::io("remove", &unfinished));
         remove()?;
         let created = create_dir_durably(&*self.storage, &self.dir).and_then(|()| self.storage.create(&unfinished));
-        let written = created.and_then(|file| {
-            file.preallocate(len)?;
-            write_zeros(&*file, 0, len).map(|()| file)
-        });
+        let written = created.and_then(|file| fill(&*file, 0, len).map(|()| file));
         let file = match written {
             Err(e) if Shortage::of(&e).is_some() => return remove().map(|()| None),
             other => other.map_err(LogError::io("create", &unfinished))?,
         };
         file.sync().map_err(LogError::io("sync", &unfinished))?;
-        let path = self.rename_durably(&unfinished, number)?;
-        Ok(Some(JournalFile::new(number, path, file)))
+        let path = self.rename_durably(&unfinished, number, len)?;
+        Ok(Some(JournalFile::new(number, path, file, len)))
     }
 
-    fn rename_durably(&self, from: &Path, number: u64) -> Result<PathBuf, LogError> {
-        let to = self.dir.join(file_name(number, self.config.file_bytes));
+    fn has_room_for(&self, len: u64) -> Result<bool, LogError> {
+        let free = self.storage.free_space(&self.root).map_err(LogError::read(&self.root))?;
+        Ok(len <= free / JOURNAL_ROOM_FACTOR)
+    }
+
+    fn rename_durably(&self, from: &Path, number: u64, len: u64) -> Result<PathBuf, LogError> {
+        let to = self.dir.join(file_name(number, len));
         self.storage.rename(from, &to).map_err(LogError::io("rename", from))?;
         self.sync_names()?;
         Ok(to)
@@ -129,18 +140,53 @@ impl Journal {
     /// Makes the full file the spare one, with a new number. Everything in it was written back.
     fn reuse(&self) -> Result<(), LogError> {
         let mut state = self.state.lock();
-        let Some(from) = state.full.as_ref().map(|full| full.path.clone()) else { return Ok(()) };
+        let Some(full) = &state.full else { return Ok(()) };
+        let (from, file, len) = (full.path.clone(), full.file.clone(), full.len);
+        let is_crowded = full.logs.len() >= JOURNAL_MANY_LOGS && full.at > len / 2;
         state.last_number += 1;
         let number = state.last_number;
         drop(state);
-        let renamed = self.rename_durably(&from, number);
+        let grown = if is_crowded { self.grow(&*file, from, len) } else { Ok((from, len)) };
+        let renamed = grown.and_then(|(from, len)| Ok((self.rename_durably(&from, number, len)?, len)));
         let mut state = self.state.lock();
-        let to = self.guard(&mut state, renamed)?;
+        let (to, len) = self.guard(&mut state, renamed)?;
         let State { full, open, spare, .. } = &mut *state;
         // A spare file that was created while the other one filled up is not open yet.
         *open = open.take().or_else(|| spare.take());
         assert!(spare.is_none(), "a journal has two files");
-        *spare = full.take().map(|full| JournalFile::new(number, to, full.file));
+        *spare = full.take().map(|full| JournalFile::new(number, to, full.file, len));
         Ok(())
     }
+
+    /// Extends a file that was written back, if it is small and the disk has room. Returns its path and length afterwards.
+    fn grow(&self, file: &dyn StorageFile, path: PathBuf, len: u64) -> Result<(PathBuf, u64), LogError> {
+        let larger = self.config.file_bytes * JOURNAL_GROWTH;
+        if len >= larger || !self.has_room_for(larger)? {
+            return Ok((path, len));
+        }
+        // A start would take a file for damaged if it were longer than its name says.
+        let unfinished = self.dir.join(UNFINISHED);
+        self.storage.rename(&path, &unfinished).map_err(LogError::io("rename", &path))?;
+        self.sync_names()?;
+        let filled = match fill(file, len, larger) {
+            Err(e) if Shortage::of(&e).is_some() => file.set_len(len).map(|()| len),
+            other => other.map(|()| larger),
+        };
+        let synced = filled.and_then(|len| file.sync().map(|()| len));
+        let len = synced.map_err(LogError::io("extend", &unfinished))?;
+        Ok((unfinished, len))
+    }
+}
+
+/// Fills a file with zeros up to `len`. The writes are small, because the page cache keeps a large write in one piece, all of which the
+/// kernel then inspects for each group. The syncs in between keep the disk's queue short for others.
+fn fill(file: &dyn StorageFile, from: u64, len: u64) -> io::Result<()> {
+    file.preallocate(len)?;
+    for at in (from..len).step_by(JOURNAL_ZEROS_BYTES as usize) {
+        if at > from && at.is_multiple_of(JOURNAL_ZEROS_SYNCED_BYTES) {
+            file.sync()?;
+        }
+        write_zeros(file, at, len.min(at + JOURNAL_ZEROS_BYTES))?;
+    }
+    Ok(())
 }
