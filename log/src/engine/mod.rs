@@ -165,7 +165,8 @@ impl Log {
 
     /// Bytes of all batches in all segments.
     pub fn size_bytes(&self) -> u64 {
-        self.segments().iter().map(|s| s.bytes).sum()
+        let ends = self.frozen.values().map(|frozen| frozen.mark.end).chain(self.active.iter().map(|a| a.index.end));
+        ends.map(|end| end - SEGMENT_HEADER_BYTES).sum()
     }
 
     /// Whether a write or sync has failed. Then the process must stop.

@@ -46,12 +46,13 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// The bytes that the read may touch. It begins and ends at entries of the index, where it verifies the chain hash.
+    /// The bytes that the read may touch. It begins at an entry of the index, and goes on to another one to verify the chain hash.
     fn range(&self, index: &SegmentIndex) -> Option<Range<u64>> {
         let begin = index.floor(self.from)?.position;
         let limit = begin.saturating_add(self.max_bytes).saturating_add(self.interval.saturating_mul(2));
         let beyond = index.entries.partition_point(|entry| entry.position <= limit && entry.offset < self.upto);
-        Some(begin..index.entries.get(beyond).map_or(index.end, |entry| entry.position))
+        let end = index.entries.get(beyond).map_or(index.end, |entry| entry.position);
+        Some(begin..end.saturating_add(self.interval).min(index.end))
     }
 
     fn unless_cached(&self, file: Arc<dyn StorageFile>, index: &SegmentIndex) -> Option<Prefetch> {

@@ -21,9 +21,7 @@ use super::times::newest_time;
 use crate::error::{Damage, LogError};
 use crate::limits::{HEADERS_READ_BYTES, SEARCH_DECOMPRESSED_BYTES_MAX};
 use crate::segment::walk::{Stop, Walker};
-use crate::segment::{
-    ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, segment_path,
-};
+use crate::segment::{ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, segment_path};
 use crate::storage::{StorageFile, read_up_to};
 
 /// What [`Log::read_limited`] has found.

@@ -7,19 +7,23 @@
 
 mod fault;
 mod inode;
+mod page_cache;
 mod space;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::ThreadId;
 
 use parking_lot::Mutex;
 
 pub use self::fault::{Call, Fault, Hook, Op};
 use self::inode::{FileOp, Inode};
 pub use self::inode::{LARGE_SECTOR_BYTES, SECTOR_BYTES};
+use self::page_cache::PageCache;
 pub use self::space::BLOCK_BYTES;
 use self::space::{Space, blocks};
 use super::namespace::Namespace;
@@ -45,6 +49,8 @@ struct Inner {
     /// Number of the current process. File handles of earlier ones fail.
     process: AtomicU64,
     space: Space,
+    /// `None` until a test evicts everything.
+    page_cache: Mutex<Option<PageCache>>,
 }
 
 impl Inner {
@@ -95,6 +101,7 @@ impl MemStorage {
                 calls: AtomicU64::new(calls),
                 process: AtomicU64::new(process),
                 space,
+                page_cache: Mutex::new(None),
             }),
             process: None,
         }
@@ -120,6 +127,16 @@ impl MemStorage {
         let seen = look();
         self.inner.hooked.store(was, Ordering::Release);
         seen
+    }
+
+    /// Empties the page cache. From now on, only bytes that have been read are in it.
+    pub fn evict(&self) {
+        *self.inner.page_cache.lock() = Some(PageCache::default());
+    }
+
+    /// The threads that have read bytes outside the page cache since [`Self::evict`], once for each read.
+    pub fn waiting_readers(&self) -> Vec<ThreadId> {
+        self.inner.page_cache.lock().as_ref().map_or_else(Vec::new, |cache| cache.waited.clone())
     }
 
     /// Calls made so far.
@@ -455,11 +472,18 @@ impl StorageFile for MemFile {
         let from = (position as usize).min(seen.len());
         let len = out.len().min(seen.len() - from);
         out[..len].copy_from_slice(&seen[from..from + len]);
+        if let Some(cache) = &mut *self.disk.inner.page_cache.lock() {
+            cache.read(&self.path, from as u64..(from + len) as u64);
+        }
         if let Some(bit) = flip.filter(|_| len > 0) {
             let bit = bit % (len as u64 * 8);
             out[(bit / 8) as usize] ^= 1 << (bit % 8);
         }
         Ok(len)
+    }
+
+    fn is_cached(&self, range: Range<u64>) -> bool {
+        self.disk.inner.page_cache.lock().as_ref().is_none_or(|cache| cache.has(&self.path, range))
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -6,6 +6,7 @@ mod data_dir;
 mod disk_faults;
 mod failed_sync;
 mod journal;
+mod journal_growth;
 mod large_batches;
 mod log_crash;
 mod log_damage;
@@ -15,6 +16,7 @@ mod log_threads;
 mod no_room;
 #[cfg(feature = "power-loss")]
 mod power_loss;
+mod prefetch;
 mod registry;
 mod spares;
 mod state_file;
