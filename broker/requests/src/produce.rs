@@ -1,6 +1,7 @@
 //! Produce: validates and prepares a batch as far as that needs no replica state, then passes it to the shard that owns
 //! the partition.
 
+mod configs;
 mod records;
 
 use bytes::Bytes;
@@ -89,7 +90,7 @@ pub(crate) async fn check(context: &Context, caller: &Caller, request: &mut Prod
     let (at, batch) = (request.at, &mut request.batch);
     let image = context.image_for(caller, at).await?;
     caller.expect_writable(&image, at.topic)?;
-    let config = image.topic_config(at.topic);
+    let config = configs::topic_config(&image, at.topic);
     let mut info = check_batch(batch, &config)?;
     records::check(&context.compressed_checks, (&mut *batch, &mut info), &config, context.wall.time()).await?;
     if let Some(codec) = config.compression.filter(|codec| info.header.attributes.compression() != Ok(*codec)) {

@@ -1,0 +1,49 @@
+//! The configs of the topics that producers write to. Looking up a topic's twenty values in the image costs more than checking a small
+//! batch, so each thread remembers them until the image changes.
+
+use protocol::ids::TopicId;
+use protocol::metadata::configs::TopicConfig;
+use protocol::metadata::image::MetadataImage;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+#[derive(Default)]
+struct Remembered {
+    /// No other image can get this one's address while a weak reference exists.
+    image: Weak<MetadataImage>,
+    configs: BTreeMap<TopicId, TopicConfig>,
+}
+
+thread_local! {
+    static REMEMBERED: RefCell<Remembered> = RefCell::default();
+}
+
+/// As [`MetadataImage::topic_config`]. The topic must exist, which bounds what is remembered.
+pub(super) fn topic_config(image: &Arc<MetadataImage>, topic: TopicId) -> TopicConfig {
+    REMEMBERED.with_borrow_mut(|remembered| {
+        if remembered.image.as_ptr() != Arc::as_ptr(image) {
+            *remembered = Remembered { image: Arc::downgrade(image), configs: BTreeMap::new() };
+        }
+        *remembered.configs.entry(topic).or_insert_with(|| image.topic_config(topic))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use engine::testing::{at, image};
+    use protocol::metadata::record::ConfigResource;
+
+    #[test]
+    fn a_changed_config_counts_at_once() {
+        let topic = at(10, 0).topic;
+        for limit in [1_000, 2_000, 3_000] {
+            let changes = [("max.message.bytes".to_owned(), Some(limit.to_string()))].into();
+            // Each image is dropped before the next is made, so the allocator would give them the same address.
+            let changed = Arc::new(image().with_configs(ConfigResource::Topic(topic), &changes));
+            assert_eq!(topic_config(&changed, topic).max_message_bytes, limit);
+            assert_eq!(topic_config(&changed, topic), changed.topic_config(topic));
+        }
+    }
+}
