@@ -26,6 +26,9 @@ pub const CREDIT_BYTES_WITHHELD: u64 = 32 * 1024;
 /// about to join the ISR and a request to delete records wait for these updates. At 1,000 batches a second, the delay
 /// cuts a leader's messages to a third.
 pub const ADVANCE_DELAY_MS: u64 = 10;
+/// The longest time between two looks at these updates, ms. It is reached while batches carry all of them, and delays the update that
+/// follows the last of these batches. Each look wakes the shard, which costs as much as a small request.
+pub const ADVANCE_DELAY_MS_MAX: u64 = 40;
 /// Most credit that a leader accepts from a follower, bytes: it costs memory of the leader.
 pub const CREDIT_BYTES_MAX: u64 = 64 << 20;
 /// Bytes in one push, one batch excepted: frames of 1 MiB cost a quarter less CPU than frames of 16 KiB.
@@ -62,6 +65,11 @@ pub const FLUSH_JOBS_TOGETHER: usize = 16;
 /// With this many flush jobs waiting, end marks of idle logs are postponed: a new record for such a log would wait for
 /// all of those jobs, about 100 ms.
 pub const FLUSH_JOBS_BUSY: usize = 256;
+/// With this many small flush jobs in one window, all of them go through the journal until a window has fewer. Their own files
+/// would then take several percent of a core.
+pub const FLUSH_JOBS_FREQUENT: usize = 200;
+/// The length of such a window, ms.
+pub const FLUSH_WINDOW_MS: Millis = 1_000;
 /// Small flush jobs that one thread takes at a time, for one sync of the journal: the answers of all of them wait for
 /// it.
 pub const FLUSH_JOURNAL_JOBS: usize = 1_024;

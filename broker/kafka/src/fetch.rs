@@ -23,7 +23,7 @@ use crate::{error, limits};
 use engine::mailbox::answer::{Batches, PartitionAnswer};
 use engine::mailbox::room::Exceeding;
 use replica::read::FetchQuery;
-use requests::fetch::{self, Fetch, FetchPartition, Fetched};
+use requests::fetch::{self, Fetch, FetchPartition, Fetched, QuietPartitions};
 use requests::quotas::fetch_bytes_max;
 use requests::{Context, check_count, read_parts, topic_id};
 
@@ -41,6 +41,7 @@ static SESSIONS: LazyLock<Budget> =
 #[derive(Debug, Default)]
 pub(crate) struct FetchState {
     session: FetchSession,
+    quiet: QuietPartitions,
     held: Option<Held>,
 }
 
@@ -50,13 +51,24 @@ impl FetchState {
         // connection.
         let new_id = (machine::random() as i32 & i32::MAX).max(1);
         let begun = self.session.begin(request, new_id)?;
+        self.fit_budget();
+        Ok(begun)
+    }
+
+    /// Forgets as much as the budget has no room for.
+    fn fit_budget(&mut self) {
         let held = self.held.get_or_insert_with(|| SESSIONS.try_take(0).expect("nothing is always free"));
+        // Half of the budget is kept for sessions, which save more.
+        let has_room = SESSIONS.free() >= limits::FETCH_SESSIONS_BYTES / 2;
+        if has_room && held.resize(self.session.bytes() + self.quiet.bytes()) {
+            return;
+        }
+        self.quiet = QuietPartitions::default();
         if !held.resize(self.session.bytes()) {
             // Without a session, the client names all its partitions each time.
             self.session.end();
             held.resize(0);
         }
-        Ok(begun)
     }
 }
 
@@ -97,7 +109,9 @@ pub(crate) async fn fetch(
         return (FetchResponse { session_id, ..refused(&error) }, None);
     }
     let located = locate(context, me, asked, &request, wanted);
-    let Fetched { partitions, held } = match read(context, asked, &request, &located).await {
+    let fetched = read(context, asked, &request, &located, &mut remembered.quiet).await;
+    remembered.fit_budget();
+    let Fetched { partitions, held } = match fetched {
         Ok(fetched) => fetched,
         Err(error) => return (FetchResponse { session_id, ..refused(&error) }, None),
     };
@@ -149,6 +163,7 @@ async fn read(
     asked: &Asked,
     request: &FetchRequest,
     located: &[Located],
+    quiet: &mut QuietPartitions,
 ) -> Result<Fetched, ApiError> {
     let partition = |located: &Located| {
         let partition_max_bytes = located.wanted.partition.partition_max_bytes;
@@ -167,7 +182,7 @@ async fn read(
         exceeding: Exceeding::First,
         partitions: read_parts(located, partition)?,
     };
-    fetch::fetch(context, &asked.caller, request).await
+    fetch::fetch_again(context, &asked.caller, request, quiet).await
 }
 
 fn bytes_max(bytes: i32) -> usize {
@@ -376,7 +391,7 @@ mod tests {
         let aborted = replica::aborted::AbortedTransaction { first: 6, producer: 7, marker: 8 };
         let outcome = |read: &PartitionRead| {
             let aborted = if read.query.stable_only { vec![aborted] } else { Vec::new() };
-            Ok(Batches { bytes: batch(10), aborted, withheld: 0 })
+            Ok(Batches { bytes: batch(10), aborted, ..Batches::default() })
         };
         let requests = [0, READ_COMMITTED].map(|isolation_level| FetchRequest { isolation_level, ..request(&[0]) });
         let responses = answered(requests, outcome).await;

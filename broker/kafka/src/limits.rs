@@ -16,7 +16,7 @@ pub const PRODUCE_ANSWER_BYTES: usize = 512;
 /// others should be served first.
 pub const FETCH_PAUSE_MS: i32 = 100;
 /// Memory for the fetch sessions of all Kafka clients, bytes: a thousand consumers of two hundred partitions. Without
-/// room for a session, a client names its partitions in every request.
+/// room for a session, a client names its partitions in every request. Half of it may also hold their quiet partitions.
 pub const FETCH_SESSIONS_BYTES: usize = 64 << 20;
 /// Largest request of a Kafka client, bytes: Kafka's default for `socket.request.max.bytes`, up to which some clients
 /// fill their produce requests.

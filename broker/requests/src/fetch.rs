@@ -1,13 +1,15 @@
 //! Fetch: reads the partitions shard by shard. If there is too little data, waits until one of them changes or the time
 //! is up.
 
+mod quiet;
+
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::locality::Locality;
 use protocol::metadata::image::MetadataImage;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use transport::budget::{Budget, Held};
 use transport::limits::{BUDGET_PATIENCE_MS, HUGE_MESSAGE_BYTES};
@@ -19,7 +21,10 @@ use crate::{Caller, Context, limits};
 use engine::mailbox::answer::{Batches, PartitionAnswer};
 use engine::mailbox::message::{PartitionRead, Read, Request};
 use engine::mailbox::room::{Exceeding, Room};
+use engine::mailbox::watch::Watch;
 use replica::read::FetchQuery;
+
+pub use quiet::QuietPartitions;
 
 #[derive(Debug)]
 pub struct Fetch {
@@ -102,25 +107,37 @@ fn keep_turn(partitions: &mut [PartitionAnswer<Batches>], turn: Held) {
 /// Reads from partitions that this broker leads, or follows if the query allows it. An error that concerns one
 /// partition is returned in that partition's answer.
 pub async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result<Fetched, ApiError> {
+    fetch_again(context, caller, request, &mut QuietPartitions::default()).await
+}
+
+/// Like [`fetch`], for a reader that keeps `quiet` from one request to the next.
+pub async fn fetch_again(
+    context: &Context,
+    caller: &Caller,
+    request: Fetch,
+    quiet: &mut QuietPartitions,
+) -> Result<Fetched, ApiError> {
     caller.expect_client()?;
     let Fetch { max_wait_ms, min_bytes, max_bytes, exceeding, partitions: wanted } = request;
     let _room = room_for_partitions(wanted.len()).await?;
     let deadline = Instant::now() + Duration::from_millis(max_wait_ms.min(limits::FETCH_WAIT_MS_MAX));
     let (min_bytes, max_bytes) = (min_bytes.max(1), max_bytes.clamp(1, limits::FETCH_BYTES_MAX));
-    let (unknown_until, changed) = (unknown_topics_deadline(), Arc::new(Notify::new()));
+    let unknown_until = unknown_topics_deadline();
     let (mut least, mut most, mut reads) = (limits::FETCH_BYTES_LEAST, max_bytes, 0);
     // Wait for unknown partitions before reading any, so that the lease of one answer cannot expire while the request
     // waits for another partition.
-    for wanted in wanted.iter().flatten() {
-        context.image_with(wanted.at, unknown_until).await.ok();
+    let image = context.images.load();
+    for unknown in wanted.iter().flatten().filter(|wanted| exists(&image, wanted.at).is_err()) {
+        context.image_with(unknown.at, unknown_until).await.ok();
     }
+    drop(image);
     loop {
         let turn = turn_for(least).await?;
         let mut held = share(&context.fetch_budget, max_bytes, least).await?;
         let room = most.min(held.bytes());
         let batch_max = held.bytes().max(limits::FETCH_UNBUDGETED_BATCH_BYTES);
         let whole = Room::new(room, exceeding).with_batch_max(batch_max);
-        let (mut partitions, left) = read_all(context, caller, &wanted, whole, min_bytes, &changed).await;
+        let (mut partitions, left) = read_all(context, caller, &wanted, whole, min_bytes, quiet).await;
         let bytes: usize = partitions.iter().map(PartitionAnswer::needed_bytes).sum();
         let is_withheld = partitions.iter().any(|answer| answer.needed_bytes() > answer.record_bytes());
         if is_withheld || !held.resize(bytes) {
@@ -145,8 +162,7 @@ pub async fn fetch(context: &Context, caller: &Caller, request: Fetch) -> Result
             return Ok(Fetched { partitions, held });
         }
         drop((partitions, held, turn));
-        // `Notify` keeps a wake-up that came while we read.
-        tokio::time::timeout_at(deadline, changed.notified()).await.ok();
+        tokio::time::timeout_at(deadline, quiet.watch.woken()).await.ok();
     }
 }
 
@@ -167,15 +183,19 @@ async fn read_all(
     wanted: &[Result<FetchPartition, Box<ApiError>>],
     mut room: Room,
     enough_bytes: usize,
-    changed: &Arc<Notify>,
+    quiet: &mut QuietPartitions,
 ) -> (Vec<PartitionAnswer<Batches>>, Room) {
-    let (groups, mut answers) = by_shard(context, caller, wanted);
+    let (now, image) = (context.lease.now(), context.images.load());
+    quiet.refresh(now, &image);
+    let (groups, mut answers) = by_shard(context, (caller, &image), wanted, quiet);
+    let changed = &quiet.watch.clone();
     for Group { shard, places, partitions } in groups {
         let mut read = read_shard(context, shard, partitions, room, (enough_bytes, changed)).await.into_iter();
         for place in places {
             let answer = read.next().unwrap_or_else(|| PartitionAnswer::without_replica(Err(stopping())));
             if let Ok(wanted) = &wanted[place] {
                 room.take(&wanted.query, wanted.max_bytes, &answer);
+                quiet.learn(&image, wanted, &answer);
             }
             answers[place] = answer;
         }
@@ -201,7 +221,7 @@ async fn read_shard(
     shard: usize,
     partitions: Vec<PartitionRead>,
     room: Room,
-    (enough_bytes, changed): (usize, &Arc<Notify>),
+    (enough_bytes, changed): (usize, &Arc<Watch>),
 ) -> Vec<PartitionAnswer<Batches>> {
     let (reply, answer) = oneshot::channel();
     let read = Read { partitions, room, enough_bytes, waiter: Arc::downgrade(changed), reply };
@@ -226,22 +246,26 @@ fn passed_over(
     Some((place, wanted.read()))
 }
 
-/// Groups by shard the partitions that the client may read. The first group starts with the first partition, so that
-/// partition always finds room. Also returns an initial answer for each partition: its error, or no batches.
+/// Groups by shard the partitions that the client may read, unless they are quiet. The first group starts with the first of them, so
+/// that partition always finds room. Also returns an initial answer for each partition: its error, or no batches.
 fn by_shard(
     context: &Context,
-    caller: &Caller,
+    (caller, image): (&Caller, &MetadataImage),
     wanted: &[Result<FetchPartition, Box<ApiError>>],
+    quiet: &QuietPartitions,
 ) -> (Vec<Group>, Vec<PartitionAnswer<Batches>>) {
-    let (image, mut groups) = (context.images.load(), Vec::<Group>::new());
+    let mut groups = Vec::<Group>::new();
     // Partitions of a topic are usually adjacent, so remember the last topic that passed the ACL check.
     let mut permitted = None;
     let mut enter = |place, wanted: &FetchPartition| {
         if permitted != Some(wanted.at.topic) {
-            caller.check_topic(&image, wanted.at.topic)?;
+            caller.check_topic(image, wanted.at.topic)?;
             permitted = Some(wanted.at.topic);
         }
-        exists(&image, wanted.at)?;
+        if let Some(answer) = quiet.answer(wanted) {
+            return Ok(answer);
+        }
+        exists(image, wanted.at)?;
         let (shard, partition) = (context.shards.index_of(wanted.at), wanted.read());
         let has_room = |group: &&mut Group| group.shard == shard && group.places.len() < limits::READ_TOGETHER;
         match groups.iter_mut().rev().find(has_room) {
@@ -251,13 +275,11 @@ fn by_shard(
             }
             None => groups.push(Group { shard, places: vec![place], partitions: vec![partition] }),
         }
-        Ok(Batches::default())
+        Ok(PartitionAnswer::without_replica(Ok(Batches::default())))
     };
     let answer = |(place, wanted): (usize, &Result<FetchPartition, Box<ApiError>>)| {
-        PartitionAnswer::without_replica(match wanted {
-            Ok(wanted) => enter(place, wanted),
-            Err(error) => Err((**error).clone()),
-        })
+        let entered = wanted.as_ref().map_err(|error| (**error).clone()).and_then(|wanted| enter(place, wanted));
+        entered.unwrap_or_else(|error| PartitionAnswer::without_replica(Err(error)))
     };
     let answers = wanted.iter().enumerate().map(answer).collect();
     (groups, answers)
@@ -370,6 +392,48 @@ mod tests {
             });
             read.reply.send(answers).expect("it is waited for");
         }
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_comes_back_asks_only_for_partitions_that_have_changed() {
+        let (context, mut queues) = context();
+        let query = FetchQuery {
+            offset: 9,
+            leader_epoch: None,
+            last_fetched_epoch: None,
+            from_replica: false,
+            stable_only: false,
+        };
+        let (caller, lease, mut quiet) = (Caller::client(), context.lease.get(), QuietPartitions::default());
+        let mut asked = Vec::new();
+        let shard = async {
+            while let Some(Request::Read(read)) = queues.requests.recv().await {
+                asked.push(read.partitions.iter().map(|wanted| wanted.at.partition).collect::<Vec<_>>());
+                let outcome = Ok(Batches { is_watched: true, ..Batches::default() });
+                let answers =
+                    read.answers(|_, _| PartitionAnswer { outcome: outcome.clone(), state: Some(STATE), lease });
+                if asked.len() == 1 {
+                    // It changes before the reader has the answer that says it is quiet.
+                    read.waiter.upgrade().expect("the reader waits").wake(at(10, 2));
+                }
+                read.reply.send(answers).expect("it is waited for");
+            }
+        };
+        let reader = async {
+            for _ in 0..3 {
+                let partitions =
+                    [0, 2].map(|number| Ok(FetchPartition { at: at(10, number), query, max_bytes: 100 })).into();
+                let request =
+                    Fetch { max_wait_ms: 0, min_bytes: 1, max_bytes: 1_000, exceeding: Exceeding::First, partitions };
+                let fetched = fetch_again(&context, &caller, request, &mut quiet).await.expect("it is legal");
+                assert!(fetched.partitions.iter().all(|answer| answer.outcome.is_ok() && answer.state == Some(STATE)));
+            }
+        };
+        tokio::select! {
+            () = reader => {}
+            () = shard => panic!("the shard has ended"),
+        }
+        assert_eq!(asked[..2], [vec![0, 2], vec![2]]);
     }
 
     #[tokio::test]

@@ -86,6 +86,9 @@ pub const FETCH_UNBUDGETED_BATCH_BYTES: usize = 2 << 20;
 pub const READ_TOGETHER: usize = 128;
 /// Longest wait of a fetch for more bytes, ms.
 pub const FETCH_WAIT_MS_MAX: u64 = 30_000;
+/// How long a reader remembers which of its partitions are quiet, ms. Then it asks all of them again, which is rare enough to cost
+/// little, and frees what it remembers of partitions that it no longer reads.
+pub const QUIET_PARTITIONS_MS: u64 = 10_000;
 /// Bytes of one fetch answer, one batch excepted: with the largest batch it fits the message limit.
 pub const FETCH_BYTES_MAX: usize = 16 << 20;
 /// Bytes of fetch responses, and of other large responses to Kafka clients, that a broker holds at once, from before

@@ -3,6 +3,7 @@
 use protocol::identity::NodeRole;
 use protocol::ids::BrokerId;
 use std::sync::Arc;
+use tokio::task::JoinError;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use transport::channel::Dialer;
 use transport::connections::ConnectionLimits;
@@ -127,6 +128,13 @@ fn start_shard(parts: ShardParts, listeners: Vec<RpcListener>) -> Result<Worker,
         for listener in listeners {
             listener.start()?;
         }
-        Ok(Shard::new(parts).run())
+        // As a task, the shard runs right after the connection that has woken it. The runtime would poll all sockets again before
+        // it returns to its main future.
+        let running = tokio::spawn(Shard::new(parts).run());
+        Ok(async move {
+            if let Err(Ok(panic)) = running.await.map_err(JoinError::try_into_panic) {
+                std::panic::resume_unwind(panic);
+            }
+        })
     })
 }

@@ -4,6 +4,7 @@
 pub mod checkpoints;
 pub mod compactor;
 pub mod flush_pool;
+mod flush_queue;
 pub(crate) mod prefetch;
 pub mod probe;
 pub mod recovery;

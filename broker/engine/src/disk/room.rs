@@ -179,7 +179,7 @@ impl DiskRoom {
         })
     }
 
-    fn measure(&self, data: &DataDir, usage: &ResourceUsage) {
+    pub(crate) fn measure(&self, data: &DataDir, usage: &ResourceUsage) {
         let free = match data.free_space() {
             Ok(free) => free,
             Err(error) => return tracing::warn!(%error, "free space is not known"),

@@ -84,11 +84,13 @@ pub struct Batches {
     pub aborted: Vec<AbortedTransaction>,
     /// The size of the next batch, if it was not read because the reader must first reserve memory for it.
     pub withheld: usize,
+    /// The reader's [`super::watch::Watch`] will learn of the partition's next change.
+    pub is_watched: bool,
 }
 
 impl From<Bytes> for Batches {
     fn from(bytes: Bytes) -> Self {
-        Self { bytes, aborted: Vec::new(), withheld: 0 }
+        Self { bytes, ..Self::default() }
     }
 }
 

@@ -16,10 +16,11 @@ use protocol::rpc::pb::diagnosis::v1::MeasuredPartition;
 use protocol::rpc::pb::links::v1::{FoundEnd, TopicSurvey};
 use std::fmt;
 use std::sync::{Arc, Weak};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::answer::{Batches, PartitionAnswer, ReplicaState};
 use super::room::Room;
+use super::watch::Watch;
 use crate::metadata::feed::Change;
 use crate::partition::end_search::EndSearch;
 use crate::partition::expiring::{Expiring, Retention};
@@ -45,10 +46,7 @@ pub enum Control {
         done: oneshot::Sender<()>,
     },
     Registered(BrokerEpoch),
-    Flushed {
-        instance: PartitionInstance,
-        outcome: Result<Flushed, LogError>,
-    },
+    Flushed(Vec<(PartitionInstance, Result<Flushed, LogError>)>),
     Saved {
         instance: PartitionInstance,
         entry: RegistryEntry,
@@ -280,7 +278,7 @@ pub struct Read {
     /// The reader does not wait if any single partition returns this many bytes.
     pub enough_bytes: usize,
     /// Woken when there may be more; kept only if there was not enough.
-    pub waiter: Weak<Notify>,
+    pub waiter: Weak<Watch>,
     /// Gets an answer for each partition.
     pub reply: oneshot::Sender<Vec<PartitionAnswer<Batches>>>,
 }

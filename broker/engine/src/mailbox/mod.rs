@@ -3,6 +3,7 @@
 pub mod answer;
 pub mod message;
 pub mod room;
+pub mod watch;
 
 use futures_util::future::join_all;
 use protocol::ids::TopicPartition;

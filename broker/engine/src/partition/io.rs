@@ -1,8 +1,8 @@
 //! The interface through which a partition reaches everything outside its log: replies, streams, flushes, the registry
 //! and the controller. The shard implements it with tasks and sockets, a simulation with queues.
 
-use log::{FlushJob, Prefetch};
 use log::retention::Arrival;
+use log::{FlushJob, Prefetch};
 use protocol::batch::{Header, Parts};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch, TopicPartition};

@@ -3,6 +3,7 @@
 mod backup;
 mod compaction;
 mod foreign;
+mod prefetches;
 mod producers;
 mod recoveries;
 mod rewinds;
@@ -11,10 +12,10 @@ mod transactions;
 use super::io::{IsrProposal, Need, PushedBatches, Subscription};
 use super::*;
 use crate::replication::wire::pushed;
-use log::FlushJob;
 use log::data_dir::{Expected, Identity as DirIdentity, Role};
 use log::storage::Storage;
 use log::storage::memory::{Call, Fault, MemStorage, Op};
+use log::{FlushJob, Prefetch};
 use protocol::batch::{BatchBuilder, BatchError, Compression, Header, Limits, Origin, RecordHeader, check};
 use protocol::ids::{LeaderEpoch, Millis, TopicId};
 use protocol::limits::BULK_BYTES_MIN;
@@ -56,6 +57,8 @@ struct Queue {
     /// How far ahead another clock is, which may be the right one.
     ahead_ms: i64,
     permit: Option<Permit>,
+    /// None: the partition has to read without them.
+    prefetches: Option<Vec<(Subscription, Prefetch)>>,
 }
 
 impl PartitionIo for Queue {
@@ -86,6 +89,9 @@ impl PartitionIo for Queue {
     fn copied(&mut self, _: Subscription, _: usize) {}
     fn push(&mut self, to: Subscription, push: PushedBatches) {
         self.sent.push_back(Sent::Push(to, push));
+    }
+    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch) -> bool {
+        self.prefetches.as_mut().map(|prefetches| prefetches.push((to, prefetch))).is_some()
     }
     fn to_leader(&mut self, _: TopicPartition, leader: BrokerId, message: ToLeader) {
         self.sent.push_back(Sent::ToLeader(leader, message));
@@ -265,12 +271,10 @@ impl Trio {
     }
 
     fn turn(&mut self, id: BrokerId) -> bool {
-        let out = std::mem::take(&mut self.nodes.get_mut(&id).expect("one of three").out);
-        let Queue { sent, replies, deletes, jobs, entries, proposals, fatal, disk_full, wall_ms, ahead_ms, permit } =
-            out;
+        let out = &mut self.nodes.get_mut(&id).expect("one of three").out;
+        let (sent, jobs) = (std::mem::take(&mut out.sent), std::mem::take(&mut out.jobs));
+        let (entries, proposals) = (std::mem::take(&mut out.entries), std::mem::take(&mut out.proposals));
         let busy = !(sent.is_empty() && jobs.is_empty() && entries.is_empty() && proposals.is_empty());
-        let kept = Queue { replies, deletes, fatal, disk_full, wall_ms, ahead_ms, permit, ..Queue::default() };
-        self.nodes.get_mut(&id).expect("one of three").out = kept;
         for message in sent {
             self.deliver(id, message);
         }

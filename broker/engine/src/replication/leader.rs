@@ -3,7 +3,7 @@
 
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerEpoch, BrokerId};
+use protocol::ids::{BrokerEpoch, BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::{broker_id, check_cluster};
 use protocol::rpc::pb::replication::v1::{self as wire, leader_message};
@@ -64,8 +64,8 @@ impl FollowerStream {
     }
 
     /// Queues a position update without batches. It is dropped if a push overtakes it.
-    pub fn advance(&self, to: SubscriptionId, push: &PushedBatches) {
-        self.outbox.merge(|merged| merged.advance(convert::advance_message(to, push)));
+    pub fn advance(&self, to: SubscriptionId, push: &PushedBatches, now: Millis) {
+        self.outbox.merge(|merged| merged.advance(convert::advance_message(to, push), now));
     }
 
     pub fn answer(&self, to: SubscriptionId, answer: ToFollower) {

@@ -5,6 +5,7 @@
 
 use futures_util::Stream;
 use parking_lot::Mutex;
+use protocol::ids::Millis;
 use protocol::rpc::pb::replication::v1 as wire;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
@@ -59,14 +60,15 @@ impl Merged for MergedAcks {
 /// High watermarks and log starts without data, by subscription.
 #[derive(Debug, Default)]
 pub struct MergedAdvances {
-    advances: BTreeMap<u64, wire::Advance>,
+    /// Each with the time since which its subscription has had positions to send.
+    advances: BTreeMap<u64, (Millis, wire::Advance)>,
     released: bool,
 }
 
 impl MergedAdvances {
     /// Replaces earlier positions of the same subscription.
-    pub fn advance(&mut self, advance: wire::Advance) {
-        self.advances.insert(advance.subscription, advance);
+    pub fn advance(&mut self, advance: wire::Advance, now: Millis) {
+        self.advances.entry(advance.subscription).or_insert((now, advance)).1 = advance;
     }
 
     /// Drops a subscription's waiting positions, because a push carries newer ones.
@@ -74,9 +76,23 @@ impl MergedAdvances {
         self.advances.remove(&subscription);
     }
 
-    pub(crate) fn release(&mut self) {
-        self.released = !self.advances.is_empty();
+    /// Lets all positions go if one of them has waited long enough.
+    pub(crate) fn release(&mut self, now: Millis) -> Released {
+        self.released |= self.advances.values().any(|(since, _)| since + limits::ADVANCE_DELAY_MS <= now);
+        match self.released {
+            true => Released::All,
+            false if self.advances.is_empty() => Released::NoneWaits,
+            false => Released::NotYet,
+        }
     }
+}
+
+/// What [`MergedAdvances::release`] has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Released {
+    All,
+    NotYet,
+    NoneWaits,
 }
 
 impl Merged for MergedAdvances {
@@ -89,7 +105,7 @@ impl Merged for MergedAdvances {
     fn take(&mut self) -> Option<Self::Message> {
         let first = self.advances.pop_first();
         self.released = !self.advances.is_empty();
-        let (_, advance) = first?;
+        let (_, (_, advance)) = first?;
         Some(wire::leader_message::Message::Advance(advance).into())
     }
 }
@@ -129,14 +145,15 @@ impl<M: Merged> Outbox<M> {
         self.wake.notify_one();
     }
 
-    pub fn merge(&self, change: impl FnOnce(&mut M)) {
+    pub fn merge<T>(&self, change: impl FnOnce(&mut M) -> T) -> T {
         let mut state = self.state.lock();
-        change(&mut state.merged);
+        let changed = change(&mut state.merged);
         let due = state.merged.is_due();
         drop(state);
         if due {
             self.wake.notify_one();
         }
+        changed
     }
 
     /// Ends the stream once the queue is sent.
@@ -208,8 +225,8 @@ mod tests {
         let mut stream = Box::pin(outbox.clone().messages());
         let reader = tokio::spawn(async move { stream.next().await });
         tokio::task::yield_now().await;
-        outbox.merge(|m| m.advance(wire::Advance { subscription: 2, log_start: 5, ..wire::Advance::default() }));
-        outbox.merge(MergedAdvances::release);
+        outbox.merge(|m| m.advance(wire::Advance { subscription: 2, log_start: 5, ..wire::Advance::default() }, 0));
+        outbox.merge(|m| m.release(limits::ADVANCE_DELAY_MS));
         let message = reader.await.expect("the reader ends").expect("a message");
         assert!(matches!(message.message, wire::leader_message::Message::Advance(a) if a.log_start == 5));
     }
@@ -219,17 +236,30 @@ mod tests {
         let outbox: Outbox<MergedAdvances> = Outbox::default();
         let advance = |subscription| wire::Advance { subscription, ..wire::Advance::default() };
         let sent = |next: Option<Option<SplitLeaderMessage>>| next.flatten().map(|says| says.message);
-        outbox.merge(|m| m.advance(advance(1)));
-        outbox.merge(|m| m.advance(advance(2)));
+        outbox.merge(|m| m.advance(advance(1), 0));
+        outbox.merge(|m| m.advance(advance(2), 0));
         assert_eq!(sent(outbox.next()), None, "nobody waits for them");
         let push = wire::leader_message::Message::Push(wire::Push { subscription: 1, ..wire::Push::default() });
         outbox.push_over(push.clone().into(), |m| m.overtaken(1));
         assert_eq!(sent(outbox.next()), Some(push));
         assert_eq!(sent(outbox.next()), None);
-        outbox.merge(MergedAdvances::release);
+        outbox.merge(|m| m.release(limits::ADVANCE_DELAY_MS));
         assert_eq!(sent(outbox.next()), Some(wire::leader_message::Message::Advance(advance(2))));
-        outbox.merge(|m| m.advance(advance(3)));
+        outbox.merge(|m| m.advance(advance(3), 0));
         assert_eq!(sent(outbox.next()), None, "it waits anew");
+    }
+
+    #[test]
+    fn positions_wait_from_the_time_at_which_the_follower_fell_behind() {
+        let (mut merged, delay) = (MergedAdvances::default(), limits::ADVANCE_DELAY_MS);
+        let advance = wire::Advance { subscription: 1, ..wire::Advance::default() };
+        merged.advance(advance, 0);
+        merged.overtaken(1);
+        assert_eq!(merged.release(delay), Released::NoneWaits);
+        merged.advance(advance, 5);
+        merged.advance(advance, 7);
+        assert_eq!((merged.release(delay), merged.is_due()), (Released::NotYet, false));
+        assert_eq!((merged.release(5 + delay), merged.is_due()), (Released::All, true));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use log::retention::RetentionClock;
 use log::{Compaction, Flushed, LimitedRead, Log, LogError, TimesChecked};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
 use protocol::vitals::Load;
@@ -122,6 +122,8 @@ pub struct ShardCore<Io> {
     housekeeping: Housekeeping,
     compactions: Compactions,
     rewinds: Rewinds,
+    /// What each link has last allowed, unless a partition has been opened, changed or rewound since.
+    kept: BTreeMap<LinkId, Vec<(TopicPartition, u64)>>,
 }
 
 /// What is due when, and which partitions need it.
@@ -171,6 +173,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             },
             compactions: Compactions::default(),
             rewinds: Rewinds::default(),
+            kept: BTreeMap::new(),
         }
     }
 
@@ -391,7 +394,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             return Ok(bytes.into());
         }
         let (aborted, _) = self.ask(at, |partition, io| partition.aborted_among(&bytes, now, io));
-        Ok(Batches { aborted: aborted?, bytes, withheld: 0 })
+        Ok(Batches { aborted: aborted?, ..Batches::from(bytes) })
     }
 
     /// An offset that a client asks for, and what the replica knows.
@@ -464,9 +467,12 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     fn set_deadline(&mut self, at: TopicPartition, due: Option<Millis>) {
-        self.forget_deadline(at);
-        if let Some(due) = due {
-            self.deadline_of.insert(at, due);
+        let Some(due) = due else { return self.forget_deadline(at) };
+        let former = self.deadline_of.insert(at, due);
+        if former != Some(due) {
+            if let Some(former) = former {
+                self.deadlines.remove(&(former, at));
+            }
             self.deadlines.insert((due, at));
         }
     }

@@ -2,9 +2,9 @@
 //! request given to a replica has one entry here until it is answered, exactly once. An answer that needs a lease is
 //! checked against it when it is sent.
 
-use log::{Compaction, Prefetch};
 use log::registry::Event;
 use log::retention::Arrival;
+use log::{Compaction, FlushJob, Prefetch};
 use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
@@ -40,7 +40,7 @@ use crate::partition::io::{
 };
 use crate::replication::copy_throttle::{CopyLanes, CopyRates, CopyThrottle};
 use crate::replication::leader::FollowerStream;
-use crate::replication::outbox::MergedAdvances;
+use crate::replication::outbox::Released;
 use crate::shard::controller_queue::ControllerQueue;
 use crate::time::lease_cell::LeaseCell;
 use crate::time::wall_clock::WallClock;
@@ -79,6 +79,8 @@ pub(super) struct ShardIo {
     /// Streams with position updates that wait to piggyback on a batch.
     advancing: BTreeMap<u64, Arc<FollowerStream>>,
     advances_due: Option<Millis>,
+    /// The time between two looks at them.
+    advance_pause: Millis,
     pub(super) metrics: ShardMetrics,
     /// Partitions here that have a stalled transaction, as counted last.
     stalled: u64,
@@ -86,6 +88,9 @@ pub(super) struct ShardIo {
     /// Partitions that have current observers. Those without any never take the lock of the shared list.
     observed: BTreeSet<TopicPartition>,
     prefetches: Prefetches,
+    /// The flushes that this turn has started, and where their outcomes go.
+    flushes: Vec<(PartitionInstance, FlushJob)>,
+    flushed_to: Arc<ShardSender>,
 }
 
 #[derive(Debug, Clone)]
@@ -120,6 +125,8 @@ impl ShardIo {
             progress: services.vitals.shards.add(),
             observed: BTreeSet::new(),
             prefetches: Prefetches::default(),
+            flushes: Vec::new(),
+            flushed_to: Arc::new(shard.clone()),
             services,
             shard,
             image: Arc::default(),
@@ -135,6 +142,7 @@ impl ShardIo {
             copy_turns: CopyLanes::default(),
             advancing: BTreeMap::new(),
             advances_due: None,
+            advance_pause: limits::ADVANCE_DELAY_MS,
             metrics: ShardMetrics::default(),
             stalled: 0,
         }
@@ -151,18 +159,28 @@ impl ShardIo {
         self.copy_turns.next().into_iter().chain(self.advances_due).min()
     }
 
+    /// Hands the flushes of this turn to the threads that sync.
+    pub(super) fn submit_flushes(&mut self) {
+        if !self.flushes.is_empty() {
+            self.services.flush_pool.submit(std::mem::take(&mut self.flushes), &self.flushed_to);
+        }
+    }
+
     /// Sends the position updates that found no batch to piggyback on in time. Call at the end of a turn.
     pub(super) fn release_advances(&mut self, now: Millis) {
-        if self.advancing.is_empty() {
+        if self.advancing.is_empty() || now < *self.advances_due.get_or_insert(now + self.advance_pause) {
             return;
         }
-        let due = *self.advances_due.get_or_insert(now.saturating_add(limits::ADVANCE_DELAY_MS));
-        if now >= due {
-            self.advances_due = None;
-            for stream in std::mem::take(&mut self.advancing).into_values() {
-                stream.outbox.merge(MergedAdvances::release);
-            }
-        }
+        let mut has_sent = false;
+        self.advancing.retain(|_, stream| {
+            let released = stream.outbox.merge(|merged| merged.release(now));
+            has_sent |= released == Released::All;
+            released == Released::NotYet
+        });
+        // While batches keep overtaking the updates, waking up for them is a waste.
+        let longer = (2 * self.advance_pause).min(limits::ADVANCE_DELAY_MS_MAX);
+        self.advance_pause = if has_sent { limits::ADVANCE_DELAY_MS } else { longer };
+        self.advances_due = (!self.advancing.is_empty()).then_some(now + self.advance_pause);
     }
 
     /// What is due now and then, beside the housekeeping of partitions.
@@ -331,7 +349,7 @@ impl PartitionIo for ShardIo {
     fn push(&mut self, to: Subscription, push: PushedBatches) {
         let Some(stream) = self.followers.stream(&to) else { return };
         if push.batches.is_empty() {
-            stream.advance(to.number, &push);
+            stream.advance(to.number, &push, clock::now());
             self.advancing.entry(stream.id).or_insert_with(|| stream.clone());
             return;
         }
@@ -365,8 +383,8 @@ impl PartitionIo for ShardIo {
         self.leaders.send(at, leader, message);
     }
 
-    fn flush(&mut self, instance: PartitionInstance, job: log::FlushJob) {
-        self.services.flush_pool.submit(instance, job, self.shard.clone());
+    fn flush(&mut self, instance: PartitionInstance, job: FlushJob) {
+        self.flushes.push((instance, job));
     }
 
     fn save(&mut self, instance: PartitionInstance, entry: RegistryEntry) {
@@ -386,7 +404,10 @@ impl PartitionIo for ShardIo {
 
     fn moved(&mut self, at: TopicPartition, checkpoint: Option<Checkpoint>) {
         match checkpoint {
-            Some(checkpoint) => _ = self.checkpoints.insert(at, checkpoint),
+            Some(checkpoint) => {
+                self.checkpoints.insert(at, checkpoint);
+                self.stable_waiters.note(at);
+            }
             // The leader may have changed, which also concerns `read_committed` readers.
             None => self.stable_waiters.wake(at),
         }
@@ -418,7 +439,7 @@ impl CoreIo for ShardIo {
     }
 
     fn has_many_flushes(&self) -> bool {
-        self.services.flush_pool.is_busy()
+        self.flushes.len() + self.services.flush_pool.waiting() >= limits::FLUSH_JOBS_BUSY
     }
 
     fn set_aside(&mut self, at: TopicPartition) {
@@ -467,40 +488,15 @@ impl CoreIo for ShardIo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::checkpoints::NoCheckpoints;
+    use crate::mailbox::watch::Watch;
+    use crate::shard::tests::services;
     use crate::tests::{at, data_dir};
     use futures_util::FutureExt;
-    use log::registry::Registry;
     use log::storage::memory::MemStorage;
-    use log::storage::reserve::Reserve;
     use protocol::ids::{ControllerId, LeaderEpoch};
-    use tokio::sync::Notify;
 
     fn io() -> ShardIo {
-        let data = data_dir(&MemStorage::new());
-        let halt = Halt::with(|fatal| panic!("{fatal}"));
-        let registry = Registry::open(data.storage(), &data.registry_dir()).expect("formatted");
-        let disk = DiskRoom::new(Reserve::new(data.storage().clone(), "/reserve".into(), 1));
-        let vitals = Arc::new(Monitor::default());
-        let services = Services {
-            me: BrokerId(1),
-            images: Arc::default(),
-            dialer: Dialer::plain(),
-            lease: LeaseCell::default(),
-            wall: WallClock::default(),
-            checkpoints: CheckpointWriter::start(Box::new(NoCheckpoints)).expect("a thread").0,
-            flush_pool: FlushPool::start(data.journal().clone(), &vitals.disk).expect("threads").0,
-            registry: RegistryWriter::start(data.clone(), registry, &vitals.disk, halt.clone()).expect("a thread").0,
-            remover: Remover::start(data.clone(), halt.clone()).expect("a thread").0,
-            compactor: Compactor::start(disk.clone()).expect("a thread").0,
-            controller: ControllerQueue::new().0,
-            disk,
-            stalled: Arc::default(),
-            copy_throttle: Arc::default(),
-            vitals,
-            halt,
-        };
-        ShardIo::new(services, ShardSender::new().0)
+        ShardIo::new(services(&data_dir(&MemStorage::new())), ShardSender::new().0)
     }
 
     /// The controller may be right: see [`PartitionIo::arrival`].
@@ -516,12 +512,13 @@ mod tests {
 
     #[test]
     fn readers_of_stable_records_are_woken_by_those_and_by_a_new_leader_only() {
-        let (mut io, reader) = (io(), Arc::new(Notify::new()));
-        let is_woken = |reader: &Notify| reader.notified().now_or_never().is_some();
+        let (mut io, reader) = (io(), Arc::new(Watch::default()));
+        let is_woken = |reader: &Watch| reader.woken().now_or_never().is_some();
         let checkpoint = Checkpoint { high_watermark: 1, epoch: LeaderEpoch(1) };
         io.stable_waiters.add(at(0), &Arc::downgrade(&reader));
         io.moved(at(0), Some(checkpoint));
         assert!(!is_woken(&reader), "a transaction is open");
+        assert_eq!(reader.take_changed(), [at(0)].into(), "its next answer has the new high watermark");
         io.stable_moved(at(0));
         assert!(is_woken(&reader));
         io.stable_waiters.add(at(0), &Arc::downgrade(&reader));

@@ -12,6 +12,8 @@ mod leaders;
 mod reads;
 mod run;
 mod streams;
+#[cfg(test)]
+mod tests;
 mod waiters;
 
 pub use io::Services;

@@ -48,19 +48,19 @@ impl Shard {
             _ if room.may_be_exceeded() => self.core.read_limited(at, &query, (most, room.batch_max), now),
             _ => self.core.read_limited(at, &query, (most, 0), now),
         };
-        let io = &mut self.core.io;
+        let (io, mut is_watched) = (&mut self.core.io, false);
         if let Ok(LimitedRead { batches: bytes, .. }) = &outcome {
             // Register a reader that got too little, to be woken by new records or a change of leader.
             if most > 0 && bytes.len() < read.enough_bytes {
                 let waiters = if query.stable_only { &mut io.stable_waiters } else { &mut io.waiters };
-                waiters.add(at, &read.waiter);
+                is_watched = waiters.add(at, &read.waiter);
             }
             io.metrics.bytes_out.increment(bytes.len() as u64);
         }
         let outcome = outcome.and_then(|LimitedRead { batches, withheld }| {
             // A batch that may not exceed the room is left for the next fetch.
             let withheld = if room.may_be_exceeded() { withheld } else { 0 };
-            self.core.with_aborted(at, &query, batches, now).map(|batches| Batches { withheld, ..batches })
+            self.core.with_aborted(at, &query, batches, now).map(|batches| Batches { withheld, is_watched, ..batches })
         });
         let io = &self.core.io;
         let (outcome, state) = (outcome.map_err(|refusal| io.read_refusal(at, refusal)), io.state(known, now.lease));

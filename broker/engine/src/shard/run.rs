@@ -14,8 +14,8 @@ use super::io::{Open, Services, ShardIo};
 use crate::limits;
 use crate::mailbox::answer::PartitionAnswer;
 use crate::mailbox::message::{
-    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, ListOffset, Mirror,
-    Request, SearchProgress, UNCHECKED_TIMES,
+    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, ListOffset, Mirror, Request,
+    SearchProgress, UNCHECKED_TIMES,
 };
 use crate::mailbox::{ShardQueues, ShardSender};
 use crate::partition::foreign::ForeignAppend;
@@ -122,10 +122,12 @@ impl Shard {
             self.core.touch(at);
         }
         self.core.finish_turn(now);
+        self.core.io.submit_flushes();
         self.core.io.release_advances(now.at);
         self.dial_leaders();
         if now.at >= self.core.housekeeping_at() {
             self.core.run_housekeeping(now);
+            self.core.io.submit_flushes();
             self.core.io.run_housekeeping(now.at);
         }
     }
@@ -140,7 +142,11 @@ impl Shard {
                 done.send(()).ok();
             }
             Control::Registered(epoch) => self.core.register(epoch, now),
-            Control::Flushed { instance, outcome } => self.core.flushed(instance, outcome, now),
+            Control::Flushed(outcomes) => {
+                for (instance, outcome) in outcomes {
+                    self.core.flushed(instance, outcome, now);
+                }
+            }
             Control::Saved { instance, entry } => self.core.saved(instance, entry, now),
             Control::Isr { instance, attempt, outcome } => self.core.isr_result(instance, attempt, outcome, now),
             Control::Switch { instance, mut compaction, back } => {

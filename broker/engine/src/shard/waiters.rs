@@ -6,37 +6,48 @@
 use protocol::ids::TopicPartition;
 use std::collections::BTreeMap;
 use std::sync::Weak;
-use tokio::sync::Notify;
 
 use crate::limits::{WAITERS_PER_PARTITION, WAITERS_PER_SHARD, WAITERS_SCANNED_MIN};
+use crate::mailbox::watch::Watch;
 
-/// Readers are keyed by the address of their `Notify`, which cannot be reused while a weak reference exists.
+/// Readers are keyed by the address of their `Watch`, which cannot be reused while a weak reference exists.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
-    of: BTreeMap<TopicPartition, BTreeMap<usize, Weak<Notify>>>,
+    of: BTreeMap<TopicPartition, BTreeMap<usize, Weak<Watch>>>,
     count: usize,
     /// The number of entries that remained after the last sweep for departed readers.
     alive: usize,
+    /// Counts the readers that have found no room.
+    refused: usize,
 }
 
 impl Waiters {
-    /// Adds a reader. Beyond the limits it is not added, and reads again only when its wait times out.
-    pub(super) fn add(&mut self, at: TopicPartition, waiter: &Weak<Notify>) {
+    /// Adds a reader. Beyond the limits it is not added, and reads again only when its wait times out. Returns whether it is there.
+    pub(super) fn add(&mut self, at: TopicPartition, waiter: &Weak<Watch>) -> bool {
         let here = self.of.get(&at);
         if here.is_some_and(|waiters| waiters.contains_key(&(waiter.as_ptr() as usize))) {
-            return;
+            return true;
         }
-        let full = here.is_some_and(|w| w.len() >= WAITERS_PER_PARTITION) || self.count >= WAITERS_PER_SHARD;
-        if full || self.count >= WAITERS_SCANNED_MIN.max(2 * self.alive) {
+        let is_full = here.is_some_and(|w| w.len() >= WAITERS_PER_PARTITION) || self.count >= WAITERS_PER_SHARD;
+        // A sweep looks at all entries, so there is not one for each reader that finds no room.
+        let tries = is_full && self.refused.is_multiple_of(WAITERS_SCANNED_MIN);
+        if tries || self.count >= WAITERS_SCANNED_MIN.max(2 * self.alive) {
             self.remove_gone();
         }
-        if self.count >= WAITERS_PER_SHARD || waiter.strong_count() == 0 {
-            return;
+        let is_full = self.of.get(&at).is_some_and(|w| w.len() >= WAITERS_PER_PARTITION);
+        if is_full || self.count >= WAITERS_PER_SHARD || waiter.strong_count() == 0 {
+            self.refused += usize::from(waiter.strong_count() > 0);
+            return false;
         }
-        let waiters = self.of.entry(at).or_default();
-        if waiters.len() < WAITERS_PER_PARTITION {
-            self.count += usize::from(waiters.insert(waiter.as_ptr() as usize, waiter.clone()).is_none());
-        }
+        self.of.entry(at).or_default().insert(waiter.as_ptr() as usize, waiter.clone());
+        self.count += 1;
+        true
+    }
+
+    /// Tells the readers of a partition that it has changed, and lets them wait on.
+    pub(super) fn note(&self, at: TopicPartition) {
+        let waiters = self.of.get(&at).into_iter().flat_map(BTreeMap::values);
+        waiters.filter_map(Weak::upgrade).for_each(|waiter| waiter.note(at));
     }
 
     fn remove_gone(&mut self) {
@@ -53,7 +64,7 @@ impl Waiters {
         self.count -= waiters.len();
         for waiter in waiters.into_values() {
             if let Some(waiter) = waiter.upgrade() {
-                waiter.notify_one();
+                waiter.wake(at);
             }
         }
     }
@@ -68,14 +79,14 @@ mod tests {
 
     #[test]
     fn a_reader_that_reads_again_has_one_entry() {
-        let (mut waiters, reader) = (Waiters::default(), Arc::new(Notify::new()));
+        let (mut waiters, reader) = (Waiters::default(), Arc::new(Watch::default()));
         for _ in 0..1_000 {
             waiters.add(at(0), &Arc::downgrade(&reader));
         }
         assert_eq!(waiters.of[&at(0)].len(), 1);
         waiters.add(at(1), &Arc::downgrade(&reader));
         waiters.wake(at(0));
-        assert!(reader.notified().now_or_never().is_some());
+        assert!(reader.woken().now_or_never().is_some());
         assert_eq!((waiters.of.len(), waiters.of[&at(1)].len()), (1, 1), "it still waits for the other partition");
     }
 
@@ -83,7 +94,7 @@ mod tests {
     fn entries_of_readers_that_have_gone_do_not_pile_up() {
         let mut waiters = Waiters::default();
         for poll in 0..100_000 {
-            let reader = Arc::new(Notify::new());
+            let reader = Arc::new(Watch::default());
             waiters.add(at(poll % 50), &Arc::downgrade(&reader));
         }
         let held: usize = waiters.of.values().map(BTreeMap::len).sum();
@@ -95,7 +106,7 @@ mod tests {
 
     #[test]
     fn the_readers_of_a_shard_are_limited() {
-        let (mut waiters, reader) = (Waiters::default(), Arc::new(Notify::new()));
+        let (mut waiters, reader) = (Waiters::default(), Arc::new(Watch::default()));
         for partition in 0..=u32::try_from(WAITERS_PER_SHARD).unwrap() {
             waiters.add(at(partition), &Arc::downgrade(&reader));
         }
@@ -105,16 +116,16 @@ mod tests {
     #[test]
     fn readers_that_have_gone_make_room_for_others() {
         let mut waiters = Waiters::default();
-        let gone: Vec<_> = (0..WAITERS_PER_PARTITION).map(|_| Arc::new(Notify::new())).collect();
-        gone.iter().for_each(|reader| waiters.add(at(0), &Arc::downgrade(reader)));
-        let reader = Arc::new(Notify::new());
+        let gone: Vec<_> = (0..WAITERS_PER_PARTITION).map(|_| Arc::new(Watch::default())).collect();
+        assert!(gone.iter().all(|reader| waiters.add(at(0), &Arc::downgrade(reader))));
+        let reader = Arc::new(Watch::default());
         waiters.add(at(0), &Arc::downgrade(&reader));
         waiters.wake(at(0));
-        assert!(reader.notified().now_or_never().is_none(), "there are too many");
-        gone.iter().for_each(|reader| waiters.add(at(0), &Arc::downgrade(reader)));
+        assert!(reader.woken().now_or_never().is_none(), "there are too many");
+        assert!(gone.iter().all(|reader| waiters.add(at(0), &Arc::downgrade(reader))));
         drop(gone);
-        waiters.add(at(0), &Arc::downgrade(&reader));
+        assert!((0..WAITERS_SCANNED_MIN).any(|_| waiters.add(at(0), &Arc::downgrade(&reader))));
         waiters.wake(at(0));
-        assert!(reader.notified().now_or_never().is_some());
+        assert!(reader.woken().now_or_never().is_some());
     }
 }

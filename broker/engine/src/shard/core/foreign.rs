@@ -83,6 +83,11 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// `holder` allows retention and compaction below these offsets. Partitions that are not here are skipped.
     pub fn keep(&mut self, holder: LinkId, offsets: &[(TopicPartition, u64)]) {
+        // An idle link repeats them every second.
+        if self.kept.get(&holder).is_some_and(|kept| kept == offsets) {
+            return;
+        }
+        self.kept.insert(holder, offsets.to_vec());
         for (at, offset) in offsets {
             if let Some(partition) = self.partitions.get_mut(at) {
                 partition.keep_from(holder, *offset);

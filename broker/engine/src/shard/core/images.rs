@@ -86,6 +86,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     pub(super) fn carry_out(&mut self, op: Op, epoch: BrokerEpoch, now: Now) -> Result<(), LogError> {
+        self.kept.clear();
         match op {
             Op::Open(at) => self.open(at, epoch)?,
             Op::Assign(at, view) => {

@@ -50,6 +50,8 @@ impl<Io: CoreIo> ShardCore<Io> {
             let Some(partition) = self.partitions.get_mut(&at) else { continue };
             self.io.progressed();
             let began = self.io.time_after(now);
+            // A rewind makes the partition forget what its link has allowed.
+            self.kept.clear();
             match partition.rewind(began, &mut self.io) {
                 RewindProgress::Done => {}
                 RewindProgress::Working => self.rewinds.push(at, now.at),

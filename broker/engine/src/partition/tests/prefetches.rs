@@ -1,0 +1,24 @@
+//! Followers that need records from the leader's disk.
+
+use super::*;
+
+#[test]
+fn a_follower_that_is_behind_waits_for_one_prefetch_and_is_then_fed_even_if_memory_is_scarce() {
+    let mut trio = Trio::new();
+    trio.produce(1, "old", 3, Acks::All);
+    trio.settle();
+    let disk = trio.nodes[&BrokerId(1)].storage.clone();
+    disk.evict();
+    trio.with(1, |_, _, out| out.prefetches = Some(Vec::new()));
+    trio.commit(|view| view.isr.retain(|id| *id != BrokerId(3)));
+    trio.format(BrokerId(3));
+    trio.lead(1);
+    trio.settle();
+    let end = |trio: &Trio| trio.nodes[&BrokerId(3)].partition.log().end_offset();
+    assert_eq!((end(&trio), disk.waiting_readers()), (0, vec![]));
+    let asked = trio.with(1, |_, _, out| out.prefetches.replace(Vec::new())).expect("set above");
+    let [(to, _not_run)] = &asked[..] else { panic!("{asked:?}") };
+    trio.with(1, |partition, _, _| partition.prefetched(*to));
+    trio.settle();
+    assert_eq!(end(&trio), 3);
+}
