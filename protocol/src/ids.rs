@@ -1,6 +1,7 @@
 //! Ids and counters. Each has a type of its own, so that no leader epoch can be passed as a partition epoch.
 
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::fmt;
 use uuid::Uuid;
 
@@ -67,8 +68,23 @@ macro_rules! counters {
 counters!(LeaderEpoch PartitionEpoch BatchNo);
 
 /// Identity of a topic. A topic that is created again under the same name has another one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct TopicId(pub Uuid);
+
+/// The order of the bytes, as for a `Uuid`, but without a call to `memcmp`. Every request looks up several partitions.
+impl Ord for TopicId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.as_u128().cmp(&other.0.as_u128())
+    }
+}
+
+impl PartialOrd for TopicId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

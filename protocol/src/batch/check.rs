@@ -153,8 +153,18 @@ fn rewrite(head: &mut [u8], len: usize, part: Range<usize>, write: impl FnOnce(&
     let crc = &mut head[Header::CRC_AT..Header::CRC_FROM];
     let stored = u32::from_be_bytes([crc[0], crc[1], crc[2], crc[3]]);
     // CRCs are linear: the difference made by the change can be carried through the following bytes without knowing them.
-    let changed_crc = crc32c::crc32c_combine(before ^ after, stored, len - part.end);
+    let changed_crc = stored ^ carried(before ^ after, len - part.end);
     crc.copy_from_slice(&changed_crc.to_be_bytes());
+}
+
+/// What a difference between two CRCs becomes once so many equal bytes follow.
+fn carried(difference: u32, bytes: usize) -> u32 {
+    // The general method takes about 10 µs, however few the bytes are.
+    static ZEROS: [u8; 16 * 1024] = [0; 16 * 1024];
+    match ZEROS.get(..bytes) {
+        Some(zeros) => crc32c::crc32c_append(difference, zeros) ^ crc32c::crc32c(zeros),
+        None => crc32c::crc32c_combine(difference, 0, bytes),
+    }
 }
 
 /// Splits concatenated batches by their lengths, without checking them further. Ends after the first error, such as an incomplete batch.
@@ -176,4 +186,16 @@ pub fn batches(bytes: &Bytes) -> impl Iterator<Item = Result<Bytes, BatchError>>
         }
         Some(item)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::carried;
+
+    #[test]
+    fn a_difference_is_carried_alike_through_few_bytes_and_many() {
+        for bytes in [0, 1, 61, 1_000, 16_384, 16_385] {
+            assert_eq!(carried(0x1234_abcd, bytes), crc32c::crc32c_combine(0x1234_abcd, 0, bytes), "{bytes} bytes");
+        }
+    }
 }
