@@ -40,7 +40,7 @@ pub use engine::times::TimesChecked;
 pub use epochs::{EpochEnd, EpochStart, EpochTable};
 pub use error::{Damage, LogError};
 pub use journal::take::{Taken, make_durable};
-pub use journal::{Journal, JournalConfig, JournalLoss};
+pub use journal::{Journal, JournalConfig, JournalLoss, journaled_ranges};
 pub use retention::SegmentMeta;
 pub use spares::{Spares, SparesConfig};
 pub use state_file::StateFile;

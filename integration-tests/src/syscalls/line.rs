@@ -2,7 +2,8 @@
 //! is an error, because it might matter.
 
 use super::Moment;
-use std::path::PathBuf;
+use super::proof::FileRange;
+use std::path::{Path, PathBuf};
 
 /// A line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +40,13 @@ pub enum Effect {
         from: u64,
         /// Position after the last byte.
         to: u64,
+    },
+    /// A group was written to a flush journal.
+    Journal {
+        /// The journal's file.
+        path: PathBuf,
+        /// The parts of segments that the group holds.
+        copied: Vec<FileRange>,
     },
     /// A file's contents or a directory's names were synced.
     Sync(PathBuf),
@@ -101,7 +109,10 @@ pub fn effect_of(call: &str, ports: &[u16]) -> Result<Effect, String> {
             let path = file_of(arguments).ok_or_else(|| wrong("no file"))?;
             let from = arguments.rsplit_once(", ").and_then(|(_, at)| at.trim().parse::<u64>().ok());
             let from = from.ok_or_else(|| wrong("no position"))?;
-            Ok(Effect::Write { path, from, to: from + result })
+            Ok(match copied(&path, arguments, result) {
+                Some(copied) => Effect::Journal { path, copied },
+                None => Effect::Write { path, from, to: from + result },
+            })
         }
         "fdatasync" | "fsync" => Ok(Effect::Sync(file_of(arguments).ok_or_else(|| wrong("no file"))?)),
         "openat" | "open" if !arguments.contains("O_CREAT") => Ok(Effect::Nothing),
@@ -113,6 +124,20 @@ pub fn effect_of(call: &str, ports: &[u16]) -> Result<Effect, String> {
         "write" | "writev" | "sendto" | "sendmsg" => sent(arguments, result, ports).map_err(|why| wrong(&why)),
         _ => Err(wrong("a call that was not asked for")),
     }
+}
+
+/// The parts of segments in the first `count` bytes of a write. None unless that is a write to a journal, and not of its zeros.
+fn copied(path: &Path, arguments: &str, count: u64) -> Option<Vec<FileRange>> {
+    let data_dir = path.parent().filter(|dir| dir.ends_with("journal"))?.parent()?;
+    if arguments.contains(", \"\\x00") {
+        return None;
+    }
+    let mut group = unescape(quoted(arguments).next()?.0)?;
+    group.truncate(usize::try_from(count).ok()?);
+    let ranges = log::journaled_ranges(&group).into_iter();
+    Some(
+        ranges.map(|(file, bytes)| FileRange { path: data_dir.join(file), from: bytes.start, to: bytes.end }).collect(),
+    )
 }
 
 /// `strace` may leave several spaces between `)` and `=`.

@@ -1,5 +1,5 @@
 //! Judges claims that something is durable: its bytes must have been written, and synced after that, before the claim
-//! was sent. Pure.
+//! was sent. A synced copy in the flush journal counts, too. Pure.
 
 use super::Moment;
 use super::line::Effect;
@@ -57,6 +57,8 @@ impl fmt::Display for Gap {
 #[derive(Debug, Default)]
 pub struct Disks {
     writes: BTreeMap<PathBuf, Vec<(Moment, Moment, u64, u64)>>,
+    /// By segment: when which of its bytes were copied into which journal file.
+    copies: BTreeMap<PathBuf, Vec<(Moment, Moment, FileRange)>>,
     syncs: BTreeMap<PathBuf, Vec<(Moment, Moment)>>,
     created: BTreeMap<PathBuf, Moment>,
 }
@@ -79,6 +81,12 @@ impl Disks {
             Effect::Write { path, from, to } => {
                 self.writes.entry(path.clone()).or_default().push((call.begin, call.end, *from, *to));
             }
+            Effect::Journal { path, copied } => {
+                for FileRange { path: segment, from, to } in copied {
+                    let copy = FileRange { path: path.clone(), from: *from, to: *to };
+                    self.copies.entry(segment.clone()).or_default().push((call.begin, call.end, copy));
+                }
+            }
             Effect::Sync(path) => self.syncs.entry(path.clone()).or_default().push((call.begin, call.end)),
             Effect::Create(path) => {
                 // Only the first time counts, because an existing file may be opened with `O_CREAT` again.
@@ -91,6 +99,11 @@ impl Disks {
     /// Number of successful syncs.
     pub fn syncs(&self) -> usize {
         self.syncs.values().map(Vec::len).sum()
+    }
+
+    /// Number of ranges that were copied into journals.
+    pub fn copies(&self) -> usize {
+        self.copies.values().map(Vec::len).sum()
     }
 
     /// Checks that a range was durable at time `at`, and so were the names of the file and of its directories.
@@ -108,7 +121,7 @@ impl Disks {
             .fold(range.from, |reach, (_, _, from, to)| if *from <= reach { reach.max(*to) } else { reach });
         let written = writes.iter().map(|(_, end, ..)| *end).max();
         let Some(written) = written.filter(|_| reach >= range.to) else { return Err(Gap::NotWritten) };
-        if !self.synced(&range.path, written, at) {
+        if !self.synced(&range.path, written, at) && !self.journaled(range, written, at) {
             return Err(Gap::NotSynced);
         }
         let mut name = range.path.as_path();
@@ -119,6 +132,12 @@ impl Disks {
             name = parent;
         }
         Ok(())
+    }
+
+    fn journaled(&self, range: &FileRange, since: Moment, at: Moment) -> bool {
+        self.copies.get(&range.path).into_iter().flatten().any(|(begin, end, copy)| {
+            *begin >= since && copy.from <= range.from && copy.to >= range.to && self.synced(&copy.path, *end, at)
+        })
     }
 
     fn synced(&self, path: &Path, since: Moment, at: Moment) -> bool {
@@ -183,6 +202,17 @@ mod tests {
         assert_eq!(other.durable(&range(), 9), Err(Gap::NotSynced));
         let again = disks(&[(1, 2, write(10, 20)), (2, 5, sync("/d/f")), (6, 7, write(19, 25))]);
         assert_eq!(again.durable(&range(), 9), Err(Gap::NotSynced));
+    }
+
+    #[test]
+    fn a_copy_in_the_journal_counts_if_it_is_complete_and_synced() {
+        let judged = |to, synced| {
+            let copy = Effect::Journal { path: "/j".into(), copied: vec![FileRange { to, ..range() }] };
+            disks(&[(1, 2, write(10, 20)), (3, 4, copy), (synced, 6, sync("/j"))]).durable(&range(), 9)
+        };
+        assert_eq!(judged(20, 4), Ok(()));
+        assert_eq!(judged(19, 4), Err(Gap::NotSynced));
+        assert_eq!(judged(20, 3), Err(Gap::NotSynced));
     }
 
     #[test]

@@ -165,6 +165,7 @@ pub fn traced(program: &str, bugs: &[Bug], acks: u64, topics: u64) -> Result<Run
     let records = traces.disks.prove(&claims);
     let metadata = traces.disks.prove(&metadata_claims(&cluster, &[&[proven], &topics[..]].concat(), &traces));
     let syncs = traces.disks.syncs();
+    eprintln!("{} ranges were copied into journals", traces.disks.copies());
     for (what, proof) in [("acknowledgements", &records), ("metadata writes", &metadata)] {
         let (claims, ranges, mismatches) = (proof.claims, proof.ranges, proof.mismatches.len());
         eprintln!("{claims} {what}, {ranges} ranges covered by {syncs} syncs, {mismatches} mismatches");

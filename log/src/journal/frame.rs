@@ -10,10 +10,13 @@
 //! in sectors of 512 bytes: the first is the head and the beginning of the body, each other one is a 1 and 511 more bytes
 //! ```
 
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{JOURNAL_GROUP_ALIGN, JOURNAL_VERSION};
-use crate::segment::{SegmentEnd, SegmentFile, decode, encode, mix};
+use crate::segment::{SegmentEnd, SegmentFile, decode, encode, mix, segment_path};
 
 const MAGIC: u64 = u64::from_le_bytes(*b"SEAWJRNL");
 const HEAD_WORDS: usize = 7;
@@ -186,6 +189,18 @@ pub(super) fn read(bytes: &[u8], file_number: u64) -> Option<Found> {
     frames(&body)?;
     let before = ChainPosition { seq: seq.checked_sub(1)?, chain: before };
     Some(Found { before, position: ChainPosition { seq, chain: chain(&words) }, space, body })
+}
+
+/// The parts of segments that a group holds: each file's path below the data directory, and the positions in it. Empty if these bytes
+/// are no group. For tools that check what a broker writes.
+pub fn journaled_ranges(group: &[u8]) -> Vec<(PathBuf, Range<u64>)> {
+    let words: Option<[u64; HEAD_WORDS]> = decode(group);
+    let Some(found) = words.and_then(|[_, _, file_number, ..]| read(group, file_number)) else { return Vec::new() };
+    let range = |frame: Frame<'_>| match frame.content {
+        Content::Range { at, end, .. } => Some((segment_path(Path::new(frame.log), end.base), at..end.end)),
+        Content::Released => None,
+    };
+    found.frames().into_iter().filter_map(range).collect()
 }
 
 /// Whether any sector after `at` starts with a group head. If so, the group at `at` was once durable, because a group

@@ -28,11 +28,13 @@ mod replay;
 pub(crate) mod take;
 mod write_back;
 
+pub use frame::journaled_ranges;
 pub use replay::JournalLoss;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use parking_lot::Mutex;
 
@@ -130,6 +132,8 @@ pub struct Journal {
     state: Mutex<State>,
     /// Held while creating files and writing back.
     upkeep: Mutex<()>,
+    /// The threads that cannot go on until the full file is written back. Upkeep does not make them wait for zeros.
+    hurried: AtomicUsize,
     /// Names of removed logs that are not released yet.
     removed: Mutex<BTreeSet<String>>,
     /// Held while releasing these.
@@ -174,6 +178,7 @@ impl Journal {
             config,
             state: Mutex::default(),
             upkeep: Mutex::default(),
+            hurried: AtomicUsize::new(0),
             removed: Mutex::default(),
             releasing: Mutex::default(),
         }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Journal;
 use super::frame::{self, ChainPosition, Content, Found, Frame};
-use super::write_back::parse_file_name;
+use super::write_back::{UNFINISHED, parse_file_name};
 use crate::error::{Damage, LogError};
 use crate::limits::{JOURNAL_GROUP_ALIGN, JOURNAL_VERSION, SEGMENT_HEADER_BYTES};
 use crate::segment::{SegmentEnd, SegmentFile, segment_path};
@@ -124,7 +124,12 @@ impl Journal {
     /// Returns what could not be replayed. Every start reports the same loss until [`Journal::loss_recorded`] is
     /// called.
     pub fn replay(&self) -> Result<JournalLoss, LogError> {
-        let files = self.files()?;
+        let names = self.names()?;
+        if names.iter().any(|name| name == UNFINISHED) {
+            let unfinished = self.dir.join(UNFINISHED);
+            remove_if_exists(&*self.storage, &unfinished).map_err(LogError::io("remove", &unfinished))?;
+        }
+        let files = self.files(&names);
         if !files.is_empty() {
             // The previous process may not have synced the journal's directory. The set of files must not change once
             // anything has been replayed.
@@ -160,7 +165,7 @@ impl Journal {
     /// modify the disk. Returns what could not be replayed.
     pub fn replay_one(&self, dir: &Path) -> Result<JournalLoss, LogError> {
         let name = self.name(dir);
-        self.replay_files(&self.files()?, &|log| Some(log) == name)
+        self.replay_files(&self.files(&self.names()?), &|log| Some(log) == name)
     }
 
     /// Clears the stored loss. Call this after durably recording which logs may be missing records.
@@ -213,14 +218,18 @@ impl Journal {
         opened.sync().map_err(LogError::io("sync", &file.path))
     }
 
-    /// The journal's files, oldest first.
-    fn files(&self) -> Result<Vec<File>, LogError> {
+    fn names(&self) -> Result<Vec<String>, LogError> {
         let entries = if_exists(self.storage.list(&self.dir)).map_err(LogError::read(&self.dir))?;
+        Ok(entries.into_iter().flatten().map(|entry| entry.name).collect())
+    }
+
+    /// The journal's files among these names, oldest first.
+    fn files(&self, names: &[String]) -> Vec<File> {
         let file =
             |name: &str| parse_file_name(name).map(|(number, len)| File { number, len, path: self.dir.join(name) });
-        let mut files: Vec<File> = entries.iter().flatten().filter_map(|entry| file(&entry.name)).collect();
+        let mut files: Vec<File> = names.iter().filter_map(|name| file(name)).collect();
         files.sort_unstable_by_key(|file| file.number);
-        Ok(files)
+        files
     }
 
     /// Reads the groups of a file. Repeats a read that fails, or that finds anything but zeros behind the last group.

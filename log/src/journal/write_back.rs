@@ -4,6 +4,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 
 use super::{Journal, JournalFile, State, WriteBack};
 use crate::error::LogError;
@@ -13,8 +14,8 @@ use crate::limits::{
 };
 use crate::storage::{Shortage, StorageFile, create_dir_durably, remove_if_exists, write_zeros};
 
-/// Name of a file that is being created or extended. Ignored by a start.
-const UNFINISHED: &str = "unfinished";
+/// Name of a file that is being created or extended. A start removes it.
+pub(super) const UNFINISHED: &str = "unfinished";
 
 /// The name of a file has its number and length.
 fn file_name(number: u64, len: u64) -> String {
@@ -56,9 +57,18 @@ impl Journal {
 
     /// Writes the contents of the full file back, and makes it usable again.
     pub(super) fn write_back_full(&self) -> Result<(), LogError> {
+        self.hurried.fetch_add(1, Ordering::Relaxed);
         let _turn = self.upkeep.lock();
-        while self.work(usize::MAX)? {}
-        Ok(())
+        let mut more = Ok(true);
+        while matches!(more, Ok(true)) {
+            more = self.work(usize::MAX);
+        }
+        self.hurried.fetch_sub(1, Ordering::Relaxed);
+        more.map(drop)
+    }
+
+    fn is_hurried(&self) -> bool {
+        self.hurried.load(Ordering::Relaxed) > 0
     }
 
     fn work(&self, most: usize) -> Result<bool, LogError> {
@@ -97,7 +107,10 @@ impl Journal {
         let remove = || remove_if_exists(&*self.storage, &unfinished).map_err(LogError::io("remove", &unfinished));
         remove()?;
         let created = create_dir_durably(&*self.storage, &self.dir).and_then(|()| self.storage.create(&unfinished));
-        let written = created.and_then(|file| fill(&*file, 0, len).map(|()| file));
+        let written = created.and_then(|file| {
+            let filled = self.fill(&*file, 0, len)?;
+            write_zeros(&*file, filled, len).map(|()| file)
+        });
         let file = match written {
             Err(e) if Shortage::of(&e).is_some() => return remove().map(|()| None),
             other => other.map_err(LogError::io("create", &unfinished))?,
@@ -161,32 +174,38 @@ impl Journal {
     /// Extends a file that was written back, if it is small and the disk has room. Returns its path and length afterwards.
     fn grow(&self, file: &dyn StorageFile, path: PathBuf, len: u64) -> Result<(PathBuf, u64), LogError> {
         let larger = self.config.file_bytes * JOURNAL_GROWTH;
-        if len >= larger || !self.has_room_for(larger)? {
+        if len >= larger || self.is_hurried() || !self.has_room_for(larger)? {
             return Ok((path, len));
         }
         // A start would take a file for damaged if it were longer than its name says.
         let unfinished = self.dir.join(UNFINISHED);
         self.storage.rename(&path, &unfinished).map_err(LogError::io("rename", &path))?;
         self.sync_names()?;
-        let filled = match fill(file, len, larger) {
-            Err(e) if Shortage::of(&e).is_some() => file.set_len(len).map(|()| len),
-            other => other.map(|()| larger),
+        let filled = match self.fill(file, len, larger) {
+            Ok(filled) if filled == larger => Ok(larger),
+            Err(e) if Shortage::of(&e).is_none() => Err(e),
+            _ => file.set_len(len).map(|()| len),
         };
         let synced = filled.and_then(|len| file.sync().map(|()| len));
         let len = synced.map_err(LogError::io("extend", &unfinished))?;
         Ok((unfinished, len))
     }
-}
 
-/// Fills a file with zeros up to `len`. The writes are small, because the page cache keeps a large write in one piece, all of which the
-/// kernel then inspects for each group. The syncs in between keep the disk's queue short for others.
-fn fill(file: &dyn StorageFile, from: u64, len: u64) -> io::Result<()> {
-    file.preallocate(len)?;
-    for at in (from..len).step_by(JOURNAL_ZEROS_BYTES as usize) {
-        if at > from && at.is_multiple_of(JOURNAL_ZEROS_SYNCED_BYTES) {
-            file.sync()?;
+    /// Fills a file with zeros up to `len`, or until a thread waits for upkeep. Returns how far it has come.
+    ///
+    /// The writes are small, because the page cache keeps a large write in one piece, all of which the kernel then inspects for each
+    /// group. The syncs in between keep the disk's queue short for others.
+    fn fill(&self, file: &dyn StorageFile, from: u64, len: u64) -> io::Result<u64> {
+        file.preallocate(len)?;
+        for at in (from..len).step_by(JOURNAL_ZEROS_BYTES as usize) {
+            if at > from && at.is_multiple_of(JOURNAL_ZEROS_SYNCED_BYTES) {
+                if self.is_hurried() {
+                    return Ok(at);
+                }
+                file.sync()?;
+            }
+            write_zeros(file, at, len.min(at + JOURNAL_ZEROS_BYTES))?;
         }
-        write_zeros(file, at, len.min(at + JOURNAL_ZEROS_BYTES))?;
+        Ok(len)
     }
-    Ok(())
 }

@@ -78,9 +78,19 @@ fn a_disk_that_fills_up_while_a_file_grows_leaves_it_as_it_was() {
     check(&disk, 0, logs[0].durable_end());
 }
 
+#[test]
+fn a_broker_that_stops_does_not_wait_for_a_file_to_grow() {
+    let disk = disk();
+    let (journal, _logs) = rounds(&disk, JOURNAL_MANY_LOGS, SMALL);
+    assert_eq!(file_lengths(&disk), [SMALL; 2]);
+    journal.write_back_all().expect("a sound disk");
+    assert_eq!(file_lengths(&disk), [SMALL; 2]);
+}
+
 fn check(disk: &MemStorage, seed: u64, durable: u64) {
     crash(disk, seed);
     journal(disk);
+    assert!(file_lengths(disk).is_empty(), "seed {seed}: a start leaves nothing of the journal");
     for log in open_logs(disk, JOURNAL_MANY_LOGS) {
         assert_eq!(read_all(&log).len() as u64, durable, "seed {seed}: {}", log.dir().display());
     }
