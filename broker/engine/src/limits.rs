@@ -73,9 +73,11 @@ pub const FLUSH_WINDOW_MS: Millis = 1_000;
 /// Small flush jobs that one thread takes at a time, for one sync of the journal: the answers of all of them wait for
 /// it.
 pub const FLUSH_JOURNAL_JOBS: usize = 1_024;
-/// Reads from the disk that one shard has under way at a time, each on a thread: enough to keep a solid-state disk busy.
+/// Reads from the disk that one shard has under way for clients, each on a thread: enough to keep a solid-state disk busy. Followers
+/// and the backup share as many more.
 pub const PREFETCHES_PER_SHARD: usize = 8;
-/// How long a shard's read waits for its prefetch, ms. A disk that takes longer for a few MiB hangs.
+/// How long a shard's read waits for its prefetch, ms. A disk that takes longer for a few MiB hangs. A client's prefetch waits at
+/// most as long for its turn.
 pub const PREFETCH_WAIT_MS: Millis = 3_000;
 /// Registry entries that one sync makes durable at most: a broker that opens thousands of partitions syncs a few times.
 pub const REGISTRY_ENTRIES_PER_SYNC: usize = 4_096;

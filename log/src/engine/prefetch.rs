@@ -22,12 +22,12 @@ pub struct Prefetch(Work);
 #[derive(Debug)]
 enum Work {
     Bytes(Arc<dyn StorageFile>, Range<u64>),
-    /// The segment's index has to be loaded first.
-    Segment(Box<Unloaded>),
+    /// A sealed segment, whose index may have to be loaded first. Its file is not open while the prefetch waits for its turn.
+    Segment(Box<SealedRead>),
 }
 
 #[derive(Debug)]
-struct Unloaded {
+struct SealedRead {
     storage: Arc<dyn Storage>,
     dir: PathBuf,
     identity: Identity,
@@ -79,7 +79,7 @@ impl Prefetch {
     }
 }
 
-impl Unloaded {
+impl SealedRead {
     fn load(&self) -> Option<(Arc<dyn StorageFile>, Range<u64>)> {
         let sealed = Sealed { storage: &*self.storage, dir: &self.dir, identity: &self.identity, mark: &self.mark };
         let file = sealed.open().ok()?;
@@ -103,9 +103,12 @@ impl Log {
             return wanted.unless_cached(file.file.clone(), index);
         }
         if let Some(index) = self.loaded.get(&frozen.identity, &frozen.mark) {
-            return wanted.unless_cached(self.sealed(frozen).open().ok()?, &index);
+            let file = self.sealed(frozen).open().ok()?;
+            if file.is_cached(wanted.range(&index)?) {
+                return None;
+            }
         }
-        Some(Prefetch(Work::Segment(Box::new(Unloaded {
+        Some(Prefetch(Work::Segment(Box::new(SealedRead {
             storage: self.storage.clone(),
             dir: self.dir.clone(),
             identity: frozen.identity,

@@ -4,35 +4,47 @@ use log::Prefetch;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use transport::machine;
 
 use crate::limits::{PREFETCH_WAIT_MS, PREFETCHES_PER_SHARD};
+use crate::mailbox::ShardSender;
+use crate::mailbox::message::{Prefetched, Request};
 
-/// The prefetches of one shard. Those that wait for their turn are bounded by the shard's readers: each has one at most.
+const PATIENCE: Duration = Duration::from_millis(PREFETCH_WAIT_MS);
+
+/// The prefetches of one shard. Each fetch and each subscription of a follower has one at most.
 #[derive(Debug)]
 pub(crate) struct Prefetches {
-    turns: Arc<Semaphore>,
+    for_clients: Arc<Semaphore>,
+    /// A follower that returns may need thousands at once, and clients must not wait behind them.
+    for_copies: Arc<Semaphore>,
 }
 
 impl Default for Prefetches {
     fn default() -> Self {
-        Self { turns: Arc::new(Semaphore::new(PREFETCHES_PER_SHARD)) }
+        let turns = || Arc::new(Semaphore::new(PREFETCHES_PER_SHARD));
+        Self { for_clients: turns(), for_copies: turns() }
     }
 }
 
 impl Prefetches {
-    /// Runs the prefetch, and then `next`. If the disk does not answer, `next` runs anyway: the shard then hangs in its own read, which
-    /// makes the broker report its disk and hand over its partitions.
-    pub(crate) fn start(&self, prefetch: Prefetch, next: impl Future<Output = ()> + Send + 'static) {
-        let turns = self.turns.clone();
+    /// Runs the prefetch, and then hands the work back to the shard. It does so even if the disk does not answer: the shard then hangs
+    /// in its own read, which makes the broker report its disk and hand over its partitions.
+    pub(crate) fn start(&self, prefetch: Prefetch, work: Prefetched, shard: ShardSender) {
+        let is_clients = matches!(work, Prefetched::Read(..));
+        let turns = if is_clients { &self.for_clients } else { &self.for_copies }.clone();
         tokio::spawn(async move {
-            let turn = turns.acquire_owned().await.expect("it is never closed");
-            let run = machine::blocking(move || {
-                prefetch.run();
-                drop(turn);
-            });
-            tokio::time::timeout(Duration::from_millis(PREFETCH_WAIT_MS), run).await.ok();
-            next.await;
+            // A client's fetch holds memory, and answers that age.
+            let turn =
+                if is_clients { timeout(PATIENCE, turns.acquire()).await.ok() } else { Some(turns.acquire().await) };
+            if work.is_abandoned() {
+                return;
+            }
+            if let Some(_turn) = turn {
+                timeout(PATIENCE, machine::blocking(move || prefetch.run())).await.ok();
+            }
+            shard.request(Request::Prefetched(Box::new(work))).await;
         });
     }
 }

@@ -330,6 +330,17 @@ pub enum Prefetched {
     Push(Subscription),
 }
 
+impl Prefetched {
+    /// Whether it is known that nobody waits for the outcome any more.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        match self {
+            Self::Read(read, _) => read.reply.is_closed(),
+            Self::Extract(order) => order.reply.is_closed(),
+            Self::Push(_) => false,
+        }
+    }
+}
+
 /// The `field` of the error that a search by time gets while stored timestamps are still being checked. Each retry
 /// checks some more.
 pub const UNCHECKED_TIMES: &str = "stored timestamps";

@@ -123,11 +123,12 @@ pub trait PartitionIo {
     fn copied(&mut self, to: Subscription, bytes: usize);
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
-    /// Runs the prefetch for a follower on another thread, then calls [`super::Partition::prefetched`]. False: there is no such
-    /// thread, so the partition has to read without it.
-    fn prefetch(&mut self, _to: Subscription, _prefetch: Prefetch) -> bool {
+    /// Whether there are threads for [`Self::prefetch`]. Otherwise reads wait for the disk themselves.
+    fn can_prefetch(&self) -> bool {
         false
     }
+    /// Runs the prefetch for a follower on another thread, then calls [`super::Partition::prefetched`].
+    fn prefetch(&mut self, _to: Subscription, _prefetch: Prefetch) {}
     /// Whether the disk has room for records that a leader pushes. Room for produced records is reserved earlier.
     fn has_room(&self, at: TopicPartition, need: Need) -> bool;
     /// Whether the disk is about to refuse records, or does.

@@ -215,8 +215,9 @@ impl Partition {
 
     /// Starts a prefetch if the batches from this offset on are neither kept nor in the page cache.
     fn starts_prefetch(&self, to: Subscription, from: u64, out: &mut dyn PartitionIo) -> bool {
-        let needed = || self.log.prefetch(from, limits::PUSH_BYTES, u64::MAX);
-        self.pumps.kept_at(from).is_none() && needed().is_some_and(|prefetch| out.prefetch(to, prefetch))
+        let reads_log = out.can_prefetch() && self.pumps.kept_at(from).is_none();
+        let needed = reads_log.then(|| self.log.prefetch(from, limits::PUSH_BYTES, u64::MAX)).flatten();
+        needed.map(|prefetch| out.prefetch(to, prefetch)).is_some()
     }
 
     /// The prefetch for a follower has ended.

@@ -90,8 +90,11 @@ impl PartitionIo for Queue {
     fn push(&mut self, to: Subscription, push: PushedBatches) {
         self.sent.push_back(Sent::Push(to, push));
     }
-    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch) -> bool {
-        self.prefetches.as_mut().map(|prefetches| prefetches.push((to, prefetch))).is_some()
+    fn can_prefetch(&self) -> bool {
+        self.prefetches.is_some()
+    }
+    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch) {
+        self.prefetches.get_or_insert_default().push((to, prefetch));
     }
     fn to_leader(&mut self, _: TopicPartition, leader: BrokerId, message: ToLeader) {
         self.sent.push_back(Sent::ToLeader(leader, message));

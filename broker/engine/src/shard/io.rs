@@ -32,7 +32,7 @@ use crate::fatal::{Fatal, Halt};
 use crate::limits;
 use crate::mailbox::ShardSender;
 use crate::mailbox::answer::{self, ReplicaState};
-use crate::mailbox::message::{Prefetched, ProduceReply, Produced, Request};
+use crate::mailbox::message::{Prefetched, ProduceReply, Produced};
 use crate::metadata::images::Images;
 use crate::metrics::{ISR_CHANGES, REASSIGNMENT_BYTES_OUT, ShardMetrics};
 use crate::partition::io::{
@@ -186,6 +186,8 @@ impl ShardIo {
     /// What is due now and then, beside the housekeeping of partitions.
     pub(super) fn run_housekeeping(&mut self, now: Millis) {
         self.leaders.drop_idle();
+        self.waiters.allow_sweep();
+        self.stable_waiters.allow_sweep();
         if now >= self.checkpoint_at {
             self.checkpoint_at = now + limits::CHECKPOINT_MS;
             self.save_checkpoints();
@@ -198,8 +200,7 @@ impl ShardIo {
 
     /// Hands the work back to this shard once the prefetch has ended.
     pub(super) fn after_prefetch(&self, prefetch: Prefetch, work: Prefetched) {
-        let shard = self.shard.clone();
-        self.prefetches.start(prefetch, async move { shard.request(Request::Prefetched(Box::new(work))).await });
+        self.prefetches.start(prefetch, work, self.shard.clone());
     }
 
     pub(super) fn enter(&mut self, open: Open) -> RequestId {
@@ -357,9 +358,12 @@ impl PartitionIo for ShardIo {
         stream.push(to.number, &push);
     }
 
-    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch) -> bool {
-        self.after_prefetch(prefetch, Prefetched::Push(to));
+    fn can_prefetch(&self) -> bool {
         true
+    }
+
+    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch) {
+        self.after_prefetch(prefetch, Prefetched::Push(to));
     }
 
     fn has_room(&self, at: TopicPartition, need: Need) -> bool {

@@ -29,8 +29,6 @@ impl Shard {
         });
         match outcome {
             Ok(()) => drop(read.reply.send(answers)),
-            // Its client has gone.
-            Err(_) if read.reply.is_closed() => {}
             Err(prefetch) => self.core.io.after_prefetch(prefetch, Prefetched::Read(read, answers)),
         }
     }

@@ -17,8 +17,8 @@ pub(super) struct Waiters {
     count: usize,
     /// The number of entries that remained after the last sweep for departed readers.
     alive: usize,
-    /// Counts the readers that have found no room.
-    refused: usize,
+    /// A reader has found no room although there was a sweep. Sweeps look at all entries, so the next one has to wait.
+    is_swept_in_vain: bool,
 }
 
 impl Waiters {
@@ -29,19 +29,22 @@ impl Waiters {
             return true;
         }
         let is_full = here.is_some_and(|w| w.len() >= WAITERS_PER_PARTITION) || self.count >= WAITERS_PER_SHARD;
-        // A sweep looks at all entries, so there is not one for each reader that finds no room.
-        let tries = is_full && self.refused.is_multiple_of(WAITERS_SCANNED_MIN);
-        if tries || self.count >= WAITERS_SCANNED_MIN.max(2 * self.alive) {
+        if (is_full && !self.is_swept_in_vain) || self.count >= WAITERS_SCANNED_MIN.max(2 * self.alive) {
             self.remove_gone();
         }
         let is_full = self.of.get(&at).is_some_and(|w| w.len() >= WAITERS_PER_PARTITION);
         if is_full || self.count >= WAITERS_PER_SHARD || waiter.strong_count() == 0 {
-            self.refused += usize::from(waiter.strong_count() > 0);
+            self.is_swept_in_vain |= waiter.strong_count() > 0;
             return false;
         }
         self.of.entry(at).or_default().insert(waiter.as_ptr() as usize, waiter.clone());
         self.count += 1;
         true
+    }
+
+    /// Lets the next reader that finds no room cause a sweep. Call it periodically.
+    pub(super) fn allow_sweep(&mut self) {
+        self.is_swept_in_vain = false;
     }
 
     /// Tells the readers of a partition that it has changed, and lets them wait on.
@@ -124,7 +127,8 @@ mod tests {
         assert!(reader.woken().now_or_never().is_none(), "there are too many");
         assert!(gone.iter().all(|reader| waiters.add(at(0), &Arc::downgrade(reader))));
         drop(gone);
-        assert!((0..WAITERS_SCANNED_MIN).any(|_| waiters.add(at(0), &Arc::downgrade(&reader))));
+        waiters.allow_sweep();
+        assert!(waiters.add(at(0), &Arc::downgrade(&reader)));
         waiters.wake(at(0));
         assert!(reader.woken().now_or_never().is_some());
     }

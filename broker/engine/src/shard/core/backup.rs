@@ -27,7 +27,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     ) -> Vec<Result<Extract, ErrorCode>> {
         let (mut answers, mut bytes) = (Vec::new(), 0);
         for request in requests.iter().take(EXTRACT_STEP_PARTITIONS) {
-            if !answers.is_empty() && self.prefetch_extract(request, *room).is_some() {
+            if !answers.is_empty() && self.io.can_prefetch() && self.prefetch_extract(request, *room).is_some() {
                 break;
             }
             self.io.progressed();
