@@ -62,6 +62,9 @@ struct Claim {
 }
 
 impl Claim {
+    /// The claim of the cluster that a link begins with.
+    const FIRST_OWNER: Self = Self { turn: 1, is_owner: true };
+
     fn of(topic: &pb::RoutingTopic) -> Self {
         Self { turn: topic.link_turn, is_owner: topic.link_turn > 0 && !topic.is_mirror }
     }
@@ -195,15 +198,25 @@ impl Routing {
         self.topics.values().map(move |known| (&**known, by_id.get(&known.id.as_bytes()[..]).copied()))
     }
 
-    /// The cluster that an answer comes from. Errors: it is another one, which has not taken over all known topics.
+    /// Whether the cluster that has sent this answer has taken over all known topics. A client that knows none yet, such as a producer
+    /// that has only begun a transaction, judges by the topics that it has asked for.
+    fn is_taken_over(&self, answer: &pb::RoutingResponse) -> bool {
+        let beats = |theirs: &pb::RoutingTopic, known: Claim| {
+            let claim = Claim::of(theirs);
+            claim.is_owner && claim > known
+        };
+        if self.topics.is_empty() {
+            return !answer.topics.is_empty() && answer.topics.iter().all(|theirs| beats(theirs, Claim::FIRST_OWNER));
+        }
+        self.paired(answer).all(|(known, theirs)| theirs.is_some_and(|theirs| beats(theirs, known.claim)))
+    }
+
+    /// The cluster that an answer comes from. Errors: it is another one, which has not taken over the client's topics.
     pub(crate) fn admit(&self, answer: &pb::RoutingResponse) -> Result<Uuid, RoutingError> {
         let found =
             Uuid::from_slice(&answer.cluster_id).map_err(|_| RoutingError::Malformed("cluster id is not a uuid"))?;
         let Some(expected) = self.cluster.filter(|expected| *expected != found) else { return Ok(found) };
-        let is_taken_over = |(known, theirs): (&TopicInfo, Option<&pb::RoutingTopic>)| {
-            theirs.map(Claim::of).is_some_and(|claim| claim.is_owner && claim > known.claim)
-        };
-        if !self.is_pinned && !self.topics.is_empty() && self.paired(answer).all(is_taken_over) {
+        if !self.is_pinned && self.is_taken_over(answer) {
             return Ok(found);
         }
         Err(RoutingError::OtherCluster { expected, found })

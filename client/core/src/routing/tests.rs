@@ -175,6 +175,17 @@ fn a_client_moves_to_the_owner_of_a_later_turn_and_never_back_to_the_old_one() {
 }
 
 #[test]
+fn a_client_that_knows_no_topic_yet_moves_to_a_cluster_that_has_taken_over_those_it_asks_for() {
+    let without_topics = |answer| pb::RoutingResponse { topics: Vec::new(), ..answer };
+    let mut routing = knowing(without_topics(of_owner(1)));
+    for refused in [without_topics(of_peer(2, false)), of_peer(0, false), of_peer(1, false), of_peer(2, true)] {
+        assert!(matches!(routing.apply(refused), Err(RoutingError::OtherCluster { .. })));
+    }
+    routing.apply(of_peer(2, false)).expect("it has taken over");
+    assert_eq!(routing.leader("t", 0).expect("a leader").address.host, "peer");
+}
+
+#[test]
 fn a_client_does_not_take_a_topic_that_is_in_no_link_to_another_cluster() {
     let with_local = |mut answer: pb::RoutingResponse, id: u128| {
         let topic_id = Uuid::from_u128(id).as_bytes().to_vec().into();
