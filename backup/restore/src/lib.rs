@@ -1,7 +1,7 @@
 //! Plans a restore from a backup, and carries it out.
 //!
 //! The broker that gets the request makes a [`Plan`], which changes nothing, and executes it: settings and access rules first, then the
-//! topics, which are created closed to clients. Each broker [`fill`]s the partitions that it leads. The [`Overseer`] waits until all
+//! topics, which are created closed to clients. Each broker [`fill()`]s the partitions that it leads. The [`Overseer`] waits until all
 //! of them have reached their ends, commits the groups' offsets, and opens the topics.
 //!
 //! The only state that outlasts a process is the restore's record in the metadata, and the logs themselves. So any broker can take
