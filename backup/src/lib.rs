@@ -1,7 +1,7 @@
 //! Writes a backup.
 //!
-//! One broker runs the [`Archivist`]. In each round it takes a cut, has the leaders [`upload`] what lies below its ends, and writes the
-//! cut with the places of those uploads. From time to time it has a leader [`seal`] a stretch of a partition, so that old cuts and shared
+//! One broker runs the [`Archivist`]. In each round it takes a cut, has the leaders [`upload()`] what lies below its ends, and writes the
+//! cut with the places of those uploads. From time to time it has a leader [`seal()`] a stretch of a partition, so that old cuts and shared
 //! packs can expire. Leaders remember nothing: every order says where the copy stands, and they compare that with their log
 //! (`continuation`).
 //!
