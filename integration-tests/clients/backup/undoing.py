@@ -6,9 +6,9 @@ import random
 import time
 from datetime import UTC, datetime
 
-from clusters import NOW, QUICK, RESTORE, Cluster, expect, output, site
+from clusters import NOW, QUICK, RESTORE, Cluster, expect, site
 from records import PARTITIONS, Ledger, create, offsets, read, same
-from regions import Figure
+from regions import Figure, output
 from stores import directory
 
 TOPICS = ["deleted", "trimmed", "expired"]
