@@ -62,6 +62,10 @@ pub const SOURCE_SHARE: usize = 2;
 /// flood.
 pub const NODE_DESCRIPTORS_SHARE: usize = 4;
 
+/// Connections that may wait to be accepted, unless `net.core.somaxconn` is lower. All clients connect at once after a restart, and one
+/// that finds no room tries again only after a second.
+pub const LISTEN_BACKLOG: i32 = 4_096;
+
 /// Pause after a connection could not be accepted, ms. Without a free descriptor, the next try would fail at once.
 pub const ACCEPT_PAUSE_MS: u64 = 100;
 

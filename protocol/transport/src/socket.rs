@@ -27,6 +27,7 @@ impl Socket {
             return machine.bind(address).map(|socket| Self(Bound::Simulated(socket)));
         }
         let socket = StdListener::bind(address)?;
+        SockRef::from(&socket).listen(l::LISTEN_BACKLOG)?;
         socket.set_nonblocking(true)?;
         Ok(Self(Bound::Tcp(socket)))
     }
@@ -134,5 +135,21 @@ pub(super) fn set_options(stream: &TcpStream, protocol: Protocol) {
         Protocol::Grpc | Protocol::Kafka => drop(max_wait),
         // Otherwise pages for a peer that reads none would fill megabytes of buffers.
         Protocol::Pages => set("SO_SNDBUF", socket.set_send_buffer_size(l::PAGE_UNREAD_BYTES)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hundreds_of_clients_can_connect_before_the_first_is_accepted() {
+        let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").expect("Linux has this setting");
+        let clients = allowed.trim().parse::<usize>().expect("it is a number").min(500);
+        let socket = Socket::bind("127.0.0.1:0").expect("a port is free");
+        let address = socket.local_addr().expect("it is bound");
+        // A connection keeps its place in the queue after the client has closed it.
+        let connects = |_: &usize| std::net::TcpStream::connect_timeout(&address, Duration::from_secs(10)).is_ok();
+        assert_eq!((0..clients).take_while(connects).count(), clients);
     }
 }
