@@ -5,8 +5,11 @@
 
 use futures_util::future::join_all;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::rpc::commands::{AdminCommand, AdminOutcome, AdminRequest};
-use protocol::rpc::pb::admin::v1::{AwaitAppliedRequest, DescribeQuorumRequest, DescribeQuorumResponse};
+use protocol::rpc::pb::admin::v1::{
+    AwaitAppliedRequest, DescribeQuorumRequest, DescribeQuorumResponse, DescribeTopicsRequest,
+};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,6 +145,25 @@ impl Admin {
             Ok(Ok(answer)) => tracing::info!(batch_no, brokers = ?answer.behind, "brokers are behind a change"),
             Ok(Err(error)) => tracing::info!(batch_no, %error, "whether all brokers have a change is not known"),
             Err(_) => tracing::info!(batch_no, "not every broker has applied a change in time"),
+        }
+    }
+
+    /// Waits until this broker has every change that was confirmed before the call, or until `within` has passed.
+    pub async fn catch_up(&self, within: Duration) {
+        let newest = self.controllers.call(lookup(), |calls| {
+            let mut client = admin_client(calls.channel());
+            // Only the batch number matters. Without a name, all topics would be described.
+            let request = DescribeTopicsRequest { names: vec![OFFSETS_TOPIC.to_owned()], ..Default::default() };
+            async move { client.describe_topics(request).await }
+        });
+        let applied = async {
+            match newest.await {
+                Ok(answer) => self.applied_here(answer.batch_no).await,
+                Err(error) => tracing::info!(%error, "whether this broker has the newest metadata is not known"),
+            }
+        };
+        if tokio::time::timeout(within, applied).await.is_err() {
+            tracing::info!("this broker has not got the newest metadata in time");
         }
     }
 

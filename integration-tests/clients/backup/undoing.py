@@ -8,25 +8,12 @@ from datetime import UTC, datetime
 
 from clusters import NOW, QUICK, RESTORE, Cluster, expect, site
 from records import PARTITIONS, Ledger, create, offsets, read, same
-from regions import Figure, output
+from regions import Figure
 from stores import directory
 
 TOPICS = ["deleted", "trimmed", "expired"]
 UNDO_GOAL = 60
 YEAR_MS = 365 * 86_400_000
-
-
-def restore_over_deleted(cluster: Cluster, line: str) -> None:
-    """A broker that has not heard of a deletion yet refuses the name, and changes nothing. Any other refusal is a failure."""
-
-    def is_accepted() -> bool:
-        done = cluster.attempt(line)
-        if "the cluster uses the name already" in done.stderr:
-            return False
-        output(done)
-        return True
-
-    cluster.wait("the names of the deleted topics are free", is_accepted)
 
 
 def undo(cluster: Cluster, what: str, choice: str, state: str, *mistakes: str) -> Figure:
@@ -97,7 +84,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
 
         began = time.monotonic()
         cluster.command("topic delete trimmed expired --yes")
-        restore_over_deleted(cluster, f"{RESTORE} --at {moment} --topic {','.join(TOPICS)} --acls {NOW}")
+        cluster.command(f"{RESTORE} --at {moment} --topic {','.join(TOPICS)} --acls {NOW}")
         figures.append(Figure("undoing a deletion, a trim, retention and ACLs takes, s", time.monotonic() - began, UNDO_GOAL))
         for topic in TOPICS:
             same(topic, read(cluster, topic), records[topic])

@@ -78,6 +78,8 @@ struct Restoring {
 impl Restoring {
     async fn run(self, request: RestoreBackupRequest) -> Result<RestoreBackupResponse, ApiError> {
         let _turn = self.backups.restores.planning.lock().await;
+        // The operator may have deleted a topic a moment ago, to make room for the restored one.
+        self.backups.parts.admin.catch_up(Duration::from_millis(APPLIED_MS)).await;
         let source = self.backups.source(&request.store, true).await?;
         let wall_ms = u64::try_from(clock::wall_ms()).unwrap_or(0);
         let asker = Asker { principal: self.caller.session.principal.clone(), wall_ms };
