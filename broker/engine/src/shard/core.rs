@@ -550,12 +550,12 @@ impl<Io: CoreIo> ShardCore<Io> {
             tracing::warn!(unbelieved_ms = unbelieved, "the wall clock leapt ahead: retention does not go by it");
         }
         metrics::gauge!(RETENTION_UNBELIEVED_MS, "shard" => self.shard.0.to_string()).set(unbelieved as f64);
-        let mut needs = Vec::new();
+        let (mut needs, mut configs) = (Vec::new(), BTreeMap::new());
         for (at, partition) in &mut self.partitions {
             self.io.progressed();
-            let config = self.image.topic_config(at.topic);
-            partition.retain(&config, believed, now, &mut self.io);
-            needs.extend(partition.compaction_need(&config, believed).map(|need| (need, *at)));
+            let config = configs.entry(at.topic).or_insert_with(|| self.image.topic_config(at.topic));
+            partition.retain(config, believed, now, &mut self.io);
+            needs.extend(partition.compaction_need(config, believed).map(|need| (need, *at)));
             self.touched.insert(*at);
         }
         self.compact(needs, now);

@@ -238,8 +238,8 @@ impl<'i> Model<'i> {
 
     /// How much a replica that is being added still lacks.
     pub(super) fn left_to_copy(&self, part: &Part<'_>, broker: BrokerId) -> u64 {
-        let copied = self.snapshot.load(broker, part.at).map_or(0, |load| load.size_bytes);
-        if part.state.is_copying(broker) { part.weight.bytes.saturating_sub(copied) } else { 0 }
+        let copied = || self.snapshot.load(broker, part.at).map_or(0, |load| load.size_bytes);
+        if part.state.is_copying(broker) { part.weight.bytes.saturating_sub(copied()) } else { 0 }
     }
 
     pub(super) fn id(&self, node: usize) -> BrokerId {
