@@ -120,6 +120,7 @@ pub async fn fetch_again(
     caller.expect_client()?;
     let Fetch { max_wait_ms, min_bytes, max_bytes, exceeding, partitions: wanted } = request;
     let _room = room_for_partitions(wanted.len()).await?;
+    let mut found_at = None;
     let deadline = Instant::now() + Duration::from_millis(max_wait_ms.min(limits::FETCH_WAIT_MS_MAX));
     let (min_bytes, max_bytes) = (min_bytes.max(1), max_bytes.clamp(1, limits::FETCH_BYTES_MAX));
     let unknown_until = unknown_topics_deadline();
@@ -162,8 +163,20 @@ pub async fn fetch_again(
             return Ok(Fetched { partitions, held });
         }
         drop((partitions, held, turn));
+        if bytes > 0
+            && let Some(pause) = reread_pause(bytes, found_at.get_or_insert_with(Instant::now).elapsed())
+        {
+            tokio::time::sleep_until(deadline.min(Instant::now() + pause)).await;
+        }
         tokio::time::timeout_at(deadline, quiet.watch.woken()).await.ok();
     }
+}
+
+/// The least time until a fetch that has found only `bytes` reads again. A waiting fetch holds no memory, so each read starts over.
+/// Without the pause, a large `min_bytes` would have all earlier records read again for every new one.
+fn reread_pause(bytes: usize, waited: Duration) -> Option<Duration> {
+    let millis = ((bytes / limits::REREAD_BYTES_PER_MS) as u64).min(limits::REREAD_PAUSE_MS_MAX);
+    (millis > 0).then(|| Duration::from_millis(millis).min(waited / limits::REREAD_PAUSE_DIVISOR))
 }
 
 /// The partitions of one shard, with their indexes in the request.
@@ -527,5 +540,55 @@ mod tests {
         assert!(!context.fetch_budget.has_waiters(), "ordinary fetches do not queue behind it");
         drop(fetched);
         assert!(next.await.is_ok_and(|turn| turn.is_some()));
+    }
+
+    /// Lets time pass on the paused clock.
+    async fn simulated_pause(time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+
+    /// Fetches from a partition that gets 1,000 bytes every millisecond. Returns the bytes in the response, and all that were read.
+    async fn fetch_from_trickle(min_bytes: usize, max_wait_ms: Millis) -> (usize, usize) {
+        let ((context, mut queues), began, mut read_bytes) = (context(), Instant::now(), 0);
+        let (caller, lease) = (Caller::client(), context.lease.get());
+        let shard = async {
+            while let Some(Request::Read(read)) = queues.requests.recv().await {
+                let records = Bytes::from(vec![7; 1_000 * began.elapsed().as_millis() as usize]);
+                read_bytes += records.len();
+                let answers = read.answers(|_, _| PartitionAnswer {
+                    outcome: Ok(records.clone().into()),
+                    state: Some(STATE),
+                    lease,
+                });
+                let reader = read.waiter.upgrade().expect("the reader waits");
+                read.reply.send(answers).expect("it is waited for");
+                simulated_pause(Duration::from_millis(1)).await;
+                reader.wake(at(10, 0));
+            }
+        };
+        let query = FetchQuery {
+            offset: 2,
+            leader_epoch: None,
+            last_fetched_epoch: None,
+            from_replica: false,
+            stable_only: false,
+        };
+        let max_bytes = 1 << 20;
+        let partitions = vec![Ok(FetchPartition { at: at(10, 0), query, max_bytes })];
+        let request = Fetch { max_wait_ms, min_bytes, max_bytes, exceeding: Exceeding::First, partitions };
+        let fetched = tokio::select! {
+            fetched = fetch(&context, &caller, request) => fetched.expect("it is legal"),
+            () = shard => panic!("the shard has ended"),
+        };
+        (fetched.partitions[0].record_bytes(), read_bytes)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fetch_that_waits_for_many_bytes_does_not_read_them_again_for_every_record() {
+        let (returned, read) = fetch_from_trickle(400_000, 10_000).await;
+        assert!((400_000..=450_000).contains(&returned), "{returned} bytes were returned");
+        assert!(read < 10 * returned, "{read} bytes were read");
+        assert_eq!(fetch_from_trickle(400_000, 300).await.0, 300_000, "no pause outlasts the deadline");
+        assert_eq!(fetch_from_trickle(1, 300).await.0, 1_000, "a reader that takes any amount does not pause");
     }
 }

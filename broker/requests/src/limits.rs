@@ -86,6 +86,13 @@ pub const FETCH_UNBUDGETED_BATCH_BYTES: usize = 2 << 20;
 pub const READ_TOGETHER: usize = 128;
 /// Longest wait of a fetch for more bytes, ms.
 pub const FETCH_WAIT_MS_MAX: u64 = 30_000;
+/// A fetch that has found too little pauses for up to a millisecond for each of so many bytes before it reads them again. Fewer cost
+/// less than the timer.
+pub const REREAD_BYTES_PER_MS: usize = 2 << 10;
+/// The pause is at most the time since the fetch first found records divided by this number, so it is short where records come quickly.
+pub const REREAD_PAUSE_DIVISOR: u32 = 4;
+/// Longest such pause, ms: a tenth of what clients are willing to wait by default.
+pub const REREAD_PAUSE_MS_MAX: u64 = 50;
 /// How long a reader remembers which of its partitions are quiet, ms. Then it asks all of them again, which is rare enough to cost
 /// little, and frees what it remembers of partitions that it no longer reads.
 pub const QUIET_PARTITIONS_MS: u64 = 10_000;
