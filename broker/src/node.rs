@@ -432,6 +432,7 @@ fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_i
         compressed_checks: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
         unconfirmed: budget(requests::limits::UNCONFIRMED_BYTES),
         fetch_budget: requests::fetch::budget(),
+        bytes_out: requests::fetch::bytes_out(),
         producer_ids,
         quota_usage: QuotaUsage::default(),
     };

@@ -8,8 +8,6 @@ use protocol::error::ErrorCode;
 pub(crate) const PRODUCE_BATCHES: &str = "seawall_broker_produce_batches_total";
 /// Bytes of batches taken from producers.
 pub(crate) const BYTES_IN: &str = "seawall_broker_bytes_in_total";
-/// Bytes of batches sent to consumers.
-pub(crate) const BYTES_OUT: &str = "seawall_broker_bytes_out_total";
 /// Bytes pushed to followers.
 pub(crate) const REPLICATION_BYTES_OUT: &str = "seawall_broker_replication_bytes_out_total";
 /// Bytes pushed to replicas that reassignments add, before they are in sync.
@@ -51,7 +49,6 @@ pub(crate) struct ShardMetrics {
     produced: Counter,
     bytes_in: Counter,
     seconds: Histogram,
-    pub(crate) bytes_out: Counter,
     pub(crate) replicated_out: Counter,
     pub(crate) replicated_in: Counter,
 }
@@ -62,7 +59,6 @@ impl Default for ShardMetrics {
             produced: counter!(PRODUCE_BATCHES, "outcome" => "ok"),
             bytes_in: counter!(BYTES_IN),
             seconds: histogram!(PRODUCE_SECONDS),
-            bytes_out: counter!(BYTES_OUT),
             replicated_out: counter!(REPLICATION_BYTES_OUT),
             replicated_in: counter!(REPLICATION_BYTES_IN),
         }

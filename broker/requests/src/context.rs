@@ -39,6 +39,8 @@ pub struct Context {
     pub unconfirmed: Arc<Semaphore>,
     /// Budget for responses that have not been sent yet.
     pub fetch_budget: Budget,
+    /// Counts the bytes of batches in fetch responses.
+    pub bytes_out: metrics::Counter,
     pub producer_ids: ProducerIds,
     /// What clients have used of their quotas.
     pub quota_usage: QuotaUsage,
@@ -179,6 +181,7 @@ mod tests {
             compressed_checks: Arc::new(Semaphore::new(1)),
             unconfirmed: Arc::new(Semaphore::new(1)),
             fetch_budget: fetch::budget(),
+            bytes_out: fetch::bytes_out(),
             producer_ids: ProducerIds::new(watch::Sender::new(None).subscribe()),
             quota_usage: QuotaUsage::default(),
         }

@@ -17,6 +17,7 @@ use transport::limits::{BUDGET_PATIENCE_MS, HUGE_MESSAGE_BYTES};
 use crate::charged::charged;
 use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
 use crate::lookup::exists;
+use crate::metrics::BYTES_OUT;
 use crate::{Caller, Context, limits};
 use engine::mailbox::answer::{Batches, PartitionAnswer};
 use engine::mailbox::message::{PartitionRead, Read, Request};
@@ -77,6 +78,11 @@ pub struct Fetched {
 pub fn budget() -> Budget {
     let patience = Duration::from_millis(BUDGET_PATIENCE_MS);
     Budget::new("fetched_bytes", limits::FETCH_BUDGET_BYTES, limits::FETCH_WAITERS_MAX, patience)
+}
+
+/// The metric for [`Context::bytes_out`].
+pub fn bytes_out() -> metrics::Counter {
+    metrics::counter!(BYTES_OUT)
 }
 
 /// Reserves budget for a response of `wanted` bytes. Reserves less when little is free, so that every reader makes
@@ -160,6 +166,7 @@ pub async fn fetch_again(
             if let Some(turn) = turn {
                 keep_turn(&mut partitions, turn);
             }
+            context.bytes_out.increment(partitions.iter().map(|answer| answer.record_bytes() as u64).sum());
             return Ok(Fetched { partitions, held });
         }
         drop((partitions, held, turn));
@@ -342,6 +349,7 @@ mod tests {
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{BrokerRef, Fact, PartitionChange, PartitionsChanged};
     use replica::lease::Lease;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     #[test]
     fn parts_of_a_place_are_compared_at_the_level_that_the_client_names() {
@@ -550,6 +558,8 @@ mod tests {
     /// Fetches from a partition that gets 1,000 bytes every millisecond. Returns the bytes in the response, and all that were read.
     async fn fetch_from_trickle(min_bytes: usize, max_wait_ms: Millis) -> (usize, usize) {
         let ((context, mut queues), began, mut read_bytes) = (context(), Instant::now(), 0);
+        let counted = Arc::new(AtomicU64::new(0));
+        let context = Context { bytes_out: metrics::Counter::from_arc(counted.clone()), ..context };
         let (caller, lease) = (Caller::client(), context.lease.get());
         let shard = async {
             while let Some(Request::Read(read)) = queues.requests.recv().await {
@@ -580,7 +590,9 @@ mod tests {
             fetched = fetch(&context, &caller, request) => fetched.expect("it is legal"),
             () = shard => panic!("the shard has ended"),
         };
-        (fetched.partitions[0].record_bytes(), read_bytes)
+        let returned = fetched.partitions[0].record_bytes();
+        assert_eq!(counted.load(Ordering::Relaxed), returned as u64, "only the response counts as bytes out");
+        (returned, read_bytes)
     }
 
     #[tokio::test(start_paused = true)]

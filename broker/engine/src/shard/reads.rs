@@ -47,13 +47,10 @@ impl Shard {
             _ => self.core.read_limited(at, &query, (most, 0), now),
         };
         let (io, mut is_watched) = (&mut self.core.io, false);
-        if let Ok(LimitedRead { batches: bytes, .. }) = &outcome {
-            // Register a reader that got too little, to be woken by new records or a change of leader.
-            if most > 0 && bytes.len() < read.enough_bytes {
-                let waiters = if query.stable_only { &mut io.stable_waiters } else { &mut io.waiters };
-                is_watched = waiters.add(at, &read.waiter);
-            }
-            io.metrics.bytes_out.increment(bytes.len() as u64);
+        // Register a reader that got too little, to be woken by new records or a change of leader.
+        if most > 0 && outcome.as_ref().is_ok_and(|found| found.batches.len() < read.enough_bytes) {
+            let waiters = if query.stable_only { &mut io.stable_waiters } else { &mut io.waiters };
+            is_watched = waiters.add(at, &read.waiter);
         }
         let outcome = outcome.and_then(|LimitedRead { batches, withheld }| {
             // A batch that may not exceed the room is left for the next fetch.
