@@ -63,6 +63,10 @@ enum Item {
     Rounds,
     /// Reading from the page cache
     Consume,
+    /// 1,000 single records a second on 6 partitions, synced
+    Single,
+    /// 5,000 single records a second on 600 partitions, synced
+    Wide,
 }
 
 /// A subcommand of `bench` that measures a load.
@@ -87,6 +91,8 @@ impl Item {
             Item::LatencySync => "latency, sync",
             Item::Rounds => "500 partitions, sync",
             Item::Consume => "catch-up",
+            Item::Single => "single records, 6 partitions",
+            Item::Wide => "single records, 600 partitions",
         }
     }
 
@@ -102,6 +108,8 @@ impl Item {
             Item::LatencySync => "produce --flush sync --batch 1 --rate 1000",
             Item::Rounds => "rounds",
             Item::Consume => "consume",
+            Item::Single => "produce --flush sync --batch 1 --rate 1000 --partitions 6",
+            Item::Wide => "produce --flush sync --batch 1 --rate 5000 --partitions 600",
         };
         Work::try_parse_from(command.split(' ')).expect("a valid command")
     }
@@ -131,10 +139,11 @@ impl Item {
                     goal("broker CPU of a record", each, "us", AtMost(1.0)),
                 ]
             }
-            Item::LatencyOs | Item::LatencySync => vec![
+            Item::LatencyOs | Item::LatencySync | Item::Single => vec![
                 goal("p50", ratio(&|run| run.latency.p50_ms), "x ideal", AtMost(1.75)),
                 goal("p99", ratio(&|run| run.latency.p99_ms), "x ideal", AtMost(3.0)),
             ],
+            Item::Wide => vec![goal("p99", ours.latency.p99_ms, "ms", AtMost(100.0))],
             Item::Rounds => vec![goal("a round, p50", ours.latency.p50_ms, "ms", AtMost(5.0))],
             Item::Consume => {
                 let each = broker_cpu * 1e9 / (ours.bytes as f64).max(1.0);
@@ -303,7 +312,7 @@ mod tests {
             let goals = item.goals(&ours, Some(&ideal));
             assert!(!goals.is_empty() && goals.iter().all(|goal| goal.met), "{goals:?}");
         }
-        let slow = run("seawall", 6.0, 500_000_000);
+        let slow = run("seawall", 200.0, 500_000_000);
         for item in Item::value_variants() {
             assert!(item.goals(&slow, Some(&ideal)).iter().any(|goal| !goal.met), "{item:?}");
         }
