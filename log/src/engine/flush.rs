@@ -220,19 +220,22 @@ impl Log {
         let reused = frozen.iter().map(|(file, _)| file).chain(active.map(|a| &a.file)).any(|file| file.is_reused());
         let is_due =
             |a: &&Active| a.index.end.saturating_sub(a.index_file_end) >= INDEX_SNAPSHOT_BYTES.max(a.index.end / 8);
+        let index = active.filter(is_due).map(|a| a.index.clone());
+        // The journal writes no index file, and without one a start after a crash reads the whole segment.
+        let journaled_from = self.journaled_from().filter(|_| index.is_none());
         FlushJob {
             shared: self.shared.clone(),
             generation: self.generation,
             frozen,
             active: active.map(|a| (a.file.clone(), a.index.mark(false))),
-            index: active.filter(is_due).map(|a| a.index.clone()),
+            index,
             sync_parent: self.parent_unsynced,
             sync_names,
             spares: self.spares.clone().filter(|_| sync_names && reused),
             names: self.names,
             upto: self.end,
             is_durable: self.end == self.durable_end,
-            journaled_from: self.journaled_from(),
+            journaled_from,
         }
     }
 
@@ -321,5 +324,23 @@ mod tests {
         beside.steps().expect_err("the bytes are gone");
         assert_eq!(file.mark(), before);
         file.sync().expect_err("and stay gone");
+    }
+
+    #[test]
+    fn a_log_that_keeps_using_the_journal_still_writes_its_index_file() {
+        let disk = MemStorage::new();
+        disk.create_dir(Path::new("/log")).expect("directory");
+        let (mut log, _) = Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("open");
+        let mut own_syncs = 0;
+        while log.size_bytes() < INDEX_SNAPSHOT_BYTES * 5 / 4 {
+            (0..100).for_each(|_| append(&mut log));
+            let job = log.flush_job().expect("dirty");
+            let done = if job.journal_bytes().is_some() { job.journaled(false) } else { job.run().expect("sync") };
+            own_syncs += usize::from(!done.is_journaled());
+            log.flushed(done).expect("applied");
+        }
+        assert_eq!(own_syncs, 2, "one for the new segment, and one for its index");
+        let files = disk.files_below(Path::new("/log")).expect("directory");
+        assert!(files.iter().any(|file| file.extension().is_some_and(|end| end == "index")), "{files:?}");
     }
 }
