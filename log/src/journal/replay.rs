@@ -125,16 +125,16 @@ impl Journal {
     /// called.
     pub fn replay(&self) -> Result<JournalLoss, LogError> {
         let names = self.names()?;
-        if names.iter().any(|name| name == UNFINISHED) {
+        if names.iter().flatten().any(|name| name == UNFINISHED) {
             let unfinished = self.dir.join(UNFINISHED);
             remove_if_exists(&*self.storage, &unfinished).map_err(LogError::io("remove", &unfinished))?;
         }
-        let files = self.files(&names);
-        if !files.is_empty() {
-            // The previous process may not have synced the journal's directory. The set of files must not change once
-            // anything has been replayed.
+        if names.is_some() {
+            // The previous process may not have synced the journal's directory, even if that is empty now. A power cut must
+            // not change the set of files once anything has been replayed, or a log has been written.
             self.sync_names()?;
         }
+        let files = self.files(&names.unwrap_or_default());
         let file = self.loss_file();
         let mut loss = match file.load() {
             Err(LogError::Damaged(damage)) => JournalLoss::all(&damage),
@@ -165,7 +165,7 @@ impl Journal {
     /// modify the disk. Returns what could not be replayed.
     pub fn replay_one(&self, dir: &Path) -> Result<JournalLoss, LogError> {
         let name = self.name(dir);
-        self.replay_files(&self.files(&self.names()?), &|log| Some(log) == name)
+        self.replay_files(&self.files(&self.names()?.unwrap_or_default()), &|log| Some(log) == name)
     }
 
     /// Clears the stored loss. Call this after durably recording which logs may be missing records.
@@ -218,9 +218,10 @@ impl Journal {
         opened.sync().map_err(LogError::io("sync", &file.path))
     }
 
-    fn names(&self) -> Result<Vec<String>, LogError> {
+    /// The entries of the journal's directory, if that exists.
+    fn names(&self) -> Result<Option<Vec<String>>, LogError> {
         let entries = if_exists(self.storage.list(&self.dir)).map_err(LogError::read(&self.dir))?;
-        Ok(entries.into_iter().flatten().map(|entry| entry.name).collect())
+        Ok(entries.map(|entries| entries.into_iter().map(|entry| entry.name).collect()))
     }
 
     /// The journal's files among these names, oldest first.

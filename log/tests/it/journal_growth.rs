@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use log::limits::{JOURNAL_GROWTH, JOURNAL_MANY_LOGS};
+use log::storage::Storage;
 use log::storage::memory::{Call, Fault, MemStorage, Op};
 use log::{Journal, JournalConfig, Log, LogConfig, make_durable};
 
@@ -119,5 +120,26 @@ fn a_power_cut_while_a_file_grows_loses_nothing() {
     assert!(states.len() >= 6, "two renames, the extension, and a sync of each");
     for (number, state) in (0..).zip(states.iter().chain([&disk])) {
         (0..3).for_each(|seed| check(&state.fork(), 4 * number + seed, logs[0].durable_end()));
+        // Here the process is killed first, and the power fails after the next start.
+        let restarted = state.fork();
+        self::journal(&restarted);
+        check(&restarted, 4 * number, logs[0].durable_end());
+    }
+}
+
+/// The old frames of such a file would overwrite whatever a log has stored in their place since the start.
+#[test]
+fn a_file_that_was_gone_at_a_start_does_not_return_after_a_power_cut() {
+    for was_growing in [true, false] {
+        let disk = disk();
+        let _killed = rounds(&disk, 8, SMALL / 2);
+        for file in disk.files_below(Path::new("/data/journal")).expect("it exists") {
+            let gone =
+                if was_growing { disk.rename(&file, &file.with_file_name("unfinished")) } else { disk.remove(&file) };
+            gone.expect("listed");
+        }
+        journal(&disk);
+        disk.crash(&mut || false);
+        assert!(file_lengths(&disk).is_empty(), "growing: {was_growing}");
     }
 }
