@@ -160,7 +160,7 @@ pub const JOURNAL_FILE_BYTES: u64 = 16 * 1024 * 1024;
 /// cost as much as a tenth of the requests.
 pub const JOURNAL_MANY_LOGS: usize = 128;
 
-/// How many times as large it becomes. After an unclean stop, a start holds up to three such files in memory.
+/// How many times as large it becomes. After an unclean stop, a start holds up to four such files in memory.
 pub const JOURNAL_GROWTH: u64 = 4;
 
 /// Bytes in one write of the zeros that fill a new journal file.

@@ -178,7 +178,7 @@ pub(super) fn read(bytes: &[u8], file_number: u64) -> Option<Found> {
     // A wrong length must not allocate gigabytes.
     let len = usize::try_from(len).ok().filter(|len| *len <= bytes.len())?;
     let space = space(len as u64) as usize;
-    let mut body = Vec::with_capacity(len + OTHER);
+    let mut body = Vec::with_capacity(space - HEAD_BYTES);
     for (number, sector) in bytes.get(..space)?.chunks(JOURNAL_GROUP_ALIGN).enumerate() {
         body.extend_from_slice(&sector[if number == 0 { HEAD_BYTES } else { 1 }..]);
     }
