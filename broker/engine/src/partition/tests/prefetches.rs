@@ -22,3 +22,19 @@ fn a_follower_that_is_behind_waits_for_one_prefetch_and_is_then_fed_even_if_memo
     trio.settle();
     assert_eq!(end(&trio), 3);
 }
+
+#[test]
+fn a_follower_that_a_commit_waits_for_does_not_queue_for_a_prefetch() {
+    let mut trio = Trio::new();
+    trio.cut_off.insert(BrokerId(2));
+    trio.produce(1, "new", 3, Acks::All);
+    trio.settle();
+    let disk = trio.nodes[&BrokerId(1)].storage.clone();
+    disk.evict();
+    trio.with(1, |_, _, out| out.prefetches = Some(Vec::new()));
+    trio.cut_off.clear();
+    trio.lead(1);
+    trio.settle();
+    assert_eq!(trio.nodes[&BrokerId(2)].partition.log().end_offset(), 3);
+    assert!(!disk.waiting_readers().is_empty(), "the records came from the log");
+}
