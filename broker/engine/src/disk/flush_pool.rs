@@ -175,7 +175,7 @@ fn work(lane: &Lane, thread: usize, progress: &Progress) {
 fn sync_together(lane: &Lane, batch: Vec<Job>) -> Option<Owner> {
     let (owners, jobs): (Vec<Owner>, Vec<FlushJob>) = batch.into_iter().unzip();
     let taken = lane.journal.take_any(jobs);
-    let reported_to = owners.last().filter(|_| lane.journal.needs_upkeep()).cloned();
+    let reported_to = owners.last().cloned();
     let (mut done, mut left) = (Vec::with_capacity(owners.len()), Vec::new());
     for (owner, taken) in owners.into_iter().zip(taken) {
         match taken {
@@ -184,6 +184,8 @@ fn sync_together(lane: &Lane, batch: Vec<Job>) -> Option<Owner> {
         }
     }
     answer_all(done);
+    // This takes the journal's lock, which another thread may hold during a sync.
+    let reported_to = reported_to.filter(|_| lane.journal.needs_upkeep());
     let mut state = lane.state.lock();
     state.queue.journal_done();
     left.into_iter().for_each(|job| state.queue.add_other(job));
