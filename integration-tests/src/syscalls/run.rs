@@ -27,6 +27,9 @@ const BUG_RUN: (u64, u64) = (300, 5);
 /// Number of partitions of the topic.
 pub const PARTITIONS: u32 = 3;
 
+/// With this many, so many flushes wait at once that brokers use their journals.
+pub const JOURNALED_PARTITIONS: u32 = 32;
+
 /// After this time an idle log writes an end mark, which is judged as well.
 const IDLE: Duration = Duration::from_millis(1_500);
 
@@ -39,6 +42,8 @@ pub struct Run {
     pub metadata: Proof,
     /// Number of segments with records on all brokers.
     pub segments: usize,
+    /// Number of ranges of segments that were copied into journals.
+    pub journaled: usize,
 }
 
 fn partitions(cluster: &TestCluster) -> Vec<Value> {
@@ -51,7 +56,7 @@ fn wait_until_in_sync(cluster: &TestCluster) -> Vec<Value> {
     eventually("every replica is in the ISR", || {
         let now = partitions(cluster);
         let full = |p: &Value| p["isr"].as_array().is_some_and(|isr| isr.len() == 3) && p["leader"].is_u64();
-        if now.len() == PARTITIONS as usize && now.iter().all(full) { Ok(now) } else { Err(format!("{now:?}")) }
+        if !now.is_empty() && now.iter().all(full) { Ok(now) } else { Err(format!("{now:?}")) }
     })
 }
 
@@ -66,8 +71,8 @@ fn create(cluster: &TestCluster, name: &str, more: &[&str]) -> Uuid {
 type Acknowledged = Vec<(NodeName, BTreeMap<u64, u64>)>;
 
 fn write(cluster: &TestCluster, topic: Uuid, acks: u64) -> Acknowledged {
-    let each = acks.div_ceil(PARTITIONS.into());
     let leaders: Vec<NodeName> = wait_until_in_sync(cluster).iter().map(leader).collect();
+    let each = acks.div_ceil(leaders.len() as u64);
     let addresses: Vec<String> = leaders.iter().map(|name| cluster.node(*name).address()).collect();
     let topic = Bytes::copy_from_slice(topic.as_bytes());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -136,14 +141,15 @@ fn metadata_claims(cluster: &TestCluster, topics: &[Uuid], traces: &Traces) -> V
 ///
 /// # Panics
 /// When the run would prove nothing.
-pub fn traced(program: &str, bugs: &[Bug], acks: u64, topics: u64) -> Result<Run, String> {
+pub fn traced(program: &str, bugs: &[Bug], partition_count: u32, acks: u64, topics: u64) -> Result<Run, String> {
     if let Some(why) = probe::refusal() {
         return Err(why);
     }
     let folder = tempfile::Builder::new().prefix("seawall-traces-").tempdir().expect("a temporary folder");
     let program = probe::traced(program, folder.path(), bugs);
     let cluster = TestCluster::start(&program.to_string_lossy(), &Options::default().alone());
-    let config = ["--partitions", "3", "--config", "segment.bytes=65536", "--config", "flush.policy=sync"];
+    let count = partition_count.to_string();
+    let config = ["--partitions", &count, "--config", "segment.bytes=65536", "--config", "flush.policy=sync"];
     let proven = create(&cluster, "proven", &config);
     let before = wait_until_in_sync(&cluster);
     let acknowledged = write(&cluster, proven, acks);
@@ -171,7 +177,7 @@ pub fn traced(program: &str, bugs: &[Bug], acks: u64, topics: u64) -> Result<Run
         eprintln!("{claims} {what}, {ranges} ranges covered by {syncs} syncs, {mismatches} mismatches");
         proof.mismatches.iter().take(3).for_each(|mismatch| eprintln!("  {mismatch}"));
     }
-    Ok(Run { records, metadata, segments: files.len() })
+    Ok(Run { records, metadata, segments: files.len(), journaled: traces.disks.copies() })
 }
 
 /// The program in which bugs can be planted.
@@ -184,7 +190,7 @@ fn program() -> Result<String, String> {
 fn attempt(bug: Bug, _run: u64) -> mutants::Seen {
     // A failure does not count if it also happens without the bug.
     static HEALTHY: OnceLock<Result<Option<String>, String>> = OnceLock::new();
-    let run = |bugs: &[Bug]| program().and_then(|program| traced(&program, bugs, BUG_RUN.0, BUG_RUN.1));
+    let run = |bugs: &[Bug]| program().and_then(|program| traced(&program, bugs, PARTITIONS, BUG_RUN.0, BUG_RUN.1));
     match run(&[bug]).map(|run| verdict(&run)) {
         Err(why) => mutants::Seen::NotPermitted(why),
         Ok(None) => mutants::Seen::Nothing,

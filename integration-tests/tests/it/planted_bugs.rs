@@ -2,7 +2,7 @@
 //! `integration-tests/mistakes/apply` makes has bugs to plant.
 
 use crate::chaos::{DIFFER, INVALID, RULE_VIOLATED, go, options, start};
-use crate::syscalls::traced;
+use crate::syscalls::{traced, traced_with_journals};
 use integration_tests::cluster::TestCluster;
 use integration_tests::mutants::{DETECTORS, Found, hunt};
 use integration_tests::panics;
@@ -56,6 +56,12 @@ fn the_trace_shows_missing_syncs() {
     // The end mark of an idle log is synced even so, and that may cover a record by chance.
     assert!(run.records.mismatches.len() * 2 > run.records.claims, "{:?}", run.records);
     assert!(run.metadata.mismatches.len() * 2 > run.metadata.claims, "{:?}", run.metadata);
+}
+
+#[test]
+fn the_trace_shows_missing_syncs_of_the_journal() {
+    let Some(run) = traced_with_journals(&[Bug::JournalNotSynced]) else { return };
+    assert!(!run.records.mismatches.is_empty(), "{:?}", run.records);
 }
 
 /// One of so many runs must notice the bug.
