@@ -101,7 +101,10 @@ def rehearse(system: System, measure: Measure, seconds: float) -> None:
     while True:
         system.usages.clear()
         measure(2 if system.name == KAFKA else 1)
-        if compiling_share(system.usages) < COMPILING_MAX or time.monotonic() > end:
+        if (share := compiling_share(system.usages)) < COMPILING_MAX:
+            return
+        if time.monotonic() > end:
+            say(f"Kafka is not warm yet: Java's compiler takes {share:.0%} of its processor time; consider a longer --warm-up")
             return
 
 

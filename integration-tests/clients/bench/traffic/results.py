@@ -27,6 +27,10 @@ class Turn:
     waiting: float
     stolen: float
 
+    @property
+    def disturbance(self) -> float:
+        return self.others + self.waiting + self.stolen
+
 
 def number(value: float | None) -> str:
     return "" if value is None else f"{value:,.{0 if value >= 100 else 1 if value >= 10 else 2}f}"
@@ -105,11 +109,12 @@ class Results:
         return "\n".join(map(line, rows))
 
     def summary(self) -> str:
-        disturbed = [turn for turn in self.turns if turn.others > OTHERS_MAX]
+        disturbed = [turn for turn in self.turns if turn.disturbance > OTHERS_MAX]
         lines = [self.table(), "", f"This took {(time.monotonic() - self.began) / 60:.1f} minutes. All figures are in {self.file}."]
         if disturbed:
             lines.append(
-                f"Other programs used over {OTHERS_MAX:.0%} of the machine in {len(disturbed)} of {len(self.turns)} turns, and up to "
-                f"{max(turn.others for turn in disturbed):.0%}: {', '.join(dict.fromkeys(turn.load for turn in disturbed))}."
+                f"Other programs, waiting clusters and the host used over {OTHERS_MAX:.0%} of the machine in {len(disturbed)} of "
+                f"{len(self.turns)} turns, and up to {max(turn.disturbance for turn in disturbed):.0%}: "
+                f"{', '.join(dict.fromkeys(turn.load for turn in disturbed))}."
             )
         return "\n".join(lines + [f"FAILED: {failure}" for failure in self.failures])

@@ -24,6 +24,8 @@ MANY_PARTITIONS, IDLE_PARTITIONS = 600, 10_000
 P99_LIMIT_MS = 100
 # The search for the highest rate begins here, gives up below there, and ends when a rate that fails is this close to one that holds.
 FIRST_RATE, LOWEST_RATE, PRECISION = 4_000, 250, 1.12
+# Each rate is tried for this many times a turn's seconds, so that the time includes writing a full journal back to all partitions.
+PROBE_FACTOR = 2.5
 # For each second of a load. A fixed amount lets all systems write the same, and keeps fast ones from filling the disk.
 BULK_BYTES, OLD_BYTES = 50_000_000, 100_000_000
 # Groups that commit, or producers of transactions, at the same time.
@@ -80,7 +82,7 @@ def wide(setting: Setting, system: System) -> Iterator[Measure]:
         usages: dict[float, Usage] = {}
 
         def holds(rate: float) -> bool:
-            sent, usages[rate] = setting.generators.paced(system, topic, rate, seconds * 2 / 3, backlog=5 * P99_LIMIT_MS / 1000)
+            sent, usages[rate] = setting.generators.paced(system, topic, rate, seconds * PROBE_FACTOR, backlog=5 * P99_LIMIT_MS / 1000)
             return sent["records"] == sent["planned"] and sent["p99_ms"] < P99_LIMIT_MS
 
         # Later searches begin at the last result, which saves half of their steps.
@@ -196,9 +198,10 @@ def coordinated(load: str, setting: Setting, system: System) -> Iterator[Measure
 
 
 def tenfold(what: str, few: int, run: Callable[[int], tuple[Figures, Usage]]) -> Figures:
-    """`run` sends about the same requests with any number of `what`."""
-    small, large = (micros(usage, sent["requests"]) for sent, usage in map(run, (few, 10 * few)))
-    return {f"CPU per request, {few} {what}, µs": small, f"CPU per request, {10 * few} {what}, µs": large, "ratio": large / small}
+    """`run` sends the same records with any number of `what`, each in a request of its own. Counting fetches and heartbeats too would
+    let many cheap requests hide a higher cost."""
+    small, large = (micros(usage, sent["records"]) for sent, usage in map(run, (few, 10 * few)))
+    return {f"CPU per record, {few} {what}, µs": small, f"CPU per record, {10 * few} {what}, µs": large, "ratio": large / small}
 
 
 @contextmanager
