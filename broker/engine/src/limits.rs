@@ -74,7 +74,7 @@ pub const FLUSH_WINDOW_MS: Millis = 1_000;
 /// it.
 pub const FLUSH_JOURNAL_JOBS: usize = 1_024;
 /// Reads from the disk that one shard has under way for clients and the backup, each on a thread: enough to keep a solid-state disk
-/// busy. Followers share as many more.
+/// busy. Followers share as many more for committed records, and as many for uncommitted ones.
 pub const PREFETCHES_PER_SHARD: usize = 8;
 /// How long a shard's read waits for its prefetch, ms. A disk that takes longer for a few MiB hangs. A client's prefetch waits at
 /// most as long for its turn.

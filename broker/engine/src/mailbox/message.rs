@@ -327,7 +327,10 @@ pub enum Prefetched {
     /// With the answers that it had before.
     Read(Read, Vec<PartitionAnswer<Batches>>),
     Extract(ExtractOrder),
-    Push(Subscription),
+    Push {
+        to: Subscription,
+        is_committed: bool,
+    },
 }
 
 impl Prefetched {
@@ -336,7 +339,7 @@ impl Prefetched {
         match self {
             Self::Read(read, _) => read.reply.is_closed(),
             Self::Extract(order) => order.reply.is_closed(),
-            Self::Push(_) => false,
+            Self::Push { .. } => false,
         }
     }
 }

@@ -127,8 +127,9 @@ pub trait PartitionIo {
     fn can_prefetch(&self) -> bool {
         false
     }
-    /// Runs the prefetch for a follower on another thread, then calls [`super::Partition::prefetched`].
-    fn prefetch(&mut self, _to: Subscription, _prefetch: Prefetch) {}
+    /// Runs the prefetch for a follower on another thread, then calls [`super::Partition::prefetched`]. Unless its records are
+    /// committed, producers may be waiting for it.
+    fn prefetch(&mut self, _to: Subscription, _prefetch: Prefetch, _is_committed: bool) {}
     /// Whether the disk has room for records that a leader pushes. Room for produced records is reserved earlier.
     fn has_room(&self, at: TopicPartition, need: Need) -> bool;
     /// Whether the disk is about to refuse records, or does.

@@ -213,14 +213,11 @@ impl Partition {
         }
     }
 
-    /// Starts a prefetch if the batches from this offset on are neither kept nor in the page cache. Uncommitted ones get none: they
-    /// are recent, and producers must not wait for the queue of another follower that catches up.
+    /// Starts a prefetch if the batches from this offset on are neither kept nor in the page cache.
     fn starts_prefetch(&self, to: Subscription, from: u64, out: &mut dyn PartitionIo) -> bool {
         let reads_log = out.can_prefetch() && self.pumps.kept_at(from).is_none();
-        let is_committed = from < self.replica.high_watermark();
-        let needed =
-            (reads_log && is_committed).then(|| self.log.prefetch(from, limits::PUSH_BYTES, u64::MAX)).flatten();
-        needed.map(|prefetch| out.prefetch(to, prefetch)).is_some()
+        let needed = reads_log.then(|| self.log.prefetch(from, limits::PUSH_BYTES, u64::MAX)).flatten();
+        needed.map(|prefetch| out.prefetch(to, prefetch, from < self.replica.high_watermark())).is_some()
     }
 
     /// The prefetch for a follower has ended.

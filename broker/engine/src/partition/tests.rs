@@ -58,7 +58,7 @@ struct Queue {
     ahead_ms: i64,
     permit: Option<Permit>,
     /// None: the partition has to read without them.
-    prefetches: Option<Vec<(Subscription, Prefetch)>>,
+    prefetches: Option<Vec<(Subscription, Prefetch, bool)>>,
 }
 
 impl PartitionIo for Queue {
@@ -93,8 +93,8 @@ impl PartitionIo for Queue {
     fn can_prefetch(&self) -> bool {
         self.prefetches.is_some()
     }
-    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch) {
-        self.prefetches.get_or_insert_default().push((to, prefetch));
+    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch, is_committed: bool) {
+        self.prefetches.get_or_insert_default().push((to, prefetch, is_committed));
     }
     fn to_leader(&mut self, _: TopicPartition, leader: BrokerId, message: ToLeader) {
         self.sent.push_back(Sent::ToLeader(leader, message));

@@ -362,8 +362,8 @@ impl PartitionIo for ShardIo {
         true
     }
 
-    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch) {
-        self.after_prefetch(prefetch, Prefetched::Push(to));
+    fn prefetch(&mut self, to: Subscription, prefetch: Prefetch, is_committed: bool) {
+        self.after_prefetch(prefetch, Prefetched::Push { to, is_committed });
     }
 
     fn has_room(&self, at: TopicPartition, need: Need) -> bool {

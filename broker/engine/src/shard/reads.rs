@@ -18,7 +18,7 @@ impl Shard {
         match work {
             Prefetched::Read(read, answers) => self.read_on(read, answers, true),
             Prefetched::Extract(order) => self.extract(order),
-            Prefetched::Push(to) => self.core.prefetched(to),
+            Prefetched::Push { to, .. } => self.core.prefetched(to),
         }
     }
 

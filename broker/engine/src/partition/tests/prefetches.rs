@@ -17,14 +17,14 @@ fn a_follower_that_is_behind_waits_for_one_prefetch_and_is_then_fed_even_if_memo
     let end = |trio: &Trio| trio.nodes[&BrokerId(3)].partition.log().end_offset();
     assert_eq!((end(&trio), disk.waiting_readers()), (0, vec![]));
     let asked = trio.with(1, |_, _, out| out.prefetches.replace(Vec::new())).expect("set above");
-    let [(to, _not_run)] = &asked[..] else { panic!("{asked:?}") };
+    let [(to, _not_run, true)] = &asked[..] else { panic!("{asked:?}") };
     trio.with(1, |partition, _, _| partition.prefetched(*to));
     trio.settle();
     assert_eq!(end(&trio), 3);
 }
 
 #[test]
-fn a_follower_that_a_commit_waits_for_does_not_queue_for_a_prefetch() {
+fn a_prefetch_that_a_commit_waits_for_says_so() {
     let mut trio = Trio::new();
     trio.cut_off.insert(BrokerId(2));
     trio.produce(1, "new", 3, Acks::All);
@@ -35,6 +35,6 @@ fn a_follower_that_a_commit_waits_for_does_not_queue_for_a_prefetch() {
     trio.cut_off.clear();
     trio.lead(1);
     trio.settle();
-    assert_eq!(trio.nodes[&BrokerId(2)].partition.log().end_offset(), 3);
-    assert!(!disk.waiting_readers().is_empty(), "the records came from the log");
+    let asked = trio.with(1, |_, _, out| out.prefetches.take()).expect("set above");
+    assert!(matches!(asked[..], [(Subscription { follower: BrokerId(2), .. }, _, false)]), "{asked:?}");
 }
