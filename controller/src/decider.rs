@@ -15,7 +15,7 @@ use crate::decide::goals::settings_of_new_cluster;
 use crate::decide::limits::COMMANDS_MAX;
 use crate::decide::sessions::Sessions;
 use crate::history_check::HistoryCheck;
-use crate::limits::{BARRIER_RETRY, COMMAND_QUEUE_MAX, DOUBT_PAUSE, GATHER_MIN, GATHER_TIME};
+use crate::limits::{BARRIER_RETRY, COMMAND_QUEUE_MAX, DOUBT_PAUSE, GATHER_MIN, GATHER_TIME, UNWRITTEN_BATCH_PAUSE};
 use crate::quorum::{Lead, Quorum, Verdict, WriteError};
 use bytes::Bytes;
 use handle::Request;
@@ -224,7 +224,8 @@ impl Decider {
         };
         let decided: Vec<Request> = self.waiting.drain(..replies.len().min(count)).collect();
         self.last = decided.len();
-        let outcome = if facts.is_empty() {
+        let is_unwritten = facts.is_empty();
+        let outcome = if is_unwritten {
             self.still_leads(term, !decided.is_empty()).await
         } else {
             let batch = MetadataBatch { base: image.batch_no, facts };
@@ -234,6 +235,9 @@ impl Decider {
             Ok(()) => {
                 self.sessions.lock().batch_finished(true);
                 decided.into_iter().zip(replies).for_each(|(request, outcome)| reply(request, outcome));
+                if is_unwritten && !self.waiting.is_empty() {
+                    tokio::time::sleep(UNWRITTEN_BATCH_PAUSE).await;
+                }
                 Ok(more || !self.waiting.is_empty())
             }
             Err((error, ended)) => {

@@ -10,6 +10,9 @@ pub const COMMAND_QUEUE_MAX: usize = 4096;
 /// Longest wait for more commands before a batch is decided: about as long as a batch takes.
 pub const GATHER_TIME: Duration = Duration::from_millis(3);
 
+/// Pause after a full batch that had nothing to write. Heartbeats are answered meanwhile, as they otherwise are during the write.
+pub const UNWRITTEN_BATCH_PAUSE: Duration = Duration::from_millis(2);
+
 /// The decider waits for more commands only if it expects at least this many. A few that came together by chance will not do so again.
 pub const GATHER_MIN: usize = 8;
 

@@ -32,11 +32,11 @@ pub struct Plan {
 pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, commands: &[Command]) -> Plan {
     let mut draft = Draft::new(committed.clone());
     let mut replies = Vec::new();
-    let (mut used, mut unwritten, mut partitions) = (0, 0, 0);
+    let (mut used, mut effort) = (0, Effort::default());
     for command in commands.iter().take(COMMANDS_MAX) {
         let (before, mut bytes) = (draft.facts().len(), 0);
         let outcome = draft.attempt(|draft| {
-            let reply = decide(draft, sessions, now, command)?;
+            let reply = effort.decide(draft, sessions, now, command)?;
             bytes = encoded_len(&draft.facts()[before..]);
             if used + bytes > BATCH_FACT_BYTES_MAX { Err(too_large(bytes)) } else { Ok(reply) }
         });
@@ -46,9 +46,8 @@ pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, c
         used += if outcome.is_ok() { bytes } else { 0 };
         replies.push(outcome);
         record(committed, &draft, sessions, before, now);
-        unwritten += usize::from(command.may_scan_many_partitions() && draft.facts().len() == before);
-        partitions += command.partitions_named().max(partitions_changed(draft.state(), &draft.facts()[before..]));
-        if unwritten == READ_ONLY_SCANS_MAX || partitions >= COMMAND_PARTITIONS_MAX {
+        effort.note_written(command, &draft.facts()[before..]);
+        if effort.is_spent() {
             break;
         }
     }
@@ -70,13 +69,17 @@ pub fn run_on_full_disk(
     full: &ApiError,
 ) -> Plan {
     let mut draft = Draft::new(committed.clone());
-    let mut replies = Vec::new();
+    let (mut replies, mut effort) = (Vec::new(), Effort::default());
     for command in commands.iter().take(COMMANDS_MAX) {
         let before = draft.facts().len();
         replies.push(draft.attempt(|draft| {
-            let reply = decide(draft, sessions, now, command)?;
+            let reply = effort.decide(draft, sessions, now, command)?;
             if draft.facts()[before..].iter().all(Fact::frees_room) { Ok(reply) } else { Err(full.clone()) }
         }));
+        effort.note_written(command, &draft.facts()[before..]);
+        if effort.is_spent() {
+            break;
+        }
     }
     let budget = Budget::new(BATCH_FACT_BYTES_MAX.saturating_sub(encoded_len(draft.facts())));
     let work = &mut Work { draft: &mut draft, sessions, now, budget };
@@ -85,6 +88,38 @@ pub fn run_on_full_disk(
     record(committed, work.draft, work.sessions, 0, now);
     let waiting = replies.len() < commands.len();
     Plan { facts: draft.into_facts(), replies, more: !done || waiting }
+}
+
+/// The work that the commands of a batch have caused, even if they were refused. Heartbeats wait meanwhile.
+#[derive(Debug, Default)]
+struct Effort {
+    read_only_scans: usize,
+    partitions: usize,
+}
+
+impl Effort {
+    /// Decides a command, and counts its partitions.
+    fn decide(
+        &mut self,
+        draft: &mut Draft<MetadataImage>,
+        sessions: &mut Sessions,
+        now: Now,
+        command: &Command,
+    ) -> Result<Reply, ApiError> {
+        let before = draft.facts().len();
+        let outcome = decide(draft, sessions, now, command);
+        self.partitions += command.partitions_named().max(partitions_changed(draft.state(), &draft.facts()[before..]));
+        outcome
+    }
+
+    /// Takes note of the command's facts that stay in the batch.
+    fn note_written(&mut self, command: &Command, facts: &[Fact]) {
+        self.read_only_scans += usize::from(command.may_scan_many_partitions() && facts.is_empty());
+    }
+
+    fn is_spent(&self) -> bool {
+        self.read_only_scans >= READ_ONLY_SCANS_MAX || self.partitions >= COMMAND_PARTITIONS_MAX
+    }
 }
 
 fn encoded_len(facts: &[Fact]) -> usize {

@@ -75,6 +75,16 @@ fn a_batch_creates_and_deletes_a_limited_number_of_partitions() {
 }
 
 #[test]
+fn commands_that_a_full_disk_refuses_count_towards_the_partitions_of_a_batch() {
+    let mut world = World::of(1);
+    let half = u32::try_from(COMMAND_PARTITIONS_MAX / 2).expect("small");
+    let commands = ["a", "b", "c"].map(|name| execute(create(name, half, 1, &[])));
+    let (now, full) = (world.now(), ApiError::new(ErrorCode::DiskFull, "full"));
+    let plan = run_on_full_disk(&world.image, &mut world.sessions, now, &commands, &full);
+    assert_eq!((plan.replies, plan.more), (vec![Err(full); 2], true));
+}
+
+#[test]
 fn requests_of_brokers_in_one_batch_name_a_limited_number_of_partitions() {
     let mut world = World::of(1);
     let at = world.topic("t", 1, 1, &[]);
