@@ -103,7 +103,7 @@ benchmark_works() {
 
 step_bench() {
   local -a short=(-n 1 --seconds 0.2 --bytes 32MiB --ideal-files 8MiB)
-  benchmark_works compare --only os-64kib --only records --only latency-sync --only rounds --only consume "${short[@]}"
+  benchmark_works compare --only os-64kib --only records --only latency-sync --only rounds --only consume --only wide "${short[@]}"
   benchmark_works metadata --clients 1,8 "${short[@]}"
   benchmark_works startup -n 1
   benchmark_works elections --seconds 1

@@ -140,8 +140,20 @@ impl Streams {
         Ok(())
     }
 
+    /// Writes once to each partition, because the first write creates its files. Large batches reach only the first partitions.
+    async fn create_logs(&mut self) -> Result<(), BenchError> {
+        const BYTES_MAX: u64 = 16 << 20;
+        let count = (self.partitions.len() as u64).min(BYTES_MAX / self.batch_bytes);
+        (0..count).try_for_each(|partition| self.send(partition))?;
+        for _ in 0..count {
+            self.acknowledged().await?;
+        }
+        Ok(())
+    }
+
     /// Sends batches at a fixed rate. Latency counts from the planned time.
     async fn keep_pace(&mut self, load: &Load, rate: u32, meter: &Meter) -> Result<(), BenchError> {
+        self.create_logs().await?;
         let mut pacer = PolledPacer::start(rate).map_err(BenchError::io("a timer"))?;
         let plan = pacer.plan;
         let (mut planned, mut acknowledged) = (0, 0);
