@@ -15,7 +15,7 @@ pub(crate) fn traced(bugs: &[Bug], acks: u64, topics: u64) -> Option<Run> {
 
 /// Like [`traced`], with a load that makes brokers use their journals.
 pub(crate) fn traced_with_journals(bugs: &[Bug]) -> Option<Run> {
-    traced_on(JOURNALED_PARTITIONS, bugs, 3_000, 0)
+    traced_on(JOURNALED_PARTITIONS, bugs, 10_000, 0)
 }
 
 fn traced_on(partitions: u32, bugs: &[Bug], acks: u64, topics: u64) -> Option<Run> {
