@@ -22,7 +22,8 @@ CURRENT, BASELINE, KAFKA = "current", "baseline", "kafka"
 NEWER_FLAGS = ["--no-console", "--no-kafka-port"]
 # Neither setting matters while a load is measured. They save the wait for a new group, and free the disk when a topic is deleted.
 KAFKA_PROPERTIES = "group.initial.rebalance.delay.ms=0\nlog.segment.delete.delay.ms=100\n"
-SEAWALL_CONFIGS = {"group.initial.rebalance.delay.ms": 0, "delete.grace.ms": 0}  # Older programs have only the second.
+# The balancer would move leaders in the middle of a turn, which Kafka does not. Older programs have only the second setting.
+SEAWALL_CONFIGS = {"group.initial.rebalance.delay.ms": 0, "delete.grace.ms": 0, "balance.paused": "true"}
 # A measurement waits this long for all clusters together to use less than this share of a core.
 QUIET_SECONDS, QUIET_SHARE = 3, 0.2
 
