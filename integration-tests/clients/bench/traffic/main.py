@@ -2,6 +2,7 @@
 take turns under each load. The exit code is 1 if a measurement has failed; a missed goal does not change it."""
 
 import argparse
+import shutil
 import signal
 import subprocess
 import sys
@@ -128,6 +129,15 @@ def take_turns(options: argparse.Namespace, setting: Setting, load: str, systems
             ready = working[1:] + working[:1]  # No system is always the first.
 
 
+def keep_logs(systems: list[System], folder: Path) -> None:
+    """Copies the logs of Seawall's nodes, which are otherwise deleted with their clusters."""
+    folder.mkdir(exist_ok=True)
+    for system in systems:
+        for log in system.cluster.folder.glob("cluster/*/process.log"):
+            shutil.copy(log, folder / "-".join(log.relative_to(system.cluster.folder.parent).parts))
+    say(f"the nodes' logs are in {folder}")
+
+
 def main() -> int:
     options = parse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that clusters are removed.
@@ -147,6 +157,8 @@ def main() -> int:
                 for load in loads:
                     takers = [system for system in systems if system.name == CURRENT or LOADS[load].is_compared]
                     take_turns(options, setting, load, takers, results)
+                if results.failures:
+                    keep_logs(systems, options.json.with_suffix(".logs"))
     print(results.summary())
     return 1 if results.failures else 0
 
