@@ -11,11 +11,11 @@ use protocol::ids::ControllerId;
 use protocol::metadata::record::Endpoint;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 use transport::channel::Channel;
 use transport::channel::{Dialer, Traffic};
 use transport::tls::ExpectedPeer;
@@ -42,10 +42,16 @@ pub(crate) struct Cluster {
     pub(crate) extra: Vec<(String, String)>,
 }
 
-/// A port that was free a moment ago.
+/// A port on which a controller can listen. A socket that does not listen stays bound to it, so that the kernel does not give it to
+/// another test while the controller is down.
 pub(crate) fn free_port() -> u16 {
-    let probe = TcpListener::bind("127.0.0.1:0").expect("a loopback port");
-    probe.local_addr().expect("a bound address").port()
+    static RESERVED: Mutex<Vec<TcpSocket>> = Mutex::new(Vec::new());
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a loopback port");
+    socket.set_reuseaddr(true).expect("an option of every socket");
+    let port = socket.local_addr().expect("a bound address").port();
+    RESERVED.lock().expect("nobody panics").push(socket);
+    port
 }
 
 pub(crate) fn voter(id: u32, directory: Uuid) -> VoterSpec {
