@@ -32,6 +32,7 @@ use tonic_health::server::HealthReporter;
 use transport::channel::Dialer;
 use transport::commands::CommandRunner;
 use transport::connections::ConnectionLimits;
+use transport::dns;
 use transport::http::{self, Render};
 use transport::limits::NODE_CONNECTIONS_MAX;
 use transport::peer::Guard;
@@ -150,6 +151,7 @@ impl Controller {
         listeners.spawn(server::serve(Box::pin(incoming), options, routes(&context, health), stop()));
         listeners.spawn(http::serve(http, router(&context, render), stop()));
         loops.spawn(decider.run());
+        loops.spawn(prefetch_addresses(Arc::clone(&context)));
         loops.spawn(report_health(Arc::clone(&context), reporter));
         loops.spawn(health::watch(Arc::clone(&context)));
         loops.spawn(crate::seals::watch(Arc::clone(&context), dialer.clone()));
@@ -162,6 +164,15 @@ impl Controller {
         }
         tracing::info!(%me, %address, %metrics_address, now = clock::wall(), "controller started");
         Ok(RunningController { context, metrics_address, listeners, loops, reload, directory })
+    }
+}
+
+/// Keeps the addresses of all nodes at hand. A follower dials nobody until an election or a failover, when DNS may be gone too.
+async fn prefetch_addresses(context: Arc<Context>) {
+    loop {
+        context.quorum.status().voters.iter().for_each(|voter| dns::prefetch(&voter.node.host));
+        context.feed.image().brokers.iter().for_each(|broker| dns::prefetch(&broker.internal.host));
+        tokio::time::sleep(transport::limits::DNS_REUSE).await;
     }
 }
 

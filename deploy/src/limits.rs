@@ -87,6 +87,9 @@ pub const DESCRIPTORS_MAX: u64 = 131_072;
 /// to other nodes.
 pub const CONNECTIONS_SHARE: u64 = 2;
 
+/// Names and addresses that a node keeps when it restarts itself. Linux allows 128 KiB in one environment variable.
+pub const KNOWN_ADDRESSES_BYTES_MAX: usize = 120 * 1024;
+
 /// How long tasks that are left after a clean stop may delay the end of the process.
 pub const RUNTIME_STOP: Duration = Duration::from_secs(1);
 

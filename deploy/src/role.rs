@@ -35,6 +35,10 @@ pub(crate) fn failed(error: impl Display) -> Failure {
     Failure::new(Exit::Other, error.to_string())
 }
 
+/// The variable in which a node passes its peers' addresses on when it restarts itself, because DNS may be lost with the data centre that
+/// caused the restart. Without the underscore it would be taken for a setting.
+const KNOWN_ADDRESSES: &str = "_SEAWALL_KNOWN_ADDRESSES";
+
 /// Makes the storage that a node uses out of its data directory and the storage of that directory.
 pub(crate) type Disk = fn(&Path, Arc<dyn Storage>) -> Arc<dyn Storage>;
 
@@ -77,6 +81,7 @@ pub(crate) fn prepare_process(role: Role, settings: &Settings) -> Result<Render,
     abort_on_panic();
     let render = metrics::install().map_err(failed)?;
     limit_connections();
+    transport::dns::import(std::env::var(KNOWN_ADDRESSES).unwrap_or_default().lines());
     if matches!(role, Role::Broker) {
         keep_freed_memory();
     }
@@ -208,8 +213,15 @@ fn restarts(again: bool, stop: Stop) -> Result<bool, Failure> {
 fn replace_process() -> Failure {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
+    let mut addresses = String::new();
+    for line in transport::dns::export() {
+        if addresses.len() + line.len() < limits::KNOWN_ADDRESSES_BYTES_MAX {
+            addresses.extend([&line, "\n"]);
+        }
+    }
     // The file that this process was started from, even if it was replaced in the meantime.
-    let error = std::process::Command::new("/proc/self/exe").arg0(name).args(arguments).exec();
+    let error =
+        std::process::Command::new("/proc/self/exe").arg0(name).args(arguments).env(KNOWN_ADDRESSES, addresses).exec();
     failed(format!("cannot restart to join the new incarnation of the cluster: {error}"))
 }
 

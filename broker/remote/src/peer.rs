@@ -155,6 +155,7 @@ impl Peer {
     /// Remembers the brokers in an answer to Metadata.
     pub(crate) fn learn(&self, brokers: &[MetadataResponseBroker]) {
         let brokers: Vec<Endpoint> = brokers.iter().take(BROKERS_MAX).filter_map(address_of).collect();
+        brokers.iter().for_each(|broker| transport::dns::prefetch(&broker.host));
         if !brokers.is_empty() {
             let mut known = self.addresses.lock();
             known.doubted.retain(|address, _| brokers.contains(address) || self.config.bootstrap.contains(address));

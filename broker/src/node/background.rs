@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use transport::channel::admin_client;
+use transport::dns;
 use transport::http::{Render, serve};
 use transport::socket::Socket;
 
@@ -59,6 +60,8 @@ pub(super) fn start(
     tokio::spawn(log_stalls(handles.vitals.stuck()));
     tokio::spawn(watch_shutdown(me, handles.images.clone(), registered.clone(), handles.stop_asked.clone()));
     tokio::spawn(learn_voters(handles.controllers.clone(), scout.clone(), handles.stop.clone()));
+    let prefetching = prefetch_addresses(handles.controllers.clone(), handles.images.clone());
+    tokio::spawn(handles.stop.clone().run_until_cancelled_owned(prefetching));
     tokio::spawn(scout.clone().run(me, handles.clone(), timers));
     tokio::spawn(report_health(health, phase.clone()));
     let http = http.listen()?;
@@ -75,6 +78,15 @@ pub(super) fn start(
     };
     tokio::spawn(serve(http, router(pages), Box::pin(handles.stop.cancelled_owned())));
     Ok(Tasks { lifecycle: tokio::spawn(LifecycleTask::new(parts).run()), registered, phase })
+}
+
+/// Keeps the addresses of all nodes at hand. After a failure this broker dials some for the first time, and DNS may be gone too.
+async fn prefetch_addresses(controllers: Controllers, images: Arc<Images>) {
+    loop {
+        controllers.all().iter().for_each(|controller| dns::prefetch(&controller.host));
+        images.load().brokers.iter().for_each(|broker| dns::prefetch(&broker.internal.host));
+        tokio::time::sleep(transport::limits::DNS_REUSE).await;
+    }
 }
 
 /// Stops the broker if the image says that an operator has shut it down or removed it.

@@ -9,6 +9,7 @@ mod compaction;
 mod deleted;
 mod diagnosis;
 mod disk;
+mod dns;
 mod drain;
 mod drill;
 mod failover;

@@ -11,7 +11,6 @@ pub use super::sanitize::Channel;
 use super::sanitize::sanitized;
 use super::tls::{self, Credentials, ExpectedPeer, Mode};
 use crate::limits as l;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::record::Endpoint as Address;
@@ -163,8 +162,7 @@ impl Route {
 }
 
 pub(crate) async fn tcp(uri: Uri, within: Option<Duration>) -> Result<TcpStream, BoxError> {
-    let mut connector = HttpConnector::new();
-    connector.enforce_http(false);
+    let mut connector = crate::tcp::connector();
     connector.set_nodelay(true);
     connector.set_keepalive(Some(Duration::from_millis(l::TCP_KEEPALIVE_MS)));
     #[cfg(target_os = "linux")]

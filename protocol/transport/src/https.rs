@@ -218,7 +218,7 @@ async fn open(address: &Uri, ca: Option<&Path>, variables: Variables<'_>) -> Res
     let port = address.port_u16().unwrap_or(if is_tls(address) { 443 } else { 80 });
     let stream = match Proxy::for_server(host, port, variables)? {
         Some(proxy) => proxy.connect(host, port).await?,
-        None => TcpStream::connect((bare(host), port)).await.map_err(failed)?,
+        None => crate::tcp::connect(bare(host), port).await.map_err(failed)?,
     };
     if !is_tls(address) {
         return Ok(Box::new(stream));
@@ -255,7 +255,7 @@ impl Dialer {
         };
         let stream = match proxy {
             Some(proxy) => proxy.connect(host, port).await?,
-            None => TcpStream::connect((bare(host), port)).await.map_err(failed)?,
+            None => crate::tcp::connect(bare(host), port).await.map_err(failed)?,
         };
         stream.set_nodelay(true).map_err(failed)?;
         let Some(config) = config else { return Ok(Box::new(stream)) };

@@ -30,6 +30,7 @@ mod connection;
 mod connection_handle;
 pub mod connections;
 pub mod cutoff;
+pub mod dns;
 pub mod foreign;
 mod frames;
 #[cfg(test)]
@@ -53,4 +54,5 @@ pub mod response_body;
 mod sanitize;
 pub mod server;
 pub mod socket;
+pub mod tcp;
 pub mod tls;

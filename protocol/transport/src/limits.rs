@@ -1,5 +1,7 @@
 //! Limits of connections and of what comes over them, each with its reason. Budgets are for a whole node, over all connections.
 
+use std::time::Duration;
+
 /// HTTP/2 window of one stream, bytes. 1 Gbit/s over a round trip of 100 ms has 12.5 MB under way.
 pub const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
@@ -21,6 +23,21 @@ pub const BULK_BUFFER_BYTES: usize = 1024;
 
 /// Time to establish a connection, ms: fifty round trips at the default, and short enough to try the next node.
 pub const CONNECT_TIMEOUT_MS: u64 = 1_000;
+
+/// How long a connection waits for DNS if the host has a known address. Enough for a name server nearby, and far below an election.
+pub const DNS_PATIENCE: Duration = Duration::from_millis(20);
+
+/// How long an answer of DNS serves further connections, so that a node that keeps dialling does not flood the name server.
+pub const DNS_REUSE: Duration = Duration::from_secs(1);
+
+/// How often a node looks up the peers that it is not dialling: as long as Kubernetes caches its names.
+pub const DNS_REFRESH: Duration = Duration::from_secs(30);
+
+/// Host names whose addresses a process remembers. Several of the largest clusters have fewer.
+pub const DNS_HOSTS_MAX: usize = 8_192;
+
+/// Lookups that run at once. Each blocks a thread for as long as DNS is silent.
+pub const DNS_THREADS_MAX: usize = 16;
 
 /// Silence after which callers and controllers ping a peer, ms, so that a broken network is noticed without requests.
 pub const KEEPALIVE_INTERVAL_MS: u64 = 1_000;

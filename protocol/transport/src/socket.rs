@@ -67,7 +67,7 @@ pub async fn is_closed_port(host: &str, port: u16, within: Duration) -> bool {
     if machine::simulated().is_some() {
         return false;
     }
-    let connected = tokio::time::timeout(within, TcpStream::connect((host, port))).await;
+    let connected = tokio::time::timeout(within, crate::tcp::connect(host, port)).await;
     matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 

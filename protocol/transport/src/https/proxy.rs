@@ -3,9 +3,9 @@
 //! A proxy only carries the bytes: TLS is spoken with the server itself. Errors never show a proxy's password.
 
 use super::{GetError, USER_AGENT, Variables, bare, failed, is_loopback};
+use crate::tcp;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use percent_encoding::percent_decode_str;
 use std::net::IpAddr;
@@ -79,11 +79,11 @@ impl Proxy {
         let server: Uri = format!("https://{host}:{port}").parse().map_err(failed)?;
         let stream = match self.kind {
             Kind::Http => {
-                let tunnel = Tunnel::new(proxy, HttpConnector::new()).with_headers(self.headers()?);
+                let tunnel = Tunnel::new(proxy, tcp::connector()).with_headers(self.headers()?);
                 tunnel.oneshot(server).await.map_err(failed)
             }
             Kind::Socks { looks_up } => {
-                let mut socks = SocksV5::new(proxy, HttpConnector::new()).local_dns(!looks_up);
+                let mut socks = SocksV5::new(proxy, tcp::connector()).local_dns(!looks_up);
                 if let Some((user, password)) = self.login.clone() {
                     socks = socks.with_auth(user, password);
                 }

@@ -1,0 +1,81 @@
+//! A cluster whose nodes know each other by name goes on while DNS is silent.
+
+use crate::program;
+use deploy::dev::cluster::Cluster;
+use deploy::dev::layout::NodeName;
+use integration_tests::cluster::{Options, TestCluster};
+use integration_tests::wait::PATIENCE;
+use std::net::UdpSocket;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The test holds port 53 of this address, and never answers.
+const NAME_SERVER: &str = "127.0.53.1";
+
+fn write(path: impl AsRef<Path>, text: &str) {
+    std::fs::write(path, text).expect("the test's own file");
+}
+
+/// A script that runs the program with the folder's `hosts` file, and with the silent name server for all other names.
+fn program_with_own_resolver(folder: &Path) -> PathBuf {
+    write(folder.join("resolv.conf"), &format!("nameserver {NAME_SERVER}\noptions timeout:30\n"));
+    write(folder.join("nsswitch.conf"), "hosts: files dns\n");
+    let mount = |file| format!("mount --bind {}/{file} /etc/{file}", folder.display());
+    let mounts = ["hosts", "resolv.conf", "nsswitch.conf"].map(mount).join(" && ");
+    let script = folder.join("seawall");
+    write(
+        &script,
+        &format!("#!/bin/sh\nexec unshare --mount sh -c '{mounts} && exec \"$@\"' sh '{}' \"$@\"\n", program()),
+    );
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("the test's own file");
+    script
+}
+
+/// Formats a node again, with a host name in every address that other nodes dial.
+fn use_names(cluster: &TestCluster, name: NodeName) {
+    let named = |line: &str| {
+        let mut line = format!("{line}\n");
+        for node in cluster.nodes() {
+            let port = node.internal_port.unwrap_or(node.port);
+            if !line.contains("listen") {
+                line = line.replace(&format!("127.0.0.1:{port}"), &format!("{}.test:{port}", node.name));
+            }
+        }
+        line
+    };
+    let config = std::fs::read_to_string(cluster.config_file(name)).expect("every node has one");
+    write(cluster.config_file(name), &config.lines().map(named).collect::<String>());
+    cluster.delete_data(name);
+    cluster.format(name, &[]);
+}
+
+#[test]
+fn a_controller_and_leaders_are_elected_while_dns_is_silent() {
+    let has_namespaces = Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|exit| exit.success());
+    let (true, Ok(_name_server)) = (has_namespaces, UdpSocket::bind((NAME_SERVER, 53))) else {
+        eprintln!("SKIPPED: a name server of the test's own needs root and mount namespaces");
+        return;
+    };
+    let cluster = TestCluster::formatted(program(), &Options::default());
+    let (names, hosts) = (cluster.names(), cluster.folder().join("hosts"));
+    write(&hosts, &names.iter().map(|name| format!("127.0.0.1 {name}.test\n")).collect::<String>());
+    let nodes = Cluster::new(cluster.cluster.root(), &program_with_own_resolver(cluster.folder()));
+    let nodes = nodes.expect("the path is absolute");
+    names.iter().for_each(|name| use_names(&cluster, *name));
+    nodes.start(&names).and_then(|()| nodes.wait_ready(&names, PATIENCE, |_| ())).expect("the nodes start");
+    cluster.cli_ok(&["topic", "create", "orders", "--partitions", "6"]);
+    for partition in 0..6 {
+        cluster.produce_lines("orders", &format!("{partition}\n"), &["--partition", &partition.to_string()]);
+    }
+    let active = cluster.active_controller();
+
+    write(&hosts, "");
+    cluster.in_dc(&cluster.node(active).dc).into_iter().for_each(|name| cluster.kill(name));
+
+    for partition in 0..6 {
+        cluster.produce_lines("orders", &format!("{}\n", 6 + partition), &["--partition", &partition.to_string()]);
+    }
+    assert_eq!(cluster.consume_all("orders"), Vec::from_iter(0..12));
+    assert_ne!(cluster.active_controller(), active);
+}
