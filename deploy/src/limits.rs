@@ -185,6 +185,3 @@ pub const DRILL_BROKERS_MAX: usize = 12;
 
 /// Most topics in that copy. Each stands for all topics with the same replicas and durability settings.
 pub const DRILL_TOPICS_MAX: usize = 4;
-
-/// How often the proxy of a drill reads the system's list of sockets to find a new connection. The list can change while it is read.
-pub const DRILL_SOCKET_LOOKUPS: usize = 3;

@@ -21,7 +21,6 @@ mod run;
 mod scratch;
 mod settings;
 mod shape;
-mod sockets;
 mod testbed;
 mod timers;
 mod vault;
@@ -40,6 +39,7 @@ use run::Run;
 use settings::{Setting, Settings};
 use shape::Layout;
 use std::io::Write;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -59,9 +59,15 @@ enum Verb {
     /// Cause a failure under load, recover, and compare the pause and the loss with what the cluster predicted
     #[command(after_help = HELP)]
     Run(Box<RunArgs>),
-    /// Run a node whose disk a drill can make hang
+    /// Run a node of a drill
     #[command(hide = true)]
     Node {
+        /// The address that its connections come from
+        #[arg(long)]
+        source: Option<IpAddr>,
+        /// Use the disk directly, so that the drill cannot make it hang
+        #[arg(long)]
+        plain_disk: bool,
         role: Role,
         #[command(flatten)]
         node: RoleArgs,
@@ -113,7 +119,12 @@ fn time(text: &str) -> Result<Duration, String> {
 
 pub(crate) fn run(args: &DrillArgs, globals: &Globals, version: &str) -> Result<Exit, Failure> {
     match &args.verb {
-        Verb::Node { role, node } => role::run_on(disk::hangable, *role, node),
+        Verb::Node { source, plain_disk, role, node } => {
+            if let Some(address) = source {
+                transport::tcp::set_source_address(*address);
+            }
+            if *plain_disk { role::run(*role, node) } else { role::run_on(disk::hangable, *role, node) }
+        }
         Verb::Sweep { folder } => scratch::sweep_when_orphaned(folder).map(|()| Exit::Ok),
         Verb::Run(args) => run_all(args, globals, version),
     }

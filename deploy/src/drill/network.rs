@@ -1,10 +1,9 @@
 //! The network of a drill: a proxy in front of each port of each node, through which nodes and applications reach each other.
 //!
-//! Each pair of parties has a [`Line`] of its own, with the delay of their distance, which can be cut. A connection whose process is no node
-//! is the applications'. They are in a place of their own, at no distance from any node. While a node is down its proxies are closed, so
-//! that connections are refused as they would be without them.
+//! Each pair of parties has a [`Line`] of its own, with the delay of their distance, which can be cut. Each node connects from a loopback
+//! address of its own, and the applications from 127.0.0.1, so it costs nothing to tell them apart. The applications are at no distance from
+//! any node. While a node is down its proxies are closed, so that connections are refused as they would be without them.
 
-use super::sockets::Socket;
 use crate::dev::cluster::DevError;
 use crate::dev::layout::Node;
 use crate::dev::wan::{Conditions, Line};
@@ -13,11 +12,15 @@ use crate::node::NodeName;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+
+/// The source address of the first node that starts.
+const FIRST_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 
 /// One end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +36,8 @@ pub(super) struct Network {
     shared: Arc<Shared>,
     /// The proxies of each node that runs. They own their connections.
     proxies: Mutex<BTreeMap<Party, JoinSet<()>>>,
+    /// A node gets a new source address at each start, so that nothing arrives from its former process.
+    next_source: AtomicU32,
 }
 
 #[derive(Debug)]
@@ -48,7 +53,7 @@ struct Shared {
 struct Member {
     /// Its region and data centre.
     site: (Option<String>, String),
-    pid: i32,
+    source: IpAddr,
     /// Dropping it ends the connections that the node has opened.
     runs: watch::Sender<()>,
 }
@@ -56,28 +61,22 @@ struct Member {
 impl Network {
     pub(super) fn new(distance_ms: u64) -> Self {
         let shared = Shared { distance_ms, nodes: RwLock::default(), lines: Mutex::default() };
-        Self { shared: Arc::new(shared), proxies: Mutex::default() }
+        Self { shared: Arc::new(shared), proxies: Mutex::default(), next_source: FIRST_SOURCE.to_bits().into() }
     }
 
-    /// Opens the proxies of a node, and lets `start` start it and return its process id.
-    pub(super) fn attach(
-        &self,
-        party: Party,
-        node: &Node,
-        start: impl FnOnce() -> Result<i32, DevError>,
-    ) -> Result<(), DevError> {
+    /// Opens the proxies of a node that is about to start. Returns the address from which it has to connect.
+    pub(super) fn attach(&self, party: Party, node: &Node) -> Result<IpAddr, DevError> {
         let mut proxies = JoinSet::new();
         for port in [Some(node.port), node.internal_port].into_iter().flatten() {
             let [from, to] = [node.advertised(port), port].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
             let listener = listen(from).map_err(DevError::io(format!("cannot listen at {from}")))?;
             proxies.spawn(self.shared.clone().accept(listener, party, to));
         }
-        // Locked meanwhile, or the first connections of the node could be taken for the applications'.
-        let mut nodes = self.shared.nodes.write();
+        let source = Ipv4Addr::from_bits(self.next_source.fetch_add(1, Ordering::Relaxed)).into();
         let site = (node.region.clone(), node.dc.clone());
-        nodes.insert(party, Member { site, pid: start()?, runs: watch::channel(()).0 });
+        self.shared.nodes.write().insert(party, Member { site, source, runs: watch::channel(()).0 });
         self.proxies.lock().insert(party, proxies);
-        Ok(())
+        Ok(source)
     }
 
     /// Closes the proxies and all connections of a node that has ended. What is on its way from or to the node never arrives.
@@ -135,10 +134,7 @@ impl Shared {
     }
 
     async fn carry(self: Arc<Self>, client: TcpStream, party: Party, to: SocketAddr) -> io::Result<()> {
-        let (from, at, shared) = (client.peer_addr()?, client.local_addr()?, self.clone());
-        let Some((origin, runs)) = tokio::task::spawn_blocking(move || shared.origin(from, at)).await? else {
-            return Ok(());
-        };
+        let Some((origin, runs)) = self.origin(client.peer_addr()?.ip()) else { return Ok(()) };
         let carrying = self.line([origin, party]).connect(client, to);
         let Some(mut runs) = runs else { return carrying.await };
         tokio::select! {
@@ -148,15 +144,14 @@ impl Shared {
         }
     }
 
-    /// Who has opened a connection, and for a node what tells of its end. None if the connection is closed already.
-    fn origin(&self, from: SocketAddr, at: SocketAddr) -> Option<(Party, Option<watch::Receiver<()>>)> {
-        let socket = Socket::find(from, at)?;
-        let nodes = self.nodes.read();
-        match nodes.iter().find(|(_, member)| socket.is_open_in(member.pid)) {
-            Some((party, member)) => Some((*party, Some(member.runs.subscribe()))),
-            // A node may have closed it in the meantime, and what it has sent must not get around a cut.
-            None => Socket::find(from, at).map(|_| (Party::Applications, None)),
+    /// Who connects from this address, and for a node what tells of its end. None if that node has ended already.
+    fn origin(&self, source: IpAddr) -> Option<(Party, Option<watch::Receiver<()>>)> {
+        if source == Ipv4Addr::LOCALHOST {
+            return Some((Party::Applications, None));
         }
+        let nodes = self.nodes.read();
+        let (party, member) = nodes.iter().find(|(_, member)| member.source == source)?;
+        Some((*party, Some(member.runs.subscribe())))
     }
 
     fn line(&self, mut ends: [Party; 2]) -> Arc<Line> {

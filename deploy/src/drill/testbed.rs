@@ -112,18 +112,12 @@ impl<'a> Testbed<'a> {
 
     /// Starts nodes that do not run, and waits until they are ready.
     pub(super) async fn restart(&self, names: &[NodeName]) -> Result<(), Failure> {
-        let command: &[&str] = if self.run.has_hangable_disks { &["drill", "node"] } else { &[] };
         self.run.network.heal(&self.parties(names));
         for node in self.named(names) {
-            let start = || {
-                self.cluster.start_under(command, &[node.name])?;
-                self.cluster
-                    .state()?
-                    .process(node.name)
-                    .map(|process| process.pid)
-                    .ok_or(DevError::NotRunning(node.name))
-            };
-            self.run.network.attach(Party::Node(self.number, node.name), node, start)?;
+            let source = self.run.network.attach(Party::Node(self.number, node.name), node)?.to_string();
+            let mut command = vec!["drill", "node", "--source", &source];
+            command.extend((!self.run.has_hangable_disks).then_some("--plain-disk"));
+            self.cluster.start_under(&command, &[node.name])?;
         }
         let (cluster, names) = (self.cluster.clone(), names.to_vec());
         let ready = tokio::task::spawn_blocking(move || cluster.wait_ready(&names, DEV_READY_TIMEOUT, |_| ()));

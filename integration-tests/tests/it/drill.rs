@@ -3,9 +3,11 @@
 use crate::program;
 use integration_tests::command::seawall;
 use integration_tests::slots::Slot;
-use integration_tests::wait::eventually;
+use integration_tests::wait::{PATIENCE, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use std::io::Read;
+use std::net::{Shutdown, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -81,6 +83,38 @@ fn a_drill_that_is_interrupted_or_killed_leaves_nothing_behind() {
         assert_eq!(process.wait().expect("our child").code(), code);
         eventually("nothing is left", || nothing_is_left_in(folder.path()));
     }
+}
+
+/// The address at which the proxy of the drill in this folder listens for a broker.
+fn proxy_of_a_broker(folder: &Path) -> Option<String> {
+    let scratch = std::fs::read_dir(folder).ok()?.flatten().next()?.path();
+    let config: toml::Table = std::fs::read_to_string(scratch.join("cluster/broker-1/node.toml")).ok()?.parse().ok()?;
+    Some(config.get("client.advertise")?.as_str()?.to_owned())
+}
+
+/// On a busy machine, nodes give up on their connections and open new ones. That must not make the machine busier still.
+#[test]
+fn a_burst_of_connections_costs_a_drill_no_threads() {
+    let (_slot, folder) = (Slot::beside_others(), tempfile::tempdir().expect("a temporary folder"));
+    let mut command = drill(folder.path(), "rack --layout 1dc");
+    let mut process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
+    let connect = |_| {
+        eventually("the proxy listens", || {
+            let address = proxy_of_a_broker(folder.path()).ok_or("there is no broker yet")?;
+            TcpStream::connect(address).map_err(|error| error.to_string())
+        })
+    };
+    let connections: Vec<TcpStream> = (0..100).map(connect).collect();
+    for mut connection in connections {
+        connection.set_read_timeout(Some(PATIENCE)).expect("it is not zero");
+        // Whether it is closed or reset, the proxy has dealt with it.
+        let _ = connection.shutdown(Shutdown::Write).and_then(|()| connection.read(&mut [0]));
+    }
+    let threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).expect("Linux").count();
+    kill_process(Pid::from_child(&process), Signal::INT).expect("it runs");
+    assert_eq!(process.wait().expect("our child").code(), Some(1));
+    // About six of its own, and one that waits for each node.
+    assert!(threads <= 20, "{threads} threads");
 }
 
 #[test]
