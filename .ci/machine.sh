@@ -2,12 +2,14 @@
 # What the steps need from the machine: tools, Docker, and a list of what cannot be tested here. `.ci/run` reads this file.
 
 # A machine may lack what a step needs, such as network namespaces, strace, Docker, Prometheus or PyPI. The last lines of the output
-# list what was skipped. With CI_MAY_SKIP= (empty) that is a failure.
-export CI_MAY_SKIP="${CI_MAY_SKIP-scripts,package,manual,backup,network,strace,released,full-disk,kafka,manifests,compose,observe,console}"
+# list what was skipped. With CI_MAY_SKIP= (empty) that is a failure. Kafka's clients are not in the list: a run without them proves too little.
+export CI_MAY_SKIP="${CI_MAY_SKIP-scripts,package,manual,backup,network,strace,released,full-disk,manifests,compose,observe,console}"
 CI_MAY_SKIP="${CI_MAY_SKIP//ring3/network}"
-declare -a SKIPPED=()
 
-# Processes that end with the run.
+# Lines for the end of the output. They are in a file, because each step runs in a shell of its own.
+readonly REMARKS="$CACHE/remarks"
+
+# Processes that end with the step.
 declare -a STARTED=()
 stop_started() {
   local pid
@@ -20,7 +22,7 @@ stop_started() {
 # `skipped NAME WHAT`: this machine cannot test WHAT. Fails unless CI_MAY_SKIP has NAME.
 skipped() {
   case ",${CI_MAY_SKIP:-}," in
-    *",$1,"*) SKIPPED+=("$2") ;;
+    *",$1,"*) echo "NOT TESTED: $2" >>"$REMARKS" ;;
     *)
       echo "NOT TESTED: $2. CI_MAY_SKIP=$1 lets the run pass without it." >&2
       return 1
@@ -65,7 +67,7 @@ install_minio() {
   export PATH="$prefix/bin:$PATH"
 }
 
-# `docker_engine`: succeeds if Docker answers. If it does not run and this is root, it is started and stops with the run.
+# `docker_engine`: succeeds if Docker answers. If it does not run and this is root, it is started and stops with the step.
 docker_engine() {
   local ask=(docker version --format '{{.Server.Version}}')
   "${ask[@]}" >/dev/null 2>&1 && return

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# Reads the table in `.ci/steps`, and decides which slow steps a run takes. `.ci/run` reads this file.
+# Reads the table in `.ci/steps`, and decides which steps are due and how large they may be. `.ci/run` reads this file.
 
-# A run starts no slow step whose budget would end after this many seconds.
-readonly LIMIT=$((${CI_MINUTES:-40} * 60))
+# How long the steps that always run may take, in seconds, with an empty cache.
+readonly LIMIT=$((${CI_MINUTES:-75} * 60))
 
 declare -a ALWAYS=() SLOW=()
 declare -A BUDGET=() NEEDS=() PATHS=()
@@ -24,18 +24,19 @@ read_table() {
   done < <(grep -vE '^(#|$)' .ci/steps)
 }
 
-# `cost STEP`: prints the budget of STEP, plus those of the steps that it needs and that have not run.
-cost() {
-  local sum=${BUDGET[$1]} need
-  for need in ${NEEDS[$1]}; do
-    [[ -v TOOK[$need] || " ${ALWAYS[*]} " == *" $need "* ]] || sum=$((sum + BUDGET[$need]))
-  done
-  echo "$sum"
+# Steps that were asked for by name have no deadline, and always run at their full size.
+DEADLINE=""
+set_deadline() {
+  DEADLINE=$LIMIT
 }
 
-# `fits STEP`: whether the run ends in time if STEP starts now and keeps to its budget.
-fits() {
-  ((SECONDS + $(cost "$1") <= LIMIT))
+# `is_late WHAT`: whether the remaining steps would miss the deadline at their full size. If so, notes that the caller tests only WHAT.
+is_late() {
+  local end=$SECONDS step
+  for step in "${ALWAYS[@]}"; do
+    [[ -v TOOK[$step] ]] || end=$((end + BUDGET[$step]))
+  done
+  [ -n "$DEADLINE" ] && ((end > DEADLINE)) && echo "SHORTENED to end in time: $1" >>"$REMARKS"
 }
 
 # Fails if a slow step would miss changes because one of its paths is gone.
@@ -66,23 +67,12 @@ base_commit() {
   fi
 }
 
-# `rotated BY WORD...`: prints the words, one per line, beginning with the one at index BY and wrapping around.
-rotated() {
-  local by="$1"
-  shift
-  [ $# -eq 0 ] || printf '%s\n' "${@:by % $# + 1}" "${@:1:by % $#}"
-}
-
-# `slow_steps BASE changed|unchanged`: prints the slow steps whose files differ from BASE, or the others. Both lists rotate every six hours
-# of commit time, so no step is always the last one, and a commit that fixes a failed step is tested by that step again.
-slow_steps() {
-  local step state turn=$(($(git log -1 --format=%ct) / (6 * 3600)))
-  local -a found=() paths
+# `due_steps BASE`: prints the slow steps whose files differ from BASE.
+due_steps() {
+  local step
+  local -a paths
   for step in "${SLOW[@]}"; do
     read -ra paths <<<"${PATHS[$step]}"
-    if git diff --quiet "$1" -- "${paths[@]}"; then state=unchanged; else state=changed; fi
-    [ "$state" != "$2" ] || found+=("$step")
+    git diff --quiet "$1" -- "${paths[@]}" || echo "$step"
   done
-  # A broken link in the documentation matters less than any test.
-  rotated "$turn" "${found[@]}" | awk '$0 == "docs" { last = $0; next } { print } END { if (last) print last }'
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The steps that run when their files change, and otherwise take turns. `.ci/run` reads this file, and `.ci/steps` lists their files.
+# The steps that are due when their files change. `.ci/run` reads this file, and `.ci/steps` lists their files.
 # Their sizes suit two slow cores. `.ci/nightly` has the full sizes.
 
 step_docs() {
@@ -23,11 +23,6 @@ patched_cargo() {
 step_build-sims() {
   patched_cargo build --profile sims -p seawall-integration-tests --bins
   ln -sf seawall-network "$SIMS/seawall-ring3" # Another name for it, which scripts may use.
-}
-
-# A few seeds with the unoptimised program, for machines that have no time to build the optimised one.
-step_few-seeds() {
-  "$TOOLS/seawall-sim" run --seeds 1..21 --jobs "$(nproc)"
 }
 
 step_core-sim() {
@@ -79,11 +74,6 @@ step_network() {
 
 # Tests of the release build
 
-# The unoptimised programs that drive it, as `cargo test --workspace` leaves them.
-step_build-tools() {
-  cargo test --locked --workspace --no-run
-}
-
 # Checks what happens and how much memory it takes. How long it takes is only printed.
 step_hostile() {
   local hostile="$TOOLS/seawall-hostile"
@@ -110,81 +100,6 @@ step_bench() {
   benchmark_works failover -n 1 --scenario controller-kill --standing 100
   benchmark_works footprint --partitions 30 --seconds 0.5
   benchmark_works large-cluster --brokers 12 --partitions 2000
-}
-
-# Compares our messages with the definitions in the jars of Kafka's tools.
-kafka_messages() {
-  local jars="$TARGET/clients/kafka-tools" jar
-  install_tool unzip unzip
-  for jar in "$jars"/kafka-clients-*.jar "$jars"/kafka-{group,transaction}-coordinator-[0-9]*.jar; do
-    if ! unzip -qo "$jar" 'common/message/*.json' -d "$TARGET/clients"; then
-      skipped kafka "Kafka's message definitions: they cannot be taken out of $jar"
-      return
-    fi
-  done
-  # With --workspace, cargo finds the test built already.
-  KAFKA_MESSAGES="$TARGET/clients/common/message" cargo test --locked --workspace --lib every_message
-}
-
-# Runs small programs against three brokers, each with another Kafka client.
-step_kafka-clients() {
-  install_tool mvn maven
-  install_tool npm npm
-  install_tool go golang
-  install_tool kcat kcat
-  local folder="$TARGET/kafka-clients" brokers=127.0.0.1:27210 client failed=0
-  local -a cluster=(--data-dir "$folder/dev")
-  # Keeps the cluster from becoming the default one of this machine's user.
-  local -x XDG_STATE_HOME="$folder"
-  # An interrupted run may have left a cluster.
-  [ ! -e "$folder/dev/dev.json" ] || "$SEAWALL" dev purge "${cluster[@]}"
-  "$SEAWALL" dev "${cluster[@]}" --port-base 27100 --detach >/dev/null
-  for client in java kafka-tools confluent-kafka kafka-python aiokafka kafkajs sarama franz-go kcat; do
-    # kcat cannot create topics, so it comes last and has them created by the first record.
-    [ "$client" != kcat ] || "$SEAWALL" -b "$brokers" config set auto.create.topics.enable=true >/dev/null || failed=1
-    if_possible kafka "the Kafka client $client: it cannot be installed here" "$CLIENTS/run" "$client" -b "$brokers" || failed=1
-  done
-  [ "$failed" -eq 0 ] || echo "The logs of the brokers are in $folder/dev" >&2
-  "$SEAWALL" dev stop "${cluster[@]}"
-  kafka_messages || failed=1
-  return "$failed"
-}
-
-# Members and brokers of a consumer group die. The other group protocol takes two minutes and is left for the night.
-step_kafka-failover() {
-  if_possible kafka "deaths in a consumer group: confluent-kafka cannot be installed here" \
-    "$CLIENTS/failover/run" --protocol classic --outcomes-only --program "$SEAWALL"
-}
-
-# Programs pass records on in transactions, while they and the brokers die.
-step_exactly-once() {
-  install_tool mvn maven
-  if_possible kafka "transactions while brokers and programs die: the clients cannot be installed here" \
-    "$CLIENTS/exactly-once/run" --quick --program "$SEAWALL" --copier "$TOOLS/seawall-copier"
-}
-
-# Sites, links and disks fail under applications. The other events, and their times, are left for the night.
-step_datacentres() {
-  install_tool ip iproute2
-  install_tool iptables-legacy iptables
-  if_possible network "failures of sites: this machine permits no network namespaces, or lacks confluent-kafka" \
-    "$CLIENTS/datacentres/run" --runs 1 --outcomes-only --program "$SEAWALL" --wan "$TOOLS/seawall-network" \
-    2.5dc-kill-dc 2.5dc-cut-link cut-leader 2dc-kill-dc
-}
-
-# Applications of three clients follow a link to its other cluster, and pipelines stay exact when a region is lost.
-step_links() {
-  install_tool mvn maven
-  install_tool go golang
-  if_possible kafka "applications across switches of a link: the clients cannot be installed here" \
-    "$CLIENTS/links/run" --runs 2 --outcomes-only --program "$SEAWALL" switchover failover
-}
-
-# `backup_cases CASE...`: runs these cases of backup and restore against MinIO.
-backup_cases() {
-  install_minio
-  if_possible backup "backup and restore with real processes: MinIO or confluent-kafka cannot be installed here" \
-    "$CLIENTS/backup/run" --outcomes-only --program "$SEAWALL" "$@"
 }
 
 # What the step `backup` leaves out: refusals, damage, expiry, and failures of brokers and of the store.
