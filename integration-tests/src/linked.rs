@@ -99,7 +99,7 @@ impl Pair {
 
     fn launch(program: &str, brokers: u32, is_secure: bool) -> Self {
         let ground = Ground::new(program, brokers, is_secure);
-        let [east, west] = ground.regions.clusters().each_ref().map(|cluster| Region(TestCluster::of_region(cluster)));
+        let [east, west] = ground.regions.clusters().each_ref().map(Region::of);
         let pair = Self { east, west, ground };
         for region in pair.both() {
             region.cluster.start(&region.names()).unwrap_or_else(|error| panic!("{error}"));
@@ -187,6 +187,11 @@ fn kinds(list: &Value) -> impl Iterator<Item = &str> {
 }
 
 impl Region {
+    /// A cluster that has been created elsewhere. The caller holds its slot.
+    pub fn of(cluster: &Cluster) -> Self {
+        Self(TestCluster::of_region(cluster))
+    }
+
     /// Runs a command, and returns its stdout.
     ///
     /// # Errors

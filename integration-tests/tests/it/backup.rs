@@ -15,6 +15,15 @@ pub(crate) struct Store {
 }
 
 impl Store {
+    /// A backup that exists. The node that restores it keeps its files in `folder`.
+    pub(crate) fn at(directory: &Path, key_file: &Path, folder: &Path) -> Self {
+        Self {
+            url: format!("file://{}", directory.display()),
+            key_file: key_file.display().to_string(),
+            folder: folder.to_owned(),
+        }
+    }
+
     /// Names it `far` in the configuration of the running brokers, and starts a backup to it.
     pub(crate) fn start_backup(cluster: &TestCluster, folder: &Path) -> Self {
         let directory = folder.join("store");

@@ -3,6 +3,8 @@
 //! `SEAWALL_TEST_RELEASED` names the folder with the released files; the default is `../shared/released`. A test whose file is missing
 //! does nothing.
 
+mod regions;
+
 use crate::backup::Store;
 use crate::lines::Writer;
 use crate::standalone::{self, Node};
@@ -11,6 +13,7 @@ use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::process::Signal;
 use integration_tests::cluster::TestCluster;
 use integration_tests::wait::{eventually, hold_fault};
+use protocol::metadata::features::Feature;
 use protocol::metadata::record::METADATA_VERSION_MAX;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -45,6 +48,15 @@ fn unpack(name: &str, target: &Path) -> bool {
     let mut file = std::fs::File::create(target).expect("the test's own folder");
     zstd::stream::copy_decode(packed, &mut file).expect("it was packed with zstd");
     true
+}
+
+/// Unpacks the program of a release into a folder. None if it is missing.
+fn released_program(release: &str, folder: &Path) -> Option<PathBuf> {
+    let program = folder.join("seawall-released");
+    unpack(&format!("seawall-{release}.zst"), &program).then(|| {
+        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("the test's own file");
+        program
+    })
 }
 
 /// Waits until every replica is in sync.
@@ -90,7 +102,7 @@ fn placement_and_rules(cluster: &TestCluster) -> BTreeMap<String, Value> {
         let replicas: Vec<&Vec<Value>> =
             partitions.iter().map(|partition| partition["replicas"].as_array().expect("it has replicas")).collect();
         let number = |key: &str| topic[key].as_u64().expect("every release reports it");
-        // The releases report no spread. `broker` is the one that adds nothing to the rule.
+        // The first two releases report no spread. `broker` is the one that adds nothing to the rule.
         let spread = topic["spread"].as_str().unwrap_or("broker");
         let kept = json!({
             "replicas": replicas,
@@ -105,14 +117,13 @@ fn placement_and_rules(cluster: &TestCluster) -> BTreeMap<String, Value> {
     topics
 }
 
-/// Checks that placement and rules are as `before`, and that neither a goal nor the balancer is on to change them later.
-fn assert_unchanged(cluster: &TestCluster, before: &BTreeMap<String, Value>, when: &str) {
-    assert_eq!(&placement_and_rules(cluster), before, "placement and rules {when}");
+/// The settings that would change placement and rules later. Releases that do not know them behave as if both were off.
+fn goal_and_balancer(cluster: &TestCluster) -> [String; 2] {
     let configs = listed(cluster, &["config", "list"], "configs");
-    for (key, expected) in [("survive", "none"), ("balance.mode", "off")] {
+    [("survive", "none"), ("balance.mode", "off")].map(|(key, off)| {
         let value = configs.iter().find(|config| config["key"] == key).and_then(|config| config["value"].as_str());
-        assert_eq!(value, Some(expected), "{key} {when}");
-    }
+        value.unwrap_or(off).to_owned()
+    })
 }
 
 /// Creates a topic with its own replicas and rule, one with the defaults, a deleted one and, if the release has groups, an internal one.
@@ -138,16 +149,21 @@ fn lines_survive_a_rolling_upgrade_from_the_second_release() {
     upgrade_under_load("54e2009", 4, size("SEAWALL_TEST_LINES", 200_000));
 }
 
+#[test]
+fn lines_survive_a_rolling_upgrade_from_the_third_release() {
+    upgrade_under_load("4c47c90", 8, size("SEAWALL_TEST_LINES", 200_000));
+}
+
 /// Replaces the nodes of a release one by one. `version` is the `metadata.version` of its new clusters.
 fn upgrade_under_load(release: &str, version: u16, lines: u64) {
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
-    let released = folder.path().join("seawall-released");
-    if !unpack(&format!("seawall-{release}.zst"), &released) {
-        return;
-    }
-    std::fs::set_permissions(&released, std::fs::Permissions::from_mode(0o755)).expect("the test's own file");
+    let Some(released) = released_program(release, folder.path()) else { return };
     let cluster = TestCluster::created_by(&released, program());
     let has_groups = version >= VERSION_WITH_GROUPS;
+    if Feature::Balancer.is_allowed_at(version) {
+        // What it moves could not be told from what the upgrade moves.
+        cluster.cli_ok(&["config", "set", "balance.paused=true"]);
+    }
     create_topics(&cluster, has_groups);
     let before = eventually("the topics are listed", || {
         let topics = placement_and_rules(&cluster);
@@ -155,6 +171,12 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
         let is_complete = has("job") && has("plain") && !has("gone") && has("__consumer_offsets") == has_groups;
         if is_complete { Ok(topics) } else { Err(format!("{topics:?}")) }
     });
+
+    let settings = goal_and_balancer(&cluster);
+    let assert_unchanged = |when: &str| {
+        assert_eq!(placement_and_rules(&cluster), before, "placement and rules {when}");
+        assert_eq!(goal_and_balancer(&cluster), settings, "survive and balance.mode {when}");
+    };
 
     let upgraded = Arc::new(AtomicBool::new(false));
     let done = Arc::clone(&upgraded);
@@ -178,13 +200,15 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
         eprintln!("{name} is upgraded, {} lines sent", writer.sent());
     }
     assert_eq!(cluster.status()["metadata_version"], version, "a new build does not raise it by itself");
-    assert_unchanged(&cluster, &before, "after the restarts");
-    let refusal = cluster.cli(&["link", "check", "--peer", "other"]).stderr;
-    let refusal = String::from_utf8_lossy(&refusal).into_owned();
-    assert!(refusal.contains("cluster upgrade"), "the released program knows no links: {refusal}");
+    assert_unchanged("after the restarts");
     let large_batches = ["config", "set", "max.message.bytes=25000000", "--topic", "job"];
-    let refusal = String::from_utf8_lossy(&cluster.cli(&large_batches).stderr).into_owned();
-    assert!(refusal.contains("cluster upgrade"), "the released program could still come back: {refusal}");
+    for (feature, command) in
+        [(Feature::ClusterLinks, &["link", "check", "--peer", "other"][..]), (Feature::KafkaConfigs, &large_batches)]
+    {
+        let said = String::from_utf8_lossy(&cluster.cli(command).stderr).into_owned();
+        // The released program could still come back.
+        assert_eq!(said.contains("cluster upgrade"), !feature.is_allowed_at(version), "{command:?}: {said}");
+    }
     cluster.cli_ok(&["cluster", "upgrade", "--yes"]);
     cluster.cli_ok(&large_batches);
     assert_eq!(cluster.status()["metadata_version"], METADATA_VERSION_MAX);
@@ -192,18 +216,26 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
     upgraded.store(true, Ordering::Relaxed);
     writer.finish(&cluster);
     // Last, so that the controller has had time for whatever the new version might set off.
-    assert_unchanged(&cluster, &before, "after `cluster upgrade`");
+    assert_unchanged("after `cluster upgrade`");
 }
 
 /// Unpacks a stored cluster and corrects the paths in its configuration.
 fn unpack_cluster(packed: &Path, root: &Path) {
+    extract(packed, root);
+    correct_paths(root, STORED_IN, root);
+}
+
+fn extract(packed: &Path, root: &Path) {
     std::fs::create_dir(root).expect("the test's own folder");
     let unpacked = Command::new("tar").arg("-xf").arg(packed).arg("-C").arg(root).arg("--strip-components=1").status();
     assert!(unpacked.expect("tar runs").success());
-    for entry in std::fs::read_dir(root).expect("it was unpacked") {
+}
+
+fn correct_paths(cluster: &Path, old: &str, new: &Path) {
+    for entry in std::fs::read_dir(cluster).expect("it was unpacked") {
         let config = entry.expect("it was unpacked").path().join("node.toml");
         let Ok(text) = std::fs::read_to_string(&config) else { continue };
-        std::fs::write(&config, text.replace(STORED_IN, &root.to_string_lossy())).expect("the test's own folder");
+        std::fs::write(&config, text.replace(old, &new.to_string_lossy())).expect("the test's own folder");
     }
 }
 
@@ -232,28 +264,30 @@ fn data_of_the_released_build_can_be_read() {
 
 #[test]
 fn data_of_the_second_release_can_be_read() {
-    read_stored("54e2009", |cluster| {
-        let read = |topic, more: &[&str]| {
-            cluster.cli_ok(&[&["consume", topic, "--from", "earliest", "--until-end"][..], more].concat())
-        };
-        let keys = read("keys", &["--format", "%k %v\\n"]);
-        let latest: BTreeMap<_, _> = keys.lines().filter_map(|line| line.split_once(' ')).collect();
-        assert!(latest.len() == 100 && latest.values().all(|value| value.ends_with("59")), "{latest:?}");
-        let committed = read("txn", &["--committed"]);
-        assert!(
-            committed.lines().count() == 500 && committed.lines().all(|line| line.starts_with("yes")),
-            "{committed}"
-        );
-        let group = cluster.json(&["group", "describe", "billing"]);
-        let offsets = group["groups"][0]["partitions"].as_array().expect("the group has offsets").iter();
-        assert_eq!(
-            offsets.map(|offset| offset["current_offset"].as_u64()).collect::<Vec<_>>(),
-            [100, 101, 102].map(Some)
-        );
-        for kind in ["user", "acl", "quota"] {
-            assert!(cluster.cli_ok(&[kind, "list"]).contains("ann"), "the {kind} of ann");
-        }
-    });
+    read_stored("54e2009", assert_kafka_features);
+}
+
+#[test]
+fn data_of_the_third_release_can_be_read() {
+    read_stored("4c47c90", assert_kafka_features);
+}
+
+/// Checks what the first release could not store: a compacted topic, transactions, a group and a user.
+fn assert_kafka_features(cluster: &TestCluster) {
+    let read = |topic, more: &[&str]| {
+        cluster.cli_ok(&[&["consume", topic, "--from", "earliest", "--until-end"][..], more].concat())
+    };
+    let keys = read("keys", &["--format", "%k %v\\n"]);
+    let latest: BTreeMap<_, _> = keys.lines().filter_map(|line| line.split_once(' ')).collect();
+    assert!(latest.len() == 100 && latest.values().all(|value| value.ends_with("59")), "{latest:?}");
+    let committed = read("txn", &["--committed"]);
+    assert!(committed.lines().count() == 500 && committed.lines().all(|line| line.starts_with("yes")), "{committed}");
+    let group = cluster.json(&["group", "describe", "billing"]);
+    let offsets = group["groups"][0]["partitions"].as_array().expect("the group has offsets").iter();
+    assert_eq!(offsets.map(|offset| offset["current_offset"].as_u64()).collect::<Vec<_>>(), [100, 101, 102].map(Some));
+    for kind in ["user", "acl", "quota"] {
+        assert!(cluster.cli_ok(&[kind, "list"]).contains("ann"), "the {kind} of ann");
+    }
 }
 
 /// Starts the stored clusters of a release, and reads them before and after `cluster upgrade`. `check_more` looks at what only this
@@ -267,7 +301,11 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
         }
         let cluster = TestCluster::stored(program(), |root| unpack_cluster(&packed, root));
         cluster.start_nodes(&cluster.names());
-        elect_unclean(&cluster);
+        // From this release on, a cluster recovers from a power cut by itself.
+        if release != "4c47c90" {
+            elect_unclean(&cluster);
+        }
+        wait_until_in_sync(&cluster);
         let holds_all = |cluster: &TestCluster| {
             for (topic, last) in STORED {
                 assert_eq!(cluster.consume_all(topic), (1..=last).collect::<Vec<_>>(), "{topic} after it was {ended}");
@@ -283,18 +321,18 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
 }
 
 #[test]
-fn data_of_both_releases_can_be_mirrored_after_the_upgrade() {
+fn data_of_the_first_two_releases_can_be_mirrored_after_the_upgrade() {
     copy_stored(|source, folder| {
         let mirror = Node::start(folder, &[("SEAWALL_PEER_OLD_BOOTSTRAP", source.bootstrap().as_str())]);
         let create = "link create dr --peer old --topics * --groups *";
-        await_output(&mirror, &format!("{create} --dry-run"), |_| true);
+        await_output(&mirror.address, &format!("{create} --dry-run"), |_| true);
         standalone::ok(&mirror.address, create, "");
         mirror
     });
 }
 
 #[test]
-fn data_of_both_releases_can_be_backed_up_and_restored_after_the_upgrade() {
+fn data_of_the_first_two_releases_can_be_backed_up_and_restored_after_the_upgrade() {
     copy_stored(|source, folder| {
         let store = Store::start_backup(source, folder);
         source.cli_ok(&["backup", "pin", "all"]);
@@ -318,30 +356,35 @@ fn copy_stored(copy: impl Fn(&TestCluster, &Path) -> Node) {
         source.cli_ok(&["cluster", "upgrade", "--yes"]);
 
         let node = copy(&source, folder.path());
-        for (topic, last) in STORED {
-            await_output(&node, &format!("consume {topic} --from earliest --until-end"), |read| {
-                let mut numbers: Vec<Option<u64>> = read.lines().map(|line| line.parse().ok()).collect();
-                numbers.sort_unstable();
-                numbers.into_iter().eq((1..=last).map(Some))
-            });
-        }
-        if has_transactions {
-            await_output(&node, "consume txn --from earliest --until-end --committed", |read| {
-                read.lines().count() == 500 && read.lines().all(|line| line.starts_with("yes"))
-            });
-            await_output(&node, "group describe billing -o json", |json| {
-                let group: Value = serde_json::from_str(json).unwrap_or_default();
-                let offsets = group["groups"][0]["partitions"].as_array().into_iter().flatten();
-                offsets.map(|offset| offset["current_offset"].as_u64()).eq([100, 101, 102].map(Some))
-            });
-        }
+        assert_copy_of_stored(&node.address, has_transactions);
+    }
+}
+
+/// Waits until the cluster at this address has the records and offsets of a stored cluster.
+fn assert_copy_of_stored(address: &str, has_transactions: bool) {
+    for (topic, last) in STORED {
+        await_output(address, &format!("consume {topic} --from earliest --until-end"), |read| {
+            let mut numbers: Vec<Option<u64>> = read.lines().map(|line| line.parse().ok()).collect();
+            numbers.sort_unstable();
+            numbers.into_iter().eq((1..=last).map(Some))
+        });
+    }
+    if has_transactions {
+        await_output(address, "consume txn --from earliest --until-end --committed", |read| {
+            read.lines().count() == 500 && read.lines().all(|line| line.starts_with("yes"))
+        });
+        await_output(address, "group describe billing -o json", |json| {
+            let group: Value = serde_json::from_str(json).unwrap_or_default();
+            let offsets = group["groups"][0]["partitions"].as_array().into_iter().flatten();
+            offsets.map(|offset| offset["current_offset"].as_u64()).eq([100, 101, 102].map(Some))
+        });
     }
 }
 
 /// Repeats a command until it succeeds with the expected output.
-fn await_output(node: &Node, command: &str, is_expected: impl Fn(&str) -> bool) {
+fn await_output(address: &str, command: &str, is_expected: impl Fn(&str) -> bool) {
     eventually(&format!("`{command}` has the expected output"), || {
-        let output = standalone::run(&node.address, command, "");
+        let output = standalone::run(address, command, "");
         let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         if output.status.success() && is_expected(&stdout) {
             Ok(())
