@@ -6,6 +6,8 @@
 
 mod cases;
 mod links;
+mod slow_links;
+mod stalls;
 
 pub(super) use cases::Cases;
 pub(crate) use cases::Unwell;
@@ -27,6 +29,11 @@ pub(crate) enum Cause {
         sync_ms: Millis,
         usual_ms: Millis,
     },
+    /// These followers could not keep up with it. It may lead again once that has not been seen for `retry_ms`.
+    SlowLinks {
+        peers: Vec<BrokerId>,
+        retry_ms: Millis,
+    },
     FullDisk,
     /// It cannot replicate with these brokers.
     CutOff {
@@ -46,7 +53,7 @@ impl Cause {
     /// Higher if more work stops.
     fn severity(&self) -> u8 {
         match self {
-            Self::SlowDisk { .. } => 0,
+            Self::SlowDisk { .. } | Self::SlowLinks { .. } => 0,
             Self::FullDisk => 1,
             Self::CutOff { .. } | Self::HangingDisk { .. } | Self::StalledShard { .. } => 2,
         }
@@ -56,6 +63,7 @@ impl Cause {
     fn fitness(&self) -> Fitness {
         match self {
             Self::SlowDisk { .. } => Fitness::Slow,
+            Self::SlowLinks { .. } => Fitness::Reluctant,
             Self::FullDisk => Fitness::Full,
             Self::CutOff { .. } | Self::HangingDisk { .. } | Self::StalledShard { .. } => Fitness::Blocked,
         }
@@ -65,7 +73,7 @@ impl Cause {
     pub(crate) fn stall_ms(&self) -> Option<Millis> {
         match self {
             Self::HangingDisk { for_ms } | Self::StalledShard { for_ms } => Some(*for_ms),
-            Self::SlowDisk { .. } | Self::FullDisk | Self::CutOff { .. } => None,
+            Self::SlowDisk { .. } | Self::SlowLinks { .. } | Self::FullDisk | Self::CutOff { .. } => None,
         }
     }
 

@@ -159,7 +159,8 @@ fn record(committed: &MetadataImage, draft: &Draft<MetadataImage>, sessions: &mu
             Fact::BrokerFenced(at) => sessions.fenced(*at, batch),
             Fact::BrokerRegistered(new) => sessions.registered(new.broker, new.epoch, batch, now.mono),
             Fact::BrokerRemoved(at) => sessions.removed(at.broker),
-            Fact::PartitionsChanged(PartitionsChanged { topic, changes }) => {
+            Fact::PartitionsChanged(changed @ PartitionsChanged { topic, changes }) => {
+                sessions.watch.cases.slow_links.stalls.note(committed, changed, now.mono);
                 let deposes = |c: &&PartitionChange| c.leader != LeaderChange::Unchanged || c.bump_leader_epoch;
                 let known = committed.topics.get(*topic);
                 let before = |change: &PartitionChange| known.and_then(|topic| topic.partition(change.partition));

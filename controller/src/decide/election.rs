@@ -4,7 +4,7 @@
 
 use super::partition_factors::factor_after_move;
 use super::standing::{Fitness, Standing};
-use protocol::ids::{BrokerId, Millis, TopicId};
+use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{LeaderChange, PartitionChange, RecoveryState};
@@ -82,7 +82,7 @@ impl<'a> Electorate<'a> {
             let elr = self.elr(old, &isr, lost);
             return self.change(number, old, NewState { isr, elr, leader: None });
         };
-        leader = self.relief(old, leader, stays).unwrap_or(leader);
+        leader = self.relief(number, old, leader, stays).unwrap_or(leader);
         if !isr.contains(&leader) {
             isr = vec![leader];
         }
@@ -95,12 +95,20 @@ impl<'a> Electorate<'a> {
         self.conclude(number, old, ruled, isr, leader, lost)
     }
 
-    /// A member of the ELR that takes over from a leader which hangs or is cut off, and has no good follower left in its ISR.
+    /// A member of the ELR that takes over from a leader which hangs, is cut off, slow or demoted, and has no good follower left in its ISR.
     ///
     /// This is a clean election. There is an ELR only while the ISR is below the rule, and then nothing is committed. So the old leader has
     /// no committed record that the ELR lacks, and it joins the ELR itself.
-    fn relief(&self, old: &Partition, leader: BrokerId, may_lead: impl Fn(&BrokerId) -> bool) -> Option<BrokerId> {
-        if old.elr.is_empty() || !self.is_stuck(leader) {
+    fn relief(
+        &self,
+        number: u32,
+        old: &Partition,
+        leader: BrokerId,
+        may_lead: impl Fn(&BrokerId) -> bool,
+    ) -> Option<BrokerId> {
+        let at = TopicPartition { topic: self.topic, partition: number };
+        let gives_way = || self.is_stuck(leader) || self.standing.to_relieve.get(&at) == Some(&old.partition_epoch);
+        if old.elr.is_empty() || !gives_way() {
             return None;
         }
         let eligible: Vec<_> = old.elr.iter().copied().filter(may_lead).collect();

@@ -18,7 +18,9 @@ impl Electorate<'_> {
     }
 
     fn is_reluctant(&self, broker: BrokerId) -> bool {
-        self.standing.lagging.contains(&broker) || self.image.is_demoted(broker)
+        self.standing.lagging.contains(&broker)
+            || self.standing.slow_senders.contains(&broker)
+            || self.image.is_demoted(broker)
     }
 
     /// How fit the broker is to lead.

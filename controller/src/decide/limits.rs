@@ -49,6 +49,23 @@ pub const SLOW_DISK_FACTOR: Millis = 5;
 pub const SHARED_STALL_NOTED_MS: Millis = 10_000;
 /// Partitions of each broker that are examined to find out with whom it replicates. This is repeated for as long as a link is broken.
 pub const LINK_SAMPLE_MAX: usize = 64;
+/// How often stalled partitions are examined: several times between two reports of a replica's load.
+pub const SLOW_LINK_CHECK_MS: Millis = 500;
+/// A leader with slow links gives way after this many times as long as a hanging one. That is longer than the default of
+/// `replica.lag.max.ms`, so other leaders with the same trouble have dropped their followers by then.
+pub const SLOW_LINK_WAIT_FACTOR: Millis = 3;
+/// Stalls that are closer together than this count as the same trouble. A successor that is as slow shows that well within this time.
+pub const SLOW_LINK_GAP_MS: Millis = 60_000;
+/// How long a broker with slow links leads nothing: ten times as long as writes wait if it is tried again too early.
+pub const SLOW_LINK_HOLD_MS: Millis = 120_000;
+/// How often relapses can double that time: up to about half an hour, which is within [`RELAPSE_WINDOW_MS`].
+pub const SLOW_LINK_DOUBLINGS_MAX: u32 = 4;
+/// Stalled partitions that are followed at once: a few milliseconds of work. The busiest stall first, and the rest catch up once those
+/// have moved.
+pub const STALLS_MAX: usize = 4_096;
+/// By this time a leader has reported the size at which a busy log stopped growing. It measures every 2 s, and reports when the rate has
+/// fallen by a tenth, which takes up to three measurements.
+pub const STALL_SIZE_KNOWN_MS: Millis = 10_000;
 /// How long the first brokers of a cluster that starts as a whole wait for the others, before those count as gone.
 pub const CLUSTER_START_MS: Millis = 10_000;
 /// A degraded rule asks for at least this many replicas, unless the full rule asks for fewer. One disk is never enough.

@@ -9,7 +9,7 @@ use super::limits::PARTITIONS_NAMED_MAX;
 use super::text::broker_list;
 use super::{Decide, Deciding, lookup, position, upgrade};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::BrokerId;
+use protocol::ids::{BrokerId, TopicPartition};
 use protocol::locality::is_area;
 use protocol::metadata::configs::LEADERSHIP;
 use protocol::metadata::features::Feature;
@@ -62,12 +62,20 @@ impl Decide for wire::DemoteBrokersRequest {
     }
 }
 
-/// What each demoted broker still leads. `avoided`: the brokers to which the controller moves no leaderships.
-pub(crate) fn describe(image: &MetadataImage, avoided: &BTreeSet<BrokerId>) -> Vec<wire::Demotion> {
+/// What each demoted broker still leads. `avoided`: the brokers to which the controller moves no leaderships. `open_to_elr`: the
+/// partitions that a member of the ELR may take over.
+pub(crate) fn describe(
+    image: &MetadataImage,
+    avoided: &BTreeSet<BrokerId>,
+    open_to_elr: &BTreeSet<TopicPartition>,
+) -> Vec<wire::Demotion> {
     let describe = |broker: BrokerId| {
         let led = image.topics.led_by(broker).filter_map(|at| Some((at, lookup::live(image, at)?)));
         let can_lead = |b: &BrokerId| image.brokers.is_active(*b) && !image.is_demoted(*b) && !avoided.contains(b);
-        let mut blocked = led.filter(|(_, (_, partition))| !partition.isr.iter().any(can_lead));
+        let mut blocked = led.filter(|(at, (_, partition))| {
+            let elr = partition.elr.iter().filter(|_| open_to_elr.contains(at));
+            !partition.isr.iter().chain(elr).any(can_lead)
+        });
         let named = blocked.by_ref().take(PARTITIONS_NAMED_MAX).map(|(at, (topic, partition))| wire::BlockedReplica {
             topic: topic.name.clone(),
             partition: at.partition,
@@ -122,7 +130,7 @@ mod tests {
     }
 
     fn demoted(world: &World) -> Vec<u32> {
-        describe(&world.image, &BTreeSet::new()).iter().map(|demotion| demotion.broker_id).collect()
+        describe(&world.image, &BTreeSet::new(), &BTreeSet::new()).iter().map(|demotion| demotion.broker_id).collect()
     }
 
     #[test]
@@ -170,7 +178,7 @@ mod tests {
         world.set_isr(behind, &[leader]);
         world.execute(one(leader)).expect("demoted");
         world.pass(1_000, &[1, 2, 3]);
-        let demotion = describe(&world.image, &BTreeSet::from([b(leader)])).remove(0);
+        let demotion = describe(&world.image, &BTreeSet::from([b(leader)]), &BTreeSet::new()).remove(0);
         assert_eq!((demotion.leaders, demotion.blocked_total), (2, 2), "{demotion:?}");
         let why =
             |topic: &str| demotion.blocked.iter().find(|blocked| blocked.topic == topic).expect("named").why.clone();

@@ -50,7 +50,11 @@ impl Electorate<'_> {
             return None;
         }
         // A demoted replica will do, or else the observer would stay promoted for as long as the demotion lasts.
-        let can_lead = |b: &BrokerId| self.health(*b) == Fitness::Well && !self.standing.lagging.contains(b);
+        let can_lead = |b: &BrokerId| {
+            self.health(*b) == Fitness::Well
+                && !self.standing.lagging.contains(b)
+                && !self.standing.slow_senders.contains(b)
+        };
         match old.promoted.contains(&leader) {
             true => self.fittest(old, &replicas).filter(can_lead),
             false => Some(leader),

@@ -6,7 +6,7 @@ use super::avoidance::Cases;
 use super::changes::Work;
 use super::sessions::Sessions;
 use super::sites::{self, Presence};
-use protocol::ids::{BrokerId, Millis};
+use protocol::ids::{BrokerId, Millis, PartitionEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub(super) enum Fitness {
     Recovering,
     /// Its disk is much slower than those of the others.
     Slow,
-    /// It is demoted, or behind the metadata. It is as good a follower as any.
+    /// It is demoted, sends too slowly, or is behind the metadata. It is as good a follower as any.
     Reluctant,
     /// It is unwell, but so are too many others. It gains nothing, and keeps what it has unless [`Triage`] finds a way without it.
     Ailing,
@@ -47,6 +47,10 @@ pub(crate) struct Standing {
     pub(super) unwell: BTreeMap<BrokerId, Fitness>,
     pub(super) triage: Triage,
     pub(super) lagging: BTreeSet<BrokerId>,
+    /// Brokers that send too slowly to lead.
+    pub(super) slow_senders: BTreeSet<BrokerId>,
+    /// Partitions whose slow or demoted leader gives way to the ELR, as long as they have this epoch.
+    pub(super) to_relieve: BTreeMap<TopicPartition, PartitionEpoch>,
     /// Brokers failed a moment ago, so observers that were promoted in their place still have time to join the ISR.
     pub(super) expects_observers: bool,
 }
@@ -59,6 +63,8 @@ impl Standing {
             unwell: BTreeMap::new(),
             triage: Triage { stopped: BTreeMap::new(), sound: BTreeSet::new() },
             lagging: BTreeSet::new(),
+            slow_senders: BTreeSet::new(),
+            to_relieve: BTreeMap::new(),
             expects_observers: false,
         }
     }
@@ -95,7 +101,16 @@ pub(super) fn update(work: &mut Work<'_>) {
         work.sessions.restart_hold(*broker, now);
     }
     let (triage, lagging) = (watch.cases.triage().clone(), work.sessions.lagging(image, now));
-    watch.standing = Standing { absent, unwell, triage, lagging, expects_observers: now < watch.observers_due_at };
+    let (slow_senders, to_relieve) = (watch.cases.slow_links.brokers(), watch.cases.slow_links.to_relieve.clone());
+    watch.standing = Standing {
+        absent,
+        unwell,
+        triage,
+        lagging,
+        slow_senders,
+        to_relieve,
+        expects_observers: now < watch.observers_due_at,
+    };
     watch.failed = failed;
     work.sessions.watch = watch;
 }
@@ -109,7 +124,10 @@ impl Sessions {
     /// The brokers that should get no leaderships: those that lag, are unwell or demoted, or are in a lost data centre.
     pub fn avoided(&self, image: &MetadataImage, now: Millis) -> BTreeSet<BrokerId> {
         let is_avoided = |b: &BrokerId| {
-            self.watch.standing.unwell.contains_key(b) || image.is_demoted(*b) || image.loss_around(*b).is_some()
+            self.watch.standing.unwell.contains_key(b)
+                || self.watch.standing.slow_senders.contains(b)
+                || image.is_demoted(*b)
+                || image.loss_around(*b).is_some()
         };
         image.brokers.iter().map(|b| b.id).filter(is_avoided).chain(self.lagging(image, now)).collect()
     }

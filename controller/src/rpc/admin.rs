@@ -239,7 +239,8 @@ impl Admin for AdminService {
     async fn list_demotions(&self, _: Request<ListDemotionsRequest>) -> Answer<ListDemotionsResponse> {
         let image = self.0.readable()?;
         let avoided = self.0.decider.sessions().lock().avoided(&image, transport::clock::now());
-        let described = machine::blocking(move || crate::decide::maintenance::describe(&image, &avoided));
+        let open_to_elr = self.0.decider.sessions().lock().open_to_elr();
+        let described = machine::blocking(move || crate::decide::maintenance::describe(&image, &avoided, &open_to_elr));
         Ok(Response::new(ListDemotionsResponse { demotions: described.await.map_err(forecasts::stopped)? }))
     }
 

@@ -4,6 +4,7 @@
 //! moves leaders only a few times.
 
 use super::links::{Links, SiteCut, site_to_give_up};
+use super::slow_links::SlowLinks;
 use super::{Cause, Report, Reports, Symptom, delay, disk_symptoms, domains, to_avoid};
 use crate::decide::limits::{
     RELAPSE_WINDOW_MS, SHARED_STALL_NOTED_MS, SLOW_DISK_FACTOR, SLOW_DISK_WAIT_FACTOR, UNWELL_AFTER_MS_MIN,
@@ -94,6 +95,7 @@ pub(in crate::decide) struct Cases {
     brokers: BTreeMap<BrokerId, Case>,
     cut_off: Option<DataCentre>,
     sites: BTreeMap<DataCentre, Hold>,
+    pub(in crate::decide) slow_links: SlowLinks,
 }
 
 impl Cases {
@@ -133,6 +135,7 @@ impl Cases {
             symptoms.insert(culprit, Symptom { cause, stands_out: true });
         }
         self.follow_brokers(image, &reports, symptoms, now);
+        self.slow_links.update(image, sessions, &reports, self.patience_ms, now);
     }
 
     /// When a stall of all disks ends, some broker is the last to say so. For a moment it would stand out, although nothing is wrong with it.
@@ -163,6 +166,7 @@ impl Cases {
         let recorded = image.cluster.lost_dcs.iter().find(|loss| loss.cause == LossCause::CutOff);
         self.cut_off = recorded.map(|loss| loss.dc.clone());
         self.suspected_since.clear();
+        self.slow_links.take_over();
         let holds = self.brokers.values_mut().map(|case| &mut case.hold).chain(self.sites.values_mut());
         holds.for_each(|hold| hold.well_since = None);
         if let Some(site) = &self.cut_off {
@@ -327,6 +331,6 @@ impl Sessions {
             is_brief_stall: false,
             hold_ms: Some(case.hold.length_ms(cases.patience_ms)),
         });
-        sick.chain(recovering).collect()
+        sick.chain(recovering).chain(cases.slow_links.unwell()).collect()
     }
 }

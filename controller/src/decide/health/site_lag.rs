@@ -1,9 +1,10 @@
 //! The finding about partitions that refuse writes because all their followers in another data centre run, but lag.
 //!
-//! No rule is degraded for that by itself (docs/decisions/0016-degrade-each-partition.md), so the finding gives the operator the command.
+//! No rule is degraded for that by itself (docs/decisions/0016-degrade-each-partition.md). The finding advises moving the leaders, and
+//! gives the command that weakens a rule only for partitions which cannot do without the slow link.
 
 use super::finding::{Finding, Kind};
-use crate::decide::avoidance::Unwell;
+use crate::decide::avoidance::{Cause, Unwell};
 use crate::decide::limits::HEALTH_NAMED_MAX;
 use crate::decide::text::{broker_list, counted};
 use protocol::ids::BrokerId;
@@ -19,6 +20,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default)]
 pub(super) struct SiteLag {
     partitions: usize,
+    leaders: BTreeSet<BrokerId>,
     followers: BTreeSet<BrokerId>,
     /// Whether the leader of one of them is alone in its ISR.
     needs_single_copy: bool,
@@ -40,7 +42,12 @@ impl SiteLag {
             return;
         }
         self.partitions += 1;
-        self.followers.extend(followers);
+        self.leaders.extend(partition.leader);
+        self.followers.extend(&followers);
+        // Under another leader, these followers need nothing from this data centre.
+        if rule.holds(image, &followers) {
+            return;
+        }
         self.needs_single_copy |= partition.isr.len() == 1;
         if self.commands.len() < HEALTH_NAMED_MAX {
             self.commands.insert(command(image, topic, partition));
@@ -68,17 +75,24 @@ fn command(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Strin
 
 pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -> Option<Finding> {
     // A follower that is unwell has a finding that names the cause.
-    let is_well = |id: &BrokerId| unwell.iter().all(|other| other.broker != *id || other.hold_ms.is_some());
+    let (slow, sick): (Vec<_>, Vec<_>) =
+        unwell.iter().partition(|other| matches!(other.cause, Cause::SlowLinks { .. }));
+    let is_well = |id: &BrokerId| sick.iter().all(|other| other.broker != *id || other.hold_ms.is_some());
     let followers: Vec<_> = lag.followers.iter().copied().filter(is_well).collect();
     if followers.is_empty() {
         return None;
     }
-    let sites: BTreeSet<_> =
-        image.localities(&followers).into_iter().map(|at| DataCentre::of(at).to_string()).collect();
-    let sites = Vec::from_iter(sites).join(" and ");
-    // Of two commands for the same setting, the one with the lower value has to run last.
-    let commands = Vec::from_iter(lag.commands.iter().rev().cloned()).join(" and ");
-    let at_risk = if lag.needs_single_copy { "even one disk there" } else { "it" };
+    let leaders = Vec::from_iter(lag.leaders.iter().copied());
+    let (from, to) = (sites(image, &leaders), sites(image, &followers));
+    let way = if from == to { format!("between {to}") } else { format!("from {from} to {to}") };
+    let staying = leaders.iter().find(|id| slow.iter().all(|other| other.broker != **id));
+    let remedy = match staying {
+        None => "The leaders move as soon as a follower can take over".to_owned(),
+        Some(id) => format!(
+            "If only the leaders' side is slow, move them, as with `seawall broker demote {id}`{}",
+            last_resort(lag)
+        ),
+    };
     Some(Finding {
         why: format!(
             "their followers there (broker {}) run, but are not in sync: the link between the data centres is too slow \
@@ -86,16 +100,32 @@ pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -
             broker_list(&followers)
         ),
         cost: "acks=all is refused there; no rule is degraded for lag, whatever `dc.loss.policy` says".to_owned(),
-        next: format!(
-            "repair the link or lower the traffic. To write to one data centre until then, and lose new records if {at_risk} is \
-             lost, {commands}; without `--topic` that concerns all topics. Afterwards set the old values again, or \
-             `seawall config unset` those that had none"
-        ),
+        next: format!("repair the link or lower the traffic. {remedy}"),
         ..Finding::new(
             Kind::DataCentreLags,
-            format!("replication to {sites} lags behind in {}", counted(lag.partitions, "partition")),
+            format!("replication {way} lags behind in {}", counted(lag.partitions, "partition")),
         )
     })
+}
+
+fn sites(image: &MetadataImage, brokers: &[BrokerId]) -> String {
+    let sites: BTreeSet<_> = image.localities(brokers).into_iter().map(|at| DataCentre::of(at).to_string()).collect();
+    Vec::from_iter(sites).join(" and ")
+}
+
+/// How to give up durability, if some partition needs the slow link wherever it is led.
+fn last_resort(lag: &SiteLag) -> String {
+    if lag.commands.is_empty() {
+        return String::new();
+    }
+    // Of two commands for the same setting, the one with the lower value has to run last.
+    let commands = Vec::from_iter(lag.commands.iter().rev().cloned()).join(" and ");
+    let at_risk = if lag.needs_single_copy { "even one disk there" } else { "it" };
+    format!(
+        ". If the link is slow in both directions, you can write to one data centre, and lose new records if {at_risk} is \
+         lost: {commands}; without `--topic` that concerns all topics. Afterwards set the old values again, or \
+         `seawall config unset` those that had none"
+    )
 }
 
 #[cfg(test)]
@@ -112,14 +142,17 @@ mod tests {
         for (configs, command, kind, name) in cases {
             let mut scene = Scene::at(&TWO_BY_TWO);
             let at = scene.topic("t", &[1, 3, 2, 4], configs);
-            scene.behind.extend([3, 4]);
+            let other = scene.topic("other", &[3, 1, 4, 2], &[SURVIVE_DC]);
+            scene.slow.extend([(1, 3), (1, 4), (3, 1), (3, 2)]);
+            scene.world.set_isr(other, &[3, 4]);
             scene.world.set_isr(at, &[1, 2]);
             scene.pass(60_000);
             assert!(!scene.takes_writes(at) && !scene.is_degraded(at));
             let found = scene.findings("data-centre-lags");
-            assert_eq!(found[0].what, "replication to eu/dc2 lags behind in 1 partition");
+            assert_eq!(found[0].what, "replication between eu/dc1 and eu/dc2 lags behind in 2 partitions");
             assert!(found[0].next.contains(command), "{}", found[0].next);
             scene.set(kind, name, "min.insync.dcs", "1");
+            scene.set(ResourceTopic, "other", "min.insync.dcs", "1");
             scene.pass(100);
             assert!(scene.takes_writes(at) && scene.findings("data-centre-lags").is_empty());
         }
@@ -128,12 +161,22 @@ mod tests {
     #[test]
     fn a_leader_that_is_alone_in_its_data_centre_also_needs_fewer_replicas() {
         let mut scene = Scene::at(&THREE_SITES);
-        let at = scene.topic("t", &[1, 2, 3], &[SURVIVE_DC]);
-        scene.behind.extend([2, 3]);
+        let at = scene.topic("t", &[1, 2], &[("min.insync.dcs", "2"), ("min.insync.replicas", "2")]);
+        scene.behind.insert(2);
         scene.world.set_isr(at, &[1]);
         let found = scene.findings("data-centre-lags");
-        assert!(found[0].next.contains("set min.insync.dcs=1 min.insync.replicas=1`"), "{}", found[0].next);
+        assert!(found[0].next.contains("t min.insync.dcs=1 min.insync.replicas=1`"), "{}", found[0].next);
         assert!(found[0].next.contains("if even one disk there is lost"), "{}", found[0].next);
+    }
+
+    #[test]
+    fn health_names_the_slow_site_and_weakens_no_rule_that_the_other_sites_satisfy() {
+        let mut scene = Scene::at(&THREE_SITES);
+        let at = scene.topic("t", &[1, 2, 3], &[SURVIVE_DC]);
+        scene.world.set_isr(at, &[1]);
+        let found = scene.findings("data-centre-lags");
+        assert_eq!(found[0].what, "replication from eu/dc1 to eu/dc2 and eu/dc3 lags behind in 1 partition");
+        assert!(found[0].next.ends_with("`seawall broker demote 1`"), "{}", found[0].next);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::decide::avoidance::{Cause, Unwell};
 use crate::decide::limits::SHARED_STALL_NOTED_MS;
 use crate::decide::text::{broker_list, counted};
 use protocol::ids::BrokerId;
+use protocol::locality::DataCentre;
 use protocol::metadata::image::MetadataImage;
 
 pub(super) fn findings(image: &MetadataImage, unwell: &[Unwell], found: &mut Vec<Finding>) {
@@ -21,6 +22,11 @@ fn describe(cause: &Cause) -> (&'static str, String, &'static str) {
             "a slow disk",
             format!("its syncs take {sync_ms} ms, and those of other brokers {usual_ms} ms"),
             check_disk,
+        ),
+        Cause::SlowLinks { peers, .. } => (
+            "slow links to other brokers",
+            format!("broker {} could not keep up with partitions that were led there", broker_list(peers)),
+            "compare the bandwidth out of this broker and its data centre with the traffic",
         ),
         Cause::FullDisk => ("a full disk", "it refused records from producers".to_owned(), "free space on its disk"),
         Cause::CutOff { peers } => (
@@ -51,6 +57,23 @@ fn finding(image: &MetadataImage, unwell: &Unwell) -> Option<Finding> {
             cost: "it rejoins only ISRs that need it".to_owned(),
             next: format!("nothing: it is taken back once it has been well for {} s", hold_ms / 1_000),
             ..Finding::of(Kind::BrokerUnwell, &name, "is recovering")
+        });
+    }
+    if let Cause::SlowLinks { retry_ms, .. } = unwell.cause {
+        let site = DataCentre::of(&image.brokers.get(id)?.locality);
+        return Some(Finding {
+            why,
+            cost: match image.topics.led_count(id) {
+                0 => "other brokers lead its partitions, under the same durability rules".to_owned(),
+                count => {
+                    format!("it still leads {} that no other broker can take over yet", counted(count, "partition"))
+                }
+            },
+            next: format!(
+                "{next}. It leads again {} s after the lag has ended, repaired or not; `seawall broker demote {id}` prevents that",
+                retry_ms / 1_000
+            ),
+            ..Finding::of(Kind::BrokerUnwell, &name, &format!("in {site} has {trouble}"))
         });
     }
     // A full disk has a finding of its own.

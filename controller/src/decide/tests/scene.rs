@@ -24,6 +24,8 @@ pub(in crate::decide) struct Scene {
     pub(in crate::decide) mute: BTreeSet<u32>,
     /// Brokers that do not catch up with their leaders.
     pub(in crate::decide) behind: BTreeSet<u32>,
+    /// Leaders, each with a follower that hears from it but does not catch up.
+    pub(in crate::decide) slow: BTreeSet<(u32, u32)>,
     /// Since when each hanging disk hangs.
     pub(in crate::decide) hangs: BTreeMap<u32, u64>,
     /// Since when the first broker has not heard from the second.
@@ -44,6 +46,7 @@ impl Scene {
             dead: BTreeSet::new(),
             mute: BTreeSet::new(),
             behind: BTreeSet::new(),
+            slow: BTreeSet::new(),
             hangs: BTreeMap::new(),
             cuts: BTreeMap::new(),
             sync_ms: BTreeMap::new(),
@@ -136,7 +139,8 @@ impl Scene {
             self.world.image.brokers.is_active(id) && !self.dead.contains(&id.0) && !self.hangs.contains_key(&id.0)
         };
         let is_cut = [(leader.0, follower.0), (follower.0, leader.0)].iter().any(|link| self.cuts.contains_key(link));
-        works(leader) && works(follower) && !is_cut && !self.behind.contains(&follower.0)
+        let lags = self.behind.contains(&follower.0) || self.slow.contains(&(leader.0, follower.0));
+        works(leader) && works(follower) && !is_cut && !lags
     }
 
     fn grow_isrs(&mut self) {
