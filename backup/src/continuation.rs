@@ -3,13 +3,27 @@
 //! A copy is read piece by piece, from whichever replica leads, while retention and compaction go on. Invariant: the pieces fit together.
 //! They are of one history and have no gap, and no piece has a value whose tombstone a later piece lacks.
 
+use protocol::batch::Sample;
 use protocol::extract::{Extract, Position};
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::{Restart, RestartCause};
+use protocol::rpc::pb::archivist::v1::{Restart, RestartCause, Rewound};
 
 /// What to look for in the log before [`restart`] can decide.
 pub(crate) fn checks(copy: &pb::Copy) -> Vec<Position> {
     [copy.stored, copy.horizon, copy.sealed].map(|position| position.unwrap_or_default().into()).to_vec()
+}
+
+/// Whether the log's batch before the end of the copy is another than the copy has. Two histories can share their epochs.
+pub(crate) fn has_other_batch(copy: &pb::Copy, batch: &Sample) -> bool {
+    let is_there = batch.header.base_offset < archive::stored_offset(copy);
+    is_there && copy.fingerprint.zip(batch.fingerprint).is_some_and(|(ours, theirs)| ours != theirs)
+}
+
+/// Withdraws the [`checks`] that a rewind has undone. The log may have got other records under the same epochs since.
+pub(crate) fn heed_rewind(copy: &pb::Copy, rewound: Rewound, log: &mut Extract) {
+    for (position, agrees) in checks(copy).iter().zip(&mut log.agrees) {
+        *agrees &= log.rewinds < rewound.number || position.offset <= rewound.offset.max(log.log_start);
+    }
 }
 
 /// None if the log, which was asked for the [`checks`], continues the copy.
@@ -53,7 +67,14 @@ pub(crate) fn is_same_log(first: &Extract, later: &Extract) -> bool {
 /// The copy after a restart, without its generation.
 pub(crate) fn restarted(copy: &pb::Copy, restart: &Restart) -> pb::Copy {
     match restart.keeps_index {
-        true => pb::Copy { stored: copy.sealed, tail_since: 0, tail_bytes: 0, tail_began_ms: 0, ..copy.clone() },
+        true => pb::Copy {
+            stored: copy.sealed,
+            fingerprint: None,
+            tail_since: 0,
+            tail_bytes: 0,
+            tail_began_ms: 0,
+            ..copy.clone()
+        },
         false => pb::Copy { forgotten: restart.forgotten, ..empty(restart.log_start) },
     }
 }

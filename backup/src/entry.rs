@@ -6,10 +6,11 @@
 
 use archive::{stored_offset, tail_base};
 use protocol::ids::{LeaderEpoch, PartitionEpoch};
+use protocol::metadata::links::{Rewind, RewindTo};
 use protocol::metadata::recovery::is_across_recovery;
 use protocol::metadata::topics::Partition;
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::{PartitionUploaded, RestartCause, Sealed};
+use protocol::rpc::pb::archivist::v1::{PartitionUploaded, RestartCause, Rewound, Sealed};
 use std::mem;
 
 use crate::continuation::{empty, later, restarted};
@@ -99,6 +100,16 @@ impl Entry {
         self.is_checked && self.leader_epoch == partition.leader_epoch.0 && self.rewinds == rewinds
     }
 
+    /// How far the log was rewound since it was compared with the copy. The image has only the latest rewind.
+    pub(crate) fn rewound(&self, latest: Option<Rewind>) -> Option<Rewound> {
+        let Rewind { number, to } = latest.filter(|latest| latest.number > self.rewinds)?;
+        let offset = match to {
+            RewindTo::End(end) if number == self.rewinds + 1 => end,
+            _ => 0,
+        };
+        Some(Rewound { number: self.rewinds + 1, offset })
+    }
+
     pub(crate) fn is_behind(&self) -> bool {
         stored_offset(&self.copy) < self.end.offset
     }
@@ -135,6 +146,7 @@ impl Entry {
             return if was_current { Taken::Nothing } else { Taken::Progress };
         };
         self.copy.stored = Some(pb::Position { offset: last.end, epoch: Some(last.epoch) });
+        self.copy.fingerprint = report.fingerprint;
         self.copy.horizon = later(self.copy.horizon, report.horizon);
         self.copy.tail_bytes += report.places.iter().map(|place| u64::from(place.length)).sum::<u64>();
         if report.has_own_packs {

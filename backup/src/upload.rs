@@ -11,19 +11,21 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
-use protocol::batch;
+use protocol::batch::{self, Sample};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::{Millis, TopicPartition};
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, Upload, Uploaded};
+use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, Rewound, Upload, Uploaded};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
 use std::task::{Context, Poll};
 
-use crate::continuation::{checks, horizon_of, is_same_log, later, restart, restarted, shows_deletions};
+use crate::continuation::{
+    checks, has_other_batch, heed_rewind, horizon_of, is_same_log, later, restart, restarted, shows_deletions,
+};
 use crate::leader::Leader;
 use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX};
 
@@ -38,7 +40,9 @@ pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
     run.writes.until_fewer_than(1).await;
     let Run { mut parts, writes, .. } = run;
     for (index, place) in writes.stored {
-        parts[index].report.places.push(place);
+        let Part { report, read_to, fingerprint, .. } = &mut parts[index];
+        report.fingerprint = fingerprint.filter(|_| place.end == *read_to);
+        report.places.push(place);
     }
     let mut partitions: Vec<_> = parts.into_iter().filter(Part::has_news).map(|part| part.report).collect();
     for error in partitions.iter_mut().filter_map(|report| report.error.as_mut()).skip(ERRORS_EXPLAINED_MAX) {
@@ -56,7 +60,12 @@ struct Part {
     copy: pb::Copy,
     /// The answer that the copy was compared with, without its batches.
     checked: Option<Extract>,
+    /// In any other leader epoch, the first read is of the copy's last batch.
+    compared_in: Option<u32>,
+    rewound: Option<Rewound>,
     read_to: u64,
+    /// Of the batch before `read_to`, once one has been read.
+    fingerprint: Option<u32>,
     /// What was read and is in no pack yet, each with the offset that it follows.
     held: Vec<(u64, Bytes)>,
     /// Nothing more is read.
@@ -66,12 +75,24 @@ struct Part {
 
 impl Part {
     fn new(order: PartitionUpload) -> Option<Self> {
-        let PartitionUpload { topic_id: id, partition, copy, upto } = order;
+        let PartitionUpload { topic_id: id, partition, copy, upto, compared_in, rewound } = order;
         let at = TopicPartition { topic: topic_id(&id).ok()?, partition };
         let copy = copy?;
         let read_to = copy.stored?.offset;
         let report = PartitionUploaded { topic_id: id, partition, ..Default::default() };
-        Some(Self { at, upto, copy, checked: None, read_to, held: Vec::new(), has_ended: false, report })
+        Some(Self {
+            at,
+            upto,
+            copy,
+            checked: None,
+            compared_in,
+            rewound,
+            read_to,
+            fingerprint: None,
+            held: Vec::new(),
+            has_ended: false,
+            report,
+        })
     }
 
     fn has_news(&self) -> bool {
@@ -82,9 +103,17 @@ impl Part {
         self.held.iter().map(|(_, batches)| batches.len()).sum()
     }
 
+    /// The offset of the copy's last record, if its batch is to be compared next.
+    fn sample_at(&self) -> Option<u64> {
+        let is_due = self.checked.is_none() && self.compared_in.is_none() && self.copy.fingerprint.is_some();
+        self.read_to.checked_sub(1).filter(|_| is_due)
+    }
+
     fn request(&self, max_bytes: usize) -> ExtractRequest {
         let checks = if self.checked.is_none() { checks(&self.copy) } else { Vec::new() };
-        ExtractRequest { at: self.at, from: self.read_to, upto: self.upto, max_bytes, checks, with_aborted: false }
+        let (from, upto, max_bytes) =
+            self.sample_at().map_or((self.read_to, self.upto, max_bytes), |at| (at, u64::MAX, 1));
+        ExtractRequest { at: self.at, from, upto, max_bytes, checks, with_aborted: false }
     }
 
     /// Takes the answer to [`Self::request`]. Returns whether the partition has come any further.
@@ -96,6 +125,18 @@ impl Part {
     }
 
     fn go_on(&mut self, mut log: Extract) -> Result<bool, ApiError> {
+        let sample_at = self.sample_at();
+        if let Some(offset) = sample_at {
+            match Sample::of(&mem::take(&mut log.batches)) {
+                Some(batch) if has_other_batch(&self.copy, &batch) => log.agrees.fill(false),
+                // Other partitions have used up the room.
+                None if (log.log_start..log.high_watermark).contains(&offset) => return Ok(false),
+                _ => {}
+            }
+        } else if self.compared_in.take_if(|epoch| *epoch != log.leader_epoch.0).is_some() && self.sample_at().is_some()
+        {
+            return Ok(true);
+        }
         let horizon = horizon_of(&log, self.read_to);
         let (batches, upto) = (mem::take(&mut log.batches), self.upto.min(log.high_watermark));
         if let Some(first) = &self.checked {
@@ -106,6 +147,9 @@ impl Part {
                 return Ok(true);
             }
         } else {
+            if let Some(rewound) = self.rewound {
+                heed_rewind(&self.copy, rewound, &mut log);
+            }
             let report = &mut self.report;
             (report.leader_epoch, report.rewinds, report.log_bytes) = (log.leader_epoch.0, log.rewinds, log.log_bytes);
             report.restart = restart(&self.copy, &log);
@@ -119,20 +163,21 @@ impl Part {
         }
         let has_batches = !batches.is_empty();
         if has_batches {
-            let end = end_of(&batches)?;
+            let last = last_of(&batches)?;
+            let end = last.header.next_offset();
+            self.fingerprint = last.fingerprint;
             self.held.push((self.read_to, batches));
             (self.read_to, self.report.horizon) = (end, later(self.report.horizon, horizon));
         }
         self.has_ended = self.read_to >= upto;
-        Ok(has_batches || self.has_ended)
+        Ok(has_batches || sample_at.is_some() || self.has_ended)
     }
 }
 
-/// The offset after the last of these batches.
-fn end_of(batches: &Bytes) -> Result<u64, ApiError> {
-    let last = batch::batches(batches).last().and_then(|last| batch::Header::parse(&last.ok()?).ok());
+fn last_of(batches: &Bytes) -> Result<Sample, ApiError> {
+    let last = batch::batches(batches).last().and_then(|last| Sample::of(&last.ok()?));
     let broken = || ApiError::new(ErrorCode::Internal, "the log has returned a part of a batch");
-    last.map(|header| header.next_offset()).ok_or_else(broken)
+    last.ok_or_else(broken)
 }
 
 /// Places, each with the index of its partition.

@@ -39,6 +39,14 @@ pub const EPOCH_FLOOR_MAX: u32 = 1 << 30;
 /// controllers, and must never reach an epoch in which the mirror writes after a failover.
 pub const LINK_EPOCH_GAP: u32 = 1 << 20;
 
+/// The first leader epoch of a mirror is one of so many, by the id of its link, because another mirror of the same source may take writes
+/// too. It is well below half of [`RECOVERY_GAP`], which would be taken for a recovery.
+pub const LINK_EPOCH_CHOICES: u32 = 1 << 11;
+
+/// The first leader epoch of a restored partition is one of so many, at random, from half of [`LINK_EPOCH_GAP`] above the backup's. That
+/// is above those of the original cluster, and leaves an eighth of the gap below those of its mirror.
+pub const RESTORE_EPOCH_CHOICES: u32 = 3 << 17;
+
 /// The highest leader epoch to which a link raises a partition, reached after about 2,000 switches. The rest of Kafka's `i32` is left for
 /// elections and recoveries.
 pub const LINKED_EPOCH_MAX: u32 = (1 << 31) - 16 * LINK_EPOCH_GAP;

@@ -54,13 +54,16 @@ impl Archivist {
         for at in image.topics.led_by(to) {
             let Some((entry, state)) = work.entries.get(&at).zip(image.topics.partition(at)) else { continue };
             let has_work = if is_first { !entry.is_at_end() } else { entry.is_behind() };
-            if has_work || !entry.is_current(state, image.links.foreign_log(at).rewinds()) {
+            let is_current = entry.is_current(state, image.links.foreign_log(at).rewinds());
+            if has_work || !is_current {
                 let (copy, upto) = (Some(entry.copy.clone()), entry.end.offset);
                 partitions.push(PartitionUpload {
                     topic_id: topic_id_bytes(at.topic),
                     partition: at.partition,
                     copy,
                     upto,
+                    compared_in: is_current.then_some(entry.leader_epoch),
+                    rewound: entry.rewound(image.links.foreign_log(at).rewind),
                 });
                 marks.insert(at, entry.mark());
             }

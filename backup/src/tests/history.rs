@@ -3,7 +3,11 @@
 use archive::Moment;
 use archive::store::StoreError;
 use archive::testing::{Fault, Op};
-use protocol::metadata::record::{Fact, TopicDeleted, TopicPurged};
+use protocol::ids::LinkId;
+use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
+use protocol::metadata::record::{
+    Fact, LinkRemoved, PartitionsRewound, RewoundPartition, TopicDeleted, TopicLinked, TopicPurged,
+};
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
 use crate::{Job, StoreJob, Tuning};
@@ -230,4 +234,36 @@ fn a_backup_that_is_started_again_has_time_for_a_cut_before_its_old_one_is_repor
     assert_eq!((running.archivist.report(world.now).rpo_ms, world.problems(&running).len()), (Some(86_400_000), 0));
     world.now.mono += 60_000;
     assert_eq!(world.problems(&running), ["backup-behind"]);
+}
+
+#[test]
+fn a_log_with_other_records_under_the_same_epochs_does_not_continue_the_copy() {
+    for is_explained in [false, true] {
+        let (mut world, mut running) = begun();
+        world.log(0).others = 35..50;
+        world.produce(0, 10);
+        world.elect(0, is_explained);
+        world.round(&mut running);
+        if is_explained {
+            world.assert_backed_up();
+        } else {
+            assert!(world.halted(&running).contains("partition 0 of orders lacks records"));
+        }
+    }
+}
+
+#[test]
+fn records_that_a_resync_has_replaced_are_uploaded_again_although_the_log_ends_as_before() {
+    let (mut world, mut running) = begun();
+    let (id, topic) = (LinkId(uuid::Uuid::from_u128(3)), at(0).topic);
+    let terms = Terms { topics: Patterns(vec!["*".to_owned()]), ..Terms::default() };
+    world.fold(Fact::LinkSet(Link { id, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }));
+    world.fold(Fact::TopicLinked(TopicLinked { topic, link: Some(id) }));
+    let partitions = vec![RewoundPartition { partition: 0, rewind: Rewind { number: 1, to: RewindTo::End(10) } }];
+    world.fold(Fact::PartitionsRewound(PartitionsRewound { topic, partitions }));
+    world.fold(Fact::LinkRemoved(LinkRemoved { link: id }));
+    let log = world.log(0);
+    (log.others, log.rewinds, log.leader_epoch) = (10..20, 1, 1);
+    world.round(&mut running);
+    world.assert_backed_up();
 }

@@ -24,6 +24,7 @@ fn upload_all(world: &World, throttle: &Throttle) -> Uploaded {
         partition: at.partition,
         copy: Some(empty(0)),
         upto: log.end(),
+        ..Default::default()
     });
     block_on(upload(world.leader(throttle), Upload { round: 1, within_ms: 3_000, partitions: partitions.collect() }))
 }

@@ -42,6 +42,9 @@ pub(super) struct Log {
     pub(super) forgotten: u64,
     /// Where a transaction that is still open has begun.
     pub(super) open_from: Option<u64>,
+    /// The offsets whose batches another producer has written.
+    pub(super) others: std::ops::Range<u64>,
+    pub(super) rewinds: u32,
 }
 
 impl Log {
@@ -50,7 +53,11 @@ impl Log {
     }
 
     fn batch(&self, offset: u64) -> Vec<u8> {
-        batch(offset, 1, self.epochs[offset as usize])
+        let mut bytes = batch(offset, 1, self.epochs[offset as usize]);
+        if self.others.contains(&offset) {
+            protocol::batch::set_producer(&mut bytes, 7, 0, 0);
+        }
+        bytes
     }
 
     fn has(&self, position: Position) -> bool {
@@ -78,6 +85,7 @@ impl Logs for AllLogs {
             }
             answers.push(Ok(Extract {
                 leader_epoch: LeaderEpoch(log.leader_epoch),
+                rewinds: log.rewinds,
                 log_start: log.start,
                 high_watermark: log.end(),
                 last_stable: log.open_from.unwrap_or(log.end()),

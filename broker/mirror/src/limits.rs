@@ -87,6 +87,12 @@ pub const RECHECK_MS: Millis = 5_000;
 pub const DOUBT_MS: Millis = 10_000;
 /// Questions in one search for a divergence. Each passes an epoch that only one log has, and real logs need two or three.
 pub const SEARCH_STEPS_MAX: u32 = 256;
+/// The newest jumps of a log's epochs at which batches are compared with the source's. Each takes a round trip before copying begins.
+pub const SAMPLED_JUMPS_MAX: usize = 4;
+/// Further batches that one comparison tries in place of those that compaction has changed. Each takes a round trip too.
+pub const SPARE_SAMPLES_MAX: u32 = 4;
+/// Batches that one shard reads for comparisons at one time. Each is in memory until its fingerprint is taken.
+pub const SAMPLE_READS_MAX: usize = 8;
 
 /// Shortest time between two requests for the source's leaders, ms, so that one serves many partitions.
 pub const LEADERS_PACE_MS: Millis = 100;

@@ -1,11 +1,15 @@
 //! Carries the planner's requests to the shards, in order. Each shard has its own queue here, so a busy one delays no other.
 
-use engine::mailbox::message::{LogShape, Mirror, Request};
+use engine::mailbox::message::{BackupOrder, ExtractOrder, LogShape, Mirror, Request};
 use engine::mailbox::{ShardSender, Shards};
+use engine::partition::extract::ExtractRoom;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::extract::ExtractRequest;
 use protocol::ids::TopicPartition;
-use tokio::sync::{mpsc, oneshot};
+use std::sync::Arc;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::limits::SAMPLE_READS_MAX;
 use crate::planner::{Append, Done, Shape};
 
 #[derive(Debug)]
@@ -13,13 +17,16 @@ pub(crate) struct LocalLeaders {
     shards: Shards,
     /// The planner bounds these: appends by its budget, and shapes by the number of partitions.
     queues: Vec<mpsc::UnboundedSender<Request>>,
+    /// For each shard.
+    sample_reads: Vec<Arc<Semaphore>>,
 }
 
 impl LocalLeaders {
     /// Starts a task for each shard, which ends when this is dropped.
     pub(crate) fn start(shards: Shards) -> Self {
         let queues = shards.iter().map(ShardSender::queue).collect();
-        Self { shards, queues }
+        let sample_reads = shards.iter().map(|_| Arc::new(Semaphore::new(SAMPLE_READS_MAX))).collect();
+        Self { shards, queues, sample_reads }
     }
 
     fn send(&self, at: TopicPartition, request: Request) {
@@ -32,6 +39,20 @@ impl LocalLeaders {
         async move {
             let shape = |LogShape { leader_epoch, start, end, epochs }| Shape { leader_epoch, start, end, epochs };
             answer.await.unwrap_or_else(|_| Err(stopped())).map(shape).map_or_else(Done::Failed, Done::Shape)
+        }
+    }
+
+    pub(crate) fn sample(&self, request: ExtractRequest) -> impl Future<Output = Done> + use<> {
+        let shard = self.shards.index_of(request.at);
+        let (queue, reads) = (self.queues[shard].clone(), self.sample_reads[shard].clone());
+        async move {
+            let _permit = reads.acquire().await;
+            let ((reply, answer), room) = (oneshot::channel(), ExtractRoom::new(request.max_bytes));
+            queue
+                .send(Request::Backup(BackupOrder::Extract(ExtractOrder { requests: vec![request], room, reply })))
+                .ok();
+            let answer = answer.await.ok().and_then(|mut extracted| extracted.answers.pop());
+            answer.unwrap_or_else(|| Err(stopped())).map_or_else(Done::Failed, |log| Done::sampled(&log))
         }
     }
 

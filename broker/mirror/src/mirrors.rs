@@ -136,6 +136,10 @@ impl Shell {
                 Effect::Shape { id, at } => {
                     self.running.push(self.leaders.shape(at).map(move |done| Finished::Local(id, done)).boxed_local());
                 }
+                Effect::Sample { id, request } => {
+                    self.running
+                        .push(self.leaders.sample(request).map(move |done| Finished::Local(id, done)).boxed_local());
+                }
                 Effect::Append(append) => {
                     let (id, bytes, copied) = (append.id, append.batches.len(), self.copied.get(&append.link).cloned());
                     let finish = move |done| {

@@ -54,6 +54,7 @@ mod tests {
     /// Polls these partitions at these offsets. Returns the session's id and epoch, and the partitions named and forgotten.
     fn poll(session: &mut Session, offsets: &[(u32, u64)]) -> (i32, i32, Vec<i32>, Vec<i32>) {
         let wanted = |&(partition, offset): &(u32, u64)| Wanted {
+            max_bytes: None,
             at: at(1, partition),
             leader_epoch: 0,
             offset,

@@ -337,7 +337,7 @@ async fn a_response_beyond_its_reservation_holds_memory_until_its_records_are_dr
     let (remotes, peer, cluster) = (source.remotes.clone(), "east".into(), CLUSTER.into());
     let route = Arc::new(Route { remotes, peer, cluster, oversize: oversize.clone() });
     let exchange = || {
-        let partitions = vec![Wanted { at: at(10, 0), leader_epoch: 3, offset: 0, last_epoch: None }];
+        let partitions = vec![Wanted { at: at(10, 0), leader_epoch: 3, offset: 0, last_epoch: None, max_bytes: None }];
         let question = Question::Fetch(Fetch { max_wait_ms: 0, max_bytes: 1, reserved_bytes: 100_000, partitions });
         let (route, names) = (route.clone(), BTreeMap::new());
         Exchange { route, line: None, address: None, lane: Lane::Check, question, names }.run()

@@ -106,7 +106,7 @@ pub(crate) fn fetch_request<'a>(
             current_leader_epoch: at_most_i32(wanted.leader_epoch),
             fetch_offset: known(wanted.offset).unwrap_or(i64::MAX),
             last_fetched_epoch: wanted.last_epoch.map_or(-1, at_most_i32),
-            partition_max_bytes: at_most_i32(partition_max_bytes),
+            partition_max_bytes: at_most_i32(wanted.max_bytes.unwrap_or(partition_max_bytes)),
             ..Default::default()
         };
         let topic_id = wanted.at.topic.0;

@@ -42,8 +42,13 @@ impl Store {
 
     /// Restores the cut with this pin onto a new single node.
     pub(crate) fn restore_all(&self, pin: &str) -> Node {
+        self.restore_with(pin, &[])
+    }
+
+    /// The same with further environment variables for the node.
+    pub(crate) fn restore_with(&self, pin: &str, variables: &[(&str, &str)]) -> Node {
         let store = [("SEAWALL_STORE_FAR_URL", self.url.as_str()), ("SEAWALL_STORE_FAR_KEY_FILE", &self.key_file)];
-        let node = Node::start(&self.folder, &store);
+        let node = Node::start(&self.folder, &[&store[..], variables].concat());
         let restore = format!("backup restore --store far --pin {pin} --keep-records --execute --yes");
         standalone::ok(&node.address, &restore, "");
         node

@@ -307,7 +307,12 @@ impl Run {
             let is_behind = |end: &&PartitionEnd| {
                 // The queue is emptied when the history changes, so the newest cut vouches for all leaders up to its own.
                 let same_until = newest.end(place(end)).map_or(end.leader_epoch, |newest| newest.leader_epoch);
-                !self.seen.get(place(end)).is_some_and(|log| has_reached(log, end, same_until))
+                // Equal epochs do not prove equal records, so a switchover waits until those have been compared.
+                let is_compared = |state| !cut.head.is_last || end.high_watermark == 0 || state == CopyState::Agrees;
+                !self
+                    .seen
+                    .get(place(end))
+                    .is_some_and(|log| has_reached(log, end, same_until) && is_compared(log.state))
             };
             let is_linked = cx.image.links.of_topic(*topic).is_some_and(|of| of.id == cx.link.id);
             match ends.iter().find(|end| !is_linked || is_behind(end)) {

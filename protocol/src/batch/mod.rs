@@ -25,6 +25,7 @@ mod parts;
 mod recompress;
 mod records;
 mod rules;
+mod sample;
 mod snappy;
 #[cfg(test)]
 mod tests;
@@ -45,3 +46,4 @@ pub use parts::Parts;
 pub use recompress::{recompress, renumber};
 pub use records::{Record, RecordHeader, Records, StoredRecord, find_time, newest_time, records};
 pub use rules::{Findings, RecordRules, Violation};
+pub use sample::Sample;

@@ -60,6 +60,7 @@ features! {
     6 Balancer "The balancer";
     7 ClusterLinks "Cluster links, the topic `__links`, and producer ids that differ between clusters";
     8 Backup "Backup and restore";
+    9 DistinctEpochs "Leader epochs that differ between two mirrors of a topic, and between partitions that are added to its copies";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -124,11 +124,7 @@ impl MetadataImage {
     }
 
     fn fold_new_partitions(&mut self, fact: &PartitionsCreated, delta: &mut Delta) {
-        // A former owner of the topic's link may have added the same partitions, and only the epochs tell the two logs apart.
-        let owns = self.links.of_topic(fact.topic).is_some_and(|link| link.state.owns());
-        let own_from = |partition| self.links.foreign_log(TopicPartition { topic: fact.topic, partition }).own_from;
-        let existing = if owns { 0..fact.first } else { 0..0 };
-        let leader_epoch = existing.map(own_from).fold(self.cluster.first_leader_epoch(), Ord::max);
+        let leader_epoch = self.epoch_of_added(fact.topic, fact.first);
         for (partition, assignment) in (fact.first..).zip(&fact.assignments) {
             self.topics.restore_partition(fact.topic, Partition { leader_epoch, ..assignment.clone().into() });
             delta.partitions.insert(TopicPartition { topic: fact.topic, partition });

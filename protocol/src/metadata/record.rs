@@ -451,7 +451,7 @@ pub struct EpochsRaised {
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct RaisedEpoch {
     pub partition: u32,
-    /// The new [`ForeignLog::own_from`](super::links::ForeignLog::own_from). The leader epoch rises to it, and by at least one.
+    /// The new [`ForeignLog::own_from`](super::links::ForeignLog::own_from). The leader epoch rises at least to it, and by at least one.
     pub own_from: LeaderEpoch,
 }
 

@@ -1,7 +1,9 @@
 //! What a link does with the answers of the source's leaders, and with those of the shards to its appends.
 
 use bytes::Bytes;
+use protocol::batch::Sample;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::extract::ExtractRequest;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::BTreeMap;
@@ -10,7 +12,7 @@ use super::batches::{Run, Stop};
 use super::jobs::{Jobs, Part, Pending, Request};
 use super::link::{LinkCopy, Phase};
 use super::messages::{Answer, Append, Effect, Fetched, JobId, Lane, Outcome};
-use super::search::Verdict;
+use super::search::{Compared, Verdict};
 use super::stream::Stream;
 use crate::limits::{BACKOFF_MS_MAX, DOUBT_MS, SOURCE_THROTTLE_MS_MAX};
 
@@ -115,6 +117,14 @@ impl LinkCopy {
         status.peer_log_start = log_start.or(status.peer_log_start);
         let epoch = partition.leader.map(|leader| leader.epoch);
         let verdict = match (outcome, &mut partition.phase) {
+            (Outcome::Records(records), Phase::Comparing(search)) if search.sample_bytes().is_some() => {
+                let run = Run::check(records, part.offset);
+                search.sampled_there(Sample::of(&run.bytes), response.is_rationed && run.stop.is_none())
+            }
+            // Retention has just removed the batch.
+            (Outcome::OutOfRange, Phase::Comparing(search)) if search.sample_bytes().is_some() => {
+                search.sampled_there(None, false)
+            }
             (Outcome::Records(_), Phase::Comparing(search)) => search.accepted(log_start, high_watermark),
             (Outcome::Diverged(theirs), Phase::Comparing(search)) => search.diverged(theirs),
             (Outcome::OutOfRange, Phase::Comparing(search)) => search.out_of_range(log_start, high_watermark),
@@ -135,11 +145,30 @@ impl LinkCopy {
         self.decide(part, verdict, response.broker, jobs, now);
     }
 
+    pub(super) fn sampled(
+        &mut self,
+        part: Part,
+        ours: Option<Sample>,
+        high_watermark: u64,
+        jobs: &mut Jobs,
+        now: Millis,
+    ) {
+        let Some(partition) = self.current(part) else { return };
+        let (Phase::Comparing(search), Some(leader)) = (&mut partition.phase, partition.leader) else { return };
+        let verdict = search.sampled_here(ours, high_watermark);
+        self.decide(part, verdict, leader.broker, jobs, now);
+    }
+
     fn decide(&mut self, part: Part, verdict: Verdict, broker: u32, jobs: &mut Jobs, now: Millis) {
         let at = part.at;
         match verdict {
             Verdict::AskAgain => _ = self.sources.entry(broker).or_default().to_compare.insert(at),
             Verdict::FindStart => _ = self.sources.entry(broker).or_default().to_find_start.insert(at),
+            Verdict::Sample(from) => {
+                let request =
+                    ExtractRequest { at, from, upto: u64::MAX, max_bytes: 1, checks: Vec::new(), with_aborted: false };
+                jobs.begin(self.id, Pending::Sample(part), |id| Effect::Sample { id, request });
+            }
             Verdict::Unknown(why) => self.retry(at, &why, jobs, now),
             Verdict::Agrees if self.origin.copies => self.start_copying(part, broker),
             Verdict::Agrees => self.conclude(at, CopyState::Agrees, None, jobs, now),
@@ -179,6 +208,7 @@ impl LinkCopy {
         let Some(partition) = self.current(part) else { return };
         let Phase::Comparing(search) = &partition.phase else { return };
         let stream = Stream::new(search.tip(), partition.status.peer_high_watermark.unwrap_or(0));
+        partition.compared = search.compared();
         let is_caught_up = stream.is_caught_up();
         if is_caught_up {
             (partition.failures, partition.goes_alone) = (0, false);
@@ -262,9 +292,11 @@ impl LinkCopy {
                 format!("the source's leader epoch {epoch} waits for the epochs here to be raised"),
             ),
             Stop::Invalid(why) => (CopyState::Failed, format!("the source's log cannot be copied {why}")),
+            // No copy ends inside a batch, so the logs differ although no sample could show it.
             Stop::Straddles(base) => {
-                let end = stream.tip.end;
-                (CopyState::Failed, format!("the log ends at offset {end}, inside the source's batch at offset {base}"))
+                let leader_epoch = partition.leader.map(|leader| leader.epoch);
+                partition.compared = Some(Compared { leader_epoch, upto: stream.tip.end, difference: Some(base) });
+                return self.conclude(at, CopyState::Diverged, Some(base), jobs, now);
             }
         };
         self.stop(at, state, &detail, jobs, now);

@@ -19,6 +19,7 @@ pub(super) enum Pending {
     Leaders { broker: Option<u32>, topics: Vec<TopicId> },
     Request(Request),
     Shape(Part),
+    Sample(Part),
     Append { part: Part, response: JobId, bytes: usize },
 }
 

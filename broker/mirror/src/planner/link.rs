@@ -1,8 +1,8 @@
 //! The partitions of one link, and the steps that each takes: find the leader, learn the shape of the local log, compare
 //! the logs, copy.
 //!
-//! Whatever goes wrong ends the partition's *attempt*. The next one takes all steps again, so nothing that was learned
-//! under one leader epoch, of either cluster, is used under another.
+//! Whatever goes wrong ends the partition's *attempt*. The next one takes all steps again, so no agreement that was found
+//! under one leader epoch, of either cluster, counts under another.
 
 use protocol::error::ApiError;
 use protocol::ids::{LinkId, Millis, TopicId, TopicPartition};
@@ -13,7 +13,7 @@ use super::assignment::{Assignment, Led, Origin};
 use super::jobs::{Jobs, Part, Pending};
 use super::messages::{Effect, Leader, Shape};
 use super::rates::{Meter, Throttle};
-use super::search::Search;
+use super::search::{Compared, Search};
 use super::source::Source;
 use super::stream::Stream;
 use crate::limits::{BACKOFF_MS_MAX, BACKOFF_MS_MIN, FAILURES_REPORTED, LEADERS_REFRESH_MS, RECHECK_MS};
@@ -51,6 +51,7 @@ pub(super) struct Partition {
     pub(super) diverging_since: Option<Millis>,
     /// It was part of a response that was too large to be read, so it shares no request until it makes progress.
     pub(super) goes_alone: bool,
+    pub(super) compared: Option<Compared>,
     pub(super) status: Status,
 }
 
@@ -118,6 +119,7 @@ impl LinkCopy {
                     failures: 0,
                     diverging_since: None,
                     goes_alone: false,
+                    compared: None,
                     status: Status::default(),
                 }
             });
@@ -149,7 +151,8 @@ impl LinkCopy {
         match std::mem::replace(&mut partition.phase, Phase::FindingLeader) {
             Phase::Resting { until } => _ = self.resting.remove(&(until, at)),
             Phase::Copying(mut stream) => stream.give_up().into_iter().for_each(|held| jobs.budget.release(held)),
-            Phase::FindingLeader | Phase::Shaping | Phase::Comparing(_) => {}
+            Phase::Comparing(search) => partition.compared = search.compared(),
+            Phase::FindingLeader | Phase::Shaping => {}
         }
         if let Some(source) = partition.leader.and_then(|leader| self.sources.get_mut(&leader.broker)) {
             source.remove(at);
@@ -180,6 +183,7 @@ impl LinkCopy {
         let failures = self.partitions.get(&at).map_or(0, |partition| partition.failures).saturating_add(1);
         let Some(partition) = self.rest(at, now + backoff(failures), jobs) else { return };
         (partition.failures, partition.doubts_leader) = (failures, true);
+        partition.compared = partition.compared.map(|compared| Compared { leader_epoch: None, ..compared });
         let state = if failures < FAILURES_REPORTED { CopyState::Unspecified } else { CopyState::Failed };
         partition.status.set(state, detail);
     }
@@ -266,7 +270,7 @@ impl LinkCopy {
         let Some(leader) = partition.leader.filter(|_| shape.leader_epoch == partition.led.leader_epoch) else {
             return self.retry(part.at, "the leader epoch here is changing", jobs, now);
         };
-        partition.phase = Phase::Comparing(Search::new(shape, kind, leader.epoch));
+        partition.phase = Phase::Comparing(Search::new(shape, kind, leader.epoch, partition.compared));
         self.sources.entry(leader.broker).or_default().to_compare.insert(part.at);
     }
 }

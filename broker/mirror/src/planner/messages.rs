@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use log::epochs::{EpochEnd, EpochTable};
-use protocol::batch::BatchInfo;
+use protocol::batch::{BatchInfo, Sample};
 use protocol::error::ApiError;
+use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::{LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 
@@ -41,6 +42,8 @@ pub enum Effect {
     Disconnect(LinkId),
     /// Ask the local leader for the shape of its log, after all earlier appends to it.
     Shape { id: JobId, at: TopicPartition },
+    /// Read one batch from the local leader. [`Done::sampled`] makes the answer.
+    Sample { id: JobId, request: ExtractRequest },
     /// Hand batches to the local leader, in the order of these effects.
     Append(Append),
 }
@@ -84,6 +87,8 @@ pub struct Wanted {
     pub offset: u64,
     /// The epoch of our record before `offset`, for the source to compare.
     pub last_epoch: Option<u32>,
+    /// A limit for this partition alone. The first batch of the response may exceed it.
+    pub max_bytes: Option<usize>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,10 +113,21 @@ pub enum Done {
     Starts(BTreeMap<TopicPartition, u64>),
     Fetched(Fetched),
     Shape(Shape),
+    /// The local batch, if the log has a committed one at that offset.
+    Sampled {
+        ours: Option<Sample>,
+        high_watermark: u64,
+    },
     /// The batches of an append are committed.
     Committed,
     /// The job failed as a whole. `MessageTooLarge` means that a response was too large to be read.
     Failed(ApiError),
+}
+
+impl Done {
+    pub fn sampled(log: &Extract) -> Self {
+        Self::Sampled { ours: Sample::of(&log.batches), high_watermark: log.high_watermark }
+    }
 }
 
 #[derive(Debug, Clone, Default)]

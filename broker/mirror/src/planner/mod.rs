@@ -7,8 +7,9 @@
 //! local leaders. After any inputs, and at [`Planner::next_deadline`], the caller takes [`Planner::effects`].
 //!
 //! **Invariants**:
-//! * Batches are appended only after the source's leader has confirmed the log's last epoch and offset, only if they
-//!   were fetched under that leader's epoch, and in its order. So the log stays a prefix of what the source committed.
+//! * Batches are appended only after the source's leader has confirmed the log's last epoch and offset, and samples of both
+//!   logs have shown no difference; and only if they were fetched under that leader's epoch, and in its order.
+//!   So the log stays a prefix of what the source committed.
 //! * `Agrees` is reported only from such a confirmation until the next error or change of a leader epoch.
 //! * Nothing is ever truncated here. A divergence is only reported.
 //! * Reserved, waiting and uncommitted responses together stay within `COPY_BUDGET_BYTES`.
@@ -18,6 +19,7 @@ mod answers;
 mod assignment;
 mod batches;
 mod budget;
+mod contents;
 mod jobs;
 mod link;
 mod messages;
@@ -171,8 +173,11 @@ fn finish(link: &mut LinkCopy, (id, pending): (JobId, Pending), done: Done, jobs
         (Pending::Request(request), Done::Starts(starts)) => link.starts_found(&request, &starts, jobs, now),
         (Pending::Request(request), done) => link.request_failed(&request, &error(done), jobs, now),
         (Pending::Shape(part), Done::Shape(shape)) => link.shaped(part, shape, jobs, now),
+        (Pending::Sample(part), Done::Sampled { ours, high_watermark }) => {
+            link.sampled(part, ours, high_watermark, jobs, now)
+        }
         (Pending::Append { part, bytes, .. }, Done::Committed) => link.committed(part, bytes, now),
-        (Pending::Shape(part) | Pending::Append { part, .. }, done) => {
+        (Pending::Shape(part) | Pending::Sample(part) | Pending::Append { part, .. }, done) => {
             if link.current(part).is_some() {
                 link.retry(part.at, &format!("the leader here refuses: {}", error(done).message), jobs, now);
             }

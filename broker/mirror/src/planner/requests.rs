@@ -11,8 +11,8 @@ use super::jobs::{Jobs, Part, Pending, Request};
 use super::link::{LinkCopy, Partition, Phase};
 use super::messages::{Ask, Effect, Fetch, Lane, Question, Wanted};
 use crate::limits::{
-    FETCH_PARTITIONS_MAX, LEADERS_BOOTSTRAP_EVERY, LEADERS_PACE_MS, LEADERS_PARTITIONS_MAX, LEADERS_REFRESH_MS,
-    POLL_WAIT_MS, THROTTLE_POLL_CREDIT_MS,
+    FETCH_BYTES_MAX, FETCH_PARTITIONS_MAX, LEADERS_BOOTSTRAP_EVERY, LEADERS_PACE_MS, LEADERS_PARTITIONS_MAX,
+    LEADERS_REFRESH_MS, POLL_WAIT_MS, THROTTLE_POLL_CREDIT_MS,
 };
 
 /// The current time, and the earliest one that anything is waiting for.
@@ -40,10 +40,16 @@ struct Draft {
 }
 
 impl Draft {
-    fn add(&mut self, at: TopicPartition, partition: &Partition, (offset, last_epoch): (u64, Option<u32>)) {
+    fn add(
+        &mut self,
+        at: TopicPartition,
+        partition: &Partition,
+        (offset, last_epoch): (u64, Option<u32>),
+        max_bytes: Option<usize>,
+    ) {
         let Some(leader) = partition.leader else { return };
         self.parts.push(Part { at, attempt: partition.attempt, offset });
-        self.wanted.push(Wanted { at, leader_epoch: leader.epoch, offset, last_epoch });
+        self.wanted.push(Wanted { at, leader_epoch: leader.epoch, offset, last_epoch, max_bytes });
     }
 }
 
@@ -104,18 +110,22 @@ impl LinkCopy {
         };
         let finds_starts = !source.to_find_start.is_empty();
         let waiting: &mut BTreeSet<_> = if finds_starts { &mut source.to_find_start } else { &mut source.to_compare };
-        let mut draft = Draft::default();
+        let (mut draft, mut reserved) = (Draft::default(), 0);
         while draft.parts.len() < FETCH_PARTITIONS_MAX
             && let Some(at) = waiting.pop_first()
         {
             let Some(partition @ Partition { phase: Phase::Comparing(search), .. }) = self.partitions.get(&at) else {
                 continue;
             };
-            if partition.goes_alone && !draft.parts.is_empty() {
+            let bytes = search.sample_bytes().unwrap_or(0);
+            let has_room =
+                reserved + bytes <= FETCH_BYTES_MAX && jobs.budget.has_room(Purpose::CaughtUp, reserved + bytes);
+            if !has_room || (partition.goes_alone && !draft.parts.is_empty()) {
                 waiting.insert(at);
                 break;
             }
-            draft.add(at, partition, search.position());
+            reserved += bytes;
+            draft.add(at, partition, search.position(), Some(bytes.max(1)));
             if partition.goes_alone {
                 break;
             }
@@ -124,10 +134,10 @@ impl LinkCopy {
         let question = if finds_starts {
             Question::Starts(partitions.iter().map(|wanted| (wanted.at, wanted.leader_epoch)).collect())
         } else {
-            // No records are wanted, but a source always sends one batch if it has any.
-            Question::Fetch(Fetch { max_wait_ms: 0, max_bytes: 1, reserved_bytes: 0, partitions })
+            // Questions about epochs want no records, but a source always sends one batch if it has any.
+            Question::Fetch(Fetch { max_wait_ms: 0, max_bytes: reserved.max(1), reserved_bytes: reserved, partitions })
         };
-        self.send(Request { broker, lane: Lane::Check, sent_at: now, reserved: 0, charged: 0, parts }, question, jobs);
+        self.send(Request { broker, lane: Lane::Check, sent_at: now, reserved, charged: 0, parts }, question, jobs);
     }
 
     fn poll(&mut self, broker: u32, jobs: &mut Jobs, clock: &mut Clock) {
@@ -146,7 +156,7 @@ impl LinkCopy {
             if let Some(partition @ Partition { phase: Phase::Copying(stream), .. }) = self.partitions.get(at)
                 && stream.may_be_polled()
             {
-                draft.add(*at, partition, (stream.tip.end, stream.tip.epoch));
+                draft.add(*at, partition, (stream.tip.end, stream.tip.epoch), None);
             }
         }
         let Draft { parts, wanted: partitions } = draft;
@@ -195,7 +205,7 @@ impl LinkCopy {
             }
             source.pop_lagging();
             expected += want.bytes;
-            draft.add(at, partition, (want.offset, tip.epoch.filter(|_| is_head)));
+            draft.add(at, partition, (want.offset, tip.epoch.filter(|_| is_head)), None);
             if let Phase::Copying(stream) = &mut partition.phase {
                 stream.asked(want);
             }

@@ -1,12 +1,15 @@
 //! Compares a local log with the source's, by the questions that a consumer can ask (KIP-320). It changes nothing.
 //!
 //! A follower truncates after each answer and asks again. This search only moves `offset` down, until the source
-//! accepts the epoch of the record before it.
+//! accepts the epoch of the record before it. Then the [`Contents`] below that offset are compared.
 
 use log::epochs::EpochEnd;
+use protocol::batch::Sample;
 use protocol::metadata::links::PeerKind;
+use std::ops::Range;
 
 use super::batches::Tip;
+use super::contents::{Contents, jumps};
 use super::messages::Shape;
 use crate::limits::SEARCH_STEPS_MAX;
 
@@ -21,6 +24,18 @@ pub(super) struct Search {
     /// has to confirm it for the id.
     claimed_start: Option<u64>,
     steps: u32,
+    /// Present once the source has accepted the epochs below `offset`.
+    contents: Option<Contents>,
+    earlier: Option<Compared>,
+}
+
+/// What a comparison of contents has found. It saves later attempts from fetching the same batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Compared {
+    /// The source's leader epoch. None: there was an error since, after which the source may have another log.
+    pub(super) leader_epoch: Option<u32>,
+    pub(super) upto: u64,
+    pub(super) difference: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +44,8 @@ pub(super) enum Verdict {
     AskAgain,
     /// Ask where the source's log starts. Kafka's errors do not say.
     FindStart,
+    /// Read the local batch at this offset.
+    Sample(u64),
     /// The local log is a prefix of what the source has committed.
     Agrees,
     Diverged(u64),
@@ -39,8 +56,8 @@ pub(super) enum Verdict {
 }
 
 impl Search {
-    pub(super) fn new(log: Shape, kind: PeerKind, leader_epoch: u32) -> Self {
-        Self { offset: log.end, log, kind, leader_epoch, claimed_start: None, steps: 0 }
+    pub(super) fn new(log: Shape, kind: PeerKind, leader_epoch: u32, earlier: Option<Compared>) -> Self {
+        Self { offset: log.end, log, kind, leader_epoch, claimed_start: None, steps: 0, contents: None, earlier }
     }
 
     pub(super) fn tip(&self) -> Tip {
@@ -53,6 +70,9 @@ impl Search {
 
     /// The offset and the last epoch of the next fetch.
     pub(super) fn position(&self) -> (u64, Option<u32>) {
+        if let Some(offset) = self.contents.as_ref().and_then(Contents::next_offset) {
+            return (offset, None);
+        }
         self.claimed_start.map_or((self.offset, self.epoch_before(self.offset)), |start| (start, None))
     }
 
@@ -70,16 +90,65 @@ impl Search {
         }
         if self.offset < self.log.end {
             // Kafka forgets epochs with their records, and then accepts any older epoch at its log start.
-            let is_unproven = self.kind == PeerKind::Kafka && self.offset == start;
-            return Verdict::Diverged(if is_unproven { self.offset.min(self.log.start) } else { self.offset });
-        }
-        if high_watermark < self.log.end {
+            if self.kind == PeerKind::Kafka && self.offset == start {
+                return Verdict::Diverged(self.offset.min(self.log.start));
+            }
+        } else if high_watermark < self.log.end {
             let end = self.log.end;
             return Verdict::Unknown(format!(
                 "the source's high watermark {high_watermark} is below the log end {end}"
             ));
         }
-        Verdict::Agrees
+        self.compare_contents(start.max(self.log.start)..self.offset.min(high_watermark))
+    }
+
+    fn compare_contents(&mut self, shared: Range<u64>) -> Verdict {
+        let jumps = match self.earlier {
+            Some(earlier) if (earlier.leader_epoch, earlier.upto) == (Some(self.leader_epoch), self.offset) => {
+                return self.verdict(earlier.difference);
+            }
+            // Whatever was appended since has followed a comparison.
+            Some(Compared { difference: None, .. }) => Vec::new(),
+            _ => jumps(&self.log.epochs, &shared),
+        };
+        self.contents = Some(Contents::new(shared, jumps));
+        self.sample(|_| {})
+    }
+
+    /// The bytes to ask for, if the next fetch is for a batch to compare.
+    pub(super) fn sample_bytes(&self) -> Option<usize> {
+        self.contents.as_ref().map(|contents| contents.room)
+    }
+
+    pub(super) fn sampled_here(&mut self, ours: Option<Sample>, high_watermark: u64) -> Verdict {
+        self.sample(|contents| contents.take_ours(ours, high_watermark))
+    }
+
+    /// `is_rationed`: the source may have passed the partition over.
+    pub(super) fn sampled_there(&mut self, theirs: Option<Sample>, is_rationed: bool) -> Verdict {
+        self.sample(
+            |contents| if theirs.is_none() && is_rationed { contents.widen() } else { contents.take_theirs(theirs) },
+        )
+    }
+
+    fn sample(&mut self, step: impl FnOnce(&mut Contents)) -> Verdict {
+        let contents = self.contents.as_mut().expect("samples are asked for only once the epochs are compared");
+        step(contents);
+        if let Some(offset) = contents.next_offset() {
+            return if contents.has_ours() { Verdict::AskAgain } else { Verdict::Sample(offset) };
+        }
+        let difference = contents.difference(&self.log.epochs);
+        self.earlier = Some(Compared { leader_epoch: Some(self.leader_epoch), upto: self.offset, difference });
+        self.verdict(difference)
+    }
+
+    fn verdict(&self, difference: Option<u64>) -> Verdict {
+        difference.or((self.offset < self.log.end).then_some(self.offset)).map_or(Verdict::Agrees, Verdict::Diverged)
+    }
+
+    /// The latest comparison of contents that has ended.
+    pub(super) fn compared(&self) -> Option<Compared> {
+        self.earlier
     }
 
     pub(super) fn diverged(&mut self, theirs: EpochEnd) -> Verdict {
@@ -114,7 +183,7 @@ impl Search {
     }
 
     fn step_down(&mut self, to: u64) -> Verdict {
-        if to >= self.offset || self.claimed_start.is_some() || !self.has_step_left() {
+        if to >= self.offset || self.claimed_start.is_some() || self.contents.is_some() || !self.has_step_left() {
             return Verdict::Unknown(format!(
                 "the source's answers about offset {} contradict each other",
                 self.offset

@@ -10,7 +10,7 @@ use crate::decide::links::{avoid_prefix, guards};
 use crate::decide::{Deciding, topics};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, TopicId};
-use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
+use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX, RESTORE_EPOCH_CHOICES};
 use protocol::metadata::backup::{Restore, RestoreState};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
@@ -101,7 +101,8 @@ fn add_topic(on: &mut Deciding<'_>, restore: &Restore, request: &wire::RestoredT
     let of_topic = |error: ApiError| ApiError { message: format!("topic {name}: {}", error.message), ..error };
     topics::create(on.draft, &asked, &creation).map_err(of_topic)?;
     let created = on.draft.state().topics.get(topic).into_iter().flat_map(|topic| topic.partitions.iter());
-    let logs = created.zip(&request.partitions).map(|(partition, asked)| restored_log(partition, asked));
+    let logs =
+        created.zip(&request.partitions).map(|(partition, asked)| restored_log(partition, asked, on.request.seed));
     let partitions = logs.collect::<Result<_, _>>().map_err(of_topic)?;
     on.draft.push(Fact::TopicRestoring(TopicRestoring { topic, source, partitions }));
     if !on.draft.state().wanted_observers(topic).is_empty() {
@@ -120,7 +121,8 @@ fn new_id(image: &MetadataImage, of_command: Uuid, number: u64, source: TopicId,
     ids.find(|id| *id != source && is_free(*id)).expect("there are fewer topics than numbers")
 }
 
-fn restored_log(partition: &Partition, asked: &wire::RestoredPartition) -> Result<RestoredLog, ApiError> {
+/// The original cluster, its mirror and other restores may all continue the same log, and none of them can be asked for its epochs.
+fn restored_log(partition: &Partition, asked: &wire::RestoredPartition, seed: u64) -> Result<RestoredLog, ApiError> {
     let most = LINKED_EPOCH_MAX - LINK_EPOCH_GAP;
     if asked.last_epoch > most {
         let limit = format!("at most {most}, since the new leader epochs have to be higher and below 2^31");
@@ -129,7 +131,8 @@ fn restored_log(partition: &Partition, asked: &wire::RestoredPartition) -> Resul
     if i64::try_from(asked.start).is_err() {
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "start", asked.start, format!("at most {}", i64::MAX)));
     }
-    let own_from = LeaderEpoch(asked.last_epoch + LINK_EPOCH_GAP).max(partition.leader_epoch.next());
+    let gap = LINK_EPOCH_GAP / 2 + (seed % u64::from(RESTORE_EPOCH_CHOICES)) as u32;
+    let own_from = LeaderEpoch(asked.last_epoch.max(partition.leader_epoch.0) + gap);
     Ok(RestoredLog { start: asked.start, own_from })
 }
 

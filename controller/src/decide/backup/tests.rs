@@ -170,7 +170,7 @@ fn a_restored_topic_is_guarded_until_all_topics_exist_and_open() {
     }
     let at = TopicPartition { topic: id_of(&world, "old"), partition: 0 };
     assert!(at.topic != SOURCE && world.image.backup.term().is_some());
-    assert_eq!(world.partition(at).leader_epoch, LeaderEpoch(5 + LINK_EPOCH_GAP));
+    assert!(world.partition(at).leader_epoch >= LeaderEpoch(5 + LINK_EPOCH_GAP / 2));
     let retention = configs(wire::ResourceKind::ResourceTopic, "old", &[("retention.ms", "1")], &[]);
     let others = [execute(restoring(2, false, 1, "other")), execute(ending(1, false))];
     for command in [execute(delete("old")), execute(grow("old", 2)), execute(retention)].into_iter().chain(others) {
@@ -220,4 +220,21 @@ fn a_link_gets_a_restored_topic_only_when_it_opens_and_only_while_it_takes_write
     assert!(world.image.links.of_topic(id_of(&world, "shop")).is_none());
     world.execute(ending(1, false)).expect("it ends");
     assert!(world.image.links.of_topic(id_of(&world, "shop")).is_some());
+}
+
+#[test]
+fn restores_of_one_cut_share_no_epochs_with_each_other_the_original_or_its_mirror() {
+    let [one, other] = [1_000, u64::MAX].map(|seed| {
+        let (mut world, mut command) = (World::of(3), execute(restoring(1, true, 1, "t")));
+        command.seed = seed;
+        world.run(command).expect("it begins");
+        world.execute(ending(1, false)).expect("it ends");
+        world.execute(grow("t", 2)).expect("the topic is open");
+        let [restored, added] =
+            [0, 1].map(|partition| world.partition(TopicPartition { topic: SOURCE, partition }).leader_epoch.0);
+        assert!((5 + LINK_EPOCH_GAP / 2..LINK_EPOCH_GAP - 100_000).contains(&restored), "{restored}");
+        assert_eq!(added, restored);
+        restored
+    });
+    assert_ne!(one, other);
 }

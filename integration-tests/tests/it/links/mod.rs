@@ -3,6 +3,7 @@
 mod changes;
 mod copying;
 mod failover;
+mod rebuilding;
 mod setup;
 mod switchover;
 

@@ -5,9 +5,12 @@
 
 use super::{ForeignLog, Link, LinksImage, Terms};
 use crate::ids::{LeaderEpoch, LinkId, TopicId, TopicPartition};
+use crate::limits::LINK_EPOCH_CHOICES;
 use crate::metadata::delta::Delta;
+use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::record::{EpochsRaised, PartitionsRewound, PartitionsWaiting};
+use crate::metadata::recovery::epoch_floor;
 use crate::metadata::topics::{Partition, Topic};
 
 impl LinksImage {
@@ -99,13 +102,36 @@ impl MetadataImage {
         }
     }
 
+    /// The leader epoch of partitions that are added to a topic with `count` of them. Another cluster that has the topic may add the same
+    /// ones, so they start in the epochs that a link or a restore has given this cluster.
+    pub(in crate::metadata) fn epoch_of_added(&self, topic: TopicId, count: u32) -> LeaderEpoch {
+        let is_distinct = self.cluster.allows(Feature::DistinctEpochs);
+        let inherits = self.links.of_topic(topic).map_or(is_distinct, |link| link.state.owns());
+        let first = TopicPartition { topic, partition: 0 };
+        let existing = self.links.foreign.range(first..TopicPartition { topic, partition: count }).filter(|_| inherits);
+        let epochs = existing.map(|(at, log)| match self.topics.partition(*at) {
+            Some(partition) if is_distinct => partition.leader_epoch,
+            _ => log.own_from,
+        });
+        epochs.fold(self.cluster.first_leader_epoch(), Ord::max)
+    }
+
+    /// How many of its own epochs a mirror skips. That differs between links, and after a recovery that may have lost the same raise.
+    fn skipped_epochs(&self, topic: TopicId) -> u32 {
+        let link = self.links.of_topic(topic).filter(|_| self.cluster.allows(Feature::DistinctEpochs));
+        let floor = epoch_floor(self.cluster.incarnation).0;
+        link.map_or(0, |link| link.id.0.as_fields().0.wrapping_add(floor) % LINK_EPOCH_CHOICES)
+    }
+
     pub(in crate::metadata) fn fold_raised(&mut self, fact: &EpochsRaised, delta: &mut Delta) {
+        let skipped = self.skipped_epochs(fact.topic);
         for raised in &fact.partitions {
             self.change_foreign(
                 TopicPartition { topic: fact.topic, partition: raised.partition },
                 delta,
                 |partition, log| {
-                    partition.leader_epoch = LeaderEpoch::max(partition.leader_epoch.next(), raised.own_from);
+                    partition.leader_epoch =
+                        partition.leader_epoch.next().max(LeaderEpoch(raised.own_from.0 + skipped));
                     log.own_from = raised.own_from;
                 },
             );

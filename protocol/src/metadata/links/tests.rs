@@ -219,3 +219,22 @@ fn partitions_that_both_clusters_add_never_start_at_the_same_epoch() {
         [0, 5 + LINK_EPOCH_GAP].map(|epoch| Some(LeaderEpoch(epoch)))
     );
 }
+
+#[test]
+fn two_mirrors_of_one_source_write_under_different_epochs_also_in_partitions_that_they_add() {
+    let epochs = |version: u16, link: u128| {
+        let (id, terms) = (LinkId(Uuid::from_u128(link << 96)), topics(&["*"], &[]));
+        let raised = RaisedEpoch { partition: 0, own_from: LeaderEpoch(5 + LINK_EPOCH_GAP) };
+        let facts = [
+            Fact::LinkSet(Link { id, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }),
+            Fact::TopicLinked(TopicLinked { topic: AT.topic, link: Some(id) }),
+            Fact::EpochsRaised(EpochsRaised { topic: AT.topic, partitions: vec![raised] }),
+        ];
+        let mirror = applied(&cluster(version), &facts).0;
+        assert_eq!(mirror.shown_leader_epoch(AT).0, 5);
+        let alone = applied(&mirror, &[Fact::LinkRemoved(LinkRemoved { link: id })]).0;
+        [alone.shown_leader_epoch(AT).0, alone.epoch_of_added(AT.topic, 1).0]
+    };
+    assert_eq!([epochs(9, 100), epochs(9, 700)], [[105 + LINK_EPOCH_GAP; 2], [705 + LINK_EPOCH_GAP; 2]]);
+    assert_eq!(epochs(8, 100), [5 + LINK_EPOCH_GAP, 0], "older programs have to build the same image");
+}

@@ -182,3 +182,80 @@ fn a_survey_from_another_leader_epoch_gets_no_state() {
     assert_eq!((found.state(), found.diverges_at, found.peer_leader_epoch), (CopyState::Diverged, Some(5), Some(2)));
     assert_eq!(*other, surveyed(current + 1));
 }
+
+/// 100 records in epoch 1. Then, in an epoch far above, each `(batches, records in each, bytes of a value)`.
+fn continued(writes: &[(usize, usize, usize)]) -> SourceLog {
+    let mut log = log(&[(1, 100), (100_000, 0)]);
+    writes.iter().for_each(|(count, records, bytes)| log.write(&template(*records, *bytes), *count));
+    log
+}
+
+#[test]
+fn other_records_under_the_same_epoch_are_found_exactly() {
+    let real = continued(&[(30, 2, 10)]);
+    let cases = [
+        ("shorter", continued(&[(5, 2, 11)]), 100),
+        ("as long", continued(&[(30, 2, 11)]), 100),
+        ("longer", continued(&[(50, 7, 11)]), 100),
+        ("ends inside a batch", continued(&[(5, 1, 10)]), 100),
+        ("parts within the epoch", continued(&[(7, 2, 10), (5, 2, 11)]), 114),
+        ("an older program has copied on", continued(&[(5, 2, 11), (20, 2, 10)]), 100),
+    ];
+    for (kind, (name, ours, fork)) in KINDS.into_iter().flat_map(|kind| cases.iter().map(move |case| (kind, case))) {
+        let mut world = linked(kind, ours.copy(), real.clone());
+        assert_eq!(verdict(&mut world), (CopyState::Diverged, Some(*fork)), "{name}");
+        let requests = world.requests;
+        world.run(RECHECK_MS + 1_000);
+        assert_eq!((world.status(0).diverges_at, world.copied_bytes()), (Some(*fork), 0), "{name}");
+        assert!(world.requests <= requests + 2, "{name}: the batches are not fetched again");
+    }
+}
+
+#[test]
+fn a_difference_is_found_although_the_source_has_deleted_or_compacted_its_beginning() {
+    let mut theirs = continued(&[(30, 2, 10)]);
+    (0..2).for_each(|_| theirs.compact(101));
+    // From 111 on the logs share no record, and ours ends inside the source's first batch.
+    for (start, records, fork) in [(102, 10, 100), (108, 10, 100), (111, 11, 110)] {
+        theirs.start = start;
+        let mut world = linked(PeerKind::Seawall, continued(&[(records, 1, 11)]).copy(), theirs.clone());
+        world.run_until(RECHECK_MS, |world| world.status(0).state == CopyState::Diverged);
+        for _ in 0..RECHECK_MS / 50 {
+            world.run(100);
+            assert_eq!(world.status(0).diverges_at, Some(fork), "from {start}");
+        }
+    }
+}
+
+#[test]
+fn compaction_and_retention_in_either_log_are_no_divergence() {
+    for seed in 0..200 {
+        let mut rng = protocol::testing::Rng::new(seed);
+        let writes: Vec<_> = (0..40).map(|number| (1, 1 + rng.below(4), number)).collect();
+        let (mut ours, mut theirs) = (continued(&writes[..20]), continued(&writes));
+        for log in [&mut ours, &mut theirs] {
+            (0..rng.below(300)).for_each(|_| log.compact(rng.below(log.batch_count())));
+        }
+        theirs.start = rng.below(120) as u64;
+        let mut world = linked(KINDS[rng.below(2)], LocalLog { start: rng.below(120) as u64, ..ours.copy() }, theirs);
+        world.run(rng.below(600) as u64);
+        world.source(0).start = 119;
+        assert_eq!(verdict(&mut world), (CopyState::Agrees, None), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_samples_of_many_partitions_share_requests_and_none_is_passed_over() {
+    for kind in KINDS {
+        let mut world = World::new(kind, 1);
+        for partition in 0..200 {
+            *world.add(partition, 1) = continued(&[(9, 1, 500)]);
+            *world.local(partition) = continued(&[(5, 1, if partition % 2 == 0 { 500 } else { 10 })]).copy();
+        }
+        world.origin.copies = false;
+        world.assign();
+        world.run(RECHECK_MS);
+        let expected = [CopyState::Agrees, CopyState::Diverged];
+        assert!((0..200).all(|partition| world.status(partition).state == expected[partition as usize % 2]));
+    }
+}

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use log::epochs::{EpochEnd, EpochTable};
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
-use protocol::batch::{self, BatchBuilder, Compression, Header, Limits};
+use protocol::batch::{self, BatchBuilder, Compression, Header, Limits, Sample};
 use protocol::ids::LeaderEpoch;
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::links::PeerKind;
 
-use crate::planner::{Answer, Append, Leader, Led, Outcome, Shape, Wanted};
+use crate::planner::{Answer, Append, Done, Leader, Led, Outcome, Shape, Wanted};
 
 /// A batch of this many records, without its offset and epoch.
 pub(super) fn template(records: usize, value_bytes: usize) -> Bytes {
@@ -19,7 +19,7 @@ pub(super) fn template(records: usize, value_bytes: usize) -> Bytes {
 }
 
 #[derive(Debug, Clone)]
-struct Stored {
+pub(super) struct Stored {
     base: u64,
     end: u64,
     epoch: u32,
@@ -72,7 +72,7 @@ impl SourceLog {
 
     /// A mirror that has copied everything.
     pub(super) fn copy(&self) -> LocalLog {
-        LocalLog { end: self.end, epochs: self.epochs.clone(), ..LocalLog::default() }
+        LocalLog { end: self.end, batches: self.batches.clone(), epochs: self.epochs.clone(), ..LocalLog::default() }
     }
 
     /// Kafka's `endOffsetFor`. Its table begins at the log start, and has the leader's epoch even without a record.
@@ -139,6 +139,7 @@ impl SourceLog {
 #[derive(Debug, Clone)]
 pub(super) struct LocalLog {
     pub(super) led: Led,
+    pub(super) batches: Vec<Stored>,
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) epochs: EpochTable,
@@ -150,13 +151,21 @@ pub(super) struct LocalLog {
 impl Default for LocalLog {
     fn default() -> Self {
         let led = Led { leader_epoch: LeaderEpoch(LINK_EPOCH_GAP), own_from: LeaderEpoch(LINK_EPOCH_GAP) };
-        Self { led, start: 0, end: 0, epochs: EpochTable::new(), bytes: 0, is_stuck: false }
+        Self { led, batches: Vec::new(), start: 0, end: 0, epochs: EpochTable::new(), bytes: 0, is_stuck: false }
     }
 }
 
 impl LocalLog {
     pub(super) fn shape(&self) -> Shape {
         Shape { leader_epoch: self.led.leader_epoch, start: self.start, end: self.end, epochs: self.epochs.clone() }
+    }
+
+    pub(super) fn sample(&self, offset: u64) -> Done {
+        let stored = &self.batches[self.batches.partition_point(|stored| stored.end <= offset)];
+        let mut bytes = stored.template.to_vec();
+        batch::stamp(&mut bytes, stored.base, stored.epoch);
+        let bytes = if offset < stored.base { batch::gap(offset, stored.base, stored.epoch) } else { bytes };
+        Done::Sampled { ours: Sample::of(&bytes), high_watermark: self.end }
     }
 
     /// Appends, and asserts that these are the very batches that come next at the source.
@@ -172,6 +181,7 @@ impl LocalLog {
             assert!(next.end <= source.high_watermark() && (next.base >= self.end || self.start == self.end));
             assert!(next.epoch + LINK_EPOCH_GAP / 2 <= self.led.own_from.0);
             self.epochs.assign(next.epoch, next.base);
+            self.batches.push(next.clone());
             (self.end, self.bytes) = (next.end, self.bytes + next.template.len());
         }
     }

@@ -234,6 +234,9 @@ impl World {
                 });
             }
             Effect::Shape { id, at } => self.after(1, Event::Done(id, Done::Shape(self.locals[&at].shape()))),
+            Effect::Sample { id, request } => {
+                self.after(1, Event::Done(id, self.locals[&request.at].sample(request.from)))
+            }
             Effect::Append(append) => {
                 assert!(self.origin.copies);
                 let local = self.locals.get_mut(&append.at).unwrap();
@@ -288,7 +291,7 @@ impl World {
         let (back, front) =
             fetch.partitions.split_at(if ask.lane == Lane::Poll { self.requests % fetch.partitions.len() } else { 0 });
         for wanted in front.iter().chain(back) {
-            let room = fetch.max_bytes.saturating_sub(bytes);
+            let room = fetch.max_bytes.saturating_sub(bytes).min(wanted.max_bytes.unwrap_or(usize::MAX));
             let answer = self.sources[&wanted.at].read(self.origin.kind, ask.broker.unwrap(), wanted, room, bytes == 0);
             match &answer.outcome {
                 Outcome::Records(records) => bytes += records.len(),

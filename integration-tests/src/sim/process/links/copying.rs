@@ -78,6 +78,12 @@ impl Process {
                     let done = self.core.log_shape(at).map(shape).map_or_else(refused, Done::Shape);
                     self.links.copying.done(id, done, moment.at);
                 }
+                Effect::Sample { id, request } => {
+                    let room = request.max_bytes;
+                    let done =
+                        self.extract(&[request], room, now).remove(0).map_or_else(refused, |log| Done::sampled(&log));
+                    self.links.copying.done(id, done, moment.at);
+                }
                 Effect::Append(Append { id, at, leader_epoch, from, batches, infos, .. }) => {
                     let (id, deadline) = (self.enter_append(Asker::Copy(id), at), moment.at + APPEND_MS);
                     self.core.append_foreign(
