@@ -208,7 +208,8 @@ impl Group {
         let ended = ended.flat_map(|(of, offsets)| offsets.iter().map(move |(at, value)| (of, *at, value)));
         let ended = ended.map(|(of, partition, value)| (of.clone(), partition, value.clone())).collect::<Vec<_>>();
         for (of, partition, value) in ended {
-            if marker.commit {
+            // Offsets of an earlier epoch have lost their own marker, as in an unclean election. Their outcome is unknown.
+            if marker.commit && of.epoch == marker.epoch.saturating_sub(marker.bumps_epoch.into()) {
                 self.place(step, &of.topic, partition, value);
             }
             self.write(step, Change::Pending(of, partition, None));

@@ -2,6 +2,7 @@
 
 use crate::limits::{PARTITION_BYTES, PARTITIONS_BYTES_MAX, TOPIC_BYTES};
 use crate::step::Step;
+use crate::topic_ids;
 use crate::transaction::{Outcome, Producer, Transaction, TransactionState};
 use kafka::error::KafkaError;
 use kafka::messages::AddPartitionsToTxnTopic;
@@ -15,6 +16,7 @@ impl Transaction {
         topics: &[AddPartitionsToTxnTopic],
         bumps_epoch: bool,
     ) -> Result<Producer, KafkaError> {
+        let (admission, deferred_bytes) = (self.admit(step, topics), self.deferred_bytes());
         let metadata = self.metadata.as_mut().ok_or(KafkaError::InvalidProducerIdMapping)?;
         if matches!(
             metadata.state,
@@ -29,8 +31,9 @@ impl Transaction {
         if matches!(metadata.state, TransactionState::Prepare(_)) {
             return Err(KafkaError::ConcurrentTransactions);
         }
+        admission?;
         let has_all = |topic: &AddPartitionsToTxnTopic| {
-            topic.partitions.iter().all(|partition| metadata.partitions.has(&topic.name, *partition))
+            metadata.partitions.has_all(&topic.name, step.topic_id(&topic.name), &topic.partitions)
         };
         if topics.iter().all(has_all) {
             return Ok(producer);
@@ -40,7 +43,7 @@ impl Transaction {
         }
         let bytes =
             |topic: &AddPartitionsToTxnTopic| TOPIC_BYTES + topic.name.len() + PARTITION_BYTES * topic.partitions.len();
-        let bytes = metadata.partitions.bytes() + topics.iter().map(bytes).sum::<usize>();
+        let bytes = metadata.partitions.bytes() + deferred_bytes + with_partitions(topics).map(bytes).sum::<usize>();
         if step.is_full || bytes > PARTITIONS_BYTES_MAX {
             return Err(KafkaError::PolicyViolation);
         }
@@ -50,7 +53,7 @@ impl Transaction {
             self.timeout_at = Some(step.now.mono.saturating_add(timeout_ms));
         }
         for topic in topics {
-            topic.partitions.iter().for_each(|partition| metadata.partitions.add(&topic.name, *partition));
+            metadata.partitions.add(&topic.name, step.topic_id(&topic.name), &topic.partitions);
         }
         let updated = step.changed();
         metadata.bumps_epoch = bumps_epoch;
@@ -61,11 +64,44 @@ impl Transaction {
         Ok(producer)
     }
 
+    /// Makes the sender retry if it means another topic by a name, or a topic lacks the marker of an earlier transaction.
+    fn admit(&self, step: &Step<'_>, topics: &[AddPartitionsToTxnTopic]) -> Result<(), KafkaError> {
+        if topics.iter().any(|topic| topic_ids::mismatched(&topic.name, step.topics).is_some()) {
+            return Err(KafkaError::UnknownTopicOrPartition);
+        }
+        let must_wait = with_partitions(topics).any(|topic| self.lacks_marker(step.topic_id(&topic.name)));
+        if must_wait { Err(KafkaError::ConcurrentTransactions) } else { Ok(()) }
+    }
+
+    /// Call this before [`Self::verify`]. A client adds a partition once, by name. If another topic has taken the name since, its
+    /// partition joins the transaction here, because it needs a marker too.
+    pub(crate) fn add_namesakes(
+        &mut self,
+        step: &mut Step<'_>,
+        producer: Producer,
+        topics: &[AddPartitionsToTxnTopic],
+    ) -> Result<(), KafkaError> {
+        let mut verified = topics.to_vec();
+        for AddPartitionsToTxnTopic { name, partitions } in &mut verified {
+            partitions.retain(|partition| self.verify(producer, name, *partition).is_ok());
+        }
+        if with_partitions(&verified).next().is_none() {
+            return Ok(());
+        }
+        let bumps_epoch = self.metadata.as_ref().is_some_and(|metadata| metadata.bumps_epoch);
+        self.add(step, producer, &verified, bumps_epoch).map(drop)
+    }
+
     /// Refuses records for a partition that does not belong to the producer's open transaction.
     pub(crate) fn verify(&self, producer: Producer, topic: &str, partition: i32) -> Result<(), KafkaError> {
         let metadata = self.metadata.as_ref().ok_or(KafkaError::InvalidProducerIdMapping)?;
         metadata.validate_producer(producer)?;
-        let belongs = metadata.state == TransactionState::Ongoing && metadata.partitions.has(topic, partition);
+        let belongs = metadata.state == TransactionState::Ongoing && metadata.partitions.has_named(topic, partition);
         if belongs { Ok(()) } else { Err(KafkaError::TransactionAbortable) }
     }
+}
+
+/// Leaves out the entries of [`topic_ids`].
+fn with_partitions(topics: &[AddPartitionsToTxnTopic]) -> impl Iterator<Item = &AddPartitionsToTxnTopic> {
+    topics.iter().filter(|topic| !topic.partitions.is_empty())
 }

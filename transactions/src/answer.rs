@@ -113,8 +113,9 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending
         Request::AddPartitions(request) => {
             let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
             if request.verify_only {
+                let added = transaction.add_namesakes(step, producer, &request.topics);
                 let error = |topic: &str, partition: i32| {
-                    let verified = transaction.verify(producer, topic, partition);
+                    let verified = transaction.verify(producer, topic, partition).and(added);
                     verified.err().map_or(KafkaError::None, |error| pending.error_for_version(error))
                 };
                 return step.reply(pending.id, Response::AddPartitions(by_partition(request, error)));

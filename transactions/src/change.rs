@@ -2,13 +2,18 @@
 //!
 //! They have the version that Kafka 4.4 writes, since tools read the topic.
 
+mod extension;
+
+use crate::deferred::DeferredMarkers;
 use crate::partitions::Partitions;
 use crate::requests::Record;
-use crate::transaction::{Producer, STATES, TransactionMetadata, TransactionState};
+use crate::transaction::{Producer, STATES, Transaction, TransactionMetadata, TransactionState};
 use bytes::Bytes;
+use extension::Extension;
 use kafka::messages::*;
 use kafka::records::{self, RecordKey};
-use kafka::wire::WireError;
+use kafka::wire::{Field, Reader, WireError};
+use protocol::ids::TopicId;
 
 /// The version of the values.
 const VERSION: i16 = 1;
@@ -36,25 +41,36 @@ pub(crate) fn id(key: &Bytes) -> Result<Option<String>, ReplayError> {
     key.map(|key| Some(key.transactional_id)).map_err(|error| ReplayError::Damaged { kind, error })
 }
 
+/// All that is stored of a transactional id.
+pub(crate) type Stored = (TransactionMetadata, Vec<DeferredMarkers>);
+
 /// Decodes a record into its transactional id and that id's new state (`None` for a tombstone). Returns `None` for an
 /// unknown record type.
-pub(crate) fn read(record: &Record) -> Result<Option<(String, Option<TransactionMetadata>)>, ReplayError> {
+pub(crate) fn read(record: &Record) -> Result<Option<(String, Option<Stored>)>, ReplayError> {
     let Some(id) = id(&record.key)? else { return Ok(None) };
     let Some(value) = &record.value else { return Ok(Some((id, None))) };
-    let value = records::read_value::<TransactionLogValue>(value);
-    let value = value.map_err(|error| ReplayError::Damaged { kind: TransactionLogKey::KIND, error })?;
+    let (value, Extension { topic_ids, deferred }) =
+        read_value(value).map_err(|error| ReplayError::Damaged { kind: TransactionLogKey::KIND, error })?;
     let state = value.transaction_status;
     match usize::try_from(state).ok().and_then(|state| STATES.get(state)) {
-        Some((state, _)) => Ok(Some((id, Some(from_log_value(*state, value))))),
+        Some((state, _)) => Ok(Some((id, Some((from_log_value(*state, value, &topic_ids), deferred))))),
         None => Err(ReplayError::State { id, state }),
     }
+}
+
+fn read_value(value: &Bytes) -> Result<(TransactionLogValue, Extension), WireError> {
+    let mut reader = Reader::new(value.clone(), VERSION, true);
+    if i16::read(&mut reader)? != VERSION {
+        return Ok((records::read_value(value)?, Extension::default()));
+    }
+    Ok((TransactionLogValue::read(&mut reader)?, Extension::read(&mut reader)?))
 }
 
 /// Reads the value of a record from another cluster. None unless it is the state of a producer without an open transaction.
 pub(crate) fn read_idle(value: &Bytes) -> Option<TransactionMetadata> {
     let value = records::read_value::<TransactionLogValue>(value).ok()?;
     let (state, _) = STATES.get(usize::try_from(value.transaction_status).ok()?)?;
-    let metadata = from_log_value(*state, value);
+    let metadata = from_log_value(*state, value, &[]);
     let is_idle = matches!(metadata.state, TransactionState::Empty | TransactionState::Complete(_))
         && metadata.partitions.is_empty()
         && metadata.next_id.is_none();
@@ -62,11 +78,20 @@ pub(crate) fn read_idle(value: &Bytes) -> Option<TransactionMetadata> {
     (is_idle && is_sound).then_some(metadata)
 }
 
-fn from_log_value(state: TransactionState, value: TransactionLogValue) -> TransactionMetadata {
+fn partitions_of(topics: Vec<TransactionLogValuePartitions>, ids: &[Option<TopicId>]) -> Partitions {
     let mut partitions = Partitions::default();
-    for TransactionLogValuePartitions { topic, partition_ids } in value.transaction_partitions.unwrap_or_default() {
-        partition_ids.iter().for_each(|index| partitions.add(&topic, *index));
+    for (place, TransactionLogValuePartitions { topic, partition_ids }) in topics.into_iter().enumerate() {
+        partitions.add(&topic, ids.get(place).copied().flatten(), &partition_ids);
     }
+    partitions
+}
+
+fn listed(partitions: &Partitions) -> Vec<TransactionLogValuePartitions> {
+    partitions.topics().map(|(topic, partition_ids)| TransactionLogValuePartitions { topic, partition_ids }).collect()
+}
+
+fn from_log_value(state: TransactionState, value: TransactionLogValue, ids: &[Option<TopicId>]) -> TransactionMetadata {
+    let partitions = partitions_of(value.transaction_partitions.unwrap_or_default(), ids);
     let existing = |id: i64| (id >= 0).then_some(id);
     TransactionMetadata {
         state,
@@ -81,16 +106,22 @@ fn from_log_value(state: TransactionState, value: TransactionLogValue) -> Transa
     }
 }
 
+pub(crate) fn record_of(id: &str, transaction: &Transaction) -> Record {
+    record(id, transaction.metadata.as_ref(), &transaction.deferred)
+}
+
 /// The record for a transactional id. Without metadata it is a tombstone.
-pub(crate) fn record(id: &str, metadata: Option<&TransactionMetadata>) -> Record {
+pub(crate) fn record(id: &str, metadata: Option<&TransactionMetadata>, deferred: &[DeferredMarkers]) -> Record {
     let key = records::write_key(&TransactionLogKey { transactional_id: id.to_owned() });
-    Record { key, value: metadata.map(|metadata| records::write_value(&to_log_value(metadata), VERSION)) }
+    let value = metadata.map(|metadata| {
+        let extension = Extension { topic_ids: metadata.partitions.ids().collect(), deferred: deferred.to_vec() };
+        extension.appended_to(records::write_value(&to_log_value(metadata), VERSION))
+    });
+    Record { key, value }
 }
 
 fn to_log_value(metadata: &TransactionMetadata) -> TransactionLogValue {
-    let topic = |(topic, partition_ids)| TransactionLogValuePartitions { topic, partition_ids };
-    let partitions =
-        (metadata.state != TransactionState::Empty).then(|| metadata.partitions.topics().map(topic).collect());
+    let partitions = (metadata.state != TransactionState::Empty).then(|| listed(&metadata.partitions));
     TransactionLogValue {
         producer_id: metadata.producer.id,
         producer_epoch: metadata.producer.epoch,
@@ -109,14 +140,14 @@ fn to_log_value(metadata: &TransactionMetadata) -> TransactionLogValue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transaction::Outcome;
+    use crate::transaction::{Ending, Outcome};
 
     const NOW: i64 = 1_700_000_000_000;
 
     fn metadata(state: TransactionState, id: i64, epoch: i16) -> TransactionMetadata {
         let mut partitions = Partitions::default();
         if matches!(state, TransactionState::Ongoing | TransactionState::Prepare(_)) {
-            partitions.add("events", 3);
+            partitions.add("events", None, &[3]);
         }
         TransactionMetadata {
             state,
@@ -129,6 +160,23 @@ mod tests {
             updated: NOW,
             bumps_epoch: true,
         }
+    }
+
+    #[test]
+    fn topic_ids_and_deferred_markers_follow_the_value_that_older_releases_read() {
+        let plain = metadata(TransactionState::Ongoing, 4_000, 7);
+        let events = |id| partitions_of(listed(&plain.partitions), &[Some(TopicId(uuid::Uuid::from_u128(id)))]);
+        let ending = Ending { producer: plain.producer, outcome: Outcome::Commit, bumps_epoch: false };
+        let deferred = vec![DeferredMarkers { number: 0, ending, partitions: events(10) }];
+        let metadata = TransactionMetadata { partitions: events(11), ..plain.clone() };
+        let extended = record("t", Some(&metadata), &deferred);
+        assert_eq!(read(&extended), Ok(Some(("t".to_owned(), Some((metadata, deferred))))));
+        let value = extended.value.expect("it is no tombstone");
+        assert_eq!(records::read_value(&value), Ok(to_log_value(&plain)));
+        let extension = &value[records::write_value(&to_log_value(&plain), VERSION).len()..];
+        let golden = "0001020000000000000000000000000000000b020000000000000fa00007010002076576656e7473020000000300\
+                      020000000000000000000000000000000a";
+        assert_eq!(extension.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden);
     }
 
     /// Compares records with the bytes that Apache Kafka 4.4 writes.
@@ -156,11 +204,11 @@ mod tests {
         ];
         let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         for (metadata, expected) in cases {
-            let record = record("t", Some(&metadata));
+            let record = record("t", Some(&metadata), &[]);
             let value = record.value.as_ref().map(hex).unwrap_or_default();
             assert_eq!((hex(&record.key).as_str(), value.as_str()), ("0000000174", expected), "{metadata:?}");
-            assert_eq!(read(&record), Ok(Some(("t".to_owned(), Some(metadata)))));
+            assert_eq!(read(&record), Ok(Some(("t".to_owned(), Some((metadata, Vec::new()))))));
         }
-        assert_eq!(read(&record("t", None)), Ok(Some(("t".to_owned(), None))));
+        assert_eq!(read(&record("t", None, &[])), Ok(Some(("t".to_owned(), None))));
     }
 }

@@ -31,6 +31,8 @@ pub struct Coordinator {
     idle: BTreeSet<(i64, String)>,
     /// Those with an open transaction.
     open: BTreeSet<String>,
+    /// Those with deferred markers.
+    deferring: BTreeSet<String>,
     holds: Holds,
     /// When the links changed, if the transactions have yet to follow.
     links_changed_at: Option<u64>,
@@ -56,6 +58,7 @@ impl Coordinator {
             timers: BTreeSet::new(),
             idle: BTreeSet::new(),
             open: BTreeSet::new(),
+            deferring: BTreeSet::new(),
             holds: Holds::default(),
             links_changed_at: None,
             unknown_records: BTreeMap::new(),
@@ -71,7 +74,10 @@ impl Coordinator {
     pub fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
         self.unknown_records.remove(&record.key);
         match change::read(record) {
-            Ok(Some((id, Some(metadata)))) => self.transactions.entry(id).or_default().metadata = Some(metadata),
+            Ok(Some((id, Some((metadata, deferred))))) => {
+                let transaction = self.transactions.entry(id).or_default();
+                (transaction.metadata, transaction.deferred) = (Some(metadata), deferred);
+            }
             Ok(Some((id, None))) => drop(self.transactions.remove(&id)),
             unreadable => {
                 if let Some(value) = &record.value {
@@ -105,6 +111,10 @@ impl Coordinator {
         let open = open.map(|(id, _)| id.clone()).collect::<Vec<_>>();
         let mut effects = open.iter().flat_map(|id| self.run_step(id, now, Transaction::resume)).collect::<Vec<_>>();
         self.open = open.into_iter().filter(|id| self.transactions.get(id).is_some_and(Transaction::is_open)).collect();
+        let deferring = self.transactions.iter().filter(|(_, transaction)| !transaction.deferred.is_empty());
+        for id in deferring.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            effects.extend(self.run_step(&id, now, Transaction::send_deferred_markers));
+        }
         effects.extend(self.follow_links(true, now));
         effects.extend(self.ids.should_request_more().then_some(Effect::NeedProducerIds));
         effects
@@ -142,7 +152,17 @@ impl Coordinator {
             return Vec::new();
         }
         let mut effects = self.run_step(&id.transactional_id, now, |transaction, step| {
-            transaction.markers_written(step, id.number, partitions)
+            transaction.deferred_markers_written(step, id.number, partitions);
+            transaction.markers_written(step, id.number, partitions);
+        });
+        effects.extend(self.answer_holds(&id.transactional_id));
+        effects
+    }
+
+    /// Reports that these partitions cannot take their markers until their topics are restored.
+    pub fn markers_deferred(&mut self, id: &MarkerId, partitions: &[Partition], now: Now) -> Vec<Effect> {
+        let mut effects = self.run_step(&id.transactional_id, now, |transaction, step| {
+            transaction.defer_markers(step, id.number, partitions);
         });
         effects.extend(self.answer_holds(&id.transactional_id));
         effects
@@ -181,7 +201,7 @@ impl Coordinator {
             _ => Bound::Unbounded,
         };
         let known = self.transactions.range((first, Bound::Unbounded)).take_while(|_| !is_unknown);
-        let known = known.map(|(id, transaction)| change::record(id, transaction.metadata.as_ref()));
+        let known = known.map(|(id, transaction)| change::record_of(id, transaction));
         let first = after.filter(|_| is_unknown).map_or(Bound::Unbounded, |last| Bound::Excluded(&last.key));
         let unknown_records = self.unknown_records.range::<Bytes, _>((first, Bound::Unbounded));
         let unknown_records =
@@ -198,7 +218,7 @@ impl Coordinator {
     /// Runs `action` on a transactional id, and updates the timers, the memory accounting and the lists of idle and open ids.
     fn run_step(&mut self, id: &str, now: Now, action: impl FnOnce(&mut Transaction, &mut Step<'_>)) -> Vec<Effect> {
         let is_full = self.is_full_for(id);
-        let rules = (&self.settings.links, &self.holds);
+        let rules = (&self.settings, &self.holds);
         let mut step = Step::new(id, now, is_full, rules, &mut self.ids, &mut self.ended);
         let transaction = self.transactions.entry(id.to_owned()).or_default();
         let (bytes, idle_since) = (transaction.bytes(id), transaction.idle_since());
@@ -210,13 +230,17 @@ impl Coordinator {
             (true, false) => _ = self.open.remove(id),
             _ => {}
         }
+        match transaction.deferred.is_empty() {
+            true => _ = self.deferring.remove(id),
+            false => _ = self.deferring.insert(id.to_owned()),
+        }
         self.bytes = (self.bytes + transaction.bytes(id)).saturating_sub(bytes);
         self.idle_bytes = (self.idle_bytes + idle_bytes(transaction)).saturating_sub(idle_before);
         if transaction.idle_since() != idle_since {
             idle_since.map(|since| self.idle.remove(&(since, id.to_owned())));
             self.idle.extend(transaction.idle_since().map(|since| (since, id.to_owned())));
         }
-        let mut effects = step.effects(transaction.metadata.as_ref());
+        let mut effects = step.effects(transaction);
         let (wake, is_known) = (transaction.next_deadline(), transaction.metadata.is_some());
         if let Some(former) = std::mem::replace(&mut transaction.wake, wake) {
             self.timers.remove(&(former, id.to_owned()));

@@ -106,12 +106,12 @@ impl Transaction {
     /// Sends the markers of a transaction that is ending.
     pub(crate) fn send_markers(&mut self, step: &mut Step<'_>) {
         let Some(metadata) = &self.metadata else { return };
-        let TransactionState::Prepare(outcome) = metadata.state else { return };
+        let Some(ending) = metadata.ending() else { return };
         if metadata.partitions.is_empty() {
-            return self.complete(step, outcome);
+            return self.complete(step, ending.outcome);
         }
-        self.pending_markers =
-            Some(PendingMarkers { number: step.send_markers(metadata, outcome), left: metadata.partitions.clone() });
+        let number = step.send_markers(ending, &metadata.partitions);
+        self.pending_markers = Some(PendingMarkers { number, left: metadata.partitions.clone() });
     }
 
     /// Records that these partitions have their markers, and completes the transaction if no others are left.
@@ -121,7 +121,7 @@ impl Transaction {
         else {
             return;
         };
-        partitions.iter().for_each(|partition| pending_markers.left.remove(partition));
+        partitions.iter().for_each(|partition| _ = pending_markers.left.remove(partition));
         if pending_markers.left.is_empty()
             && let Some(TransactionState::Prepare(outcome)) = self.metadata.as_ref().map(|metadata| metadata.state)
         {

@@ -13,6 +13,7 @@ mod add;
 mod answer;
 mod change;
 mod coordinator;
+mod deferred;
 mod describe;
 mod end;
 mod holds;
@@ -24,6 +25,7 @@ mod partitions;
 mod requests;
 mod settings;
 mod step;
+pub mod topic_ids;
 mod transaction;
 
 pub use change::ReplayError;

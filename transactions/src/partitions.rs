@@ -1,32 +1,40 @@
-//! The partitions of a transaction, by topic.
+//! The partitions of a transaction, by topic. A name can occur with several ids, if its topic was replaced during the transaction.
 
 use crate::limits::{PARTITION_BYTES, TOPIC_BYTES};
 use crate::requests::Partition;
+use protocol::ids::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Partitions(BTreeMap<String, BTreeSet<i32>>);
+pub(crate) struct Partitions(BTreeMap<(String, Option<TopicId>), BTreeSet<i32>>);
 
 impl Partitions {
-    pub(crate) fn add(&mut self, topic: &str, index: i32) {
-        if let Some(partitions) = self.0.get_mut(topic) {
-            partitions.insert(index);
-        } else {
-            self.0.insert(topic.to_owned(), BTreeSet::from([index]));
+    pub(crate) fn add(&mut self, topic: &str, id: Option<TopicId>, indexes: &[i32]) {
+        if !indexes.is_empty() {
+            self.0.entry((topic.to_owned(), id)).or_default().extend(indexes);
         }
     }
 
-    pub(crate) fn remove(&mut self, partition: &Partition) {
-        if let Some(partitions) = self.0.get_mut(&partition.topic) {
-            partitions.remove(&partition.index);
-            if partitions.is_empty() {
-                self.0.remove(&partition.topic);
-            }
+    /// Returns whether the partition was there.
+    pub(crate) fn remove(&mut self, partition: &Partition) -> bool {
+        let key = (partition.topic.clone(), partition.topic_id);
+        let Some(partitions) = self.0.get_mut(&key) else { return false };
+        let was_there = partitions.remove(&partition.index);
+        if partitions.is_empty() {
+            self.0.remove(&key);
         }
+        was_there
     }
 
-    pub(crate) fn has(&self, topic: &str, index: i32) -> bool {
-        self.0.get(topic).is_some_and(|partitions| partitions.contains(&index))
+    pub(crate) fn has_all(&self, topic: &str, id: Option<TopicId>, indexes: &[i32]) -> bool {
+        let known = self.0.get(&(topic.to_owned(), id));
+        indexes.iter().all(|index| known.is_some_and(|known| known.contains(index)))
+    }
+
+    /// Whether it has this partition of any topic with this name.
+    pub(crate) fn has_named(&self, topic: &str, index: i32) -> bool {
+        let mut named = self.0.range((topic.to_owned(), None)..).take_while(|((name, _), _)| name == topic);
+        named.any(|(_, partitions)| partitions.contains(&index))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -35,23 +43,26 @@ impl Partitions {
 
     /// The names of the topics.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.0.keys().map(|(name, _)| name.as_str())
+    }
+
+    /// The ids of the topics, in the order of [`Self::topics`].
+    pub(crate) fn ids(&self) -> impl Iterator<Item = Option<TopicId>> {
+        self.0.keys().map(|(_, id)| *id)
     }
 
     /// Each topic with its partitions.
     pub(crate) fn topics(&self) -> impl Iterator<Item = (String, Vec<i32>)> {
-        self.0.iter().map(|(topic, partitions)| (topic.clone(), partitions.iter().copied().collect()))
+        self.0.iter().map(|((topic, _), partitions)| (topic.clone(), partitions.iter().copied().collect()))
     }
 
     pub(crate) fn list(&self) -> Vec<Partition> {
-        let of_topic = |(topic, partitions): (String, Vec<i32>)| {
-            partitions.into_iter().map(move |index| Partition { topic: topic.clone(), index })
-        };
-        self.topics().flat_map(of_topic).collect()
+        let all = self.0.iter().flat_map(|(key, partitions)| partitions.iter().map(move |index| (key, *index)));
+        all.map(|((topic, id), index)| Partition { topic: topic.clone(), topic_id: *id, index }).collect()
     }
 
     /// About how many bytes of memory they take. As a record they take fewer.
     pub(crate) fn bytes(&self) -> usize {
-        self.0.iter().map(|(topic, partitions)| TOPIC_BYTES + topic.len() + PARTITION_BYTES * partitions.len()).sum()
+        self.0.iter().map(|((topic, _), indexes)| TOPIC_BYTES + topic.len() + PARTITION_BYTES * indexes.len()).sum()
     }
 }

@@ -5,6 +5,7 @@ use crate::links::{Import, Permits};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 pub use kafka::records::Record;
+use protocol::ids::TopicId;
 use std::sync::Arc;
 
 /// The time of a step.
@@ -24,8 +25,10 @@ pub struct RequestId(pub u64);
 /// A partition that a transaction has written to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Partition {
-    /// The name of its topic.
+    /// The name that its topic had when it joined the transaction.
     pub topic: String,
+    /// None if only the name is known, as in a transaction that an older release began.
+    pub topic_id: Option<TopicId>,
     /// Its number in the topic.
     pub index: i32,
 }
@@ -123,7 +126,8 @@ pub enum Effect {
     /// Send immediately, because the response does not depend on uncommitted state.
     ReplyNow(RequestId, Response),
     /// Write the markers once every `Append` so far is committed, and retry until each partition has its marker or no
-    /// longer exists. Then call [`crate::Coordinator::markers_written`].
+    /// longer exists. Then call [`crate::Coordinator::markers_written`]. The markers of a deleted topic wait until it is restored
+    /// or purged: report them to [`crate::Coordinator::markers_deferred`] meanwhile.
     WriteMarkers {
         /// Identifies the transaction in that call.
         id: MarkerId,

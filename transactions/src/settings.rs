@@ -1,6 +1,7 @@
 //! What operators can set. Defaults are Kafka's.
 
 use crate::links::Links;
+use protocol::metadata::topics::TopicsImage;
 
 /// Settings of the coordinators, the same on every broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +14,8 @@ pub struct Settings {
     pub expiry_check_interval_ms: u64,
     /// The cluster's links to other clusters.
     pub links: Links,
+    /// The cluster's topics, which give the names in requests their ids.
+    pub topics: TopicsImage,
 }
 
 impl Default for Settings {
@@ -22,6 +25,7 @@ impl Default for Settings {
             id_expiration_ms: 7 * 24 * 3_600_000,
             expiry_check_interval_ms: 3_600_000,
             links: Links::default(),
+            topics: TopicsImage::default(),
         }
     }
 }

@@ -4,9 +4,13 @@ use crate::change;
 use crate::holds::Holds;
 use crate::ids::ProducerIds;
 use crate::links::Links;
+use crate::partitions::Partitions;
 use crate::requests::{Effect, MarkerId, Now, RequestId, Response};
-use crate::transaction::{Outcome, TransactionMetadata};
+use crate::settings::Settings;
+use crate::transaction::{Ending, Outcome, Transaction};
 use kafka::error::KafkaError;
+use protocol::ids::TopicId;
+use protocol::metadata::topics::TopicsImage;
 
 pub(crate) struct Step<'a> {
     pub(crate) now: Now,
@@ -14,6 +18,7 @@ pub(crate) struct Step<'a> {
     pub(crate) is_full: bool,
     pub(crate) transactional_id: &'a str,
     pub(crate) links: &'a Links,
+    pub(crate) topics: &'a TopicsImage,
     pub(crate) holds: &'a Holds,
     ids: &'a mut ProducerIds,
     /// How many transactions have ended here.
@@ -27,14 +32,31 @@ impl<'a> Step<'a> {
         transactional_id: &'a str,
         now: Now,
         is_full: bool,
-        (links, holds): (&'a Links, &'a Holds),
+        (settings, holds): (&'a Settings, &'a Holds),
         ids: &'a mut ProducerIds,
         ended: &'a mut u64,
     ) -> Self {
-        Self { now, is_full, transactional_id, links, holds, ids, ended, is_changed: false, effects: Vec::new() }
+        let Settings { links, topics, .. } = settings;
+        Self {
+            now,
+            is_full,
+            transactional_id,
+            links,
+            topics,
+            holds,
+            ids,
+            ended,
+            is_changed: false,
+            effects: Vec::new(),
+        }
     }
 
-    /// Marks the [`TransactionMetadata`] as changed and returns the update timestamp. A step writes one record with the final state,
+    /// The id of the live topic with this name.
+    pub(crate) fn topic_id(&self, name: &str) -> Option<TopicId> {
+        self.topics.by_name(name).map(|topic| topic.id)
+    }
+
+    /// Marks the durable state as changed and returns the update timestamp. A step writes one record with the final state,
     /// however many changes it makes.
     pub(crate) fn changed(&mut self) -> i64 {
         self.is_changed = true;
@@ -57,22 +79,23 @@ impl<'a> Step<'a> {
     }
 
     /// Sends the markers of a transaction, and returns its number.
-    pub(crate) fn send_markers(&mut self, metadata: &TransactionMetadata, outcome: Outcome) -> u64 {
+    pub(crate) fn send_markers(&mut self, ending: Ending, partitions: &Partitions) -> u64 {
         *self.ended += 1;
         let number = *self.ended;
         self.effects.push(Effect::WriteMarkers {
             id: MarkerId { transactional_id: self.transactional_id.to_owned(), number },
-            producer: metadata.producer.id,
-            epoch: metadata.producer.epoch,
-            commit: outcome == Outcome::Commit,
-            transaction_version: if metadata.bumps_epoch { 2 } else { 0 },
-            partitions: metadata.partitions.list(),
+            producer: ending.producer.id,
+            epoch: ending.producer.epoch,
+            commit: ending.outcome == Outcome::Commit,
+            transaction_version: if ending.bumps_epoch { 2 } else { 0 },
+            partitions: partitions.list(),
         });
         number
     }
 
-    pub(crate) fn effects(self, metadata: Option<&TransactionMetadata>) -> Vec<Effect> {
-        let record = self.is_changed.then(|| Effect::Append(vec![change::record(self.transactional_id, metadata)]));
+    pub(crate) fn effects(self, transaction: &Transaction) -> Vec<Effect> {
+        let record =
+            self.is_changed.then(|| Effect::Append(vec![change::record_of(self.transactional_id, transaction)]));
         record.into_iter().chain(self.effects).collect()
     }
 }

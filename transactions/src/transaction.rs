@@ -4,6 +4,7 @@
 //! exactly.
 
 use crate::answer::PendingRequest;
+use crate::deferred::DeferredMarkers;
 use crate::limits::{ID_BYTES, PRODUCER_ID_WAIT_MS, WAITING_MAX};
 use crate::partitions::Partitions;
 use crate::step::Step;
@@ -77,7 +78,21 @@ pub(crate) struct TransactionMetadata {
     pub(crate) bumps_epoch: bool,
 }
 
+/// What the markers of a transaction say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ending {
+    pub(crate) producer: Producer,
+    pub(crate) outcome: Outcome,
+    pub(crate) bumps_epoch: bool,
+}
+
 impl TransactionMetadata {
+    /// None unless markers are being written.
+    pub(crate) fn ending(&self) -> Option<Ending> {
+        let TransactionState::Prepare(outcome) = self.state else { return None };
+        Some(Ending { producer: self.producer, outcome, bumps_epoch: self.bumps_epoch })
+    }
+
     /// The producer id and epoch that requests must have.
     pub(crate) fn current(&self) -> Producer {
         self.next_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
@@ -119,6 +134,8 @@ pub(crate) struct Transaction {
     /// None: the transactional id is not known.
     pub(crate) metadata: Option<TransactionMetadata>,
     pub(crate) pending_markers: Option<PendingMarkers>,
+    /// They outlast the producer, and are stored together with `metadata`.
+    pub(crate) deferred: Vec<DeferredMarkers>,
     /// When the open transaction times out.
     pub(crate) timeout_at: Option<u64>,
     /// When the open transaction is aborted because its link is changing owners.
@@ -180,9 +197,9 @@ impl Transaction {
         None
     }
 
-    /// When the transactional id was used last, in ms since 1970. None while its transaction is open.
+    /// When the transactional id was used last, in ms since 1970. None while its transaction is open, or markers are deferred.
     pub(crate) fn idle_since(&self) -> Option<i64> {
-        self.metadata.as_ref().filter(|_| !self.is_open()).map(|metadata| metadata.updated)
+        self.metadata.as_ref().filter(|_| !self.is_open() && self.deferred.is_empty()).map(|metadata| metadata.updated)
     }
 
     pub(crate) fn forget(&mut self, step: &mut Step<'_>) {
@@ -194,6 +211,7 @@ impl Transaction {
     /// index.
     pub(crate) fn bytes(&self, id: &str) -> usize {
         let left = self.pending_markers.as_ref().map_or(0, |pending_markers| pending_markers.left.bytes());
+        let left = left + self.deferred_bytes();
         self.metadata.as_ref().map_or(0, |metadata| ID_BYTES + 2 * id.len() + metadata.partitions.bytes() + left)
     }
 }

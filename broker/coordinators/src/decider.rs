@@ -187,6 +187,8 @@ pub enum TransactionJobDone {
     ProducerIds(Range<i64>),
     /// These partitions have their markers, or exist no longer.
     Marked(MarkerId, Vec<Partition>),
+    /// The topics of these partitions are deleted. `Marked` follows once they are restored or purged.
+    Deferred(MarkerId, Vec<Partition>),
 }
 
 impl Decider for transactions::Coordinator {
@@ -238,6 +240,9 @@ impl Decider for transactions::Coordinator {
             TransactionJobDone::ProducerIds(ids) => {
                 self.producer_ids(ids);
                 Vec::new()
+            }
+            TransactionJobDone::Deferred(id, partitions) => {
+                of_transactions(self.markers_deferred(&id, &partitions, time(now)))
             }
             TransactionJobDone::Marked(id, partitions) => {
                 of_transactions(self.markers_written(&id, &partitions, time(now)))

@@ -1,5 +1,5 @@
 //! Routes the markers of ended transactions to partition leaders: which broker gets which markers next, and which must
-//! be resent.
+//! be resent. A marker goes to its topic's id, whatever name that has by then, and waits while the topic can be restored.
 //!
 //! Under `transaction.version` 1, a delayed marker could also end the producer's next transaction. So whenever markers
 //! may still be in flight after their call was abandoned, later markers get a higher coordinator epoch. A partition
@@ -9,12 +9,12 @@
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::error::{ApiError, Effect};
-use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, Millis};
+use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, Millis, TopicId};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::Topic;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use transactions::Partition;
+use transactions::{MarkerId, Partition, topic_ids};
 
 use crate::decider::{Marks, TransactionJobDone};
 use crate::limits::{MARKER_CALLS_APART, MARKER_CALLS_MAX, MARKER_RETRY_MS, MARKERS_PER_CALL_MAX};
@@ -39,6 +39,12 @@ impl Missing {
     fn partition(&self) -> &Partition {
         &self.marks.partitions[self.place]
     }
+
+    /// Its topic, which may be deleted.
+    fn topic<'a>(&self, image: &'a MetadataImage) -> Option<&'a Topic> {
+        let Partition { topic, topic_id, .. } = self.partition();
+        topic_id.map_or_else(|| image.topics.by_name(topic), |id| image.topics.get(id))
+    }
 }
 
 /// Markers for partitions that one broker leads.
@@ -48,7 +54,8 @@ pub struct Call {
     pub to: BrokerId,
     /// What it is asked.
     pub request: WriteTxnMarkersRequest,
-    missing: Vec<Missing>,
+    /// Each with the name that its topic has in the request.
+    missing: Vec<(Missing, String)>,
 }
 
 /// The markers that one coordinator still has to deliver.
@@ -65,6 +72,8 @@ pub struct Markers {
     image: BatchNo,
     /// Markers that could not be written, in the order of their retry times.
     later: VecDeque<(Millis, Missing)>,
+    /// Markers for deleted topics that can be restored.
+    deferred: BTreeMap<TopicId, Vec<Missing>>,
     /// How many calls of each broker are under way.
     calls: BTreeMap<BrokerId, usize>,
 }
@@ -79,6 +88,7 @@ impl Markers {
             sorted: BTreeMap::new(),
             image: BatchNo(0),
             later: VecDeque::new(),
+            deferred: BTreeMap::new(),
             calls: BTreeMap::new(),
         }
     }
@@ -100,26 +110,35 @@ impl Markers {
         self.later.front().map(|(at, _)| *at)
     }
 
-    /// Whether markers wait for another call, so that a new leader matters to them.
+    /// Whether markers wait for another call or for a restore, so that a new image matters to them.
     pub fn are_waiting(&self) -> bool {
-        !self.sorted.is_empty()
+        !self.sorted.is_empty() || !self.deferred.is_empty()
     }
 
-    /// The calls to begin now, and partitions that need no marker: they exist no longer, or another cluster owns them.
+    /// The calls to begin now, the markers that are deferred, and the partitions that need none: they are gone for good, or another
+    /// cluster owns them.
     pub fn next(&mut self, image: &MetadataImage, now: Millis) -> (Vec<Call>, Vec<TransactionJobDone>) {
         if std::mem::replace(&mut self.image, image.batch_no) != image.batch_no {
             self.unsorted.extend(std::mem::take(&mut self.sorted).into_values().flatten());
+            let due = self.deferred.extract_if(.., |id, _| !image.topics.get(*id).is_some_and(Topic::is_restorable));
+            self.unsorted.extend(due.flat_map(|(_, missing)| missing));
         }
         while let Some((_, missing)) = self.later.pop_front_if(|(at, _)| *at <= now) {
             self.unsorted.push_back(missing);
         }
-        let mut gone = Vec::new();
+        let (mut gone, mut deferred) = (Vec::new(), Vec::new());
         for missing in std::mem::take(&mut self.unsorted) {
-            let Partition { topic, index } = missing.partition();
+            let (topic, index) = (missing.topic(image), missing.partition().index);
+            let restorable = topic.filter(|topic| topic.is_restorable());
+            if let Some(topic) = restorable {
+                deferred.push(missing.clone());
+                self.deferred.entry(topic.id).or_default().push(missing);
+                continue;
+            }
             // The owner's markers end transactions in a mirror, and a failover aborts the rest.
             let is_owned = |topic: &&Topic| image.links.of_topic(topic.id).is_none_or(|link| link.state.owns());
-            let topic = image.topics.by_name(topic).filter(is_owned);
-            let partition = topic.zip(u32::try_from(*index).ok()).and_then(|(topic, index)| topic.partition(index));
+            let topic = topic.filter(|topic| topic.is_live()).filter(is_owned);
+            let partition = topic.zip(u32::try_from(index).ok()).and_then(|(topic, index)| topic.partition(index));
             match partition.map(|partition| partition.leader) {
                 None => gone.push(missing),
                 Some(None) => self.later.push_back((now + MARKER_RETRY_MS, missing)),
@@ -128,17 +147,21 @@ impl Markers {
         }
         let mut calls = Vec::new();
         let epoch = self.coordinator_epoch();
+        let named = |missing: Missing| {
+            let name = missing.topic(image).expect("it was sorted by this image").name.clone();
+            (missing, name)
+        };
         for (to, missing) in &mut self.sorted {
             let under_way = self.calls.entry(*to).or_default();
             while *under_way < MARKER_CALLS_MAX && !missing.is_empty() {
                 let count = if *under_way < MARKER_CALLS_APART { of_first(missing) } else { missing.len() };
-                let missing: Vec<_> = missing.drain(..count.min(MARKERS_PER_CALL_MAX)).collect();
+                let missing: Vec<_> = missing.drain(..count.min(MARKERS_PER_CALL_MAX)).map(named).collect();
                 calls.push(Call { to: *to, request: request(&missing, epoch), missing });
                 *under_way += 1;
             }
         }
         self.sorted.retain(|_, missing| !missing.is_empty());
-        (calls, done(gone))
+        (calls, [done(gone, TransactionJobDone::Marked), done(deferred, TransactionJobDone::Deferred)].concat())
     }
 
     /// Handles the outcome of a call. Returns the partitions that now have their markers.
@@ -157,13 +180,12 @@ impl Markers {
             WriteTxnMarkersResponse::default()
         });
         let written = written(&response);
-        let is_written = |missing: &Missing| {
-            let Partition { topic, index } = missing.partition();
-            written.contains(&(missing.marks.producer, topic.as_str(), *index))
+        let is_written = |(missing, topic): &(Missing, String)| {
+            written.contains(&(missing.marks.producer, topic.as_str(), missing.partition().index))
         };
         let (marked, left): (Vec<_>, Vec<_>) = call.missing.into_iter().partition(is_written);
-        self.later.extend(left.into_iter().map(|missing| (now + MARKER_RETRY_MS, missing)));
-        done(marked)
+        self.later.extend(left.into_iter().map(|(missing, _)| (now + MARKER_RETRY_MS, missing)));
+        done(marked.into_iter().map(|(missing, _)| missing), TransactionJobDone::Marked)
     }
 
     fn coordinator_epoch(&self) -> i32 {
@@ -182,25 +204,26 @@ fn of_first(missing: &VecDeque<Missing>) -> usize {
     missing.iter().take_while(|missing| first.is_some_and(|first| Arc::ptr_eq(first, &missing.marks))).count()
 }
 
-fn request(missing: &[Missing], coordinator_epoch: i32) -> WriteTxnMarkersRequest {
-    let mut markers = Vec::<WritableTxnMarker>::new();
-    for one in missing {
-        let (marks, Partition { topic, index }) = (&one.marks, one.partition());
-        if markers.last().is_none_or(|last| last.producer_id != marks.producer) {
-            markers.push(WritableTxnMarker {
-                producer_id: marks.producer,
-                producer_epoch: marks.epoch,
-                transaction_result: marks.commit,
-                topics: Vec::new(),
-                coordinator_epoch,
-                transaction_version: marks.transaction_version,
-            });
+fn request(missing: &[(Missing, String)], coordinator_epoch: i32) -> WriteTxnMarkersRequest {
+    let mut markers = Vec::new();
+    for of_transaction in missing.chunk_by(|(a, _), (b, _)| Arc::ptr_eq(&a.marks, &b.marks)) {
+        let (mut topics, mut ids) = (Vec::new(), Vec::new());
+        for of_topic in of_transaction.chunk_by(|(_, a), (_, b)| a == b) {
+            let (name, mut partitions) = (&of_topic[0].1, of_topic.iter().map(|(missing, _)| missing.partition()));
+            let partition_indexes = partitions.clone().map(|partition| partition.index).collect();
+            topics.push(WritableTxnMarkerTopic { name: name.clone(), partition_indexes });
+            ids.extend(partitions.find_map(|partition| partition.topic_id).map(|id| topic_ids::for_marker(name, id)));
         }
-        let topics = &mut markers.last_mut().expect("one was pushed if there was none").topics;
-        match topics.last_mut().filter(|last| last.name == *topic) {
-            Some(last) => last.partition_indexes.push(*index),
-            None => topics.push(WritableTxnMarkerTopic { name: topic.clone(), partition_indexes: vec![*index] }),
-        }
+        topics.extend(ids);
+        let marks = &of_transaction[0].0.marks;
+        markers.push(WritableTxnMarker {
+            producer_id: marks.producer,
+            producer_epoch: marks.epoch,
+            transaction_result: marks.commit,
+            topics,
+            coordinator_epoch,
+            transaction_version: marks.transaction_version,
+        });
     }
     WriteTxnMarkersRequest { markers }
 }
@@ -223,13 +246,16 @@ fn written(response: &WriteTxnMarkersResponse) -> BTreeSet<(i64, &str, i32)> {
     found
 }
 
-fn done(marked: Vec<Missing>) -> Vec<TransactionJobDone> {
+fn done(
+    marked: impl IntoIterator<Item = Missing>,
+    result: fn(MarkerId, Vec<Partition>) -> TransactionJobDone,
+) -> Vec<TransactionJobDone> {
     let mut transactions = BTreeMap::new();
     for missing in marked {
         let partition = missing.partition().clone();
         transactions.entry(missing.marks.id.clone()).or_insert_with(Vec::new).push(partition);
     }
-    transactions.into_iter().map(|(id, partitions)| TransactionJobDone::Marked(id, partitions)).collect()
+    transactions.into_iter().map(|(id, partitions)| result(id, partitions)).collect()
 }
 
 #[cfg(test)]
@@ -238,13 +264,14 @@ mod tests {
     use crate::tests::fake_cluster::answer;
     use engine::testing::image;
     use protocol::error::ErrorCode;
-    use transactions::MarkerId;
+    use protocol::metadata::draft::Fold;
+    use protocol::metadata::record::{Fact, TopicDeleted, TopicPurged};
 
     const ME: BrokerId = BrokerId(1);
     const OTHER: BrokerId = BrokerId(2);
 
     fn partition(index: i32) -> Partition {
-        Partition { topic: "t10".into(), index }
+        Partition { topic: "t10".into(), topic_id: None, index }
     }
 
     fn id(producer: i64) -> MarkerId {
@@ -297,6 +324,27 @@ mod tests {
     }
 
     #[test]
+    fn a_marker_follows_its_topic_id_and_waits_until_a_deleted_topic_is_purged() {
+        let (mut markers, mut image) = (markers(&[]), image());
+        let topic = image.topics.by_name("t10").expect("the fixture has it").id;
+        let renamed = vec![Partition { topic: "former".into(), topic_id: Some(topic), index: 0 }];
+        let partitions = renamed.clone();
+        markers.add(Marks { id: id(7), producer: 7, epoch: 0, commit: true, transaction_version: 0, partitions });
+        let call = markers.next(&image, 0).0.remove(0);
+        let sent = call.request.markers[0].clone();
+        assert!(sent.topics[0].name == "t10" && topic_ids::mismatched_in(&sent, &image.topics).is_empty());
+        let response = answer(&call.request, KafkaError::UnknownTopicOrPartition);
+        assert_eq!(markers.answered(call, Ok(response), 0), []);
+        image.fold(&Fact::TopicDeleted(TopicDeleted { topic, at_ms: 1 }));
+        assert_eq!(topic_ids::mismatched_in(&sent, &image.topics), ["t10"].into());
+        assert_eq!(markers.next(&image, MARKER_RETRY_MS).1, [TransactionJobDone::Deferred(id(7), renamed.clone())]);
+        assert!(markers.are_waiting() && markers.due().is_none(), "nothing is retried meanwhile");
+        image.fold(&Fact::TopicPurged(TopicPurged { topic }));
+        image.batch_no.0 += 1;
+        assert_eq!(markers.next(&image, MARKER_RETRY_MS).1, [TransactionJobDone::Marked(id(7), renamed)]);
+    }
+
+    #[test]
     fn markers_that_may_come_late_have_a_lower_epoch_than_those_that_are_sent_afterwards() {
         let mut markers = markers(&[(7, &[0])]);
         let mut epochs = Vec::new();
@@ -322,7 +370,7 @@ mod tests {
         assert!(calls.len() <= MARKER_CALLS_MAX && calls.len() > MARKER_CALLS_APART, "{}", calls.len());
         let sent: usize = calls.iter().map(|call| call.request.markers.len()).sum();
         assert_eq!((sent, calls[0].request.markers.len()), (1_000, 1));
-        markers.add(Marks { id: id(1_000), producer: 1_000, ..(*calls[0].missing[0].marks).clone() });
+        markers.add(Marks { id: id(1_000), producer: 1_000, ..(*calls[0].missing[0].0.marks).clone() });
         let free = MARKER_CALLS_MAX - calls.len();
         assert_eq!(markers.next(&image(), 0).0.len(), free.min(1));
         let call = calls.remove(0);

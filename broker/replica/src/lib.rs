@@ -22,5 +22,5 @@ pub use effect::Effect;
 pub use input::{Checkpoint, Input, RecoveredLog};
 pub use lease::{Guard, Lease, Now};
 pub use producers::{aborted, transactions};
-pub use state::{Admission, CommittedEnd, Identity, LogShape, Replica, RoleName, describe, read};
+pub use state::{Admission, CommittedEnd, Identity, LogShape, Orphan, Replica, RoleName, describe, read};
 pub use view::PartitionView;

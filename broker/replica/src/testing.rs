@@ -44,6 +44,7 @@ pub fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
         adding: Default::default(),
         recovering: false,
         lossless_since: None,
+        unclean_epoch: None,
         foreign: Default::default(),
         rule: DurabilityRule { min_replicas: 2, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {

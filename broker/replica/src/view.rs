@@ -69,6 +69,8 @@ pub struct PartitionView {
     /// No recovery of the cluster and no unclean election has lost a committed record of this epoch or a later one.
     /// None: the latest recovery may have, or there was none.
     pub lossless_since: Option<LeaderEpoch>,
+    /// The leader epoch that began with the latest unclean election.
+    pub unclean_epoch: Option<LeaderEpoch>,
     /// What concerns other clusters.
     pub foreign: ForeignView,
     /// The durability rule.
@@ -108,6 +110,7 @@ impl PartitionView {
             adding: partition.adding.iter().copied().collect(),
             recovering: partition.recovery == RecoveryState::Recovering,
             lossless_since: image.cluster.lossless_since.map(|since| since.max(unclean)),
+            unclean_epoch: partition.unclean_epoch,
             foreign: ForeignView::of(image, at, topic),
             rule: image.partition_rule(topic, partition),
             config: ReplicaConfig {

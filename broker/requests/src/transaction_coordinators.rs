@@ -46,7 +46,7 @@ pub struct Transactions {
 
 /// Names a partition of `__consumer_offsets` as a participant of a transaction.
 pub fn offsets_partition(number: u32) -> Partition {
-    Partition { topic: OFFSETS_TOPIC.to_owned(), index: i32::try_from(number).unwrap_or(i32::MAX) }
+    Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index: i32::try_from(number).unwrap_or(i32::MAX) }
 }
 
 /// Sends a client's request to the coordinator of a transactional id. If that is another broker, returns an error whose

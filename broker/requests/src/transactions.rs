@@ -11,11 +11,12 @@ use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, is_written_by_brokers};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use transactions::topic_ids;
 
 use crate::context::{stopping, unknown_topics_deadline};
 use crate::produce::{self, Acks, Produce, ProduceReply, budget_units};
@@ -188,12 +189,14 @@ async fn ask(
     let mut topics = BTreeMap::<&str, Vec<i32>>::new();
     partitions.iter().for_each(|at| topics.entry(name(at)).or_default().push(index(at)));
     let topic = |(name, partitions): (&str, Vec<i32>)| AddPartitionsToTxnTopic { name: name.to_owned(), partitions };
+    let ids: BTreeSet<_> = partitions.iter().map(|at| (name(at), at.topic)).collect();
+    let ids: Vec<_> = ids.into_iter().map(|(name, id)| topic_ids::for_partitions(name, id)).collect();
     let question = coordinators.add_partitions(AddPartitionsToTxnTransaction {
         transactional_id: transaction.id,
         producer_id,
         producer_epoch,
         verify_only: !transaction.bumps_epoch,
-        topics: topics.into_iter().map(topic).collect(),
+        topics: topics.into_iter().map(topic).chain(ids).collect(),
     });
     let answer = in_time(context, question, waiting_bytes).await;
     let refused = |at: TopicPartition| {
@@ -375,7 +378,10 @@ mod tests {
             let agrees = FixedCoordinators::with(KafkaError::None);
             let appended = vec![(0, false), (2, true)];
             assert_eq!(sent(&agrees, transaction(bumps_epoch), TRANSACTIONS_SINCE).await, (appended, vec![]));
-            let topics = vec![AddPartitionsToTxnTopic { name: "t10".to_owned(), partitions: vec![2] }];
+            let topics = vec![
+                AddPartitionsToTxnTopic { name: "t10".to_owned(), partitions: vec![2] },
+                topic_ids::for_partitions("t10", at(10, 2).topic),
+            ];
             let question = AddPartitionsToTxnTransaction {
                 transactional_id: "t".to_owned(),
                 producer_id: 7,

@@ -218,3 +218,14 @@ fn a_marker_is_answered_once_its_offsets_count() {
     let [Effect::Append(records), Effect::Reply(RequestId(u64::MAX), _)] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(records.len(), 2, "the offset counts, and is pending no longer");
 }
+
+#[test]
+fn offsets_that_lost_their_marker_are_not_committed_with_a_later_transaction() {
+    for later in [marker(1, 1, true), Marker { bumps_epoch: true, ..marker(2, 1, true) }] {
+        let mut world = World::new();
+        assert_eq!(world.commit(8, commit("", -1, 0, 3)), 0);
+        world.transact(0, 10);
+        assert_eq!(world.end(later), KafkaError::None);
+        assert_eq!((world.committed(0).error_code, world.unstable()), (0, 3));
+    }
+}

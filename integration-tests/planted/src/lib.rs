@@ -164,6 +164,8 @@ listed! {
         RetriesStoredAgain,
         /// A new coordinator does not send the markers that its predecessor may not have sent.
         MarkersSentOnce,
+        /// The marker for a deleted topic counts as written, although the topic can be restored.
+        DeletedTopicLosesMarkers,
         /// The first batch of a transaction is taken without asking its coordinator.
         BatchWithoutConfirmation,
         /// The last stable offset passes a transaction when its marker is written, not when that is committed.

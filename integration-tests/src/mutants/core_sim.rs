@@ -60,6 +60,7 @@ const BUGS: &[Bug] = &[
     Bug::SilentMembersStayAfterFailover,
     Bug::RetriesStoredAgain,
     Bug::MarkersSentOnce,
+    Bug::DeletedTopicLosesMarkers,
     Bug::BatchWithoutConfirmation,
     Bug::StableBeforeMarkerCommitted,
     Bug::AbortedRecordsShown,
@@ -111,6 +112,7 @@ fn needed_feature(bug: Bug) -> Option<Feature> {
         | Bug::SilentMembersStayAfterFailover => Feature::Groups,
         Bug::RetriesStoredAgain
         | Bug::MarkersSentOnce
+        | Bug::DeletedTopicLosesMarkers
         | Bug::BatchWithoutConfirmation
         | Bug::StableBeforeMarkerCommitted
         | Bug::AbortedRecordsShown

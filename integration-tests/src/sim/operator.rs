@@ -156,7 +156,17 @@ impl World {
         if self.is_time_for(self.plan.load.admin_ms) {
             self.administer();
         }
+        // Among all that operators do, a deletion would rarely meet an open transaction.
+        if self.plan.load.transactions > 0 && self.is_time_for(self.plan.load.admin_ms.map(|interval| 2 * interval)) {
+            let name = if self.plan.has_topic(TABLE) && self.rng.chance(30) { TABLE } else { LEDGER };
+            self.delete_topic(name.to_owned());
+        }
         Ok(())
+    }
+
+    fn delete_topic(&mut self, name: String) {
+        self.deleted.insert(name.clone());
+        self.operate(wire::DeleteTopicRequest { name });
     }
 
     /// Draws whether something with this mean interval happens in the present second.
@@ -183,10 +193,7 @@ impl World {
                 let request = wire::CreatePartitionsRequest { topic: topic.name, total, ..Default::default() };
                 self.operate_with(request, Uuid::nil(), seed);
             }
-            3 if ![MAIN, LEDGER, TABLE].contains(&topic.name.as_str()) && self.rng.chance(40) => {
-                self.deleted.insert(topic.name.clone());
-                self.operate(wire::DeleteTopicRequest { name: topic.name });
-            }
+            3 if topic.name != MAIN && self.rng.chance(40) => self.delete_topic(topic.name),
             4 | 5 => {
                 self.laws.tally.sometimes(Sometimes::PreferredElection);
                 self.operate(wire::ElectLeadersRequest::default());

@@ -218,3 +218,46 @@ fn each_record_is_copied_once_although_the_input_is_deleted_and_restored() {
         found => Err(format!("{found:?}")),
     });
 }
+
+#[test]
+fn a_transaction_that_ends_while_its_topic_is_deleted_has_its_outcome_after_the_restore() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    let create = |topic| cluster.cli_ok(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
+    let expect = |topic, expected: &[u64]| {
+        eventually("the committed records can be read", || match committed(&cluster, topic) {
+            found if found == expected => Ok(()),
+            found => Err(format!("{topic}: {found:?}")),
+        });
+    };
+    runtime().block_on(async {
+        let mut producer = producer(&cluster, "till");
+        for (topic, commits) in [("refunds", false), ("orders", true)] {
+            create(topic);
+            let transaction = producer.transaction().await.expect("the cluster is healthy");
+            transaction.send(ProducerRecord::new(topic, "1")).await.expect("a small record");
+            eventually("the record is written", || match cluster.consume_all(topic) {
+                found if found == [1] => Ok(()),
+                found => Err(format!("{found:?}")),
+            });
+            cluster.cli_ok(&["topic", "delete", topic, "--yes"]);
+            if commits {
+                create(topic);
+                transaction.commit().await.expect("its record was written");
+            } else {
+                transaction.abort().await.expect("the cluster is healthy");
+            }
+        }
+        // The next coordinator has only the log to go on.
+        let brokers = [1, 2, 3].map(NodeName::broker);
+        brokers.iter().for_each(|name| cluster.kill(*name));
+        cluster.start_nodes(&brokers);
+        cluster.cli_ok(&["topic", "restore", "refunds"]);
+        cluster.cli_ok(&["topic", "restore", "orders", "--as", "old-orders"]);
+        let transaction = producer.transaction().await.expect("the cluster is healthy");
+        transaction.send(ProducerRecord::new("refunds", "2")).await.expect("a small record");
+        transaction.commit().await.expect("the topic is back");
+    });
+    expect("refunds", &[2]);
+    expect("old-orders", &[1]);
+    expect("orders", &[]);
+}

@@ -32,7 +32,20 @@ impl Coordinator {
         self.open.iter().filter_map(|id| self.transactions.get_key_value(id))
     }
 
+    /// The topics that are restored and still lack a commit marker, each after the transactional id of that commit.
+    fn restored_without_commit(&self) -> impl Iterator<Item = (&String, &String)> {
+        let deferring = self.deferring.iter().filter_map(|id| self.transactions.get_key_value(id));
+        deferring.flat_map(|(id, transaction)| {
+            transaction.restored_without_commit(&self.settings.topics).map(move |topic| (id, topic))
+        })
+    }
+
     fn hold(&mut self, request: RequestId, hold: &Arc<Hold>, now: Now) -> Result<Vec<Effect>, LinkRefusal> {
+        if !hold.is_for_backup
+            && let Some((id, _)) = self.restored_without_commit().find(|(_, topic)| hold.topics.contains(*topic))
+        {
+            return Err(LinkRefusal::Stuck(id.clone()));
+        }
         let mut finishing = BTreeSet::new();
         for (id, transaction) in self.open_transactions() {
             let commit = unfinished_commit(transaction).filter(|(left, _)| hold.is_touched_by(left));
@@ -66,11 +79,12 @@ impl Coordinator {
             let torn = self.open_transactions().filter(|(_, transaction)| unfinished_commit(transaction).is_some());
             let torn = torn.filter_map(|(_, transaction)| transaction.metadata.as_ref());
             held.torn_topics = torn.flat_map(|metadata| metadata.partitions.names()).map(str::to_owned).collect();
+            held.torn_topics.extend(self.restored_without_commit().map(|(_, topic)| topic.clone()));
         }
         if !hold.carried_ids.0.is_empty() {
             let idle = self.transactions.iter().filter(|(_, transaction)| !transaction.is_open());
             for (id, transaction) in idle.filter(|(id, _)| hold.carried_ids.matches(id)) {
-                let value = change::record(id, transaction.metadata.as_ref()).value;
+                let value = change::record(id, transaction.metadata.as_ref(), &[]).value;
                 held.ids.extend(value.map(|value| (id.clone(), value)));
             }
         }
@@ -132,7 +146,8 @@ impl Coordinator {
             }
         }
         let is_forgotten = |id: &&String| import.is_complete && patterns.matches(id) && !import.ids.contains_key(*id);
-        let forgotten: Vec<String> = self.transactions.keys().filter(is_forgotten).cloned().collect();
+        let forgotten = self.transactions.keys().filter(is_forgotten);
+        let forgotten: Vec<String> = forgotten.filter(|id| !self.deferring.contains(*id)).cloned().collect();
         let mut effects: Vec<_> = forgotten.iter().flat_map(|id| self.run_step(id, now, Transaction::forget)).collect();
         for (id, metadata) in changed {
             effects.extend(self.evict_idle_ids(id, now));

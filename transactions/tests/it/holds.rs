@@ -57,7 +57,7 @@ fn only_commits_that_touch_the_cut_are_postponed() {
     assert_eq!(world.ask::<Linked>(0, hold(of_events(1))), held(1));
     assert_eq!(world.end(3, producer, false), Ok(producer), "an abort tears nothing");
     world.write_markers();
-    let offsets = Partition { topic: OFFSETS_TOPIC.to_owned(), index: 3 };
+    let offsets = Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index: 3 };
     assert_eq!(world.ask::<AddOffsetsToTxnResponse>(3, add_offsets(producer, &offsets)).error_code, 0);
     assert_eq!(world.end(3, producer, true), Ok(producer), "that cut has no groups");
     let with_groups = world.send(0, hold(Hold { has_groups: true, ..of_events(2) }));
@@ -69,7 +69,7 @@ fn only_commits_that_touch_the_cut_are_postponed() {
 #[test]
 fn a_hold_waits_for_the_markers_of_commits_that_a_former_coordinator_decided() {
     let (mut world, producer) = World::in_transaction(3);
-    let elsewhere = Partition { topic: OFFSETS_TOPIC.to_owned(), index: 3 };
+    let elsewhere = Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index: 3 };
     assert_eq!(world.ask::<AddOffsetsToTxnResponse>(3, add_offsets(producer, &elsewhere)).error_code, 0);
     assert_eq!(world.add(3, producer, 1), 0);
     assert_eq!(world.end(3, producer, true), Ok(producer));
@@ -77,7 +77,7 @@ fn a_hold_waits_for_the_markers_of_commits_that_a_former_coordinator_decided() {
     let (holding, marks) = (world.send(0, hold(of_events(1))), world.marks[0].clone());
     for index in [0, 1] {
         assert_eq!(world.answer::<Linked>(holding), None);
-        let partitions = vec![Partition { topic: "events".to_owned(), index }];
+        let partitions = vec![Partition { topic: "events".to_owned(), topic_id: None, index }];
         world.markers_written(&WriteMarkers { partitions, ..marks.clone() });
     }
     assert_eq!(world.answer::<Linked>(holding), Some(held(1)), "partitions outside the cut do not delay it");
@@ -126,7 +126,7 @@ fn a_commit_whose_marker_is_stuck_does_not_hold_up_the_others_again_and_again() 
 fn a_stuck_commit_delays_the_backup_once_and_all_its_topics_are_named() {
     let of_backup = |cut| hold(Hold { cut, ms: HOLD_MS, is_for_backup: true, ..Hold::default() });
     let (mut world, producer) = World::in_transaction(3);
-    let offsets = Partition { topic: OFFSETS_TOPIC.to_owned(), index: 3 };
+    let offsets = Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index: 3 };
     assert_eq!(world.ask::<AddOffsetsToTxnResponse>(3, add_offsets(producer, &offsets)).error_code, 0);
     assert_eq!(world.end(3, producer, true), Ok(producer));
     let (holding, marks) = (world.send(0, of_backup(1)), world.marks[0].clone());

@@ -75,7 +75,7 @@ fn a_transaction_that_is_open_elsewhere_does_not_join_a_link_that_drains() {
     let mut world = World::new();
     let producer = world.init(None).expect("it is the first");
     world.link(link(LinkState::Draining, "others"));
-    let elsewhere = Partition { topic: "elsewhere".to_owned(), index: 0 };
+    let elsewhere = Partition { topic: "elsewhere".to_owned(), topic_id: None, index: 0 };
     assert_eq!(world.ask::<AddOffsetsToTxnResponse>(3, add_offsets(producer, &elsewhere)).error_code, 0);
     let waiting = world.send(3, add(producer, 0));
     assert!(world.answer::<AddPartitionsToTxnResult>(waiting).is_none());

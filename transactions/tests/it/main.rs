@@ -1,5 +1,6 @@
 //! A coordinator with its log and a clock, all in memory. Each test tells what clients see.
 
+mod deleted;
 mod ending;
 mod holds;
 mod links;

@@ -102,12 +102,15 @@ fn records_belong_to_a_transaction_only_in_partitions_that_were_added() {
     assert_eq!(world.verify(client, 0), 120);
     assert_eq!(world.add(3, client, 0), 0);
     assert_eq!([world.verify(client, 0), world.verify(client, 1)], [0, 120]);
-    let partition = Partition { topic: "__consumer_offsets".to_owned(), index: 9 };
+    let partition = Partition { topic: "__consumer_offsets".to_owned(), topic_id: None, index: 9 };
     let added: AddOffsetsToTxnResponse = world.ask(4, add_offsets(client, &partition));
     assert_eq!(added.error_code, 0);
     assert!(world.end(4, client, true).is_ok());
     assert_eq!(world.verify(client, 0), 120, "the transaction is ending");
-    assert_eq!(world.marks[0].partitions, [partition, Partition { topic: "events".to_owned(), index: 0 }]);
+    assert_eq!(
+        world.marks[0].partitions,
+        [partition, Partition { topic: "events".to_owned(), topic_id: None, index: 0 }]
+    );
     assert_eq!(world.marks[0].version, 0);
 }
 

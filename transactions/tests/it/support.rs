@@ -184,6 +184,14 @@ impl World {
         self.carry_out(effects);
     }
 
+    /// The coordinator hears that the topics of all markers on their way are deleted.
+    pub(crate) fn defer_markers(&mut self) {
+        for mark in self.marks.clone() {
+            let effects = self.coordinator.markers_deferred(&mark.id, &mark.partitions, self.now());
+            self.carry_out(effects);
+        }
+    }
+
     /// Another broker takes over: it knows the log and nothing else.
     pub(crate) fn fail_over(&mut self) {
         self.coordinator = self.replayed();

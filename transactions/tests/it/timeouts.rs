@@ -10,7 +10,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 fn a_transaction_ends_at_its_timeout_even_if_its_client_and_its_coordinators_die() {
     let mut world = World::new();
     let client = world.init(None).expect("it is the first");
-    let offsets = Partition { topic: "__consumer_offsets".to_owned(), index: 9 };
+    let offsets = Partition { topic: "__consumer_offsets".to_owned(), topic_id: None, index: 9 };
     let added: AddOffsetsToTxnResponse = world.ask(3, add_offsets(client, &offsets));
     assert_eq!(added.error_code, 0);
     for _ in 0..3 {

@@ -31,6 +31,7 @@ pub(super) fn of_transactions(image: &MetadataImage) -> transactions::Settings {
         id_expiration_ms: number(image, "transactional.id.expiration.ms"),
         expiry_check_interval_ms: number(image, "transaction.remove.expired.transaction.cleanup.interval.ms"),
         links: transactions::Links::of(image),
+        topics: image.topics.clone(),
     }
 }
 

@@ -147,7 +147,7 @@ fn markers_count_as_delivered_where_another_cluster_owns_the_partition() {
     for (state, sent) in [(Draining, 1), (Closed, 1), (Fenced, 0), (Mirroring, 0), (Stopping, 0)] {
         let mut markers = Markers::new(LeaderEpoch(3));
         let id = MarkerId { transactional_id: "local".into(), number: 1 };
-        let partitions = vec![Partition { topic: "t10".into(), index: 0 }];
+        let partitions = vec![Partition { topic: "t10".into(), topic_id: None, index: 0 }];
         markers.add(Marks { id, producer: 7, epoch: 0, commit: true, transaction_version: 2, partitions });
         let (calls, delivered) = markers.next(&linked(state), 0);
         assert_eq!((calls.len(), delivered.len()), (sent, 1 - sent), "{state:?}");

@@ -1,7 +1,7 @@
-//! This cluster's own writes to a partition that has a link or foreign batches.
+//! This cluster's own writes to a partition that has a link or foreign batches, and the aborts that a leader decides by itself.
 //!
 //! Invariants: a producer's batch is appended only while the link allows writing, and acknowledged only if it still does when the
-//! answer leaves. No batch is appended while a foreign transaction is open.
+//! answer leaves. No batch is appended while a foreign transaction is open, or an orphaned one of the same producer.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use protocol::error::ErrorCode;
@@ -17,7 +17,7 @@ use replica::foreign::write_refusal;
 use replica::input::{Acks, Produce, RequestId};
 use replica::lease::{Guard, Now};
 use replica::limits::PENDING_ANSWERS_MAX;
-use replica::transactions::TransactionBatch;
+use replica::transactions::{Marker, TransactionBatch};
 use replica::{Admission, RoleName};
 
 /// The request of a marker that the leader writes by itself. Nobody waits for its answer.
@@ -72,6 +72,8 @@ impl Partition {
             }
         };
         let refusal = refusal.or_else(|| (!self.abort_foreign(now, out)).then_some(ErrorCode::LinkClosed));
+        let refusal =
+            refusal.or_else(|| (!self.abort_orphan(request, now, out)).then_some(ErrorCode::UnconfirmedTransaction));
         if let Some(code) = refusal {
             self.refuse(request, code, now, out);
         }
@@ -87,20 +89,7 @@ impl Partition {
         }
         if now.permits(Guard::Lease) && out.has_room(self.at, Need::Coordination) {
             for marker in &aborts {
-                let batch = markers::batch_of(marker, out.wall_ms());
-                let request = Produce {
-                    id: OWN_REQUEST,
-                    // The marker is appended even if the durability rule does not hold, as the first own batch may be.
-                    acks: Acks::None,
-                    deadline: now.at.saturating_add(MARKER_MS),
-                    leader_epoch: None,
-                    offsets: 1,
-                    bytes: u32::try_from(batch.len()).unwrap_or(u32::MAX),
-                    sequence: None,
-                    append_time_ms: None,
-                    transaction: Some(TransactionBatch::Marker { marker: *marker, bumps_epoch: false }),
-                };
-                self.append_own(request, batch, now, out);
+                self.append_abort(marker, now, out);
             }
         }
         if self.replica.foreign_aborts().is_empty() {
@@ -109,6 +98,35 @@ impl Partition {
         }
         self.writing.abort_at = Some(now.at.saturating_add(FOREIGN_ABORT_RETRY_MS));
         false
+    }
+
+    /// Aborts an older transaction that this batch or marker would otherwise join to its own. False: it is still open.
+    fn abort_orphan(&mut self, request: &Produce, now: Now, out: &mut dyn PartitionIo) -> bool {
+        let Some(orphan) = self.replica.orphan_before(request, now) else { return true };
+        let end = self.log.end_offset();
+        self.append_abort(&orphan.abort, now, out);
+        let is_aborted = self.log.end_offset() > end;
+        if is_aborted {
+            tracing::warn!(partition = %self.at, producer = orphan.abort.producer, first_offset = orphan.first, marker_offset = end, "aborted a transaction whose outcome is unknown here: it may be committed in other partitions");
+        }
+        is_aborted
+    }
+
+    fn append_abort(&mut self, marker: &Marker, now: Now, out: &mut dyn PartitionIo) {
+        let batch = markers::batch_of(marker, out.wall_ms());
+        let request = Produce {
+            id: OWN_REQUEST,
+            // The marker is appended even if the durability rule does not hold, as the first own batch may be.
+            acks: Acks::None,
+            deadline: now.at.saturating_add(MARKER_MS),
+            leader_epoch: None,
+            offsets: 1,
+            bytes: u32::try_from(batch.len()).unwrap_or(u32::MAX),
+            sequence: None,
+            append_time_ms: None,
+            transaction: Some(TransactionBatch::Marker { marker: *marker, bumps_epoch: false }),
+        };
+        self.append_own(request, batch, now, out);
     }
 
     /// Answers a request, now or after the throttle's delay.

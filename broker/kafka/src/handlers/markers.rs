@@ -1,13 +1,16 @@
 //! WriteTxnMarkers: ends transactions in partitions that this broker leads. It is sent by coordinators, and by
 //! administrators who end a hanging transaction that no coordinator knows.
 
+use ::transactions::topic_ids;
 use futures_util::future::join_all;
 use kafka::error::KafkaError;
 use kafka::messages::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopic,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use protocol::error::ApiError;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicPartition;
+use protocol::metadata::image::MetadataImage;
 
 use crate::error;
 use crate::service::{Asked, Service, partition_of};
@@ -33,23 +36,20 @@ pub async fn write_all(
     caller: &Caller,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    let mut wanted = Vec::new();
-    for marker in &request.markers {
-        for topic in &marker.topics {
-            wanted.extend(topic.partition_indexes.iter().map(|partition| (marker, &*topic.name, *partition)));
-        }
-    }
+    let topics = request.markers.iter().flat_map(|marker| &marker.topics);
+    let count = topics.map(|topic| topic.partition_indexes.len()).sum();
     let outcomes: Vec<Result<(), ApiError>> =
-        match check_count(wanted.len()).and_then(|()| caller.check_cluster(&context.images.load())) {
+        match check_count(count).and_then(|()| caller.check_cluster(&context.images.load())) {
             Ok(()) => {
                 let change = caller.begin_change(&request);
+                let wanted = partitions_of(&request, &context.images.load());
                 // Write all markers concurrently, because each waits for the replicas of its partition.
                 let outcomes = join_all(wanted.into_iter().map(|wanted| write(context, coordinators, wanted))).await;
                 let is_changed = outcomes.iter().any(Result::is_ok);
                 change.end(outcomes.iter().find_map(|outcome| outcome.as_ref().err()).filter(|_| !is_changed));
                 outcomes
             }
-            Err(error) => wanted.iter().map(|_| Err(error.clone())).collect(),
+            Err(error) => vec![Err(error); count],
         };
     let mut outcomes = outcomes.into_iter();
     let mut topic = |topic: &WritableTxnMarkerTopic| {
@@ -67,15 +67,31 @@ pub async fn write_all(
     WriteTxnMarkersResponse { markers: request.markers.iter().map(marker).collect() }
 }
 
+/// A marker, and one of its partitions.
+type Wanted<'a> = (&'a WritableTxnMarker, Result<TopicPartition, ApiError>);
+
+fn partitions_of<'a>(request: &'a WriteTxnMarkersRequest, image: &MetadataImage) -> Vec<Wanted<'a>> {
+    let (own, mut wanted) = (Caller::own(), Vec::new());
+    for marker in &request.markers {
+        let mismatched = topic_ids::mismatched_in(marker, &image.topics);
+        let find = |name: &str, index: i32| {
+            if mismatched.contains(name) {
+                return Err(ApiError::bad(ErrorCode::UnknownTopic, "topic", name, "the topic with the marker's id"));
+            }
+            partition_of(&own, image, topic_id(&own, image, name)?, index)
+        };
+        for topic in &marker.topics {
+            wanted.extend(topic.partition_indexes.iter().map(|index| (marker, find(&topic.name, *index))));
+        }
+    }
+    wanted
+}
+
 async fn write(
     context: &Context,
     coordinators: &impl TransactionCoordinators,
-    (marker, topic, partition): (&WritableTxnMarker, &str, i32),
+    (marker, at): Wanted<'_>,
 ) -> Result<(), ApiError> {
-    let at = {
-        let image = context.images.load();
-        partition_of(&Caller::own(), &image, topic_id(&Caller::own(), &image, topic)?, partition)?
-    };
     let bumps_epoch = marker.transaction_version >= EPOCH_BUMP_SINCE;
     let marker = Marker {
         producer: marker.producer_id,
@@ -83,14 +99,13 @@ async fn write(
         coordinator_epoch: marker.coordinator_epoch,
         commit: marker.transaction_result,
     };
-    transactions::end(context, coordinators, at, marker, bumps_epoch).await
+    transactions::end(context, coordinators, at?, marker, bumps_epoch).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use engine::mailbox::message::{Produced, Request};
-    use protocol::error::ErrorCode;
     use replica::transactions::TransactionBatch;
     use requests::testing::{FixedCoordinators, context};
 

@@ -93,9 +93,13 @@ pub struct Confirmation {
     bumps_epoch: bool,
 }
 
-#[cfg(any(test, feature = "testing"))]
 impl Confirmation {
+    pub(crate) fn new(leader_epoch: LeaderEpoch, log_end: u64, bumps_epoch: bool) -> Self {
+        Self { leader_epoch, log_end, bumps_epoch }
+    }
+
     /// Handed out by a leader without records.
+    #[cfg(any(test, feature = "testing"))]
     pub fn of_an_empty_log() -> Self {
         Self { leader_epoch: LeaderEpoch(1), log_end: 0, bumps_epoch: true }
     }
@@ -122,6 +126,13 @@ pub struct Known {
     /// in only one leader epoch.
     #[serde(skip)]
     epoch_stayed: bool,
+}
+
+impl Known {
+    /// The last marker, unless it lies below this offset.
+    pub(crate) fn marker_after(&self, offset: u64) -> Option<Marker> {
+        self.last.filter(|last| last.end > offset).map(|last| last.marker)
+    }
 }
 
 /// What a batch has changed.
@@ -256,6 +267,11 @@ impl Transactions {
         self.known.values().filter_map(|known| known.open).min()
     }
 
+    /// Where a producer's open transaction begins, and what else is known of the producer.
+    pub(crate) fn open_of(&self, producer: i64) -> Option<(u64, &Known)> {
+        self.known.get(&producer).and_then(|known| Some((known.open?, known)))
+    }
+
     /// All producers that are known here, in order of their ids.
     pub fn producers(&self) -> impl Iterator<Item = (i64, &Known)> {
         self.known.iter().map(|(id, known)| (*id, known))
@@ -368,7 +384,7 @@ impl Transactions {
             Some(known) if epoch < known.epoch => return Some(ErrorCode::InvalidProducerEpoch),
             Some(known) if known.open.is_some() && epoch == known.epoch => return None,
             // If an earlier transaction is still open, its marker was lost, as in an unclean election: the coordinator
-            // confirms no new one until the previous one has ended everywhere. The next marker then ends both.
+            // confirms no new one until the previous one has ended everywhere. The leader aborts it first (`orphan_before`).
             _ => {}
         }
         let Some(confirmation) = confirmation else { return Some(ErrorCode::UnconfirmedTransaction) };

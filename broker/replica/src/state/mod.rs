@@ -15,6 +15,7 @@ mod policy;
 mod positions;
 pub mod read;
 mod rewind;
+mod transactions;
 mod waiting;
 mod watermark;
 
@@ -27,11 +28,11 @@ use own::{LogOp, Own};
 
 pub use foreign::{Admission, CommittedEnd, LogShape};
 pub use own::Identity;
+pub use transactions::Orphan;
 
 use crate::effect::{Effect, FatalReason, LogEndReport, ProduceOutcome};
 use crate::input::{Checkpoint, Input, Produce, RecoveredLog};
 use crate::lease::Now;
-use crate::producers::transactions::Confirmation;
 use crate::producers::{Producers, Verdict};
 use crate::view::PartitionView;
 use protocol::error::ErrorCode;
@@ -236,15 +237,6 @@ impl Replica {
         let Role::Leader(leadership) = &self.role else { return false };
         let verdict = self.own.judge(request, leadership.epoch(), now.at);
         matches!(verdict, Verdict::Stored(_) | Verdict::Marked { .. })
-    }
-
-    /// Issues the confirmation token for the next batch of a producer's transaction. None if the transaction is already
-    /// open here, so its coordinator need not be asked. `bumps_epoch` says whether the producer's epoch rises with each
-    /// transaction.
-    pub fn confirmation(&self, producer: (i64, i16), bumps_epoch: bool) -> Result<Option<Confirmation>, ErrorCode> {
-        let Role::Leader(leadership) = &self.role else { return Err(self.not_leading()) };
-        let transactions = self.own.producers.transactions();
-        Ok(transactions.confirmation(producer, bumps_epoch, leadership.epoch(), self.own.log.end))
     }
 
     /// Records that a batch was refused for a transient reason before it reached this replica.

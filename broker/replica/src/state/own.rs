@@ -67,7 +67,12 @@ impl Own {
         self.end_below(self.foreign.log.own_from)
     }
 
-    fn end_below(&self, epoch: LeaderEpoch) -> u64 {
+    /// Whether an offset was written before this leader epoch. False once all batches of earlier epochs are deleted.
+    pub(super) fn is_from_before(&self, offset: u64, epoch: LeaderEpoch) -> bool {
+        self.log.epochs.entries().first().is_some_and(|first| first.epoch < epoch.0) && offset < self.end_below(epoch)
+    }
+
+    pub(super) fn end_below(&self, epoch: LeaderEpoch) -> u64 {
         epoch.0.checked_sub(1).map_or(0, |last| self.log.epochs.end_offset_for(last, self.log.end).end)
     }
 

@@ -199,7 +199,7 @@ async fn pipe(application: Application, number: usize) {
         let group = application.name.clone();
         let offsets = port.with(move |run| partition_of_name(run.image(), OFFSETS_TOPIC, &group)).await;
         let index = offsets.and_then(|at| i32::try_from(at.partition).ok()).unwrap_or_default();
-        let says = worker.says(&transactions::Partition { topic: OFFSETS_TOPIC.to_owned(), index });
+        let says = worker.says(&transactions::Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index });
         let Some(says) = says.filter(|_| !reads) else {
             if !application.goes_on().await {
                 return;

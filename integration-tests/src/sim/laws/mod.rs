@@ -172,6 +172,10 @@ impl Laws {
             }
             if let Fact::TopicDeleted(deleted) = fact {
                 self.groups.topic_deleted(deleted.topic);
+                self.transactions.deleted.insert(deleted.topic);
+            }
+            if let Fact::TopicUndeleted(restored) = fact {
+                self.transactions.deleted.remove(&restored.topic);
             }
         }
         if self.is_linked {

@@ -12,7 +12,7 @@ use broker::partition::Partition;
 use bytes::Bytes;
 use kafka::records::EndTransactionMarker;
 use protocol::batch::{Header, Limits, records};
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What became of a transaction.
@@ -58,6 +58,8 @@ struct Committed {
 pub(in crate::sim) struct Transactions {
     /// There are any in this run.
     pub(in crate::sim) are_on: bool,
+    /// Topics that are deleted now. What is known of them is kept, and has to hold again once they are restored.
+    pub(super) deleted: BTreeSet<TopicId>,
     all: BTreeMap<TransactionName, Fate>,
     by_value: BTreeMap<u64, TransactionName>,
     partitions: BTreeMap<TopicPartition, Committed>,
@@ -280,14 +282,18 @@ impl Transactions {
         self.all.values_mut().for_each(|fate| fate.values.retain(|(there, _)| *there != at));
     }
 
+    fn live(&self) -> impl Iterator<Item = (&TopicPartition, &Committed)> {
+        self.partitions.iter().filter(|(at, _)| !self.deleted.contains(&at.topic))
+    }
+
     /// Everything has healed and nobody writes any more.
     pub(in crate::sim) fn settled(&self) -> Result<(), String> {
-        for (at, known) in &self.partitions {
+        for (at, known) in self.live() {
             let what = || format!("{at}: nobody ends {:?}", known.open);
             holds(Law::TransactionsEnd, known.open.is_empty(), what)?;
         }
         for (name, fate) in &self.all {
-            for (at, value) in &fate.values {
+            for (at, value) in fate.values.iter().filter(|(at, _)| !self.deleted.contains(&at.topic)) {
                 let Some(known) = self.partitions.get(at).filter(|known| !known.has_gaps) else { continue };
                 let (commit, stored) = (fate.outcome == Some(true), known.stored.contains_key(value));
                 let what = || format!("{at}: {value} of {name:?} is missing, and that is committed");
@@ -299,7 +305,7 @@ impl Transactions {
 
     /// Partitions in which a transaction is open.
     pub(in crate::sim) fn open(&self) -> Vec<TopicPartition> {
-        let open = self.partitions.iter().filter(|(_, known)| !known.open.is_empty());
+        let open = self.live().filter(|(_, known)| !known.open.is_empty());
         open.map(|(at, _)| *at).collect()
     }
 }

@@ -73,7 +73,7 @@ impl Pair {
         (pipeline.side, pipeline.asked_at, pipeline.asked_a_mirror) = (side, self.now, self.is_mirror(side));
         let offsets = partition_of_name(&self.worlds[side].quorum.image, OFFSETS_TOPIC, &pipeline.worker.id);
         let index = offsets.and_then(|at| i32::try_from(at.partition).ok()).unwrap_or_default();
-        let says = pipeline.worker.says(&Partition { topic: OFFSETS_TOPIC.to_owned(), index });
+        let says = pipeline.worker.says(&Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index });
         match says.filter(|_| !pipeline.reads) {
             Some(says) => {
                 if pipeline.worker.step == Step::End && pipeline.worker.commits {

@@ -129,7 +129,11 @@ impl Coordinator for transactions::Coordinator {
     }
 
     fn settings(image: &MetadataImage) -> transactions::Settings {
-        transactions::Settings { links: transactions::Links::of(image), ..Default::default() }
+        transactions::Settings {
+            links: transactions::Links::of(image),
+            topics: image.topics.clone(),
+            ..Default::default()
+        }
     }
 
     fn jobs(epoch: LeaderEpoch) -> MarkerJobs {
@@ -228,7 +232,7 @@ impl Process {
             answers.extend(ended.map(|(caller, _)| (*caller, Err(KafkaError::NotCoordinator))));
             open.retain(|_, number| numbers.contains(number));
         }
-        for (_, _, hosted) in running.iter_mut().filter(|_| setup.is_linked) {
+        for (_, _, hosted) in running.iter_mut() {
             hosted.core.configure(D::settings(&image), time);
         }
         let waiting = running.iter_mut().map(|(_, _, hosted)| hosted).filter(|hosted| hosted.core.wants_topics());

@@ -126,22 +126,25 @@ impl Process {
         let mut wanted = Vec::new();
         for marker in &from.request.markers {
             let bumps_epoch = marker.transaction_version >= 2;
+            let mismatched = transactions::topic_ids::mismatched_in(marker, &self.image().topics);
             for topic in &marker.topics {
+                let name = (!mismatched.contains(topic.name.as_str())).then_some(&topic.name);
                 let partitions = topic.partition_indexes.iter();
-                wanted.extend(partitions.map(|index| (of(marker), bumps_epoch, topic.name.clone(), *index)));
+                wanted.extend(partitions.map(|index| (of(marker), bumps_epoch, name.cloned(), *index)));
             }
         }
         let (first, count) = (self.marking.next, wanted.len());
         self.marking.next += count as u64;
         self.marking.open.insert(first, Marking { from, outcomes: vec![None; count] });
         for (id, (marker, bumps_epoch, topic, index)) in (first..).zip(wanted) {
-            let found = self.image().topics.by_name(&topic).zip(u32::try_from(index).ok());
+            let found =
+                topic.as_ref().and_then(|name| self.image().topics.by_name(name)).zip(u32::try_from(index).ok());
             let found = found.filter(|(topic, partition)| topic.partition(*partition).is_some());
             let Some(at) = found.map(|(topic, partition)| TopicPartition { topic: topic.id, partition }) else {
                 self.marked(id, KafkaError::UnknownTopicOrPartition);
                 continue;
             };
-            if topic == OFFSETS_TOPIC {
+            if topic.as_deref() == Some(OFFSETS_TOPIC) {
                 self.end_offsets(id, at, marker, bumps_epoch, now);
                 continue;
             }

@@ -26,6 +26,8 @@ use worker::{Call, News, Piece, Says, Step, Worker};
 const TIMEOUT_MS: Millis = 4_000;
 /// How long a producer waits for an answer, ms.
 const PATIENCE_MS: Millis = 1_500;
+/// How long a producer waits before it looks for a missing topic again, ms.
+const MISSING_TOPIC_PAUSE_MS: Millis = 100;
 /// How long each producer may take to commit after the faults, and open transactions to end after the producers stop, ms.
 const WORKS_IN_MS: Millis = 60_000;
 
@@ -71,7 +73,10 @@ impl World {
     }
 
     fn begin_worker(&mut self, id: usize) {
-        let Some(topic) = self.quorum.image.topics.by_name(LEDGER).filter(|_| !self.work.are_silent) else { return };
+        // A group has no position in a deleted topic, so the offsets are those of a topic that cannot be deleted.
+        let Some(topic) = self.quorum.image.topics.by_name(OFFSETS_TOPIC).filter(|_| !self.work.are_silent) else {
+            return;
+        };
         let reads = (topic.name.clone(), topic.id.0);
         // A predecessor that has no epoch yet is ended: it could get a later epoch than its successor, and fence that one.
         self.work.all.retain(|_, worker| worker.name.id != id || worker.step != Step::Begin);
@@ -127,7 +132,8 @@ impl World {
         let (id, name, step) = (worker.id.clone(), worker.name, worker.step);
         let offsets = partition_of_name(&self.quorum.image, OFFSETS_TOPIC, &id);
         let Some(offsets) = offsets.and_then(|at| i32::try_from(at.partition).ok()) else { return Ok(()) };
-        let Some(says) = worker.says(&Partition { topic: OFFSETS_TOPIC.to_owned(), index: offsets }) else {
+        let Some(says) = worker.says(&Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index: offsets })
+        else {
             return self.worker_goes_on(number);
         };
         if step == Step::End {
@@ -261,7 +267,12 @@ impl World {
             self.work.all.remove(&number);
             return Ok(());
         }
-        let Some(ledger) = self.quorum.image.topics.by_name(LEDGER) else { return Ok(()) };
+        let Some(ledger) = self.quorum.image.topics.by_name(LEDGER) else {
+            if let Some(worker) = self.work.all.get_mut(&number) {
+                (worker.step, worker.acts_at) = (Step::Position, self.now + MISSING_TOPIC_PAUSE_MS);
+            }
+            return Ok(());
+        };
         let table = self.quorum.image.topics.by_name(TABLE);
         let mut pieces = VecDeque::new();
         for _ in 0..self.rng.between(1, 3) {

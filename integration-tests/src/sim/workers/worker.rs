@@ -14,7 +14,7 @@ use kafka::messages::*;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use transactions::Partition;
+use transactions::{Partition, topic_ids};
 
 /// How often a batch is sent before its producer may give it up.
 const TRIES: u32 = 3;
@@ -184,7 +184,9 @@ impl Worker {
         let (producer_id, producer_epoch) = self.me.unwrap_or((-1, -1));
         let transactional_id = self.id.clone();
         let add = |partition: Partition, verify_only| {
-            let topics = vec![AddPartitionsToTxnTopic { name: partition.topic, partitions: vec![partition.index] }];
+            let id = partition.topic_id.map(|id| topic_ids::for_partitions(&partition.topic, id));
+            let mut topics = vec![AddPartitionsToTxnTopic { name: partition.topic, partitions: vec![partition.index] }];
+            topics.extend(id);
             transactions::Request::AddPartitions(AddPartitionsToTxnTransaction {
                 transactional_id: self.id.clone(),
                 producer_id,
@@ -193,7 +195,7 @@ impl Worker {
                 topics,
             })
         };
-        let named = || self.partition().map(|(topic, index)| Partition { topic, index });
+        let named = |topic_id| self.partition().map(|(topic, index)| Partition { topic, topic_id, index });
         Some(match (self.step, self.pieces.front()) {
             (Step::Begin, _) => Says::Transactions(5, self.asks_to_begin(producer_id, producer_epoch)),
             (Step::Position, _) => Says::Group(10, self.asks_for_position()),
@@ -202,12 +204,14 @@ impl Worker {
                 let request = AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
                 Says::Transactions(3, transactions::Request::AddOffsets(request, offsets.clone()))
             }
-            (Step::Add, _) => Says::Transactions(3, add(named()?, false)),
+            (Step::Add, _) => Says::Transactions(3, add(named(None)?, false)),
             (Step::Confirm, Some(Piece::Batch { at, .. })) => {
                 let ask = Ask::Confirm { producer: (producer_id, producer_epoch), bumps_epoch: self.bumps_epoch };
                 Says::Leader(*at, ask)
             }
-            (Step::Verify(_), _) => Says::Transactions(5, add(named()?, !self.bumps_epoch)),
+            (Step::Verify(_), Some(Piece::Batch { at, .. })) => {
+                Says::Transactions(5, add(named(Some(at.topic))?, !self.bumps_epoch))
+            }
             (Step::VerifyOffset(_), _) => Says::Transactions(5, add(offsets.clone(), !self.bumps_epoch)),
             (Step::Write(confirmation), Some(Piece::Batch { at, values, .. })) => {
                 let sequence = self.sequences.get(at).copied().unwrap_or_default();
@@ -226,7 +230,7 @@ impl Worker {
                 let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: self.commits };
                 Says::Transactions(if self.bumps_epoch { 5 } else { 4 }, transactions::Request::End(request))
             }
-            (Step::Confirm | Step::Write(_), _) => return None,
+            (Step::Confirm | Step::Verify(_) | Step::Write(_), _) => return None,
         })
     }
 

@@ -11,9 +11,9 @@ use replica::aborted::AbortedTransaction;
 use replica::transactions::{Marker, TransactionStep};
 
 /// A batch of a transaction.
-fn records(producer: i64, value: &str) -> Bytes {
+fn records((producer, epoch): (i64, i16), value: &str) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.set_producer(producer, 0, -1);
+    builder.set_producer(producer, epoch, -1);
     builder.push(1_000, None, Some(value.as_bytes()), &[]).expect("small");
     builder.push(1_000, None, Some(value.as_bytes()), &[]).expect("small");
     let mut batch = builder.build().expect("not empty");
@@ -47,7 +47,7 @@ impl Trio {
         let confirmation = self.with(id, |p, _, _| p.replica().confirmation((producer, 0), false));
         let Ok(confirmation) = confirmation else { return };
         let transaction = TransactionBatch::Records { producer, epoch: 0, confirmation };
-        self.produce_in(id, records(producer, value), Acks::All, Some(transaction));
+        self.produce_in(id, records((producer, 0), value), Acks::All, Some(transaction));
     }
 
     pub(super) fn mark(&mut self, id: u32, producer: i64, commit: bool) {
@@ -164,4 +164,70 @@ fn a_transaction_that_nobody_ends_is_reported() {
     trio.mark(1, 7, false);
     trio.settle();
     assert_eq!(stalled(&mut trio), [0, 0]);
+}
+
+impl Trio {
+    /// Producer 7 has a transaction open at offsets 0 and 1, and then broker 2 is elected.
+    fn elected_in_transaction(is_unclean: bool) -> Self {
+        let mut trio = Self::new();
+        trio.write(1, 7, "older");
+        trio.settle();
+        trio.lead(2);
+        trio.commit(|view| view.unclean_epoch = is_unclean.then_some(view.leader_epoch));
+        trio.settle();
+        trio
+    }
+
+    /// Commits with a marker of this epoch. Returns where aborted transactions begin, and where their markers are.
+    fn aborted_after_commit(&mut self, epoch: i16, bumps_epoch: bool) -> Vec<(u64, u64)> {
+        let marker = Marker { producer: 7, epoch, coordinator_epoch: 5, commit: true };
+        self.produce_in(2, batch_of(&marker, 1_000), Acks::All, Some(TransactionBatch::Marker { marker, bumps_epoch }));
+        self.settle();
+        let (_, end, bytes) = self.log(3);
+        let (stable, aborted) = model(&bytes, end);
+        assert_eq!(stable, end);
+        aborted.iter().map(|aborted| (aborted.first, aborted.marker)).collect()
+    }
+}
+
+#[test]
+fn a_transaction_that_lost_its_marker_is_aborted_before_the_next_one_begins() {
+    let mut trio = Trio::elected_in_transaction(true);
+    let confirmed = trio.with(2, |p, _, _| p.replica().confirmation((7, 1), true)).expect("it leads");
+    for (confirmation, end) in [(None, 2), (confirmed, 5)] {
+        let transaction = TransactionBatch::Records { producer: 7, epoch: 1, confirmation };
+        trio.produce_in(2, records((7, 1), "next"), Acks::All, Some(transaction));
+        trio.settle();
+        trio.assert_equal(end);
+    }
+    assert_eq!(trio.aborted_after_commit(2, true), [(0, 2)]);
+}
+
+#[test]
+fn a_marker_commits_only_a_transaction_that_is_certainly_its_own() {
+    for (is_unclean, epoch, bumps_epoch, is_own) in [
+        (true, 1, true, true),
+        (true, 2, true, false),
+        (true, 0, false, false),
+        (false, 0, false, true),
+        (false, 1, false, false),
+    ] {
+        let aborted = Trio::elected_in_transaction(is_unclean).aborted_after_commit(epoch, bumps_epoch);
+        assert_eq!(aborted.is_empty(), is_own, "unclean: {is_unclean}, epoch {epoch}, bumps: {bumps_epoch}");
+    }
+}
+
+#[test]
+fn a_new_leader_does_not_assume_that_a_batch_of_version_1_continues_the_open_transaction() {
+    for (is_unclean, expected) in [(false, Ok(true)), (true, Err(ErrorCode::NotInTransaction))] {
+        let mut trio = Trio::elected_in_transaction(is_unclean);
+        let asks = |trio: &mut Trio, bumps_epoch| {
+            trio.with(2, |p, _, _| p.replica().confirmation((7, 0), bumps_epoch)).map(|needed| needed.is_some())
+        };
+        assert_eq!([asks(&mut trio, false), asks(&mut trio, true)], [expected, Ok(false)]);
+        trio.mark(2, 7, false);
+        trio.write(2, 7, "next");
+        assert_eq!(asks(&mut trio, false), Ok(false));
+        assert_eq!(trio.aborted_after_commit(0, false), [(0, 2)]);
+    }
 }

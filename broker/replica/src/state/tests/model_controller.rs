@@ -60,6 +60,7 @@ impl Controller {
             adding: Default::default(),
             recovering: false,
             lossless_since: None,
+            unclean_epoch: None,
             foreign: Default::default(),
             rule,
             config,
