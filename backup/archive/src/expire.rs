@@ -4,7 +4,8 @@
 //!   newest complete cut. So neither a wrong clock nor a stopped backup shortens the window, and nothing that a broker writes does.
 //! * The floor is written before anything is deleted, and the pins are read after that. An interrupted expiry leaves only garbage.
 //! * Objects of rounds that a future cut may still name stay, so it cannot race with an upload.
-//! * If it cannot tell what a damaged object needs, everything up to that object's round stays.
+//! * If it cannot tell what a damaged or missing object needs, everything up to that object's round stays.
+//! * No single answer of the store proves that something is absent: a listing has to confirm a missing object, and pins are listed twice.
 
 use crate::calls::concurrently;
 use crate::error::{ArchiveError, Result, tolerate};
@@ -20,6 +21,7 @@ use futures_util::future::FutureExt;
 use futures_util::stream::{BoxStream, StreamExt};
 use protocol::rpc::pb::backup::v1::CutLabel;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,7 +99,7 @@ impl Needed {
         }
     }
 
-    fn keep_up_to(&mut self, round: u64, damage: &ArchiveError) {
+    fn keep_up_to(&mut self, round: u64, damage: &impl Display) {
         self.below_round = self.below_round.max(round.saturating_add(1));
         if self.warnings.len() < WARNINGS_MAX {
             self.warnings.push(format!("everything up to cut {round} stays, because {damage}"));
@@ -107,6 +109,10 @@ impl Needed {
 
 impl Archive {
     pub async fn expire(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
+        self.cross_checked().delete_unneeded(expiry, progress).await
+    }
+
+    async fn delete_unneeded(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
         let old_floor = self.floor().await?;
         let newest = self.readable_cut(self.newest_cut().await?.unwrap_or(0)).await?.map(|stored| stored.cut);
         let newest = newest.unwrap_or_default();
@@ -115,16 +121,17 @@ impl Archive {
         if floor > old_floor && !expiry.is_dry_run {
             self.write_floor(floor).await?;
         }
-        let (mut small, pinned) = self.judge_small_objects(floor, newest.number).await?;
+        let (mut small, mut pinned) = self.judge_small_objects(floor, newest.number).await?;
         let mut needed = Needed::default();
         if new_floor.is_some() {
             needed.from_round = floor.min(newest.oldest_round);
             self.find_needed(floor..=newest.number, Some(floor), &mut needed).await?;
+            // Nothing else names a pin, so only another listing can show that the first has left one out.
+            pinned.extend(self.judge_small_objects(floor, newest.number).await?.1);
             for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
                 let (cuts, damage) = self.cuts_of_pin(cut, newest.number).await?;
-                // A pin that has lost the race with an expiry misses objects, and must not hold up the later ones.
-                if let Some(damage) = damage.filter(|damage| !damage.is_missing()) {
-                    needed.keep_up_to(floor, &damage);
+                if let Some(damage) = damage {
+                    needed.keep_up_to(floor, &format!("{damage}, and the pinned cut {cut} needs it"));
                 }
                 self.find_needed(cuts, None, &mut needed).await?;
             }

@@ -3,6 +3,7 @@
 //! The first object says whether the history is encrypted. If it is, an object without a key counts as damage, since anybody who may write
 //! to the store could have made it.
 
+use crate::absence::CrossChecked;
 use crate::calls::{Host, patiently};
 use crate::envelope::{Envelope, HEADER_LEN, Header};
 use crate::error::{ArchiveError, Result};
@@ -156,6 +157,11 @@ impl Archive {
     /// The same history in another store.
     pub(crate) fn in_store(&self, store: Arc<dyn Store>) -> Archive {
         Archive { store, ..self.clone() }
+    }
+
+    /// The same history, in which no single answer of the store makes an object count as missing.
+    pub(crate) fn cross_checked(&self) -> Archive {
+        self.in_store(Arc::new(CrossChecked(Arc::clone(&self.store))))
     }
 
     pub(crate) fn store(&self) -> &dyn Store {

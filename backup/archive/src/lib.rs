@@ -7,6 +7,7 @@
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod absence;
 mod calls;
 mod chain;
 mod choose;

@@ -4,7 +4,7 @@
 //! whole, within a limit of size and of time. One whose status is not 2xx becomes a [`Failure`]. Only a read is ever sent twice: a second
 //! write could find the object of the first, and take it for somebody else's.
 
-use crate::failure::{Answer, Failure};
+use crate::failure::{Answer, Failure, element};
 use crate::limits::{ANSWER, CONNECT, DOCUMENT_BYTES_MAX, IDLE, IDLE_CONNECTIONS_MAX, time_for};
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Response, Uri, header};
@@ -107,7 +107,9 @@ impl Connector {
             self.put_back(connection);
         }
         if is_success {
-            return Ok(Response::from_parts(head, body?));
+            let body = body?;
+            check_listing(&address, &body)?;
+            return Ok(Response::from_parts(head, body));
         }
         // Without its body, a 404 does not say whether the object or the bucket is missing.
         let body = body.map_err(|failure| broken(&address, &failure))?;
@@ -159,6 +161,22 @@ impl Connector {
             idle.push((Instant::now(), connection));
         }
     }
+}
+
+/// `object_store` takes any XML or HTML for an empty listing, and a page without a continuation token for the last one.
+fn check_listing(address: &Uri, body: &[u8]) -> Result<(), Failure> {
+    let root = address.query().unwrap_or_default().split('&').find_map(|pair| match pair {
+        "list-type=2" => Some("ListBucket"),
+        "comp=list" => Some("EnumerationResults"),
+        _ => None,
+    });
+    let Some(root) = root else { return Ok(()) };
+    let page = String::from_utf8_lossy(body);
+    let ends_early = element(&page, "IsTruncated") == "true" && element(&page, "NextContinuationToken").is_empty();
+    if page.contains(root) && !ends_early {
+        return Ok(());
+    }
+    Err(Failure::Network(format!("the answer of {} is not a complete listing", origin_of(address))))
 }
 
 /// Moves the host from the address into a header, as a server that is no proxy expects it.

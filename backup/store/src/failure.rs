@@ -1,7 +1,8 @@
 //! Why a request to a bucket has failed, and what that means for the caller and for the operator.
 //!
-//! Only "no such object" may become [`StoreError::NotFound`]: a missing bucket, or a 404 from the source of credentials, would otherwise
-//! look like an empty backup. Of a store's answer, only its code and message are repeated, since the rest may quote the signed request.
+//! Only the store's own "no such object" may become [`StoreError::NotFound`]: a missing bucket, or a 404 from a proxy or the source of
+//! credentials, would otherwise look like an empty backup.
+//! Of a store's answer, only its code and message are repeated, since the rest may quote the signed request.
 
 use crate::limits::EXPLANATION_CHARS_MAX;
 use archive::store::StoreError;
@@ -147,9 +148,12 @@ impl Failure {
                 StoreError::Refused(format!("{about}: {self}"))
             }
             Self::Answer(answer) => match (answer.status, answer.code.as_str()) {
-                (404, "" | "NoSuchKey" | "NoSuchVersion" | "BlobNotFound") if is_about_object => {
+                (404, "NoSuchKey" | "NoSuchVersion" | "BlobNotFound") if is_about_object => {
                     StoreError::NotFound(name.to_owned())
                 }
+                (404, "") => StoreError::Unreachable(format!(
+                    "{about}: {answer} without an error code, so it is not from the store; check the endpoint and any proxy"
+                )),
                 (304 | 412, _) | (409, "BlobAlreadyExists" | "BlobImmutableDueToPolicy")
                     if action == Action::Create =>
                 {

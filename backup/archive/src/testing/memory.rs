@@ -30,6 +30,8 @@ pub enum Fault {
     Overwrite,
     /// A read returns one wrong bit.
     Flip,
+    /// The object is not found, or the folder is listed as empty.
+    Absent,
 }
 
 type Faults = Box<dyn FnMut(Op, &str) -> Option<Fault> + Send>;
@@ -53,7 +55,8 @@ struct Inner {
 
 impl Inner {
     fn object(&mut self, name: &str) -> Result<&mut Object, StoreError> {
-        self.objects.get_mut(name).ok_or_else(|| StoreError::NotFound(name.to_owned()))
+        let is_shown = self.fault != Some(Fault::Absent);
+        self.objects.get_mut(name).filter(|_| is_shown).ok_or_else(|| StoreError::NotFound(name.to_owned()))
     }
 
     fn put(&mut self, name: &str, bytes: Bytes) {
@@ -194,6 +197,9 @@ impl Store for MemoryStore {
         self.call(Op::List, folder, move |inner| {
             let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
             let mut listing = Listing::default();
+            if inner.fault == Some(Fault::Absent) {
+                return Ok(listing);
+            }
             for (name, object) in inner.objects.range(prefix.clone()..) {
                 let Some(rest) = name.strip_prefix(&prefix) else { break };
                 match rest.find('/').map(|slash| &name[..prefix.len() + slash]) {

@@ -222,3 +222,46 @@ fn a_floor_that_no_expiry_has_written_is_named_and_hides_no_cut() {
     assert_eq!(choose(&archive, &wanted(Moment::Pin("early".to_owned()))).unwrap().state.head().number, 5);
     story.assert_restores(&archive, [5, 12]);
 }
+
+/// A story with a pin, the objects that an undisturbed expiry keeps of it, and the number of its calls.
+fn pinned_story() -> (Story, Vec<String>, u64) {
+    let story = Story::long(24);
+    story.pin("early", 7, 0);
+    let (store, archive) = story.fork();
+    assert!(expire(&archive, 1000).unwrap().deleted.objects > 0);
+    let kept = story.names("/").into_iter().filter(|name| store.get(name).is_some()).collect();
+    let calls = [Op::Create, Op::Read, Op::ReadRange, Op::Describe, Op::List, Op::Delete].map(|op| store.calls(op));
+    (story, kept, calls.iter().sum())
+}
+
+#[test]
+fn no_single_answer_that_something_is_absent_makes_an_expiry_delete_more() {
+    let (story, kept, calls) = pinned_story();
+    for wrong in 1..=calls {
+        let ((store, archive), mut call) = (story.fork(), 0);
+        store.set_faults(move |_, _| {
+            call += 1;
+            (call == wrong).then_some(Fault::Absent)
+        });
+        expire(&archive, 1000).unwrap();
+        assert_eq!(kept.iter().find(|name| store.get(name).is_none()), None, "call {wrong}");
+    }
+}
+
+#[test]
+fn a_pinned_cut_is_whole_again_when_an_object_returns_that_an_expiry_did_not_find() {
+    let (story, kept, _) = pinned_story();
+    for name in kept.iter().filter(|name| !name.contains("/packs/") && !name.ends_with("/history")) {
+        let (store, archive) = story.fork();
+        if name.contains("/pins/") {
+            store.set_faults(|op, name| (op == Op::Read && name.contains("/pins/")).then_some(Fault::Absent));
+            assert!(matches!(expire(&archive, 1000), Err(ArchiveError::Unreachable(_))));
+            store.set_faults(|_, _| None);
+        } else {
+            store.remove(name);
+            expire(&archive, 1000).unwrap();
+            store.put(name, story.scribe.store.get(name).unwrap());
+        }
+        story.assert_restores(&archive, [7]);
+    }
+}

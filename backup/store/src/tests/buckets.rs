@@ -292,3 +292,23 @@ async fn a_lock_is_extended_in_its_mode_and_never_shortened() {
     assert_has(&writes[0], &["/locked?retention=", "content-md5: ", "COMPLIANCE", "1970-01-01T00:01:01Z"]);
     assert_has(&writes[1], &["/free?retention=", "GOVERNANCE", "1970-01-01T00:00:05Z"]);
 }
+
+#[tokio::test]
+async fn the_404_of_a_proxy_does_not_pass_for_a_missing_object() {
+    let mock = Mock::start(|_| answer(404, "", "404 page not found")).await;
+    let store = s3(&mock, "");
+    assert!(store.list("pins").await.is_err());
+    for outcome in [store.read("x", 9).await.map(drop), store.describe("x").await.map(drop), store.delete("x").await] {
+        assert!(matches!(outcome, Err(StoreError::Unreachable(_))), "{outcome:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_maintenance_page_or_half_a_listing_does_not_pass_for_a_folder() {
+    let half = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
+    for page in ["<html><body>Back soon</body></html>", half, ""] {
+        let mock = Mock::start(move |_| answer(200, "", page)).await;
+        let listed = s3(&mock, "").list("pins").await;
+        assert!(matches!(listed, Err(StoreError::Unreachable(_))), "{page}: {listed:?}");
+    }
+}
