@@ -66,6 +66,16 @@ pub struct Requester<'a> {
     pub address: Option<IpAddr>,
 }
 
+impl<'a> FromIterator<&'a Acl> for Acls {
+    fn from_iter<I: IntoIterator<Item = &'a Acl>>(all: I) -> Self {
+        let mut acls = Self::default();
+        for acl in all {
+            acls.insert(acl);
+        }
+        acls
+    }
+}
+
 impl Acls {
     /// Adds an ACL. False: it was there.
     pub fn insert(&mut self, acl: &Acl) -> bool {
@@ -150,8 +160,20 @@ impl Acls {
     }
 
     /// Whether any ACL is about the resource of this name, for whichever user and operation.
-    pub(crate) fn covers(&self, resource: ResourceType, name: &str) -> bool {
+    pub fn covers(&self, resource: ResourceType, name: &str) -> bool {
         self.resources.get(&resource).is_some_and(|patterns| patterns.matching(name).next().is_some())
+    }
+
+    /// The users and hosts that the ACLs about the resource of this name single out.
+    pub(crate) fn named(&self, resource: ResourceType, name: &str) -> Vec<(Principal, Host)> {
+        let mut named = Vec::new();
+        for rules in self.resources.get(&resource).into_iter().flat_map(|patterns| patterns.matching(name)) {
+            named.extend(rules.everyone.iter().map(|rule| (Principal::everyone(), rule.host)));
+            for (user, own) in &rules.users {
+                named.extend(own.iter().map(|rule| (user.clone(), rule.host)));
+            }
+        }
+        named
     }
 
     /// Whether an ACL is about every resource of this type.

@@ -25,7 +25,7 @@ pub fn super_users(text: &str) -> Result<BTreeSet<Principal>, PrincipalError> {
 }
 
 /// The operations that Kafka names when a client asks what it may do with a resource.
-fn described(resource: ResourceType) -> &'static [Operation] {
+pub(crate) fn described(resource: ResourceType) -> &'static [Operation] {
     use Operation::*;
     match resource {
         ResourceType::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],

@@ -5,6 +5,9 @@
 
 mod acls;
 mod configs;
+mod exposure;
+#[cfg(test)]
+mod exposure_tests;
 pub(crate) mod findings;
 mod follower;
 pub(crate) mod rights;
@@ -16,8 +19,8 @@ pub(crate) mod topics;
 
 pub use follower::{Followed, Follower};
 
-use access::Principal;
 use access::quotas::Name;
+use access::{Acl, Principal};
 use prost::Message;
 use protocol::cluster_id::kafka_form;
 use protocol::ids::{LinkId, TopicPartition};
@@ -84,8 +87,18 @@ fn add_access(catalog: &mut pb::Catalog, image: &MetadataImage, terms: &Terms, r
     let access = &image.access;
     let is_hidden = |user: &str| user == reader.login || access.authorizer.super_users.contains(&Principal::user(user));
     let is_copied = |user: &str| terms.users.matches(user) && !is_hidden(user);
-    let listed =
-        access.authorizer.acls.iter().filter(|acl| !is_hidden(acl.principal.name()) && acls::concerns(terms, acl));
+    let authorization = match (access.authorizer.is_open, access.authorizer.allows_without_acl) {
+        (true, _) => pb::Authorization::Off,
+        (false, false) => pb::Authorization::DeniesByDefault,
+        (false, true) => pb::Authorization::AllowsByDefault,
+    };
+    catalog.set_authorization(authorization);
+    // The ACL of a hidden user may be all that closes its resources to the others.
+    let shown = |acl: Acl| match is_hidden(acl.principal.name()) {
+        true => (authorization == pb::Authorization::AllowsByDefault).then(|| exposure::closing_acl(acl.pattern)),
+        false => Some(acl),
+    };
+    let listed = access.authorizer.acls.iter().filter_map(shown).filter(|acl| acls::concerns(terms, acl));
     catalog.acls = listed.map(|acl| admin::Acl::from(&acl)).collect();
     let quotas =
         access.quotas.iter().filter(|(_, entity, _)| matches!(&entity.user, Some(Name::Only(user)) if is_copied(user)));

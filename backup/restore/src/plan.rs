@@ -11,6 +11,7 @@ mod configs;
 mod draft;
 mod fitting;
 mod groups;
+mod readers;
 mod report;
 mod request;
 mod rights;
@@ -69,6 +70,9 @@ pub async fn plan(
         rights::quotas(&mut draft, catalog, request).await?;
         configs::plan(&mut draft, catalog, request).await?;
         rights::acls(&mut draft, catalog, request).await?;
+    }
+    if running.is_none() && !found.names.is_empty() {
+        readers::check(&mut draft, &found, request)?;
     }
     let resets = groups::plan(&mut draft, &found, request).await?;
     let creation = topics::plan(&mut draft, &found, request, running).await?;

@@ -31,6 +31,7 @@ impl Decide for wire::RestoreTopicRequest {
         let topic = find(image, &self.topic)?;
         let name = if self.new_name.is_empty() { topic.name.clone() } else { self.new_name.clone() };
         let id = topic.id;
+        check_readers(image, &topic.name, &name)?;
         restore(on, id, &name)?;
         guards::join(on.draft, id, &name)?;
         let partitions = on.draft.state().topics.get(id).into_iter().flat_map(|t| t.partitions.iter());
@@ -42,6 +43,15 @@ impl Decide for wire::RestoreTopicRequest {
             unproved: unproved.collect(),
         })
     }
+}
+
+/// ACLs go by name, so another name could show the records to users who were refused them.
+fn check_readers(image: &MetadataImage, former: &str, name: &str) -> Result<(), ApiError> {
+    image.cluster.refuse_internal("new_name", name)?;
+    let authorizer = &image.access.authorizer;
+    let Some(excess) = authorizer.excess_reader(name, authorizer, former) else { return Ok(()) };
+    let limit = format!("a name with no more readers than {former}, but {excess} {name}; set its ACLs first");
+    Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "new_name", name, limit))
 }
 
 /// Restores a topic that is restorable.

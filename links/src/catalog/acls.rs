@@ -45,7 +45,7 @@ fn patterns(terms: &Terms, resource: ResourceType) -> Option<&Patterns> {
 }
 
 /// The prefix of the names that a pattern stands for. None: it stands for one name.
-fn prefix(pattern: &Pattern) -> Option<&str> {
+pub(super) fn prefix(pattern: &Pattern) -> Option<&str> {
     match pattern.kind {
         PatternType::Prefixed => Some(&pattern.name),
         PatternType::Literal => (pattern.name == WILDCARD).then_some(""),
@@ -65,6 +65,12 @@ fn fit_to_exclusions(terms: &Terms, pattern: &Pattern) -> Fit {
         }
         Some(_) => Fit::Inside,
     }
+}
+
+/// Whether a pattern for many topics also stands for an excluded one.
+pub(super) fn reaches_excluded(terms: &Terms, pattern: &Pattern) -> bool {
+    pattern.resource == ResourceType::Topic
+        && prefix(pattern).is_some_and(|prefix| terms.excluded_topics.match_some_with(prefix))
 }
 
 /// The parts of `pattern` that `of_link` matches.
@@ -105,7 +111,10 @@ pub(super) fn narrow(terms: &Terms, acl: &Acl) -> (Fit, Vec<Acl>) {
 
 /// An ACL in words.
 pub(super) fn describe(acl: &Acl) -> String {
-    let Pattern { resource, kind, name } = &acl.pattern;
+    format!("{} {} {} on {}", acl.effect.name(), acl.principal, acl.operation.name(), describe_pattern(&acl.pattern))
+}
+
+pub(super) fn describe_pattern(Pattern { resource, kind, name }: &Pattern) -> String {
     let star = if *kind == PatternType::Prefixed { "*" } else { "" };
-    format!("{} {} {} on {} {name}{star}", acl.effect.name(), acl.principal, acl.operation.name(), resource.name())
+    format!("{} {name}{star}", resource.name())
 }

@@ -12,11 +12,17 @@ pub(crate) const NAME_CLASH: &str = "name-clash";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
+    /// Kafka has none of the topics that were copied from it.
+    SourceLost,
     Clash,
     UnusableTopic,
     MissingTopic,
     TopicConfig,
     GroupConfig,
+    /// Somebody may do here what the source refuses.
+    Wider,
+    /// That may be so, and only the operator can tell.
+    UnknownDefault,
     /// Clients of the link would have other rights here.
     Acl,
     /// A right on something outside the link, which is no loss to the link.
@@ -33,19 +39,21 @@ impl Kind {
     fn gap(self) -> &'static str {
         match self {
             Self::Clash => NAME_CLASH,
-            Self::UnusableTopic | Self::MissingTopic => "topic",
+            Self::SourceLost | Self::UnusableTopic | Self::MissingTopic => "topic",
             Self::TopicConfig => "topic-config",
             Self::GroupConfig => "group-config",
             Self::Acl | Self::OutsideAcl => "acl",
             Self::User => "user",
             Self::Quota | Self::OutsideQuota => "quota",
-            Self::Incomplete => "access",
+            Self::Wider | Self::UnknownDefault | Self::Incomplete => "access",
         }
     }
 
     /// None: a running link has no problem with it.
     fn problem(self) -> Option<&'static str> {
         match self {
+            Self::SourceLost => Some("link-source-lost"),
+            Self::Wider => Some("link-access-wider"),
             Self::Clash => Some("link-name-clash"),
             Self::UnusableTopic => Some("link-topic-unusable"),
             Self::MissingTopic => Some("link-topic-missing"),
@@ -55,12 +63,19 @@ impl Kind {
             Self::User => Some("link-user-skipped"),
             Self::Quota => Some("link-quota-skipped"),
             Self::Incomplete => Some("link-access-incomplete"),
-            Self::OutsideAcl | Self::OutsideQuota => None,
+            Self::OutsideAcl | Self::OutsideQuota | Self::UnknownDefault => None,
         }
     }
 
     fn cure(self) -> &'static str {
         match self {
+            Self::SourceLost => {
+                "If Kafka has lost its data, `seawall link failover` makes the copies writable. If the link's login has lost its rights, give them back. If the topics were deleted on purpose, exclude them from the link"
+            }
+            Self::Wider => {
+                "Give both clusters the same authorization settings, and the same ACLs for the link's resources"
+            }
+            Self::UnknownDefault => "Unless it is true in Kafka, switch authorization on here and leave it false",
             Self::Clash => "Delete the topic in this cluster, or exclude it from the link",
             Self::UnusableTopic => "Remove the cause, or exclude the topic from the link",
             Self::MissingTopic => {
@@ -76,7 +91,7 @@ impl Kind {
 
     /// Whether records are not being copied because of it.
     fn is_grave(self) -> bool {
-        matches!(self, Self::Clash | Self::UnusableTopic)
+        matches!(self, Self::SourceLost | Self::Clash | Self::UnusableTopic)
     }
 }
 

@@ -2,15 +2,18 @@
 //!
 //! It keeps no record of the commands that it has given. One that was lost or refused is found again in the next round, and one that
 //! arrives twice changes nothing. So its memory can be lost at any time.
+//!
+//! Invariant: where ACLs are enforced, a topic appears only after the ACLs of the same catalog.
 
 use super::configs::{Round, Waits};
-use super::findings::Findings;
+use super::findings::{Findings, Kind};
 use super::rights::{Comparison, Seen};
 use super::topics;
 use crate::limits::TOPIC_CHANGES_MAX;
+use access::ResourceType;
 use protocol::ids::{BatchNo, Millis};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::links::{Link, PeerKind, Terms};
 use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
 use protocol::rpc::pb::link::v1::Catalog;
@@ -56,7 +59,36 @@ fn without_own_topics(image: &MetadataImage, link: &Link) -> Terms {
     terms
 }
 
+/// Kafka keeps no record of deletions, and a cluster that was formatted again with its old id denies its topics like deleted ones. Only a
+/// topic that it still has shows that it is the same. Without one nothing follows, not even a new topic, which would then pass for that proof.
+fn lost_source(image: &MetadataImage, link: &Link, absent: &[&str]) -> Option<Followed> {
+    let is_lost = link.peer_kind == PeerKind::Kafka && absent.len() == image.links.topics_of(link.id).count();
+    let first = absent.first().filter(|_| is_lost)?;
+    let what = format!("it shows none of the mirrored topics, such as {first}. The copies stay, and no change follows");
+    let mut findings = Findings::default();
+    findings.add(Kind::SourceLost, "Kafka", &what);
+    Some(Followed { problems: findings.problems(), ..Followed::default() })
+}
+
+/// The name under which a change makes a topic appear.
+fn new_name<'c>(image: &MetadataImage, change: &'c Change) -> Option<&'c str> {
+    let Change::MirrorTopic(topic) = change else { return None };
+    image.topics.by_name(&topic.name).is_none().then_some(topic.name.as_str())
+}
+
 impl Follower {
+    /// Whether a new topic has to wait until the source lists its ACLs. It need not if the operator manages them here.
+    fn lacks_acls(&self, image: &MetadataImage, catalog: &Catalog, name: &str, findings: &mut Findings) -> bool {
+        let here = &image.access.authorizer;
+        let is_unprotected = here.allows_without_acl && !here.acls.covers(ResourceType::Topic, name);
+        let waits = !catalog.acls_missing.is_empty() && (is_unprotected || self.seen.has_acls());
+        if waits {
+            let what = format!("it is not copied without its ACLs: {}", catalog.acls_missing);
+            findings.add(Kind::UnusableTopic, &format!("topic {name}"), &what);
+        }
+        waits
+    }
+
     /// Compares the image with the owner's latest catalog. `now_ms` is from a monotonic clock. A link that does not copy changes nothing.
     pub fn follow(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog, now_ms: Millis) -> Followed {
         if !link.state.copies() {
@@ -69,21 +101,31 @@ impl Follower {
         {
             return idle.followed.clone();
         }
+        let absent = topics::unlisted(image, link, catalog);
+        if let Some(followed) = lost_source(image, link, &absent) {
+            return followed;
+        }
         let (mut findings, mut round) =
             (Findings::default(), Round::new(image, std::mem::take(&mut self.waits), now_ms));
         let mut changes = topics::changes(image, link, catalog, &mut round, &mut findings);
         let delayed_configs = round.delayed.len() + usize::from(round.unlisted > 0);
         topics::note_restorable(image, link, &mut round);
+        let terms = without_own_topics(image, link);
+        let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
+        comparison.unlisted = absent;
+        comparison.note_incomplete(link.peer_kind);
+        let access = comparison.changes(&mut self.seen);
+        if !image.access.authorizer.is_open {
+            let changes_acls = access.iter().any(|change| change.acls.is_some());
+            let mut waits = |name: &str| self.lacks_acls(image, catalog, name, &mut findings) || changes_acls;
+            changes.retain(|change| !new_name(image, change).is_some_and(&mut waits));
+        }
         if changes.len() > TOPIC_CHANGES_MAX {
             let first = self.full_rounds.wrapping_mul(TOPIC_CHANGES_MAX) % changes.len();
             self.full_rounds = self.full_rounds.wrapping_add(1);
             changes.rotate_left(first);
             changes.truncate(TOPIC_CHANGES_MAX);
         }
-        let terms = without_own_topics(image, link);
-        let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
-        comparison.note_incomplete(link.peer_kind);
-        let access = comparison.changes(&mut self.seen);
         changes.extend(access.into_iter().map(Change::MirrorAccess));
         let Round { waits, due_at, mut delayed, unlisted, .. } = round;
         delayed.extend((unlisted > 0).then(|| format!("and {unlisted} more")));

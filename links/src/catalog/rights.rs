@@ -2,16 +2,18 @@
 //!
 //! The other cluster must not be able to take this one over, or to lock itself out. So nothing is changed for a super user, or for a user
 //! who may alter this cluster or act as its peer. Nothing is removed for being absent from an incomplete list. An empty list removes only
-//! what the source was seen to have, because a source without authorization has no ACLs and the mirror may need its own.
+//! what the source was seen to have, because a source without authorization has no ACLs and the mirror may need its own. But a
+//! permission on what the source has closed always goes, so that no revocation depends on that memory.
 
 use super::acls::{self, Fit};
 use super::entry;
+use super::exposure::{Source, is_closing_acl};
 use super::findings::{Findings, Kind};
 use crate::limits::ACCESS_CHANGES_MAX;
 use access::limits::PRINCIPAL_BYTES_MAX;
 use access::quotas::{Entity, Name, QuotaKind};
 use access::scram::ScramMechanism;
-use access::{Acl, AclFilter, Effect, NameMatch, Operation, Principal, ResourceType};
+use access::{Acl, AclFilter, Acls, Authorizer, Effect, NameMatch, Operation, Principal, ResourceType};
 use protocol::metadata::configs::groups::{
     GROUP_SCHEMA, check_group_bounds, check_group_id, check_group_value, group_definition,
 };
@@ -19,7 +21,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{PeerKind, Terms};
 use protocol::rpc::access as convert;
 use protocol::rpc::pb::admin::v1 as wire;
-use protocol::rpc::pb::link::v1::Catalog;
+use protocol::rpc::pb::link::v1::{Authorization, Catalog};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the source has listed, as long as it or this cluster has it. It holds no secrets.
@@ -29,6 +31,12 @@ pub(crate) struct Seen {
     passwords: BTreeSet<(String, ScramMechanism)>,
     quotas: BTreeSet<(Entity, QuotaKind)>,
     group_configs: BTreeSet<(String, &'static str)>,
+}
+
+impl Seen {
+    pub(super) fn has_acls(&self) -> bool {
+        !self.acls.is_empty()
+    }
 }
 
 /// Returns what has to be removed of `local`, and remembers `listed`. `local` also says of each item whether its absence is enough.
@@ -58,6 +66,8 @@ pub(crate) struct Comparison<'a> {
     catalog: &'a Catalog,
     /// The users for whom nothing is changed.
     protected: BTreeSet<Principal>,
+    /// The mirror's topics that the source does not list. Its ACLs no longer protect them.
+    pub(super) unlisted: Vec<&'a str>,
     findings: &'a mut Findings,
 }
 
@@ -75,7 +85,7 @@ impl<'a> Comparison<'a> {
         };
         let powerful = authorizer.acls.iter().filter(is_powerful).map(|acl| acl.principal);
         let protected = powerful.chain(authorizer.super_users.iter().cloned()).collect();
-        Self { image, terms, catalog, protected, findings }
+        Self { image, terms, catalog, protected, unlisted: Vec::new(), findings }
     }
 
     /// The next changes. Each kind has a command of its own, so that one that is refused does not hold up the others.
@@ -158,6 +168,7 @@ impl<'a> Comparison<'a> {
         let (mut listed, catalog, authorizer) = (BTreeSet::new(), self.catalog, &self.image.access.authorizer);
         for given in &catalog.acls {
             let acl = match convert::acl(given) {
+                Ok(acl) if is_closing_acl(&acl) => continue,
                 Ok(acl) if acls::concerns(self.terms, &acl) && !authorizer.super_users.contains(&acl.principal) => acl,
                 Ok(_) => continue,
                 Err(_) if !acls::may_concern(self.terms, given) => continue,
@@ -193,26 +204,39 @@ impl<'a> Comparison<'a> {
 
     fn acls(&mut self, seen: &mut BTreeSet<Acl>) -> Option<wire::AlterAclsRequest> {
         let listed = self.listed_acls();
+        let (here, source) = (&self.image.access.authorizer, Source::new(self.terms, self.catalog));
+        let is_complete =
+            self.catalog.acls_missing.is_empty() && self.catalog.authorization() != Authorization::NoAuthorizer;
         // A former owner has the wide ACLs whose narrowed forms come back to it. Those would outlive them if they were added.
-        let (mut in_effect, mut local) = (BTreeSet::new(), Vec::new());
-        for acl in self.image.access.authorizer.acls.iter().filter(|acl| !self.is_protected(acl)) {
+        let (mut in_effect, mut local, mut closing_acls) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
+        for acl in here.acls.iter().filter(|acl| !self.is_protected(acl)) {
             let (fit, taken) = acls::narrow(self.terms, &acl);
-            if taken.contains(&acl) {
+            if taken.contains(&acl) && !is_closing_acl(&acl) {
+                seen.extend((acl.effect == Effect::Allow && source.closes(&acl.pattern)).then(|| acl.clone()));
                 local.push((acl, fit == Fit::Inside));
+            } else if taken.contains(&acl) && is_complete && !acls::reaches_excluded(self.terms, &acl.pattern) {
+                closing_acls.insert(acl);
             }
             in_effect.extend(taken);
         }
         let mut add: Vec<Acl> = listed.difference(&in_effect).cloned().collect();
-        let mut remove = surplus(seen, listed, local.into_iter(), self.catalog.acls_missing.is_empty());
-        // If this takes several rounds, nobody gets more in between than before or after.
-        let narrows =
-            add.iter().any(|acl| acl.effect == Effect::Deny) || remove.iter().any(|acl| acl.effect == Effect::Allow);
-        if narrows && add.len().max(remove.len()) > ACCESS_CHANGES_MAX {
-            add.retain(|acl| acl.effect == Effect::Deny);
-            remove.retain(|acl| acl.effect == Effect::Allow);
-        }
-        let (add, remove) = (bounded(add.iter().map(wire::Acl::from)), bounded(remove.into_iter().map(exactly)));
-        (!add.is_empty() || !remove.is_empty()).then_some(wire::AlterAclsRequest { add, remove, validate_only: false })
+        let mut remove = surplus(seen, listed.clone(), local.into_iter(), is_complete);
+        remove.retain(|acl| !self.protects_unlisted(acl));
+        let others = changed(&here.acls, &add, remove.iter().chain(&closing_acls));
+        let wanted = source.closing_acls(here, &others, &self.unlisted);
+        add.extend(wanted.difference(&closing_acls).cloned());
+        remove.extend(closing_acls.difference(&wanted).cloned());
+        // An administrator can give itself any right.
+        let administrators = self.protected.iter().filter(|user| **user != Principal::everyone()).cloned();
+        let super_users = administrators.collect::<BTreeSet<_>>().into();
+        let after = Authorizer { acls: changed(&here.acls, &add, &remove), super_users, ..here.clone() };
+        source.note_excess(&after, &listed, self.findings);
+        next_acl_command(add, remove, here.allows_without_acl)
+    }
+
+    fn protects_unlisted(&self, acl: &Acl) -> bool {
+        let alone = Acls::from_iter([acl]);
+        acl.effect == Effect::Deny && self.unlisted.iter().any(|name| alone.covers(ResourceType::Topic, name))
     }
 
     fn is_of_link(&self, entity: &Entity) -> bool {
@@ -288,6 +312,33 @@ impl<'a> Comparison<'a> {
         let kind = i32::from(wire::ResourceKind::ResourceGroup);
         bounded(requests.into_iter().map(|(name, request)| wire::AlterConfigsRequest { kind, name, ..request }))
     }
+}
+
+fn changed<'a>(acls: &Acls, add: &[Acl], remove: impl IntoIterator<Item = &'a Acl>) -> Acls {
+    let mut acls = acls.clone();
+    remove.into_iter().for_each(|acl| _ = acls.remove(acl));
+    add.iter().for_each(|acl| _ = acls.insert(acl));
+    acls
+}
+
+/// If the change takes several commands, nobody may do anything in between that is allowed neither before nor after.
+fn next_acl_command(
+    mut add: Vec<Acl>,
+    mut remove: Vec<Acl>,
+    allows_without_acl: bool,
+) -> Option<wire::AlterAclsRequest> {
+    if add.len().max(remove.len()) > ACCESS_CHANGES_MAX {
+        // Removing the last ACL of a resource would open it until the new one has come.
+        if allows_without_acl && !add.is_empty() {
+            remove.clear();
+        }
+        if add.iter().any(|acl| acl.effect == Effect::Deny) || remove.iter().any(|acl| acl.effect == Effect::Allow) {
+            add.retain(|acl| acl.effect == Effect::Deny);
+            remove.retain(|acl| acl.effect == Effect::Allow);
+        }
+    }
+    let (add, remove) = (bounded(add.iter().map(wire::Acl::from)), bounded(remove.into_iter().map(exactly)));
+    (!add.is_empty() || !remove.is_empty()).then_some(wire::AlterAclsRequest { add, remove, validate_only: false })
 }
 
 /// Whether an ACL on the cluster is one that a client would miss. Brokers of Kafka have the other rights, and writing needs no more than

@@ -6,7 +6,7 @@ use access::{Acl, Change as AccessChange, Secret};
 use protocol::ids::{BrokerEpoch, BrokerId, LinkId, Millis, TopicId, TopicPartition};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
+use protocol::metadata::links::{Link, LinkState, Patterns, PeerKind, Terms};
 use protocol::metadata::record::*;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
@@ -111,6 +111,11 @@ impl Cluster {
         }));
     }
 
+    pub(super) fn take_peer_for_kafka(&mut self) {
+        let link = self.link();
+        self.apply(Fact::LinkSet(Link { peer_kind: PeerKind::Kafka, step: link.step + 1, ..link }));
+    }
+
     pub(crate) fn link(&self) -> Link {
         self.image.links.iter().next().expect("it has a link").clone()
     }
@@ -196,7 +201,7 @@ impl Cluster {
         self.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
     }
 
-    fn mirror_access(&mut self, request: wire::MirrorAccess) {
+    pub(super) fn mirror_access(&mut self, request: wire::MirrorAccess) {
         let (acls, users, quotas) =
             (request.acls.unwrap_or_default(), request.users.unwrap_or_default(), request.quotas.unwrap_or_default());
         let mut changes = Vec::new();

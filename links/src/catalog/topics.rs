@@ -1,7 +1,7 @@
 //! The difference between the topics of a catalog and those of the mirror.
 //!
-//! A mirror topic is deleted only if the source names its id as deleted, or before any switch has another under its name. Mere absence deletes
-//! nothing, because a lost ACL looks the same. A topic outside the link is never touched.
+//! A mirror topic is deleted only if the source names its id as deleted, or is Kafka and has another under its name. Mere absence deletes
+//! nothing, because a lost ACL or lost metadata look the same. A topic outside the link is never touched.
 
 use super::configs::{self, Round};
 use super::findings::{Findings, Kind};
@@ -9,7 +9,7 @@ use crate::limits::MIRROR_TOPIC_PARTITIONS_MAX;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::links::{Link, PeerKind, Terms};
 use protocol::metadata::names;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
@@ -90,6 +90,13 @@ fn note_same_id(local: &Topic, topic: &CatalogTopic, findings: &mut Findings) {
     findings.add(Kind::Clash, &format!("topic {}", topic.name), &what);
 }
 
+/// The names of the mirror's topics whose ids the source does not list.
+pub(super) fn unlisted<'i>(image: &'i MetadataImage, link: &Link, catalog: &Catalog) -> Vec<&'i str> {
+    let listed: BTreeSet<TopicId> = catalog.topics.iter().filter_map(|topic| topic_id(&topic.topic_id).ok()).collect();
+    let absent = image.links.topics_of(link.id).filter(|id| !listed.contains(id));
+    absent.filter_map(|id| image.topics.get(id)).map(|topic| topic.name.as_str()).collect()
+}
+
 /// The changes that bring the link's topics in line with the catalog.
 pub(super) fn changes(
     image: &MetadataImage,
@@ -109,9 +116,9 @@ pub(super) fn changes(
                 findings.add(Kind::Clash, &format!("topic {}", topic.name), what);
             }
             (_, Some(local)) => note_same_id(local, topic, findings),
-            // A former owner may have created its topic while it was cut off, and then has the only copy.
-            (Some(local), None) if link.turn > 1 && !deleted.contains(&local.id) => {
-                let what = "it is not copied, because the link has another topic of that name here, which the source may never have had";
+            // A former owner may have created its topic while it was cut off, or a recovery at the source has lost it.
+            (Some(local), None) if link.peer_kind == PeerKind::Seawall && !deleted.contains(&local.id) => {
+                let what = "it is not copied, because the link has another topic of that name here, which the source is not known to have deleted";
                 findings.add(Kind::Clash, &format!("topic {}", topic.name), what);
             }
             // It was created anew. The new one is mirrored once the name is free.

@@ -148,7 +148,12 @@ impl Run {
                 true => "`seawall link failover {}` makes the copies writable; then `seawall link delete {}`",
                 false => "`seawall link delete {} --force`",
             };
-            list.add("link-refused", is_needed, "the other cluster has deleted its end of the link", cure);
+            list.add(
+                "link-refused",
+                is_needed,
+                "the other cluster has deleted its end of the link, or lost its metadata",
+                cure,
+            );
         }
         let has_met = self.peer.first_heard_at.is_some_and(|at| now.mono >= at + PROBLEM_AFTER_MS);
         let there = has_met && self.peer.end.as_ref().is_some_and(|theirs| theirs.peer.is_empty());

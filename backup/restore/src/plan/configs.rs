@@ -9,7 +9,9 @@
 use access::Principal;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::groups::GROUP_SCHEMA;
-use protocol::metadata::configs::{AUTHORIZATION, AUTHORIZATION_KEYS, LEADERSHIP, PLACEMENT, SUPER_USERS};
+use protocol::metadata::configs::{
+    ALLOW_WITHOUT_ACL, AUTHORIZATION, AUTHORIZATION_KEYS, LEADERSHIP, PLACEMENT, SUPER_USERS,
+};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::Patterns;
 use protocol::metadata::record::ConfigResource;
@@ -73,7 +75,7 @@ pub(super) async fn plan(
 ) -> Result<(), ApiError> {
     let mut moves_bounds = false;
     if draft.is_whole || !chosen(request, ResourceKind::ResourceCluster).0.is_empty() {
-        let then = stored(catalog, ResourceKind::ResourceCluster).into_values().next().unwrap_or_default();
+        let then = of_cluster(catalog);
         let mut cluster = Subject::new(ResourceKind::ResourceCluster, "", draft.settings.clone(), then);
         fit(draft, &mut cluster);
         protect(draft, &mut cluster)?;
@@ -104,6 +106,11 @@ fn chosen(request: &RestoreBackupRequest, kind: ResourceKind) -> Patterns {
 fn stored(catalog: &Catalog, kind: ResourceKind) -> BTreeMap<String, Values> {
     let of_kind = catalog.configs.iter().filter(|one| one.kind == i32::from(kind));
     of_kind.map(|one| (one.name.clone(), values(&one.configs))).collect()
+}
+
+/// The cluster's settings at the cut.
+pub(super) fn of_cluster(catalog: &Catalog) -> Values {
+    stored(catalog, ResourceKind::ResourceCluster).into_values().next().unwrap_or_default()
 }
 
 fn group_values(image: &MetadataImage, group: &str) -> Values {
@@ -185,6 +192,10 @@ fn protect(draft: &mut Draft<'_>, cluster: &mut Subject) -> Result<(), ApiError>
         );
     } else if is_on(&cluster.then) {
         wanted.insert(caller);
+    }
+    // A new cluster's own value would open every restored topic that has no ACL.
+    if is_on(&cluster.then) && !cluster.then.contains_key(ALLOW_WITHOUT_ACL) {
+        cluster.wanted.remove(ALLOW_WITHOUT_ACL);
     }
     if wanted == now {
         cluster.keep(SUPER_USERS);

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::draft::Draft;
 use crate::limits::RULES_PER_COMMAND;
 
-fn damaged(error: ApiError) -> ApiError {
+pub(super) fn damaged(error: ApiError) -> ApiError {
     let message = format!("the backup's catalog has a rule that this program does not understand: {}", error.message);
     ApiError { code: ErrorCode::BackupDamaged, message, ..error }
 }

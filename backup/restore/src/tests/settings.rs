@@ -12,7 +12,7 @@ use protocol::rpc::pb::archivist::v1::GroupNow;
 use protocol::rpc::pb::backup::v1::{ConfigChoice, RestoreBackupRequest, RestoreBackupResponse};
 use protocol::rpc::pb::cuts::v1::CommittedOffset;
 
-use super::world::{World, entries, id, password, warns, whole};
+use super::world::{World, entries, id, password, topic, warns, whole};
 
 const CLUSTER: ConfigResource = ConfigResource::Cluster;
 
@@ -70,6 +70,34 @@ fn a_caller_without_a_login_is_neither_locked_out_nor_made_a_super_user() {
     assert!(warns(&world.restore(&whole()).unwrap(), "authorization stays off"));
     let authorizer = world.image().access.authorizer;
     assert!(authorizer.is_open && authorizer.super_users.iter().map(Principal::name).eq(["root"]));
+}
+
+const PERMISSIVE: [(&str, &str); 3] =
+    [("super.users", "User:ann"), ("authorization.enable", "true"), ("allow.everyone.if.no.acl.found", "true")];
+
+#[test]
+fn a_topic_that_was_closed_is_not_restored_as_an_open_one() {
+    let mut world = World::new(3);
+    world.back_up_settings(&PERMISSIVE);
+    world.scribe.catalog.acls = vec![acl("bob")];
+    world.round();
+    assert!(warns(&world.plan(&topic("orders", "")).unwrap().response(), "authorization is off here"));
+    PERMISSIVE.iter().for_each(|(key, value)| world.site.0.lock().set(CLUSTER, key, value));
+    let with_acls = |name| RestoreBackupRequest { acls: true, ..topic("orders", name) };
+    for request in [topic("orders", ""), topic("orders", "old"), with_acls("old")] {
+        assert_eq!(world.refusal(&request).code, ErrorCode::RefusedBySafetyRule);
+    }
+    assert!(!warns(&world.plan(&with_acls("")).unwrap().response(), "may read"));
+    world.site.0.lock().apply(Fact::AccessChanged(access::Change::AclAdded(rights::acl(&acl("eve")).unwrap())));
+    assert!(warns(&world.restore(&topic("orders", "")).unwrap(), "User:eve may read orders"));
+}
+
+#[test]
+fn a_whole_restore_does_not_keep_a_default_that_would_open_its_topics() {
+    let world = secured_backup();
+    PERMISSIVE.iter().for_each(|(key, value)| world.site.0.lock().set(CLUSTER, key, value));
+    world.restore(&whole()).unwrap();
+    assert!(!world.image().access.authorizer.allows_without_acl);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use protocol::ids::Millis;
 use protocol::metadata::configs::copied::{is_copied, is_local};
 use protocol::rpc::convert::uuid_bytes;
 use protocol::rpc::pb::admin::v1::{Acl, ConfigEntry, Quota, QuotaEntity};
-use protocol::rpc::pb::link::v1::{Catalog, CatalogGroup, CatalogTopic};
+use protocol::rpc::pb::link::v1::{Authorization, Catalog, CatalogGroup, CatalogTopic};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -115,6 +115,15 @@ pub(super) fn all_acls() -> DescribeAclsRequest {
     }
 }
 
+/// What the answer to [`all_acls`] tells about Kafka's authorizer.
+pub(super) fn authorization(answer: Option<&DescribeAclsResponse>) -> Authorization {
+    match answer.and_then(|answer| KafkaError::from_code(answer.error_code)) {
+        Some(KafkaError::None | KafkaError::ClusterAuthorizationFailed) => Authorization::UnknownDefault,
+        Some(KafkaError::SecurityDisabled) => Authorization::NoAuthorizer,
+        _ => Authorization::Unspecified,
+    }
+}
+
 /// The error says why the list is missing.
 pub(super) fn acls(answer: Result<DescribeAclsResponse, ApiError>) -> Result<Vec<Acl>, String> {
     let answer = answer.map_err(|error| error.message)?;
@@ -193,6 +202,7 @@ pub(super) struct Parts<'a> {
     pub(super) absent: &'a Absent,
     pub(super) configs: &'a Configs,
     pub(super) group_configs: &'a BTreeMap<String, Vec<ConfigEntry>>,
+    pub(super) authorization: Authorization,
     pub(super) acls: Result<Vec<Acl>, String>,
     pub(super) quotas: Result<Vec<Quota>, String>,
 }
@@ -215,6 +225,7 @@ impl Parts<'_> {
             group_configs: groups
                 .map(|(group, configs)| CatalogGroup { group: group.clone(), configs: configs.clone() })
                 .collect(),
+            authorization: self.authorization.into(),
             credentials_missing: "Kafka reveals no passwords".to_owned(),
             ..Default::default()
         };

@@ -83,9 +83,17 @@ impl Survey {
             let question = question.filter(|question| !question.resources.is_empty());
             catalog::update_groups(&mut group_configs, if_any(pool, &informant, question).await);
         }
+        let authorization = catalog::authorization(acls.as_ref().ok());
         let (acls, quotas) = (catalog::acls(acls), catalog::quotas(quotas));
-        let parts =
-            Parts { layout: &layout, absent: &absent, configs: &configs, group_configs: &group_configs, acls, quotas };
+        let parts = Parts {
+            layout: &layout,
+            absent: &absent,
+            configs: &configs,
+            group_configs: &group_configs,
+            authorization,
+            acls,
+            quotas,
+        };
         let catalog = parts.catalog();
         Ok(Self { at, terms: terms.clone(), informant, layout, absent, configs, groups, group_configs, catalog })
     }

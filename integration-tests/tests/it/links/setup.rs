@@ -76,6 +76,37 @@ fn make_every_mistake(Pair { east, west, .. }: &Pair) {
 }
 
 #[test]
+fn neither_a_mirror_nor_another_name_opens_a_closed_topic() {
+    let pair = Pair::secure(program());
+    let Pair { east, west, .. } = &pair;
+    for region in pair.both() {
+        std::fs::write(region.link_password_file(), PASSWORDS[0]).expect("the test's own file");
+        set_password(region, "link", PASSWORDS[0]);
+        set_password(region, "guest", PASSWORDS[2]);
+        allow_link(region);
+        region.run("acl remove app");
+        region.run("config set allow.everyone.if.no.acl.found=true");
+    }
+    // Only the ACLs of the link's login, which are not copied, close the topic.
+    west.run("acl remove link read,describe --topic shop. --prefixed");
+    east.run("topic create shop.orders");
+    east.produce("shop.orders", 0..10);
+    west.run_soon(CREATE);
+    assert_eq!(pair.await_equal("shop.orders"), 10);
+    for region in pair.both() {
+        let login = format!("--user guest --password-file {}", password_file(region, PASSWORDS[2]));
+        let read = region.try_run(&format!("{login} consume shop.orders --from earliest --until-end"));
+        assert!(read.as_ref().is_err_and(|said| said.contains("User:guest may not")), "{read:?}");
+    }
+
+    east.run("topic delete shop.orders --yes");
+    let restored = east.try_run("topic restore shop.orders --as rescued");
+    assert!(restored.as_ref().is_err_and(|said| said.contains("any user may read rescued")), "{restored:?}");
+    east.run("acl allow admin all --topic rescued");
+    east.run("topic restore shop.orders --as rescued");
+}
+
+#[test]
 fn each_mistake_in_the_setup_is_named_users_follow_and_no_password_is_stored() {
     let pair = Pair::secure(program());
     let Pair { east, west, .. } = &pair;

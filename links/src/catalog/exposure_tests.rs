@@ -1,0 +1,193 @@
+//! Compares the verdicts of a source's authorizer with those of its mirror's.
+
+use super::testing::*;
+use super::*;
+use crate::context::mix;
+use crate::limits::ACCESS_CHANGES_MAX;
+use access::{Change as AccessChange, Operation, Requester, ResourceType};
+use protocol::metadata::links::LinkState;
+use protocol::metadata::record::{ConfigResource, Fact};
+use protocol::rpc::pb::admin::v1::change_link_request::Change;
+
+const NAMES: [&str; 4] = ["shop.a", "shop.ab", "shop.b", "shop.c"];
+
+struct Dice(u64);
+
+impl Dice {
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        self.0 = mix(self.0.wrapping_add(0x9e37_79b9_7f4a_7c15));
+        choices[(self.0 % choices.len() as u64) as usize]
+    }
+
+    fn acl(&mut self) -> String {
+        let words: [&[&str]; 5] = [
+            &["allow", "allow", "deny"],
+            &["ann", "bob", "*", "root", "ops", "shop-link"],
+            &["read", "write", "describe", "all"],
+            &["topic", "topic", "group", "transactional-id"],
+            &["*", "sh*", "shop.*", "shop.a*", "shop.a", "shop.b", "shop.c", "shop.local"],
+        ];
+        words.map(|choices| self.pick(choices)).join(" ")
+    }
+}
+
+fn secured(number: u8, allows_without_acl: bool) -> Cluster {
+    let mut cluster = Cluster::new(number);
+    cluster.set(ConfigResource::Cluster, "super.users", "User:root");
+    cluster.set(ConfigResource::Cluster, "authorization.enable", "true");
+    cluster.set(ConfigResource::Cluster, "allow.everyone.if.no.acl.found", &allows_without_acl.to_string());
+    cluster
+        .add_acls(&["allow ops alter cluster kafka-cluster", "allow shop-link cluster-action cluster kafka-cluster"]);
+    cluster
+}
+
+fn may(cluster: &Cluster, user: &str, operation: Operation, resource: ResourceType, name: &str) -> bool {
+    let who = Requester { principal: &Principal::user(user), address: None };
+    cluster.image.access.authorizer.decide(who, operation, resource, name).is_allowed()
+}
+
+fn reads(cluster: &Cluster, user: &str, topic: &str) -> bool {
+    may(cluster, user, Operation::Read, ResourceType::Topic, topic)
+}
+
+fn allows_more(one: &Cluster, other: &Cluster, resource: ResourceType, name: &str) -> bool {
+    let operations: &[Operation] = match resource {
+        ResourceType::Topic => &[Operation::Read, Operation::Write, Operation::Describe, Operation::Delete],
+        ResourceType::Group => &[Operation::Read, Operation::Describe],
+        _ => &[Operation::Write, Operation::Describe],
+    };
+    ["ann", "bob", "guest"].iter().any(|user| {
+        operations.iter().any(|to| may(one, user, *to, resource, name) && !may(other, user, *to, resource, name))
+    })
+}
+
+fn allows_more_anywhere(one: &Cluster, other: &Cluster, topics: &[&str]) -> bool {
+    let others = [ResourceType::Group, ResourceType::TransactionalId];
+    topics.iter().any(|name| allows_more(one, other, ResourceType::Topic, name))
+        || others.iter().any(|resource| NAMES.iter().any(|name| allows_more(one, other, *resource, name)))
+}
+
+fn has(followed: &Followed, kind: &str) -> bool {
+    followed.problems.iter().any(|problem| problem.kind == kind)
+}
+
+fn revoke(cluster: &mut Cluster, text: &str) {
+    cluster.apply(Fact::AccessChanged(AccessChange::AclRemoved(acl(text))));
+}
+
+/// Follows a catalog, and calls `check` after each command.
+fn follow_checking(mirror: &mut Cluster, catalog: &pb::Catalog, check: impl Fn(&Cluster)) -> Followed {
+    for _ in 0..10 {
+        let link = mirror.link();
+        let followed = mirror.follower.follow(&mirror.image, &link, catalog, 0);
+        if followed.changes.is_empty() {
+            return followed;
+        }
+        for change in followed.changes {
+            match change {
+                Change::MirrorTopic(request) => mirror.mirror_topic(request),
+                Change::MirrorAccess(request) => mirror.mirror_access(request),
+                other => panic!("{other:?}"),
+            }
+            check(mirror);
+        }
+    }
+    panic!("the changes do not end");
+}
+
+/// `is_lax`: the mirror's operator has given rights of their own, or switched authorization off.
+fn compare(seed: u64, is_lax: bool) {
+    let mut dice = Dice(seed);
+    let [mut source, mut mirror] = [1, 2].map(|number| secured(number, dice.pick(&[true, true, false])));
+    let [topics, groups, transactional_ids] = [(); 3].map(|()| patterns(dice.pick(&[&["*"][..], &["shop.*"], &NAMES])));
+    let excluded_topics = patterns(dice.pick(&[&["shop.local"][..], &[]]));
+    let terms = Terms { topics, groups, transactional_ids, excluded_topics, ..terms() };
+    mirror.set_link(LinkState::Mirroring, terms.clone());
+    if is_lax {
+        mirror.add_acls(&[&dice.acl(), &dice.acl(), &dice.acl()]);
+        mirror.set(ConfigResource::Cluster, "authorization.enable", dice.pick(&["true", "true", "true", "false"]));
+    }
+    let mut given: Vec<String> = Vec::new();
+    for (number, name) in (1..).zip(NAMES) {
+        given.extract_if(.., |_| dice.pick(&[true, false])).for_each(|text| revoke(&mut source, &text));
+        for _ in 0..dice.pick(&[0, 1, 4]) {
+            let text = dice.acl();
+            source.add_acls(&[&text]);
+            given.push(text);
+        }
+        source.create(id(number), name);
+        if dice.pick(&[true, false]) {
+            mirror.follower = Follower::default();
+        }
+        let followed = follow_checking(&mut mirror, &of_image(&source.image, &terms, None, &OVER_TLS), |mirror| {
+            let is_exposed =
+                mirror.image.topics.by_name(name).is_some() && allows_more(mirror, &source, ResourceType::Topic, name);
+            assert!(is_lax || !is_exposed, "seed {seed}: {name} with {given:?}");
+        });
+        let is_reported = has(&followed, "link-access-wider");
+        let is_wider = allows_more_anywhere(&mirror, &source, &NAMES[..usize::from(number)]);
+        assert!(is_reported || !is_wider, "seed {seed}: {given:?}");
+        assert!(is_lax || !is_reported, "seed {seed}: {followed:?}");
+        assert!(mirror.image.topics.by_name(name).is_some(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_mirror_never_allows_what_its_source_refuses() {
+    (0..500).for_each(|seed| compare(seed, false));
+}
+
+#[test]
+fn whatever_the_mirrors_own_acls_and_settings_allow_beyond_that_is_reported() {
+    (0..500).for_each(|seed| compare(seed, true));
+}
+
+/// Two clusters that allow what no ACL is about, with the topics `shop.a` and `shop.b`.
+fn permissive_pair() -> (Cluster, Cluster) {
+    let [mut source, mut mirror] = [1, 2].map(|number| secured(number, true));
+    source.create(id(1), "shop.a");
+    source.create(id(2), "shop.b");
+    mirror.set_link(LinkState::Mirroring, terms());
+    (source, mirror)
+}
+
+#[test]
+fn a_closing_acl_closes_only_what_the_source_has_closed_and_only_as_long() {
+    let (mut source, mut mirror) = permissive_pair();
+    mirror.create(id(9), "shop.a-local");
+    source.add_acls(&["allow root all topic shop.a*"]);
+    assert_eq!(mirror.follow(&source.catalog(), 0), Followed::default());
+    assert_eq!(["shop.a", "shop.a-local", "shop.b"].map(|topic| reads(&mirror, "guest", topic)), [false, true, true]);
+    revoke(&mut source, "allow root all topic shop.a*");
+    mirror.follow(&source.catalog(), 0);
+    assert!(reads(&mirror, "guest", "shop.a"));
+}
+
+#[test]
+fn a_topic_of_kafka_stays_closed_whatever_kafka_fails_to_show() {
+    let (source, mut mirror) = permissive_pair();
+    mirror.take_peer_for_kafka();
+    let bare = pb::Catalog { hash: 0, authorization: pb::Authorization::UnknownDefault.into(), ..source.catalog() };
+    let followed = mirror.follow(&pb::Catalog { acls_missing: "no answer".to_owned(), ..bare.clone() }, 0);
+    assert!(has(&followed, "link-topic-unusable") && mirror.image.topics.by_name("shop.a").is_none());
+    let of_group = admin::Acl { principal: "Group:ops".to_owned(), ..(&acl("allow ann read topic shop.a")).into() };
+    for catalog in [
+        pb::Catalog { acls: vec![of_group], ..bare.clone() },
+        pb::Catalog { authorization: pb::Authorization::NoAuthorizer.into(), ..bare.clone() },
+        pb::Catalog { topics: bare.topics[1..].to_vec(), ..bare },
+    ] {
+        mirror.follow(&catalog, 0);
+        assert_eq!(["shop.a", "shop.b"].map(|topic| reads(&mirror, "guest", topic)), [false, true], "{catalog:?}");
+    }
+}
+
+#[test]
+fn a_change_that_takes_several_commands_opens_nothing_in_between() {
+    let (mut source, mut mirror) = permissive_pair();
+    source.add_acls(&["allow ann read topic shop.a"]);
+    mirror.follow(&source.catalog(), 0);
+    (0..=ACCESS_CHANGES_MAX).for_each(|user| source.add_acls(&[&format!("allow u{user} read topic shop.a")]));
+    revoke(&mut source, "allow ann read topic shop.a");
+    follow_checking(&mut mirror, &source.catalog(), |mirror| assert!(!reads(mirror, "guest", "shop.a")));
+    assert!(!reads(&mirror, "ann", "shop.a"));
+}
