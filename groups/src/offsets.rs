@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// The first version that names topics by id.
 const IDS_SINCE: i16 = 10;
-/// The first version whose clients support the consumer protocol and understand `GROUP_ID_NOT_FOUND`.
+/// The first version whose clients support the consumer protocol.
 const MEMBER_EPOCHS_SINCE: i16 = 9;
 
 /// A producer whose transaction commits offsets: its id and epoch.
@@ -133,10 +133,10 @@ fn may_commit(
         let is_current = generation == member.current.epoch || generation < member.current.epoch && had_all();
         return if is_current { Ok(()) } else { Err(behind) };
     }
-    if group.is_gone() {
-        let knows = client.version >= MEMBER_EPOCHS_SINCE;
-        return Err(if knows { KafkaError::GroupIdNotFound } else { KafkaError::IllegalGeneration });
+    if group.is_gone() && client.version < MEMBER_EPOCHS_SINCE {
+        return Err(KafkaError::IllegalGeneration);
     }
+    // Also if there is no group, as after a failover before its first commit. Clients do not join again after `GroupIdNotFound`.
     let classic = group.classic.as_ref().ok_or(KafkaError::UnknownMemberId)?;
     if generation < 0 && id.is_empty() && instance.is_none() {
         return Err(KafkaError::UnknownMemberId);
@@ -165,7 +165,8 @@ fn may_commit_in_transaction(
     match may_commit(group, client, request, partitions) {
         // Allowed during a rebalance, because the records that led to these offsets are part of the same transaction.
         Err(KafkaError::RebalanceInProgress) => Ok(()),
-        Err(KafkaError::StaleMemberEpoch | KafkaError::GroupIdNotFound) => Err(KafkaError::IllegalGeneration),
+        Err(KafkaError::StaleMemberEpoch) => Err(KafkaError::IllegalGeneration),
+        Err(KafkaError::UnknownMemberId) if group.is_gone() => Err(KafkaError::IllegalGeneration),
         result => result,
     }
 }

@@ -41,7 +41,8 @@ pub(crate) fn heartbeat(
     }
     let wake = group.wake;
     let Some(consumer) = &mut group.consumer else {
-        return refused(KafkaError::GroupIdNotFound, format!("group {} has no consumers of this protocol", step.group));
+        // Members outlive their group in a failover or a restore. This makes them join again, whereas `GroupIdNotFound` is fatal.
+        return refused(KafkaError::UnknownMemberId, format!("group {} has no consumers of this protocol", step.group));
     };
     let replaced = consumer.admit(&request)?;
     if let (Some(text), Some(_)) = (&request.subscribed_topic_regex, &expression)

@@ -24,7 +24,7 @@ pub(crate) fn leave(
         ));
     }
     let Some(consumer) = &mut group.consumer else {
-        return Err((KafkaError::GroupIdNotFound, format!("group {} has no such members", step.group)));
+        return Err((KafkaError::UnknownMemberId, format!("group {} has no such members", step.group)));
     };
     let id = &request.member_id;
     let known = consumer.check_member(id, request.instance_id.as_deref());

@@ -336,7 +336,7 @@ fn heartbeats_that_no_member_would_send_are_refused() {
         let shown = format!("{request:?}");
         assert_eq!(error(&mut world, 1, request), 42, "{shown}");
     }
-    assert_eq!(error(&mut world, 1, ConsumerGroupHeartbeatRequest { member_epoch: 4, ..good.clone() }), 69);
+    assert_eq!(error(&mut world, 1, ConsumerGroupHeartbeatRequest { member_epoch: 4, ..good.clone() }), 25);
     assert_eq!(world.log.len(), 0);
     // Version 0 leaves the id to the coordinator.
     assert_eq!(error(&mut world, 0, ConsumerGroupHeartbeatRequest { member_id: String::new(), ..good }), 0);

@@ -236,3 +236,27 @@ fn members_that_came_for_a_switchover_go_if_it_does_not_happen_or_their_records_
         assert_eq!((mirror.import_cut(3, last), mirror.state().as_str()), (IMPORTED, "Empty"));
     }
 }
+
+#[test]
+fn a_member_that_has_outlived_its_group_is_told_to_join_again() {
+    let unknown = KafkaError::UnknownMemberId.code();
+    let beat = |world: &mut World, member_epoch| {
+        let request =
+            ConsumerGroupHeartbeatRequest { member_epoch, instance_id: Some("i".to_owned()), ..first_beat("a") };
+        world.ask::<ConsumerGroupHeartbeatResponse>(1, Request::ConsumerHeartbeat(request)).error_code
+    };
+    for (offset, has_classic_members) in [(Some(3), false), (None, false), (Some(3), true)] {
+        let mut world = World::new();
+        world.link(LinkState::Stopping);
+        let offsets = world.offsets_in("events", offset.map(|offset| (0, offset)).as_slice());
+        assert_eq!(world.import(1, &[("g", &offsets)]), IMPORTED);
+        world.link(LinkState::Owning);
+        if has_classic_members {
+            world.send(3, Request::Join(join("", None)));
+        }
+        assert_eq!([7, -1, -2].map(|epoch| beat(&mut world, epoch)), [unknown; 3]);
+        assert_eq!(world.commit(9, commit("a", 7, 0, 9)), unknown);
+        assert_eq!(beat(&mut world, 0), 0);
+        assert_eq!(world.committed(0).committed_offset, offset.unwrap_or(-1));
+    }
+}

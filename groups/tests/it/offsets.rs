@@ -253,7 +253,7 @@ fn a_change_of_topics_concerns_only_groups_that_use_them() {
 fn each_refused_commit_has_the_code_that_clients_of_that_version_know() {
     let mut world = World::new();
     assert_eq!(world.commit(8, commit("x", 3, 0, 1)), 22);
-    assert_eq!(world.commit(9, commit("x", 3, 0, 1)), 69);
+    assert_eq!(world.commit(9, commit("x", 3, 0, 1)), 25);
     assert_eq!(world.commit(9, commit("", -1, 4, 1)), 3, "there is no such partition");
     let mut unknown = commit("", -1, 0, 1);
     unknown.topics[0].name = "unknown".to_owned();

@@ -64,6 +64,7 @@ const TESTED_KAFKA: &str = "the Kafka of this test has another default in its fi
 const HIDDEN: &str = "Kafka takes it, but does not list it";
 const NO_STREAMS: &str = "there are no streams groups, so it is only stored";
 const LATE_REQUEST: &str = "a request that arrives after its producer's abort is refused without fencing the producer";
+const REJOIN: &str = "a member whose group is gone has to join again, as after a failover";
 const SESSION: &str = "a fetch session ends with its connection";
 
 #[rustfmt::skip]
@@ -122,6 +123,7 @@ static TABLE: &[Row] = &[
     row("ConsumerGroupHeartbeat", "assignment", More, LATE),
     row("ConsumerGroupHeartbeat", "assignment/topic_partitions", More, LATE),
     row("ConsumerGroupHeartbeat", "assignment/topic_partitions/partitions", Something, LATE),
+    row("ConsumerGroupHeartbeat", "error_code", Numbers(69, 25), REJOIN),
     row("ConsumerGroupHeartbeat", "error_code", Errors(&[25, 42, 69]), SEVERAL),
     row("CreateAcls", "error_code", Numbers(-1, 42), NICER),
     row("CreateAcls", "error_code", Numbers(42, 0), "Seawall also takes * as the name of the cluster"),
@@ -173,7 +175,7 @@ static TABLE: &[Row] = &[
     row("ListConfigResources", "config_resources", Less, CONFIGS),
     row("ListGroups", "groups", Less, GONE),
     row("ListOffsets", "timestamp", Something, "some topics have the time at which the broker took a record"),
-    row("OffsetCommit", "error_code", Numbers(25, 69), GONE),
+    row("OffsetCommit", "error_code", Numbers(69, 25), REJOIN),
     row("OffsetCommit", "partitions", Less, TWICE),
     row("OffsetCommit", "topics", More, "the request names no partition of it"),
     row("OffsetDelete", "error_code", Numbers(0, 69), GONE),

@@ -187,7 +187,7 @@ impl Client {
             // Another process still has its instance id.
             111 => (self.act_at, self.says_all) = (cluster.ms + 1_000, true),
             82 if self.is_replaced || !self.is_prompt => self.has_ended = true,
-            25 | 69 | 110 => self.start_again(cluster.ms),
+            25 | 110 => self.start_again(cluster.ms),
             error => panic!("{error}, {:?}: {self:?}", response.error_message),
         }
         if response.error_code != 0 {
