@@ -22,6 +22,18 @@ pub(crate) enum EpochChange {
     Fence,
 }
 
+/// The error for the EndTxn of a producer that the coordinator does not know, as after a failover, a restore or the expiry of its id.
+fn unknown_producer(asked: Outcome) -> KafkaError {
+    match asked {
+        // An earlier attempt may have committed, so the error has to be fatal and leave the outcome open. After
+        // `InvalidProducerIdMapping`, librdkafka gets a new producer id and reports a successful abort. After `InvalidTxnState`, franz-go
+        // reports that the commit did not happen.
+        Outcome::Commit => KafkaError::ProducerFenced,
+        // Clients do not abort while a commit is unanswered. This error lets an idle producer go on with a new id.
+        Outcome::Abort => KafkaError::InvalidProducerIdMapping,
+    }
+}
+
 impl Transaction {
     /// Handles EndTxn. Returns the producer id and epoch with which the client continues. A retry gets the same answer.
     pub(crate) fn end(
@@ -30,9 +42,9 @@ impl Transaction {
         request: &EndTxnRequest,
         version: i16,
     ) -> Result<Producer, KafkaError> {
-        let metadata = self.metadata.as_ref().ok_or(KafkaError::InvalidProducerIdMapping)?;
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
         let asked = if request.committed { Outcome::Commit } else { Outcome::Abort };
+        let metadata = self.metadata.as_ref().ok_or(unknown_producer(asked))?;
         let bumps_epoch = version >= EPOCH_BUMP_SINCE;
         // An older client version may retry an EndTxn that was first sent with a newer one. Flink does that after a restore.
         let is_repeated = |outcome| match bumps_epoch {
@@ -49,6 +61,9 @@ impl Transaction {
                 Outcome::Abort if bumps_epoch && !self.is_ended_by_client => Err(KafkaError::TransactionAbortable),
                 _ => Err(KafkaError::InvalidTxnState),
             };
+        }
+        if producer.id != metadata.current().id {
+            return Err(unknown_producer(asked));
         }
         metadata.validate_producer(producer)?;
         match metadata.state {

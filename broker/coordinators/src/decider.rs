@@ -55,6 +55,11 @@ pub trait Decider: Debug + Send + Sized + 'static {
     /// Takes new settings.
     fn configure(&mut self, settings: Self::Settings, now: Now);
 
+    /// Whether the request commits a transaction.
+    fn is_commit(_: &Self::Request) -> bool {
+        false
+    }
+
     /// A no-op record that tools skip. It is appended to learn whether the ISR still follows this leader.
     fn nothing() -> Record;
 
@@ -205,6 +210,11 @@ impl Decider for transactions::Coordinator {
 
     fn settings_in(image: &MetadataImage) -> Self::Settings {
         settings::of_transactions(image)
+    }
+
+    fn is_commit(request: &Self::Request) -> bool {
+        use transactions::Request::{End, EndWithPermits};
+        matches!(request, End(end) | EndWithPermits(end, _) if end.committed)
     }
 
     fn configure(&mut self, settings: Self::Settings, now: Now) {

@@ -106,11 +106,13 @@ impl<D: Decider> Coordinators<D> {
             let (answer, answered) = oneshot::channel();
             // If the leadership ends first, the task either ends without answering, or fails its next append and
             // reloads the log. The image then decides which error the client gets.
-            if task.send(Question { client, request, answer }).await.is_ok()
-                && let Ok(answer) = answered.await
-                && !matches!(answer, Err(KafkaError::CoordinatorLoadInProgress))
-            {
-                return answer;
+            let is_commit = D::is_commit(&request);
+            if task.send(Question { client, request, answer }).await.is_ok() {
+                let answer = answered.await.unwrap_or(Err(KafkaError::CoordinatorLoadInProgress));
+                // A commit may be in the log by now, but Seawall's client takes `NotCoordinator` to mean that nothing was done.
+                if is_commit || !matches!(answer, Err(KafkaError::CoordinatorLoadInProgress)) {
+                    return answer;
+                }
             }
         }
         match leads(&self.images.load(), self.me, at) {

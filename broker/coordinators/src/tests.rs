@@ -200,6 +200,19 @@ async fn whoever_waits_when_the_leadership_ends_is_sent_to_another_broker() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_commit_that_waits_when_the_leadership_ends_has_an_unknown_outcome() {
+    let coordinators = Coordinators::<::transactions::Coordinator>::new(ME, Arc::default());
+    let (at, (task, mut questions)) = (TopicPartition { topic: groups_topic(), partition: 0 }, mpsc::channel(1));
+    coordinators.tasks.store(Arc::new(BTreeMap::from([(at, task)])));
+    let commit = ::transactions::Request::End(EndTxnRequest { committed: true, ..Default::default() });
+    let ask = || coordinators.ask_partition(at, client(), commit.clone());
+    let (answer, ()) = tokio::join!(ask(), async { drop(questions.recv().await) });
+    assert_eq!(answer.err(), Some(LOADING));
+    drop(questions);
+    assert_eq!(ask().await.err(), Some(KafkaError::NotCoordinator), "the retry has reached no coordinator");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_patient_question_waits_until_this_broker_coordinates_the_group() {
     let groups = Groups::begin(&FakeLog::new()).await;
     let coordinators = <Coordinators>::new(ME, Arc::default());

@@ -180,7 +180,7 @@ pub fn refusal(error: KafkaError, id: &str) -> ApiError {
         K::PolicyViolation => (ErrorCode::Overloaded, "there is no room for more transactional ids or partitions"),
         K::ConcurrentTransactions => (ErrorCode::TransactionEnding, "its last transaction is still ending"),
         K::ProducerFenced | K::InvalidProducerEpoch => {
-            (ErrorCode::ProducerFenced, "another producer has begun with it")
+            (ErrorCode::ProducerFenced, "another producer has begun with it, or the cluster does not know this one")
         }
         K::InvalidProducerIdMapping => {
             (ErrorCode::UnassignedProducer, "it was unused for long, or another producer has it")

@@ -64,6 +64,8 @@ pub(super) struct Opening {
     patience_until: Millis,
     /// The partitions are as they should be, and the imports have begun.
     pub(super) is_importing: bool,
+    /// This is a failover to a former owner that has not yet forgotten the transactional ids of its own turn.
+    pub(super) has_stale_ids: bool,
     pub(super) waits_for: Option<String>,
     /// Partitions of an owner that wait for their rewind, and the first of them.
     pub(super) waiting: Option<(usize, TopicPartition)>,
@@ -317,6 +319,8 @@ impl Run {
             let ids = self.cut.iter().filter(|_| is_switchover).flat_map(|cut| &cut.transactional_ids);
             let ids = ids.map(|(id, value)| TransactionalId { id: id.clone(), record_value: value.clone() });
             self.transactional_ids.want_anew(ids.collect());
+            // The mirror of the first turn has never been the owner.
+            self.opening.has_stale_ids = !is_switchover && self.memo.forgotten_turn.max(1) + 1 < cx.link.turn;
         }
         (self.opening.is_importing, self.opening.waits_for) = (true, None);
         self.opening.patience_until = cx.now.mono + OFFLINE_PATIENCE_MS;
@@ -325,11 +329,11 @@ impl Run {
     /// Whether a link in `Stopping` may take writes. Coordinators that have nothing new to store are not waited for long.
     ///
     /// The others are, unless the operator has given up atomicity. Nothing is imported once the link is open, so their groups would
-    /// go on from older offsets.
+    /// go on from older offsets, and their producers would get the outcomes of older transactions.
     pub(super) fn may_open(&self, cx: &mut Cx) -> bool {
         let is_done = self.offsets.is_done() && self.transactional_ids.is_done();
         let keeps_all = self.running(SwitchKind::Failover).is_some_and(|switch| switch.keeps_all);
-        let has_stored = keeps_all || (self.offsets.has_stored_all() && self.transactional_ids.has_stored_all());
+        let has_stored = keeps_all || (self.risk_of_opening().is_none() && self.transactional_ids.has_stored_all());
         let is_imported =
             self.opening.is_importing && (is_done || (has_stored && cx.is_due(self.opening.patience_until)));
         let needs_fence = self.running(SwitchKind::Failover).is_some_and(|switch| switch.uses_cut);

@@ -242,7 +242,7 @@ impl Run {
                     format!("no cluster takes writes, while a switch waits for {}", self.step(image, link, now));
                 let mut cure = "remove the cause; the switch then goes on by itself".to_owned();
                 let is_waiting = self.opening.is_importing && self.running(SwitchKind::Failover).is_some();
-                if let Some(loss) = self.without_offsets().filter(|_| is_waiting) {
+                if let Some(loss) = self.risk_of_opening().filter(|_| is_waiting) {
                     cure = format!("{cure}. `seawall link failover {{}} --keep-all` opens at once, but {loss}");
                 }
                 list.add("link-closed", true, message, &cure);

@@ -56,14 +56,19 @@ impl Run {
         self.record_lane.submit(cx, vec![Change::Remove(RemoveLink {})]);
     }
 
-    /// What it costs to open without the coordinators that have not stored the cut's offsets. None if all have.
-    pub(super) fn without_offsets(&self) -> Option<String> {
-        let mut groups = self.offsets.unstored();
-        let first = groups.next()?;
-        Some(format!(
-            "group {} may go on from older offsets than the cut's, or from none",
-            first_of(first, groups.count() + 1)
-        ))
+    /// What it costs to open without the coordinators that have not stored the cut's offsets, or have not forgotten stale transactional
+    /// ids. None if there are none.
+    pub(super) fn risk_of_opening(&self) -> Option<String> {
+        let (mut groups, mut risks) = (self.offsets.unstored(), Vec::new());
+        if let Some(first) = groups.next() {
+            let groups = first_of(first, groups.count() + 1);
+            risks.push(format!("group {groups} may go on from older offsets than the cut's, or from none"));
+        }
+        // Under `transaction.version` 1, every commit of a producer looks like a retry of the last one that it made here.
+        if self.opening.has_stale_ids && !self.transactional_ids.is_exact() {
+            risks.push("a running producer may be told that a lost transaction was committed".to_owned());
+        }
+        (!risks.is_empty()).then(|| risks.join(", and "))
     }
 
     fn note_unimported(&mut self, cx: &mut Cx, store: &mut Store) {
@@ -72,7 +77,7 @@ impl Run {
         }
         let why =
             self.offsets.trouble.latest().or(self.transactional_ids.trouble.latest()).unwrap_or("it does not answer");
-        let warning = self.without_offsets().map_or_else(
+        let warning = self.risk_of_opening().map_or_else(
             || format!("a coordinator may keep offsets or transactional ids that the cut does not have: {why}"),
             |loss| format!("{loss}: {why}"),
         );

@@ -224,11 +224,11 @@ impl Run {
         })
     }
 
-    /// Takes `--keep-all` for a failover that waits for the coordinators of groups. Its rewinds are over, and stay.
+    /// Takes `--keep-all` for a failover that waits for coordinators. Its rewinds are over, and stay.
     fn stop_waiting(&mut self, cx: &mut Cx, store: &mut Store, request: &SwitchLinkRequest) -> Option<SwitchReport> {
         let is_waiting = cx.link.state == LinkState::Stopping && self.opening.is_importing;
         let running = self.running(SwitchKind::Failover).filter(|_| request.keep_all && is_waiting)?;
-        let (mut switch, loss) = (Switch { keeps_all: true, ..running.clone() }, self.without_offsets()?);
+        let (mut switch, loss) = (Switch { keeps_all: true, ..running.clone() }, self.risk_of_opening()?);
         switch.report.is_atomic = false;
         let mut report = switch.report.clone();
         if request.dry_run {

@@ -78,6 +78,7 @@ pub(super) struct Site {
     pub(super) refuses_links: bool,
     /// A partition of `__consumer_offsets` that cannot be written.
     pub(super) unwritable: Option<u32>,
+    pub(super) is_transaction_log_down: bool,
 }
 
 fn offsets_in(topics: &[TopicOffsets]) -> Vec<(TopicPartition, u64)> {
@@ -112,6 +113,7 @@ impl Site {
             is_owner_open: false,
             refuses_links: false,
             unwritable: None,
+            is_transaction_log_down: false,
         }
     }
 
@@ -253,6 +255,9 @@ impl Site {
                 let count = self.cluster.image.topics.by_name(OFFSETS_TOPIC).unwrap().partitions.len();
                 self.groups.retain(|old| !import.partitions.contains(&coordinator_index(&old.group, count)));
                 self.groups.extend(import.groups);
+            }
+            Request::ImportTransactions(_) if self.is_transaction_log_down => {
+                return Err(ApiError::new(ErrorCode::CoordinatorLoading, "it is loading"));
             }
             Request::ImportTransactions(import) => self.transactional_ids = import.ids,
         }

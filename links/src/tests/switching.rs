@@ -389,6 +389,38 @@ fn a_switch_waits_for_a_coordinator_with_older_offsets_unless_the_operator_gives
 }
 
 #[test]
+fn a_failover_waits_for_a_transaction_coordinator_only_if_that_may_have_stale_ids() {
+    let mut world = torn(&terms());
+    world.sites[1].is_transaction_log_down = true;
+    world.switch(1, Failover).unwrap();
+    world.run_until(10_000, |world| world.takes_writes(1));
+
+    for (is_stale, gives_up) in [(false, false), (true, false), (true, true)] {
+        let mut world = World::linked(&terms());
+        world.sites[0].is_transaction_log_down = is_stale;
+        world.switch(1, Switchover).unwrap();
+        world.run(5_000);
+        world.restart(0);
+        world.run(3_000);
+        (world.is_cut, world.is_producing, world.sites[0].is_transaction_log_down) = (true, false, true);
+        world.switch(0, Failover).unwrap();
+        world.run(10_000);
+        assert_eq!(world.takes_writes(0), !is_stale);
+        let names_the_risk = |text: &String| text.contains("a lost transaction was committed");
+        assert_eq!(world.describe(0).problems.iter().any(|problem| names_the_risk(&problem.cure)), is_stale);
+        if gives_up {
+            let keep_all = SwitchLinkRequest { kind: Failover.into(), keep_all: true, ..Default::default() };
+            world.switch_with(0, keep_all).unwrap();
+        } else {
+            world.sites[0].is_transaction_log_down = false;
+        }
+        world.run_until(500, |world| world.takes_writes(0));
+        assert_eq!(world.last_switch(0).warnings.iter().any(names_the_risk), gives_up);
+        assert_eq!(world.sites[0].transactional_ids.is_empty(), !gives_up);
+    }
+}
+
+#[test]
 fn with_a_bound_the_source_stops_before_the_mirror_opens() {
     for (restarts, lowers) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut world = World::linked(&bound(6_000));

@@ -44,7 +44,7 @@ fn the_same_end_gets_the_same_answer_when_the_epochs_are_used_up() {
     let adds = world.send(5, add(other, 1));
     world.write_markers();
     assert_eq!(world.answer(adds).as_ref().map(error), Some(0), "the next transaction has the new id");
-    assert_eq!(world.end(5, last, true), Err(49), "that was the transaction before");
+    assert_eq!(world.end(5, last, true), Err(90), "that was the transaction before");
 
     let (mut world, client) = World::near_the_last_epoch();
     assert_eq!(world.add(5, client, 0), 0);

@@ -178,3 +178,30 @@ fn a_new_mirror_forgets_the_ids_of_the_link_and_takes_no_damaged_ones() {
     let ids: Vec<_> = listed.transaction_states.iter().map(|state| state.transactional_id.as_str()).collect();
     assert_eq!(ids, ["local"]);
 }
+
+#[test]
+fn a_repeated_commit_whose_outcome_is_forgotten_is_fatal() {
+    let fail_over_or_restore: fn(&mut World) = |world| *world = World::new();
+    let fail_back = |world: &mut World| {
+        world.link(link(LinkState::Stopping, "t"));
+        assert_eq!(world.import(&[]), Ok(LinkResponse::Imported));
+        world.link(link(LinkState::Owning, "t"));
+    };
+    let expire = |world: &mut World| world.pass(2 * world.settings.id_expiration_ms.cast_unsigned());
+    let (old, new) = (KafkaError::InvalidProducerEpoch, KafkaError::ProducerFenced);
+    for forget in [fail_over_or_restore, fail_back, expire] {
+        for (version, fenced) in [(1, old), (3, new), (5, new)] {
+            let (mut world, producer) = World::in_transaction(version);
+            assert!(world.end(version, producer, true).is_ok());
+            world.write_markers();
+            forget(&mut world);
+            assert_eq!(world.end(version, producer, true), Err(fenced.code()));
+            // Clusters give out different producer ids, but each `World` begins with the same one.
+            assert_eq!(world.ask::<InitProducerIdResponse>(5, of("local", init(None))).error_code, 0);
+            let successor = world.init(None).expect("the id is free");
+            assert_eq!(world.add(version, successor, 0), 0);
+            assert_eq!(world.end(version, producer, true), Err(fenced.code()));
+            assert_eq!((world.init(Some(producer)), world.state().as_str()), (Err(new.code()), "Ongoing"));
+        }
+    }
+}

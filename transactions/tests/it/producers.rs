@@ -64,7 +64,7 @@ fn a_producer_gets_another_id_when_its_epochs_are_used_up() {
     assert_eq!(other.1, 0);
     world.fail_over();
     assert_eq!(world.init(Some(last)), Ok(other), "the answer got lost");
-    assert_eq!(world.end(4, last, true), Err(49));
+    assert_eq!(world.end(4, last, true), Err(90));
     assert_eq!(world.init(None), Ok((other.0, 1)));
 }
 
@@ -118,7 +118,7 @@ fn records_belong_to_a_transaction_only_in_partitions_that_were_added() {
 fn each_refusal_has_the_code_that_clients_of_that_version_know() {
     let mut world = World::new();
     assert_eq!([world.add(3, (7, 0), 0), world.verify((7, 0), 0)], [49, 49]);
-    assert_eq!([world.end(4, (7, 0), true), world.end(5, (7, 0), true)], [Err(49), Err(49)]);
+    assert_eq!([world.end(4, (7, 0), false), world.end(5, (7, 0), false)], [Err(49), Err(49)]);
     let old = world.init(None).expect("it is the first");
     world.init(None).expect("it takes the id");
     assert_eq!([1, 2, 3].map(|version| world.add(version, old, 0)), [47, 90, 90]);

@@ -101,6 +101,10 @@ fn unused_transactional_ids_are_forgotten_and_leave_nothing_behind() {
     world.pass(7 * DAY_MS);
     assert_eq!(world.replayed().snapshot(None, usize::MAX).len(), 0);
     assert_eq!(world.add(3, client, 0), 49);
+    // This is how librdkafka recovers.
+    assert_eq!(world.end(1, client, false), Err(49));
+    let renewed = world.init(Some(client)).expect("no commit is in doubt");
+    assert_eq!(world.add(3, renewed, 0), 0);
 }
 
 /// A broker refuses requests while thousands of appends wait.
