@@ -1,9 +1,11 @@
-"""Three applications on librdkafka: an idempotent producer, a consumer group, and a pipeline that copies records in transactions.
+"""Applications on librdkafka: an idempotent producer, a group of each protocol, and a pipeline that copies records in transactions.
+Each notes when it makes progress. librdkafka knows only `transaction.version` 1, so `seawall-copier` runs beside them with version 2.
 
-Each notes when it makes progress. `verify` checks that nothing was lost or stored twice."""
+`verify` checks that nothing was lost or stored twice."""
 
 import bisect
 import itertools
+import subprocess
 import threading
 import time
 from collections import Counter
@@ -14,12 +16,19 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 from network import Failure, wait_for
 
 Settings = dict[str, Any]
+TOPICS = ["orders", "copies", "doubles"]
 PARTITIONS = 6
 SEND_INTERVAL = 0.04
 CALL_TIMEOUT = 90
-GROUP, PIPELINE_GROUP, TRANSACTIONAL_ID = "billing", "copier", "copier"
+PROTOCOLS = {"group": "classic", "new-group": "consumer"}
+# "Aa" and "BB" have the same hash, so such names share a coordinator, and a trial has fewer of those to move.
+GROUP_IDS = {"group": "billing-Aa", "new-group": "billing-BB"}
+PIPELINE_GROUP, TRANSACTIONAL_ID = "copier", "copier-Aa"
+# The transactional id of `seawall-copier`, which doubles each number.
+DOUBLER = "copier-BB"
 # The names that need a coordinator, each with the topic whose leaders coordinate.
-COORDINATED = [("__consumer_offsets", GROUP), ("__consumer_offsets", PIPELINE_GROUP), ("__transaction_state", TRANSACTIONAL_ID)]
+COORDINATED = [("__consumer_offsets", name) for name in (*GROUP_IDS.values(), PIPELINE_GROUP)]
+COORDINATED += [("__transaction_state", name) for name in (TRANSACTIONAL_ID, DOUBLER)]
 # The settings of docs/operations/client-failover.md.
 DOCUMENTED: Settings = {
     "socket.timeout.ms": 2000,
@@ -51,7 +60,7 @@ def persistently(call: Callable[[], object]) -> None:
 
 
 class Applications:
-    def __init__(self, brokers: str, use_documented_settings: bool, debug: str | None) -> None:
+    def __init__(self, brokers: str, copier: str, use_documented_settings: bool, debug: str | None) -> None:
         self.plain: Settings = {"bootstrap.servers": brokers, "log_level": 0}
         self.for_producers = self.plain | (DOCUMENTED if use_documented_settings else {})
         self.for_transactions = self.plain | (DOCUMENTED_FOR_TRANSACTIONS if use_documented_settings else {})
@@ -59,18 +68,19 @@ class Applications:
         self.for_consumers |= {"auto.offset.reset": "earliest", "enable.auto.commit": False}
         self.debug: Settings = {"debug": debug, "log_level": 7} if debug else {}
         # When each application has finished work on each partition.
-        self.progress: dict[str, list[list[float]]] = {name: [[] for _ in range(PARTITIONS)] for name in ("producer", "group", "pipeline")}
+        names = ("producer", *PROTOCOLS, "pipeline")
+        self.progress: dict[str, list[list[float]]] = {name: [[] for _ in range(PARTITIONS)] for name in names}
         self.acknowledged: set[bytes] = set()
-        self.consumed: set[bytes] = set()
+        self.consumed: dict[str, set[bytes]] = {group: set() for group in PROTOCOLS}
         self.copied: set[bytes] = set()
         self.errors: list[str] = []
-        for work in (self.produce, self.consume, self.copy):
-            threading.Thread(target=self.guard, args=[work], daemon=True).start()
+        for work in ((self.produce,), (self.copy,), *((self.consume, group) for group in PROTOCOLS), (self.double, copier, brokers)):
+            threading.Thread(target=self.guard, args=work, daemon=True).start()
 
-    def guard(self, work: Callable[[], None]) -> None:
+    def guard(self, work: Callable[..., None], *arguments: str) -> None:
         try:
-            work()
-        except KafkaException as error:
+            work(*arguments)
+        except (KafkaException, OSError) as error:
             self.errors.append(f"{work.__name__}: {error}")
 
     def finished(self, application: str, messages: list[Message], values: set[bytes]) -> None:
@@ -88,12 +98,15 @@ class Applications:
         producer = Producer(self.for_producers | {"enable.idempotence": True})
         for number in itertools.count():
             for partition in range(PARTITIONS):
-                producer.produce("orders", f"{partition}-{number}", partition=partition, on_delivery=delivered)
+                producer.produce("orders", str(number * PARTITIONS + partition), partition=partition, on_delivery=delivered)
             producer.poll(0)
             time.sleep(SEND_INTERVAL)
 
-    def consume(self) -> None:
-        consumer = Consumer(self.for_consumers | {"group.id": GROUP})
+    def consume(self, group: str) -> None:
+        settings = self.for_consumers | {"group.id": GROUP_IDS[group], "group.protocol": PROTOCOLS[group]}
+        if PROTOCOLS[group] == "consumer":
+            settings.pop("heartbeat.interval.ms", None)  # Brokers set it.
+        consumer = Consumer(settings)
         consumer.subscribe(["orders"])
         uncommitted: list[Message] = []
         while True:
@@ -103,7 +116,7 @@ class Applications:
                     consumer.commit(asynchronous=False)
             except KafkaException:
                 continue  # The next commit covers these records too.
-            self.finished("group", uncommitted, self.consumed)
+            self.finished(group, uncommitted, self.consumed[group])
             uncommitted = []
 
     def copy(self) -> None:
@@ -115,6 +128,10 @@ class Applications:
             messages = [message for message in consumer.consume(10_000, 0.1) if not message.error()]
             if messages and copy_in_transaction(consumer, producer, messages):
                 self.finished("pipeline", messages, self.copied)
+
+    def double(self, copier: str, brokers: str) -> None:
+        with subprocess.Popen([copier, brokers, "orders", "doubles", DOUBLER], stdin=subprocess.PIPE) as process:
+            self.errors.append(f"{copier} has ended with {process.wait()}")
 
     def pauses(self, since: float) -> dict[str, float]:
         """For each application, the longest time since then in which it has made no progress on some partition."""
@@ -151,13 +168,21 @@ class Applications:
         self.await_all(seconds, lambda: [name for name, partitions in self.progress.items() if not all(map(has_progressed, partitions))])
 
     def verify(self, seconds: float) -> None:
-        """Reads both topics from their beginning, while the applications go on."""
+        """Reads all topics from their beginning, while the applications go on."""
         acknowledged = set(self.acknowledged)
-        handled = {"group": self.consumed, "pipeline": self.copied}
+        handled = self.consumed | {"pipeline": self.copied}
         self.await_all(seconds, lambda: [name for name, values in handled.items() if not acknowledged <= values])
         # A transaction is sure to be visible only once the next one has been committed.
         self.await_progress(seconds)
-        for topic, values in self.read(["orders", "copies"]).items():
+        topics: dict[str, list[bytes]] = {}
+
+        def lagging() -> list[str]:
+            topics.update(self.read(TOPICS))
+            topics["doubles"] = [b"%d" % (int(value) // 2) for value in topics["doubles"]]
+            return [] if acknowledged <= set(topics["doubles"]) else ["seawall-copier"]
+
+        self.await_all(seconds, lagging)
+        for topic, values in topics.items():
             stored = Counter(values)
             lost, repeated = acknowledged - set(stored), [value for value, count in stored.items() if count > 1]
             if lost or repeated or self.errors:

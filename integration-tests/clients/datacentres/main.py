@@ -25,6 +25,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("events", nargs="*", metavar="EVENT", help=f"{', '.join(names)}; by default all but {ALL_CLIENTS}")
     parser.add_argument("--program", required=True)
     parser.add_argument("--wan", required=True, help="the program seawall-network")
+    parser.add_argument("--copier", help="the program seawall-copier; by default the one beside seawall-network")
     parser.add_argument("--probes", help=f"the folder with the programs in Java and Go that {ALL_CLIENTS} needs")
     parser.add_argument("--runs", type=int, default=10, help="runs of each event")
     parser.add_argument("--outcomes-only", action="store_true", help="missed goals for figures do not change the exit code")
@@ -38,6 +39,7 @@ def arguments() -> argparse.Namespace:
     for unknown in set(options.events) - set(names):
         parser.error(f"there is no event {unknown}; the events are: {', '.join(names)}")
     options.events = options.events or [name for name in names if name != ALL_CLIENTS]
+    options.copier = options.copier or str(Path(options.wan).with_name("seawall-copier"))
     return options
 
 

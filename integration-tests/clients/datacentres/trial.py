@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Iterator
 
-from applications import COORDINATED, PARTITIONS, Applications, java_hash
+from applications import COORDINATED, PARTITIONS, TOPICS, Applications, java_hash
 from cluster import Cluster, Node
 from events import ALL_CLIENTS, EVENTS, Event, cut_link, cut_link_one_way
 from growth import grow
@@ -99,13 +99,13 @@ def runs(cluster: Cluster, name: str, first: int, options: argparse.Namespace) -
     if name == "grow":
         yield grow(cluster, options.quiet_seconds)
         return
-    for topic in ("orders", "copies"):
+    for topic in TOPICS:
         cluster.command(f"topic create {topic} --partitions {PARTITIONS}")
     event = EVENTS[name]
     if name == ALL_CLIENTS:
         yield silence(cluster, choose_victim(cluster, event, first), options)
         return
-    applications = Applications(cluster.bootstrap(), event.is_silent and not options.default_clients, options.debug)
+    applications = Applications(cluster.bootstrap(), options.copier, event.is_silent and not options.default_clients, options.debug)
     applications.await_progress(60)
     for number in range(first, first + 1 if options.no_return else options.runs):
         yield {what: (pause, event.goal_seconds) for what, pause in try_event(cluster, applications, event, number, options).items()}

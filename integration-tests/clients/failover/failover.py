@@ -16,9 +16,11 @@ from confluent_kafka import Producer
 from systems import PARTITIONS, Seawall, wait_until
 
 MEMBERS = 4
-PROTOCOLS = ["classic", "consumer"]
-# The session timeouts of members, in seconds. Under the consumer protocol brokers set it.
-SESSION = {"classic": 6, "consumer": 45}
+# The group of each protocol. Their names have the same hash, so they always have the same coordinator.
+GROUPS = {"classic": "failover-Aa", "consumer": "failover-BB"}
+SESSION = 6  # The session timeout of members, in seconds.
+# Under the consumer protocol, brokers set what classic members choose in member.py.
+TIMERS = {"min.heartbeat.interval.ms": 500, "heartbeat.interval.ms": 500, "min.session.timeout.ms": 6_000, "session.timeout.ms": 6_000}
 REBALANCED = 1  # within this after the end of a session
 COMMITS = 3  # work again within this after the coordinator's death
 PAUSE = 0.5  # of a member. Processes may have to wait for a processor for so long.
@@ -104,18 +106,13 @@ class Fault:
         self.survivors = survivors
         self.limits = limits  # for the columns of the table
 
-    def happen(self, pid, writer):
-        os.kill(pid, signal.SIGKILL)
+    def has_happened(self, writer):
         self.begin = time.monotonic()
         self.first = writer.next  # The number of the first record written afterwards.
 
-        def works_again():
-            newest = [max(member.newest.get(partition, -1) for member in self.survivors) for partition in range(PARTITIONS)]
-            return min(newest) >= self.first and all(member.last_commit > self.begin for member in self.survivors)
-
-        wait_until(f"all is read and committed again after the {self.name} was killed", works_again)
-        time.sleep(SETTLED)
-        self.end = time.monotonic()
+    def is_overcome(self):
+        newest = [max(member.newest.get(partition, -1) for member in self.survivors) for partition in range(PARTITIONS)]
+        return min(newest) >= self.first and all(member.last_commit > self.begin for member in self.survivors)
 
     def pause(self, member, acknowledged):
         """The longest time in which a member read nothing, although there was a record in a partition that had lost nothing."""
@@ -171,28 +168,45 @@ class Cluster(Seawall):
         return [partition for partition, leader in enumerate(self.leaders(topic)) if leader == broker]
 
 
-def kill_all(cluster, topic, group, writer, members, session):
-    """Kills one after the other. Returns what happened."""
-    wait_until("each member has partitions", lambda: all(member.owned for member in members))
-    wait_until("all partitions have a reader", lambda: sum(len(member.owned) for member in members) == PARTITIONS)
-    wait_until("all members commit", lambda: all(member.last_commit for member in members))
-    victim = max(members, key=lambda member: len(member.owned))
-    survivors = [member for member in members if member is not victim]
-    faults = [Fault("member", victim.owned, survivors, (session + REBALANCED, None, PAUSE))]
-    faults[0].happen(victim.process.pid, writer)
+def kill(pids, faults, writer):
+    """Kills these processes, and waits until each group has overcome its fault. Returns the faults."""
+    for pid in pids:
+        os.kill(pid, signal.SIGKILL)
+    for fault in faults:
+        fault.has_happened(writer)
+    wait_until(f"all is read and committed again after the {faults[0].name} was killed", lambda: all(map(Fault.is_overcome, faults)))
+    time.sleep(SETTLED)
+    for fault in faults:
+        fault.end = time.monotonic()
+    return faults
 
-    coordinator = cluster.coordinator(group)
+
+def kill_all(cluster, topic, writer, groups):
+    """Kills one after the other. `groups` has the members of each protocol. Returns what happened to each group."""
+
+    def is_ready(members):
+        return all(member.owned and member.last_commit for member in members) and sum(len(member.owned) for member in members) == PARTITIONS
+
+    def kill_broker(name, broker, limits):
+        touched = cluster.led_by(broker, topic)
+        return kill([cluster.pid(broker)], [Fault(name, touched, members, limits) for members in survivors], writer)
+
+    wait_until("all partitions have a reader, and all members commit", lambda: all(map(is_ready, groups.values())))
+    victims = [max(members, key=lambda member: len(member.owned)) for members in groups.values()]
+    survivors = [[member for member in members if member not in victims] for members in groups.values()]
+    deaths = [Fault("member", victim.owned, members, (SESSION + REBALANCED, None, PAUSE)) for victim, members in zip(victims, survivors)]
+    faults = [kill([victim.process.pid for victim in victims], deaths, writer)]
+
+    any_group = GROUPS[next(iter(groups))]
+    coordinator = cluster.coordinator(any_group)
     others = [broker for broker in cluster.brokers if broker != coordinator]
     broker = max(others, key=lambda broker: len(cluster.led_by(broker, topic)))
-    faults.append(Fault("broker", cluster.led_by(broker, topic), survivors, (None, None, PAUSE)))
-    faults[1].happen(cluster.pid(broker), writer)
+    faults.append(kill_broker("broker", broker, (None, None, PAUSE)))
     cluster.dev("start", f"broker-{broker}")
     wait_until("all replicas are in sync", lambda: cluster.is_in_sync(topic) and cluster.is_in_sync(OFFSETS))
 
-    coordinator = cluster.coordinator(group)
-    faults.append(Fault("coordinator", cluster.led_by(coordinator, topic), survivors, (None, COMMITS, PAUSE)))
-    faults[2].happen(cluster.pid(coordinator), writer)
-    return faults
+    faults.append(kill_broker("coordinator", cluster.coordinator(any_group), (None, COMMITS, PAUSE)))
+    return dict(zip(groups, zip(*faults)))
 
 
 def table(protocol, rows):
@@ -209,39 +223,47 @@ def table(protocol, rows):
     return are_kept
 
 
-def run(cluster, protocol, outcomes_only):
-    """Returns whether the group lost nothing and, unless only outcomes count, was quick enough."""
-    topic, group = cluster.create_topic(), f"failover-{protocol}"
-    writer, members = Writer(cluster.bootstrap, topic), []
+def run(cluster, protocols, outcomes_only):
+    """Returns whether the groups lost nothing and, unless only outcomes count, were quick enough."""
+    cluster.command("config", "set", *(f"group.consumer.{key}={value}" for key, value in TIMERS.items()))
+    topic = cluster.create_topic()
+    writer, groups = Writer(cluster.bootstrap, topic), {}
+
+    def missed(members):
+        return len(writer.acknowledged.keys() - follow(members)[0].keys())
+
     writer.start()
     try:
-        members += [Member(cluster.bootstrap, topic, group, protocol) for _ in range(MEMBERS)]
-        faults = kill_all(cluster, topic, group, writer, members, SESSION[protocol])
+        for protocol in protocols:
+            groups[protocol] = [Member(cluster.bootstrap, topic, GROUPS[protocol], protocol) for _ in range(MEMBERS)]
+        faults = kill_all(cluster, topic, writer, groups)
         writer.end()
         deadline = time.monotonic() + PATIENCE
-        while (missed := len(writer.acknowledged.keys() - follow(members)[0].keys())) and time.monotonic() < deadline:
+        while any(map(missed, groups.values())) and time.monotonic() < deadline:
             time.sleep(SETTLED)
     finally:
-        for member in members:
-            member.kill()
-    read_at, repeated = follow(members)
-    are_kept = table(protocol, [(fault, fault.measure(writer, read_at)) for fault in faults])
-    print(f"{len(writer.acknowledged)} records: {missed} missed, {repeated} read again after they were committed")
-    return (are_kept or outcomes_only) and missed == 0 and repeated == 0
+        for members in groups.values():
+            for member in members:
+                member.kill()
+    passed = True
+    for protocol, members in groups.items():
+        read_at, repeated = follow(members)
+        are_kept = table(protocol, [(fault, fault.measure(writer, read_at)) for fault in faults[protocol]])
+        print(f"{len(writer.acknowledged)} records: {missed(members)} missed, {repeated} read again after they were committed")
+        passed &= (are_kept or outcomes_only) and missed(members) == 0 and repeated == 0
+    return passed
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--protocol", choices=PROTOCOLS, help="[default: one after the other]")
+    parser.add_argument("--protocol", choices=GROUPS, help="[default: a group of each, side by side]")
     parser.add_argument("--program", type=pathlib.Path, required=True, metavar="FILE", help="the program seawall")
     parser.add_argument("--outcomes-only", action="store_true", help="only print how long everything takes")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that the cluster is removed.
-    passed = True
-    for protocol in [options.protocol] if options.protocol else PROTOCOLS:
-        with tempfile.TemporaryDirectory(prefix="seawall-failover-") as folder:
-            with Cluster(pathlib.Path(folder) / protocol, None, {}, options.program.resolve()) as cluster:
-                passed &= run(cluster, protocol, options.outcomes_only)
+    with tempfile.TemporaryDirectory(prefix="seawall-failover-") as folder:
+        with Cluster(pathlib.Path(folder) / "groups", None, {}, options.program.resolve()) as cluster:
+            passed = run(cluster, [options.protocol] if options.protocol else GROUPS, options.outcomes_only)
     sys.exit(0 if passed else "\nfailover: a limit was exceeded, or records were lost or repeated")
 
 
