@@ -37,6 +37,7 @@ def arguments() -> argparse.Namespace:
     cases = f"{', '.join(CHECKS)}, which is the default; the benchmarks are {', '.join(BENCHMARKS)}"
     parser.add_argument("cases", nargs="*", metavar="CASE", help=cases)
     parser.add_argument("--program", required=True)
+    parser.add_argument("--clients", required=True, help="the folder in which `run` has installed the clients")
     parser.add_argument("--megabytes", type=int, default=10_000, help="what `speed` restores; it needs three times as much disk, and the store")
     parser.add_argument("--partitions", type=int, default=10_000, help="how many `partitions` writes to")
     parser.add_argument("--rounds", type=int, default=3, help="how often `producers` and `latency` measure with and without a backup")

@@ -3,12 +3,12 @@
 import argparse
 import time
 
-from applications import ROLES, Application, await_exact, await_progress
+from applications import GROUPS, ROLES, Application, await_exact, await_progress
 from clusters import NOW, RESTORE, Cluster, Site, expect, site
 from records import ABORTS_ONE_IN, Ledger, Transfers, create, offsets, read
 from regions import Failure, Figure
 
-CLIENT = "librdkafka"
+CLIENTS = {"librdkafka": ROLES, "franz-go": ["pipeline"]}
 PASSWORD = "the-password-of-shop"
 BEHIND_GOAL = 10
 # Just before the next cut is complete, so that as much as possible is lost.
@@ -23,7 +23,7 @@ def prepare(place: Site, cluster: Cluster) -> None:
     cluster.command("acl deny shop write --topic archive")
     cluster.command("quota set --for-user shop producer_byte_rate=50000000")
     create(cluster, "accounts", "retention.ms=-1", "segment.bytes=65536")
-    for topic in ("archive", "in", f"{CLIENT}.left", f"{CLIENT}.right"):
+    for topic in ("archive", "in", *(f"{client}.{side}" for client in CLIENTS for side in ("left", "right"))):
         create(cluster, topic)
     cluster.log_in("shop", PASSWORD)
 
@@ -45,26 +45,39 @@ def await_old_cut(cluster: Cluster, transfers: Transfers) -> tuple[int, float]:
     return seen[-1]
 
 
-def resume(options: argparse.Namespace, cluster: Cluster, before: Application, cut_at: float) -> None:
-    """The group goes on where it was, and the pipeline copies each number once."""
-    source, committed = read(cluster, "in"), offsets(cluster, f"{CLIENT}.group", "in")
-    unread = {int(record.value or b"") for (partition, offset), record in source.items() if offset >= committed.get(partition, 0)}
-    done = {int(record.value or b"") for record in source.values()} - unread
-    expect("numbers that the restored group would skip", done - set(before.numbers["group"]), set())
+def start_applications(options: argparse.Namespace, cluster: Cluster, first: int = 0) -> list[Application]:
+    """The first has all roles, and the second is a pipeline with the other transaction version and group protocol."""
+    return [Application(options, cluster, client, cluster.brokers, "in", roles, first) for client, roles in CLIENTS.items()]
+
+
+def restored_progress(cluster: Cluster, before: Application, role: str, cut_at: float) -> set[int]:
+    """Checks and returns the numbers below the restored offsets of a group."""
+    source, committed = read(cluster, "in"), offsets(cluster, f"{before.client}.{role}", "in")
+    done = {int(record.value or b"") for (partition, offset), record in source.items() if offset < committed.get(partition, 0)}
+    expect(f"numbers that the restored {role} would skip", done - set(before.numbers[role]), set())
     # It commits after each poll, so before it reports the numbers of a later one.
-    last_at = max((at for at in before.times["group"] if at < cut_at), default=0)
-    early = {number for number, at in zip(before.numbers["group"], before.times["group"]) if at < last_at - 1.5}
-    expect("numbers that the group had committed well before the cut, and would read again", early - done, set())
-    expect("whether the group had read anything", bool(done), True)
-    after = Application(options, cluster, CLIENT, cluster.brokers, "in", ROLES, first=1_000_000)
+    last_at = max((at for at in before.times[role] if at < cut_at), default=0)
+    early = {number for number, at in zip(before.numbers[role], before.times[role]) if at < last_at - 1.5}
+    expect(f"numbers that the {role} had committed well before the cut, and would read again", early - done, set())
+    expect(f"whether the {role} had read anything", bool(done), True)
+    return done
+
+
+def resume(options: argparse.Namespace, cluster: Cluster, before: Application, cut_at: float) -> None:
+    """The groups go on where they were, and the pipelines copy each number once."""
+    done = {role: restored_progress(cluster, before, role, cut_at) for role in GROUPS}
+    applications = start_applications(options, cluster, first=1_000_000)
+    after = applications[0]
     try:
-        await_progress([after], options.patience)
+        await_progress(applications, options.patience)
         after.stop_producing(options.patience)
-        numbers = await_exact(cluster.brokers, "in", [CLIENT], options.patience, cluster.login)
-        cluster.wait("the group has read the rest", lambda: set(after.numbers["group"]) >= set(numbers) - done)
-        expect("numbers that the group has read again", set(after.numbers["group"]) & done, set())
+        numbers = set(await_exact(cluster.brokers, "in", list(CLIENTS), options.patience, cluster.login))
+        cluster.wait("the groups have read the rest", lambda: all(set(after.numbers[role]) >= numbers - done[role] for role in GROUPS))
+        for role in GROUPS:
+            expect(f"numbers that the {role} has read again", set(after.numbers[role]) & done[role], set())
     finally:
-        after.kill()
+        for application in applications:
+            application.kill()
 
 
 def run(options: argparse.Namespace) -> list[Figure]:
@@ -72,15 +85,17 @@ def run(options: argparse.Namespace) -> list[Figure]:
         store, old = place.bucket("disaster"), place.cluster("--secure")
         prepare(place, old)
         old.back_up(store, settings="")
-        application = Application(options, old, CLIENT, old.brokers, "in", ROLES)
-        place.cleanup.callback(application.kill)
+        applications = start_applications(options, old)
+        for application in applications:
+            place.cleanup.callback(application.kill)
         transfers = Transfers(old, "accounts")
-        await_progress([application], options.patience)
+        await_progress(applications, options.patience)
         settings, pids = [old.command(line) for line in SETTINGS], old.pids()
         cut, cut_at = await_old_cut(old, transfers)
         expect("the failure of the transfers", transfers.failure, None)
         killed_at, transfers.is_over = old.crash(pids), True
-        application.kill()
+        for application in applications:
+            application.kill()
         place.destroy(old)
 
         new = place.cluster("--secure --brokers 4 --dcs 2")
@@ -97,7 +112,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
         last = transfers.check(read(new, "accounts"))
         lost = [at for number, at in dict(transfers.committed).items() if number > last]
         expect("transfers that were acknowledged before the cut, and are lost", [at for at in lost if at < cut_at - 0.5], [])
-        resume(options, new, application, cut_at)
+        resume(options, new, applications[0], cut_at)
         forbidden = Ledger(new, {"enable.idempotence": False})
         forbidden.send("archive", 0, b"forbidden")
         forbidden.producer.flush(options.patience)

@@ -64,7 +64,7 @@ public class Numbers {
         try {
             switch (role) {
                 case "producer" -> produce();
-                case "group" -> consume();
+                case "group", "new-group" -> consume(role);
                 default -> pipe();
             }
             say(role, "ended", "as asked");
@@ -81,7 +81,8 @@ public class Numbers {
 
     KafkaConsumer<String, String> member(String role) {
         Map<String, Object> settings = Map.of(
-            "bootstrap.servers", brokers, "group.id", name + "." + role, "enable.auto.commit", false, "auto.offset.reset", "earliest");
+            "bootstrap.servers", brokers, "group.id", name + "." + role, "enable.auto.commit", false, "auto.offset.reset", "earliest",
+            "group.protocol", role.equals("new-group") ? "consumer" : "classic");
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         consumer.subscribe(List.of(input));
         return consumer;
@@ -101,17 +102,17 @@ public class Numbers {
         }
     }
 
-    void consume() {
-        var consumer = member("group");
+    void consume(String role) {
+        var consumer = member(role);
         while (true) {
             var records = consumer.poll(INTERVAL);
-            records.forEach(record -> say("group", "done", record.value()));
+            records.forEach(record -> say(role, "done", record.value()));
             try {
                 if (!records.isEmpty()) {
                     consumer.commitSync();
                 }
             } catch (KafkaException error) {
-                say("group", "error", error);
+                say(role, "error", error);
             }
             LockSupport.parkNanos(INTERVAL.toNanos());
         }

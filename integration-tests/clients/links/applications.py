@@ -4,9 +4,11 @@ All of them take `BROKERS INPUT NAME FIRST ROLE...`, and leave the client's sett
 
 * `producer` writes the numbers from FIRST on to the topic INPUT, idempotently, until stdin ends.
 * `group` reads INPUT as a member of the group NAME.group, and commits after each poll.
+* `new-group` does the same in NAME.new-group, with `group.protocol=consumer` (KIP-848).
 * `pipeline` copies each number from INPUT to the topics NAME.left and NAME.right, in transactions that have the offsets too.
+  librdkafka follows `transaction.version` 1, and the others 2. That of franz-go reads with `group.protocol=consumer`.
 
-Those on librdkafka log in with the settings in the variable LOGIN, as JSON.
+Those on librdkafka and franz-go log in with librdkafka's settings in the variable LOGIN, as JSON.
 They print `ROLE done NUMBER` for progress, `ROLE error TEXT` if they go on, and `ROLE ended TEXT` if they do not."""
 
 import argparse
@@ -26,7 +28,8 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartiti
 from regions import LINK, Dev, Failure, Regions, wait_for
 
 CLIENTS = ["java", "librdkafka", "franz-go"]
-ROLES = ["producer", "group", "pipeline"]
+GROUPS = ["group", "new-group"]
+ROLES = ["producer", *GROUPS, "pipeline"]
 PARTITIONS = 4
 HERE = Path(__file__).parent
 
@@ -87,6 +90,17 @@ class Application:
         if self.ends["producer"] != "as asked":
             raise Failure(f"the producer of {self.client} has ended: {self.ends['producer']}")
         del self.ends["producer"]
+
+    def await_read(self, numbers: list[int], seconds: float) -> None:
+        """Waits until the groups of both protocols have read these numbers. Neither may end."""
+
+        def unread() -> dict[str, list[int]]:
+            for role in GROUPS:
+                if role in self.ends:
+                    raise Failure(f"the {role} of {self.client} has ended: {self.ends[role]}")
+            return {role: sorted(set(numbers) - set(self.numbers[role]))[:5] for role in GROUPS}
+
+        wait_for(lambda: f"{self.client} reads the numbers that begin with {unread()}", seconds, lambda: not any(unread().values()))
 
     def kill(self) -> None:
         self.process.kill()

@@ -15,7 +15,7 @@ from collections import Counter
 from applications import CLIENTS, ROLES, Application, all_clients, await_exact, await_progress, committed, create_topics, difference
 from regions import LINK, Failure, Figure, Regions, other, output, started, wait_for
 
-PIPELINES = ["librdkafka", "streams"]
+PIPELINES = ["librdkafka", "streams", "franz-go"]
 TOPICS = ["in", "streams.counts", *(f"{client}.{side}" for client in PIPELINES for side in ("left", "right"))]
 FAILOVER_GOAL = 5
 # The exit code of a failover that has opened before all partitions were rewound.
@@ -99,11 +99,7 @@ def check_follower(options: argparse.Namespace, brokers: str, application: Appli
         raise Failure(wrong)
     if set(stored) >= set(application.numbers["producer"]):
         raise Failure(f"the failover has lost nothing of {client}, so there was no gap in its sequence numbers")
-
-    def unread() -> list[int]:
-        return sorted(set(stored) - set(application.numbers["group"]))
-
-    wait_for(lambda: f"the group of {client} reads {len(unread())} more numbers {unread()[:5]}", options.patience, lambda: not unread())
+    application.await_read(stored, options.patience)
 
 
 def follow(options: argparse.Namespace) -> list[Figure]:

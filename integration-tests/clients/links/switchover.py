@@ -1,12 +1,12 @@
 """Switches over and back, without and with `--redirect`, under applications that know only the first owner.
 
-None may end, and every acknowledged number has to be stored once, read once by its group, and copied once by its pipeline."""
+None may end, and every acknowledged number has to be stored once, read once by each group, and copied once by its pipeline."""
 
 import argparse
 import time
 
-from applications import ROLES, Application, all_clients, await_exact, await_progress, difference
-from regions import LINK, Failure, Figure, Regions, other, started, wait_for
+from applications import GROUPS, ROLES, Application, all_clients, await_exact, await_progress, difference
+from regions import LINK, Failure, Figure, Regions, other, started
 
 PAUSE_GOAL = 5
 # Progress right after a switch can be for some partitions only, or come from the old owner.
@@ -33,13 +33,14 @@ def check(options: argparse.Namespace, brokers: str, application: Application) -
     stored = await_exact(brokers, f"{client}.in", [client], options.patience)
     if wrong := difference(f"{client}.in", stored, application.numbers["producer"]):
         raise Failure(wrong)
-    wait_for(f"the group of {client} has read everything", options.patience, lambda: set(application.numbers["group"]) == set(stored))
+    application.await_read(stored, options.patience)
     if application.ends:
         raise Failure(f"{client} has ended: {application.ends}")
     errors = {role: application.errors[role][:2] for role in ROLES if application.errors[role]}
     print(f"{client}: {len(stored)} numbers; errors after which it went on: {errors or 'none'}", flush=True)
-    if wrong := difference(f"what the group of {client} has read", application.numbers["group"], stored):
-        raise Failure(wrong)
+    for role in GROUPS:
+        if wrong := difference(f"what the {role} of {client} has read", application.numbers[role], stored):
+            raise Failure(wrong)
 
 
 def run(options: argparse.Namespace) -> list[Figure]:

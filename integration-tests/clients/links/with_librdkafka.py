@@ -14,6 +14,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 BROKERS, INPUT, NAME, FIRST, *ROLES = sys.argv[1:]
 INTERVAL = 0.05
 CALL_TIMEOUT = 60
+PROTOCOLS = {"group": "classic", "new-group": "consumer"}
 COMMON: dict[str, Any] = {"bootstrap.servers": BROKERS} | ({"debug": "broker,metadata,cgrp,eos,topic"} if "DEBUG" in os.environ else {})
 COMMON |= json.loads(os.environ.get("LOGIN", "{}"))
 READING = COMMON | {"enable.auto.commit": False, "auto.offset.reset": "earliest"}
@@ -36,6 +37,8 @@ def persistently(call: Callable[[], Any]) -> Any:
 def poll(role: str, consumer: Consumer) -> list[Message]:
     messages = consumer.consume(1_000, 2 * INTERVAL)
     for error in filter(None, (message.error() for message in messages)):
+        if error.code() == KafkaError._FATAL:
+            raise KafkaException(error)
         say(role, "error", error)
     return [message for message in messages if not message.error()]
 
@@ -53,17 +56,17 @@ def produce() -> None:
     producer.flush()
 
 
-def consume() -> None:
-    consumer = Consumer(READING | {"group.id": f"{NAME}.group"})
+def consume(role: str) -> None:
+    consumer = Consumer(READING | {"group.id": f"{NAME}.{role}", "group.protocol": PROTOCOLS[role]})
     consumer.subscribe([INPUT])
     while True:
-        if messages := poll("group", consumer):
+        if messages := poll(role, consumer):
             for message in messages:
-                say("group", "done", int(message.value() or b""))
+                say(role, "done", int(message.value() or b""))
             try:
                 consumer.commit(asynchronous=False)
             except KafkaException as error:
-                say("group", "error", error)
+                say(role, "error", error)
 
 
 def copy(producer: Producer, consumer: Consumer, messages: list[Message]) -> None:
@@ -96,7 +99,10 @@ def pipe() -> None:
 
 def play(role: str) -> None:
     try:
-        {"producer": produce, "group": consume, "pipeline": pipe}[role]()
+        if role in PROTOCOLS:
+            consume(role)
+        else:
+            {"producer": produce, "pipeline": pipe}[role]()
         say(role, "ended", "as asked")
     except (KafkaException, SystemError) as error:
         say(role, "ended", error.__cause__ or error)

@@ -2,15 +2,21 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 const interval = 50 * time.Millisecond
@@ -20,7 +26,27 @@ var (
 	brokers, input, name, first = os.Args[1], os.Args[2], os.Args[3], os.Args[4]
 )
 
+// login translates the settings in LOGIN, which are either none or those for SCRAM-SHA-512 over TLS.
+func login() []kgo.Opt {
+	var settings map[string]string
+	if err := json.Unmarshal([]byte(cmp.Or(os.Getenv("LOGIN"), "{}")), &settings); err != nil {
+		log.Fatal("LOGIN: ", err)
+	}
+	if len(settings) == 0 {
+		return nil
+	}
+	authority, err := os.ReadFile(settings["ssl.ca.location"])
+	if err != nil {
+		log.Fatal(err)
+	}
+	trusted := x509.NewCertPool()
+	trusted.AppendCertsFromPEM(authority)
+	user := scram.Auth{User: settings["sasl.username"], Pass: settings["sasl.password"]}
+	return []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: trusted}), kgo.SASL(user.AsSha512Mechanism())}
+}
+
 func options(role string, more ...kgo.Opt) []kgo.Opt {
+	more = append(more, login()...)
 	if os.Getenv("DEBUG") != "" {
 		prefix := func() string { return time.Now().Format("15:04:05.000 ") + role + " " }
 		more = append(more, kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, prefix)))
@@ -66,17 +92,18 @@ func produce() error {
 	}
 }
 
-func consume() error {
-	client, err := kgo.NewClient(options("group", kgo.ConsumerGroup(name+".group"), kgo.ConsumeTopics(input), kgo.DisableAutoCommit())...)
+func consume(role string, more ...kgo.Opt) error {
+	more = append(more, kgo.ConsumerGroup(name+"."+role), kgo.ConsumeTopics(input), kgo.DisableAutoCommit())
+	client, err := kgo.NewClient(options(role, more...)...)
 	if err != nil {
 		return err
 	}
 	for {
 		fetches := client.PollFetches(ctx)
-		fetches.EachError(report("group"))
-		fetches.EachRecord(func(record *kgo.Record) { fmt.Println("group done", string(record.Value)) })
+		fetches.EachError(report(role))
+		fetches.EachRecord(func(record *kgo.Record) { fmt.Println(role, "done", string(record.Value)) })
 		if err := client.CommitUncommittedOffsets(ctx); err != nil {
-			fmt.Println("group error", err)
+			fmt.Println(role, "error", err)
 		}
 		time.Sleep(interval)
 	}
@@ -84,7 +111,7 @@ func consume() error {
 
 func pipe() error {
 	session, err := kgo.NewGroupTransactSession(
-		options("pipeline", kgo.TransactionalID(name), kgo.ConsumerGroup(name+".pipeline"), kgo.ConsumeTopics(input))...)
+		options("pipeline", kgo.TransactionalID(name), kgo.ConsumerGroup(name+".pipeline"), kgo.ServerSideBalancer(), kgo.ConsumeTopics(input))...)
 	if err != nil {
 		return err
 	}
@@ -118,7 +145,12 @@ func pipe() error {
 }
 
 func main() {
-	roles := map[string]func() error{"producer": produce, "group": consume, "pipeline": pipe}
+	roles := map[string]func() error{
+		"producer":  produce,
+		"group":     func() error { return consume("group") },
+		"new-group": func() error { return consume("new-group", kgo.ServerSideBalancer()) },
+		"pipeline":  pipe,
+	}
 	ended := make(chan string)
 	for _, role := range os.Args[5:] {
 		go func() {
