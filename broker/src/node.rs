@@ -69,6 +69,7 @@ use membership::lifecycle::state::Phase;
 use membership::lifecycle::task::{LifecycleParts, Registrant};
 use membership::link::Controllers;
 use membership::succession::{Announced, Succession};
+use requests::SchemaIds;
 use requests::admin::Admin;
 use requests::audit::Audit;
 use requests::logins::Logins;
@@ -435,6 +436,7 @@ fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_i
         bytes_out: requests::fetch::bytes_out(),
         producer_ids,
         quota_usage: QuotaUsage::default(),
+        schema_ids: SchemaIds::default(),
     };
     DataService { me: config.node_id, cluster_id, listener: Listener::Client, context }
 }
@@ -481,6 +483,7 @@ fn kafka_service(
     let thread = coordinators::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
     let (links, for_links) =
         links::start(config, handles, (&data.context, &admin, logins.audit()), (&groups, &transactions))?;
+    tokio::spawn(requests::produce::schema_ids::watch(data.me, data.context.clone(), handles.stop.clone()));
     let reconnects = kafka_api::Reconnects::new(handles.stop.clone());
     if config.reconnects_on_fence {
         tokio::spawn(reconnects.clone().after_fencing(data.me, handles.images.clone()));

@@ -5,14 +5,16 @@
 //! * Effects: the asks of the next step, and finally the cut or why there is none.
 //! * Invariants: a step begins only after all answers to the one before. A cut has every partition of its [`Extent`], on which all brokers
 //!   agree, and each transaction coordinator has confirmed its hold in the leader epoch in which it began it. Whoever was asked to hold
-//!   is asked to release, whatever fails. The outcome comes when no ask is open.
+//!   is asked to release, whatever fails. The outcome comes when no ask is open. An end is read only after those of all topics with an
+//!   earlier [`CutOrder`].
 //!
 //! A cut for the backup goes through all steps whatever fails, and `inexact` then works out what it lacks.
 
 mod inexact;
 
 use protocol::error::ApiError;
-use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, LinkId, Millis, TopicId, TopicPartition};
+use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::topics::{Partition, Topic};
@@ -52,6 +54,10 @@ pub struct Cutter {
     /// Also those that lead nothing, since a broker's permit to write runs from when it took part.
     all_brokers: BTreeSet<BrokerId>,
     step: Step,
+    /// The topics whose order is not the normal one.
+    orders: BTreeMap<TopicId, CutOrder>,
+    /// Whose ends count in [`Step::Ends`]. Brokers report all ends each time, so those of older releases can take part.
+    reading: CutOrder,
     waiting_for: BTreeSet<BrokerId>,
     /// The coordinators that have carried out the step under way.
     coordinated: Epochs,
@@ -86,6 +92,8 @@ impl Cutter {
         if all_brokers.is_empty() {
             return Err(CutError::NoBroker);
         }
+        let orders = extent.topics().filter_map(|(id, _)| Some((id, image.cut_order(image.topics.get(id)?))));
+        let orders: BTreeMap<_, _> = orders.filter(|(_, order)| *order != CutOrder::Normal).collect();
         let mut cutter = Self {
             scope,
             fingerprint: extent.fingerprint(),
@@ -95,6 +103,8 @@ impl Cutter {
             group_brokers: &leaders(offsets) & &all_brokers,
             all_brokers,
             step: Step::Unspecified,
+            reading: orders.values().copied().fold(CutOrder::Normal, Ord::min),
+            orders,
             waiting_for: BTreeSet::new(),
             coordinated: Epochs::new(),
             held: Epochs::new(),
@@ -141,6 +151,13 @@ impl Cutter {
 
     /// Begins the next step for which there is anybody to ask. After a failure that can only be the release.
     fn ask_next(&mut self) -> Asks {
+        if self.step == Step::Ends && self.failure.is_none() {
+            let orders = self.orders.values().copied().chain([CutOrder::Normal]);
+            if let Some(next) = orders.filter(|order| *order > self.reading).min() {
+                self.reading = next;
+                return self.ask(Step::Ends, self.all_brokers.clone());
+            }
+        }
         let steps = [
             (Step::Hold, &self.transaction_brokers),
             (Step::Offsets, &self.group_brokers),
@@ -150,7 +167,15 @@ impl Cutter {
         let is_wanted = |step: Step| step > self.step && (self.failure.is_none() || step == Step::Release);
         let next = steps.into_iter().find(|(step, brokers)| is_wanted(*step) && !brokers.is_empty());
         let Some((step, brokers)) = next else { return Asks::new() };
-        (self.step, self.waiting_for) = (step, brokers.clone());
+        self.ask(step, brokers.clone())
+    }
+
+    fn is_reading(&self, topic: TopicId) -> bool {
+        self.orders.get(&topic).copied().unwrap_or(CutOrder::Normal) == self.reading
+    }
+
+    fn ask(&mut self, step: Step, brokers: BTreeSet<BrokerId>) -> Asks {
+        (self.step, self.waiting_for) = (step, brokers);
         let scope = Some(self.scope.clone());
         let request = CutRequest { id: self.cut.id, scope, step: step.into(), hold_ms: HOLD_MS };
         self.waiting_for.iter().map(|broker| (*broker, request.clone())).collect()
@@ -167,6 +192,9 @@ impl Cutter {
         self.cut.open_transactions += response.open_transactions;
         for TopicEnds { topic_id: id, partitions } in response.topics {
             let topic = topic_id(&id).map_err(|error| CutError::Failed { broker, step: self.step, error })?;
+            if !self.is_reading(topic) {
+                continue;
+            }
             for end in partitions {
                 // If the leader has changed during this step, both answers are right.
                 let known = self.ends.entry(TopicPartition { topic, partition: end.partition }).or_insert(end);
@@ -204,7 +232,7 @@ impl Cutter {
                 expect_all(OFFSETS_TOPIC, self.extent.offset_partitions, |at| coordinated.contains_key(&at))?;
             }
             Step::Ends => {
-                for (topic, partitions) in self.extent.topics() {
+                for (topic, partitions) in self.extent.topics().filter(|(topic, _)| self.is_reading(*topic)) {
                     let name = image.topics.get(topic).map_or("a deleted topic", |known| known.name.as_str());
                     let has_end = |partition| self.ends.contains_key(&TopicPartition { topic, partition });
                     expect_all(name, partitions, has_end)?;

@@ -6,7 +6,7 @@
 //!
 //! 1. **Hold.** Transaction coordinators postpone commits that touch the cut, and finish those already decided.
 //! 2. **Offsets.** Group coordinators report what is committed.
-//! 3. **Ends.** Leaders report their high watermarks, under their lease.
+//! 3. **Ends.** Leaders report their high watermarks, under their lease. This step is taken once for each `cut.order` that a topic has.
 //! 4. **Release.** Transaction coordinators resume, and confirm that they held throughout.
 //!
 //! A link discards a cut in which anything has failed. The backup discards none, and is told where its cut is inexact.

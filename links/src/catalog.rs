@@ -75,6 +75,8 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         topics: topics.collect(),
         deleted_topics: image.topics.deleted().filter(is_selected).map(|topic| topic_id_bytes(topic.id)).collect(),
         group_configs: groups.collect(),
+        state_topics_left_out: crate::state_topics::left_out(image, terms),
+        schema_topic: image.schema_topic().to_owned(),
         ..pb::Catalog::default()
     };
     add_access(&mut catalog, image, terms, reader);

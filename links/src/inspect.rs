@@ -5,6 +5,7 @@ use crate::catalog::findings::{Findings, NAME_CLASH, shown};
 use crate::catalog::rights::{Comparison, Seen};
 use crate::catalog::{self, Reader, topics};
 use crate::limits::{FINDINGS_LISTED_MAX, MIRROR_PARTITIONS_MAX, PEER_GAPS_MAX};
+use crate::state_topics::{self, Concern};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::limits::{LINKS_MAX, PEER_CLUSTER_BYTES_MAX};
 use protocol::metadata::features::Feature;
@@ -173,6 +174,9 @@ fn judge_catalog(image: &MetadataImage, terms: &Terms, catalog: &Catalog, respon
     let gaps = &mut response.gaps;
     gaps.extend(findings.gaps());
     gaps.extend(access.iter().flat_map(|change| overwritten(image, change).into_iter().take(FINDINGS_LISTED_MAX)));
+    for Concern { topic, what, cure } in state_topics::concerns(image, terms, catalog) {
+        gaps.push(warning("state-topic", &format!("topic {topic}"), format!("it {what}; {cure}")));
+    }
     let room = MIRROR_PARTITIONS_MAX.saturating_sub(image.topics.partition_count());
     if partitions > room {
         let message = format!("this cluster has room for {room} more, of {MIRROR_PARTITIONS_MAX}. Link fewer topics");

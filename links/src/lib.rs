@@ -18,6 +18,7 @@ mod lane;
 pub mod limits;
 mod pending;
 mod run;
+mod state_topics;
 mod store;
 mod stored;
 mod survey;

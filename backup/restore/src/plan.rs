@@ -16,6 +16,7 @@ mod report;
 mod request;
 mod rights;
 mod room;
+mod state_topics;
 mod topics;
 
 use archive::{Archive, ArchiveError};
@@ -76,6 +77,9 @@ pub async fn plan(
     }
     let resets = groups::plan(&mut draft, &found, request).await?;
     let creation = topics::plan(&mut draft, &found, request, running).await?;
+    if creation.is_some() {
+        state_topics::warn(&mut draft, &found);
+    }
     if draft.stages.is_empty() && resets.is_empty() && creation.is_none() {
         draft.report.warn("there is nothing to restore from this cut; if the mistake is older, give a time with --at");
     }

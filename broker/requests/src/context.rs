@@ -7,7 +7,7 @@ use protocol::limits::TOPIC_NAME_MAX;
 use protocol::metadata::image::MetadataImage;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use transport::budget::{Budget, Held};
 use transport::limits::{BUDGET_PATIENCE_MS, BUDGET_WAITERS_MAX};
@@ -17,6 +17,7 @@ use crate::limits;
 use crate::lookup::{exists, has_metadata};
 use crate::producer_ids::ProducerIds;
 use crate::quotas::QuotaUsage;
+use crate::schema_scan::Scan;
 use engine::mailbox::Shards;
 use engine::metadata::images::Images;
 use engine::time::lease_cell::LeaseCell;
@@ -44,7 +45,12 @@ pub struct Context {
     pub producer_ids: ProducerIds,
     /// What clients have used of their quotas.
     pub quota_usage: QuotaUsage,
+    pub schema_ids: SchemaIds,
 }
+
+/// What this broker has read of `schema.topic` as its leader.
+#[derive(Debug, Clone, Default)]
+pub struct SchemaIds(pub(crate) Arc<Mutex<Option<Scan>>>);
 
 /// Parses the per-partition parts of a request. An invalid part gets its own error, and does not fail the whole
 /// request.
@@ -184,6 +190,7 @@ mod tests {
             bytes_out: fetch::bytes_out(),
             producer_ids: ProducerIds::new(watch::Sender::new(None).subscribe()),
             quota_usage: QuotaUsage::default(),
+            schema_ids: SchemaIds::default(),
         }
     }
 

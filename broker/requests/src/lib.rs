@@ -36,6 +36,7 @@ pub mod producer_ids;
 pub mod producers;
 pub mod quotas;
 pub mod routing;
+mod schema_scan;
 pub mod scout;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -44,6 +45,6 @@ pub mod transaction_offsets;
 pub mod transactions;
 
 pub use caller::{Caller, Listener};
-pub use context::{Context, check_count, read_parts, topic_id};
+pub use context::{Context, SchemaIds, check_count, read_parts, topic_id};
 pub use link_imports::restored_offsets;
 pub use lookup::{has_metadata, known_partition};

@@ -165,3 +165,19 @@ pub const MEASURE_GROUPS_WAIT_MS: u64 = 1_000;
 /// Most partitions, groups and committed offsets in one broker's measurement, so that it fits into a message. Further groups are left out,
 /// and the answer says so.
 pub const MEASURED_ENTRIES_MAX: usize = 400_000;
+
+/// How many schema ids are skipped at least after a loss. Most registries have fewer schemas in all.
+pub const SCHEMA_ID_GAP: i64 = 10_000;
+
+/// For how long skipped schema ids are refused, ms. By default no producer retries a record for longer. Afterwards lost schemas can be
+/// imported under their old ids.
+pub const SCHEMA_IDS_REFUSED_MS: u64 = 300_000;
+
+/// How long a write to `schema.topic` waits for ids to be skipped, ms. Its connection waits too, so it is then told to retry.
+pub const SCHEMA_SKIP_MS: u64 = 5_000;
+
+/// The pause between a leader's attempts to skip schema ids, ms. A registration within it may fail once.
+pub const SCHEMA_SKIP_RETRY_MS: u64 = 50;
+
+/// A `schema.topic` that begins with this many records in another format is not a registry's, and is not read further.
+pub const SCHEMA_FORMAT_RECORDS: usize = 1_000;

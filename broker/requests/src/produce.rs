@@ -3,6 +3,7 @@
 
 mod configs;
 mod records;
+pub mod schema_ids;
 
 use bytes::Bytes;
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
@@ -96,6 +97,10 @@ pub(crate) async fn check(context: &Context, caller: &Caller, request: &mut Prod
     if let Some(codec) = config.compression.filter(|codec| info.header.attributes.compression() != Ok(*codec)) {
         let compressed = compress_anew(&context.compressed_checks, batch, &info, codec, &config).await;
         (*batch, info) = compressed.map_err(|_| stopping())?.map_err(|e| refusal(&e))?;
+    }
+    if configs::is_schema_topic(&image, at.topic) {
+        // Boxed, so that writes to other topics need no memory for it.
+        Box::pin(schema_ids::admit(context, &image, at, batch.clone())).await?;
     }
     Ok(info)
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 use transport::clock;
 
+use crate::context::SchemaIds;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::QuotaUsage;
 use crate::transactions::TransactionCoordinators;
@@ -54,6 +55,7 @@ pub fn context() -> (Context, ShardQueues) {
         bytes_out: fetch::bytes_out(),
         producer_ids: ProducerIds::new(watch::Sender::new(None).subscribe()),
         quota_usage: QuotaUsage::default(),
+        schema_ids: SchemaIds::default(),
     };
     context.images.publish(Arc::new(image()));
     let until = clock::now() + LONG_MS;

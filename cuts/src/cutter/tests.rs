@@ -8,11 +8,12 @@ use protocol::ids::{BrokerEpoch, TopicId};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
 use protocol::metadata::record::{
-    Assignment, BrokerRef, BrokerRegistered, ClusterFormed, Endpoint, Fact, METADATA_VERSION_MAX, PartitionsCreated,
-    TopicCreated,
+    Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, Endpoint, Fact, METADATA_VERSION_MAX,
+    PartitionsCreated, TopicCreated,
 };
 use protocol::rpc::convert::uuid_bytes;
 use protocol::rpc::pb::cuts::v1::GroupOffsets;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use uuid::Uuid;
 
@@ -223,4 +224,31 @@ fn no_commit_is_held_while_a_partition_lacks_a_leader() {
 #[test]
 fn brokers_of_every_release_have_the_same_fingerprint() {
     assert_eq!(Extent::of(&cluster(), LINK).fingerprint(), 0x454d_57e0_203f_142d);
+}
+
+#[test]
+fn offsets_are_read_before_the_records_and_schemas_after_them() {
+    let mut image = cluster();
+    create(&mut image, 11, "connect-offsets", &[3]);
+    create(&mut image, 12, "_schemas", &[1]);
+    let link = image.links.get(LINK).unwrap().clone();
+    let terms = Terms { topics: Patterns(vec!["*".into()]), ..Terms::default() };
+    image.fold(&Fact::LinkSet(Link { terms, step: 2, ..link }));
+    let compacted = [("cleanup.policy".to_owned(), Some("compact".to_owned()))].into();
+    let image = image.with_configs(ConfigResource::Cluster, &compacted);
+    // Every log grows by one record with each answer.
+    let time = Cell::new(0);
+    let (_, cut) = take(&image, 1, |step, broker, mut response| {
+        time.set(time.get() + 1);
+        let led = [(1, 10, 0), (2, 10, 1), (3, 11, 0), (1, 12, 0)].into_iter();
+        let ends = led.filter(|(leader, ..)| step == Step::Ends && *leader == broker).map(|(_, topic, partition)| {
+            let partitions = vec![PartitionEnd { partition, high_watermark: time.get(), ..Default::default() }];
+            TopicEnds { topic_id: topic_id_bytes(TopicId(Uuid::from_u128(topic))), partitions }
+        });
+        response.topics = ends.collect();
+        Ok(response)
+    });
+    let ends: Vec<_> = cut.unwrap().topics.iter().flat_map(|of| &of.partitions).map(|end| end.high_watermark).collect();
+    let [first, second, offsets, schemas] = ends[..] else { panic!("{ends:?}") };
+    assert!(offsets < first.min(second) && first.max(second) < schemas, "{ends:?}");
 }

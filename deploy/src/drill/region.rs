@@ -86,7 +86,7 @@ async fn come_back(run: &Run, east: &Testbed<'_>, workload: &Workload) -> Result
 
 /// Waits until the cluster could make this switch, and returns its plan.
 async fn plan(cluster: &Testbed<'_>, kind: SwitchKind) -> Result<SwitchReport, Failure> {
-    let request = SwitchLinkRequest { name: LINK.to_owned(), kind: kind.into(), dry_run: true, keep_all: false };
+    let request = SwitchLinkRequest { name: LINK.to_owned(), kind: kind.into(), dry_run: true, ..Default::default() };
     let planned = wait::until(DRILL_PATIENCE, async || {
         let report = cluster.admin.switch_link(request.clone()).await.map_err(|error| error.to_string())?;
         require(report.failure.is_empty(), &report.failure).map(|()| report)

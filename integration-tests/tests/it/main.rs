@@ -1,6 +1,7 @@
 //! Tests of the program as real processes.
 
 mod access;
+mod applications;
 mod backup;
 mod bad_input;
 mod brokers;

@@ -146,6 +146,11 @@ impl Round {
                 None => (!topic.configs.is_empty()).then_some(known.default),
             };
             let wanted = wanted.or(keeping.filter(|_| !has_records)).unwrap_or(present);
+            if wanted != present && !image.cluster.allows(known.feature) {
+                let message = format!("{key}={wanted} is not copied until `seawall cluster upgrade` has run here");
+                findings.add(Kind::TopicConfig, &format!("topic {}", topic.name), &message);
+                continue;
+            }
             let held = keeping.filter(|_| has_records).and_then(|_| meanwhile(key, present, wanted));
             let held = held.filter(|_| !self.has_waited(id, key, wanted));
             if let Some(held) = &held {

@@ -3,8 +3,11 @@
 //! Invariant: before a partition in the cut takes a write after a failover, its log has no commit marker beyond the cut. A pass
 //! surveys, searches for such markers and rewinds. It finds nothing to do in a log that has been rewound, so passes are repeated
 //! until one finds nothing at all, and it does not matter which of them a crash has interrupted.
+//!
+//! A topic with `cut.order=before` keeps no record at all beyond the cut, because it may describe records that have not arrived.
 
 use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::metadata::links::{LinkState, RewindTo};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::topic_id;
@@ -14,6 +17,7 @@ use protocol::rpc::pb::links::v1::{FindEnds, FoundEnd, PartitionOutcome, SwitchK
 use protocol::rpc::pb::links::v1::{broker_request::Request, coordinator_response::Response};
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::problems::first_of;
 use super::repairs::{rewind, wait};
 use super::switches::add_outcomes;
 use super::{Run, is_kafka};
@@ -28,6 +32,8 @@ use crate::survey::{Gather, Seen, by_leader};
 pub(super) struct Aim {
     pub(super) uses_cut: bool,
     pub(super) keeps_all: bool,
+    /// Every partition goes back to exactly the cut.
+    pub(super) is_at_cut: bool,
     /// The pass is about the partitions that wait, instead of the others.
     pub(super) is_for_waiting: bool,
     /// False in a dry run, during which the mirror goes on copying.
@@ -98,6 +104,16 @@ impl Probe {
     }
 }
 
+/// The warning for a failover that cannot keep the order of the cut.
+fn offsets_may_be_ahead(cx: &Cx) -> Option<String> {
+    let mut topics = topics_of(cx.image, cx.link.id).filter(|topic| cx.image.cut_order(topic) == CutOrder::Before);
+    let first = topics.next()?;
+    let names = first_of(&first.name, 1 + topics.count());
+    Some(format!(
+        "topic {names} may be ahead of the records; reset the offsets of source connectors, or they skip some"
+    ))
+}
+
 impl Run {
     /// Whether a topic's partitions go back to the cut.
     fn is_cut(&self, aim: Aim, topic: &Topic) -> bool {
@@ -142,6 +158,7 @@ impl Run {
         let (image, mut plan) = (cx.image, Plan::default());
         for topic in topics_of(image, cx.link.id) {
             let is_cut = self.is_cut(aim, topic);
+            let is_exact = aim.is_at_cut || image.cut_order(topic) == CutOrder::Before;
             for (at, partition) in numbered(topic).filter(|(at, _)| aim.has(cx, *at)) {
                 let mut outcome = PartitionOutcome {
                     topic: topic.name.clone(),
@@ -152,14 +169,16 @@ impl Run {
                 // The search counts only if it was in the log that the survey has seen.
                 let log = seen.get(at).filter(|log| log.end.leader_epoch == partition.leader_epoch.0);
                 if let Some(found) = found.get(&at).filter(|_| log.is_some()) {
-                    let goes_back = is_cut && !aim.keeps_all && found.end < found.high_watermark;
-                    outcome.end = if goes_back { found.end } else { found.high_watermark };
+                    let at_cut = self.floor(at).max(log.map_or(0, |log| log.end.log_start));
+                    let end = if is_exact { found.end.min(at_cut) } else { found.end };
+                    let goes_back = is_cut && !aim.keeps_all && end < found.high_watermark;
+                    outcome.end = if goes_back { end } else { found.high_watermark };
                     outcome.rewound_records = found.high_watermark - outcome.end;
                     let source_end =
                         log.and_then(|log| log.copy.peer_high_watermark).unwrap_or(0).max(self.source_end(at));
                     outcome.lost_records = source_end.saturating_sub(found.high_watermark);
                     outcome.aborted_transactions = u32::try_from(found.open_producers.len()).unwrap_or(u32::MAX);
-                    plan.rewinds.extend(goes_back.then_some((at, RewindTo::End(found.end))));
+                    plan.rewinds.extend(goes_back.then_some((at, RewindTo::End(end))));
                     plan.ends.insert(at, outcome.end);
                     plan.short = plan.short.or((is_cut && outcome.end < self.floor(at)).then_some(at));
                 } else if aim.is_for_waiting || (is_cut && !aim.keeps_all) {
@@ -208,6 +227,11 @@ impl Run {
         }
         torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));
         report.is_atomic = torn.is_empty();
+        // A cut from Kafka may tear transactions, but it has the order.
+        let is_only_from_kafka = torn.len() == 1 && !aim.keeps_all && cut.is_some_and(|cut| !cut.head.is_atomic);
+        if aim.uses_cut && !report.is_atomic && !is_only_from_kafka {
+            report.warnings.extend(offsets_may_be_ahead(cx));
+        }
         report.warnings.extend(
             torn.into_iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")),
         );
@@ -274,7 +298,8 @@ impl Run {
     fn fail_over(&mut self, cx: &mut Cx, store: &mut Store) {
         let Some(switch) = self.running(SwitchKind::Failover) else { return };
         let (uses_cut, keeps_all, is_planned) = (switch.uses_cut, switch.keeps_all, switch.is_planned);
-        let aim = Aim { uses_cut, keeps_all, is_for_waiting: false, needs_settled: true };
+        let aim =
+            Aim { uses_cut, keeps_all, is_at_cut: switch.report.is_at_cut, is_for_waiting: false, needs_settled: true };
         if !is_planned && self.opening.probe.is_none() {
             self.drop_rewound(cx, store);
         }
@@ -359,7 +384,8 @@ impl Run {
                 return;
             }
         }
-        let aim = Aim { uses_cut: true, keeps_all: false, is_for_waiting: true, needs_settled: true };
+        let is_at_cut = self.switch.as_ref().is_some_and(|switch| switch.report.is_at_cut);
+        let aim = Aim { uses_cut: true, keeps_all: false, is_at_cut, is_for_waiting: true, needs_settled: true };
         let Some(mut plan) = self.pass(cx, aim, None) else { return };
         plan.outcomes.retain(|outcome| !outcome.is_waiting);
         self.report(cx, store, SwitchKind::Failover, plan.outcomes);

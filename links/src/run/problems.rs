@@ -11,6 +11,7 @@ use super::{Run, claims, is_kafka};
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
 use crate::effects::Now;
 use crate::limits::{LOSS_SHOWN_MS, PROBLEM_AFTER_MS, RPO_PROBLEM_MS};
+use crate::state_topics::{self, Concern};
 
 /// What the last survey has shown, summed up so that describing a link costs little.
 #[derive(Debug, Default)]
@@ -22,6 +23,7 @@ pub(super) struct Faults {
     failed: Trouble,
     /// At an owner: topics that the mirror's cuts leave out.
     unconfirmed: Trouble,
+    state_topics: Vec<Concern>,
 }
 
 impl Faults {
@@ -93,6 +95,13 @@ impl Run {
             }
         }
         self.faults.lags = lags;
+        self.faults.state_topics = match &self.mirror.catalog {
+            _ if link.state.owns() && link.is_mirrored => {
+                state_topics::left_out(image, &link.terms).iter().map(|name| Concern::left_out(name)).collect()
+            }
+            Some(catalog) if link.state.copies() => state_topics::concerns(image, &link.terms, catalog),
+            _ => Vec::new(),
+        };
     }
 
     pub(super) fn problems(&self, image: &MetadataImage, link: &Link, now: Now) -> Vec<LinkProblem> {
@@ -108,6 +117,10 @@ impl Run {
             self.of_copies(&mut list, image, now);
         }
         self.of_losses(&mut list, now);
+        for alike in self.faults.state_topics.chunk_by(|one, other| one.what == other.what) {
+            let Concern { topic, what, cure } = &alike[0];
+            list.add("link-state-topic", false, format!("topic {} {what}", first_of(topic, alike.len())), cure);
+        }
         if let Some(why) = self.refused_terms(link) {
             let cure = "`seawall link alter {} --users ...` here gives both clusters this one's terms";
             list.add("link-change-refused", false, why, cure);

@@ -5,6 +5,7 @@
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -58,6 +59,11 @@ pub(super) fn add_outcomes(report: &mut SwitchReport, outcomes: Vec<PartitionOut
         report.outcomes.truncate(OUTCOMES_MAX);
         report.outcomes.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
     }
+}
+
+/// Whether a command asks for what a switch does. `--keep-all` may have been added to any failover.
+fn has_options_of(switch: &Switch, request: &SwitchLinkRequest) -> bool {
+    switch.keeps_all == request.keep_all && (switch.keeps_all || switch.report.is_at_cut == request.at_cut)
 }
 
 /// A switch that begins now.
@@ -159,8 +165,16 @@ impl Run {
         if request.keep_all && kind != SwitchKind::Failover {
             return Err(ApiError::bad(ErrorCode::InvalidRequest, "keep_all", true, "only with a failover"));
         }
+        if request.at_cut && (request.keep_all || kind != SwitchKind::Failover) {
+            return Err(ApiError::bad(
+                ErrorCode::InvalidRequest,
+                "at_cut",
+                true,
+                "only with a failover without keep_all",
+            ));
+        }
         // A command that is repeated because its answer was lost finds its switch.
-        let same = self.running(kind).filter(|switch| !switch.is_giving && switch.keeps_all == request.keep_all);
+        let same = self.running(kind).filter(|switch| !switch.is_giving && has_options_of(switch, request));
         if let Some(switch) = same.filter(|_| !request.dry_run) {
             cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(switch.report.clone()) })));
             return Ok(());
@@ -176,7 +190,7 @@ impl Run {
         }
         let mut switch = match kind {
             SwitchKind::Switchover => self.plan_switchover(cx, request.dry_run)?,
-            SwitchKind::Failover => self.plan_failover(cx, request.keep_all)?,
+            SwitchKind::Failover => self.plan_failover(cx, request)?,
             SwitchKind::Resync => self.plan_resync(cx, request.dry_run)?,
             SwitchKind::Cancel => self.plan_cancel(cx)?,
             SwitchKind::Reopen => self.plan_reopen(cx)?,
@@ -257,8 +271,13 @@ impl Run {
         if self.dry_runs.len() >= DRY_RUNS_MAX {
             return Err(ApiError::bad(ErrorCode::Overloaded, "dry runs", self.dry_runs.len() + 1, DRY_RUNS_MAX));
         }
-        let aim =
-            Aim { uses_cut: switch.uses_cut, keeps_all: switch.keeps_all, is_for_waiting: false, needs_settled: false };
+        let aim = Aim {
+            uses_cut: switch.uses_cut,
+            keeps_all: switch.keeps_all,
+            is_at_cut: switch.report.is_at_cut,
+            is_for_waiting: false,
+            needs_settled: false,
+        };
         self.dry_runs.push(DryRun { id, report: switch.report, probe: Probe::begin(cx, aim) });
         Ok(())
     }
@@ -340,15 +359,26 @@ impl Run {
         Ok(switch)
     }
 
-    fn plan_failover(&self, cx: &mut Cx, keeps_all: bool) -> Result<Switch, ApiError> {
+    fn plan_failover(&self, cx: &mut Cx, request: &SwitchLinkRequest) -> Result<Switch, ApiError> {
         let link = cx.link;
-        if claims(link.state) || self.running(SwitchKind::Failover).is_some_and(|switch| switch.keeps_all != keeps_all)
+        if claims(link.state)
+            || self.running(SwitchKind::Failover).is_some_and(|switch| !has_options_of(switch, request))
         {
             let why = if link.state.owns() { "this cluster owns it" } else { "this cluster is taking it over already" };
             return Err(wrong_state(format!("link {} cannot fail over, because {why}", link.name)));
         }
         let turn = self.peer.end.as_ref().map_or(0, |theirs| theirs.turn).max(link.turn) + 1;
-        let mut switch = Switch { keeps_all, ..new_switch(cx, SwitchKind::Failover, turn) };
+        let mut switch = Switch { keeps_all: request.keep_all, ..new_switch(cx, SwitchKind::Failover, turn) };
+        switch.report.is_at_cut = request.at_cut;
+        // An older coordinator could take the switch over, and would keep the records.
+        if request.at_cut && !cx.image.cluster.allows(Feature::CutOrder) {
+            let limit = format!("{} or more for --at-cut: run `seawall cluster upgrade`", Feature::CutOrder.since());
+            let version = cx.image.cluster.metadata_version;
+            return Err(ApiError::bad(ErrorCode::UnsupportedVersion, "metadata.version", version, limit));
+        }
+        if request.at_cut && (!switch.uses_cut || self.cut.is_none()) {
+            return Err(wrong_state(format!("link {} has no cut to go back to; leave out --at-cut", link.name)));
+        }
         if let Some(at) = self.peer.heard_at.filter(|_| self.peer.is_present(cx.now) && self.peer.is_owner(link)) {
             let ago = seconds(cx.now.mono.saturating_sub(at));
             let warning =

@@ -83,12 +83,15 @@ fn a_switch() {
         aborted_transactions: 11,
         outcomes: vec![outcome],
         warnings: vec!["w".to_owned()],
+        is_at_cut: false,
     };
     let switch = Switch { report, keeps_all: true, uses_cut: true, is_planned: true, is_giving: true, handed_step: 12 };
     let value = "01 0a3f 090201000000000000 1002 1803 220173 2801 320166 3804 4005 4806 5001 5807 6008 6809 700a 780b \
                  820111 0a0174 1001 1802 2003 2804 3005 3801 4001 8a010177 \
                  1001 1801 2001 2801 300c";
     check(key(Kind::Switch, link(), &[]), switch, record("02 L", value));
+    let at_cut = Switch { report: SwitchReport { is_at_cut: true, ..Default::default() }, ..Default::default() };
+    check(key(Kind::Switch, link(), &[]), at_cut, record("02 L", "01 0a03 900101"));
 }
 
 #[test]

@@ -291,6 +291,46 @@ fn a_restored_topic_is_not_taken_for_one_that_is_younger_than_the_cut() {
     }
 }
 
+/// The owner is lost. The mirror has two plain records in `shop.offsets` and in `shop.plain`, of which the cut has one.
+fn ahead_of_the_cut() -> (World, [TopicPartition; 2]) {
+    let (mut world, both) = (World::new(), [2, 3].map(|number| TopicPartition { topic: id(number), partition: 0 }));
+    world.sites[0].cluster.create(id(2), "shop.offsets");
+    world.sites[0].cluster.set(ConfigResource::Topic(id(2)), "cleanup.policy", "compact");
+    world.sites[0].cluster.create(id(3), "shop.plain");
+    world.create(&terms()).unwrap();
+    for _ in 0..2 {
+        for at in both {
+            let record = Entry { epoch: 0, transaction: 0, is_commit: false };
+            world.sites[0].logs.entry(at).or_default().entries.push(record);
+        }
+        world.run(3_000);
+        world.stalled.insert(orders(1));
+        world.run(500);
+    }
+    (world.is_cut, world.is_producing) = (true, false);
+    (world, both)
+}
+
+#[test]
+fn a_failover_takes_offsets_back_to_the_cut_and_other_topics_only_if_asked() {
+    for (at_cut, keep_all, ends) in [(false, false, [1, 2]), (true, false, [1, 1]), (false, true, [2, 2])] {
+        for is_offline in [false, true] {
+            let (mut world, both) = ahead_of_the_cut();
+            world.sites[1].offline.extend(both.into_iter().filter(|_| is_offline));
+            let request = SwitchLinkRequest { kind: Failover.into(), at_cut, keep_all, ..Default::default() };
+            world.switch_with(1, request).unwrap();
+            world.restart(1);
+            world.run_until(5_000, |world| world.takes_writes(1));
+            world.sites[1].offline.clear();
+            world.run_until(2_000, |world| both.iter().all(|at| world.sites[1].takes_writes(*at, world.now)));
+            assert_eq!(both.map(|at| world.sites[1].log(at).end()), ends);
+            let report = world.last_switch(1);
+            assert_eq!(report.rewound_records, world.sites[1].set_aside);
+            assert_eq!(report.warnings.iter().any(|warning| warning.contains("shop.offsets")), keep_all);
+        }
+    }
+}
+
 #[test]
 fn keep_all_rewinds_nothing_and_says_that_it_is_not_atomic() {
     let mut world = torn(&terms());

@@ -4,6 +4,7 @@
 //! docs/reference/settings.md is generated.
 
 pub mod copied;
+pub mod cut_order;
 pub mod groups;
 pub mod synonyms;
 pub mod throttles;
@@ -19,6 +20,7 @@ use crate::error::{ApiError, ErrorCode};
 use crate::ids::{BrokerId, TopicId};
 use crate::limits::{AREA_OBSERVERS_MAX, AREAS_MAX, SUPER_USERS_BYTES_MAX};
 use crate::locality::is_area;
+use cut_order::{CUT_ORDER, SCHEMA_TOPIC, SCHEMA_TOPIC_DEFAULT};
 use std::str::FromStr;
 use throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIRS_RATE, REPLICA_LIST};
 
@@ -250,6 +252,16 @@ pub const SCHEMA: &[Definition] = &[
          (manual), or the replica with the longest log is elected, which can lose records (longest). With auto, \
          only a topic without syncs elects it, and only once all replicas are back and enough of them have their disks. \
          Before metadata.version 6 there is no auto, and the default is manual"),
+    topic(CUT_ORDER, Kind::Word(&["auto", "before", "normal", "after"]), "auto")
+        .without_cluster_default()
+        .doc("Whether the cuts of links and the backup read this topic before or after the others. With before it is never \
+         ahead of them, and a failover takes it back to the cut. With auto, compacted topics with offsets in their name \
+         come before, and schema.topic after")
+        .needs(Feature::CutOrder),
+    cluster(SCHEMA_TOPIC, Kind::Text { allowed: "the name of a topic, or nothing", accepts: is_topic_or_empty }, SCHEMA_TOPIC_DEFAULT)
+        .doc("The topic of a schema registry. After a restore, a failover or an unclean election it gets a placeholder, so \
+         that the ids of lost schemas are not given out again")
+        .needs(Feature::CutOrder),
     broker("replica.lag.max.ms", range(100, 600_000), "5000")
         .doc("A follower that has not caught up with its leader for this long is removed from the in-sync replicas"),
     broker("retention.check.interval.ms", range(100, 3_600_000), "60000").doc("How often a broker looks for segments that retention can delete"),
@@ -397,6 +409,10 @@ pub const SCHEMA: &[Definition] = &[
         .without_cluster_default()
         .doc("Must be false, as in a Kafka cluster without tiered storage"),
 ];
+
+fn is_topic_or_empty(name: &str) -> bool {
+    name.is_empty() || (super::names::check_form(name).is_ok() && !super::names::is_of_a_cluster(name))
+}
 
 fn is_gzip_level(text: &str) -> bool {
     text.len() <= 32 && text.parse::<i32>().is_ok_and(|level| level == -1 || (1..=9).contains(&level))

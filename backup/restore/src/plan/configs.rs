@@ -103,7 +103,7 @@ fn chosen(request: &RestoreBackupRequest, kind: ResourceKind) -> Patterns {
     Patterns(request.configs.iter().filter(|one| one.kind == i32::from(kind)).map(|one| one.name.clone()).collect())
 }
 
-fn stored(catalog: &Catalog, kind: ResourceKind) -> BTreeMap<String, Values> {
+pub(super) fn stored(catalog: &Catalog, kind: ResourceKind) -> BTreeMap<String, Values> {
     let of_kind = catalog.configs.iter().filter(|one| one.kind == i32::from(kind));
     of_kind.map(|one| (one.name.clone(), values(&one.configs))).collect()
 }

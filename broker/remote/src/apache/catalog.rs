@@ -15,6 +15,7 @@ use prost::Message;
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::configs::copied::{is_copied, is_local};
+use protocol::metadata::configs::cut_order::{CutOrder, SCHEMA_TOPIC_DEFAULT};
 use protocol::rpc::convert::uuid_bytes;
 use protocol::rpc::pb::admin::v1::{Acl, ConfigEntry, Quota, QuotaEntity};
 use protocol::rpc::pb::link::v1::{Authorization, Catalog, CatalogGroup, CatalogTopic};
@@ -62,6 +63,13 @@ pub(super) struct TopicConfigs {
 impl Configs {
     pub(super) fn of(&self, topic: &Uuid) -> Option<&TopicConfigs> {
         self.0.get(topic)
+    }
+
+    /// Kafka has neither `cut.order` nor `schema.topic`, so their defaults apply.
+    pub(super) fn cut_order(&self, topic: &Uuid, name: &str) -> CutOrder {
+        CutOrder::of(name, SCHEMA_TOPIC_DEFAULT, |key| {
+            self.of(topic)?.entries.iter().find(|entry| entry.key == key).map(|entry| entry.value.as_str())
+        })
     }
 
     /// Asks about new topics first, and then about those that have waited longest.
@@ -226,6 +234,7 @@ impl Parts<'_> {
                 .map(|(group, configs)| CatalogGroup { group: group.clone(), configs: configs.clone() })
                 .collect(),
             authorization: self.authorization.into(),
+            state_topics_left_out: self.layout.state_topics_left_out.iter().cloned().collect(),
             credentials_missing: "Kafka reveals no passwords".to_owned(),
             ..Default::default()
         };

@@ -1,5 +1,6 @@
 //! Takes a cut from Kafka in three round trips: the offsets of groups, then the ends of partitions, and last what shows whether those
 //! can be relied on. In this order no group is ahead of the records. Kafka cannot hold its commits, so the cut may tear transactions.
+//! Topics with offsets or schemas each take another round trip, before and after the other ends.
 
 use super::calls;
 use super::ends::{self, Answers, Mark, Marks};
@@ -8,6 +9,7 @@ use super::survey::Survey;
 use crate::errors::some_of;
 use crate::limits::KAFKA_CUT;
 use crate::pool::Pool;
+use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::rpc::pb::cuts::v1::Cut;
 use tokio::time::{Instant, timeout_at};
 use transport::machine;
@@ -37,8 +39,7 @@ async fn ask(pool: &Pool, survey: &Survey, is_switching: bool) -> Result<Answers
         Err(why) => return Err(why.clone()),
     };
     let offsets = calls::each(pool, layout, requests).await?;
-    let (starts, high_watermarks) =
-        tokio::join!(marks(pool, layout, Mark::Start), marks(pool, layout, Mark::HighWatermark));
+    let (starts, high_watermarks) = tokio::join!(marks(pool, layout, Mark::Start), high_watermarks(pool, survey));
     let (starts, high_watermarks) = (starts?, high_watermarks?);
     let by_id = layout::by_id(layout.topics.keys());
     let (last_stable, log_ends, transactions, topics) = tokio::join!(
@@ -57,6 +58,18 @@ async fn ask(pool: &Pool, survey: &Survey, is_switching: bool) -> Result<Answers
         transactions: transactions?,
         topics,
     })
+}
+
+async fn high_watermarks(pool: &Pool, survey: &Survey) -> Result<Marks, String> {
+    let (Survey { layout, configs, .. }, mut all) = (survey, Marks::new());
+    for order in CutOrder::ALL {
+        let topics = layout.topics.iter().filter(|(id, topic)| configs.cut_order(id, &topic.name) == order);
+        let topics = topics.map(|(id, topic)| (*id, topic.clone())).collect();
+        let part = Layout { topics, ..Layout::default() };
+        let requests = ends::list_offsets(&part, Mark::HighWatermark)?;
+        all.extend(ends::marks(&part, &calls::each(pool, layout, requests).await?)?);
+    }
+    Ok(all)
 }
 
 async fn marks(pool: &Pool, layout: &Layout, mark: Mark) -> Result<Marks, String> {

@@ -7,17 +7,20 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::errors::{code_name, quoted};
-use crate::limits::{ABSENT_MAX, BROKERS_MAX, DELETED_AFTER_MS, DELETED_KEPT_MS};
+use crate::limits::{ABSENT_MAX, BROKERS_MAX, DELETED_AFTER_MS, DELETED_KEPT_MS, GAPS_PER_KIND_MAX};
 use crate::peer::address_of;
 use kafka::error::KafkaError;
 use kafka::messages::{
     ListGroupsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use protocol::ids::Millis;
+use protocol::metadata::configs::CLEANUP_POLICY;
+use protocol::metadata::configs::cut_order::{CutOrder, SCHEMA_TOPIC_DEFAULT};
 use protocol::metadata::links::Terms;
+use protocol::metadata::names::is_of_a_cluster;
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::link::v1::Identity;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 #[derive(Debug, Clone, Default)]
@@ -28,6 +31,8 @@ pub(super) struct Layout {
     pub(super) topics: BTreeMap<Uuid, Topic>,
     /// Whether a partition of `__consumer_offsets` is known to have no leader, so that nobody lists its groups.
     pub(super) lacks_coordinator: bool,
+    /// Some topics that seem to hold offsets or schemas, and that the terms do not mention.
+    pub(super) state_topics_left_out: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +71,9 @@ impl Layout {
             if name == "__consumer_offsets" {
                 layout.lacks_coordinator = topic.partitions.iter().any(|partition| partition.leader_id < 0);
             }
+            if !topic.is_internal && !is_of_a_cluster(name) {
+                layout.note_if_left_out(name, terms);
+            }
             if topic.is_internal || topic.partitions.is_empty() || !terms.selects_topic(name) {
                 continue;
             }
@@ -81,6 +89,17 @@ impl Layout {
             layout.topics.insert(topic.topic_id, Topic { name: name.to_owned(), leaders, operations });
         }
         Ok(layout)
+    }
+
+    /// Goes by the name alone, since the configs of topics outside the link are not read.
+    fn note_if_left_out(&mut self, name: &str, terms: &Terms) {
+        let order = CutOrder::of(name, SCHEMA_TOPIC_DEFAULT, |key| (key == CLEANUP_POLICY).then_some("compact"));
+        if order != CutOrder::Normal && !terms.topics.matches(name) && !terms.excluded_topics.matches(name) {
+            self.state_topics_left_out.insert(quoted(name));
+            if self.state_topics_left_out.len() > GAPS_PER_KIND_MAX {
+                self.state_topics_left_out.pop_last();
+            }
+        }
     }
 
     pub(super) fn identity(&self) -> Identity {

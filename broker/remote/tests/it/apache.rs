@@ -94,6 +94,20 @@ async fn the_catalog_has_the_selected_topics_without_local_configs_and_is_sent_o
 }
 
 #[tokio::test]
+async fn a_cut_from_kafka_reads_offsets_first_and_schemas_last() {
+    let compacted = |id| Topic { id, configs: vec![("cleanup.policy", "compact", 1)], ..Topic::default() };
+    let topics = [("connect-offsets", compacted(1)), ("shop.orders", compacted(2)), ("_schemas", compacted(3))].into();
+    let mock = Mock::start(State { topics, is_growing: true, ..State::default() }).await;
+    let (remotes, mut request) = (remotes(&mock.address, &[]), request("mirroring"));
+    let catalog = check(&remotes, terms()).await.catalog.expect("a check has one");
+    assert_eq!(catalog.state_topics_left_out, ["_schemas", "connect-offsets"]);
+    request.link.as_mut().expect("it has one").terms = Some(LinkTerms { topics: vec!["*".to_owned()], ..terms() });
+    let cut = sync(&remotes, request).await.cut.expect("every partition has a leader");
+    let ends: Vec<_> = cut.topics.iter().map(|topic| topic.partitions[0].high_watermark).collect();
+    assert!(ends[0] < ends[1] && ends[1] < ends[2], "{ends:?}");
+}
+
+#[tokio::test]
 async fn a_cut_reads_groups_before_ends_and_no_group_is_beyond_them() {
     let (mock, remotes) = kafka().await;
     sync(&remotes, request("mirroring")).await;

@@ -62,6 +62,8 @@ pub(crate) struct State {
     pub(crate) groups: BTreeMap<&'static str, (&'static str, i64)>,
     /// The error of requests that need a permission on the cluster.
     pub(crate) cluster_error: i16,
+    /// Every high watermark rises whenever offsets are listed.
+    pub(crate) is_growing: bool,
     /// Every topic gets a new id when offsets are next listed.
     pub(crate) recreates_topics: bool,
     pub(crate) connections: usize,
@@ -309,6 +311,9 @@ impl State {
     }
 
     fn list_offsets(&mut self, asked: &ListOffsetsRequest) -> ListOffsetsResponse {
+        if self.is_growing {
+            self.topics.values_mut().for_each(|topic| topic.marks[2] += 1);
+        }
         if std::mem::take(&mut self.recreates_topics) {
             self.topics.values_mut().for_each(|topic| topic.id += 100);
         }

@@ -13,6 +13,7 @@ struct Remembered {
     /// No other image can get this one's address while a weak reference exists.
     image: Weak<MetadataImage>,
     configs: BTreeMap<TopicId, TopicConfig>,
+    schema_topic: Option<TopicId>,
 }
 
 thread_local! {
@@ -21,11 +22,20 @@ thread_local! {
 
 /// As [`MetadataImage::topic_config`]. The topic must exist, which bounds what is remembered.
 pub(super) fn topic_config(image: &Arc<MetadataImage>, topic: TopicId) -> TopicConfig {
+    recall(image, |remembered| *remembered.configs.entry(topic).or_insert_with(|| image.topic_config(topic)))
+}
+
+pub(super) fn is_schema_topic(image: &Arc<MetadataImage>, topic: TopicId) -> bool {
+    recall(image, |remembered| remembered.schema_topic == Some(topic))
+}
+
+fn recall<T>(image: &Arc<MetadataImage>, read: impl FnOnce(&mut Remembered) -> T) -> T {
     REMEMBERED.with_borrow_mut(|remembered| {
         if remembered.image.as_ptr() != Arc::as_ptr(image) {
-            *remembered = Remembered { image: Arc::downgrade(image), configs: BTreeMap::new() };
+            let schema_topic = image.topics.by_name(image.schema_topic()).map(|topic| topic.id);
+            *remembered = Remembered { image: Arc::downgrade(image), configs: BTreeMap::new(), schema_topic };
         }
-        *remembered.configs.entry(topic).or_insert_with(|| image.topic_config(topic))
+        read(remembered)
     })
 }
 

@@ -12,6 +12,7 @@ use clap::Args;
 use client_core::Admin;
 use client_core::admin::wire_links::{SwitchKind, SwitchLinkRequest, SwitchReport};
 use client_core::limits::PROGRESS_LINE_MS;
+use protocol::error::ErrorCode;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
@@ -58,6 +59,9 @@ pub struct Failover {
     /// Keep every record that has arrived, even if that tears transactions
     #[arg(long)]
     keep_all: bool,
+    /// Take every partition back to the last cut, so that all topics and groups show the same moment
+    #[arg(long, conflicts_with = "keep_all")]
+    at_cut: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -94,7 +98,7 @@ pub(super) struct Order {
 
 impl Order {
     fn new(name: String, kind: SwitchKind, dry_run: bool, yes: bool) -> Self {
-        Self { request: SwitchLinkRequest { name, kind: kind.into(), dry_run, keep_all: false }, yes }
+        Self { request: SwitchLinkRequest { name, kind: kind.into(), dry_run, ..Default::default() }, yes }
     }
 }
 
@@ -105,9 +109,9 @@ impl From<Switchover> for Order {
 }
 
 impl From<Failover> for Order {
-    fn from(Failover { name, dry_run, keep_all, yes }: Failover) -> Self {
+    fn from(Failover { name, dry_run, keep_all, at_cut, yes }: Failover) -> Self {
         let mut order = Self::new(name, SwitchKind::Failover, dry_run, yes);
-        order.request.keep_all = keep_all;
+        (order.request.keep_all, order.request.at_cut) = (keep_all, at_cut);
         order
     }
 }
@@ -134,6 +138,13 @@ pub(super) async fn run(Order { request, yes }: Order, context: &Context) -> Res
     }
     if !yes {
         ask(&admin, &request).await?;
+    } else if request.at_cut {
+        // Older brokers would ignore the option. The state is for the command itself to judge, since it may be a repetition.
+        match admin.switch_link(SwitchLinkRequest { dry_run: true, ..request.clone() }).await {
+            Ok(report) => expect_understood(&request, &report)?,
+            Err(error) if error.code() == Some(ErrorCode::WrongLinkState) => {}
+            Err(error) => return Err(error.into()),
+        }
     }
     let begun = admin.switch_link(request).await?;
     let view = Switch::from(&watch(&admin, &name, begun, context.globals.timeout).await?);
@@ -150,7 +161,15 @@ pub(super) async fn run(Order { request, yes }: Order, context: &Context) -> Res
 
 async fn plan(admin: &Admin, request: &SwitchLinkRequest) -> Result<Switch, Failure> {
     let report = admin.switch_link(SwitchLinkRequest { dry_run: true, ..request.clone() }).await?;
+    expect_understood(request, &report)?;
     Ok(Switch { dry_run: true, ..Switch::from(&report) })
+}
+
+fn expect_understood(request: &SwitchLinkRequest, report: &SwitchReport) -> Result<(), Failure> {
+    if request.at_cut && !report.is_at_cut {
+        return Err(refusal(&request.name, request.kind(), "is not possible", "the brokers are too old for --at-cut"));
+    }
+    Ok(())
 }
 
 fn refusal(name: &str, kind: SwitchKind, what: &str, why: &str) -> Failure {

@@ -140,7 +140,7 @@ impl Pair {
 
     fn switch(&mut self, side: Side, kind: SwitchKind, dry_run: bool) {
         self.note(format_args!("the operator asks {side} for {kind:?}, dry run: {dry_run}"));
-        let request = SwitchLinkRequest { name: NAME.to_owned(), kind: kind.into(), dry_run, keep_all: false };
+        let request = SwitchLinkRequest { name: NAME.to_owned(), kind: kind.into(), dry_run, ..Default::default() };
         let asked = match kind {
             _ if dry_run => Asked::DryRun,
             SwitchKind::Switchover => Asked::Switchover,

@@ -1,0 +1,36 @@
+//! Warns of topics with offsets or schemas that a restore leaves behind. It never adds them to the restore, since they also hold the
+//! state for topics that are not restored.
+
+use protocol::metadata::configs::cut_order::{CutOrder, SCHEMA_TOPIC};
+use protocol::rpc::pb::admin::v1::ResourceKind;
+
+use super::choice::Found;
+use super::configs::stored;
+use super::draft::Draft;
+use super::fitting::in_force;
+
+pub(super) fn warn(draft: &mut Draft<'_>, found: &Found) {
+    let state = &found.chosen.state;
+    let settings = stored(state.catalog(), ResourceKind::ResourceCluster).into_values().next().unwrap_or_default();
+    let (then, here) = (in_force(SCHEMA_TOPIC, &[&settings]), in_force(SCHEMA_TOPIC, &[&draft.settings]));
+    for (id, topic) in state.live_topics() {
+        let order = CutOrder::of(&topic.name, then, |key| {
+            let mut configs = topic.configs.iter().chain(&topic.inherited);
+            configs.find(|entry| entry.key == key).map(|entry| entry.value.as_str())
+        });
+        let is_here = draft.image.topics.get(id).is_some_and(|live| live.is_live());
+        let text = match (found.names.get(&id), order) {
+            (None, CutOrder::Before) => {
+                "topics with offsets are left out, so source connectors may not send again what the restored topics lack"
+            }
+            (None, CutOrder::After) if !is_here => {
+                "topics with schemas are left out, so the restored records may be unreadable, or be read with other schemas"
+            }
+            (Some(name), _) if topic.name == then && name != here => {
+                "set schema.topic to the restored topic before a registry uses it, or schema ids may be given out twice"
+            }
+            _ => continue,
+        };
+        draft.report.warn_of(&topic.name, text);
+    }
+}

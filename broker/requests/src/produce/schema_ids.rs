@@ -1,0 +1,156 @@
+//! Keeps a schema registry from giving out ids again that its topic has lost. `schema_scan` decides; this reads the log and appends.
+//!
+//! Invariant: after a restore, a failover or an unclean election, `schema.topic` takes no record of a client until a skip record
+//! with a much higher id is committed. The skip record is the only state: every leader looks for it in its log, so it does not
+//! matter where a crash interrupts this.
+
+use bytes::Bytes;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use transport::{clock, machine};
+
+use crate::context::stopping;
+use crate::fetch::{Fetch, FetchPartition, fetch};
+use crate::limits::{SCHEMA_SKIP_MS, SCHEMA_SKIP_RETRY_MS};
+use crate::produce::{self, Acks, Produce, ProduceReply};
+use crate::schema_scan::{self, Scan, Term};
+use crate::{Caller, Context};
+use coordinators::limits::READ_BYTES;
+use engine::mailbox::message::{ListOffset, Request};
+use engine::mailbox::room::Exceeding;
+use engine::partition::OffsetQuestion;
+use replica::foreign::write_refusal;
+use replica::read::FetchQuery;
+
+/// Skips ids as soon as this broker can, because a registry chooses an id before it writes.
+pub async fn watch(me: BrokerId, context: Context, stop: CancellationToken) {
+    let mut applied = context.images.subscribe();
+    loop {
+        let image = context.images.load();
+        let term = Term::of(&image).filter(|term| term.leader == me);
+        let outcome = match term {
+            Some(term) => settle(&context, &image, term, false).await.map(drop),
+            None => Ok(()),
+        };
+        drop(image);
+        let must_retry = outcome.is_err_and(|error| error.code != ErrorCode::ReadOnlyMirror);
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            changed = applied.changed() => if changed.is_err() { return },
+            () = sleep(Duration::from_millis(SCHEMA_SKIP_RETRY_MS)), if must_retry => {}
+        }
+    }
+}
+
+/// Holds a checked batch for `schema.topic` until ids are skipped, and refuses it if it has one of them.
+pub(crate) async fn admit(
+    context: &Context,
+    image: &MetadataImage,
+    at: TopicPartition,
+    batch: Bytes,
+) -> Result<(), ApiError> {
+    let Some(term) = Term::of(image).filter(|term| term.at == at) else { return Ok(()) };
+    let mut scan = settle(context, image, term, false).await?;
+    if !scan.is_wary(context.wall.time().ms) {
+        return Ok(());
+    }
+    let _permit = context.compressed_checks.acquire().await;
+    let first = batch.clone();
+    // A topic that has lost all its records shows its format only now.
+    if scan.is_undecided()
+        && machine::blocking(move || schema_scan::is_of_registry(&first)).await.map_err(|_| stopping())?
+    {
+        scan = settle(context, image, term, true).await?;
+    }
+    machine::blocking(move || scan.judge(&batch)).await.map_err(|_| stopping())?
+}
+
+/// Returns once the log has its skip record, or needs none. Producers retry after every error, except at a mirror.
+async fn settle(context: &Context, image: &MetadataImage, term: Term, is_registry: bool) -> Result<Scan, ApiError> {
+    let link = image.links.of_topic(term.at.topic);
+    let closure = link.and_then(|link| write_refusal(link.writing(context.lease.permit(link.id), clock::now())));
+    if let Some((link, code)) = link.zip(closure) {
+        let (topic, state) = (image.schema_topic(), link.state.name());
+        let text = format!("topic {topic} belongs to link {}, which is {state} and takes no writes now", link.name);
+        return Err(ApiError::new(code, text));
+    }
+    let skipped = timeout(Duration::from_millis(SCHEMA_SKIP_MS), skip(context, image, term, is_registry)).await;
+    let late = |_| Err(ApiError::new(ErrorCode::Timeout, format!("that takes more than {SCHEMA_SKIP_MS} ms")));
+    skipped.unwrap_or_else(late).map_err(|error| {
+        let code = match error.code {
+            ErrorCode::NotLeader | ErrorCode::NotEnoughReplicas | ErrorCode::TopicRestoring => error.code,
+            _ => ErrorCode::LeaderNotAvailable,
+        };
+        let topic = image.schema_topic();
+        ApiError::new(code, format!("topic {topic} takes writes once lost schema ids are skipped: {}", error.message))
+    })
+}
+
+async fn skip(context: &Context, image: &MetadataImage, term: Term, is_registry: bool) -> Result<Scan, ApiError> {
+    let mut known = context.schema_ids.0.lock().await;
+    known.take_if(|scan| scan.term != term);
+    let scan = known.get_or_insert_with(|| Scan::new(term));
+    read_on(context, scan).await?;
+    if !scan.needs_skip_record(is_registry) {
+        return Ok(*scan);
+    }
+    let (topic, now_ms) = (image.schema_topic(), context.wall.time().ms);
+    let Some(id) = scan.next_id(now_ms) else {
+        tracing::error!(topic, "schema ids are too close to 2^31 to skip any, so lost ones may be given out again");
+        scan.give_up();
+        return Ok(*scan);
+    };
+    let batch = schema_scan::skip_record(id, now_ms).map_err(|error| produce::refusal(&error))?;
+    let info = produce::check_batch(&batch, &image.topic_config(term.at.topic))?;
+    let (at, leader_epoch) = (term.at, Some(term.epoch));
+    let request = Produce { at, acks: Acks::All, timeout_ms: SCHEMA_SKIP_MS, leader_epoch, batch };
+    let (reply, answered) = ProduceReply::single();
+    produce::append(context, request, info, None, reply).await;
+    answered.await.map_err(|_| stopping())?.base_offset?;
+    tracing::info!(topic, id, "schemas may have been lost, so a skip record skips the ids up to this one");
+    read_on(context, scan).await?;
+    Ok(*scan)
+}
+
+/// Reads up to the high watermark, or until the rest does not matter. What was read counts even if this is cancelled.
+async fn read_on(context: &Context, scan: &mut Scan) -> Result<(), ApiError> {
+    if scan.is_done() {
+        return Ok(());
+    }
+    let Term { at, epoch, .. } = scan.term;
+    scan.next = scan.next.max(offset(context, at, epoch, OffsetQuestion::Earliest).await?);
+    let end = offset(context, at, epoch, OffsetQuestion::Latest).await?;
+    while scan.next < end && !scan.is_done() {
+        let (batches, before) = (read(context, at, epoch, scan.next).await?, *scan);
+        *scan = machine::blocking(move || before.after(&batches)).await.map_err(|_| stopping())??;
+    }
+    Ok(())
+}
+
+async fn read(context: &Context, at: TopicPartition, epoch: LeaderEpoch, offset: u64) -> Result<Bytes, ApiError> {
+    let (leader_epoch, max_bytes) = (Some(epoch), READ_BYTES);
+    let query = FetchQuery { offset, leader_epoch, last_fetched_epoch: None, from_replica: false, stable_only: false };
+    let partitions = vec![Ok(FetchPartition { at, query, max_bytes })];
+    let request = Fetch { max_wait_ms: 0, min_bytes: 0, max_bytes, exceeding: Exceeding::First, partitions };
+    let mut fetched = fetch(context, &Caller::own(), request).await?;
+    fetched.partitions.pop().expect("each partition has its answer").outcome.map(|batches| batches.bytes)
+}
+
+async fn offset(
+    context: &Context,
+    at: TopicPartition,
+    epoch: LeaderEpoch,
+    question: OffsetQuestion,
+) -> Result<u64, ApiError> {
+    let (reply, answer) = oneshot::channel();
+    let list = ListOffset { at, question, leader_epoch: Some(epoch), has_time: false, reply };
+    context.shards.of(at).request(Request::ListOffset(list)).await;
+    let found = answer.await.map_err(|_| stopping())?.outcome?;
+    found.map(|found| found.offset).ok_or_else(|| ApiError::new(ErrorCode::OffsetNotAvailable, "its end is not known"))
+}

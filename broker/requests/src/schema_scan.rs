@@ -1,0 +1,254 @@
+//! Decides from the records of `schema.topic` whether ids have to be skipped, and how many. It never parses a schema.
+//!
+//! In the format of Confluent's registry, keys and values are JSON. Every key has a `keytype`, and the value for the type `SCHEMA`
+//! has an `id`. A registry gives out the highest id that it has read plus one, and counts deleted schemas.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use bytes::Bytes;
+use protocol::batch::{self, BatchBuilder, BatchError, Compression, Header, Limits, Record};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::recovery::epoch_floor;
+use serde::Deserialize;
+
+use crate::limits::{RECOMPRESSED_BYTES_MAX, SCHEMA_FORMAT_RECORDS, SCHEMA_ID_GAP, SCHEMA_IDS_REFUSED_MS};
+
+/// The subjects of skip records begin with this. Each has its own, so that compaction keeps all of them.
+const SUBJECT: &str = "_seawall_skipped_ids_";
+
+/// The beginning of 2026, in seconds since 1970.
+const CLOCK_ORIGIN: i64 = 1_767_225_600;
+
+/// One leadership of a `schema.topic` that may have lost records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Term {
+    pub(crate) at: TopicPartition,
+    pub(crate) leader: BrokerId,
+    pub(crate) epoch: LeaderEpoch,
+    /// Nothing was lost from this leader epoch on.
+    whole_from: LeaderEpoch,
+}
+
+impl Term {
+    pub(crate) fn of(image: &MetadataImage) -> Option<Self> {
+        let topic = image.topics.by_name(image.schema_topic()).filter(|topic| !topic.is_written_by_brokers())?;
+        let (at, partition) = (TopicPartition { topic: topic.id, partition: 0 }, topic.partition(0)?);
+        let epoch = partition.leader_epoch;
+        // Older releases began new partitions below the floor of their incarnation.
+        let recovered = Some(epoch_floor(image.cluster.incarnation)).filter(|floor| *floor <= epoch);
+        let whole_from = Some(image.links.foreign_log(at).own_from).max(partition.unclean_epoch).max(recovered)?;
+        (whole_from.0 > 0).then_some(Self { at, leader: partition.leader?, epoch, whole_from })
+    }
+}
+
+#[derive(Deserialize)]
+struct Key {
+    keytype: String,
+    subject: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Schema {
+    id: i32,
+}
+
+/// The key of a record, and the id if it is a schema. None: it is not in the registry's format.
+fn parse(record: &Record) -> Option<(Key, Option<i32>)> {
+    let key: Key = serde_json::from_slice(record.key.as_ref().filter(|key| key.starts_with(b"{"))?).ok()?;
+    let value = record.value.as_ref().filter(|_| key.keytype == "SCHEMA");
+    let schema = value.and_then(|value| serde_json::from_slice::<Schema>(value).ok());
+    Some((key, schema.map(|schema| schema.id)))
+}
+
+/// The records of a batch as far as they can be decoded. The gap between the ids covers the others.
+fn records(batch: &Bytes) -> impl Iterator<Item = Record> {
+    let limits = Limits { max_decompressed_bytes: RECOMPRESSED_BYTES_MAX, ..Limits::default() };
+    batch::records(batch, &limits).into_iter().flatten().flatten().map(|stored| stored.record)
+}
+
+pub(crate) fn is_of_registry(batch: &Bytes) -> bool {
+    records(batch).any(|record| parse(&record).is_some())
+}
+
+/// A deleted schema with this id. Its text is unique, since registries give equal schemas one id.
+pub(crate) fn skip_record(id: i32, now_ms: i64) -> Result<Bytes, BatchError> {
+    let key = format!(r#"{{"keytype":"SCHEMA","subject":"{SUBJECT}{id}","version":1,"magic":1}}"#);
+    let schema = format!(r#"{{\"type\":\"record\",\"name\":\"SkippedIds{id}\",\"fields\":[]}}"#);
+    let value = format!(r#"{{"subject":"{SUBJECT}{id}","version":1,"id":{id},"schema":"{schema}","deleted":true}}"#);
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.push(now_ms, Some(key.as_bytes()), Some(value.as_bytes()), &[])?;
+    builder.build().map(Bytes::from)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Found {
+    /// So many records, none of them a registry's.
+    Others(usize),
+    /// A registry's records, without a skip record since the loss.
+    Registry,
+    SkipRecord {
+        id: i32,
+        at_ms: i64,
+    },
+    /// No ids are left to skip.
+    Exhausted,
+}
+
+/// What the log has below `next`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Scan {
+    pub(crate) term: Term,
+    pub(crate) next: u64,
+    found: Found,
+    /// The highest id before the skip record, and the timestamp of its record.
+    highest: (i32, i64),
+}
+
+impl Scan {
+    pub(crate) fn new(term: Term) -> Self {
+        Self { term, next: 0, found: Found::Others(0), highest: (0, 0) }
+    }
+
+    /// Takes the committed batches that were read from `next`.
+    pub(crate) fn after(mut self, batches: &Bytes) -> Result<Self, ApiError> {
+        if batches.is_empty() {
+            return Err(ApiError::new(ErrorCode::OffsetNotAvailable, "a committed record cannot be read yet"));
+        }
+        let damaged = |error: BatchError| ApiError::new(ErrorCode::LogDamaged, error.to_string());
+        for batch in batch::batches(batches) {
+            let batch = batch.map_err(damaged)?;
+            let header = Header::parse(&batch).map_err(damaged)?;
+            let is_since_loss = header.leader_epoch >= Some(self.term.whole_from.0);
+            records(&batch).for_each(|record| self.take(&record, is_since_loss));
+            self.next = header.next_offset();
+        }
+        Ok(self)
+    }
+
+    fn take(&mut self, record: &Record, is_since_loss: bool) {
+        if self.is_done() {
+            return;
+        }
+        let is_skip_record = |key: &Key| key.subject.as_ref().is_some_and(|subject| subject.starts_with(SUBJECT));
+        self.found = match (parse(record), self.found) {
+            (Some((key, Some(id))), _) if is_since_loss && is_skip_record(&key) => {
+                Found::SkipRecord { id, at_ms: record.timestamp }
+            }
+            (Some((_, id)), _) => {
+                self.highest = id.map_or(self.highest, |id| self.highest.max((id, record.timestamp)));
+                Found::Registry
+            }
+            (None, Found::Others(count)) => Found::Others(count + 1),
+            (None, found) => found,
+        };
+    }
+
+    /// Whether further records change nothing.
+    pub(crate) fn is_done(&self) -> bool {
+        match self.found {
+            Found::Others(count) => count >= SCHEMA_FORMAT_RECORDS,
+            Found::Registry => false,
+            Found::SkipRecord { .. } | Found::Exhausted => true,
+        }
+    }
+
+    /// Whether the log has nothing of a registry, but may still turn out to belong to one.
+    pub(crate) fn is_undecided(&self) -> bool {
+        matches!(self.found, Found::Others(_)) && !self.is_done()
+    }
+
+    /// `is_registry`: a registry is about to write.
+    pub(crate) fn needs_skip_record(&self, is_registry: bool) -> bool {
+        self.found == Found::Registry || (is_registry && self.is_undecided())
+    }
+
+    /// The skip record's id. It rises with every second, also where ids are ahead of the clock, so two restores of one cut differ.
+    pub(crate) fn next_id(&self, now_ms: i64) -> Option<i32> {
+        let seconds = |ms: i64| (ms / 1_000 - CLOCK_ORIGIN).max(0);
+        let ((highest, written_ms), now) = (self.highest, seconds(now_ms));
+        let id = now.max(i64::from(highest) + SCHEMA_ID_GAP + (now - seconds(written_ms)).max(0));
+        i32::try_from(id).ok().filter(|_| id + SCHEMA_ID_GAP < i64::from(i32::MAX))
+    }
+
+    pub(crate) fn give_up(&mut self) {
+        self.found = Found::Exhausted;
+    }
+
+    /// Whether batches have to be looked into: a registry may have chosen an id before it has read the skip record.
+    pub(crate) fn is_wary(&self, now_ms: i64) -> bool {
+        match self.found {
+            Found::SkipRecord { at_ms, .. } => now_ms.abs_diff(at_ms) < SCHEMA_IDS_REFUSED_MS,
+            _ => self.is_undecided(),
+        }
+    }
+
+    /// Refuses a batch with a skipped id. Producers do not retry it, so the registry has to choose again.
+    pub(crate) fn judge(&self, batch: &Bytes) -> Result<(), ApiError> {
+        let (Found::SkipRecord { id: last, .. }, (highest, _)) = (self.found, self.highest) else { return Ok(()) };
+        let mut ids = records(batch).filter_map(|record| parse(&record)?.1);
+        let Some(id) = ids.find(|id| highest < *id && *id < last) else { return Ok(()) };
+        let seconds = SCHEMA_IDS_REFUSED_MS / 1_000;
+        let limit =
+            format!("up to {highest} or above {last}, for {seconds} s after the ids of lost schemas were skipped");
+        Err(ApiError::bad(ErrorCode::UnsupportedBatch, "schema id", id, limit))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A million seconds into 2026.
+    const NOW: i64 = (CLOCK_ORIGIN + 1_000_000) * 1_000;
+
+    fn one(key: &str, value: Option<&str>) -> Bytes {
+        let mut builder = BatchBuilder::new(Compression::Zstd);
+        builder.push(NOW, Some(key.as_bytes()), value.map(str::as_bytes), &[]).expect("a small record");
+        builder.build().expect("a small batch").into()
+    }
+
+    fn schema(id: i32) -> Bytes {
+        one(r#"{"subject":"s","version":1,"magic":1,"keytype":"SCHEMA"}"#, Some(&format!(r#"{{"id":{id}}}"#)))
+    }
+
+    /// Reads batches with these leader epochs, after a loss before epoch 5.
+    fn read(log: &[(u32, Bytes)]) -> Scan {
+        let at = engine::testing::at(10, 0);
+        let term = Term { at, leader: BrokerId(1), epoch: LeaderEpoch(9), whole_from: LeaderEpoch(5) };
+        log.iter().fold(Scan::new(term), |scan, (epoch, batch)| {
+            let mut stored = batch.to_vec();
+            stored[12..16].copy_from_slice(&epoch.to_be_bytes());
+            scan.after(&stored.into()).expect("a sound batch")
+        })
+    }
+
+    #[test]
+    fn only_a_skip_record_from_after_the_latest_loss_counts() {
+        let written_in = |epoch| read(&[(0, schema(7)), (epoch, skip_record(1_000_000, NOW).expect("it is small"))]);
+        assert!(written_in(4).needs_skip_record(false));
+        assert_eq!(written_in(4).next_id(NOW), Some(1_010_000));
+        let scan = written_in(5);
+        assert!(!scan.needs_skip_record(true) && scan.is_done());
+        assert_eq!([7, 8, 999_999, 1_000_001].map(|id| scan.judge(&schema(id)).is_ok()), [true, false, false, true]);
+        assert!(scan.is_wary(NOW) && !scan.is_wary(NOW + SCHEMA_IDS_REFUSED_MS.cast_signed()), "imports work later");
+    }
+
+    #[test]
+    fn two_restores_of_one_cut_go_on_from_different_ids() {
+        let ids =
+            |highest| [0, NOW, NOW + 60_000].map(|now| read(&[(0, schema(highest)), (0, schema(1))]).next_id(now));
+        assert_eq!(ids(7), [10_007, 1_000_000, 1_000_060].map(Some));
+        assert_eq!(ids(5_000_000), [5_010_000, 5_010_000, 5_010_060].map(Some));
+        assert_eq!(ids(i32::MAX - 5), [None; 3]);
+    }
+
+    #[test]
+    fn a_topic_in_another_format_gets_no_skip_record() {
+        let other = (0, one(r#"["SCHEMA","s"]"#, Some(r#"{"id":3}"#)));
+        assert!(!read(std::slice::from_ref(&other)).needs_skip_record(false) && !is_of_registry(&other.1));
+        assert!(!read(&vec![other.clone(); SCHEMA_FORMAT_RECORDS]).is_wary(NOW));
+        assert!(read(&[other, (0, one(r#"{"keytype":"NOOP","magic":0}"#, None))]).needs_skip_record(false));
+        assert!(!read(&[]).needs_skip_record(false) && read(&[]).needs_skip_record(true));
+    }
+}

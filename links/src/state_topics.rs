@@ -1,0 +1,83 @@
+//! Finds the topics with offsets or schemas that a link leaves behind. A topic that its terms exclude is left out on purpose.
+
+use protocol::metadata::configs::cut_order::CutOrder;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Terms;
+use protocol::rpc::pb::link::v1::Catalog;
+
+use crate::catalog::findings::shown;
+use crate::limits::FINDINGS_LISTED_MAX;
+
+/// What is wrong with a topic, in words that go on from its name.
+#[derive(Debug)]
+pub(crate) struct Concern {
+    pub(crate) topic: String,
+    pub(crate) what: &'static str,
+    pub(crate) cure: &'static str,
+}
+
+impl Concern {
+    pub(crate) fn left_out(topic: &str) -> Self {
+        Self {
+            topic: shown(topic),
+            what: "seems to hold offsets or schemas that applications need after a failover, and the link leaves it out",
+            cure: "add it to the link's --topics, or to --exclude-topics if it is not needed",
+        }
+    }
+}
+
+fn is_overlooked(image: &MetadataImage, terms: &Terms, name: &str) -> bool {
+    !terms.topics.matches(name) && !terms.excluded_topics.matches(name) && image.links.selecting(name).is_none()
+}
+
+/// This cluster's topics with a `cut.order` that no link copies.
+pub(crate) fn left_out(image: &MetadataImage, terms: &Terms) -> Vec<String> {
+    let ordered = image.topics.iter().filter(|topic| topic.is_live() && image.cut_order(topic) != CutOrder::Normal);
+    let names = ordered.map(|topic| &topic.name).filter(|name| is_overlooked(image, terms, name));
+    names.take(FINDINGS_LISTED_MAX).cloned().collect()
+}
+
+/// What a mirror finds in the catalog of its source.
+pub(crate) fn concerns(image: &MetadataImage, terms: &Terms, catalog: &Catalog) -> Vec<Concern> {
+    let names = catalog.state_topics_left_out.iter().filter(|name| is_overlooked(image, terms, name));
+    let mut concerns: Vec<_> = names.take(FINDINGS_LISTED_MAX).map(|name| Concern::left_out(name)).collect();
+    let theirs = &catalog.schema_topic;
+    if theirs != image.schema_topic() && catalog.topics.iter().any(|topic| topic.name == *theirs) {
+        concerns.push(Concern {
+            topic: shown(theirs),
+            what: "is schema.topic at the source but not here, so schema ids may be given out twice after a failover",
+            cure: "give schema.topic the same value in both clusters",
+        });
+    }
+    concerns
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::testing::{Cluster, OVER_TLS, id, patterns, terms};
+    use protocol::metadata::record::ConfigResource;
+
+    #[test]
+    fn topics_with_state_are_named_unless_the_link_copies_or_excludes_them() {
+        let (mut source, mirror) = (Cluster::new(1), Cluster::new(2));
+        let names =
+            ["_schemas", "connect-offsets", "carbon-offsets", "shop.offsets", "__consumer_offsets", "plain-offsets"];
+        for (number, name) in (1..).zip(names) {
+            source.create(id(number), name);
+        }
+        source.set(ConfigResource::Cluster, "cleanup.policy", "compact");
+        source.set(ConfigResource::Topic(id(3)), "cut.order", "normal");
+        source.set(ConfigResource::Topic(id(6)), "cleanup.policy", "delete");
+        let named = |source: &Cluster, terms: &Terms| -> Vec<String> {
+            let catalog = crate::catalog::of_image(&source.image, terms, None, &OVER_TLS);
+            concerns(&mirror.image, terms, &catalog).into_iter().map(|concern| concern.topic).collect()
+        };
+        assert_eq!(named(&source, &terms()), ["_schemas", "connect-offsets"]);
+        let excluding = Terms { excluded_topics: patterns(&["connect-*"]), ..terms() };
+        assert_eq!(named(&source, &excluding), ["_schemas"]);
+        source.create(id(7), "shop.schemas");
+        source.set(ConfigResource::Cluster, "schema.topic", "shop.schemas");
+        assert_eq!(named(&source, &excluding), ["shop.schemas"], "the mirror has another schema.topic");
+    }
+}
