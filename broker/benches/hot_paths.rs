@@ -3,7 +3,7 @@
 //! `cargo bench -p seawall-broker` measures; the tests run each benchmark once.
 
 use broker::replica::input::{Acks, FollowerLog, Produce, RequestId, SubscriptionId};
-use broker::replica::view::{Member, PartitionView, ReplicaConfig};
+use broker::replica::view::{Member, PartitionView, ReplicaConfig, Unclean};
 use broker::replica::{Effect, Identity, Input, Lease, Now, RecoveredLog, Replica};
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput};
@@ -204,7 +204,7 @@ fn view() -> PartitionView {
         elr: BTreeSet::new(),
         members: (1..=3).map(|id| (BrokerId(id), member(id))).collect(),
         adding: BTreeSet::default(),
-        recovering: false,
+        unclean: Unclean::default(),
         lossless_since: None,
         unclean_epoch: None,
         foreign: Default::default(),

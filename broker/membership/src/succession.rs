@@ -6,7 +6,6 @@ use log::data_dir::DataDir;
 use log::{Damage, LogError, StateFile};
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::metadata::features::Feature;
 use protocol::metadata::record::Endpoint;
 use protocol::metadata::recovery::follows;
 use protocol::rpc::pb::common::v1::SetAside;
@@ -165,22 +164,14 @@ impl Succession {
         Ok(set_aside::dismissed_dir(&self.data).display().to_string())
     }
 
-    /// Keeps the count of set-aside records current. It changes only in a cluster that was recovered or has links.
+    /// Keeps the count of set-aside records current.
     pub async fn watch_set_aside(self: Arc<Self>, stop: CancellationToken) {
         let mut checks = tokio::time::interval(Duration::from_millis(SET_ASIDE_CHECK_MS));
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        // A link that has been deleted may have left records, also before this process began.
-        let mut had_links = true;
         while stop.run_until_cancelled(checks.tick()).await.is_some() {
-            let (image, incarnation) = (self.images.load(), self.controllers.history.incarnation());
-            let has_links = !image.links.is_empty();
-            let may_be_linked = image.cluster.allows(Feature::ClusterLinks)
-                && (std::mem::replace(&mut had_links, has_links) || has_links);
-            if incarnation > 1 || may_be_linked {
-                let succession = Arc::clone(&self);
-                if let Ok(Err(error)) = machine::blocking(move || succession.count(false)).await {
-                    tracing::warn!(%error, "the records that were set aside cannot be listed");
-                }
+            let succession = Arc::clone(&self);
+            if let Ok(Err(error)) = machine::blocking(move || succession.count(false)).await {
+                tracing::warn!(%error, "the records that were set aside cannot be listed");
             }
         }
     }

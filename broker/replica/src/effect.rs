@@ -36,10 +36,10 @@ pub enum ProduceOutcome {
     Refused(ErrorCode),
 }
 
-/// What this replica holds of a partition without a leader.
+/// What this replica holds of a partition without a leader, or of a log that it has to reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogEndReport {
-    /// The leader epoch in which nobody leads.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// Epoch of the last batch; None if the log is empty.
     pub last_epoch: Option<LeaderEpoch>,
@@ -54,14 +54,6 @@ pub struct LogEndReport {
 /// Why the process must stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FatalReason {
-    /// A member of ISR or ELR would have to truncate below its high watermark.
-    #[error("asked to truncate to {to}, below the high watermark {high_watermark}, while in the ISR or ELR")]
-    TruncateBelowHighWatermark {
-        /// The offset to truncate to.
-        to: u64,
-        /// This replica's high watermark.
-        high_watermark: u64,
-    },
     /// Data that was durably on disk is damaged, and another replica can lead. The broker stops; its restart cannot
     /// prove this log, so the replica leaves the ISR.
     #[error("the log is damaged at or below its end mark")]
@@ -205,7 +197,8 @@ pub enum Effect {
         new_isr: Vec<(BrokerId, BrokerEpoch)>,
     },
     /// Nobody leads: report to the active controller what this log holds. To be repeated from
-    /// [`crate::Replica::log_end_report`] when another controller becomes active.
+    /// [`crate::Replica::log_end_report`] when another controller becomes active. From a follower that has a leader, it
+    /// asks the controller to take this replica out of the ISR and ELR.
     ReportLogEnd(LogEndReport),
     /// This replica stops leading in this epoch, although the image still names it. A batch was forwarded to followers
     /// and then failed to append locally, so its offsets are used but missing from this log. The broker stops, so that

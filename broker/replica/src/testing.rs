@@ -1,7 +1,7 @@
 //! Inputs for the tests of the replica and of the layers above it.
 
 use crate::input::{FollowerLog, SubscriptionId};
-use crate::view::{Member, PartitionView, ReplicaConfig};
+use crate::view::{Member, PartitionView, ReplicaConfig, Unclean};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::durability::DurabilityRule;
@@ -42,7 +42,7 @@ pub fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
         elr: BTreeSet::new(),
         members: ids.into_iter().map(|id| (id, member(id))).collect(),
         adding: Default::default(),
-        recovering: false,
+        unclean: Unclean::default(),
         lossless_since: None,
         unclean_epoch: None,
         foreign: Default::default(),

@@ -8,7 +8,7 @@ use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{ConfigResource, RecoveryState};
+use protocol::metadata::record::ConfigResource;
 use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeSet;
 
@@ -47,6 +47,15 @@ pub struct ReplicaConfig {
     pub takes_gaps: bool,
 }
 
+/// What is known of a partition's unclean elections.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Unclean {
+    /// The latest leader epoch whose leader was not known to hold every committed record.
+    pub epoch: Option<LeaderEpoch>,
+    /// The offset from which an operator or the topic's policy last gave records up. Health has reported that.
+    pub given_up_from: Option<u64>,
+}
+
 /// One partition in the applied image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionView {
@@ -64,8 +73,8 @@ pub struct PartitionView {
     pub members: SmallMap<BrokerId, Member>,
     /// Replicas that a reassignment is adding.
     pub adding: BTreeSet<BrokerId>,
-    /// The last election was unclean, and no ISR has satisfied the durability rule since.
-    pub recovering: bool,
+    /// Elections that may have lost committed records.
+    pub unclean: Unclean,
     /// No recovery of the cluster and no unclean election has lost a committed record of this epoch or a later one.
     /// None: the latest recovery may have, or there was none.
     pub lossless_since: Option<LeaderEpoch>,
@@ -108,7 +117,10 @@ impl PartitionView {
             elr: partition.elr.iter().copied().collect(),
             members: partition.replicas.iter().chain(&partition.observers).map(|id| (*id, member(id))).collect(),
             adding: partition.adding.iter().copied().collect(),
-            recovering: partition.recovery == RecoveryState::Recovering,
+            unclean: Unclean {
+                epoch: partition.unclean_epoch,
+                given_up_from: image.topics.last_unclean(at).map(|election| election.log_end),
+            },
             lossless_since: image.cluster.lossless_since.map(|since| since.max(unclean)),
             unclean_epoch: partition.unclean_epoch,
             foreign: ForeignView::of(image, at, topic),

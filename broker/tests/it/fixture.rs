@@ -12,7 +12,7 @@ use broker::replica::input::{Acks, Input, Produce, RequestId, ToFollower};
 use broker::replica::lease::{Lease, Now};
 use broker::replica::producers::Producers;
 use broker::replica::read::WireState;
-use broker::replica::view::{Member, PartitionView, ReplicaConfig};
+use broker::replica::view::{Member, PartitionView, ReplicaConfig, Unclean};
 use bytes::Bytes;
 use log::data_dir::{DataDir, Expected, Identity, Role};
 use log::storage::Storage;
@@ -128,7 +128,7 @@ pub(crate) fn view(leader: BrokerId, epoch: u32, isr: &[BrokerId], policy: Flush
         elr: BTreeSet::new(),
         members: [(ME, member()), (OTHER, member())].into_iter().collect(),
         adding: Default::default(),
-        recovering: false,
+        unclean: Unclean::default(),
         lossless_since: None,
         unclean_epoch: None,
         foreign: Default::default(),

@@ -155,6 +155,7 @@ fn record(committed: &MetadataImage, draft: &Draft<MetadataImage>, sessions: &mu
     let batch = committed.batch_no.next();
     for fact in &draft.facts()[from..] {
         sessions.progress.review.note(fact);
+        sessions.unconfirmed.note(fact, draft.state());
         match fact {
             Fact::BrokerFenced(at) => sessions.fenced(*at, batch),
             Fact::BrokerRegistered(new) => sessions.registered(new.broker, new.epoch, batch, now.mono),

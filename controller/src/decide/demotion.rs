@@ -49,7 +49,11 @@ fn leave_isrs(work: &mut Work<'_>, broker: BrokerId) -> bool {
     let in_sync = |after| image.topics.in_sync_replicas_on_after(broker, after);
     let (changes, _) = scan(&mut work.budget, None, in_sync, |at| {
         let (topic, old) = live(image, at)?;
-        Electorate::new(image, topic).deciding(standing, wall).elect(at.partition, old, None)
+        Electorate::new(image, topic).deciding(standing, wall).doubting(&work.sessions.unconfirmed).elect(
+            at.partition,
+            old,
+            None,
+        )
     });
     push_changes(work.draft, changes);
     work.draft.state().topics.in_sync_replicas_on(broker).next().is_none()
@@ -71,7 +75,11 @@ fn drop_unproved(work: &mut Work<'_>, at: BrokerRef) -> bool {
         if !is_member || proved.is_some_and(|p| p.contains(&partition)) {
             return None;
         }
-        Electorate::new(image, topic).deciding(standing, wall).elect(partition.partition, old, Some(at.broker))
+        Electorate::new(image, topic).deciding(standing, wall).doubting(&work.sessions.unconfirmed).elect(
+            partition.partition,
+            old,
+            Some(at.broker),
+        )
     });
     push_changes(work.draft, changes);
     work.sessions.progress.set_scan_of(at, ScanReason::Unproved, position);

@@ -4,6 +4,7 @@
 
 use super::partition_factors::factor_after_move;
 use super::standing::{Fitness, Standing};
+use super::unconfirmed::Unconfirmed;
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::image::MetadataImage;
@@ -27,6 +28,7 @@ pub(super) struct Electorate<'a> {
     pub(super) wall_ms: Option<Millis>,
     /// Every inactive broker counts as gone, as it will once the controller has stopped waiting for it.
     pub(super) is_forecast: bool,
+    pub(super) unconfirmed: Option<&'a Unconfirmed>,
 }
 
 /// The leader, ISR and ELR that a partition should have after a decision.
@@ -46,6 +48,7 @@ impl<'a> Electorate<'a> {
             standing: &UNKNOWN,
             wall_ms: None,
             is_forecast: false,
+            unconfirmed: None,
         }
     }
 
@@ -59,6 +62,18 @@ impl<'a> Electorate<'a> {
         Self { wall_ms: Some(wall_ms), ..self.knowing(standing) }
     }
 
+    /// Leaves the election of these members to `comparison`. Only forecasts elect without this.
+    pub(super) fn doubting(self, unconfirmed: &'a Unconfirmed) -> Self {
+        Self { unconfirmed: Some(unconfirmed), ..self }
+    }
+
+    /// Whether the member's log has to be compared with another before it may lead.
+    fn is_doubted(&self, number: u32, old: &Partition, broker: BrokerId) -> bool {
+        let at = TopicPartition { topic: self.topic, partition: number };
+        let is_in_sync = old.leader.is_some() && old.isr.contains(&broker);
+        !is_in_sync && old.electable().any(|b| b != broker) && self.unconfirmed.is_some_and(|u| u.contains(broker, at))
+    }
+
     /// The rule that the partition will have once its move has ended.
     pub(super) fn rule_after_move(&self, partition: &Partition) -> DurabilityRule {
         self.configured.for_factor(factor_after_move(partition).unwrap_or(self.topic_factor)).with(partition.protection)
@@ -70,14 +85,16 @@ impl<'a> Electorate<'a> {
     /// * A broker that is fenced or shutting down is in no ISR and leads nothing. So a leader that restarts loses its
     ///   leadership, and the leader epoch rises before anybody leads again.
     /// * The leader is the present one if it may stay, else the fittest active replica of the ISR, else the fittest active
-    ///   one of the ELR, which then is the whole ISR. Nobody else is elected.
+    ///   one of the ELR, which then is the whole ISR. Nobody else is elected, nor is a member that is unconfirmed.
     /// * The ELR is empty while the ISR satisfies the durability rule. Else it holds every replica that has left the
     ///   ISR since, except those that cannot prove their data after a restart, such as `unproved`.
     pub(super) fn elect(&self, number: u32, old: &Partition, unproved: Option<BrokerId>) -> Option<PartitionChange> {
         let lost = |b: BrokerId| unproved == Some(b) || self.cannot_prove(b);
         let stays = |b: &BrokerId| self.image.brokers.is_active(*b) && !lost(*b);
+        let is_doubted = |b: BrokerId| self.is_doubted(number, old, b);
+        let stays = |b: &BrokerId| stays(b) && !is_doubted(*b);
         let mut isr: Vec<_> = old.isr.iter().copied().filter(stays).collect();
-        let leader = self.isr_candidate(old, &isr).or_else(|| self.elr_candidate(old, lost));
+        let leader = self.isr_candidate(old, &isr).or_else(|| self.elr_candidate(old, |b| lost(b) || is_doubted(b)));
         let Some(mut leader) = leader else {
             let elr = self.elr(old, &isr, lost);
             return self.change(number, old, NewState { isr, elr, leader: None });
@@ -163,6 +180,13 @@ impl<'a> Electorate<'a> {
     pub(super) fn after_election(&self, number: u32, old: &Partition) -> Partition {
         let forecast = Self { is_forecast: true, wall_ms: self.wall_ms.or(Some(0)), ..*self };
         forecast.elect(number, old, None).map_or_else(|| old.clone(), |change| changed(old, &change))
+    }
+
+    /// Gives a leaderless partition the leader that a comparison of logs has chosen.
+    pub(super) fn install(&self, number: u32, old: &Partition, leader: BrokerId) -> Option<PartitionChange> {
+        let isr = vec![leader];
+        let ruled = self.with_rule_for(old, &isr, leader);
+        self.conclude(number, old, ruled, isr, leader, |b| self.cannot_prove(b))
     }
 
     /// Moves leadership to this broker. Returns None if it already leads, or is not an active member of the ISR.

@@ -3,6 +3,7 @@
 
 use super::admin::error_and_text;
 use super::changes::{Work, push_changes, scan};
+use super::comparison::compare;
 use super::election::Electorate;
 use super::leader_preference::{area_rank, best_leader, preferred_leader};
 use super::limits::{ELECTIONS_MAX, PREFERRED_CHECK_MS, PREFERRED_MOVES_MAX, PREFERRED_SCAN_MAX};
@@ -119,24 +120,31 @@ fn result(
     }
 }
 
-/// Elects leaders for leaderless partitions. The scan runs again only when the set of active brokers has changed,
-/// because nothing else can give such a partition a candidate. Returns false if the budget is spent.
+/// Elects leaders for leaderless partitions. The scan runs again only when the set of active brokers has changed or logs have
+/// to be compared, because nothing else can give such a partition a candidate. Returns false if the budget is spent.
 pub(super) fn elect_leaderless(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
     let active: Vec<_> = image.brokers.iter().filter(|b| b.is_active()).map(|b| (b.id, b.epoch)).collect();
-    let position = match &work.sessions.progress.leaderless {
+    let mut position = match &work.sessions.progress.leaderless {
         Some((brokers, position)) if *brokers == active => *position,
         _ => ScanPosition::default(),
     };
     if position.done {
-        return true;
+        if !std::mem::take(&mut work.sessions.progress.compare_again) {
+            return true;
+        }
+        position = ScanPosition::default();
     }
-    let electorate = |topic| Electorate::new(image, topic).deciding(work.sessions.standing(), work.now.wall);
+    let (sessions, now) = (&*work.sessions, work.now);
+    let electorate =
+        |topic| Electorate::new(image, topic).deciding(sessions.standing(), now.wall).doubting(&sessions.unconfirmed);
     let leaderless = |after| image.topics.leaderless_after(after);
     let (changes, position) = scan(&mut work.budget, position.last, leaderless, |at| {
         let (topic, old) = live(image, at)?;
         let may_have_candidate = old.isr.iter().chain(&old.elr).any(|b| image.brokers.is_active(*b));
-        may_have_candidate.then(|| electorate(topic).elect(at.partition, old, None))?
+        let compared =
+            || compare(image, sessions, now, at).filter(|outcome| outcome.wait_ms == 0).map(|outcome| outcome.change);
+        may_have_candidate.then(|| electorate(topic).elect(at.partition, old, None).or_else(compared))?
     });
     push_changes(work.draft, changes);
     work.sessions.progress.leaderless = Some((active, position));

@@ -30,10 +30,15 @@ pub(crate) fn explain_partition(
 ) -> Result<wire::ExplainPartitionResponse, ApiError> {
     let topic = lookup::topic(image, topic)?;
     let state = lookup::partition(topic, number)?;
+    let at = TopicPartition { topic: topic.id, partition: number };
+    let mut findings = [findings(image, topic, state), super::unclean::history(image, topic, number)].concat();
+    if let Some(why) = super::comparison::compare(image, sessions, now, at).and_then(|outcome| outcome.why_waiting()) {
+        findings[0] = format!("offline: {why}");
+    }
     Ok(wire::ExplainPartitionResponse {
         state: Some(partition_state(image, topic, number, state)),
-        losses: losses(image, sessions, now, voters, TopicPartition { topic: topic.id, partition: number }, state),
-        findings: [findings(image, topic, state), super::unclean::history(image, topic, number)].concat(),
+        losses: losses(image, sessions, now, voters, at, state),
+        findings,
         topic_id: topic.id.to_string(),
     })
 }

@@ -214,6 +214,11 @@ pub const BALANCE_LEADER_CHANGES_MAX: usize = 5;
 pub const BALANCE_NAMED_MAX: usize = 5;
 /// Moves in progress that the balancer's status lists. `partition status` lists more.
 pub const BALANCE_MOVING_LISTED_MAX: usize = 100;
+/// How long a restarted replica waits for another to compare logs with, if the partition could take writes without that one. Brokers
+/// that start together are back within this time of each other.
+pub const COMPARISON_WAIT_MS: Millis = 10_000;
+/// The same if `acks=all` would be refused anyway, or a broker that is still starting has a longer log: enough for a machine to boot.
+pub const COMPARISON_WAIT_MS_MAX: Millis = 120_000;
 /// Time between two checks for partitions to recover under `unclean.recovery.policy=longest`.
 pub const UNCLEAN_CHECK_MS: Millis = 500;
 /// Partitions that one check for unclean recovery decides on.

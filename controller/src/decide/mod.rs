@@ -15,6 +15,7 @@ pub mod batch;
 pub mod brokers;
 mod changes;
 pub mod command;
+mod comparison;
 mod configs;
 mod deleted;
 mod demotion;
@@ -53,6 +54,7 @@ pub(crate) mod standing;
 mod text;
 mod topics;
 mod unclean;
+mod unconfirmed;
 mod upgrade;
 
 use command::{Command, Execute, Now, Reply};
@@ -79,7 +81,7 @@ pub fn decide(
         Command::ProveRestart(c) => brokers::prove(draft, sessions, c),
         Command::Heartbeat(c) => brokers::heartbeat(draft, sessions, now.mono, c),
         Command::AlterPartitions(c) => isr::alter(draft, sessions, now, c),
-        Command::ReportLogEnds(c) => unclean::report(draft.state(), sessions, c),
+        Command::ReportLogEnds(c) => unclean::report(draft, sessions, now, c),
         Command::Balance(steps) => Ok(balance::begin::begin(draft, sessions, now.mono, steps)),
         Command::Execute(request) => execute(&mut Deciding { draft, sessions, now, request }).map(Reply::Executed),
     }

@@ -34,6 +34,8 @@ pub(super) struct ScanProgress {
     /// The scan for leaderless partitions, with the brokers that were active during it. The scan starts again when that
     /// set changes.
     pub(super) leaderless: Option<(Vec<(BrokerId, BrokerEpoch)>, ScanPosition)>,
+    /// That scan has to run once more, because log ends have arrived or a wait for them may be over.
+    pub(super) compare_again: bool,
     /// The last partition whose move was checked.
     pub(super) moving: Option<TopicPartition>,
     pub(super) review: ReviewProgress,

@@ -103,6 +103,7 @@ impl ReviewProgress {
 pub(super) fn review(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
     let (progress, standing) = (&mut work.sessions.progress.review, &work.sessions.watch.standing);
+    let unconfirmed = &work.sessions.unconfirmed;
     progress.refill(image, standing);
     if progress.partitions.is_empty() {
         return true;
@@ -119,8 +120,9 @@ pub(super) fn review(work: &mut Work<'_>) -> bool {
         let Some(at) = next else { break };
         let Some((topic, old)) = live(image, at) else { continue };
         of_topic = of_topic.filter(|(electorate, _)| electorate.topic == at.topic);
-        let (electorate, goal) = of_topic
-            .get_or_insert_with(|| (Electorate::new(image, topic).deciding(standing, work.now.wall), goal(topic)));
+        let (electorate, goal) = of_topic.get_or_insert_with(|| {
+            (Electorate::new(image, topic).deciding(standing, work.now.wall).doubting(unconfirmed), goal(topic))
+        });
         if let Some(change) = electorate.review(at.partition, old, *goal) {
             work.budget.count_change(&change);
             changes.push((at, change));

@@ -20,6 +20,7 @@ use super::limits::{BROKERS_MAX, PREFERRED_HOLD_MS};
 use super::lookup;
 use super::progress::ScanProgress;
 use super::standing::Watch;
+use super::unconfirmed::Unconfirmed;
 use clocks::Clocks;
 use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicPartition};
@@ -85,6 +86,7 @@ pub struct Sessions {
     /// The log ends that replicas of leaderless partitions have reported. Brokers repeat these reports, so a new
     /// controller gets them too.
     pub(super) log_ends: BTreeMap<TopicPartition, BTreeMap<BrokerId, ReportedEnd>>,
+    pub(super) unconfirmed: Unconfirmed,
     pub(crate) backup: BackupHeard,
     pub(super) watch: Watch,
     pub(super) progress: ScanProgress,
@@ -111,6 +113,7 @@ impl Sessions {
             self.independent_before = Some((now, image.cluster.last_broker_epoch));
         }
         self.fenced_in.clear();
+        self.unconfirmed = Unconfirmed::of(image);
         self.backup = BackupHeard::default();
         self.active_since = Some(now);
         self.fences_from = now + self.timers.takeover_quiet_ms;
@@ -159,6 +162,7 @@ impl Sessions {
     /// called while the batch's outcome is unknown.
     pub fn batch_finished(&mut self, applied: bool) {
         self.forget_batch();
+        self.unconfirmed.batch_finished(applied);
         if applied {
             self.registering.clear();
         } else {

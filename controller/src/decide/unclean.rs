@@ -5,6 +5,7 @@
 
 use super::changes::{Work, push_changes};
 use super::command::{Now, Reply, ReportLogEnds, ReportedEnd};
+use super::comparison::compare;
 use super::election::Electorate;
 use super::grace;
 use super::limits::{UNCLEAN_CHECK_MS, UNCLEAN_MAX};
@@ -16,33 +17,55 @@ use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, UncleanRecoveryPolicy};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{Fact, PartitionChange, UncleanElection};
+use protocol::metadata::record::{Fact, LeaderChange, PartitionChange, RecoveryState, UncleanElection};
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// Records a broker's log ends for leaderless partitions. A report that comes too early or too late can be ignored, because the broker
 /// repeats it.
+///
+/// A follower that reports although it has a leader is about to reset its log, and waits until it has left the ISR and ELR.
 pub(super) fn report(
-    image: &MetadataImage,
+    draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,
+    now: Now,
     command: &ReportLogEnds,
 ) -> Result<Reply, ApiError> {
-    lookup::registration(image, command.broker, command.epoch)?;
+    let (image, broker) = (draft.state(), command.broker);
+    lookup::registration(image, broker, command.epoch)?;
+    let mut withdrawals = BTreeMap::new();
     for end in &command.ends {
-        let wanted = live(image, end.at).is_some_and(|(_, p)| {
-            p.leader.is_none() && p.leader_epoch == end.leader_epoch && p.hosts().any(|b| b == command.broker)
-        });
-        if wanted {
-            sessions.log_ends.entry(end.at).or_default().insert(command.broker, *end);
+        let Some((topic, old)) = live(image, end.at).filter(|(_, p)| p.leader_epoch == end.leader_epoch) else {
+            continue;
+        };
+        match old.leader {
+            None if old.hosts().any(|b| b == broker) => {
+                sessions.log_ends.entry(end.at).or_default().insert(broker, *end);
+                sessions.unconfirmed.reported(broker, end.at, end.leader_epoch, now.mono);
+                sessions.progress.compare_again = true;
+            }
+            Some(leader) if leader != broker && image.brokers.is_active(leader) => {
+                let electorate = Electorate::new(image, topic).deciding(sessions.standing(), now.wall);
+                let change = electorate.doubting(&sessions.unconfirmed).elect(end.at.partition, old, Some(broker));
+                withdrawals.extend(change.map(|change| (end.at, change)));
+            }
+            _ => {}
         }
     }
+    push_changes(draft, withdrawals.into_iter().collect());
     Ok(Reply::Done)
 }
 
 /// What a replica has reported in the present leader epoch. Earlier reports are out of date.
-fn reported(sessions: &Sessions, at: TopicPartition, state: &Partition, broker: BrokerId) -> Option<ReportedEnd> {
+pub(super) fn reported(
+    sessions: &Sessions,
+    at: TopicPartition,
+    state: &Partition,
+    broker: BrokerId,
+) -> Option<ReportedEnd> {
     let end = sessions.log_ends.get(&at)?.get(&broker)?;
     (end.leader_epoch == state.leader_epoch).then_some(*end)
 }
@@ -64,10 +87,17 @@ pub(super) fn elect(
     }
     let would = if request.dry_run { "would be" } else { "was" };
     if Electorate::new(image, topic).has_candidate(old) {
+        let change = choose_member(image, sessions, now, at, request.now)?;
+        let text = match change.recovery {
+            Some(RecoveryState::Recovering) => format!(
+                "a leader {would} elected whose log could not be confirmed; replicas that have more records will set them aside"
+            ),
+            _ => format!("a leader that holds every committed record {would} elected; nothing is lost"),
+        };
         if !request.dry_run {
-            elect_clean(draft, at);
+            push_changes(draft, vec![(at, change)]);
         }
-        return Ok(format!("a leader that holds every committed record {would} elected; nothing is lost"));
+        return Ok(text);
     }
     let (leader, end, forced_now) = choose(image, sessions, now, old, at, request)?;
     if !request.dry_run {
@@ -89,6 +119,28 @@ pub(super) fn elect(
     }
     let end = end.log_end;
     Ok(format!("broker {leader} {would} elected with log end {end}; records at and above {end} may be lost"))
+}
+
+/// The election for a partition that has an active member of its ISR or ELR.
+fn choose_member(
+    image: &MetadataImage,
+    sessions: &Sessions,
+    now: Now,
+    at: TopicPartition,
+    skips_wait: bool,
+) -> Result<PartitionChange, ApiError> {
+    let (topic, old) = lookup::live_partition(image, at)?;
+    let confirmed = Electorate::new(image, topic).doubting(&sessions.unconfirmed).elect(at.partition, old, None);
+    if let Some(change) = confirmed.filter(|change| matches!(change.leader, LeaderChange::Broker(_))) {
+        return Ok(change);
+    }
+    let outcome = compare(image, sessions, now, at).ok_or_else(|| {
+        ApiError::new(ErrorCode::EligibleLeadersNotAvailable, "no eligible replica has reported its log yet; try again")
+    })?;
+    match outcome.why_waiting() {
+        Some(why) if !skips_wait => Err(ApiError::new(ErrorCode::RefusedBySafetyRule, why)),
+        _ => Ok(outcome.change),
+    }
 }
 
 fn elect_clean(draft: &mut Draft<MetadataImage>, at: TopicPartition) {
@@ -255,6 +307,7 @@ pub(super) fn elect_by_policy(work: &mut Work<'_>) -> bool {
     if window.len() < UNCLEAN_MAX {
         work.sessions.progress.unclean_after = None;
     }
+    work.sessions.progress.compare_again |= !window.is_empty();
     replaced_disks::unmark(work);
     work.sessions.progress.unclean_check_at = now.mono + UNCLEAN_CHECK_MS;
     true

@@ -9,7 +9,7 @@ use broker::replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
 use broker::replica::input::{Acks, Input, Produce, RequestId, SubscriptionId, ToFollower};
 use broker::replica::lease::Lease;
 use broker::replica::read::WireState;
-use broker::replica::view::{Member, PartitionView, ReplicaConfig};
+use broker::replica::view::{Member, PartitionView, ReplicaConfig, Unclean};
 use broker::replica::{Checkpoint, Now};
 use bytes::Bytes;
 use log::data_dir::{DataDir, Expected, Identity, Role};
@@ -125,7 +125,7 @@ fn view(leader: u32) -> PartitionView {
         elr: Default::default(),
         members: (1..=3).map(|id| (BrokerId(id), member(id))).collect(),
         adding: Default::default(),
-        recovering: false,
+        unclean: Unclean::default(),
         lossless_since: None,
         unclean_epoch: None,
         foreign: Default::default(),

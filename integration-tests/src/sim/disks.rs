@@ -164,6 +164,11 @@ impl World {
     /// Whether the loss of this disk loses no record that must survive: no other disk is tainted, and each synced partition on
     /// it requires two copies and has another member in its ISR.
     pub(super) fn has_other_copies(&self, id: BrokerId) -> bool {
+        self.has_other_copies_of(id, |policy| policy == FlushPolicy::Sync)
+    }
+
+    /// The same for the partitions with these flush policies.
+    fn has_other_copies_of(&self, id: BrokerId, counts: impl Fn(FlushPolicy) -> bool) -> bool {
         let is_other_hurt = self.nodes.values().any(|n| n.tainted && n.id != id) || self.misses_a_broker();
         if is_other_hurt || self.fewer_copies_are_on_their_way() {
             return false;
@@ -175,7 +180,7 @@ impl World {
         };
         image.topics.iter().filter(|t| t.is_live()).all(|topic| {
             let config = image.topic_config(topic.id);
-            let strict = config.flush_policy == FlushPolicy::Sync;
+            let strict = counts(config.flush_policy);
             (0..).zip(topic.partitions.iter()).all(|(partition, p)| {
                 let rule = Rule::of(image, TopicPartition { topic: topic.id, partition });
                 !strict || spared(p, rule.replicas.min(p.replicas.len()))
@@ -194,7 +199,7 @@ impl World {
             let epoch = node.process.as_ref().and_then(super::process::Process::epoch);
             let waits = node.armed.as_ref().is_some_and(|(fault, _)| fault.is_of_reads());
             if whole && admitted && !waits && !node.latent && node.hurt_under != epoch && epoch.is_some() {
-                node.tainted = false;
+                (node.tainted, node.is_from_snapshot) = (false, false);
             }
         }
     }
@@ -204,7 +209,7 @@ impl World {
             self.laws.tally.sometimes(Sometimes::UnprotectedDiskHurt);
         }
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.tainted = true;
+            (node.tainted, node.is_from_snapshot) = (true, false);
             node.hurt_under = node.process.as_ref().and_then(super::process::Process::epoch);
         }
     }
@@ -225,26 +230,38 @@ impl World {
         Ok(true)
     }
 
-    /// A copy of the disk from before the last unfencing is put back. The first time, the copy is taken.
+    /// Puts an earlier copy of the disk back, or takes copies of the disks that have none. Half of the time all brokers lose their
+    /// power, and this one is back first.
     fn set_back(&mut self, id: BrokerId) -> Result<bool, String> {
-        let unfenced = self.quorum.image.brokers.get(id).and_then(|b| b.last_unfenced_epoch);
-        let Some(node) = self.nodes.get_mut(&id) else { return Ok(false) };
-        let Some((copy, under)) = node.copy.clone() else {
-            let epoch = node.process.as_ref().and_then(super::process::Process::epoch);
-            if let Some(epoch) = epoch {
-                node.copy = Some((node.disk.fork(), epoch));
+        let Some((copy, under)) = self.nodes.get(&id).and_then(|node| node.copy.clone()) else {
+            for node in self.nodes.values_mut().filter(|node| node.copy.is_none() && !node.tainted) {
+                let epoch = node.process.as_ref().and_then(super::process::Process::epoch);
+                node.copy = epoch.map(|epoch| (node.disk.fork(), epoch));
             }
             return Ok(false);
         };
-        if unfenced.is_none_or(|epoch| epoch <= under) || !self.may_hurt(id) {
+        let unfenced = self.quorum.image.brokers.get(id).and_then(|b| b.last_unfenced_epoch);
+        // Only another replica can show that such a copy is old, whatever the flush policy.
+        let passes_proof = unfenced.is_none_or(|epoch| epoch <= under);
+        let is_allowed = if passes_proof { self.has_other_copies_of(id, |_| true) } else { self.may_hurt(id) };
+        if !is_allowed {
             return Ok(false);
         }
         self.taint(id);
         self.strike(id, true)?;
+        if self.rng.chance(50) {
+            let others: Vec<_> = self.nodes.keys().copied().filter(|other| *other != id).collect();
+            for other in others {
+                self.strike(other, true)?;
+                let until = self.now + self.rng.between(2_000, 7_000);
+                self.nodes.entry(other).and_modify(|node| node.down_until = node.down_until.max(until));
+            }
+        }
         let rng = &mut self.rng;
         copy.crash(&mut || rng.chance(70));
         if let Some(node) = self.nodes.get_mut(&id) {
             (node.disk, node.copy, node.latent, node.armed) = (copy, None, false, None);
+            node.is_from_snapshot = passes_proof;
         }
         self.laws.tally.sometimes(Sometimes::OldDiskCameBack);
         Ok(true)

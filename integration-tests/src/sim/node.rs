@@ -91,6 +91,8 @@ pub(super) struct Node {
     pub(super) failing: bool,
     /// A copy of the disk, taken under that registration.
     pub(super) copy: Option<(MemStorage, BrokerEpoch)>,
+    /// It is tainted only because such a copy was put back, which passes the restart proof.
+    pub(super) is_from_snapshot: bool,
     /// It may lack what it acknowledged, until it has caught up: no other disk may be hurt.
     pub(super) tainted: bool,
     /// There is damage on it that perhaps nobody ever reads.
@@ -120,6 +122,7 @@ impl Node {
             armed: None,
             failing: false,
             copy: None,
+            is_from_snapshot: false,
             tainted: false,
             latent: false,
             hurt_under: None,

@@ -227,6 +227,31 @@ fn a_broker_with_an_old_copy_of_its_disk_is_never_elected() {
 }
 
 #[test]
+fn a_broker_from_a_snapshot_that_starts_first_after_a_power_cut_waits_for_a_longer_log() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--config", "min.insync.replicas=3"]);
+    cluster.produce("events", 0..100);
+    let (old, snapshot) = (NodeName::broker(1), cluster.folder().join("snapshot"));
+    damage::copy(&cluster.data_dir(old), &snapshot);
+    cluster.produce("events", 100..200);
+    cluster.kill_all();
+    cluster.delete_data(old);
+    damage::copy(&snapshot, &cluster.data_dir(old));
+
+    cluster.start_nodes(&[cluster.of_role(Role::Controller), vec![old]].concat());
+    eventually("the partition waits for a second log", || {
+        let said = String::from_utf8_lossy(&cluster.cli(&["explain", "partition", "events/0"]).stdout).into_owned();
+        if said.contains("old copy of its disk") { Ok(()) } else { Err(said) }
+    });
+    cluster.start_nodes(&[2, 3].map(NodeName::broker));
+    eventually("all replicas are in the ISR", || {
+        let now = partition(&cluster, "events");
+        if broker_ids(&now["isr"]).len() == 3 { Ok(()) } else { Err(now.to_string()) }
+    });
+    assert_eq!(cluster.consume("events"), (0..200).collect());
+}
+
+#[test]
 fn unsynced_topics_come_back_after_a_power_loss_and_one_command_elects_the_manual_ones() {
     let cluster = TestCluster::start(POWER_LOSS, &Options::default().with(&["storage=power-loss"]));
     let create = ["topic", "create", "--partitions", "70", "--replicas", "3", "--config", "flush.policy=os"];

@@ -1,4 +1,4 @@
-//! Records that a recovery of the cluster has overruled: the ends of logs, and whole logs that the new incarnation never knew, has moved
+//! Records that a recovery or an old disk has overruled: the ends of logs, and whole logs that the new incarnation never knew, has moved
 //! away, or cannot compare with its own. Those that may have been committed go to `strays/acknowledged/`, and are reported for as long as
 //! they are there. Dismissing them moves them to `strays/tails/`. So it is with the diverged records that a link's resync
 //! rewinds.
@@ -23,10 +23,12 @@ impl Partition {
         // A foreign epoch is always far below the leader's.
         let is_recovered = |epoch: u32| is_across_recovery(LeaderEpoch(epoch).max(own_from), now);
         let before_recovery = self.log.epochs().last().filter(|last| is_recovered(last.epoch));
-        match (overruled, unsure, before_recovery) {
+        let is_unexplained = overruled.is_some_and(|from| !self.replica.is_given_up(from));
+        let last = before_recovery.or(self.log.epochs().last().filter(|_| is_unexplained));
+        match (overruled, unsure, last) {
             (Some(from), _, Some(last)) => {
                 self.check_room_for_copy(from)?;
-                tracing::warn!(partition = %self.at, from, "a recovery may have overruled acknowledged records: setting them aside");
+                tracing::warn!(partition = %self.at, from, "the leader lacks records that may have been acknowledged: setting them aside");
                 // With the epoch in its name, the file cannot replace other records that once had the same offsets.
                 let suffix = format!("{}.batches", last.epoch);
                 strays::keep_tail_in(&acknowledged_dir(&self.data), &suffix, &self.log, &self.data, self.at, from)

@@ -1,12 +1,12 @@
 //! The follower's role: subscribe, truncate what diverges, append what is pushed, and report the position. A follower
-//! truncates to the divergence point by (epoch, offset), never to its high watermark. If a member of the ISR or ELR
-//! would have to truncate below its high watermark, the process stops. For any other replica, an unclean election has
-//! overruled those records, and they are kept aside. A compacted log is then copied anew instead of truncated, because
-//! it has dropped the older records of the overruled keys. After a recovery of the cluster that may have lost records,
-//! whatever is cut is kept aside, because another replica may have had a higher high watermark.
+//! truncates to the divergence point by (epoch, offset), never to its high watermark. Records that may have been
+//! committed are kept aside first: those below the high watermark, and all that are older than an unclean election or a
+//! lossy recovery of the cluster, because another replica may have had a higher high watermark. A compacted log that
+//! loses committed records is copied anew, because it has dropped the older records of their keys. A member of the ISR
+//! or ELR leaves both before such a reset, or it could be elected with half a copy.
 
 use super::own::{LogOp, Own};
-use crate::effect::{Effect, FatalReason, ToLeader};
+use crate::effect::{Effect, ToLeader};
 use crate::input::{FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
 use crate::lease::Now;
 use crate::limits::{NO_ROOM_PAUSE_MS, OBSERVER_SERVING_LAG_MS_MAX, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
@@ -14,7 +14,6 @@ use crate::view::PartitionView;
 use log::epochs::EpochEnd;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
-use protocol::metadata::recovery::is_across_recovery;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Link {
@@ -220,19 +219,21 @@ impl Following {
                 if to < own.log.end {
                     // If the logs have nothing in common, the leader's may start earlier than this one.
                     if !self.stays_comparable(to, own) && self.may_be_overruled(own) {
-                        return self.cut(0, true, own, effects);
+                        return self.cut(0, true, own, now, effects);
                     }
-                    return self.cut(to, to < own.log.start, own, effects);
+                    return self.cut(to, to < own.log.start, own, now, effects);
                 }
                 self.give_up(now, effects);
             }
             ToFollower::BeginAt { leader_epoch, log_start } if leader_epoch == self.epoch() => {
-                return self.cut(log_start, true, own, effects);
+                return self.cut(log_start, true, own, now, effects);
             }
             ToFollower::CopyAnew { leader_epoch, log_start, forgotten } if leader_epoch == self.epoch() => {
-                // A member of the ISR or ELR lacks no committed record. So the leader must have a newer image, in which
-                // this replica is no longer a member: retry later.
-                if self.is_member(own) {
+                // An active member of the ELR lacks committed records if its disk is an old copy. For other members, the
+                // leader has a newer image or the controller has yet to check their proof: retry later.
+                if self.view.can_succeed(own.id.me) {
+                    self.withdraw(own, now, effects);
+                } else if self.is_member(own) {
                     self.give_up(now, effects);
                 } else {
                     return self.copy_anew(log_start, forgotten, None, own, effects);
@@ -255,8 +256,8 @@ impl Following {
     }
 
     /// Whether the log still has an epoch to compare with the leader's after a cut to `to`. A log that is truncated to
-    /// its start keeps the epoch of the last deleted record, if it knows that. It must not start over at offset 0
-    /// then: it may be in the ISR or ELR, and as leader it would give committed offsets to new records.
+    /// its start keeps the epoch of the last deleted record, if it knows that. It need not start over at offset 0
+    /// then, and keeps its place in the ISR or ELR.
     fn stays_comparable(&self, to: u64, own: &Own) -> bool {
         let knows_epoch = to.checked_sub(1).is_some_and(|last| own.log.epochs.epoch_at(last).is_some());
         // A compacted log that loses committed records is reset, which forgets all epochs.
@@ -280,26 +281,31 @@ impl Following {
         Some(LogOp::Cut { reset: true, forgotten })
     }
 
-    fn cut(&mut self, to: u64, reset: bool, own: &mut Own, effects: &mut Vec<Effect>) -> Option<LogOp> {
-        let high_watermark = own.high_watermark.get();
-        let overruled = to < high_watermark;
-        // The metadata of a new incarnation does not know what the old one went on to commit. This holds for a log that ends in a
-        // foreign batch, too, and rightly: it may have been copied a second time, and then a checkpoint of the first copy fits it.
-        let is_recovered = own.log.last_epoch().is_some_and(|last| is_across_recovery(last, self.epoch()));
+    /// Asks the controller to take this replica out of the ISR and ELR. The leader's next answer repeats that if necessary.
+    fn withdraw(&mut self, own: &Own, now: Now, effects: &mut Vec<Effect>) {
+        effects.push(Effect::ReportLogEnd(own.report(self.epoch())));
+        self.give_up(now, effects);
+    }
+
+    fn cut(&mut self, to: u64, reset: bool, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
+        let overruled = to < own.high_watermark.get();
+        let predates_unclean = to < own.log.end && own.agreed_epoch() < self.view.unclean.epoch;
+        let keep_aside = overruled || predates_unclean || self.may_be_overruled(own);
+        let copies_anew = overruled && !reset && self.view.config.compacts;
         // An empty mirror starts earlier if the first foreign batch reaches below its start.
         let has_nothing_to_lose = own.foreign.has_foreign_epochs() && own.log.start == own.log.end;
-        if overruled && !is_recovered && !has_nothing_to_lose && self.is_member(own) {
-            effects.push(Effect::Fatal(FatalReason::TruncateBelowHighWatermark { to, high_watermark }));
+        let starts_over = (copies_anew || (reset && keep_aside)) && !has_nothing_to_lose;
+        if starts_over && self.is_member(own) {
+            self.withdraw(own, now, effects);
             return None;
         }
-        if overruled && !reset && self.view.config.compacts {
+        if copies_anew {
             return self.copy_anew(own.log.start, 0, Some(to), own, effects);
         }
         if reset {
             own.log.request_saves(true, effects);
         }
         self.link = Link::Cutting;
-        let keep_aside = overruled || self.may_be_overruled(own);
         effects.push(if reset { Effect::Reset { start: to, keep_aside } } else { Effect::Truncate { to, keep_aside } });
         Some(LogOp::Cut { reset, forgotten: 0 })
     }

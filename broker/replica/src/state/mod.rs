@@ -387,12 +387,11 @@ impl Replica {
     /// While nobody leads: the report for the active controller. To be sent again when another one becomes active.
     pub fn log_end_report(&self) -> Option<LogEndReport> {
         let Role::Leaderless(view) = &self.role else { return None };
-        Some(LogEndReport {
-            leader_epoch: view.leader_epoch,
-            last_epoch: self.own.log.last_epoch(),
-            log_end: self.own.log.end,
-            log_start: self.own.log.start,
-            damaged: self.own.log.damaged,
-        })
+        Some(self.own.report(view.leader_epoch))
+    }
+
+    /// Whether an unclean election that health has reported explains the loss of the records from this offset on.
+    pub fn is_given_up(&self, from: u64) -> bool {
+        self.view().and_then(|view| view.unclean.given_up_from).is_some_and(|end| from <= end)
     }
 }

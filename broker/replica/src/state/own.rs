@@ -3,7 +3,7 @@
 use super::own_log::OwnLog;
 use super::waiting::WaitingDelete;
 use super::watermark::HighWatermark;
-use crate::effect::Effect;
+use crate::effect::{Effect, LogEndReport};
 use crate::foreign::ForeignView;
 use crate::input::{BatchSpan, Checkpoint, ForeignBatches, Produce, Pushed, RecoveredLog, SubscriptionId};
 use crate::producers::transactions::TransactionBatch;
@@ -60,6 +60,17 @@ impl Own {
     /// The latest epoch whose leader is known to have had all records of this log. None if the log has no epochs.
     pub(super) fn agreed_epoch(&self) -> Option<LeaderEpoch> {
         self.log.last_epoch().map(|last| last.max(self.agreed_in.unwrap_or_default()))
+    }
+
+    pub(super) fn report(&self, leader_epoch: LeaderEpoch) -> LogEndReport {
+        let log = &self.log;
+        LogEndReport {
+            leader_epoch,
+            last_epoch: log.last_epoch(),
+            log_end: log.end,
+            log_start: log.start,
+            damaged: log.damaged,
+        }
     }
 
     /// The batches below this offset are foreign, or were deleted together with all that is known of their epochs.

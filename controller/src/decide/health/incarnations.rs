@@ -19,7 +19,7 @@ pub(crate) struct Incarnations {
     pub(crate) rivals: BTreeMap<u64, Vec<String>>,
 }
 
-/// Acknowledged records that a broker has cut from its logs after a recovery.
+/// Acknowledged records that a broker has cut from its logs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SetAside {
     pub(crate) partitions: u64,
@@ -67,7 +67,7 @@ fn set_aside(broker: BrokerId, aside: &SetAside) -> Finding {
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Finding {
         why: format!(
-            "they may have been acknowledged before a failover or a recovery, and the cluster may lack them now: up to {records} in {}{more}",
+            "they may have been acknowledged before a failover, a recovery or the election of a broker with an old disk, and the cluster may lack them now: up to {records} in {}{more}",
             examples.join(", ")
         ),
         cost: "consumers do not get them".to_owned(),

@@ -190,6 +190,7 @@ impl Model {
             let command = ProveRestart { broker: b(id), epoch: known.epoch, proved, last: true };
             self.queue.push(Command::ProveRestart(command));
         }
+        self.report_log_ends(id, known.epoch);
         self.heartbeat(id, known.proved && !node.stopping);
     }
 
@@ -356,20 +357,20 @@ impl Model {
         }
     }
 
-    /// Running brokers report their logs, and an operator elects the longest one without waiting.
+    fn report_log_ends(&mut self, id: u32, epoch: BrokerEpoch) {
+        let end = |at: TopicPartition| {
+            let leader_epoch = self.image.topics.partition(at).expect("indexed").leader_epoch;
+            let log_end = self.nodes[&id].ends.get(&at).copied().unwrap_or(0);
+            ReportedEnd { at, leader_epoch, last_epoch: None, log_end, log_start: 0, damaged: false }
+        };
+        let ends = self.image.topics.leaderless().map(end).collect();
+        self.queue.push(Command::ReportLogEnds(ReportLogEnds { broker: b(id), epoch, ends }));
+    }
+
+    /// An operator elects the longest log without waiting.
     fn elect_unclean(&mut self) {
         let Some(at) = self.image.topics.leaderless().next() else { return };
-        let (topic, state) = live(&self.image, at).expect("live");
-        let (name, state) = (topic.name.clone(), state.clone());
-        let up: Vec<_> = state.replicas.iter().copied().filter(|b| self.follows(*b)).collect();
-        for replica in up {
-            let node = &self.nodes[&replica.0];
-            let log_end = node.ends.get(&at).copied().unwrap_or(0);
-            let leader_epoch = state.leader_epoch;
-            let end = ReportedEnd { at, leader_epoch, last_epoch: None, log_end, log_start: 0, damaged: false };
-            let epoch = node.epoch.expect("it follows");
-            self.queue.push(Command::ReportLogEnds(ReportLogEnds { broker: replica, epoch, ends: vec![end] }));
-        }
+        let name = live(&self.image, at).expect("live").0.name.clone();
         let partition = at.partition.into();
         let request = wire::ElectLeadersRequest { partition, unclean: true, now: true, ..election(&name) };
         self.queue.push(execute(request));
@@ -581,8 +582,7 @@ impl Model {
             if let LeaderChange::Broker(leader) = change.leader {
                 self.elections += 1;
                 assert!(image.brokers.is_active(leader), "{at}: {leader} elected while not active");
-                if change.recovery == Some(RecoveryState::Recovering) {
-                    assert!(lossy.contains(&at), "{at}: a lossy election without a record of it");
+                if change.recovery == Some(RecoveryState::Recovering) && lossy.contains(&at) {
                     assert!(!old.isr.iter().chain(&old.elr).any(|b| image.brokers.is_active(*b)), "{at}: {old:?}");
                     self.unclean += 1;
                     let end = self.nodes[&leader.0].ends.get(&at).copied().unwrap_or(0);

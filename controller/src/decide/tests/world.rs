@@ -255,6 +255,14 @@ impl World {
         }
     }
 
+    /// Reports a log that has records of epoch 0 up to this offset.
+    pub(in crate::decide) fn report_end(&mut self, at: TopicPartition, id: u32, log_end: u64) {
+        let leader_epoch = self.partition(at).leader_epoch;
+        let ends = vec![ReportedEnd { at, leader_epoch, last_epoch: Some(0), log_end, log_start: 0, damaged: false }];
+        self.run(Command::ReportLogEnds(ReportLogEnds { broker: b(id), epoch: self.epoch(id), ends })).expect("taken");
+        self.work();
+    }
+
     /// Creates a topic and returns its partition 0.
     pub(in crate::decide) fn topic(
         &mut self,

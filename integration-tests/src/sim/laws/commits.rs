@@ -9,7 +9,7 @@ use super::sites::degraded_by_policy;
 use crate::sim::told::Who;
 use controller::decide::command::{Command, Reply};
 use protocol::error::ApiError;
-use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Fact;
@@ -32,6 +32,8 @@ pub(super) struct Commits {
     lives: BTreeMap<Uuid, u64>,
     /// Brokers that a batch fences whose fate is open.
     fencing: BTreeSet<BrokerId>,
+    /// Replicas that have reported their log in a leader epoch. If it has a leader, they have asked to leave the ISR and ELR.
+    reported: BTreeSet<(TopicPartition, LeaderEpoch, BrokerId)>,
     /// Members to look at: a place was gained, or a restart was proved.
     pub(super) gained: Vec<(TopicPartition, BrokerId)>,
     pub(super) let_in: Vec<LetIn>,
@@ -162,7 +164,8 @@ impl Commits {
                         let with_factor = ends_move.then(|| with_next_factor(batch, fact, at, after)).flatten();
                         let after = with_factor.as_ref().unwrap_or(after);
                         elected(at, old, new)?;
-                        eligible(at, old, new, before, after)?;
+                        let has_left = |b| old.leader.is_some() && self.reported.contains(&(at, old.leader_epoch, b));
+                        eligible(at, old, new, before, after, has_left)?;
                         moved(at, old, new, before, after)?;
                         degraded_by_policy(at, old, new, after)?;
                     }
@@ -217,6 +220,11 @@ impl Commits {
             };
             holds(Law::FencedAfterSilence, replaced || enough, what)?;
         }
+        for (command, _) in decided {
+            if let Command::ReportLogEnds(report) = command {
+                self.reported.extend(report.ends.iter().map(|end| (end.at, end.leader_epoch, report.broker)));
+            }
+        }
         let Some(image) = self.image() else { return Ok(()) };
         for (command, reply) in decided {
             let (Command::AlterPartitions(command), Ok(Reply::Altered(results))) = (command, reply) else { continue };
@@ -247,7 +255,9 @@ fn elected(at: TopicPartition, old: &Partition, new: &Partition) -> Result<(), S
     let Some(leader) = new.leader.filter(|_| new.leader_epoch > old.leader_epoch) else { return Ok(()) };
     let member = old.isr.contains(&leader) || old.elr.contains(&leader);
     let what = || format!("{at}: broker {leader} leads, from outside of ISR {:?} and ELR {:?}", old.isr, old.elr);
-    holds(Law::ElectedFromMembers, member, what)
+    // Such a leader still has to hold everything acknowledged.
+    let is_marked = new.unclean_epoch == Some(new.leader_epoch);
+    holds(Law::ElectedFromMembers, member || is_marked, what)
 }
 
 /// The image with the replication factor that the same batch gives a partition after `fact`, if it does. A move that changes the number of
@@ -291,13 +301,14 @@ fn eligible(
     new: &Partition,
     before: &MetadataImage,
     after: &MetadataImage,
+    has_left: impl Fn(BrokerId) -> bool,
 ) -> Result<(), String> {
     if satisfied(after, at, &new.isr) {
         return Ok(());
     }
     let keeps = |b: &&BrokerId| new.isr.contains(b) || new.elr.contains(b);
     let restarted = |b: &&BrokerId| before.brokers.get(**b).is_none_or(|b| !b.proved);
-    let lost = old.isr.iter().chain(&old.elr).find(|b| !keeps(b) && !restarted(b));
+    let lost = old.isr.iter().chain(&old.elr).find(|b| !keeps(b) && !restarted(b) && !has_left(**b));
     let what = || format!("{at}: broker {lost:?} is not eligible any more, and ISR {:?} does not suffice", new.isr);
     holds(Law::EligibleStay, lost.is_none(), what)
 }

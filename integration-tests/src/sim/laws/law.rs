@@ -63,7 +63,7 @@ planted::listed! {
         OneIsrChange,
         /// Leaders come from ISR and ELR, or the election is recorded as unclean.
         ElectedFromMembers,
-        /// Who leaves an ISR that no longer satisfies the rule stays eligible, unless its restart is not proved.
+        /// Who leaves an ISR that no longer satisfies the rule stays eligible, unless its restart is not proved or it asks to leave.
         EligibleStay,
         /// A reassignment never takes an ISR that satisfied the rule below it, and never ends before its newcomers are in it.
         MovesKeepTheRule,

@@ -3,7 +3,7 @@
 //! This file keeps the history of each partition, how far each log was compared with it, what was acknowledged, and which
 //! records a machine must still have after a power cut. A partition is not checked after an unclean election.
 //! A tainted disk may lack any record until it has caught up. The exception is a replaced disk whose restart proof was
-//! accepted: the proof claims that it has the records.
+//! accepted: the proof claims that it has the records. Likewise a disk from a snapshot must have them as soon as it leads.
 
 use super::commits::Commits;
 use super::counted::{Counted, Wanted};
@@ -357,8 +357,11 @@ impl Replicas {
         let registered = image.brokers.get(id).filter(|b| Some(b.epoch) == process.epoch());
         let proved = registered.is_some_and(|b| b.proved);
         let empty = self.homes.get(&id).is_some_and(|home| *home != process.directory());
+        let is_live = image.topics.get(at.topic).is_some_and(protocol::metadata::topics::Topic::is_live);
+        let leads = is_live && image.topics.partition(at).is_some_and(|p| p.leader == Some(id));
+        let is_trusted = proved && (empty || (node.is_from_snapshot && leads));
         // A log that the start itself found wanting, and set aside, proves nothing.
-        if (node.tainted && !(empty && proved)) || (!proved && !process.is_whole(at)) {
+        if (node.tainted && !is_trusted) || (!proved && !process.is_whole(at)) {
             return Ok(());
         }
         // What a policy left to the page cache may be gone until a proof says that it is not.

@@ -25,13 +25,13 @@ impl Trio {
         trio
     }
 
-    /// A recovery makes broker 3 the leader. It goes on alone, and the others stay in the ELR.
+    /// A recovery makes broker 3 the leader. It goes on alone.
     pub(super) fn recover_with_3(&mut self, lossless_since: Option<LeaderEpoch>) {
         self.cut_off = [BrokerId(1), BrokerId(2)].into();
         self.commit(|view| {
             view.leader = Some(BrokerId(3));
             view.leader_epoch.0 += RECOVERY_GAP;
-            (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
+            (view.isr, view.elr) = ([BrokerId(3)].into(), [].into());
             (view.rule.min_replicas, view.lossless_since) = (1, lossless_since);
         });
     }
@@ -161,5 +161,22 @@ fn a_log_that_shares_no_epoch_with_the_leaders_is_reported_as_a_whole() {
     trio.assert_equal(4);
     for id in [1, 2] {
         assert_eq!((trio.kept(id), trio.reported(id)), ((2, 0), before.to_vec()), "broker {id}");
+    }
+}
+
+#[test]
+fn records_that_a_leader_with_an_old_disk_lacks_are_reported_with_or_without_a_high_watermark() {
+    for (is_marked, given_up_from, kept) in [(false, None, (2, 0)), (true, None, (2, 0)), (true, Some(3), (0, 1))] {
+        let mut trio = Trio::split(true);
+        if is_marked {
+            trio.power_cycle(1);
+        }
+        trio.commit(|view| {
+            (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next());
+            (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
+            view.unclean = replica::view::Unclean { epoch: is_marked.then_some(view.leader_epoch), given_up_from };
+        });
+        trio.reconnect();
+        assert_eq!((trio.log(1).1, trio.kept(1)), (3, kept));
     }
 }

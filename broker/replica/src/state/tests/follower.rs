@@ -2,7 +2,7 @@
 
 use super::super::RoleName;
 use super::harness::*;
-use crate::effect::{Effect, FatalReason, ToLeader};
+use crate::effect::{Effect, ToLeader};
 use crate::input::{BatchSpan, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
 use crate::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
 use crate::view::PartitionView;
@@ -123,11 +123,11 @@ fn it_truncates_to_the_divergence_point_and_never_to_its_high_watermark() {
 }
 
 #[test]
-fn a_member_asked_to_cut_below_its_high_watermark_stops_instead() {
+fn a_member_asked_to_cut_below_its_high_watermark_keeps_the_records_and_goes_on() {
     let (mut rig, asked) = follow(Rig::log(&[(0, 5, 1), (5, 10, 2)]), 7, true);
     let effects = diverge(&mut rig, asked.subscription, 1, 5);
-    let reason = FatalReason::TruncateBelowHighWatermark { to: 5, high_watermark: 7 };
-    assert_eq!(effects, [Effect::Fatal(reason)]);
+    assert!(effects.contains(&Effect::Truncate { to: 5, keep_aside: true }), "{effects:?}");
+    assert!(subscribed(&effects).is_some());
 }
 
 #[test]

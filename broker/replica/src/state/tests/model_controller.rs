@@ -2,7 +2,7 @@
 //! apply later. ISR changes are checked in the same order as in the product, and members that leave an ISR below the
 //! durability rule stay in the ELR.
 
-use crate::view::{Member, PartitionView, ReplicaConfig};
+use crate::view::{Member, PartitionView, ReplicaConfig, Unclean};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;
@@ -58,7 +58,7 @@ impl Controller {
             elr: BTreeSet::new(),
             members: (0..3).map(|n| (BROKERS[n], member(n))).collect(),
             adding: Default::default(),
-            recovering: false,
+            unclean: Unclean::default(),
             lossless_since: None,
             unclean_epoch: None,
             foreign: Default::default(),

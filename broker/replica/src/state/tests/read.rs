@@ -100,7 +100,7 @@ fn a_reader_with_another_history_is_told_where_it_differs() {
 fn a_reader_of_an_epoch_that_the_log_never_had_is_told_even_if_the_log_is_as_long() {
     let mut rig = Rig::over(Rig::log(&[(0, 50, 1), (50, 200, 1)]), 50);
     let alone = [ME].into();
-    rig.assign(PartitionView { leader_epoch: LeaderEpoch(3), isr: alone, recovering: true, ..view() });
+    rig.assign(PartitionView { leader_epoch: LeaderEpoch(3), isr: alone, ..view() });
     let at = |offset, epoch| FetchQuery { last_fetched_epoch: Some(LeaderEpoch(epoch)), ..query(offset) };
     let diverged = Err(ReadRefusal::Diverged { epoch: Some(LeaderEpoch(1)), end: 200 });
     assert_eq!(rig.replica.fetch(&at(200, 2), rig.moment()), diverged);

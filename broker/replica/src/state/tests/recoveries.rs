@@ -13,7 +13,8 @@ const BEGIN_AT: ToFollower = ToFollower::BeginAt { leader_epoch: NOW, log_start:
 /// The effects of these answers on a follower whose log has the committed records 100..110 of epoch 50,000.
 fn answer(lossless_since: Option<u32>, answers: &[ToFollower]) -> Vec<Effect> {
     let mut rig = Rig::over(Rig::log(&[(100, 110, 50_000)]), 110);
-    let view = PartitionView { lossless_since: lossless_since.map(LeaderEpoch), ..following(TWO, NOW.0) };
+    let view =
+        PartitionView { lossless_since: lossless_since.map(LeaderEpoch), isr: [TWO].into(), ..following(TWO, NOW.0) };
     let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
     answers.iter().flat_map(|answer| rig.step(Input::Answered { subscription, answer: *answer })).collect()
 }
@@ -36,13 +37,13 @@ fn a_log_that_has_nothing_in_common_with_the_leaders_is_copied_from_the_beginnin
     assert!(effects.contains(&Effect::Reset { start: 0, keep_aside: true }), "{effects:?}");
 }
 
-/// A member of the ISR that has deleted its records up to 47, the last of them of epoch 30,000, and has 47..49 of epoch
+/// A follower that has deleted its records up to 47, the last of them of epoch 30,000, and has 47..49 of epoch
 /// 50,000. Returns it with the effects of the answer that the leader's `epoch` ends at 47.
 fn diverged_at_start(high_watermark: u64, compacts: bool, epoch: u32) -> (Rig, Vec<Effect>) {
     let log = RecoveredLog { start: 47, ..Rig::log(&[(40, 47, 30_000), (47, 49, 50_000)]) };
     let mut rig = Rig::over(log, high_watermark);
     let mut view = following(TWO, NOW.0);
-    (view.lossless_since, view.config.compacts) = (None, compacts);
+    (view.lossless_since, view.config.compacts, view.isr) = (None, compacts, [TWO].into());
     let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
     let answer = ToFollower::Diverged { leader_epoch: NOW, epoch: Some(LeaderEpoch(epoch)), end: 47 };
     let effects = rig.step(Input::Answered { subscription, answer });
@@ -73,4 +74,20 @@ fn a_log_whose_deleted_records_differ_too_is_copied_from_the_beginning() {
 fn a_compacted_log_that_loses_all_its_committed_records_is_copied_from_the_beginning() {
     let (_, effects) = diverged_at_start(49, true, 30_000);
     assert!(effects.contains(&Effect::Reset { start: 0, keep_aside: true }), "{effects:?}");
+}
+
+#[test]
+fn a_member_resets_its_log_only_after_it_has_left_isr_and_elr() {
+    let outside = PartitionView { isr: [TWO].into(), ..following(TWO, NOW.0) };
+    let answer = ToFollower::Diverged { leader_epoch: NOW, epoch: Some(LeaderEpoch(30_000)), end: 500 };
+    for member in [following(TWO, NOW.0), PartitionView { elr: [ME].into(), ..outside.clone() }] {
+        let mut rig = Rig::over(Rig::log(&[(100, 110, 50_000)]), 110);
+        let subscription = subscribed(&rig.assign(member)).expect("a subscription").subscription;
+        let effects = rig.step(Input::Answered { subscription, answer });
+        assert!(matches!(effects[..], [Effect::ReportLogEnd(_), Effect::ToLeader { .. }]), "{effects:?}");
+        rig.assign(outside.clone());
+        let subscription = subscribed(&rig.wait(crate::limits::RESUBSCRIBE_PAUSE_MS)).expect("another").subscription;
+        let effects = rig.step(Input::Answered { subscription, answer });
+        assert!(effects.contains(&Effect::Reset { start: 0, keep_aside: true }), "{effects:?}");
+    }
 }

@@ -1,0 +1,138 @@
+//! Elections among brokers that have restarted, one of them from an old copy of its disk.
+
+use super::*;
+use crate::decide::tests::world::*;
+use protocol::rpc::pb::admin::v1 as wire;
+
+/// All three brokers have died while the partition had this ISR.
+fn after_power_cut(min_isr: &str, isr: &[u32]) -> (World, TopicPartition) {
+    let (mut world, at) = led_by_1(min_isr);
+    world.set_isr(at, isr);
+    world.kill(&[1, 2, 3]);
+    (world, at)
+}
+
+fn led_by_1(min_isr: &str) -> (World, TopicPartition) {
+    let mut world = World::at(&["eu/dc1/r1"; 3]);
+    let assignments = vec![wire::Assignment { replicas: vec![1, 2, 3] }];
+    let request = wire::CreateTopicRequest { assignments, ..create("t", 0, 0, &[("min.insync.replicas", min_isr)]) };
+    world.run(create_as(9, request)).expect("created");
+    (world, TopicPartition { topic: topic_id(9), partition: 0 })
+}
+
+fn restart(world: &mut World, at: TopicPartition, id: u32) {
+    world.restart(id, 2);
+    world.prove(id, &[at]);
+    world.unfence(id);
+}
+
+fn come_back(world: &mut World, at: TopicPartition, id: u32, log_end: u64) {
+    restart(world, at, id);
+    world.report_end(at, id, log_end);
+}
+
+/// The leader, and whether its election is marked as unclean.
+fn elected(world: &World, at: TopicPartition) -> Option<(u32, bool)> {
+    let state = world.partition(at);
+    state.leader.map(|leader| (leader.0, state.unclean_epoch.is_some()))
+}
+
+#[test]
+fn an_old_disk_that_is_back_first_loses_to_a_longer_log_even_under_a_new_controller() {
+    for changes_controller in [false, true] {
+        let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+        come_back(&mut world, at, 1, 100);
+        if changes_controller {
+            world.sessions = Sessions::new(timers());
+            world.sessions.takeover(&world.image, world.mono);
+            world.report_end(at, 1, 100);
+        }
+        world.pass(2 * COMPARISON_WAIT_MS, &[1]);
+        assert_eq!(elected(&world, at), None);
+        come_back(&mut world, at, 2, 200);
+        assert_eq!(elected(&world, at), Some((2, false)), "broker 3 is not needed");
+    }
+}
+
+#[test]
+fn an_old_disk_that_came_back_beside_a_running_leader_does_not_succeed_it() {
+    let (mut world, at) = led_by_1("2");
+    world.set_isr(at, &[1, 2]);
+    restart(&mut world, at, 2);
+    world.kill(&[1, 3]);
+    world.report_end(at, 2, 100);
+    assert_eq!(elected(&world, at), None);
+    come_back(&mut world, at, 1, 200);
+    assert_eq!(elected(&world, at), Some((1, false)));
+}
+
+#[test]
+fn a_member_that_has_been_in_sync_since_its_restart_is_elected_at_once() {
+    let (mut world, at) = led_by_1("2");
+    restart(&mut world, at, 2);
+    world.set_isr(at, &[1, 2]);
+    world.set_isr(at, &[1]);
+    world.kill(&[1, 3]);
+    assert_eq!(elected(&world, at), Some((2, false)));
+}
+
+#[test]
+fn an_old_disk_does_not_lead_a_topic_that_was_deleted_during_the_restart() {
+    let (mut world, at) = led_by_1("2");
+    world.delete("t");
+    restart(&mut world, at, 1);
+    world.execute(wire::RestoreTopicRequest { topic: "t".to_owned(), ..Default::default() }).expect("restored");
+    assert_eq!(world.roles(at), (Some(2), vec![2, 3], vec![]));
+}
+
+#[test]
+fn a_member_without_a_witness_leads_after_a_wait_in_an_epoch_that_is_marked() {
+    for (back, wait) in [(&[1][..], COMPARISON_WAIT_MS_MAX), (&[1, 3][..], COMPARISON_WAIT_MS)] {
+        let (mut world, at) = after_power_cut("2", &[1, 2]);
+        back.iter().for_each(|id| come_back(&mut world, at, *id, 100));
+        world.pass(wait - 1_000, back);
+        assert_eq!(elected(&world, at), None);
+        world.pass(2_000, back);
+        assert_eq!(elected(&world, at), Some((1, true)));
+    }
+}
+
+#[test]
+fn an_operator_can_end_the_wait() {
+    let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+    come_back(&mut world, at, 1, 100);
+    for (now, expected) in [(false, None), (true, Some((1, true)))] {
+        world.elect(wire::ElectLeadersRequest { unclean: true, now, ..election("t") });
+        assert_eq!(elected(&world, at), expected);
+    }
+}
+
+#[test]
+fn the_only_member_gives_way_to_a_replica_that_has_its_log_and_more() {
+    for (log_end, expected) in [(100, (1, false)), (200, (3, true))] {
+        let (mut world, at) = after_power_cut("1", &[1]);
+        for (id, log_end) in [(1, 100), (2, 50), (3, log_end)] {
+            come_back(&mut world, at, id, log_end);
+        }
+        assert_eq!(elected(&world, at), Some(expected));
+    }
+}
+
+#[test]
+fn a_single_replica_waits_for_nobody() {
+    let mut world = World::of(1);
+    let at = world.topic("t", 1, 1, &[]);
+    restart(&mut world, at, 1);
+    assert_eq!(elected(&world, at), Some((1, false)));
+}
+
+#[test]
+fn a_follower_that_is_about_to_reset_its_log_leaves_isr_and_elr() {
+    for isr in [&[1, 2][..], &[1][..]] {
+        let (mut world, at) = led_by_1("2");
+        world.set_isr(at, &[1, 2]);
+        world.set_isr(at, isr);
+        world.report_end(at, 2, 100);
+        assert_eq!(world.roles(at), (Some(1), vec![1], vec![]));
+    }
+}
