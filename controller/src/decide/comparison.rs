@@ -6,7 +6,7 @@
 
 use super::command::{Now, ReportedEnd};
 use super::election::Electorate;
-use super::limits::{COMPARISON_WAIT_MS, COMPARISON_WAIT_MS_MAX};
+use super::limits::{COMPARISON_WAIT_MS, COMPARISON_WAIT_MS_MAX, COMPARISON_WAIT_MS_MIN};
 use super::lookup::live;
 use super::sessions::Sessions;
 use super::unclean::reported;
@@ -56,7 +56,8 @@ pub(super) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let patience = |b: &BrokerId| match logs.is_left_behind(*b) {
         true => sessions.timers().session_timeout_ms,
         false if is_unwritable || logs.end(*b).is_some() => COMPARISON_WAIT_MS_MAX,
-        false => COMPARISON_WAIT_MS,
+        false if logs.is_member(*b) => COMPARISON_WAIT_MS,
+        false => COMPARISON_WAIT_MS_MIN,
     };
     let since = sessions.unconfirmed.waits_since(member, at).unwrap_or(now.mono);
     let wait_ms = awaited.iter().map(patience).max().map_or(0, |ms| (since + ms).saturating_sub(now.mono));

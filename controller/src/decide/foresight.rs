@@ -169,6 +169,7 @@ impl Trial {
         sessions.progress = ScanProgress::default();
         sessions.proofs.clear();
         sessions.log_ends.clear();
+        sessions.unconfirmed = super::unconfirmed::Unconfirmed::default();
         sessions.batch_finished(true);
         Self { image, sessions, now }
     }

@@ -214,9 +214,11 @@ pub const BALANCE_LEADER_CHANGES_MAX: usize = 5;
 pub const BALANCE_NAMED_MAX: usize = 5;
 /// Moves in progress that the balancer's status lists. `partition status` lists more.
 pub const BALANCE_MOVING_LISTED_MAX: usize = 100;
-/// How long a restarted replica waits for another to compare logs with, if the partition could take writes without that one. Brokers
-/// that start together are back within this time of each other.
-pub const COMPARISON_WAIT_MS: Millis = 10_000;
+/// How long a restarted replica waits for another member of the ELR to compare logs with, if the partition could take writes without
+/// that one. Brokers that start together are back within this time of each other.
+pub const COMPARISON_WAIT_MS: Millis = 30_000;
+/// The same for a replica outside the ELR, which may have been gone for long.
+pub const COMPARISON_WAIT_MS_MIN: Millis = 10_000;
 /// The same if `acks=all` would be refused anyway, or a broker that is still starting has a longer log: enough for a machine to boot.
 pub const COMPARISON_WAIT_MS_MAX: Millis = 120_000;
 /// Time between two checks for partitions to recover under `unclean.recovery.policy=longest`.

@@ -62,6 +62,8 @@ listed! {
         SameEpochLeaderRestart,
         /// A restart proof is accepted from another data directory than the one last unfenced.
         IsrKeptWithEmptyDisk,
+        /// A restarted member of the ELR is elected without a comparison of logs, although its disk may be a snapshot.
+        SnapshotElectedUncompared,
         /// A replica stays in the ELR after a restart that was not proved.
         ElrKeptAfterUnprovedRestart,
         /// The ELR is emptied as soon as the ISR has enough members, even if they are in too few data centres.

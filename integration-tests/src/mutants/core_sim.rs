@@ -23,6 +23,7 @@ const BUGS: &[Bug] = &[
     Bug::UnfenceWithoutProof,
     Bug::SameEpochLeaderRestart,
     Bug::IsrKeptWithEmptyDisk,
+    Bug::SnapshotElectedUncompared,
     Bug::ElrKeptAfterUnprovedRestart,
     Bug::ElrIgnoresDataCentres,
     Bug::SessionsNotCarried,
