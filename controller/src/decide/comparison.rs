@@ -21,7 +21,7 @@ pub(super) struct Outcome {
     pub(super) leader: BrokerId,
     pub(super) change: PartitionChange,
     /// Replicas that may have a better log, and are silent or not active.
-    pub(super) awaited: Vec<BrokerId>,
+    pub(super) missing: Vec<BrokerId>,
     /// How much longer they are waited for.
     pub(super) wait_ms: Millis,
 }
@@ -48,8 +48,8 @@ pub(super) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
         None => !has_witness || (logs.is_member(*b) && image.brokers.is_active(*b)),
     };
     let rivals: Vec<_> = old.electable().filter(may_be_better).collect();
-    let is_awaited = |b: &BrokerId| logs.end(*b).is_none() || !image.brokers.is_active(*b);
-    let awaited: Vec<_> = rivals.iter().copied().filter(is_awaited).collect();
+    let is_missing = |b: &BrokerId| logs.end(*b).is_none() || !image.brokers.is_active(*b);
+    let missing: Vec<_> = rivals.iter().copied().filter(is_missing).collect();
     // Waiting costs little while `acks=all` would be refused anyway.
     let is_alone = old.hosts().all(|b| b == member || !image.brokers.is_active(b));
     let is_unwritable = is_alone && electorate.rule(old).min_replicas > 1;
@@ -60,26 +60,26 @@ pub(super) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
         false => COMPARISON_WAIT_MS_MIN,
     };
     let since = sessions.unconfirmed.waits_since(member, at).unwrap_or(now.mono);
-    let wait_ms = awaited.iter().map(patience).max().map_or(0, |ms| (since + ms).saturating_sub(now.mono));
+    let wait_ms = missing.iter().map(patience).max().map_or(0, |ms| (since + ms).saturating_sub(now.mono));
 
     let mut change = electorate.install(at.partition, old, leader)?;
     if leader != member || rivals.iter().any(|b| !logs.is_left_behind(*b)) {
         change.recovery = Some(RecoveryState::Recovering);
     }
-    Some(Outcome { leader, change, awaited, wait_ms })
+    Some(Outcome { leader, change, missing, wait_ms })
 }
 
 impl Outcome {
     /// For operators: why the election has not happened yet. None if it is due.
     pub(super) fn why_waiting(&self) -> Option<String> {
-        let awaited: Vec<_> = self.awaited.iter().map(|b| format!("broker {b}")).collect();
+        let missing: Vec<_> = self.missing.iter().map(|b| format!("broker {b}")).collect();
         (self.wait_ms > 0).then(|| {
             format!(
                 "broker {} may have restarted from an old copy of its disk, so its election waits up to {} ms to compare its log with \
                  that of {}; `seawall partition elect --unclean --now` ends the wait",
                 self.leader,
                 self.wait_ms,
-                awaited.join(" or ")
+                missing.join(" or ")
             )
         })
     }
