@@ -60,6 +60,7 @@ fn a_broker_that_lost_its_data_while_a_topic_was_deleted_does_not_lead_it() {
     world.unfence(2);
     world.kill(&[3]);
     world.restore("t");
+    [2, 3].into_iter().for_each(|id| world.report_end(at, id, 10));
     let (leader, isr, _) = world.roles(at);
     assert_eq!((leader, isr), (Some(2), vec![2]), "1 lacks the data, 3 is fenced");
     // Without broker 2 there is no candidate left.
@@ -79,6 +80,7 @@ fn a_restart_can_be_proved_after_the_topic_was_restored() {
         world.prove(1, &[at][..usize::from(proved)]);
         world.unfence(1);
         world.kill(&[2, 3]);
+        [1, 2].into_iter().for_each(|id| world.report_end(at, id, 10));
         assert_eq!(world.roles(at).0, proved.then_some(1));
     }
 }

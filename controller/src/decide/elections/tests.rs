@@ -110,6 +110,6 @@ fn an_elr_member_that_comes_back_is_elected() {
     world.restart(elr[0], 2);
     world.prove(elr[0], &[at]);
     world.unfence(elr[0]);
-    world.pass(100, &[elr[0]]);
+    elr[..2].iter().for_each(|id| world.report_end(at, *id, 10));
     assert_eq!((world.roles(at).0, world.roles(at).1), (Some(elr[0]), vec![elr[0]]));
 }
