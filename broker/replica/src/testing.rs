@@ -44,7 +44,6 @@ pub fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
         adding: Default::default(),
         unclean: Unclean::default(),
         lossless_since: None,
-        unclean_epoch: None,
         foreign: Default::default(),
         rule: DurabilityRule { min_replicas: 2, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {

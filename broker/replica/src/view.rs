@@ -78,8 +78,6 @@ pub struct PartitionView {
     /// No recovery of the cluster and no unclean election has lost a committed record of this epoch or a later one.
     /// None: the latest recovery may have, or there was none.
     pub lossless_since: Option<LeaderEpoch>,
-    /// The leader epoch that began with the latest unclean election.
-    pub unclean_epoch: Option<LeaderEpoch>,
     /// What concerns other clusters.
     pub foreign: ForeignView,
     /// The durability rule.
@@ -122,7 +120,6 @@ impl PartitionView {
                 given_up_from: image.topics.last_unclean(at).map(|election| election.log_end),
             },
             lossless_since: image.cluster.lossless_since.map(|since| since.max(unclean)),
-            unclean_epoch: partition.unclean_epoch,
             foreign: ForeignView::of(image, at, topic),
             rule: image.partition_rule(topic, partition),
             config: ReplicaConfig {

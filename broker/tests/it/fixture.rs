@@ -130,7 +130,6 @@ pub(crate) fn view(leader: BrokerId, epoch: u32, isr: &[BrokerId], policy: Flush
         adding: Default::default(),
         unclean: Unclean::default(),
         lossless_since: None,
-        unclean_epoch: None,
         foreign: Default::default(),
         rule: DurabilityRule { min_replicas: 1, min_dcs: 1, min_racks: 1 },
         config: ReplicaConfig {

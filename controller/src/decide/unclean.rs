@@ -320,6 +320,10 @@ pub(super) fn history(image: &MetadataImage, topic: &Topic, partition: u32) -> V
         let when = transport::tls::date(i64::try_from(at_ms / 1_000).unwrap_or(0));
         format!("broker {leader} was elected uncleanly at {when}; records that were at and above offset {log_end} may be lost")
     });
+    let marked = topic.partition(partition).and_then(|p| p.unclean_epoch);
+    let last = last.or(marked.map(|epoch| {
+        format!("leader epoch {epoch} began with a log that no second member of the ELR had confirmed after a restart")
+    }));
     let config = image.topic_config(topic.id);
     let is_auto =
         config.unclean_recovery_policy == UncleanRecoveryPolicy::Auto && config.flush_policy != FlushPolicy::Sync;

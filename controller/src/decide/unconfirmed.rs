@@ -7,7 +7,7 @@ use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Fact;
 use protocol::metadata::topics::Partition;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The leader epoch of a member's latest report of its log end, and when it first reported in that epoch.
 type FirstReport = Option<(LeaderEpoch, Millis)>;
@@ -16,6 +16,8 @@ type FirstReport = Option<(LeaderEpoch, Millis)>;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Unconfirmed {
     members: BTreeMap<BrokerId, BTreeMap<TopicPartition, FirstReport>>,
+    /// The brokers that have registered with this controller. The others may never have restarted.
+    restarted: BTreeSet<BrokerId>,
     /// Members that join an ISR in the batch being written.
     joining: Vec<(BrokerId, TopicPartition)>,
 }
@@ -40,6 +42,10 @@ impl Unconfirmed {
         self.members.get(&broker).is_some_and(|partitions| partitions.contains_key(&at))
     }
 
+    pub(super) fn has_seen_restart(&self, broker: BrokerId) -> bool {
+        self.restarted.contains(&broker)
+    }
+
     /// Takes a fact of the batch being written. `image` includes it.
     pub(super) fn note(&mut self, fact: &Fact, image: &MetadataImage) {
         match fact {
@@ -48,6 +54,7 @@ impl Unconfirmed {
                 let deleted = deleted.filter(|(_, state)| state.is_electable(new.broker)).map(|(at, _)| at);
                 let replicas = image.topics.replicas_on(new.broker).chain(deleted);
                 self.members.insert(new.broker, replicas.map(|at| (at, None)).collect());
+                self.restarted.insert(new.broker);
                 self.joining.retain(|(broker, _)| *broker != new.broker);
             }
             Fact::PartitionsChanged(changed) => {

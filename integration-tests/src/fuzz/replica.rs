@@ -127,7 +127,6 @@ fn view(leader: u32) -> PartitionView {
         adding: Default::default(),
         unclean: Unclean::default(),
         lossless_since: None,
-        unclean_epoch: None,
         foreign: Default::default(),
         rule: DurabilityRule { min_replicas: 2, min_dcs: 2, min_racks: 1 },
         config: ReplicaConfig {

@@ -230,7 +230,7 @@ impl Partition {
             Cut::All => Some(self.replica.high_watermark()),
             Cut::ForCopy { .. } => None,
         };
-        let kept = self.keep_cut(overruled, unsure);
+        let kept = self.keep_cut(to, overruled, unsure);
         let cut = kept.and_then(|()| match what {
             Cut::Tail => self.log.truncate(to).map(drop),
             Cut::All => self.log.reset(to),

@@ -17,13 +17,13 @@ use crate::limits::{DISK_FLOOR_BYTES, SMALL_COPY_BYTES};
 
 impl Partition {
     /// Keeps what is about to be cut. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
-    /// never have had the records from this offset on.
-    pub(super) fn keep_cut(&self, overruled: Option<u64>, unsure: Option<u64>) -> Result<(), LogError> {
+    /// never have had the records from this offset on. The log goes on at `to`.
+    pub(super) fn keep_cut(&self, to: u64, overruled: Option<u64>, unsure: Option<u64>) -> Result<(), LogError> {
         let (now, own_from) = (self.replica.wire_state().leader_epoch, self.replica.foreign().log.own_from);
         // A foreign epoch is always far below the leader's.
         let is_recovered = |epoch: u32| is_across_recovery(LeaderEpoch(epoch).max(own_from), now);
         let before_recovery = self.log.epochs().last().filter(|last| is_recovered(last.epoch));
-        let is_unexplained = overruled.is_some_and(|from| !self.replica.is_given_up(from));
+        let is_unexplained = overruled.is_some_and(|from| !self.replica.is_given_up(from.max(to)));
         let last = before_recovery.or(self.log.epochs().last().filter(|_| is_unexplained));
         match (overruled, unsure, last) {
             (Some(from), _, Some(last)) => {

@@ -62,6 +62,9 @@ impl Replica {
 
     fn is_before_unclean_election(&self, offset: u64) -> bool {
         let Role::Leader(leadership) = &self.role else { return false };
-        leadership.view.unclean_epoch.is_some_and(|epoch| self.own.is_from_before(offset, epoch))
+        // An epoch is also marked if a replica was merely late for a comparison of logs. That gives no records up.
+        let unclean = leadership.view.unclean;
+        unclean.given_up_from.is_some_and(|end| offset < end)
+            && unclean.epoch.is_some_and(|epoch| self.own.is_from_before(offset, epoch))
     }
 }

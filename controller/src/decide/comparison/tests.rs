@@ -1,6 +1,7 @@
 //! Elections among brokers that have restarted, one of them from an old copy of its disk.
 
 use super::*;
+use crate::decide::tests::scene::Scene;
 use crate::decide::tests::world::*;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -134,5 +135,22 @@ fn a_follower_that_is_about_to_reset_its_log_leaves_isr_and_elr() {
         world.set_isr(at, isr);
         world.report_end(at, 2, 100);
         assert_eq!(world.roles(at), (Some(1), vec![1], vec![]));
+    }
+}
+
+#[test]
+fn a_restart_keeps_a_member_from_relieving_a_stuck_leader_and_a_new_controller_does_not() {
+    for (restarts, leader) in [(false, 2), (true, 1)] {
+        let (world, at) = led_by_1("2");
+        let mut scene = Scene::of(world);
+        scene.hang(1);
+        scene.world.set_isr(at, &[1, 2]);
+        scene.world.set_isr(at, &[1]);
+        scene.change_controller();
+        if restarts {
+            restart(&mut scene.world, at, 2);
+        }
+        scene.pass(15_000);
+        assert_eq!(elected(&scene.world, at), Some((leader, false)));
     }
 }

@@ -173,7 +173,10 @@ impl Trio {
         trio.write(1, 7, "older");
         trio.settle();
         trio.lead(2);
-        trio.commit(|view| view.unclean_epoch = is_unclean.then_some(view.leader_epoch));
+        trio.commit(|view| {
+            view.unclean.epoch = Some(view.leader_epoch);
+            view.unclean.given_up_from = is_unclean.then_some(u64::MAX);
+        });
         trio.settle();
         trio
     }

@@ -60,7 +60,6 @@ impl Controller {
             adding: Default::default(),
             unclean: Unclean::default(),
             lossless_since: None,
-            unclean_epoch: None,
             foreign: Default::default(),
             rule,
             config,
