@@ -304,11 +304,13 @@ impl Run {
         let mut reached = BTreeSet::new();
         for (topic, ends) in &cut.topics {
             let place = |end: &PartitionEnd| TopicPartition { topic: *topic, partition: end.partition };
+            // Equal epochs do not prove equal records. So those are compared before a topic joins the cuts, and before a switchover.
+            let joins = self.cut.as_ref().map_or(cx.link.turn == 1, |stored| !stored.topics.contains_key(topic));
+            let needs_comparison = joins || cut.head.is_last;
             let is_behind = |end: &&PartitionEnd| {
                 // The queue is emptied when the history changes, so the newest cut vouches for all leaders up to its own.
                 let same_until = newest.end(place(end)).map_or(end.leader_epoch, |newest| newest.leader_epoch);
-                // Equal epochs do not prove equal records, so a switchover waits until those have been compared.
-                let is_compared = |state| !cut.head.is_last || end.high_watermark == 0 || state == CopyState::Agrees;
+                let is_compared = |state| !needs_comparison || end.high_watermark == 0 || state == CopyState::Agrees;
                 !self
                     .seen
                     .get(place(end))
