@@ -32,7 +32,7 @@ use crate::survey::{Gather, Seen, by_leader};
 pub(super) struct Aim {
     pub(super) uses_cut: bool,
     pub(super) keeps_all: bool,
-    /// Every partition goes back to exactly the cut.
+    /// Ordinary topics go back to exactly the cut, too.
     pub(super) is_at_cut: bool,
     /// The pass is about the partitions that wait, instead of the others.
     pub(super) is_for_waiting: bool,
@@ -104,6 +104,15 @@ impl Probe {
     }
 }
 
+/// Names the topics that lose records for their order, since that may be a guess from the name.
+fn offsets_go_back(cx: &Cx, plan: &Plan) -> Option<String> {
+    let topics = plan.rewinds.iter().filter_map(|(at, _)| cx.image.topics.get(at.topic));
+    let before = topics.filter(|topic| cx.image.cut_order(topic) == CutOrder::Before);
+    let names: BTreeSet<&str> = before.map(|topic| topic.name.as_str()).collect();
+    let names = first_of(names.first()?, names.len());
+    Some(format!("topic {names} goes back to the cut, so that source connectors skip nothing; see cut.order"))
+}
+
 /// The warning for a failover that cannot keep the order of the cut.
 fn offsets_may_be_ahead(cx: &Cx) -> Option<String> {
     let mut topics = topics_of(cx.image, cx.link.id).filter(|topic| cx.image.cut_order(topic) == CutOrder::Before);
@@ -158,7 +167,12 @@ impl Run {
         let (image, mut plan) = (cx.image, Plan::default());
         for topic in topics_of(image, cx.link.id) {
             let is_cut = self.is_cut(aim, topic);
-            let is_exact = aim.is_at_cut || image.cut_order(topic) == CutOrder::Before;
+            let is_exact = match image.cut_order(topic) {
+                CutOrder::Before => true,
+                CutOrder::Normal => aim.is_at_cut,
+                // Running producers may use the schemas beyond the cut.
+                CutOrder::After => false,
+            };
             for (at, partition) in numbered(topic).filter(|(at, _)| aim.has(cx, *at)) {
                 let mut outcome = PartitionOutcome {
                     topic: topic.name.clone(),
@@ -235,6 +249,7 @@ impl Run {
         report.warnings.extend(
             torn.into_iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")),
         );
+        report.warnings.extend(offsets_go_back(cx, plan));
         if is_kafka(link) {
             report
                 .warnings

@@ -326,7 +326,7 @@ fn a_failover_takes_offsets_back_to_the_cut_and_other_topics_only_if_asked() {
             assert_eq!(both.map(|at| world.sites[1].log(at).end()), ends);
             let report = world.last_switch(1);
             assert_eq!(report.rewound_records, world.sites[1].set_aside);
-            assert_eq!(report.warnings.iter().any(|warning| warning.contains("shop.offsets")), keep_all);
+            assert_eq!(report.warnings.iter().any(|warning| warning.contains("shop.offsets may be ahead")), keep_all);
         }
     }
 }

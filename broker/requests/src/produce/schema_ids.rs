@@ -60,15 +60,21 @@ pub(crate) async fn admit(
     if !scan.is_wary(context.wall.time().ms) {
         return Ok(());
     }
-    let _permit = context.compressed_checks.acquire().await;
     let first = batch.clone();
     // A topic that has lost all its records shows its format only now.
-    if scan.is_undecided()
-        && machine::blocking(move || schema_scan::is_of_registry(&first)).await.map_err(|_| stopping())?
-    {
+    if scan.is_undecided() && decode(context, move || schema_scan::is_of_registry(&first)).await? {
         scan = settle(context, image, term, true).await?;
     }
-    machine::blocking(move || scan.judge(&batch)).await.map_err(|_| stopping())?
+    decode(context, move || scan.judge(&batch)).await?
+}
+
+/// Looks into a client's batch off the shard threads.
+async fn decode<T: Send + 'static>(
+    context: &Context,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let _permit = context.compressed_checks.acquire().await;
+    machine::blocking(work).await.map_err(|_| stopping())
 }
 
 /// Returns once the log has its skip record, or needs none. Producers retry after every error, except at a mirror.

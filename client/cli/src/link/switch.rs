@@ -59,7 +59,7 @@ pub struct Failover {
     /// Keep every record that has arrived, even if that tears transactions
     #[arg(long)]
     keep_all: bool,
-    /// Take every partition back to the last cut, so that all topics and groups show the same moment
+    /// Take all topics but those with schemas back to the last cut, so that they and the groups show the same moment
     #[arg(long, conflicts_with = "keep_all")]
     at_cut: bool,
     /// Do not ask for confirmation

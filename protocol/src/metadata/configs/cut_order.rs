@@ -39,6 +39,8 @@ impl CutOrder {
             Some("normal") => Self::Normal,
             Some("after") => Self::After,
             _ if name == schema_topic => Self::After,
+            // Kafka Streams names the topics of its stores like this.
+            _ if name.ends_with("-changelog") => Self::Normal,
             _ if name.contains("offsets") && is_compacted() => Self::Before,
             _ => Self::Normal,
         }
