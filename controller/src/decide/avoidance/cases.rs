@@ -109,6 +109,7 @@ impl Cases {
     ) {
         if self.active_since != sessions.active_since() {
             self.take_over(image, sessions.active_since());
+            self.slow_links.take_over(image, now);
         }
         if now < self.check_at {
             return;
@@ -166,7 +167,6 @@ impl Cases {
         let recorded = image.cluster.lost_dcs.iter().find(|loss| loss.cause == LossCause::CutOff);
         self.cut_off = recorded.map(|loss| loss.dc.clone());
         self.suspected_since.clear();
-        self.slow_links.take_over();
         let holds = self.brokers.values_mut().map(|case| &mut case.hold).chain(self.sites.values_mut());
         holds.for_each(|hold| hold.well_since = None);
         if let Some(site) = &self.cut_off {

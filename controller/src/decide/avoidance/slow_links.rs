@@ -48,9 +48,8 @@ pub(in crate::decide) struct SlowLinks {
 }
 
 impl SlowLinks {
-    /// What the logs did while this controller was not active is unknown.
-    pub(super) fn take_over(&mut self) {
-        (self.stalls, self.check_at) = (Stalls::default(), 0);
+    pub(super) fn take_over(&mut self, image: &MetadataImage, now: Millis) {
+        (self.stalls, self.check_at) = (Stalls::inherited(image, now), 0);
     }
 
     pub(super) fn update(

@@ -1,7 +1,8 @@
 //! Follows the partitions whose ISR has fallen below the rule under a leader that still runs, and finds those that the ELR may take over.
 //!
 //! An election from the ELR keeps every committed record. But the leader goes on taking records with `acks=1`, and those would be lost. So
-//! a partition qualifies only if its leader's loads show that the log has not grown since.
+//! a partition qualifies only if its leader's loads show that the log has stopped growing. What it took with `acks=1` until then, and has not
+//! sent, is lost as in any change of leaders.
 
 use crate::decide::limits::{STALL_SIZE_KNOWN_MS, STALLS_MAX};
 use crate::decide::lookup::live;
@@ -49,6 +50,18 @@ impl Stall {
 pub(in crate::decide) struct Stalls(BTreeMap<TopicPartition, Stall>);
 
 impl Stalls {
+    /// The stalls that a controller finds when it becomes active. For all it knows, their leaders have taken records for hours.
+    pub(super) fn inherited(image: &MetadataImage, now: Millis) -> Self {
+        let stalls = image.topics.iter().flat_map(|topic| {
+            let stalled = (0..).zip(topic.partitions.iter()).filter(|(_, p)| p.leader.is_some() && !p.elr.is_empty());
+            stalled.map(move |(partition, p)| {
+                let stall = Stall { epoch: p.leader_epoch, since: now, load: None, growth: Growth::Continued };
+                (TopicPartition { topic: topic.id, partition }, stall)
+            })
+        });
+        Self(stalls.take(STALLS_MAX).collect())
+    }
+
     /// Notes the partitions that get an ELR by this fact, which means that their ISR no longer satisfies the rule.
     pub(in crate::decide) fn note(&mut self, before: &MetadataImage, fact: &PartitionsChanged, now: Millis) {
         for change in fact.changes.iter().filter(|change| change.elr.as_ref().is_some_and(|elr| !elr.is_empty())) {

@@ -87,7 +87,9 @@ pub(super) fn finding(image: &MetadataImage, lag: &SiteLag, unwell: &[Unwell]) -
     let way = if from == to { format!("between {to}") } else { format!("from {from} to {to}") };
     let staying = leaders.iter().find(|id| slow.iter().all(|other| other.broker != **id));
     let remedy = match staying {
-        None => "The leaders move as soon as a follower can take over".to_owned(),
+        None => "The leaders move as soon as a follower can take over. Stopping their brokers forces that, but loses \
+                 the records with acks=1 that they have not sent yet"
+            .to_owned(),
         Some(id) => format!(
             "If only the leaders' side is slow, move them, as with `seawall broker demote {id}`{}",
             last_resort(lag)

@@ -151,6 +151,18 @@ fn a_leader_that_goes_on_taking_records_hands_over_only_within_the_isr() {
 }
 
 #[test]
+fn a_new_controller_finds_the_slow_leader_and_moves_what_is_in_sync() {
+    let (mut scene, at) = first_of_three_is_slow();
+    let quiet = scene.topic("quiet", &[1, 2, 3], &[]);
+    produce(&mut scene, &[at], 1);
+    scene.change_controller();
+    assert_eq!((produce(&mut scene, &[at], 10), scene.roles(quiet).0), (0, Some(2)));
+    assert!(scene.findings("data-centre-lags")[0].next.contains("Stopping their brokers"));
+    scene.slow.clear();
+    assert_eq!(produce(&mut scene, &[at], 1), 1);
+}
+
+#[test]
 fn a_demoted_leader_gives_way_to_the_elr_and_the_command_says_so() {
     let (mut scene, at) = first_of_three_is_slow();
     produce(&mut scene, &[at], 1);
