@@ -131,7 +131,8 @@ impl Archive {
             for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
                 let (cuts, damage) = self.cuts_of_pin(cut, newest.number).await?;
                 if let Some(damage) = damage {
-                    needed.keep_up_to(floor, &format!("{damage}, and the pinned cut {cut} needs it"));
+                    let why = format!("{damage}. The pinned cut {cut} needs it; `seawall backup unpin` gives that up");
+                    needed.keep_up_to(floor, &why);
                 }
                 self.find_needed(cuts, None, &mut needed).await?;
             }

@@ -60,11 +60,12 @@ fn without_own_topics(image: &MetadataImage, link: &Link) -> Terms {
 }
 
 /// Kafka keeps no record of deletions, and a cluster that was formatted again with its old id denies its topics like deleted ones. Only a
-/// topic that it still has shows that it is the same. Without one nothing follows, not even a new topic, which would then pass for that proof.
+/// topic that it still has shows that it is the same. Without one only denials follow: a new topic would then pass for that proof.
 fn lost_source(image: &MetadataImage, link: &Link, absent: &[&str]) -> Option<Followed> {
     let is_lost = link.peer_kind == PeerKind::Kafka && absent.len() == image.links.topics_of(link.id).count();
     let first = absent.first().filter(|_| is_lost)?;
-    let what = format!("it shows none of the mirrored topics, such as {first}. The copies stay, and no change follows");
+    let what =
+        format!("it shows none of the mirrored topics, such as {first}. The copies stay, and only denials follow");
     let mut findings = Findings::default();
     findings.add(Kind::SourceLost, "Kafka", &what);
     Some(Followed { problems: findings.problems(), ..Followed::default() })
@@ -103,7 +104,9 @@ impl Follower {
         }
         let absent = topics::unlisted(image, link, catalog);
         if let Some(followed) = lost_source(image, link, &absent) {
-            return followed;
+            let terms = without_own_topics(image, link);
+            let denials = Comparison::new(image, &terms, catalog, &mut Findings::default()).denials();
+            return Followed { changes: denials.into_iter().map(Change::MirrorAccess).collect(), ..followed };
         }
         let (mut findings, mut round) =
             (Findings::default(), Round::new(image, std::mem::take(&mut self.waits), now_ms));
@@ -116,8 +119,10 @@ impl Follower {
         comparison.note_incomplete(link.peer_kind);
         let access = comparison.changes(&mut self.seen);
         if !image.access.authorizer.is_open {
-            let changes_acls = access.iter().any(|change| change.acls.is_some());
-            let mut waits = |name: &str| self.lacks_acls(image, catalog, name, &mut findings) || changes_acls;
+            let mut waits = |name: &str| {
+                self.lacks_acls(image, catalog, name, &mut findings)
+                    || self.seen.unsettled.covers(ResourceType::Topic, name)
+            };
             changes.retain(|change| !new_name(image, change).is_some_and(&mut waits));
         }
         if changes.len() > TOPIC_CHANGES_MAX {

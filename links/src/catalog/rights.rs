@@ -28,6 +28,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     acls: BTreeSet<Acl>,
+    /// The ACLs that the last comparison has found missing or surplus here.
+    pub(super) unsettled: Acls,
     passwords: BTreeSet<(String, ScramMechanism)>,
     quotas: BTreeSet<(Entity, QuotaKind)>,
     group_configs: BTreeSet<(String, &'static str)>,
@@ -93,7 +95,7 @@ impl<'a> Comparison<'a> {
         let none = wire::MirrorAccess::default;
         let changes = [
             wire::MirrorAccess { users: self.users(&mut seen.passwords), ..none() },
-            wire::MirrorAccess { acls: self.acls(&mut seen.acls), ..none() },
+            wire::MirrorAccess { acls: self.acls(seen), ..none() },
             wire::MirrorAccess { quotas: self.quotas(&mut seen.quotas), ..none() },
             wire::MirrorAccess { group_configs: self.group_configs(&mut seen.group_configs), ..none() },
         ];
@@ -202,7 +204,21 @@ impl<'a> Comparison<'a> {
         listed
     }
 
-    fn acls(&mut self, seen: &mut BTreeSet<Acl>) -> Option<wire::AlterAclsRequest> {
+    fn acls(&mut self, seen: &mut Seen) -> Option<wire::AlterAclsRequest> {
+        let (add, remove) = self.acl_difference(&mut seen.acls);
+        seen.unsettled = add.iter().chain(&remove).collect();
+        next_acl_command(add, remove, self.image.access.authorizer.allows_without_acl)
+    }
+
+    /// The next denials to add, which is safe whatever the source has lost.
+    pub(super) fn denials(mut self) -> Option<wire::MirrorAccess> {
+        let (mut add, _) = self.acl_difference(&mut BTreeSet::new());
+        add.retain(|acl| acl.effect == Effect::Deny);
+        Some(wire::MirrorAccess { acls: Some(next_acl_command(add, Vec::new(), false)?), ..Default::default() })
+    }
+
+    /// The ACLs to add, and those to remove.
+    fn acl_difference(&mut self, seen: &mut BTreeSet<Acl>) -> (Vec<Acl>, Vec<Acl>) {
         let listed = self.listed_acls();
         let (here, source) = (&self.image.access.authorizer, Source::new(self.terms, self.catalog));
         let is_complete =
@@ -231,7 +247,7 @@ impl<'a> Comparison<'a> {
         let super_users = administrators.collect::<BTreeSet<_>>().into();
         let after = Authorizer { acls: changed(&here.acls, &add, &remove), super_users, ..here.clone() };
         source.note_excess(&after, &listed, self.findings);
-        next_acl_command(add, remove, here.allows_without_acl)
+        (add, remove)
     }
 
     fn protects_unlisted(&self, acl: &Acl) -> bool {

@@ -127,6 +127,9 @@ fn a_mirror_keeps_everything_when_kafka_has_lost_everything() {
         assert_eq!((kinds(&followed), followed.problems[0].is_critical), (vec!["link-source-lost"], true));
         assert_acls(&mirror, &["allow ann read topic shop.orders"]);
     }
+    let denial = "deny bob read topic shop.orders";
+    mirror.follow(&pb::Catalog { acls: vec![(&acl(denial)).into()], ..pb::Catalog::default() }, 0);
+    assert_acls(&mirror, &["allow ann read topic shop.orders", denial]);
     assert_eq!(mirror.follow(&source.catalog(), 0), Followed::default());
 }
 

@@ -1,7 +1,7 @@
 //! Compares who may read a restored topic with who may read its original.
 //!
-//! A plan is refused if a closed topic would be open for want of ACLs, or if another name in the same cluster gives it more readers. What
-//! an operator has allowed since the cut, or in another cluster, is a warning: it is usually meant, and must not hold up a recovery.
+//! A plan is refused if a closed topic would be open for want of ACLs, or if another name gives it more readers. What
+//! an operator has allowed on its own name since the cut, or in another cluster, is a warning: it is usually meant, and must not hold up a recovery.
 
 use access::{Acl, Acls, Authorizer, ResourceType};
 use protocol::cluster_id::kafka_form;
@@ -59,6 +59,8 @@ pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBacku
             return refuse(format!(
                 "{name} has no ACL and {ALLOW_WITHOUT_ACL} is true; set its ACLs first, or add --acls"
             ));
+        } else if !is_same_cluster && name != former {
+            return refuse(format!("{excess} {name}; set its ACLs first"));
         } else {
             draft.report.warn_of(&format!("{excess} {name}"), "this cluster's ACLs allow what was refused at the cut");
         }
