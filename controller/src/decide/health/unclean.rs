@@ -20,7 +20,8 @@ pub(super) fn finding(image: &MetadataImage, wall_ms: Millis) -> Option<Finding>
             "no replica was known to have every committed record, so these logs went on: {}",
             some_of(&ends, count)
         ),
-        cost: "records that were acknowledged at or above these offsets may be lost".to_owned(),
+        cost: "records that were acknowledged at or above these offsets may be lost, and transactions that were open there \
+               may be aborted; leaders log each as \"aborted a transaction whose outcome is unknown\"".to_owned(),
         next: format!(
             "tell the topics' owners; `seawall explain partition {}/{}` says when",
             topic.name, first.partition
