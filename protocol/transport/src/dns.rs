@@ -5,13 +5,14 @@
 //!
 //! The system's resolver blocks, for many seconds if DNS is silent. It never runs on a runtime's threads, which the disk needs.
 
-use crate::limits::{DNS_HOSTS_MAX, DNS_PATIENCE, DNS_REFRESH, DNS_REUSE, DNS_THREADS_MAX};
+use crate::limits::{DNS_HOSTS_MAX, DNS_PATIENCE, DNS_PATIENCE_UNUSED, DNS_REFRESH, DNS_REUSE, DNS_THREADS_MAX};
 use crate::machine;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -59,6 +60,8 @@ struct State {
 struct Host {
     /// When the latest lookup was asked for.
     asked: Option<Instant>,
+    /// How long after that a connection still waits for it.
+    patience: Duration,
     answer: watch::Sender<Answer>,
 }
 
@@ -77,13 +80,13 @@ impl Resolver {
     }
 
     async fn resolve(self: &Arc<Self>, host: &str) -> io::Result<Vec<SocketAddr>> {
-        let (asked, mut answer) =
+        let (deadline, mut answer) =
             self.ask(host, |asked, last| last.addresses.is_empty() || asked.elapsed() >= DNS_REUSE);
         // The waits cannot fail, because a pending lookup holds a sender.
         drop(answer.wait_for(|answer| !answer.is_pending || !answer.addresses.is_empty()).await);
         // A name server that works gets a moment to say that the host has moved.
         let settled = answer.wait_for(|answer| !answer.is_pending || answer.error.is_some());
-        drop(timeout_at(asked + DNS_PATIENCE, settled).await);
+        drop(timeout_at(deadline, settled).await);
         let answer = answer.borrow();
         match &answer.error {
             Some(error) if answer.addresses.is_empty() => Err(io::Error::other(error.clone())),
@@ -97,7 +100,7 @@ impl Resolver {
         });
     }
 
-    /// Starts a lookup if none is pending and the last one `is_stale`. Returns when the latest one was asked for, and its answer.
+    /// Starts a lookup if none is pending and the last one `is_stale`. Returns until when to wait for the latest one, and its answer.
     fn ask(
         self: &Arc<Self>,
         name: &str,
@@ -111,9 +114,11 @@ impl Resolver {
             last.is_pending || !is_stale(*asked, &last)
         };
         if let Some(asked) = host.asked.filter(suffices) {
-            return (asked, answer);
+            return (asked + host.patience, answer);
         }
-        let (asked, sender) = (*host.asked.insert(Instant::now()), host.answer.clone());
+        let is_unused = host.asked.is_some_and(|asked| asked.elapsed() > 2 * DNS_REFRESH);
+        host.patience = if is_unused { DNS_PATIENCE_UNUSED } else { DNS_PATIENCE };
+        let (deadline, sender) = (*host.asked.insert(Instant::now()) + host.patience, host.answer.clone());
         sender.send_modify(|answer| answer.is_pending = true);
         match self.make_room(&mut state) {
             // Somebody may be waiting for a new name, so it goes first.
@@ -121,7 +126,7 @@ impl Resolver {
             Ok(()) => state.queue.push_back((name.to_owned(), sender)),
             Err(error) => sender.send_modify(|answer| answer.settle(name, Err(error))),
         }
-        (asked, answer)
+        (deadline, answer)
     }
 
     /// Makes sure that a thread will take one more lookup from the queue.
@@ -231,6 +236,17 @@ mod tests {
             server.send(answer).expect("it listens");
             answered(&resolver, "peer").await;
             assert_eq!(resolver.resolve("peer").await.expect("it is known"), at(expected));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_host_that_was_not_used_for_long_waits_for_a_slow_name_server() {
+        for (pause, wait) in [(DNS_REFRESH, DNS_PATIENCE), (3 * DNS_REFRESH, DNS_PATIENCE_UNUSED)] {
+            let (resolver, server) = resolver();
+            server.send(Ok(at(1))).expect("it listens");
+            resolver.resolve("store").await.expect("it exists");
+            tokio::time::advance(pause).await;
+            assert_eq!(resolver.ask("store", |_, _| true).0, Instant::now() + wait);
         }
     }
 

@@ -27,6 +27,9 @@ pub const CONNECT_TIMEOUT_MS: u64 = 1_000;
 /// How long a connection waits for DNS if the host has a known address. Enough for a name server nearby, and far below an election.
 pub const DNS_PATIENCE: Duration = Duration::from_millis(20);
 
+/// The same for a host that nobody has asked for in a minute, such as a store. It may well have moved, so this is half a connect timeout.
+pub const DNS_PATIENCE_UNUSED: Duration = Duration::from_millis(500);
+
 /// How long an answer of DNS serves further connections, so that a node that keeps dialling does not flood the name server.
 pub const DNS_REUSE: Duration = Duration::from_secs(1);
 
