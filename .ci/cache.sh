@@ -23,9 +23,9 @@ readonly CACHE_GB_MAX=40
 lock_cache() {
   [ "${CI_CACHE_LOCKED:-}" != "$CACHE" ] || return 0
   mkdir -p "$CACHE"
-  flock --nonblock "$CACHE/lock" true || echo "Waiting for another run that uses $CACHE" >&2
+  flock --nonblock "$CACHE/lock" true || echo "Waiting up to 90 minutes for another run that uses $CACHE" >&2
   # With --close, a process that a failed test leaves behind does not keep the lock.
-  CI_CACHE_LOCKED="$CACHE" exec flock --close "$CACHE/lock" bash "$@"
+  CI_CACHE_LOCKED="$CACHE" exec flock --wait 5400 --close "$CACHE/lock" bash "$@"
 }
 
 # Makes the cache's sources equal to this working tree, with its commit and its uncommitted changes, and goes there.

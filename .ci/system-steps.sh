@@ -57,10 +57,10 @@ step_kafka-clients() {
   return "$failed"
 }
 
-# Members and brokers of a consumer group die. The other group protocol takes two minutes and is left to `.ci/nightly`.
+# Members and brokers of a consumer group die, under both group protocols.
 step_kafka-failover() {
   if_possible kafka "deaths in a consumer group: confluent-kafka cannot be installed here" \
-    "$CLIENTS/failover/run" --protocol classic --outcomes-only --program "$SEAWALL"
+    "$CLIENTS/failover/run" --outcomes-only --program "$SEAWALL"
 }
 
 # Programs pass records on in transactions, while they and the brokers die.
@@ -87,13 +87,14 @@ step_links() {
   install_tool mvn maven
   install_tool go golang
   local runs=2
-  if is_late "one switchover and one failover"; then runs=1; fi
+  if is_late "one run of each event of a link"; then runs=1; fi
   if_possible kafka "applications across switches of a link: the clients cannot be installed here" \
-    "$CLIENTS/links/run" --runs "$runs" --outcomes-only --program "$SEAWALL" switchover failover
+    "$CLIENTS/links/run" --runs "$runs" --outcomes-only --program "$SEAWALL" switchover failover follow
 }
 
 # `backup_cases CASE...`: runs these cases of backup and restore against MinIO.
 backup_cases() {
+  install_tool go golang
   install_minio
   if_possible backup "backup and restore with real processes: MinIO or confluent-kafka cannot be installed here" \
     "$CLIENTS/backup/run" --outcomes-only --program "$SEAWALL" "$@"
