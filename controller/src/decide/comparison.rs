@@ -8,9 +8,11 @@ use super::command::{Now, ReportedEnd};
 use super::election::Electorate;
 use super::limits::{COMPARISON_WAIT_MS, COMPARISON_WAIT_MS_MAX, COMPARISON_WAIT_MS_MIN};
 use super::lookup::live;
+use super::replaced_disks::has_own_disk;
 use super::sessions::Sessions;
 use super::unclean::reported;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{PartitionChange, RecoveryState};
 use protocol::metadata::recovery::epoch_floor;
@@ -44,6 +46,7 @@ pub(super) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let best = logs.end(leader)?;
 
     let may_be_better = |b: &BrokerId| match logs.end(*b) {
+        Some(_) if !has_witness && logs.is_member(*b) && !is_witness(*b) => true,
         Some(end) => logs.rank(&end) > logs.rank(&best) && (logs.is_member(*b) || !has_witness),
         None => !has_witness || (logs.is_member(*b) && image.brokers.is_active(*b)),
     };
@@ -67,6 +70,26 @@ pub(super) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
         change.recovery = Some(RecoveryState::Recovering);
     }
     Some(Outcome { leader, change, missing, wait_ms })
+}
+
+/// The last member of a partition without syncs, if it has no records although other replicas have had some.
+///
+/// An empty log is the only kind that passes the proof after a power cut, and it does so on a snapshot from before the first write, too.
+/// The others may have lost records, so the member has to leave the ELR, and `unclean.recovery.policy` decides.
+pub(super) fn disproved(image: &MetadataImage, sessions: &Sessions, at: TopicPartition) -> Option<BrokerId> {
+    let (topic, old) = live(image, at)?;
+    let ([], &[member]) = (&old.isr[..], &old.elr[..]) else { return None };
+    let log_end = |b: BrokerId| reported(sessions, at, old, b).map(|end| end.log_end);
+    let is_in_doubt = log_end(member) == Some(0) && sessions.unconfirmed.contains(member, at);
+    if !is_in_doubt || image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
+        return None;
+    }
+    let others = || old.electable().filter(|b| *b != member);
+    let is_back = |b: BrokerId| log_end(b).is_some() && image.brokers.get(b).is_some_and(|b| has_own_disk(image, b));
+    // Under such a rule the ELR had a second member, whose proof can only have failed for a log that was written to.
+    let has_failed_proof =
+        image.partition_rule(topic, old).min_replicas > 1 && others().next().is_some() && others().all(is_back);
+    (has_failed_proof || others().any(|b| log_end(b) > Some(0))).then_some(member)
 }
 
 impl Outcome {

@@ -3,7 +3,7 @@
 
 use super::admin::error_and_text;
 use super::changes::{Work, push_changes, scan};
-use super::comparison::compare;
+use super::comparison::{compare, disproved};
 use super::election::Electorate;
 use super::leader_preference::{area_rank, best_leader, preferred_leader};
 use super::limits::{ELECTIONS_MAX, PREFERRED_CHECK_MS, PREFERRED_MOVES_MAX, PREFERRED_SCAN_MAX};
@@ -144,7 +144,8 @@ pub(super) fn elect_leaderless(work: &mut Work<'_>) -> bool {
         let may_have_candidate = old.isr.iter().chain(&old.elr).any(|b| image.brokers.is_active(*b));
         let compared =
             || compare(image, sessions, now, at).filter(|outcome| outcome.wait_ms == 0).map(|outcome| outcome.change);
-        may_have_candidate.then(|| electorate(topic).elect(at.partition, old, None).or_else(compared))?
+        may_have_candidate
+            .then(|| electorate(topic).elect(at.partition, old, disproved(image, sessions, at)).or_else(compared))?
     });
     push_changes(work.draft, changes);
     work.sessions.progress.leaderless = Some((active, position));

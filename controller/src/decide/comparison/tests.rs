@@ -154,3 +154,20 @@ fn a_restart_keeps_a_member_from_relieving_a_stuck_leader_and_a_new_controller_d
         assert_eq!(elected(&scene.world, at), Some((leader, false)));
     }
 }
+
+#[test]
+fn a_snapshot_from_before_the_first_write_does_not_hide_what_a_power_cut_took_from_an_unsynced_topic() {
+    for log_end in [0, 50] {
+        let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+        world.execute(configs(wire::ResourceKind::ResourceTopic, "t", &[("flush.policy", "os")], &[])).expect("set");
+        come_back(&mut world, at, 1, 0);
+        for id in [2, 3] {
+            world.restart(id, 2);
+            world.report_end(at, id, log_end);
+            world.prove(id, &[]);
+            world.unfence(id);
+        }
+        world.pass(1_000, &[1, 2, 3]);
+        assert_eq!(world.image.topics.last_unclean(at).map(|election| election.log_end), Some(log_end));
+    }
+}
