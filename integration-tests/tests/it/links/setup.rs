@@ -96,7 +96,7 @@ fn neither_a_mirror_nor_another_name_opens_a_closed_topic() {
     for region in pair.both() {
         let login = format!("--user guest --password-file {}", password_file(region, PASSWORDS[2]));
         let read = region.try_run(&format!("{login} consume shop.orders --from earliest --until-end"));
-        assert!(read.as_ref().is_err_and(|said| said.contains("User:guest may not")), "{read:?}");
+        assert!(read.as_ref().is_err_and(|said| said.contains("you may not see it")), "{read:?}");
     }
 
     east.run("topic delete shop.orders --yes");
