@@ -66,10 +66,14 @@ impl<'a> Source<'a> {
         Self { terms, catalog, authorizer }
     }
 
-    /// Whether it allows nothing on these resources but what its ACLs allow.
+    /// Whether it allows nothing on some of these resources but what its ACLs allow.
     pub(super) fn closes(&self, pattern: &Pattern) -> bool {
         let Authorizer { acls, is_open, allows_without_acl, .. } = &self.authorizer;
-        !is_open && (!allows_without_acl || acls.covers(pattern.resource, &sample(pattern)))
+        let has_narrower = |prefix: &str| {
+            acls.iter().any(|acl| acl.pattern.resource == pattern.resource && acl.pattern.name.starts_with(prefix))
+        };
+        let is_covered = || acls.covers(pattern.resource, &sample(pattern));
+        !is_open && (!allows_without_acl || is_covered() || acls::prefix(pattern).is_some_and(has_narrower))
     }
 
     fn topics(&self) -> impl Iterator<Item = &str> {

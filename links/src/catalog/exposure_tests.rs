@@ -8,6 +8,7 @@ use access::{Change as AccessChange, Operation, Requester, ResourceType};
 use protocol::metadata::links::LinkState;
 use protocol::metadata::record::{ConfigResource, Fact};
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
+use std::collections::BTreeSet;
 
 const NAMES: [&str; 4] = ["shop.a", "shop.ab", "shop.b", "shop.c"];
 
@@ -104,7 +105,9 @@ fn compare(seed: u64, is_lax: bool) {
     let terms = Terms { topics, groups, transactional_ids, excluded_topics, ..terms() };
     mirror.set_link(LinkState::Mirroring, terms.clone());
     if is_lax {
-        mirror.add_acls(&[&dice.acl(), &dice.acl(), &dice.acl()]);
+        for text in BTreeSet::from([dice.acl(), dice.acl(), dice.acl()]) {
+            mirror.add_acls(&[&text]);
+        }
         mirror.set(ConfigResource::Cluster, "authorization.enable", dice.pick(&["true", "true", "true", "false"]));
     }
     let mut given: Vec<String> = Vec::new();
@@ -112,8 +115,10 @@ fn compare(seed: u64, is_lax: bool) {
         given.extract_if(.., |_| dice.pick(&[true, false])).for_each(|text| revoke(&mut source, &text));
         for _ in 0..dice.pick(&[0, 1, 4]) {
             let text = dice.acl();
-            source.add_acls(&[&text]);
-            given.push(text);
+            if !given.contains(&text) {
+                source.add_acls(&[&text]);
+                given.push(text);
+            }
         }
         source.create(id(number), name);
         if dice.pick(&[true, false]) {
