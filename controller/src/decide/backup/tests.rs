@@ -1,6 +1,7 @@
 //! `ChangeBackup`, terms, yielding, and what health says about them.
 
 use super::*;
+use crate::decide::command::{Command, Execute};
 use crate::decide::health::{self, Kind};
 use crate::decide::limits::{BACKUP_BEHIND_MS, BACKUP_RESUME_MS, BACKUP_SILENT_MS};
 use crate::decide::tests::world::*;
@@ -225,9 +226,9 @@ fn a_link_gets_a_restored_topic_only_when_it_opens_and_only_while_it_takes_write
 #[test]
 fn restores_of_one_cut_share_no_epochs_with_each_other_the_original_or_its_mirror() {
     let [one, other] = [1_000, u64::MAX].map(|seed| {
-        let (mut world, mut command) = (World::of(3), execute(restoring(1, true, 1, "t")));
-        command.seed = seed;
-        world.run(command).expect("it begins");
+        let mut world = World::of(3);
+        let request = Execute { seed, ..asked(restoring(1, true, 1, "t")) };
+        world.run(Command::Execute(Box::new(request))).expect("it begins");
         world.execute(ending(1, false)).expect("it ends");
         world.execute(grow("t", 2)).expect("the topic is open");
         let [restored, added] =
