@@ -15,6 +15,7 @@ read_table() {
   while read -r step budget needs when; do
     BUDGET[$step]=$budget
     needs="${needs#-}"
+    # shellcheck disable=SC2034 # .ci/run reads it
     NEEDS[$step]="${needs//,/ }"
     case "$when" in
       always) ALWAYS+=("$step") ;;

@@ -44,9 +44,9 @@ step_kafka-clients() {
   # An interrupted run may have left a cluster.
   [ ! -e "$folder/dev/dev.json" ] || "$SEAWALL" dev purge "${cluster[@]}"
   "$SEAWALL" dev "${cluster[@]}" --port-base 27100 --detach >/dev/null
-  local -a clients=(java kafka-tools confluent-kafka kafka-python aiokafka kafkajs sarama franz-go kcat)
-  if is_late "four of Kafka's nine clients"; then clients=(java kafka-tools confluent-kafka franz-go); fi
-  for client in "${clients[@]}"; do
+  local -a chosen=(java kafka-tools confluent-kafka kafka-python aiokafka kafkajs sarama franz-go kcat)
+  if is_late "four of Kafka's nine clients"; then chosen=(java kafka-tools confluent-kafka franz-go); fi
+  for client in "${chosen[@]}"; do
     # kcat cannot create topics, so it comes last and has them created by the first record.
     [ "$client" != kcat ] || "$SEAWALL" -b "$brokers" config set auto.create.topics.enable=true >/dev/null || failed=1
     if_possible kafka "the Kafka client $client: it cannot be installed here" "$CLIENTS/run" "$client" -b "$brokers" || failed=1
