@@ -1,7 +1,7 @@
 //! Records that a recovery or an old disk has overruled: the ends of logs, and whole logs that the new incarnation never knew, has moved
 //! away, or cannot compare with its own. Those that may have been committed go to `strays/acknowledged/`, and are reported for as long as
 //! they are there. Dismissing them moves them to `strays/tails/`. So it is with the diverged records that a link's resync
-//! rewinds.
+//! rewinds. Any other tail of this cluster's own records goes to `strays/tails/` at once, so none is cut without a copy.
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
@@ -22,24 +22,22 @@ impl Partition {
         let (now, own_from) = (self.replica.wire_state().leader_epoch, self.replica.foreign().log.own_from);
         // A foreign epoch is always far below the leader's.
         let is_recovered = |epoch: u32| is_across_recovery(LeaderEpoch(epoch).max(own_from), now);
-        let before_recovery = self.log.epochs().last().filter(|last| is_recovered(last.epoch));
-        let is_unexplained = overruled.is_some_and(|from| !self.replica.is_given_up(from.max(to)));
-        let last = before_recovery.or(self.log.epochs().last().filter(|_| is_unexplained));
-        match (overruled, unsure, last) {
-            (Some(from), _, Some(last)) => {
-                self.check_room_for_copy(from)?;
-                tracing::warn!(partition = %self.at, from, "the leader lacks records that may have been acknowledged: setting them aside");
-                // With the epoch in its name, the file cannot replace other records that once had the same offsets.
-                let suffix = format!("{}.batches", last.epoch);
-                strays::keep_tail_in(&acknowledged_dir(&self.data), &suffix, &self.log, &self.data, self.at, from)
-            }
-            // Records that were never committed are kept after a recovery, too: `acks=1` may have acknowledged them.
-            (Some(from), _, None) | (None, Some(from), Some(_)) => {
-                self.check_room_for_copy(from)?;
-                strays::keep_tail(&self.log, &self.data, self.at, from)
-            }
-            (None, ..) => Ok(()),
+        let Some(epoch) = self.log.epochs().last().map(|last| last.epoch) else { return Ok(()) };
+        let (from, is_reported) = match (overruled, unsure) {
+            (Some(from), _) => (from, is_recovered(epoch) || !self.replica.is_given_up(from.max(to))),
+            // This replica has not seen them committed. But `acks=1` may have acknowledged them, or its high watermark is out of date.
+            (None, Some(from)) if is_recovered(epoch) || (from == to && epoch >= own_from.0) => (from, false),
+            (None, _) => return Ok(()),
+        };
+        let end = self.log.end_offset();
+        if from.max(self.log.start_offset()) >= end {
+            return Ok(());
         }
+        self.check_room_for_copy(from)?;
+        let dir = if is_reported { acknowledged_dir(&self.data) } else { strays::tails_dir(&self.data) };
+        tracing::warn!(partition = %self.at, from, end, dir = %dir.display(), "the leader lacks records that may have been acknowledged: setting them aside");
+        // With the epoch in its name, the file cannot replace other records that once had the same offsets.
+        strays::keep_tail_in(&dir, &format!("{epoch}.batches"), &self.log, &self.data, self.at, from)
     }
 
     /// Fails unless a copy of the records from this offset on leaves the free space that producers need. Otherwise it would stop the

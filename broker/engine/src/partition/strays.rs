@@ -1,5 +1,5 @@
-//! Strays: partitions that the image does not place here, damaged logs, and log tails that an unclean election
-//! overruled or a rewind removed. They are deleted only on command.
+//! Strays: partitions that the image does not place here, damaged logs, and log tails that a new leader lacked
+//! or a rewind removed. They are deleted only on command.
 
 use log::data_dir::DataDir;
 use log::storage::{StorageFile, create_dir_durably};

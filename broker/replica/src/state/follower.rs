@@ -1,6 +1,6 @@
 //! The follower's role: subscribe, truncate what diverges, append what is pushed, and report the position. A follower
 //! truncates to the divergence point by (epoch, offset), never to its high watermark. Records that may have been
-//! committed are kept aside first: those below the high watermark, and all that are older than an unclean election or a
+//! committed are marked to be reported: those below the high watermark, and all that are older than an unclean election or a
 //! lossy recovery of the cluster, because another replica may have had a higher high watermark. A compacted log that
 //! loses committed records is copied anew, because it has dropped the older records of their keys. A member of the ISR
 //! or ELR leaves both before such a reset, or it could be elected with half a copy.

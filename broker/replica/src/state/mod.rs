@@ -392,6 +392,8 @@ impl Replica {
 
     /// Whether an unclean election that health has reported explains the loss of the records from this offset on.
     pub fn is_given_up(&self, from: u64) -> bool {
-        self.view().and_then(|view| view.unclean.given_up_from).is_some_and(|end| from <= end)
+        // A log that has followed the elected leader has no records left that the election gave up.
+        let unclean = self.view().map(|view| view.unclean).filter(|unclean| self.own.agreed_epoch() < unclean.epoch);
+        unclean.and_then(|unclean| unclean.given_up_from).is_some_and(|end| from <= end)
     }
 }

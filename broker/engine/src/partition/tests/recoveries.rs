@@ -180,3 +180,30 @@ fn records_that_a_leader_with_an_old_disk_lacks_are_reported_with_or_without_a_h
         assert_eq!((trio.log(1).1, trio.kept(1)), (3, kept));
     }
 }
+
+#[test]
+fn an_earlier_unclean_election_does_not_explain_the_loss_of_later_records() {
+    let mut trio = Trio::split(true);
+    trio.commit(|view| {
+        view.unclean = replica::view::Unclean { epoch: Some(view.leader_epoch), given_up_from: Some(3) };
+        (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next());
+        (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
+    });
+    trio.reconnect();
+    assert_eq!((trio.log(1).1, trio.kept(1)), (3, (2, 0)));
+}
+
+#[test]
+fn records_that_only_their_leader_has_acknowledged_are_kept_after_a_clean_election() {
+    let mut trio = Trio::new();
+    trio.produce(1, "shared", 3, Acks::All);
+    trio.settle();
+    trio.cut_off = [BrokerId(2), BrokerId(3)].into();
+    trio.produce(1, "not sent", 2, Acks::Leader);
+    trio.settle();
+    assert_eq!(trio.written(1), 2);
+    trio.commit(|view| (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next()));
+    trio.reconnect();
+    trio.assert_equal(3);
+    assert_eq!(trio.kept(1), (0, 1));
+}
