@@ -97,13 +97,6 @@ pub const CONFIGS_READ_MAX: usize = 5_000;
 /// Groups in one OffsetFetch, so that the response stays within [`RESPONSE_ELEMENTS_MAX`] with 1,000 partitions for each.
 pub const GROUPS_PER_REQUEST: usize = 1_000;
 
-/// Time for which Kafka has to deny knowing a topic id before the topic counts as deleted, ms. A broker whose metadata lags says the
-/// same of a new topic.
-pub const DELETED_AFTER_MS: u64 = 4_000;
-
-/// Time for which a deleted topic stays in the catalog, ms. The mirror acts on it within seconds, unless its controllers are down.
-pub const DELETED_KEPT_MS: u64 = 3_600_000;
-
 /// Topics of a link that are no longer listed and whose fate is asked about: all that a cluster can have.
 pub const ABSENT_MAX: usize = 100_000;
 

@@ -76,7 +76,9 @@ impl Kind {
                 "Give both clusters the same authorization settings, and the same ACLs for the link's resources"
             }
             Self::UnknownDefault => "Unless it is true in Kafka, switch authorization on here and leave it false",
-            Self::Clash => "Delete the topic in this cluster, or exclude it from the link",
+            Self::Clash => {
+                "Delete the topic in this cluster, or exclude it from the link. To replace an old copy, exclude it, delete it here, and include it again"
+            }
             Self::UnusableTopic => "Remove the cause, or exclude the topic from the link",
             Self::MissingTopic => {
                 "If the source still has it, give the link's login its rights back. Otherwise exclude the topic from the link; the copy stays"

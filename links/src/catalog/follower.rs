@@ -59,7 +59,7 @@ fn without_own_topics(image: &MetadataImage, link: &Link) -> Terms {
     terms
 }
 
-/// Kafka keeps no record of deletions, and a cluster that was formatted again with its old id denies its topics like deleted ones. Only a
+/// Kafka keeps no record of deletions, and a cluster that was formatted again with its old id also lacks its ACLs and offsets. Only a
 /// topic that it still has shows that it is the same. Without one only denials follow: a new topic would then pass for that proof.
 fn lost_source(image: &MetadataImage, link: &Link, absent: &[&str]) -> Option<Followed> {
     let is_lost = link.peer_kind == PeerKind::Kafka && absent.len() == image.links.topics_of(link.id).count();

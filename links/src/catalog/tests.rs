@@ -105,11 +105,22 @@ fn a_topic_is_deleted_only_if_the_source_says_so_and_returns_when_it_is_restored
     source.create(id(2), "shop.orders");
     let anew = pb::Catalog { hash: 0, deleted_topics: Vec::new(), ..source.catalog() };
     assert_eq!(kinds(&mirror.follow(&anew, 0)), ["link-name-clash", "link-topic-missing"], "it may have been lost");
-    // Kafka names no deleted topics.
-    mirror.take_peer_for_kafka();
-    assert!(mirror.follow(&anew, 0).problems.is_empty());
+    assert!(mirror.follow(&source.catalog(), 0).problems.is_empty());
     assert_eq!(named(&mirror, "shop.orders"), Some(id(2)));
     assert!(mirror.image.topics.get(id(1)).is_some_and(Topic::is_restorable));
+}
+
+#[test]
+fn a_copy_stays_when_kafka_has_another_topic_under_its_name() {
+    let (mut source, mut mirror) = pair();
+    mirror.take_peer_for_kafka();
+    source.create(id(3), "shop.stock");
+    mirror.follow(&source.catalog(), 0);
+    source.delete(id(1));
+    source.create(id(2), "shop.orders");
+    let anew = pb::Catalog { hash: 0, deleted_topics: Vec::new(), ..source.catalog() };
+    assert_eq!(kinds(&mirror.follow(&anew, 10 * GRACE_MS)), ["link-name-clash", "link-topic-missing"]);
+    assert_eq!(named(&mirror, "shop.orders"), Some(id(1)));
 }
 
 #[test]
@@ -118,7 +129,7 @@ fn a_mirror_keeps_everything_when_kafka_has_lost_everything() {
     mirror.take_peer_for_kafka();
     source.add_acls(&["allow ann read topic shop.orders"]);
     mirror.follow(&source.catalog(), 0);
-    let empty = pb::Catalog { deleted_topics: vec![topic_id_bytes(id(1))], ..pb::Catalog::default() };
+    let empty = pb::Catalog::default();
     // Its producers create their topics again.
     let topics = [(2, "shop.orders"), (3, "shop.new")].map(|(id, name)| listed(id, name, &[("retention.ms", "1")]));
     for catalog in [empty.clone(), pb::Catalog { topics: topics.into(), ..empty }] {

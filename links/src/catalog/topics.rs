@@ -1,6 +1,6 @@
 //! The difference between the topics of a catalog and those of the mirror.
 //!
-//! A mirror topic is deleted only if the source names its id as deleted, or is Kafka and has another under its name. Mere absence deletes
+//! A mirror topic is deleted only if the source names its id as deleted, which Kafka never does. Mere absence deletes
 //! nothing, because a lost ACL or lost metadata look the same. A topic outside the link is never touched.
 
 use super::configs::{self, Round};
@@ -9,7 +9,7 @@ use crate::limits::MIRROR_TOPIC_PARTITIONS_MAX;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, PeerKind, Terms};
+use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::names;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
@@ -117,7 +117,7 @@ pub(super) fn changes(
             }
             (_, Some(local)) => note_same_id(local, topic, findings),
             // A former owner may have created its topic while it was cut off, or a recovery at the source has lost it.
-            (Some(local), None) if link.peer_kind == PeerKind::Seawall && !deleted.contains(&local.id) => {
+            (Some(local), None) if !deleted.contains(&local.id) => {
                 let what = "it is not copied, because the link has another topic of that name here, which the source is not known to have deleted";
                 findings.add(Kind::Clash, &format!("topic {}", topic.name), what);
             }

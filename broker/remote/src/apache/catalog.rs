@@ -5,7 +5,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::layout::{Absent, Layout};
+use super::layout::Layout;
 use crate::errors::code_name;
 use crate::limits::CONFIGS_READ_MAX;
 use access::{Effect, Operation, PatternType, ResourceType};
@@ -207,7 +207,6 @@ pub(super) fn permitted(error_code: i16, what: &str, operation: &str) -> Result<
 /// What a catalog is made of.
 pub(super) struct Parts<'a> {
     pub(super) layout: &'a Layout,
-    pub(super) absent: &'a Absent,
     pub(super) configs: &'a Configs,
     pub(super) group_configs: &'a BTreeMap<String, Vec<ConfigEntry>>,
     pub(super) authorization: Authorization,
@@ -229,7 +228,6 @@ impl Parts<'_> {
         let groups = self.group_configs.iter().filter(|(_, configs)| !configs.is_empty());
         let mut catalog = Catalog {
             topics: topics.collect(),
-            deleted_topics: self.absent.deleted().map(uuid_bytes).collect(),
             group_configs: groups
                 .map(|(group, configs)| CatalogGroup { group: group.clone(), configs: configs.clone() })
                 .collect(),

@@ -28,7 +28,7 @@ pub(super) async fn answer(
         return Ok(InspectResponse { identity: Some(identity(pool).await?), ..Default::default() });
     }
     let terms = links::terms(&request.terms.clone().unwrap_or_default())?;
-    let survey = Survey::take(pool, &terms, Purpose::Inspect, None, &[]).await?;
+    let survey = Survey::take(pool, &terms, Purpose::Inspect, None).await?;
     let Survey { layout, informant, .. } = &survey;
     // A broker describes only its own configs.
     let any_broker = layout.brokers.keys().take(1);

@@ -7,13 +7,12 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::errors::{code_name, quoted};
-use crate::limits::{ABSENT_MAX, BROKERS_MAX, DELETED_AFTER_MS, DELETED_KEPT_MS, GAPS_PER_KIND_MAX};
+use crate::limits::{ABSENT_MAX, BROKERS_MAX, GAPS_PER_KIND_MAX};
 use crate::peer::address_of;
 use kafka::error::KafkaError;
 use kafka::messages::{
     ListGroupsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
-use protocol::ids::Millis;
 use protocol::metadata::configs::CLEANUP_POLICY;
 use protocol::metadata::configs::cut_order::{CutOrder, SCHEMA_TOPIC_DEFAULT};
 use protocol::metadata::links::Terms;
@@ -123,32 +122,25 @@ pub(super) fn by_id<'a>(ids: impl Iterator<Item = &'a Uuid>) -> MetadataRequest 
     MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..Default::default() }
 }
 
-/// Topics that the link has had and that Kafka no longer lists.
+/// Topics that the link has had and that Kafka no longer lists. None counts as deleted: Kafka says the same of a topic that it has lost.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Absent(BTreeMap<Uuid, Absence>);
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 struct Absence {
-    /// None: only the id is known.
-    name: Option<String>,
-    /// Since when every answer has been UNKNOWN_TOPIC_ID.
-    unknown_since: Option<Millis>,
-    is_deleted: bool,
+    name: String,
     is_hidden: bool,
 }
 
 impl Absent {
-    /// Adds the topics of the last layout and of the mirror, and keeps those that are absent now.
-    pub(super) fn update(&mut self, last: Option<&Layout>, mirrored: &[Uuid], now: &Layout, terms: &Terms) {
-        let had = last.into_iter().flat_map(|last| &last.topics).map(|(id, topic)| (id, Some(&topic.name)));
-        for (id, name) in had.chain(mirrored.iter().map(|id| (id, None))) {
+    /// Adds the topics of the last layout, and keeps those that are absent now.
+    pub(super) fn update(&mut self, last: Option<&Layout>, now: &Layout, terms: &Terms) {
+        for (id, topic) in last.into_iter().flat_map(|last| &last.topics) {
             if !now.topics.contains_key(id) && !id.is_nil() && self.0.len() < ABSENT_MAX {
-                self.0.entry(*id).or_insert_with(|| Absence { name: name.cloned(), ..Absence::default() });
+                self.0.entry(*id).or_insert_with(|| Absence { name: topic.name.clone(), is_hidden: false });
             }
         }
-        self.0.retain(|id, absence| {
-            !now.topics.contains_key(id) && absence.name.as_ref().is_none_or(|name| terms.selects_topic(name))
-        });
+        self.0.retain(|id, absence| !now.topics.contains_key(id) && terms.selects_topic(&absence.name));
     }
 
     /// What to ask Kafka, if there are any.
@@ -156,28 +148,20 @@ impl Absent {
         (!self.0.is_empty()).then(|| by_id(self.0.keys()))
     }
 
-    pub(super) fn answered(&mut self, answer: &MetadataResponse, now: Millis) {
+    pub(super) fn answered(&mut self, answer: &MetadataResponse) {
         for topic in &answer.topics {
             let Some(absence) = self.0.get_mut(&topic.topic_id) else { continue };
             let error = KafkaError::from_code(topic.error_code);
             absence.is_hidden = error == Some(KafkaError::TopicAuthorizationFailed);
-            absence.unknown_since =
-                (error == Some(KafkaError::UnknownTopicId)).then(|| absence.unknown_since.unwrap_or(now));
-            let unknown_ms = absence.unknown_since.map(|since| now.saturating_sub(since));
-            absence.is_deleted = unknown_ms.is_some_and(|ms| ms >= DELETED_AFTER_MS);
-            if error == Some(KafkaError::None) || unknown_ms.is_some_and(|ms| ms > DELETED_KEPT_MS) {
+            if matches!(error, Some(KafkaError::None | KafkaError::UnknownTopicId)) {
                 self.0.remove(&topic.topic_id);
             }
         }
     }
 
-    pub(super) fn deleted(&self) -> impl Iterator<Item = Uuid> {
-        self.0.iter().filter(|(_, absence)| absence.is_deleted).map(|(id, _)| *id)
-    }
-
     /// The names of topics that belong to the link and that the login may no longer see.
     pub(super) fn hidden(&self) -> Vec<&str> {
-        self.0.values().filter(|absence| absence.is_hidden).filter_map(|absence| absence.name.as_deref()).collect()
+        self.0.values().filter(|absence| absence.is_hidden).map(|absence| absence.name.as_str()).collect()
     }
 }
 
@@ -231,33 +215,17 @@ mod tests {
         MetadataResponse { topics: vec![topic], ..Default::default() }
     }
 
-    /// The mirror has the topic, and Kafka does not list it.
     fn absent() -> Absent {
-        let mut absent = Absent::default();
-        absent.update(None, &[ID], &Layout::default(), &terms());
-        absent
+        Absent([(ID, Absence { name: "t".to_owned(), is_hidden: false })].into())
     }
 
     #[test]
-    fn a_topic_is_deleted_only_after_kafka_has_denied_its_id_for_a_while() {
-        let mut absent = absent();
-        absent.answered(&says(KafkaError::UnknownTopicId), 100);
-        absent.answered(&says(KafkaError::UnknownTopicId), 99 + DELETED_AFTER_MS);
-        assert_eq!(absent.deleted().count(), 0);
-        absent.answered(&says(KafkaError::UnknownTopicId), 100 + DELETED_AFTER_MS);
-        assert_eq!(absent.deleted().collect::<Vec<_>>(), [ID]);
-        absent.answered(&says(KafkaError::UnknownTopicId), 101 + DELETED_KEPT_MS);
-        assert!(absent.question().is_none(), "it is forgotten in the end");
-    }
-
-    #[test]
-    fn no_other_answer_deletes_a_topic() {
-        for error in KafkaError::ALL.iter().filter(|error| **error != KafkaError::UnknownTopicId) {
+    fn an_absent_topic_is_asked_about_until_kafka_shows_it_or_denies_its_id() {
+        for error in KafkaError::ALL {
             let mut absent = absent();
-            absent.answered(&says(KafkaError::UnknownTopicId), 0);
-            absent.answered(&says(*error), DELETED_AFTER_MS);
-            absent.answered(&says(KafkaError::UnknownTopicId), 2 * DELETED_AFTER_MS);
-            assert_eq!(absent.deleted().count(), 0, "{error:?}");
+            absent.answered(&says(*error));
+            let is_settled = [KafkaError::None, KafkaError::UnknownTopicId].contains(error);
+            assert_eq!(absent.question().is_none(), is_settled, "{error:?}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! `link.v1` for a peer that is Apache Kafka: its answers are put together from Kafka's own requests, all of which only read.
 //!
-//! The state is the last [`Survey`] of each link, in memory only. Losing it costs a new survey: the ids of the topics that the mirror has
-//! come with its confirmed cut. `layout`, `catalog`, `ends` and `gaps` decide and are pure; the other modules send the requests.
+//! The state is the last [`Survey`] of each link, in memory only. Losing it costs a new survey.
+//! `layout`, `catalog`, `ends` and `gaps` decide and are pure; the other modules send the requests.
 
 mod calls;
 mod catalog;
@@ -26,7 +26,6 @@ use std::sync::Arc;
 use survey::{Purpose, Survey};
 use tokio::time::Instant;
 use transport::clock;
-use uuid::Uuid;
 
 #[derive(Debug, Default)]
 pub(crate) struct Kafka {
@@ -67,7 +66,7 @@ impl Kafka {
         loop {
             let (survey, is_fresh) = match recent.take() {
                 Some(survey) => (survey, false),
-                None => (self.survey(pool, &link, request).await?, true),
+                None => (self.survey(pool, &link).await?, true),
             };
             let mut response = SyncResponse { identity: Some(survey.layout.identity()), ..Default::default() };
             // Another cluster knows none of the link's topics, which must not look like their deletion.
@@ -89,11 +88,9 @@ impl Kafka {
         }
     }
 
-    async fn survey(&self, pool: &Pool, link: &Link, request: &SyncRequest) -> Result<Arc<Survey>, ApiError> {
-        let confirmed = request.confirmed.iter().flat_map(|cut| &cut.topics);
-        let mirrored: Vec<Uuid> = confirmed.filter_map(|topic| Uuid::from_slice(&topic.topic_id).ok()).collect();
+    async fn survey(&self, pool: &Pool, link: &Link) -> Result<Arc<Survey>, ApiError> {
         let last = self.surveys.lock().get(&link.id).cloned();
-        let survey = Arc::new(Survey::take(pool, &link.terms, Purpose::Sync, last.as_deref(), &mirrored).await?);
+        let survey = Arc::new(Survey::take(pool, &link.terms, Purpose::Sync, last.as_deref()).await?);
         if survey.layout.cluster_id == link.peer_cluster {
             self.keep(link.id, Arc::clone(&survey));
         }

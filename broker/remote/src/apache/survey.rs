@@ -16,7 +16,6 @@ use protocol::rpc::pb::admin::v1::ConfigEntry;
 use protocol::rpc::pb::link::v1::Catalog;
 use std::collections::BTreeMap;
 use transport::clock;
-use uuid::Uuid;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
@@ -41,13 +40,11 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// `mirrored`: ids of topics that the mirror has.
     pub(super) async fn take(
         pool: &Pool,
         terms: &Terms,
         purpose: Purpose,
         last: Option<&Self>,
-        mirrored: &[Uuid],
     ) -> Result<Self, ApiError> {
         let request = MetadataRequest {
             topics: None,
@@ -62,7 +59,7 @@ impl Survey {
         let (mut absent, mut configs, mut group_configs) = last
             .map(|last| (last.absent.clone(), last.configs.clone(), last.group_configs.clone()))
             .unwrap_or_default();
-        absent.update(last.map(|last| &last.layout), mirrored, &layout, terms);
+        absent.update(last.map(|last| &last.layout), &layout, terms);
         let (fates, described, acls, quotas, groups) = tokio::join!(
             if_any(pool, &informant, absent.question()),
             if_any(pool, &informant, configs.question(&layout)),
@@ -71,7 +68,7 @@ impl Survey {
             list_groups(pool, &layout, purpose == Purpose::Inspect || !terms.groups.0.is_empty()),
         );
         let at = clock::now();
-        absent.answered(&fates, at);
+        absent.answered(&fates);
         configs.answered(&layout, described, at);
         if let Ok(groups) = &groups {
             group_configs.retain(|group, _| terms.groups.matches(group) && groups.contains_key(group));
@@ -85,15 +82,8 @@ impl Survey {
         }
         let authorization = catalog::authorization(acls.as_ref().ok());
         let (acls, quotas) = (catalog::acls(acls), catalog::quotas(quotas));
-        let parts = Parts {
-            layout: &layout,
-            absent: &absent,
-            configs: &configs,
-            group_configs: &group_configs,
-            authorization,
-            acls,
-            quotas,
-        };
+        let parts =
+            Parts { layout: &layout, configs: &configs, group_configs: &group_configs, authorization, acls, quotas };
         let catalog = parts.catalog();
         Ok(Self { at, terms: terms.clone(), informant, layout, absent, configs, groups, group_configs, catalog })
     }
