@@ -114,7 +114,7 @@ pub fn judge(
         response.gaps.extend(of_peer(image, &terms, peer));
         response.gaps.extend(reported(&inspected.gaps));
         response.groups = inspected.groups.iter().filter(|group| terms.groups.matches(group)).cloned().collect();
-        judge_catalog(image, &terms, catalog, &mut response);
+        judge_catalog(image, &terms, catalog, request.allow_wider_access, &mut response);
     }
     response.gaps.sort_by_key(|gap| !gap.is_blocking);
     match response.gaps.first().filter(|gap| gap.is_blocking && !request.dry_run) {
@@ -157,7 +157,13 @@ fn of_peer(image: &MetadataImage, terms: &Terms, peer: &Identity) -> Option<Gap>
     is_same.then(|| warning("producer-ids", &format!("prefix {}", peer.producer_prefix), message.to_owned()))
 }
 
-fn judge_catalog(image: &MetadataImage, terms: &Terms, catalog: &Catalog, response: &mut CreateLinkResponse) {
+fn judge_catalog(
+    image: &MetadataImage,
+    terms: &Terms,
+    catalog: &Catalog,
+    allows_wider_access: bool,
+    response: &mut CreateLinkResponse,
+) {
     let mut findings = Findings::default();
     let usable = topics::usable(terms, catalog, &mut findings);
     topics::judge(image, terms, &usable, &mut findings);
@@ -172,7 +178,7 @@ fn judge_catalog(image: &MetadataImage, terms: &Terms, catalog: &Catalog, respon
     response.topics.sort();
     response.partitions = partitions as u64;
     let gaps = &mut response.gaps;
-    gaps.extend(findings.gaps());
+    gaps.extend(findings.gaps(allows_wider_access));
     gaps.extend(access.iter().flat_map(|change| overwritten(image, change).into_iter().take(FINDINGS_LISTED_MAX)));
     for Concern { topic, what, cure } in state_topics::concerns(image, terms, catalog) {
         gaps.push(warning("state-topic", &format!("topic {topic}"), format!("it {what}; {cure}")));
@@ -233,7 +239,13 @@ mod tests {
     use protocol::rpc::pb::link::v1::CatalogTopic;
 
     fn request(name: &str, dry_run: bool) -> CreateLinkRequest {
-        CreateLinkRequest { name: name.to_owned(), peer: "east".to_owned(), terms: Some((&terms()).into()), dry_run }
+        CreateLinkRequest {
+            name: name.to_owned(),
+            peer: "east".to_owned(),
+            terms: Some((&terms()).into()),
+            dry_run,
+            ..Default::default()
+        }
     }
 
     fn inspected(source: &Cluster, name: &str) -> InspectResponse {
@@ -259,6 +271,22 @@ mod tests {
             .expect("it can be created");
         assert_eq!((judged.topics, judged.partitions, judged.gaps), (vec!["shop.orders".to_owned()], 1, Vec::new()));
         assert_eq!(inspected(&source(), "").catalog, None, "only the identity was wanted");
+    }
+
+    #[test]
+    fn an_acl_that_would_give_the_copies_more_readers_blocks_a_link_unless_it_is_accepted() {
+        let (mut source, mut mirror) = (source(), Cluster::new(2));
+        for cluster in [&mut source, &mut mirror] {
+            cluster.set(ConfigResource::Cluster, "super.users", "User:root");
+            cluster.set(ConfigResource::Cluster, "authorization.enable", "true");
+        }
+        mirror.add_acls(&["allow eve read topic *"]);
+        let inspected = inspected(&source, "new");
+        let refusal = judge(&mirror.image, &request("new", false), &inspected).expect_err("eve could read");
+        assert!(refusal.message.contains("User:eve") && refusal.message.contains("--allow-wider-access"), "{refusal}");
+        let accepting = CreateLinkRequest { allow_wider_access: true, ..request("new", false) };
+        let judged = judge(&mirror.image, &accepting, &inspected).expect("it is accepted");
+        assert!(judged.gaps.iter().any(|gap| gap.kind == "access"));
     }
 
     #[test]

@@ -139,6 +139,9 @@ pub struct Create {
     /// Make the mirror send all clients of the link to the owner, so that they can list both clusters
     #[arg(long)]
     redirect: bool,
+    /// Accept that this cluster's own ACLs allow what the source refuses
+    #[arg(long)]
+    allow_wider_access: bool,
     /// Only check; exits with 3 if the link could not be created
     #[arg(long)]
     dry_run: bool,
@@ -230,7 +233,13 @@ impl Check {
             }
         }
         let terms = Some(self.scope.terms(self.topics));
-        CreateLinkRequest { name: CHECK_NAME.to_owned(), peer: self.peer, terms, dry_run: true }
+        CreateLinkRequest {
+            name: CHECK_NAME.to_owned(),
+            peer: self.peer,
+            terms,
+            dry_run: true,
+            allow_wider_access: false,
+        }
     }
 }
 
@@ -242,7 +251,13 @@ impl Create {
             redirects: self.redirect,
             ..self.scope.terms(self.topics)
         };
-        CreateLinkRequest { name: self.name, peer: self.peer, terms: Some(terms), dry_run: self.dry_run }
+        CreateLinkRequest {
+            name: self.name,
+            peer: self.peer,
+            terms: Some(terms),
+            dry_run: self.dry_run,
+            allow_wider_access: self.allow_wider_access,
+        }
     }
 }
 

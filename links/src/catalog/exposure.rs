@@ -130,10 +130,10 @@ impl<'a> Source<'a> {
             let subject = acls::describe_pattern(&pattern);
             if mirror.is_open {
                 let what = format!("it is off here, so {excess} {subject}, which the source refuses");
-                return findings.add(Kind::Wider, AUTHORIZATION, &what);
+                return findings.add(Kind::WiderSettings, AUTHORIZATION, &what);
             }
             findings.add(
-                Kind::Wider,
+                Kind::WiderAcl,
                 &subject,
                 &format!("{excess} it by an ACL of this cluster, but not at the source"),
             );
@@ -146,10 +146,10 @@ impl<'a> Source<'a> {
         match self.catalog.authorization() {
             Authorization::Unspecified if allows && is_complete => {
                 let what = "it is true here, and until the source is upgraded it does not say what it has closed";
-                findings.add(Kind::Wider, ALLOW_WITHOUT_ACL, what);
+                findings.add(Kind::WiderSettings, ALLOW_WITHOUT_ACL, what);
             }
             Authorization::UnknownDefault if mirror.is_open && !is_complete => {
-                findings.add(Kind::Wider, AUTHORIZATION, "it is off here, and Kafka has an authorizer");
+                findings.add(Kind::WiderSettings, AUTHORIZATION, "it is off here, and Kafka has an authorizer");
             }
             Authorization::UnknownDefault if allows || mirror.is_open => {
                 let what = "Kafka does not reveal it. Here everybody may use a topic or group that has no ACL";

@@ -19,8 +19,10 @@ pub(crate) enum Kind {
     MissingTopic,
     TopicConfig,
     GroupConfig,
-    /// Somebody may do here what the source refuses.
-    Wider,
+    /// An ACL of this cluster allows what the source refuses.
+    WiderAcl,
+    /// Its settings do, as when it has no authorization at all.
+    WiderSettings,
     /// That may be so, and only the operator can tell.
     UnknownDefault,
     /// Clients of the link would have other rights here.
@@ -45,7 +47,7 @@ impl Kind {
             Self::Acl | Self::OutsideAcl => "acl",
             Self::User => "user",
             Self::Quota | Self::OutsideQuota => "quota",
-            Self::Wider | Self::UnknownDefault | Self::Incomplete => "access",
+            Self::WiderAcl | Self::WiderSettings | Self::UnknownDefault | Self::Incomplete => "access",
         }
     }
 
@@ -53,7 +55,7 @@ impl Kind {
     fn problem(self) -> Option<&'static str> {
         match self {
             Self::SourceLost => Some("link-source-lost"),
-            Self::Wider => Some("link-access-wider"),
+            Self::WiderAcl | Self::WiderSettings => Some("link-access-wider"),
             Self::Clash => Some("link-name-clash"),
             Self::UnusableTopic => Some("link-topic-unusable"),
             Self::MissingTopic => Some("link-topic-missing"),
@@ -72,9 +74,8 @@ impl Kind {
             Self::SourceLost => {
                 "If Kafka has lost its data, `seawall link failover` makes the copies writable. If the link's login has lost its rights, give them back. If the topics were deleted on purpose, exclude them from the link"
             }
-            Self::Wider => {
-                "Give both clusters the same authorization settings, and the same ACLs for the link's resources"
-            }
+            Self::WiderAcl => "Give both clusters the same ACLs for the link's resources",
+            Self::WiderSettings => "Give both clusters the same authorization settings",
             Self::UnknownDefault => "Unless it is true in Kafka, switch authorization on here and leave it false",
             Self::Clash => {
                 "Delete the topic in this cluster, or exclude it from the link. To replace an old copy, exclude it, delete it here, and include it again"
@@ -139,16 +140,18 @@ impl Findings {
         self.0.iter().filter_map(problem).collect()
     }
 
-    pub(crate) fn gaps(&self) -> Vec<Gap> {
+    pub(crate) fn gaps(&self, allows_wider_access: bool) -> Vec<Gap> {
         let mut gaps = Vec::new();
         for (kind, found) in &self.0 {
+            let exposes = *kind == Kind::WiderAcl && !allows_wider_access;
+            let way_out = if exposes { ", or create the link with --allow-wider-access" } else { "" };
             let unlisted = found.count - found.listed.len();
             let rest = (unlisted > 0).then(|| (format!("{unlisted} more"), "they are not listed".to_owned()));
             gaps.extend(found.listed.iter().cloned().chain(rest).map(|(subject, what)| Gap {
                 kind: kind.gap().to_owned(),
                 subject,
-                message: format!("{what}. {}", kind.cure()),
-                is_blocking: kind.is_grave(),
+                message: format!("{what}. {}{way_out}", kind.cure()),
+                is_blocking: kind.is_grave() || exposes,
             }));
         }
         gaps

@@ -387,7 +387,7 @@ impl World {
 
     pub(super) fn create(&mut self, terms: &Terms) -> Result<Response, ApiError> {
         let (name, peer) = ("dr".to_owned(), "other".to_owned());
-        self.ask(1, Request::Create(CreateLinkRequest { name, peer, terms: Some(terms.into()), dry_run: false }))
+        self.ask(1, Request::Create(CreateLinkRequest { name, peer, terms: Some(terms.into()), ..Default::default() }))
     }
 
     pub(super) fn alter(&mut self, site: usize, request: AlterLinkRequest) -> Result<AlterLinkResponse, ApiError> {

@@ -1,7 +1,7 @@
 //! Compares who may read a restored topic with who may read its original.
 //!
-//! A plan is refused if a closed topic would be open for want of ACLs, or if another name gives it more readers. What
-//! an operator has allowed on its own name since the cut, or in another cluster, is a warning: it is usually meant, and must not hold up a recovery.
+//! A plan that gives a topic more readers is refused, unless the operator accepts that. There are two exceptions, which get a warning: what
+//! an operator has allowed on the original's own name since the cut, and a cluster without authorization, where everybody may restore.
 
 use access::{Acl, Acls, Authorizer, ResourceType};
 use protocol::cluster_id::kafka_form;
@@ -40,30 +40,25 @@ pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBacku
     let is_same_cluster =
         found.is_own || found.archive.history().cluster_id == kafka_form(draft.image.cluster.cluster_id);
     for (former, name) in found.names.iter().filter_map(|(id, name)| Some((&state.topic(*id)?.name, name))) {
-        let refuse = |why: String| {
-            let limit = format!("a name with no more readers than the original {former}, but {why}");
-            Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "topic", name, limit))
-        };
-        if is_same_cluster
-            && name != former
-            && let Some(excess) = after.excess_reader(name, &after, former)
-        {
-            return refuse(format!("{excess} {name}; set its ACLs first"));
-        }
-        let Some(excess) = after.excess_reader(name, &then, former) else { continue };
+        let by_new_name = after.excess_reader(name, &after, former).filter(|_| is_same_cluster);
+        let is_wider_by_name = by_new_name.is_some();
+        let Some(excess) = by_new_name.or_else(|| after.excess_reader(name, &then, former)) else { continue };
         if after.is_open {
-            draft
-                .report
-                .warn_of(name, "authorization is off here, so everybody may read topics that were closed at the cut");
-        } else if after.allows_without_acl && !after.acls.covers(ResourceType::Topic, name) {
-            return refuse(format!(
-                "{name} has no ACL and {ALLOW_WITHOUT_ACL} is true; set its ACLs first, or add --acls"
-            ));
-        } else if !is_same_cluster && name != former {
-            return refuse(format!("{excess} {name}; set its ACLs first"));
-        } else {
-            draft.report.warn_of(&format!("{excess} {name}"), "this cluster's ACLs allow what was refused at the cut");
+            let warning = "authorization is off here, so everybody may read topics that were closed at the cut";
+            draft.report.warn_of(name, warning);
+            continue;
         }
+        let lacks_acls = after.allows_without_acl && !after.acls.covers(ResourceType::Topic, name);
+        let is_granted_since = is_same_cluster && !is_wider_by_name && !lacks_acls;
+        if !is_granted_since && !request.allow_wider_access {
+            let or_restore = if lacks_acls && name == former { " restore them with --acls," } else { "" };
+            let limit = format!(
+                "a name with no more readers than the original {former}, but {excess} {name}; set its ACLs first,{or_restore} or add \
+                 --allow-wider-access"
+            );
+            return Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "topic", name, limit));
+        }
+        draft.report.warn_of(&format!("{excess} {name}"), "this cluster allows what the original has refused");
     }
     Ok(())
 }

@@ -89,7 +89,9 @@ fn a_topic_that_was_closed_is_not_restored_as_an_open_one() {
     }
     assert!(!warns(&world.plan(&with_acls("")).unwrap().response(), "may read"));
     world.site.0.lock().apply(Fact::AccessChanged(access::Change::AclAdded(rights::acl(&acl("eve")).unwrap())));
-    assert!(warns(&world.restore(&topic("orders", "")).unwrap(), "User:eve may read orders"));
+    assert_eq!(world.refusal(&topic("orders", "")).code, ErrorCode::RefusedBySafetyRule);
+    let accepting = RestoreBackupRequest { allow_wider_access: true, ..topic("orders", "") };
+    assert!(warns(&world.restore(&accepting).unwrap(), "User:eve may read orders"));
 }
 
 #[test]

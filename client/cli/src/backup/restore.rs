@@ -34,7 +34,7 @@ Exit codes: 0 done, 3 the backup is damaged or the restore is stuck, 4 not in th
 or damaged records were left out";
 
 /// The options that describe a restore.
-const CHOICES: [&str; 16] = [
+const CHOICES: [&str; 17] = [
     "store",
     "history",
     "at",
@@ -50,6 +50,7 @@ const CHOICES: [&str; 16] = [
     "inexact",
     "skip_damaged",
     "keep_records",
+    "allow_wider_access",
     "no_wait",
 ];
 
@@ -94,6 +95,9 @@ pub struct Arguments {
     /// Set retention.ms=-1 on the restored topics, so that old records are not deleted at once
     #[arg(long)]
     keep_records: bool,
+    /// Accept that the restored topics have readers whom their originals refuse
+    #[arg(long)]
+    allow_wider_access: bool,
     /// Carry out the plan
     #[arg(long)]
     execute: bool,
@@ -143,6 +147,7 @@ impl Arguments {
             inexact: self.inexact,
             skip_damaged: self.skip_damaged,
             keep_records: self.keep_records,
+            allow_wider_access: self.allow_wider_access,
             execute: false,
         })
     }

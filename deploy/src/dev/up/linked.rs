@@ -118,8 +118,12 @@ async fn create_link(mirror: &Admin, is_secure: bool) -> Result<(), Error> {
     let all = || vec!["*".to_owned()];
     let users = Vec::from_iter(is_secure.then(|| secure::APP.to_owned()));
     let terms = wire::LinkTerms { topics: all(), groups: all(), transactional_ids: all(), users, ..Default::default() };
-    let request =
-        CreateLinkRequest { name: LINK.to_owned(), peer: NAMES[0].to_owned(), terms: Some(terms), dry_run: false };
+    let request = CreateLinkRequest {
+        name: LINK.to_owned(),
+        peer: NAMES[0].to_owned(),
+        terms: Some(terms),
+        ..Default::default()
+    };
     mirror.create_link(request).await.map(drop)
 }
 

@@ -134,7 +134,7 @@ impl Pair {
         };
         let (name, peer) = (NAME.to_owned(), crate::sim::process::PEER.to_owned());
         self.note(format_args!("the operator creates the link"));
-        let request = CreateLinkRequest { name, peer, terms: Some(terms), dry_run: false };
+        let request = CreateLinkRequest { name, peer, terms: Some(terms), ..Default::default() };
         self.command(Side::West, Request::Create(request), Asked::Command);
     }
 
