@@ -202,9 +202,14 @@ impl Transaction {
         self.metadata.as_ref().filter(|_| !self.is_open() && self.deferred.is_empty()).map(|metadata| metadata.updated)
     }
 
+    /// Deferred markers need the id's record. It then stays, but without an outcome, and with an epoch that fences every producer.
     pub(crate) fn forget(&mut self, step: &mut Step<'_>) {
         step.changed();
-        self.metadata = None;
+        self.metadata.take_if(|_| self.deferred.is_empty());
+        if let Some(metadata) = &mut self.metadata {
+            (metadata.state, metadata.previous_id) = (TransactionState::Empty, None);
+            metadata.producer.epoch = PRODUCER_EPOCH_MAX + 1;
+        }
     }
 
     /// Approximate memory use in bytes. The transactional id counts twice, because it is also stored in a time-ordered

@@ -146,8 +146,7 @@ impl Coordinator {
             }
         }
         let is_forgotten = |id: &&String| import.is_complete && patterns.matches(id) && !import.ids.contains_key(*id);
-        let forgotten = self.transactions.keys().filter(is_forgotten);
-        let forgotten: Vec<String> = forgotten.filter(|id| !self.deferring.contains(*id)).cloned().collect();
+        let forgotten: Vec<String> = self.transactions.keys().filter(is_forgotten).cloned().collect();
         let mut effects: Vec<_> = forgotten.iter().flat_map(|id| self.run_step(id, now, Transaction::forget)).collect();
         for (id, metadata) in changed {
             effects.extend(self.evict_idle_ids(id, now));

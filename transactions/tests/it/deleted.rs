@@ -26,7 +26,7 @@ impl World {
     }
 
     /// A transaction has written to the original, and has ended after a namesake replaced that.
-    fn ended_while_deleted(version: i16, commit: bool) -> (Self, Producer) {
+    pub(crate) fn ended_while_deleted(version: i16, commit: bool) -> (Self, Producer) {
         let mut world = Self::new();
         world.events_is(ORIGINAL);
         let producer = world.init(None).expect("it is the first");

@@ -205,3 +205,16 @@ fn a_repeated_commit_whose_outcome_is_forgotten_is_fatal() {
         }
     }
 }
+
+#[test]
+fn a_failback_forgets_the_outcome_of_an_id_whose_marker_is_deferred_and_keeps_the_marker() {
+    let (mut world, producer) = World::ended_while_deleted(3, true);
+    world.link(link(LinkState::Stopping, "t"));
+    assert_eq!(world.import(&[]), Ok(LinkResponse::Imported));
+    world.link(link(LinkState::Owning, "t"));
+    world.fail_over();
+    // This commit is that of a later transaction, which was lost with the other cluster.
+    assert_eq!(world.end(3, producer, true), Err(KafkaError::ProducerFenced.code()));
+    assert!(world.init(None).is_ok());
+    assert_eq!(world.marks.len(), 1);
+}
